@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 
-use super::{ByteChunks, Epoch, ServerId, Zxid};
+use super::{ByteChunks, EnsembleConfig, Epoch, ServerId, Zxid};
 
 /// The number of a write, from 1 in each process. Writes become durable in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -38,6 +38,25 @@ pub struct IncompleteHistory {
 impl IncompleteHistory {
     /// Data was lost on this disk, and no leader is replacing it yet.
     pub const LOST: IncompleteHistory = IncompleteHistory { leader: ServerId::NOBODY, epoch: Epoch(0) };
+}
+
+/// A record that this disk has, or has had, the data of another ensemble, its source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SourceRecord {
+    /// The server is a standby, which the source does not know.
+    Following {
+        /// The ids of announced promotions.
+        promotions: Vec<String>,
+    },
+    /// The server has joined the source without a vote, for an exchange of members.
+    Joined {
+        /// The source's committed membership.
+        current: EnsembleConfig,
+        /// A later one that is only proposed.
+        proposed: Option<EnsembleConfig>,
+    },
+    /// The server is a member of its own ensemble, whose epochs are at least this one.
+    Left(Epoch),
 }
 
 /// A write that must be durable before any message that depends on it is sent.
@@ -73,6 +92,8 @@ pub enum Write {
     },
     /// Records that the history is incomplete, so that the server has no vote. `None` removes the record.
     Incomplete(Option<IncompleteHistory>),
+    /// Replaces the record about a followed ensemble.
+    Source(SourceRecord),
 }
 
 /// A position in the log, for reading txns back.
@@ -171,6 +192,8 @@ pub struct Recovered<T = ByteChunks> {
     pub ensemble_proposed: Option<String>,
     /// Whether the history is incomplete; then the server has no vote.
     pub incomplete: Option<IncompleteHistory>,
+    /// The record about a followed ensemble; `None` if this disk has never had the data of one.
+    pub source: Option<SourceRecord>,
 }
 
 impl<T> Recovered<T> {

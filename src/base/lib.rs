@@ -27,7 +27,7 @@ pub use byte_chunks::ByteChunks;
 pub use digest_algorithm::DigestAlgorithm;
 pub use durable::{
     CheckTxn, Compression, DiskSpace, Epochs, IncompleteHistory, LogPosition, Recovered, RecoveredSnapshot,
-    StateDecoder, TxnBatch, Write, WriteSeq,
+    SourceRecord, StateDecoder, TxnBatch, Write, WriteSeq,
 };
 pub use ensemble_config::{Address, EnsembleConfig, EnsembleConfigError, Member, MemberRole, PeerAddress};
 pub use id::{ConnId, Epoch, LinkId, ServerId, SessionId, Zxid};

@@ -82,6 +82,7 @@ const USED: &[&str] = &[
     "quorate.diskReserveInKb",
     "quorate.ensembleIdFile",
     "quorate.follow",
+    "quorate.follow.clients",
     "quorate.follow.passwordFile",
     "quorate.follow.sslQuorum",
     "quorate.follow.user",

@@ -36,9 +36,10 @@ pub struct Config {
     pub mode: ServerMode,
     /// The ensemble that this server is a guest of; `None` for a member and for a standalone server.
     pub guest: Option<GuestSettings>,
-    /// The ensemble that this standby will belong to, empty for a standalone server; `None` for other servers. A standby follows
-    /// another ensemble, which `quorate.follow` names, and whose members are those of `mode`.
-    pub standby: Option<EnsembleConfig>,
+    /// `quorate.follow`: the ensemble of which this server is a standby until its promotion, with the quorum ports only.
+    pub source: Option<EnsembleConfig>,
+    /// `quorate.follow.clients`: the client ports of the ensemble that this server follows or has followed.
+    pub source_clients: Vec<Address>,
     /// Txn log, snapshots and purge.
     pub storage: StorageSettings,
     /// Authentication, and who may bypass ACLs.
@@ -432,11 +433,6 @@ impl Config {
         let ObserverMaster { port, bytes_max } = mode.observer_master?;
         let bytes_max = bytes_max.max(self.storage.txn_bytes_max.saturating_mul(4));
         Some(ObserverMaster { port, bytes_max })
-    }
-
-    /// Returns whether this server follows another ensemble.
-    pub fn is_standby(&self) -> bool {
-        self.standby.is_some()
     }
 
     /// Returns this server's id, or `ServerId(0)` in standalone mode.

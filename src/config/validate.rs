@@ -63,10 +63,9 @@ pub fn check(raw: &RawConfig, found: &HostInputs) -> Result<(Config, Vec<String>
     let own = members.as_ref().zip(id).and_then(|(members, id)| members.members.get(&id)).cloned();
     let client = checker.client_port(own.as_ref());
     let (guest, source) = (checker.guest(), checker.source());
-    let standby = source.is_some().then(|| members.clone().unwrap_or_default());
-    let mode = match (&guest, source) {
+    let mode = match (&guest, &source) {
         (Some(_), _) => Some(checker.guest_mode(members, tick)),
-        (None, Some(source)) => checker.standby_mode(source, id, tick),
+        (None, Some(_)) => checker.standby_mode(members, id, tick),
         (None, None) => checker.mode(members, id, tick),
     };
     let mode = mode.unwrap_or(ServerMode::Standalone);
@@ -95,7 +94,8 @@ pub fn check(raw: &RawConfig, found: &HostInputs) -> Result<(Config, Vec<String>
         reload_on_change: checker.is_on("quorate.reloadOnChange"),
         startup_wait: checker.millis("quorate.startupWaitInMs", 0),
         guest,
-        standby,
+        source_clients: checker.source_clients(source.as_ref()),
+        source,
         mode,
     };
     ports::unify_metrics(&mut config);

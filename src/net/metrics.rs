@@ -10,6 +10,7 @@
 
 mod always_zero;
 pub mod process;
+mod source;
 
 use std::fmt::Write as _;
 
@@ -267,6 +268,7 @@ fn gauges(report: &StatusReport, stats: &ServerStats, connections: usize) -> Vec
     ];
     let names = ["last_client_response_size", "min_client_response_size", "max_client_response_size"];
     metrics.extend(of_sizes(names, &stats.response_sizes));
+    metrics.extend(source::metrics(report));
     metrics
 }
 
@@ -285,9 +287,6 @@ fn of_leader(report: &StatusReport, stats: &ServerStats) -> Vec<Metric> {
         Metric::gauge("quorum_size", report.replica.ensemble.voters().count() as u64),
         Metric::of_keys("quorate_peer_unreachable_seconds", MetricKind::Gauge, outages),
     ];
-    if report.replica.zab.is_standby {
-        metrics.push(Metric::gauge("quorate_source_connected", u64::from(report.status().is_serving())));
-    }
     let learners = &report.replica.zab.peers;
     let count = |is_counted: fn(&LearnerProgress) -> bool| {
         learners.iter().filter(|learner| is_counted(learner)).count() as u64

@@ -22,8 +22,8 @@ use super::quorum::link_stats::LinkStats;
 use crate::base::{LinkId, Millis, ServerId, SessionId, Zxid};
 use crate::replica::{ReplicaStatus, RuntimeSettings};
 use crate::tree::NamespaceQuotas;
-use crate::zab::LearnerProgress;
 use crate::zab::effects::ServerState;
+use crate::zab::{LearnerProgress, PromotionStep};
 
 /// Timeout for a reply.
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
@@ -31,6 +31,8 @@ const ANSWER_WAIT: Duration = Duration::from_secs(2);
 const SNAPSHOT_WAIT: Duration = Duration::from_secs(600);
 /// Timeout for a leadership transfer.
 const TRANSFER_WAIT: Duration = Duration::from_secs(30);
+/// Timeout for a step of a promotion, which includes a sync of the disk.
+const PROMOTION_WAIT: Duration = Duration::from_secs(10);
 /// Maximum number of queued requests to the event loop. Further ones fail, as if the event loop did not reply.
 pub const QUESTIONS_MAX: usize = 64;
 
@@ -50,6 +52,16 @@ pub struct StatusReport {
     pub peers: Vec<PeerStatus>,
     /// The traffic of the links to learners.
     pub links: BTreeMap<LinkId, Arc<LinkStats>>,
+    pub source: SourceFindings,
+}
+
+/// The last check of the ensemble that this server follows or has followed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SourceFindings {
+    /// Before the promotion: one sentence for each setting that differs.
+    pub differences: Vec<String>,
+    /// After the promotion: the number of client connections that its servers still have.
+    pub clients: Option<u64>,
 }
 
 /// Sessions by their expiry time on the monotonic clock.
@@ -73,19 +85,10 @@ pub enum LoopRequest {
     /// Restores the tree of a snapshot, given the last txn in it, and its body. The reply is the new zxid.
     Restore(Zxid, Bytes, oneshot::Sender<Result<Zxid, String>>),
     UpdateSettings(SettingsUpdate, oneshot::Sender<()>),
-    /// Announces or forces the promotion of this standby.
-    Promote(PromotionStep, oneshot::Sender<Result<(), String>>),
+    /// Takes a step in the promotion of this standby. The reply is its last zxid.
+    Promote(PromotionStep, oneshot::Sender<Result<Zxid, String>>),
     /// Transfers leadership to this voter, or with `None` to the one with the most txns.
     Transfer(Option<ServerId>, oneshot::Sender<Result<ServerId, String>>),
-}
-
-/// A step in the promotion of a standby.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PromotionStep {
-    /// Announces the id of the promotion. A txn with this id in the history of the source promotes the standby.
-    Announce(String),
-    /// Promotes the standby at once, without its source.
-    Force,
 }
 
 /// The settings of the event loop that can change at runtime.
@@ -150,9 +153,10 @@ impl LoopHandle {
         Some(async move { drop(timeout(ANSWER_WAIT, answered).await) })
     }
 
-    /// Announces or forces the promotion of this standby. Returns `None` if the event loop does not reply.
-    pub async fn promote(&self, step: PromotionStep) -> Option<Result<(), String>> {
-        self.request(ANSWER_WAIT, |reply| LoopRequest::Promote(step, reply)).await
+    /// Takes a step in the promotion of this standby, and returns once it is durable. Returns `None` if the event loop does not
+    /// reply.
+    pub async fn promote(&self, step: PromotionStep) -> Option<Result<Zxid, String>> {
+        self.request(PROMOTION_WAIT, |reply| LoopRequest::Promote(step, reply)).await
     }
 
     /// Transfers leadership and returns the new leader, or `None` if the event loop does not reply.

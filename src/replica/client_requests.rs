@@ -65,7 +65,7 @@ impl Replica {
     pub(super) fn may_serve(&self, request: &ConnectRequest) -> bool {
         match self.role {
             ServingRole::Idle => false,
-            ServingRole::Leading(_) | ServingRole::Learning(_) => true,
+            ServingRole::Leading(_) | ServingRole::Learning(_) => !self.is_paused(),
             ServingRole::ReadOnly(_) => {
                 let is_replicated =
                     || self.service.tree.read(|tree| tree.sessions().contains_key(&request.session));
@@ -167,7 +167,9 @@ impl Replica {
         match ask {
             RequestKind::Sync(path) => {
                 self.syncs.push_back(conn);
-                self.zab.sync(session, xid, path.as_deref().unwrap_or_default());
+                if !self.is_paused() {
+                    self.zab.sync(session, xid, path.as_deref().unwrap_or_default());
+                }
             }
             RequestKind::Write { op, request, body, seen } => {
                 // First, so that the leader orders the global session before the write that needs it.

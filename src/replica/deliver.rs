@@ -64,14 +64,10 @@ impl Replica {
             let due = self.due(proposal);
             // Reads that wait for this txn must be answered before the next one is applied.
             let has_reads = self.has_reads_behind(due.origin);
-            let is_last = self.promotion.is_in(&due.txn);
             batch.push(due);
-            if has_reads || is_last || batch.len() == TXNS_PER_HOLD {
+            if has_reads || batch.len() == TXNS_PER_HOLD {
                 self.apply(now, &batch);
                 batch.clear();
-            }
-            if is_last {
-                return self.promote();
             }
         }
         if !batch.is_empty() {
@@ -151,6 +147,7 @@ impl Replica {
         }
         self.complete(*origin, txn, applied);
         self.disconnect_closed_sessions(*origin, applied);
+        self.drop_client_if_moved(*origin, txn);
         if let Some(DigestMismatch { expected, found }) = applied.mismatch {
             error!(zxid = %applied.zxid, expected, found, "tree digest mismatch");
             if self.resync_limiter.is_due(now.mono) {

@@ -76,9 +76,7 @@ impl Replica {
     /// Returns the values that change with nearly every step. Cheap enough to be called after each.
     pub fn summary(&self) -> ReplicaSummary {
         let (zxid, digest) = self.committed_tree(|tree| (tree.zxid(), tree.digest()));
-        // A promoted standby no longer serves clients, although it still has a link to its source.
-        let status = if self.is_promoted() { ServerState::Looking } else { self.zab.status() };
-        ReplicaSummary { status, epochs: self.zab.epochs(), zxid, digest }
+        ReplicaSummary { status: self.zab.status(), epochs: self.zab.epochs(), zxid, digest }
     }
 
     /// Returns the last zxid that is known to be committed.

@@ -64,8 +64,8 @@ pub(super) enum PendingProposal {
     },
     /// A write of this server's client that cannot be decoded.
     Malformed { conn: ConnId, session: SessionId, xid: i32 },
-    /// A write from a learner, or the opening or closing of a session there.
-    Forwarded(ServerId, ForwardedRequest),
+    /// A write from a learner, or the opening or closing of a session there. That learner may be this server before its promotion.
+    Forwarded(ServerId, ForwardedRequest, ReplyTo),
     /// Closes a session without a request of its client.
     CloseSession(SessionId),
     /// Deletes a container or TTL node.
@@ -204,7 +204,9 @@ impl Replica {
                 let (prep, origin) = (PrepRequest::Malformed, ReplyTo::Request(conn));
                 self.propose(now, ProposalRequest { requester, cxid: xid, request: prep, origin });
             }
-            PendingProposal::Forwarded(server, forwarded) => self.propose_forwarded(now, server, forwarded),
+            PendingProposal::Forwarded(server, forwarded, origin) => {
+                self.propose_forwarded(now, server, forwarded, origin)
+            }
             PendingProposal::CloseSession(session) => {
                 let requester = Requester { session, server, identities: &[] };
                 let (prep, origin) = (PrepRequest::CloseSession, ReplyTo::Nobody);
@@ -218,7 +220,13 @@ impl Replica {
         }
     }
 
-    fn propose_forwarded(&mut self, now: Now, server: ServerId, forwarded: ForwardedRequest) {
+    fn propose_forwarded(
+        &mut self,
+        now: Now,
+        server: ServerId,
+        forwarded: ForwardedRequest,
+        origin: ReplyTo,
+    ) {
         let ForwardedRequest { session, cxid, op, body, identities } = forwarded;
         let identities: Vec<Id> =
             identities.into_iter().map(|identity| Id::new(identity.scheme, identity.id)).collect();
@@ -244,7 +252,7 @@ impl Replica {
             }
         };
         let requester = Requester { session, server, identities: &identities };
-        self.propose(now, ProposalRequest { requester, cxid, request: prep, origin: ReplyTo::Nobody });
+        self.propose(now, ProposalRequest { requester, cxid, request: prep, origin });
     }
 
     /// Extends the sessions whose activity a learner has reported.

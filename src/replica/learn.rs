@@ -40,6 +40,10 @@ pub(super) struct Learning {
     revalidating: VecDeque<(SessionId, ConnId)>,
     /// For each session that was presented to this server or its observers, the latest connection that did so.
     presented: BTreeMap<SessionId, PresentedTo>,
+    /// Whether the leader is that of a followed ensemble. The protocol leaves it before the replica has handled its last txns.
+    pub is_standby: bool,
+    /// When this standby was promoted; `None` unless its clients wait for the leader of its own ensemble.
+    pub paused_at: Option<Millis>,
 }
 
 /// The connection to which a client has presented its session.
@@ -57,6 +61,8 @@ struct ForwardedWrite {
     session: SessionId,
     cxid: i32,
     origin: ReplyTo,
+    /// The request, which a standby submits again after its promotion; `None` on other servers.
+    request: Option<Box<ForwardedRequest>>,
 }
 
 impl Learning {
@@ -69,6 +75,8 @@ impl Learning {
             received: VecDeque::new(),
             revalidating: VecDeque::new(),
             presented: BTreeMap::new(),
+            is_standby: false,
+            paused_at: None,
         }
     }
 
@@ -119,6 +127,12 @@ impl Learning {
     /// Returns the number of pending writes.
     pub fn outstanding_count(&self) -> usize {
         self.forwarded.len()
+    }
+
+    /// Returns the pending writes of a standby, oldest first, and the clients whose sessions are being validated.
+    pub fn into_pending(self) -> (Vec<(ForwardedRequest, ReplyTo)>, Vec<ConnId>) {
+        let writes = self.forwarded.into_iter().filter_map(|write| Some((*write.request?, write.origin)));
+        (writes.collect(), self.revalidating.into_iter().map(|(_, conn)| conn).collect())
     }
 }
 
@@ -190,11 +204,14 @@ impl Replica {
         }
     }
 
-    fn forward(&mut self, request: ForwardedRequest, origin: ReplyTo) {
+    pub(super) fn forward(&mut self, request: ForwardedRequest, origin: ReplyTo) {
         let ServingRole::Learning(learning) = &mut self.role else { return };
-        let (session, cxid) = (request.session, request.cxid);
-        learning.forwarded.push_back(ForwardedWrite { session, cxid, origin });
-        self.zab.forward(request);
+        let (session, cxid, is_paused) = (request.session, request.cxid, learning.paused_at.is_some());
+        let kept = learning.is_standby.then(|| Box::new(request.clone()));
+        learning.forwarded.push_back(ForwardedWrite { session, cxid, origin, request: kept });
+        if !is_paused {
+            self.zab.forward(request);
+        }
     }
 }
 

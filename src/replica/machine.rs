@@ -12,13 +12,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
 
 use super::clients::Clients;
 use super::clients_ahead::ClientAhead;
 use super::conn::ServerContext;
 use super::deliver::ResyncLimiter;
-use super::event::{CloseMode, Effect, Event};
+use super::event::{Effect, Event};
 use super::guests::{ClientPolicy, GuestSessions};
 use super::lead::{Leading, PendingProposal};
 use super::learn::{Learning, Validity};
@@ -26,7 +26,6 @@ use super::membership::{EffectiveMembership, MembershipSource, last_overridden_r
 use super::meters::Meters;
 use super::namespace_stats::Namespaces;
 use super::prepare::Rules;
-use super::promotion::Promotion;
 use super::settings::{RecoverError, Settings};
 use super::snapshot_scheduler::SnapshotScheduler;
 use crate::base::{ConnId, DiskSpace, Epoch, LinkId, LogThrottle, Millis, Now, Recovered, ServerId, Zxid};
@@ -74,8 +73,6 @@ pub struct Replica {
     pub(super) received_snapshot: Option<Tree>,
     pub(super) resync_limiter: ResyncLimiter,
     pub(super) disk_space: DiskSpace,
-    /// Whether this standby still follows its source.
-    pub(super) promotion: Promotion,
     /// The voter that leadership is being given to.
     pub(super) transfer_target: Option<ServerId>,
     /// Connections for which events of this step's txns wait.
@@ -110,6 +107,15 @@ pub(super) enum ReplyTo {
     Nobody,
 }
 
+impl ReplyTo {
+    pub(super) fn conn(self) -> Option<ConnId> {
+        match self {
+            ReplyTo::Request(conn) | ReplyTo::Connect(conn) | ReplyTo::LocalEphemeral(conn) => Some(conn),
+            ReplyTo::Nobody => None,
+        }
+    }
+}
+
 impl Replica {
     /// Creates a server from the recovered data of its disk.
     pub fn new(
@@ -122,12 +128,6 @@ impl Replica {
             EffectiveMembership::new(&settings, &recovered)?;
         let overridden = last_overridden_reconfig(source, &settings, &recovered.txns);
         let (mut tree, snapshot_zxid) = tree_of(&mut recovered, source)?;
-        let mut written = Namespaces::default();
-        if settings.shows_membership() && !current.members.is_empty() {
-            let text = current.to_string();
-            tree.set_config(&text, current.version, now.wall_ms);
-            written.on_config(&text);
-        }
         // Even if the clock went back, new sessions must not reuse the ids of old ones.
         let ids = SessionIds::new(settings.zab.id, now.wall_ms.max(time_of_last(&recovered)), seed);
         let rule =
@@ -139,8 +139,16 @@ impl Replica {
             snapshot_zxid,
             txns: recovered.txns,
             incomplete: recovered.incomplete,
+            source: recovered.source,
         };
         let mut zab = Zab::new(now, settings.zab.clone(), current, proposed, zab_recovered, seed);
+        let mut written = Namespaces::default();
+        // On a standby, `/zookeeper/config` shows the membership of the source.
+        if !zab.is_following() && !zab.ensemble().members.is_empty() {
+            let text = zab.ensemble().to_string();
+            tree.set_config(&text, zab.ensemble().version, now.wall_ms);
+            written.on_config(&text);
+        }
         zab.set_retained_bytes(settings.diff_bytes(tree.image_bytes()));
         let service = Arc::new(ServerContext {
             tree: SharedTree::new(tree),
@@ -175,7 +183,6 @@ impl Replica {
             received_snapshot: None,
             resync_limiter: ResyncLimiter::default(),
             disk_space: DiskSpace::Enough,
-            promotion: Promotion::default(),
             transfer_target: None,
             conns_to_notify: BTreeSet::new(),
             effects: Vec::new(),
@@ -205,9 +212,6 @@ impl Replica {
 
     /// Handles one event and returns the effects to perform. Never waits.
     pub fn step(&mut self, now: Now, event: Event) -> impl Iterator<Item = Effect> + '_ {
-        if self.is_promoted() {
-            return self.effects.drain(..);
-        }
         // Before the event touches or expires sessions, so that a pause of this process does not count against them.
         self.locals.on_step(now.mono);
         if let ServingRole::Leading(leading) = &mut self.role {
@@ -238,6 +242,7 @@ impl Replica {
                 self.process_zab_effects(now);
                 self.on_leading_tick(now);
                 self.expire_locals(now);
+                self.expire_pause(now);
                 self.serve_read_only(now);
                 self.admit_waiting_clients(now);
                 // A guest is assigned session ids only when it joins.
@@ -296,9 +301,6 @@ impl Replica {
     }
 
     fn on_zab_event(&mut self, now: Now, event: ZabEvent) {
-        if self.is_promoted() {
-            return;
-        }
         match event {
             ZabEvent::Status(status) => self.on_status(now, status),
             ZabEvent::Ensemble(ensemble) => {
@@ -323,7 +325,7 @@ impl Replica {
                 self.zab.on_snapshot_sent(link, zxid, bytes);
             }
             ZabEvent::Request(server, forwarded) => {
-                self.submit(now, PendingProposal::Forwarded(server, forwarded))
+                self.submit(now, PendingProposal::Forwarded(server, forwarded, ReplyTo::Nobody))
             }
             ZabEvent::SessionsTouched(sessions) => self.on_learner_touched(now, &sessions),
             ZabEvent::RevalidateSession(link, server, session, timeout_ms) => match self.role {
@@ -334,6 +336,7 @@ impl Replica {
             },
             ZabEvent::SessionRevalidated(session, true) => self.on_revalidated(session, Validity::Alive),
             ZabEvent::SessionRevalidated(session, false) => self.on_revalidated(session, Validity::Gone),
+            ZabEvent::Promoted => self.pause(now),
             ZabEvent::SyncCompleted => self.on_synced(now),
             ZabEvent::SessionIdRange(first) => self.ids.assign_range(first),
         }
@@ -400,56 +403,6 @@ impl Replica {
         // After `step`, which has recorded the report.
         if let Some(space) = reported {
             self.on_space_report(now, space);
-        }
-    }
-
-    fn on_status(&mut self, now: Now, status: ServerState) {
-        self.status = status;
-        let is_deciding = matches!(status, ServerState::Leading(_) | ServerState::Standalone);
-        self.service.is_leading.store(is_deciding, Relaxed);
-        self.leaderless_since = status.is_leaderless().then(|| self.leaderless_since.unwrap_or(now.mono));
-        let goes_on = match (&self.role, status) {
-            (ServingRole::Leading(_), ServerState::Leading(_) | ServerState::Standalone) => true,
-            (
-                ServingRole::Learning(learning),
-                ServerState::Following(leader, epoch) | ServerState::Observing(leader, epoch),
-            ) => learning.is_of(leader, epoch),
-            (ServingRole::ReadOnly(_), status) => status.is_leaderless(),
-            (ServingRole::Idle | ServingRole::Leading(_) | ServingRole::Learning(_), _) => false,
-        };
-        if !goes_on {
-            // A leader replies only to committed writes, which every later leader has. So its clients get these replies
-            // before their connections close.
-            let closing = match self.role {
-                ServingRole::Leading(_) => {
-                    self.flush_clients();
-                    CloseMode::Graceful
-                }
-                ServingRole::Idle | ServingRole::Learning(_) | ServingRole::ReadOnly(_) => {
-                    CloseMode::Immediate
-                }
-            };
-            self.stop_serving(closing);
-        }
-        self.effects.push(Effect::Status(self.client_status(status)));
-        // A new leader assumes enough space until it gets a report.
-        if self.disk_space != DiskSpace::Enough {
-            self.zab.report_free_space(self.disk_space);
-        }
-        if goes_on {
-            return;
-        }
-        self.has_served |=
-            !matches!(status, ServerState::Looking | ServerState::Discovering | ServerState::Joining(_));
-        // The tree may have sessions that this server opened before its last start.
-        let ids = &mut self.ids;
-        self.service.tree.read(|tree| ids.skip_past(tree.sessions().keys().copied()));
-        match status {
-            ServerState::Looking | ServerState::Discovering | ServerState::Joining(_) => {}
-            ServerState::Leading(_) | ServerState::Standalone => self.start_leading(now),
-            ServerState::Following(leader, epoch) | ServerState::Observing(leader, epoch) => {
-                self.role = ServingRole::Learning(Learning::new(leader, epoch));
-            }
         }
     }
 }

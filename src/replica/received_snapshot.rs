@@ -27,17 +27,19 @@ impl Replica {
         let mut tree =
             self.received_snapshot.take().expect("a received snapshot is kept until it is installed");
         assert_eq!(tree.zxid(), zxid, "the installed snapshot is the received one");
-        // As in ZooKeeper, `/zookeeper/config` shows this server's membership, whatever the snapshot has.
-        if self.settings.shows_membership() {
+        // As in ZooKeeper, `/zookeeper/config` shows this server's membership, whatever the snapshot has. On a standby it
+        // shows that of the source.
+        if !self.zab.is_following() {
             let ensemble = self.zab.ensemble();
             let text = ensemble.to_string();
             tree.set_config(&text, ensemble.version, now.wall_ms);
             self.written.on_config(&text);
         }
         let (body, digest) = (body.unwrap_or_else(|| tree.image().to_body()), tree.digest());
+        // The snapshot does not show which of the pending writes it includes.
+        self.abandon_pause();
         self.service.tree.write(|current| *current = tree);
         self.snapshots.on_replaced();
-        self.promote_if_in_tree();
         self.zab.on_installed(now, body, digest);
     }
 }

@@ -14,7 +14,7 @@ use super::snapshot_scheduler::SnapshotPolicy;
 use crate::base::ensemble_config::EnsembleConfigError;
 use crate::base::{EnsembleConfig, Millis, Zxid};
 use crate::session::{SessionMode, TimeoutLimits};
-use crate::zab::{self, Standing};
+use crate::zab;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Settings {
@@ -74,12 +74,6 @@ impl Settings {
             ttl_nodes: self.ttl_nodes,
             quotas: self.quotas,
         }
-    }
-
-    /// Whether `/zookeeper/config` shows the membership of this server. On a standby it shows that of the source, as the source
-    /// has written it.
-    pub(super) fn shows_membership(&self) -> bool {
-        self.zab.standing != Standing::Standby
     }
 
     /// Returns how many bytes of txns are retained for learners that lag, given the size of a snapshot.

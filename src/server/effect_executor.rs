@@ -22,15 +22,17 @@ use super::clock;
 use super::exit::SNAPSHOT_FAILED;
 use super::identity::DiskIdentity;
 use super::listeners::Listeners;
+use super::peer_transports::PeerTransports;
 use super::replication_timer::LoggedTxns;
 use super::write_scheduler::WriteScheduler;
-use crate::base::{EnsembleConfig, LinkId, LogPosition, LogThrottle, Millis, ServerId, Write, WriteSeq};
-use crate::config::Config;
+use crate::base::{
+    EnsembleConfig, LinkId, LogPosition, LogThrottle, Millis, ServerId, SourceRecord, Write, WriteSeq,
+};
+use crate::config::{Config, ServerMode};
 use crate::net::admin::health::Health;
 use crate::net::client::audit::log_deleted_ephemerals;
 use crate::net::client::port::{ClientPort, Delivery};
-use crate::net::election::ElectionTransport;
-use crate::net::quorum::{Outbox, QuorumTransport};
+use crate::net::quorum::Outbox;
 use crate::net::stats::ServerStats;
 use crate::net::status_report::SavedSnapshot;
 use crate::replica::event::{Effect, Event};
@@ -48,22 +50,6 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 const LOG_PART_BYTES: usize = 1 << 20;
 /// Minimum interval of log lines about exceeded quotas, as in Apache ZooKeeper. Suppressed lines are counted.
 const QUOTA_LOG_INTERVAL: Millis = Millis(100);
-
-/// The transports between servers.
-#[derive(Clone)]
-pub struct PeerTransports {
-    pub quorum: Arc<QuorumTransport>,
-    pub election: Arc<ElectionTransport>,
-}
-
-impl PeerTransports {
-    /// Sets the peers: the members of the current and of the proposed membership, since a server of the proposed one may already
-    /// lead.
-    pub fn set_members(&self, memberships: Vec<EnsembleConfig>) {
-        self.quorum.set_members(memberships.clone());
-        self.election.set_members(memberships);
-    }
-}
 
 /// The parts that perform effects, besides the disk.
 pub struct ExecutorParts {
@@ -122,9 +108,11 @@ pub struct EffectExecutor {
     pub snapshots_kept: u32,
     /// Whether clients are served while this server leads.
     leader_serves: bool,
+    /// The membership in the configuration, which has the addresses of this server.
+    configured: EnsembleConfig,
     /// Whether this is a guest or a standby. They connect to one member after the other, so they log their attempts to join
     /// only at `debug`.
-    is_outsider: bool,
+    pub is_outsider: bool,
     /// When this server stopped serving; `None` while it serves.
     not_serving_since: Option<Millis>,
     /// Whether read-only clients are served until there is a leader.
@@ -163,7 +151,11 @@ impl EffectExecutor {
             identity,
             snapshots_kept: config.storage.snapshots_kept,
             leader_serves: config.connections.leader_serves,
-            is_outsider: config.guest.is_some() || config.is_standby(),
+            configured: match &config.mode {
+                ServerMode::Standalone => EnsembleConfig::default(),
+                ServerMode::Ensemble(mode) => mode.members.clone(),
+            },
+            is_outsider: config.guest.is_some(),
             not_serving_since: Some(now),
             is_read_only: false,
             limits_passed: LogThrottle::new(QUOTA_LOG_INTERVAL),
@@ -231,8 +223,11 @@ impl EffectExecutor {
             }
             self.batch.proposals += 1;
         }
-        if let (Some(memberships), Some(peers)) = (memberships(&write), &self.peers) {
+        if let (Some(memberships), Some(peers)) = (memberships(&write, &self.configured), &self.peers) {
             peers.set_members(memberships);
+        }
+        if let Write::Source(record) = &write {
+            self.is_outsider = matches!(record, SourceRecord::Following { .. });
         }
         self.written = seq;
         self.logged.on_write(&write);
@@ -438,11 +433,24 @@ impl io::Write for PacedWriter<'_> {
     }
 }
 
-/// Returns the memberships that a write stores, with the current one first, or `None` if it stores none.
-fn memberships(write: &Write) -> Option<Vec<EnsembleConfig>> {
-    let Write::Ensemble { current, proposed } = write else { return None };
-    let texts = [Some(current), proposed.as_ref()].into_iter().flatten();
-    Some(texts.filter_map(|text| EnsembleConfig::parse(text).ok()).collect())
+/// Returns the memberships whose servers are peers after a write, with the current one first, or `None` if they do not change.
+fn memberships(write: &Write, configured: &EnsembleConfig) -> Option<Vec<EnsembleConfig>> {
+    match write {
+        Write::Ensemble { current, proposed } => {
+            let texts = [Some(current), proposed.as_ref()].into_iter().flatten();
+            Some(texts.filter_map(|text| EnsembleConfig::parse(text).ok()).collect())
+        }
+        Write::Source(SourceRecord::Joined { current, proposed }) => Some(
+            [Some(current), proposed.as_ref(), Some(configured)].into_iter().flatten().cloned().collect(),
+        ),
+        Write::Source(SourceRecord::Following { .. }) => Some(vec![configured.clone()]),
+        Write::Source(SourceRecord::Left(_))
+        | Write::Append { .. }
+        | Write::Epochs(_)
+        | Write::Truncate(_)
+        | Write::Replace { .. }
+        | Write::Incomplete(_) => None,
+    }
 }
 
 #[cfg(test)]
@@ -455,9 +463,10 @@ mod tests {
         let (one, two) = ("server.1=one:2888:3888:participant", "server.2=two:2888:3888:participant");
         let current = format!("{one}\nversion=1");
         let proposed = Some(format!("{one}\n{two}\nversion=2"));
-        let found = memberships(&Write::Ensemble { current, proposed }).expect("memberships");
+        let found = memberships(&Write::Ensemble { current, proposed }, &EnsembleConfig::default())
+            .expect("memberships");
         let ids = |ensemble: &EnsembleConfig| ensemble.members.keys().map(|id| id.0).collect::<Vec<_>>();
         assert_eq!(found.iter().map(ids).collect::<Vec<_>>(), [vec![1], vec![1, 2]], "the current one first");
-        assert_eq!(memberships(&Write::Epochs(Epochs::default())), None);
+        assert_eq!(memberships(&Write::Epochs(Epochs::default()), &found[0]), None);
     }
 }

@@ -9,12 +9,12 @@
 //!
 //! See also: performing effects (`effect_executor`).
 
+use std::collections::VecDeque;
 use std::future::ready;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
@@ -24,13 +24,12 @@ use tracing::{info, warn};
 use super::effect_executor::EffectExecutor;
 use super::identity::DiskIdentity;
 use super::stage_timer::StageTimer;
-use super::standby::StandbyRecord;
 use super::{clock, status_report};
 use crate::base::{DiskSpace, Millis, ServerId, WriteSeq, Zxid};
 use crate::net::stats::ServerStats;
-use crate::net::status_report::{LoopRequest, PromotionStep, SettingsUpdate};
+use crate::net::status_report::{LoopRequest, SettingsUpdate, SourceFindings};
 use crate::replica::Replica;
-use crate::replica::event::Event;
+use crate::replica::event::{Effect, Event};
 use crate::zab::Input;
 use crate::zab::effects::ServerState;
 
@@ -55,14 +54,15 @@ pub struct EventLoop {
     pub disk_space: watch::Receiver<DiskSpace>,
     /// Requests of the admin port and of four-letter words.
     pub requests: mpsc::Receiver<LoopRequest>,
-    pub restoring: Option<PendingRestore>,
+    /// Replies to the admin port that wait for the disk, oldest first.
+    pub pending_replies: VecDeque<PendingReply>,
     /// Interval of the purge of old files; `None` if it is switched off.
     pub purge_interval: Option<Millis>,
     /// When the next purge is due.
     pub next_purge: Option<Millis>,
     pub stats: Arc<ServerStats>,
-    /// `None` if this server is no standby.
-    pub standby: Option<StandbyRecord>,
+    /// The last check of a followed ensemble.
+    pub source: watch::Receiver<SourceFindings>,
     /// Cancelled when the server should stop.
     pub stop: CancellationToken,
 }
@@ -71,15 +71,13 @@ pub struct EventLoop {
 pub struct EndedLoop {
     pub executor: EffectExecutor,
     pub inbox: mpsc::Receiver<Event>,
-    /// The record of a promoted standby; `None` for other servers.
-    pub promoted: Option<StandbyRecord>,
 }
 
-/// A restored snapshot that is not durable yet.
-pub struct PendingRestore {
+/// The reply to a restore, or to a step of a promotion, that is not durable yet.
+pub struct PendingReply {
     /// The write that makes it durable.
     written: WriteSeq,
-    /// The zxid of the restored tree.
+    /// The zxid of the tree after it.
     zxid: Zxid,
     reply: oneshot::Sender<Result<Zxid, String>>,
 }
@@ -110,7 +108,7 @@ impl EventLoop {
                 self.purge_if_due();
             }
             if deadline.is_some_and(|deadline| clock::mono() >= deadline || self.is_drained()) {
-                return self.end();
+                return EndedLoop { executor: self.executor, inbox: self.inbox };
             }
             if self.executor.writes.should_wait() {
                 yield_now().await;
@@ -147,7 +145,7 @@ impl EventLoop {
             if !batch.is_empty() {
                 let waited = self.step_all(batch.drain(..));
                 if let Some(durable) = synced {
-                    self.end_restore(durable); // after the step, so that the replica already serves the restored tree
+                    self.send_replies(durable); // after the step, so that the replica already serves a restored tree
                 }
                 stages.on_batch_done(started, waited, self.executor.written);
                 stages.on_committed(self.executor.status.0, self.executor.logged, self.replica.committed());
@@ -160,18 +158,10 @@ impl EventLoop {
         }
     }
 
-    fn end(self) -> EndedLoop {
-        let promoted = self.standby.filter(|_| self.replica.is_promoted());
-        EndedLoop { executor: self.executor, inbox: self.inbox, promoted }
-    }
-
-    /// Passes the time to the replica. Stops a promoted standby. Records on disk if peers have data that this empty disk lacks.
+    /// Passes the time to the replica. Records on disk if peers have data that this empty disk lacks.
     fn tick(&mut self) {
         self.executor.health.on_loop_tick();
         self.step(Event::Tick);
-        if self.replica.is_promoted() {
-            self.stop.cancel();
-        }
         if self.replica.is_bootstrap_vote_revoked() {
             self.executor.identity.iter_mut().for_each(DiskIdentity::mark_data_missing);
         }
@@ -182,13 +172,19 @@ impl EventLoop {
             LoopRequest::Status(reply) => {
                 let age = clock::mono().since(self.executor.status.1);
                 let peers = self.executor.peers.as_ref();
-                drop(reply.send(status_report::collect(self.id, &self.replica, age, peers))); // the requester may have timed out
+                let source = self.source.borrow().clone();
+                drop(reply.send(status_report::collect(self.id, &self.replica, age, peers, source))); // the requester may have timed out
             }
             LoopRequest::Snapshot(reply) => match self.replica.snapshot_now() {
                 Some(image) => self.executor.take_snapshot(image, Some(reply)),
                 None => drop(reply.send(Err("another snapshot is being written".to_owned()))),
             },
-            LoopRequest::Restore(last, body, reply) => self.restore(last, body, reply),
+            LoopRequest::Restore(last, body, reply) => {
+                let restored = self.replica.restore(clock::now(), last, body).inspect(|_| {
+                    info!(zxid = %self.replica.summary().zxid, "snapshot restored; clients disconnected until it is durable");
+                });
+                self.reply_when_durable(restored, reply);
+            }
             LoopRequest::UpdateSettings(change, reply) => {
                 self.update_settings(change);
                 let _ = reply.send(()); // the requester may have timed out
@@ -198,24 +194,11 @@ impl EventLoop {
                 self.executor.transfers.push(reply);
                 self.step(Event::TransferLeadership(to));
             }
-            LoopRequest::Promote(step, reply) => drop(reply.send(self.promote(step))),
-        }
-    }
-
-    /// Announces the promotion of this standby, or promotes it. The record is written here, since no txn may come between it and
-    /// the replica.
-    fn promote(&mut self, step: PromotionStep) -> Result<(), String> {
-        let Some(standby) = &self.standby else {
-            return Err("this server follows no other ensemble".to_owned());
-        };
-        match step {
-            PromotionStep::Announce(id) => {
-                standby.announce(&id).map_err(|failure| failure.to_string())?;
-                self.replica.announce_promotion(id);
+            LoopRequest::Promote(step, reply) => {
+                let taken = self.replica.promote(clock::now(), step);
+                self.reply_when_durable(taken, reply);
             }
-            PromotionStep::Force => self.replica.promote(),
         }
-        Ok(())
     }
 
     /// Handles all queued events after a pause of the event loop, before the tick that expires sessions. Otherwise a session
@@ -242,24 +225,31 @@ impl EventLoop {
         self.executor.flush()
     }
 
-    /// Restores a snapshot. The reply is sent once it is durable.
-    fn restore(&mut self, last: Zxid, body: Bytes, reply: oneshot::Sender<Result<Zxid, String>>) {
-        match self.replica.restore(clock::now(), last, body) {
+    /// Performs the effects of a request of the admin port, and replies once their writes are durable.
+    fn reply_when_durable(
+        &mut self,
+        outcome: Result<Vec<Effect>, impl ToString>,
+        reply: oneshot::Sender<Result<Zxid, String>>,
+    ) {
+        match outcome {
             Ok(effects) => {
                 effects.into_iter().for_each(|effect| self.executor.perform(effect));
                 self.executor.flush();
-                let zxid = self.replica.summary().zxid;
-                info!(%zxid, "snapshot restored; clients disconnected until it is durable");
-                self.restoring = Some(PendingRestore { written: self.executor.written, zxid, reply });
+                let (written, zxid) = (self.executor.written, self.replica.summary().zxid);
+                self.pending_replies.push_back(PendingReply { written, zxid, reply });
+                let durable = *self.durable.borrow();
+                // A request without a write of its own gets no further report of the disk.
+                if written <= durable && !self.durable.has_changed().unwrap_or(false) {
+                    self.send_replies(durable);
+                }
             }
             Err(error) => drop(reply.send(Err(error.to_string()))), // the requester may have timed out
         }
     }
 
-    /// Sends the reply of a restore whose snapshot is durable.
-    fn end_restore(&mut self, durable: WriteSeq) {
-        if let Some(restoring) = self.restoring.take_if(|restoring| restoring.written <= durable) {
-            drop(restoring.reply.send(Ok(restoring.zxid))); // the requester may have timed out
+    fn send_replies(&mut self, durable: WriteSeq) {
+        while let Some(pending) = self.pending_replies.pop_front_if(|pending| pending.written <= durable) {
+            drop(pending.reply.send(Ok(pending.zxid))); // the requester may have timed out
         }
     }
 
@@ -297,11 +287,7 @@ impl EventLoop {
 
     /// Stops reading requests of clients. A leader transfers its leadership, so that the ensemble needs no election.
     fn on_stop(&mut self) {
-        if self.replica.is_promoted() {
-            info!("promoted: restarting as a member of another ensemble than the followed one");
-        } else {
-            info!("stop requested");
-        }
+        info!("stop requested");
         self.executor.ports.close_clients();
         self.executor.clients.stop_reading();
         let voters = self.replica.inspect().ensemble.voters().count();

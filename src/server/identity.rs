@@ -17,11 +17,11 @@ use std::path::{Path, PathBuf};
 use super::clock;
 use super::exit::{Failure, WRITE_FAILED, if_exists, in_file};
 use super::log_volume::{self, LogVolume};
-use crate::base::ServerId;
+use crate::base::{ServerId, SourceRecord};
 use crate::config::{Config, IdentityFiles};
 use crate::net::admin::DiskInfo;
 use crate::storage::disk::{FileSystem, replace_file};
-use crate::storage::{Layout, membership_files};
+use crate::storage::{Layout, membership_files, source_record};
 
 /// The file with a disk's identity, in `dataDir`, and also in `dataLogDir` if that is another directory.
 pub(super) const FILE: &str = "quorate-identity";
@@ -133,6 +133,26 @@ pub fn establish(config: &Config, layout: &Layout) -> Result<Option<DiskIdentity
         ignore_initialize(config)?;
     }
     Ok(Some(identity))
+}
+
+/// Refuses to follow another ensemble with a disk whose data is not from one, since following would replace it.
+pub fn check_standby(config: &Config, layout: &Layout) -> Result<(), Failure> {
+    if config.source.is_none() {
+        return Ok(());
+    }
+    let dir = config.data_dir.display();
+    match source_record(&FileSystem, layout)? {
+        None if content(&config.data_dir)?.max(content(&config.data_log_dir)?) == DataContent::Data => {
+            return Err(Failure::WrongEnsemble(format!(
+                "{dir} has data, which following another ensemble would replace: name an empty dataDir"
+            )));
+        }
+        Some(SourceRecord::Left(_)) => tracing::info!(
+            "not following the ensemble in quorate.follow: this server is promoted. To follow one again, name an empty dataDir instead of {dir}"
+        ),
+        None | Some(SourceRecord::Following { .. } | SourceRecord::Joined { .. }) => {}
+    }
+    Ok(())
 }
 
 /// Removes ZooKeeper's file `initialize`, which lets an empty disk vote. On a disk with an identity only the token does.

@@ -24,8 +24,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
-use super::effect_executor::PeerTransports;
 use super::exit::{Failure, PortKind};
+use super::peer_transports::PeerTransports;
 use crate::base::{Address, EnsembleConfig, MemberRole};
 use crate::config::{Config, ConfigError, ListenAddress, MemberSettings, ServerMode};
 use crate::net::client::accept::ClientListener;
@@ -465,7 +465,8 @@ fn listen_addresses(mode: &MemberSettings, addresses: Vec<Address>) -> Vec<Addre
 pub fn check_named(config: &Config, ensemble: &EnsembleConfig) -> Result<(), Failure> {
     let ServerMode::Ensemble(mode) = &config.mode else { return Ok(()) };
     let is_named = [ensemble, &mode.members].iter().any(|ensemble| ensemble.members.contains_key(&mode.id));
-    if is_named || config.guest.is_some() || config.is_standby() {
+    // A standby without members will be standalone.
+    if is_named || config.guest.is_some() || mode.members.members.is_empty() {
         return Ok(());
     }
     let location = config.data_dir.join("myid").display().to_string();

@@ -16,14 +16,14 @@ use bytes::Bytes;
 use super::ServerArgs;
 use super::credentials::Credentials;
 use super::exit::{Failure, if_exists, in_file};
-use super::{clock, standby, stateful_set};
+use super::{clock, stateful_set};
 use crate::base::{LogThrottle, Millis, ServerId, Zxid, properties};
 use crate::config::{
     AdminSettings, AuthSettings, Config, ConfigError, HostInputs, RawConfig, ServerMode, check,
 };
 use crate::net::admin::commands::Commands;
 use crate::net::admin::commands::authorization::CommandLimits;
-use crate::net::admin::commands::promotion::future_ensemble;
+use crate::net::admin::commands::promotion::standby_settings;
 use crate::net::admin::{AdminScope, AdminToken, HttpTimeouts};
 use crate::storage::copy::uncompressed;
 use crate::storage::inspect::read_snapshot_bytes;
@@ -64,7 +64,7 @@ impl LoadedConfig {
             written: self.raw.without_secrets(),
             limits: admin.map_or_else(CommandLimits::default, limits),
             read_snapshot,
-            future_ensemble: future_ensemble(&self.config),
+            standby_settings: standby_settings(&self.config),
         }
     }
 
@@ -123,20 +123,7 @@ pub fn load(args: &ServerArgs) -> Result<LoadedConfig, Failure> {
     if args.config.is_none() {
         notes = set_defaults(&mut raw)?;
     }
-    let load = |raw: &RawConfig, notes| {
-        let loaded = load_beside(raw, notes);
-        loaded.map_err(|failure| failure.with_setting(raw, ServerId(0))) // only errors about ports need the id
-    };
-    let mut loaded = load(&raw, notes)?;
-    if standby::has_left(&loaded.config)? {
-        raw.set("quorate.follow=")?;
-        loaded = load(&raw, loaded.notes)?;
-        let dir = loaded.config.data_dir.display();
-        loaded.notes.push(format!(
-            "quorate.follow has no effect: this server has left that ensemble. To follow one again, name an empty dataDir instead of {dir}"
-        ));
-    }
-    Ok(loaded)
+    load_beside(&raw, notes).map_err(|failure| failure.with_setting(&raw, ServerId(0))) // only errors about ports need the id
 }
 
 /// Reads the files that settings name, and checks the configuration.

@@ -30,9 +30,7 @@ pub fn of_replica(
 ) -> Settings {
     let config = &loaded.config;
     let (changes, runtime) = (&config.changes, runtime_config::of_replica(config));
-    // The membership of its source is not that of a standby.
-    let is_changeable = changes.reconfig_enabled && !config.is_standby();
-    let reconfig = if is_changeable { Reconfig::Enabled } else { Reconfig::Disabled };
+    let reconfig = if changes.reconfig_enabled { Reconfig::Enabled } else { Reconfig::Disabled };
     let (zab, ensemble, size_factor) = match &config.mode {
         ServerMode::Standalone => {
             (zab::Settings::standalone(config.tick, reconfig), EnsembleConfig::default(), Ratio(0))
@@ -47,15 +45,13 @@ pub fn of_replica(
                 reconfig,
                 standalone_enabled: mode.standalone_enabled,
                 observer: mode.observer,
-                standing: standing(config),
+                standing: if config.guest.is_some() { Standing::Guest } else { Standing::Member },
+                source: config.source.clone(),
                 commit_log_count: mode.commit_log_count as usize,
                 observer_bytes_max: config.observer_master().map(|master| master.bytes_max as usize),
                 pinned_bytes_max: zab::PINNED_BYTES_MAX,
                 epoch_txns_max: Zxid::LAST_COUNTER,
-                // The source of a standby has another identity, and would refuse it.
-                ensemble_id: identity
-                    .filter(|_| !config.is_standby())
-                    .map(|identity| identity.ensemble_id.clone()),
+                ensemble_id: identity.map(|identity| identity.ensemble_id.clone()),
             };
             (zab, mode.members.clone(), mode.snapshot_size_factor)
         }
@@ -89,14 +85,6 @@ pub fn of_replica(
         },
         txn_bytes_max: config.storage.txn_bytes_max,
         diff_per_mille: u64::from(size_factor.0 / 1_000),
-    }
-}
-
-fn standing(config: &Config) -> Standing {
-    match config.guest {
-        Some(_) => Standing::Guest,
-        None if config.is_standby() => Standing::Standby,
-        None => Standing::Member,
     }
 }
 

@@ -9,6 +9,7 @@
 //!
 //! See also: the event loop (`event_loop`).
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -23,22 +24,21 @@ use tracing::{error, info, warn};
 use super::crash_loop_guard::CrashLoopGuard;
 use super::credential_watcher::CredentialWatcher;
 use super::credentials::Authenticator;
-use super::effect_executor::{EffectExecutor, ExecutorParts, PeerTransports};
+use super::effect_executor::{EffectExecutor, ExecutorParts};
 use super::event_loop::{EndedLoop, EventLoop};
-use super::exit::{Failure, PortKind, WRITE_FAILED, re_exec};
+use super::exit::{Failure, PortKind, WRITE_FAILED};
 use super::identity::{self, DiskIdentity};
 use super::limits::clients_max;
 use super::listeners::{self, BoundPorts, Listeners};
 use super::load::{LoadedConfig, load};
 use super::loaded_data::{LoadedData, load_stats, open};
 use super::membership::{self, layout_of};
+use super::peer_transports::PeerTransports;
 use super::reload::Reload;
-use super::standby::StandbyRecord;
-use super::{
-    ServerArgs, clock, credentials, guest, initial_restore, logs, memory, settings, signals, standby,
-};
-use crate::base::{DiskSpace, EnsembleConfig, Millis, Recovered, WriteSeq};
-use crate::config::{EmptyDiskVote, ListenAddress, MemberSettings, ServerMode};
+use super::source_monitor::SourceMonitor;
+use super::{ServerArgs, clock, credentials, guest, initial_restore, logs, memory, settings, signals};
+use crate::base::{DiskSpace, EnsembleConfig, Millis, Recovered, SourceRecord, WriteSeq};
+use crate::config::{EmptyDiskVote, ListenAddress, ServerMode};
 use crate::net::admin::health::Health;
 use crate::net::admin::runtime_config::RuntimeConfig;
 use crate::net::admin::{self, AdminContext, DiskInfo, HttpPort};
@@ -47,18 +47,14 @@ use crate::net::client::ensemble_proxy::EnsembleProxy;
 use crate::net::client::four_letter::config::FourLetterConfig;
 use crate::net::client::port::{self, ClientPort};
 use crate::net::client::token_bucket::SessionRequest;
-use crate::net::election::{ElectionSettings, ElectionTransport};
-use crate::net::peer_monitor::PeerMonitor;
-use crate::net::quorum::{Dialing, QuorumSettings, QuorumTransport, SendQueueLimits};
 use crate::net::stats::ServerStats;
-use crate::net::status_report::{LoopHandle, QUESTIONS_MAX};
+use crate::net::status_report::{LoopHandle, QUESTIONS_MAX, SourceFindings};
 use crate::net::tls::ServerTls;
 use crate::net::workers;
 use crate::replica::event::Event;
 use crate::replica::{Replica, Settings};
 use crate::storage::{DiskReport, DiskWriter, Layout, Store};
 use crate::tree::Tree;
-use crate::zab::codec::Limits;
 
 /// Capacity of the event loop's inbox. When it is full, connections and links wait, which gives backpressure.
 const INBOX_MAX: usize = 4096;
@@ -157,16 +153,11 @@ impl Startup {
         health.on_started(Arc::clone(&event_loop.executor.clients));
         // A task like those of the connections: on a separate thread every batch would cost two more wake-ups.
         let ended = self.tasks.spawn(event_loop.run()).await.expect(TASK_ENDS);
-        let EndedLoop { executor, inbox, promoted } = ended;
+        let EndedLoop { executor, inbox } = ended;
         if executor.clients.is_audited() {
             audit::log_server_event("serverStop", AuditResult::Invoked);
         }
-        self.finish(executor, inbox).await?;
-        if let Some(record) = promoted {
-            record.leave(&self.layout())?;
-            re_exec();
-        }
-        Ok(())
+        self.finish(executor, inbox).await
     }
 
     /// Prepares the event loop. Returns `None` if a guest should stop before it has found its ensemble.
@@ -182,8 +173,7 @@ impl Startup {
         let ports = BoundPorts::bind(&self.loaded.config, &ensemble).await?;
         let identity = identity::establish(&self.loaded.config, &self.layout())?;
         let identity = initial_restore::restore(&self.loaded.config, &self.layout(), identity).await?;
-        let layout = self.layout();
-        standby::record(&mut self.loaded.config, &layout)?;
+        identity::check_standby(&self.loaded.config, &self.layout())?;
         if let Some(identity) = &identity {
             disk.get_or_init(|| identity.as_disk_info());
         }
@@ -235,11 +225,11 @@ impl Startup {
         listeners::check_named(config, &ensemble)?;
         let proposed =
             recovered.ensemble_proposed.as_deref().and_then(|text| EnsembleConfig::parse(text).ok());
-        let mut replica = replica(settings, recovered, identity.as_ref(), empty_disk_vote)?;
-        let standby = StandbyRecord::of(config);
-        if let Some(standby) = &standby {
-            standby.repeat_promotion(&mut replica)?;
-        }
+        let joined = match recovered.source.clone() {
+            Some(SourceRecord::Joined { current, proposed }) => [Some(current), proposed],
+            None | Some(SourceRecord::Following { .. } | SourceRecord::Left(_)) => [None, None],
+        };
+        let replica = replica(settings.clone(), recovered, identity.as_ref(), empty_disk_vote)?;
         let (inbox, events) = mpsc::channel(INBOX_MAX);
         let (requests, pending_requests) = mpsc::channel(QUESTIONS_MAX);
         let snapshots = store.snapshots();
@@ -252,15 +242,19 @@ impl Startup {
         let peers = match &config.mode {
             ServerMode::Standalone => None,
             ServerMode::Ensemble(mode) => {
-                let memberships = [Some(ensemble.clone()), proposed, Some(mode.members.clone())];
-                Some(self.start_peers(mode, memberships.into_iter().flatten().collect(), &inbox))
+                let own = [Some(ensemble.clone()), proposed, Some(mode.members.clone())];
+                let memberships = joined.into_iter().chain(own).flatten().collect();
+                let (tls, stop) = (&self.tls, &self.shutdown);
+                Some(PeerTransports::start((config, mode), memberships, tls, &inbox, (&self.tasks, stop)))
             }
         };
         let mut ports = Listeners::new(config, &clients, peers.clone(), &self.tasks, &self.shutdown);
         ports.open(&ensemble, bound).await?;
+        let source = self.monitor_source(settings, &clients);
         let (health, tasks, loop_stats) = (Arc::clone(health), self.tasks.clone(), Arc::clone(&stats));
         let parts = ExecutorParts { clients, peers, ports, health, stats, inbox, tasks };
-        let executor = EffectExecutor::new(writer, snapshots, parts, identity, config);
+        let mut executor = EffectExecutor::new(writer, snapshots, parts, identity, config);
+        executor.is_outsider |= replica.inspect().zab.standby.is_some();
         Ok(EventLoop {
             id: config.id(),
             replica,
@@ -269,13 +263,29 @@ impl Startup {
             durable,
             disk_space,
             requests: pending_requests,
-            restoring: None,
+            pending_replies: VecDeque::new(),
             purge_interval: config.storage.purge_interval,
             next_purge: None,
             stats: loop_stats,
-            standby,
+            source,
             stop: self.stop.clone(),
         })
+    }
+
+    /// Starts the checks of a followed ensemble, if the configuration names one.
+    fn monitor_source(
+        &self,
+        settings: Settings,
+        clients: &Arc<ClientPort>,
+    ) -> watch::Receiver<SourceFindings> {
+        let (findings, receiver) = watch::channel(SourceFindings::default());
+        let config = &self.loaded.config;
+        if !config.source_clients.is_empty() {
+            let monitor =
+                SourceMonitor { config: config.clone(), settings, clients: Arc::clone(clients), findings };
+            self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor.run()));
+        }
+        receiver
     }
 
     /// Creates the client port, which does not listen yet.
@@ -372,53 +382,6 @@ impl Startup {
             open(PortKind::SecureMetrics, HttpPort::SecureMetrics, listen).await?;
         }
         Ok(())
-    }
-
-    /// Starts the transports between servers. They know the members of every membership that may be effective.
-    fn start_peers(
-        &self,
-        mode: &MemberSettings,
-        memberships: Vec<EnsembleConfig>,
-        inbox: &mpsc::Sender<Event>,
-    ) -> PeerTransports {
-        let config = &self.loaded.config;
-        let ticks = |count: u32| config.tick.as_duration().saturating_mul(count);
-        let buffer_bytes_max = config.storage.txn_bytes_max as usize;
-        let presence = Arc::new(PeerMonitor::new(clock::mono));
-        let quorum = QuorumTransport::new(
-            QuorumSettings {
-                init_silence: ticks(mode.init_limit_ticks),
-                sync_silence: ticks(mode.sync_limit_ticks.saturating_add(1)),
-                connect_limit: ticks(mode.connect_limit_ticks),
-                tick: config.tick.as_duration(),
-                limits: Limits { buffer_bytes_max, ..Limits::default() },
-                waiting: SendQueueLimits::default(),
-                dialing: if config.is_standby() { Dialing::Search } else { Dialing::Leader },
-                observer_master: config.observer_master(),
-                tls: Arc::clone(if config.security.source.is_some() {
-                    &self.tls.source
-                } else {
-                    &self.tls.members
-                }),
-                presence: Arc::clone(&presence),
-                tasks: self.tasks.clone(),
-            },
-            inbox.clone(),
-            self.shutdown.clone(),
-        );
-        let settings = ElectionSettings {
-            id: mode.id,
-            is_outsider: config.guest.is_some() || config.is_standby(),
-            connect_timeout: mode.election.connect_timeout.as_duration(),
-            handshake_timeout: mode.election.handshake_timeout.as_duration(),
-            tls: Arc::clone(&self.tls.members),
-            presence,
-            tasks: self.tasks.clone(),
-        };
-        let election = ElectionTransport::start(settings, inbox.clone(), self.shutdown.clone());
-        let peers = PeerTransports { quorum: Arc::new(quorum), election: Arc::new(election) };
-        peers.set_members(memberships);
-        peers
     }
 }
 

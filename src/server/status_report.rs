@@ -7,9 +7,9 @@
 //!
 //! See also: formatting the report (`net`).
 
-use super::effect_executor::PeerTransports;
+use super::peer_transports::PeerTransports;
 use crate::base::{Millis, ServerId};
-use crate::net::status_report::StatusReport;
+use crate::net::status_report::{SourceFindings, StatusReport};
 use crate::replica::Replica;
 use crate::zab::LearnerProgress;
 
@@ -19,6 +19,7 @@ pub fn collect(
     replica: &Replica,
     status_age: Millis,
     between: Option<&PeerTransports>,
+    source: SourceFindings,
 ) -> StatusReport {
     let replica_status = replica.inspect();
     let (digests, quotas) = replica.service().tree.read(|tree| (tree.digests().collect(), tree.quotas()));
@@ -33,5 +34,6 @@ pub fn collect(
         peers: between.map(|between| between.election.presence().peers()).unwrap_or_default(),
         links: replica_status.zab.peers.iter().filter_map(link).collect(),
         replica: replica_status,
+        source,
     }
 }

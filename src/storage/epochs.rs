@@ -13,13 +13,10 @@ use std::path::{Path, PathBuf};
 
 use super::disk::{Disk, read_file, replace_file};
 use super::error::Error;
-use super::layout::{Layout, create_dirs};
 use crate::base::{Epoch, Epochs, Zxid};
 
 const ACCEPTED: &str = "acceptedEpoch";
 const CURRENT: &str = "currentEpoch";
-/// Distance between the epochs of an ensemble and those of one that has followed it: more elections than ever happen.
-const EPOCHS_APART: u32 = 1 << 16;
 
 /// Reads both files, and repairs them after an interrupted start or a partial restore. `last` is the end of a history
 /// without gaps, which therefore contains the complete initial history of its epoch. An invalid file counts as missing:
@@ -69,22 +66,6 @@ pub(super) fn store(disk: &dyn Disk, dir: &Path, previous: Epochs, new: Epochs) 
     write(disk, dir, CURRENT, Some(previous.current), new.current)
 }
 
-/// Raises the accepted epoch of a stopped server that has followed another ensemble, and returns it. That ensemble counts on from
-/// the old epoch. Every server of the new one ends at the same distance, so that its first epoch is above all of them.
-pub fn leave_epochs(disk: &dyn Disk, layout: &Layout) -> Result<Epoch, Error> {
-    let dir = layout.snapshots();
-    create_dirs(disk, &dir)?;
-    let (current, accepted) = stored(disk, &dir)?;
-    let last = current.max(accepted).unwrap_or(Epoch(0));
-    let raised = Epoch((last.0 / EPOCHS_APART + 1) * EPOCHS_APART);
-    if raised > Epoch::MAX {
-        let write = format!("epoch {raised}");
-        return Err(Error::Conflict { write, history: format!("has the accepted epoch {last}") });
-    }
-    write(disk, &dir, ACCEPTED, accepted, raised)?;
-    Ok(raised)
-}
-
 /// Temporary files that an interrupted replacement may leave.
 pub(super) fn leftovers(dir: &Path) -> [PathBuf; 2] {
     [ACCEPTED, CURRENT].map(|name| dir.join(format!("{name}.tmp")))
@@ -113,7 +94,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::base::ServerId;
     use crate::storage::sim_disk::SimDisk;
 
     fn epochs(accepted: u32, current: u32) -> Epochs {
@@ -160,24 +140,6 @@ mod tests {
             assert_eq!(loaded(Some(text), Some("4"), 3).unwrap(), epochs(4, 4));
             assert_eq!(loaded(None, Some(text), 3).unwrap(), epochs(3, 3));
         }
-    }
-
-    #[test]
-    fn servers_that_leave_an_ensemble_agree_on_epochs_that_it_never_reaches() {
-        let left = |accepted: u32, current: u32| {
-            let disk = SimDisk::new(1);
-            disk.put(Path::new("/d/version-2/acceptedEpoch"), accepted.to_string().as_bytes());
-            disk.put(Path::new("/d/version-2/currentEpoch"), current.to_string().as_bytes());
-            let raised = leave_epochs(&disk, &Layout::in_dir(Path::new("/d"), ServerId(1))).unwrap();
-            disk.crash();
-            assert_eq!(
-                stored(&disk, Path::new("/d/version-2")).unwrap(),
-                (Some(Epoch(current)), Some(raised))
-            );
-            raised
-        };
-        assert_eq!((left(7, 7), left(9, 7), left(0, 0)), (Epoch(65_536), Epoch(65_536), Epoch(65_536)));
-        assert_eq!(left(65_537, 65_537), Epoch(131_072), "its own followers may leave, too");
     }
 
     #[test]

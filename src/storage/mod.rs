@@ -16,6 +16,7 @@
 //! | `version-2/snapshot.<zxid>[.gz\|.snappy]` | `snapshot`, `compress`, `snappy` | `snapshot`, `rewrite`, `recover` |
 //! | `version-2/acceptedEpoch`, `currentEpoch` | decimal text | `epochs` |
 //! | `version-2/quorate-refusal` | one line of text | `incomplete` |
+//! | `quorate-source` in `dataDir` | text | `source_record` |
 //! | `<zoo.cfg>.dynamic.<version>`, `.next`, `.bak` | properties | `dynamic_config` |
 //! | `quorate.dynamic.<version>`, `.next` in `dataDir` | properties | `dynamic_config` |
 //! | `version-2/quorate-marker` | one line of text | `rewrite` |
@@ -51,6 +52,7 @@ mod rewrite;
 pub mod sim_disk;
 mod snappy;
 mod snapshot;
+mod source_record;
 mod store;
 mod writer;
 
@@ -58,7 +60,6 @@ pub use batch_writer::DiskReport;
 pub use damage::OnDamage;
 pub use disk::{Disk, FileSystem};
 pub use dynamic_config::{StoredMembership, membership_files, stored_membership};
-pub use epochs::leave_epochs;
 pub use error::Error;
 pub use free_space::FreeSpaceReport;
 pub use incomplete::mark_incomplete;
@@ -66,5 +67,6 @@ pub use layout::{EnsembleFiles, Layout};
 pub use recover::LoadTimes;
 pub use sim_disk::SimDisk;
 pub use snapshot::Snapshots;
+pub use source_record::source_record;
 pub use store::{Options, Store, lock_dirs};
 pub use writer::{DiskWriter, WriterBusy};

@@ -25,6 +25,7 @@ use super::layout::{Layout, NamedFile, create_dirs, list_logs, list_snapshots};
 use super::log_sync::make_durable;
 use super::replay::{Replay, apply_repairs, logs_for, replay};
 use super::snapshot::{self, Sections, Snapshots, TMP_PREFIX};
+use super::source_record::source_record;
 use super::store::Options;
 use super::{epochs, incomplete, rewrite};
 use crate::base::{CheckTxn, Epochs, Recovered, RecoveredSnapshot, StateDecoder, Zxid};
@@ -139,6 +140,7 @@ pub(super) fn recover<T>(
         ensemble_current: None,
         ensemble_proposed: None,
         incomplete,
+        source: source_record(disk, layout)?,
     };
     recovered.epochs = epochs::load(disk, &layout.snapshots(), recovered.last_zxid())?;
     let membership = dynamic_config::load(disk, layout)?;

@@ -21,7 +21,7 @@ use super::layout::Layout;
 use super::log::Log;
 use super::recover::{LoadTimes, RecoveryInfo, prepare_dirs, recover};
 use super::snapshot::Snapshots;
-use super::{dynamic_config, epochs, incomplete, restore, rewrite};
+use super::{dynamic_config, epochs, incomplete, restore, rewrite, source_record};
 use crate::base::{Compression, Epochs, Recovered, StateDecoder, Write, WriteSeq};
 
 /// How files are written and validated. The defaults are Apache ZooKeeper's.
@@ -203,6 +203,11 @@ impl Store {
                 // Removing the record returns the vote, which needs the complete history.
                 self.log.sync()?;
                 incomplete::store(disk, &self.layout.snapshots(), *record)?;
+            }
+            Write::Source(record) => {
+                // A server that has left its source cannot get the txns before this write from there again.
+                self.log.sync()?;
+                source_record::store(disk, &self.layout, record)?;
             }
         }
         Ok(())

@@ -153,6 +153,10 @@ impl StatsTrack {
         StatsTrack { numbers: text.split([',', ';']).filter_map(number).collect() }
     }
 
+    pub(super) fn has_hard_limit(&self) -> bool {
+        self.number("countHardLimit") >= 0 || self.number("byteHardLimit") >= 0
+    }
+
     /// Returns a number by name; -1, which means no limit, if it is missing.
     pub fn number(&self, name: &str) -> i64 {
         self.numbers.get(name).copied().unwrap_or(-1)

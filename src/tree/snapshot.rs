@@ -42,15 +42,15 @@ const END: &str = "/";
 /// An immutable view of the tree.
 #[derive(Clone)]
 pub struct TreeSnapshot {
-    view: Arc<View>,
+    pub(super) view: Arc<View>,
 }
 
-struct View {
+pub(super) struct View {
     zxid: Zxid,
     digest: u64,
     sessions: Vec<(SessionId, i32)>,
-    acls: Frozen<Entry>,
-    nodes: Frozen<Node>,
+    pub acls: Frozen<Entry>,
+    pub nodes: Frozen<Node>,
 }
 
 impl fmt::Debug for TreeSnapshot {

@@ -20,10 +20,11 @@ use super::packet::{Packet, QuorateExtension};
 use super::pause_monitor::PauseMonitor;
 use super::recovery_vote::{ROUND_WITHOUT_VOTE, RecoveryVote};
 use super::settings::{Settings, Standing};
+use super::standby::Standby;
 use super::vote::{Notification, PeerState, Vote, raw_epoch};
 use crate::base::rng::Rng;
 use crate::base::{
-    EnsembleConfig, Epochs, IncompleteHistory, LinkId, LogThrottle, MemberRole, Millis, Now, ServerId,
+    EnsembleConfig, Epoch, Epochs, IncompleteHistory, LinkId, LogThrottle, MemberRole, Millis, Now, ServerId,
     SessionId, Write, Zxid,
 };
 
@@ -79,6 +80,10 @@ pub(super) struct ZabContext {
     pub(super) rng: Rng,
     pub(super) effects: Effects,
     pub(super) epochs: Epochs,
+    /// The epoch at which this server has left a source; 0 if it had none.
+    pub(super) epoch_min: Epoch,
+    /// `None` unless this server follows another ensemble, or has joined it without a vote.
+    pub(super) standby: Option<Standby>,
     /// Whether this disk's history counts in elections: `false` for an empty or a refused one, until it is replaced by
     /// a leader's.
     pub(super) may_vote: bool,
@@ -134,6 +139,8 @@ impl ZabContext {
             rng: Rng::new(seed),
             effects: Effects::default(),
             epochs,
+            epoch_min: Epoch(0),
+            standby: None,
             may_vote: true,
             first_vote: BootstrapVote::Allowed,
             incomplete: None,
@@ -204,6 +211,11 @@ impl ZabContext {
         }
     }
 
+    /// Whether this server runs without a quorum protocol.
+    pub(super) fn is_alone(&self) -> bool {
+        self.standby.is_none() && self.settings.is_alone(self.membership.current())
+    }
+
     /// Whether this server has a vote.
     pub(super) fn is_voter(&self) -> bool {
         self.membership.is_voter(self.id())
@@ -228,6 +240,7 @@ impl ZabContext {
 
     /// Delivers committed and durable txns, then reports the syncs that waited for them.
     pub(super) fn deliver(&mut self) {
+        self.commit_up_to_promotion();
         let due = self.history.deliver();
         if !due.is_empty() {
             self.effects.emit(ZabEvent::Deliver(due));
@@ -257,11 +270,6 @@ impl ZabContext {
             self.epochs
         );
         self.effects.write(Write::Epochs(self.epochs))
-    }
-
-    pub(super) fn write_ensemble(&mut self) {
-        let write = self.membership.write();
-        self.effects.write(write);
     }
 
     /// Replaces the committed membership if the new one is newer.

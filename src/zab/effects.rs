@@ -101,6 +101,8 @@ pub enum ZabEvent {
     SessionRevalidated(SessionId, bool),
     /// The oldest pending `Zab::sync` of this server is complete.
     SyncCompleted,
+    /// Standby: the txn that promotes it was delivered last. The history of its own ensemble has every txn up to that one.
+    Promoted,
     /// Guest: open sessions with these ids, of which this is the first.
     SessionIdRange(SessionId),
 }

@@ -21,8 +21,9 @@ use super::follower::Follower;
 use super::leader::Leader;
 use super::machine::ZabRole;
 use super::settings::Standing;
+use super::standalone::Standalone;
 use super::vote::{Notification, PeerState, Vote};
-use crate::base::{EnsembleConfig, Millis, ServerId, WriteSeq, Zxid};
+use crate::base::{EnsembleConfig, Epoch, Millis, ServerId, WriteSeq, Zxid};
 
 /// Maximum plausible round. Rounds count up from 1 in memory. Adopting an absurdly high one would exhaust the counter.
 const ROUND_MAX: i64 = 1 << 48;
@@ -130,6 +131,10 @@ impl Looking {
         if ctx.settings.standing != Standing::Member {
             // No member counts its vote. A guest gets its txns from any member, and a standby finds the leader by connecting.
             return Some(ZabRole::Following(Box::new(Follower::start(ctx, ServerId::NOBODY))));
+        }
+        if ctx.epoch_min > Epoch(0) && ctx.is_alone() {
+            // A promoted standby without other members.
+            return Some(ZabRole::Standalone(Standalone::start(ctx)));
         }
         ctx.round += 1;
         let own_vote = ctx.own_vote();

@@ -40,6 +40,7 @@ use super::leader::Leader;
 use super::machine::ZabRole;
 use super::membership::membership_of;
 use super::packet::{Packet, Proposal};
+use super::source_lag::SourcePhase;
 use super::vote::{Notification, PeerState, Vote};
 use crate::base::{EnsembleConfig, Epoch, LinkId, MemberRole, Millis, ServerId, SessionId, Zxid};
 
@@ -170,6 +171,7 @@ impl Follower {
         self.link = Some(link);
         self.last_received = ctx.now.mono;
         self.phase = FollowerPhase::AwaitingLeaderInfo;
+        ctx.source_lag().into_iter().for_each(|lag| lag.start_probe(self.last_received));
         let greeting = Packet::LearnerInfo {
             observer: self.observer_master.is_some(),
             accepted: ctx.epochs.accepted,
@@ -248,7 +250,11 @@ impl Follower {
             return None;
         }
         self.keep_alive(ctx);
-        None
+        let is_live = matches!(self.phase, FollowerPhase::Broadcast { .. });
+        ctx.check_source_lag(
+            self.link?,
+            if is_live { SourcePhase::Broadcast } else { SourcePhase::Synchronization },
+        )
     }
 
     pub(super) fn next_deadline(&self, now: Millis) -> Millis {
@@ -309,6 +315,9 @@ impl Follower {
 
     pub(super) fn on_packet(&mut self, ctx: &mut ZabContext, packet: Packet) -> Option<ZabRole> {
         self.last_received = ctx.now.mono;
+        if ctx.source_lag().is_some_and(|lag| lag.on_packet(&packet)) {
+            return None;
+        }
         match &mut self.phase {
             FollowerPhase::Connecting { .. } => None,
             FollowerPhase::AwaitingLeaderInfo => self.on_leader_info(ctx, packet),
@@ -396,6 +405,9 @@ impl Follower {
         self.feed_observers(ctx, FeedTrigger::Commit);
         // A commit may arrive before this disk has the txn. Then the next durable write delivers it.
         ctx.deliver();
+        if let Some(role) = ctx.leave_if_promoted() {
+            return Some(role);
+        }
         let FollowerPhase::Broadcast { serve_from, is_in_sync, serving } = &mut self.phase else {
             return None;
         };

@@ -50,7 +50,7 @@ impl ZabContext {
         self.incomplete.filter(is_refusal)
     }
 
-    fn revoke_vote(&mut self, refusal: IncompleteHistory) {
+    pub(super) fn revoke_vote(&mut self, refusal: IncompleteHistory) {
         if self.incomplete != Some(refusal) {
             self.incomplete = Some(refusal);
             self.effects.write(Write::Incomplete(Some(refusal)));

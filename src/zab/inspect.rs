@@ -11,7 +11,7 @@ use super::context::ZabContext;
 use super::effects::ServerState;
 use super::machine::Zab;
 use super::packet::Proposal;
-use super::settings::Standing;
+use super::standby::StandbyStatus;
 use super::vote::Vote;
 use crate::base::{Epoch, Epochs, IncompleteHistory, LinkId, ServerId, Zxid};
 
@@ -62,8 +62,8 @@ pub struct ZabStatus {
     pub round: i64,
     /// The server that it syncs from: the leader or an observer master; `None` without a link to either.
     pub source: Option<ServerId>,
-    /// Whether this server follows an ensemble that does not know it.
-    pub is_standby: bool,
+    /// `None` unless this server is a standby of another ensemble.
+    pub standby: Option<StandbyStatus>,
     /// Whether an observer master port is configured.
     pub has_observer_port: bool,
     /// The learners of a leader, or the observers of an observer master.
@@ -106,7 +106,7 @@ impl ZabStatus {
             vote: ctx.vote,
             round: ctx.round,
             source: None,
-            is_standby: ctx.settings.standing == Standing::Standby,
+            standby: ctx.standby_status(),
             has_observer_port: ctx.settings.observer_bytes_max.is_some(),
             peers: Vec::new(),
             outstanding: 0,

@@ -166,6 +166,11 @@ impl LogTail {
         self.committed = self.committed.max(zxid);
     }
 
+    /// Treats undelivered txns after `last` as uncommitted again.
+    pub(super) fn limit_commit(&mut self, last: Zxid) {
+        self.committed = self.committed.min(last).max(self.delivered);
+    }
+
     /// Returns the txns that are newly both committed and durable, and marks them as delivered.
     pub(super) fn deliver(&mut self) -> Vec<Proposal> {
         // A quorum may commit a txn before this disk has it. The tree must not get ahead of the log, since a snapshot

@@ -81,30 +81,26 @@ impl Zab {
         recovered: ZabRecovered,
         seed: u64,
     ) -> Zab {
-        let is_alone =
-            current.members.len() <= 1 && settings.standalone_enabled || current.members.is_empty();
         let txns_kept = settings.commit_log_count;
         let history = LogTail::new(recovered.snapshot_zxid, recovered.txns, txns_kept);
         // A proposed membership without its txn in the log was never acknowledged. One with counter 0 has no txn.
         let is_in_log =
             |ensemble: &EnsembleConfig| ensemble.version.counter() == 0 || ensemble.version <= history.last();
-        let mut membership = Membership::new(current, proposed.filter(is_in_log), settings.reconfig);
-        // A logged reconfig may be committed or not. Until a leader's history decides that, elections need a quorum of
-        // both memberships.
-        for proposal in history.after(history.base()).filter(|_| !is_alone) {
-            if let Some(ensemble) = membership_of(proposal) {
-                membership.propose(ensemble);
-            }
-        }
+        let membership = Membership::new(current, proposed.filter(is_in_log), settings.reconfig);
         let mut ctx = ZabContext::new(settings, now, recovered.epochs, history, membership, seed);
         ctx.may_vote = recovered.may_vote && recovered.incomplete.is_none();
         ctx.needs_snapshot = recovered.incomplete.is_some();
         ctx.incomplete = recovered.incomplete;
-        let role = if is_alone {
-            ZabRole::Standalone(Standalone::start(&mut ctx))
-        } else {
-            ZabRole::Looking(Looking::start(&mut ctx))
-        };
+        let pause = ctx.recover_standby(recovered.source);
+        if ctx.is_alone() {
+            return Zab { role: ZabRole::Standalone(Standalone::start(&mut ctx)), ctx };
+        }
+        // A logged reconfig may be committed or not. Until a leader's history decides that, elections need a quorum of
+        // both memberships.
+        for ensemble in ctx.history.after(ctx.history.base()).filter_map(membership_of) {
+            ctx.membership.propose(ensemble);
+        }
+        let role = ZabRole::Looking(Looking::start_after(&mut ctx, pause));
         Zab { ctx, role }
     }
 
@@ -172,6 +168,7 @@ impl Zab {
             ZabRole::Standalone(_) | ZabRole::Leading(_) => PendingLinkTimeout::None,
         };
         self.ctx.expire_links(undecided);
+        self.ctx.inquire();
         match &mut self.role {
             ZabRole::Standalone(_) => None,
             ZabRole::Looking(looking) => looking.on_tick(&mut self.ctx),
@@ -254,6 +251,9 @@ impl Zab {
     /// Processes a notification. A server with a leader replies to those that look for one, since they join it only
     /// with the votes of a quorum.
     fn on_vote(&mut self, from: ServerId, notification: Notification) -> Option<ZabRole> {
+        if self.ctx.is_following() {
+            return self.ctx.on_standby_vote(from, &notification);
+        }
         match &mut self.role {
             ZabRole::Standalone(_) => None,
             ZabRole::Looking(looking) => looking.on_vote(&mut self.ctx, from, notification),

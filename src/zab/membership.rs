@@ -136,15 +136,18 @@ pub(super) fn is_reconfig(proposal: &Proposal) -> bool {
     proposal.txn.get(HEADER_BYTES..HEADER_BYTES + 4) == Some(&RECONFIG.to_be_bytes())
 }
 
-/// The membership in a reconfig txn; `None` for other txns. This is the only payload that the protocol decodes.
+/// The membership in a reconfig txn; `None` for other txns.
 pub(super) fn membership_of(proposal: &Proposal) -> Option<EnsembleConfig> {
-    if !is_reconfig(proposal) {
-        return None;
-    }
-    let mut reader = Reader::new(proposal.txn.slice(HEADER_BYTES + 4..));
-    reader.string("path").ok()?;
-    let text = reader.string("data").ok()??;
+    let (_, mut body) = is_reconfig(proposal).then(|| txn_body(proposal))??;
+    body.string("path").ok()?;
+    let text = body.string("data").ok()??;
     EnsembleConfig::parse(&text).ok()
+}
+
+/// The type of a txn, and a reader of its body. The protocol decodes only reconfigs and the txn that promotes standbys.
+pub(super) fn txn_body(proposal: &Proposal) -> Option<(i32, Reader)> {
+    let mut reader = Reader::new(proposal.txn.slice(HEADER_BYTES.min(proposal.txn.len())..));
+    Some((reader.i32("type").ok()?, reader))
 }
 
 #[cfg(test)]

@@ -49,6 +49,7 @@ mod pause_monitor;
 mod recovery_vote;
 mod settings;
 mod snapshot_scanner;
+mod source_lag;
 mod standalone;
 mod standby;
 mod sync_plan;
@@ -62,6 +63,7 @@ pub use machine::{Input, Zab};
 pub use membership::Reconfig;
 pub use packet::{AuthId, ForwardedRequest, Packet, Proposal};
 pub use settings::{PINNED_BYTES_MAX, Settings, Standing, ZabRecovered};
+pub use standby::{PROMOTION_PATH, PromotionError, PromotionStep, StandbyStatus};
 pub use vote::{Notification, PeerState, Vote};
 
 #[cfg(test)]

@@ -3,14 +3,14 @@
 //! In and out: plain data.
 //!
 //! Invariants:
-//! * nothing here changes while a server runs.
+//! * only the promotion of a standby changes settings while a server runs.
 //!
 //! See also: the text of a `zoo.cfg` and its defaults (`config`), reading the disk (`storage`).
 
 use bytes::Bytes;
 
 use super::membership::Reconfig;
-use crate::base::{Epochs, IncompleteHistory, Millis, ServerId, Zxid};
+use crate::base::{EnsembleConfig, Epochs, IncompleteHistory, Millis, ServerId, SourceRecord, Zxid};
 
 /// Default memory limit for txns kept for joining learners, in bytes: enough for the seconds that sending most trees
 /// takes, even under heavy load.
@@ -35,6 +35,8 @@ pub struct Settings {
     pub observer: bool,
     /// How this server belongs to the ensemble from which it gets its txns.
     pub standing: Standing,
+    /// `quorate.follow`: the addresses of an ensemble of which this member is a standby until its promotion.
+    pub source: Option<EnsembleConfig>,
     /// `commitLogCount`: minimum number of committed txns kept in memory for learners. Default 500.
     pub commit_log_count: usize,
     /// If `observerMasterPort` is set, followers serve observers, and this is the maximum size of the txns queued for
@@ -63,12 +65,18 @@ impl Settings {
             standalone_enabled: true,
             observer: false,
             standing: Standing::Member,
+            source: None,
             commit_log_count: 0,
             observer_bytes_max: None,
             pinned_bytes_max: 0,
             epoch_txns_max: Zxid::LAST_COUNTER,
             ensemble_id: None,
         }
+    }
+
+    /// Whether a server with this membership runs without a quorum protocol.
+    pub(super) fn is_alone(&self, ensemble: &EnsembleConfig) -> bool {
+        ensemble.members.len() <= 1 && self.standalone_enabled || ensemble.members.is_empty()
     }
 }
 
@@ -79,7 +87,8 @@ pub enum Standing {
     Member,
     /// A guest: no membership contains it, it has no vote, and any member may be its source.
     Guest,
-    /// A standby: it follows the leader of another ensemble, which may be of Apache ZooKeeper, and must not affect it.
+    /// A standby: it follows the leader of another ensemble, which may be of Apache ZooKeeper, and must not affect it. The
+    /// protocol gives this standing to a member with a [`Settings::source`].
     Standby,
 }
 
@@ -94,4 +103,5 @@ pub struct ZabRecovered {
     /// Every txn after the snapshot.
     pub txns: Vec<(Zxid, Bytes)>,
     pub incomplete: Option<IncompleteHistory>,
+    pub source: Option<SourceRecord>,
 }

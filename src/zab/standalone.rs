@@ -3,7 +3,7 @@
 //! In: proposals and reports of durable writes. Out: deliveries.
 //!
 //! Invariants:
-//! * zxids continue after the last one on disk; the epoch files are not changed.
+//! * zxids continue after the last one on disk, or after a promotion in its epoch; the epoch files are not changed.
 //!
 //! See also: an ensemble with a single member, which runs the normal protocol (`leader`).
 
@@ -26,7 +26,7 @@ impl Standalone {
 
     /// The zxid of the next proposal; `None` once all epochs are used.
     pub(super) fn next_zxid(ctx: &ZabContext) -> Option<Zxid> {
-        let last = ctx.history.last();
+        let last = ctx.history.last().max(Zxid::new(ctx.epoch_min, 0));
         if last.counter() < Zxid::LAST_COUNTER {
             return Some(last.next());
         }

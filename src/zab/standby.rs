@@ -1,53 +1,427 @@
-//! Standbys: servers that observe the leader of another ensemble, their source, and hold its data on their own disks.
+//! Standbys: servers that observe the leader of another ensemble, their source, until they are an ensemble of their own.
 //!
-//! In: the source's members, as this server's fixed membership. Out: the id under which this server introduces itself.
+//! In: the source's addresses, the record on disk, steps of a promotion. Out: a new record, settings and membership.
+//!
+//! A standby stops following in one of these ways:
+//!
+//! | Way | What decides | Epoch |
+//! | --- | --- | --- |
+//! | promotion | an announced txn in the source's history. All standbys deliver txns up to it, and no later one | jumps |
+//! | exchange | the standbys join the source without a vote, and a reconfig gives them the votes | continues |
+//! | force | an administrator, since the source is lost | jumps |
+//! | missed promotion | another member of its own ensemble has a leader already | that leader's |
 //!
 //! Invariants:
 //! * the source never counts a standby: it introduces itself as an observer, under an id that no member can have, and
 //!   acknowledges no txn;
-//! * a standby's own membership never changes with that of the source;
+//! * the source's membership never replaces the stored one of this server, unless it contains this server;
+//! * a server records that it has left before it accepts a later epoch. It never connects to the source again, since it would
+//!   push the source to that epoch;
 //! * no session id is created twice: a standby does not serve under the id of a member of its source.
 //!
 //! Only the leader of an Apache ZooKeeper ensemble listens on its quorum port. So a standby finds it by connecting to all
 //! members in turn. Votes would be misleading: a member that looks for a leader names its former one to servers that it does
 //! not know, and that one may be dead.
 //!
-//! See also: the search (`follower::sync_source`), the settings (`config`).
+//! See also: the search (`follower::sync_source`), the lag (`source_lag`), clients during a promotion (`replica::promotion`).
 
-use tracing::error;
+use tracing::{error, info, warn};
 
 use super::context::ZabContext;
+use super::effects::ZabEvent;
 use super::election::Looking;
-use super::follower::Follower;
-use super::machine::ZabRole;
-use super::settings::Standing;
-use crate::base::{Millis, ServerId};
+use super::follower::{Follower, MasterSearch};
+use super::machine::{Zab, ZabRole};
+use super::membership::{Membership, Reconfig, txn_body};
+use super::packet::Proposal;
+use super::recovery_vote::ROUND_WITHOUT_VOTE;
+use super::settings::{Settings, Standing};
+use super::source_lag::SourceLag;
+use super::vote::{DiskHistory, Notification, PeerState, Vote, raw_epoch};
+use crate::base::{
+    EnsembleConfig, Epoch, IncompleteHistory, Millis, Now, ServerId, SourceRecord, Write, Zxid,
+};
 
+/// The node that promotes standbys. Its data is the id of the promotion.
+pub const PROMOTION_PATH: &str = "/zookeeper/promoted";
+/// The types of the txns that write this node: create, setData and create2.
+const PROMOTION_TXN_TYPES: [i32; 3] = [1, 5, 15];
+/// Number of announced promotions that are kept. The txn of an earlier attempt may still be on its way.
+const PROMOTIONS_MAX: usize = 16;
+/// Distance between the epochs of a source and those of its promoted standbys: more elections than ever happen.
+const EPOCHS_APART: u32 = 1 << 16;
 /// Pause after all members of the source were tried.
 pub(super) const SEARCH_PAUSE: Millis = Millis(100);
 /// Added to the id of a standby in its first packet. ZooKeeper reads ids from 0 to 255.
 const ID_OFFSET: i64 = 1 << 32;
 /// Ticks before a standby with the id of a member tries again.
 const WRONG_ID_PAUSE_TICKS: u64 = 5;
+/// Interval at which a standby asks the other members of its own ensemble whether they have a leader.
+const INQUIRY_INTERVAL: Millis = Millis(2_000);
+/// How long a standby waits for their replies after its start, before it connects to the source.
+const INQUIRY_WAIT: Millis = Millis(500);
+
+/// A step in the promotion of a standby.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PromotionStep {
+    /// Announces the id of a promotion. A txn with this id in the history of the source promotes the standby.
+    Announce(String),
+    /// Joins the source as a learner without a vote, so that a reconfig can give it one.
+    Join,
+    /// Undoes [`PromotionStep::Join`].
+    Follow,
+    /// Promotes the standby at once, without its source.
+    Force,
+}
+
+/// Why a standby refuses a step of a promotion.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PromotionError {
+    #[error("this server follows no other ensemble: quorate.follow is not set, or it is promoted already")]
+    NoStandby,
+    #[error("this standby has never been in sync with the followed ensemble")]
+    NoData,
+    #[error("this standby is not connected to the followed ensemble, or that one has no reconfig")]
+    NotConnected,
+    #[error("this standby has no reconfigEnabled=true, or no server.N lines")]
+    FixedMembership,
+    #[error("this standby has joined the followed ensemble for an exchange of members")]
+    Joined,
+    #[error("a reconfig of the followed ensemble gives this standby a vote")]
+    HasVote,
+}
+
+/// The state of a standby, for metrics and admin commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StandbyStatus {
+    /// Whether it has joined its source for an exchange of members.
+    pub has_joined: bool,
+    /// Number of txns that the source had committed and this server had not received, when it last checked.
+    pub lag: u64,
+    /// Time since this server last had every txn of the source; `None` if that has not happened since its start.
+    pub age: Option<Millis>,
+    /// The last proposal that the source has announced in a ping.
+    pub last_proposed: Zxid,
+}
+
+/// What a server needs until it has left its source.
+#[derive(Debug)]
+pub(super) struct Standby {
+    /// The settings of this server as a member.
+    member: Settings,
+    /// The membership of its own ensemble.
+    own: EnsembleConfig,
+    /// The ids of announced promotions, oldest first.
+    promotions: Vec<String>,
+    /// The committed txn that promotes this server; `None` before there is one.
+    promotion_txn: Option<Zxid>,
+    /// The membership of the source at the last synchronization; `None` before that, and for ZooKeeper 3.4.
+    source_members: Option<EnsembleConfig>,
+    next_inquiry: Millis,
+    pub(super) lag: SourceLag,
+}
+
+impl Zab {
+    /// Takes a step of a promotion. It lasts once the writes so far are durable.
+    pub fn promote(&mut self, now: Now, step: PromotionStep) -> Result<(), PromotionError> {
+        let ctx = &mut self.ctx;
+        ctx.set_now(now);
+        let (is_following, is_serving) = (ctx.is_following(), ctx.status().is_serving());
+        let standby = ctx.standby.as_mut().ok_or(PromotionError::NoStandby)?;
+        match step {
+            PromotionStep::Announce(_) if !is_following => return Err(PromotionError::Joined),
+            PromotionStep::Announce(id) => {
+                standby.promotions.push(id);
+                standby.promotions.drain(..standby.promotions.len().saturating_sub(PROMOTIONS_MAX));
+                ctx.write_following();
+                return Ok(());
+            }
+            PromotionStep::Join if !is_following => return Ok(()),
+            PromotionStep::Join => {
+                if standby.member.reconfig == Reconfig::Disabled || standby.member.is_alone(&standby.own) {
+                    return Err(PromotionError::FixedMembership);
+                }
+                let source = standby.source_members.clone().filter(|_| is_serving);
+                ctx.join_source(source.ok_or(PromotionError::NotConnected)?, None);
+                ctx.write_ensemble();
+                ctx.effects.emit(ZabEvent::Ensemble(ctx.membership.current().clone()));
+            }
+            PromotionStep::Follow if is_following => return Ok(()),
+            PromotionStep::Follow if standby.member.source.is_none() => {
+                return Err(PromotionError::NoStandby);
+            }
+            // It may have acknowledged that reconfig, and then the source counts on it.
+            PromotionStep::Follow if ctx.membership.is_voter(ctx.settings.id) => {
+                return Err(PromotionError::HasVote);
+            }
+            PromotionStep::Follow => {
+                ctx.follow_source();
+                ctx.write_following();
+            }
+            PromotionStep::Force if ctx.epochs.current == Epoch(0) => return Err(PromotionError::NoData),
+            PromotionStep::Force => {
+                if !is_following {
+                    ctx.write_following(); // the source's members are no peers any more
+                }
+                ctx.leave_source(ctx.epoch_after_source());
+            }
+        }
+        let looking = Looking::start(&mut self.ctx);
+        self.enter(Some(ZabRole::Looking(looking)));
+        Ok(())
+    }
+
+    /// Whether this is the id of an announced promotion, and this server still follows its source.
+    pub fn is_announced(&self, id: &[u8]) -> bool {
+        self.ctx.is_following() && self.ctx.standby.as_ref().is_some_and(|standby| standby.is_announced(id))
+    }
+
+    /// Whether this server observes another ensemble, which does not know it.
+    pub fn is_following(&self) -> bool {
+        self.ctx.is_following()
+    }
+}
+
+impl Standby {
+    fn is_announced(&self, id: &[u8]) -> bool {
+        self.promotions.iter().any(|announced| announced.as_bytes() == id)
+    }
+
+    fn is_promoted_by(&self, proposal: &Proposal) -> bool {
+        let Some((txn_type, mut body)) = txn_body(proposal) else { return false };
+        PROMOTION_TXN_TYPES.contains(&txn_type)
+            && body.buffer("path").is_ok_and(|path| path.as_deref() == Some(PROMOTION_PATH.as_bytes()))
+            && body.buffer("data").is_ok_and(|id| id.is_some_and(|id| self.is_announced(&id)))
+    }
+}
 
 impl ZabContext {
+    /// Compares the record on disk with the settings at the start. Returns the pause before this server looks for a leader.
+    pub(super) fn recover_standby(&mut self, record: Option<SourceRecord>) -> Millis {
+        let has_source = self.settings.source.is_some();
+        match record {
+            None if !has_source => {}
+            Some(SourceRecord::Left(epoch)) => self.promise(epoch, self.membership.current().clone()),
+            Some(SourceRecord::Joined { current, proposed }) => {
+                self.become_standby(Vec::new());
+                self.join_source(current, proposed);
+            }
+            Some(SourceRecord::Following { promotions }) if !has_source => {
+                self.become_standby(promotions);
+                self.leave_source(self.epoch_after_source());
+            }
+            Some(SourceRecord::Following { promotions }) => return self.start_following(promotions),
+            None => {
+                let pause = self.start_following(Vec::new());
+                self.write_following();
+                return pause;
+            }
+        }
+        Millis(0)
+    }
+
+    fn start_following(&mut self, promotions: Vec<String>) -> Millis {
+        let has_peers = self.membership.voters().iter().any(|voter| *voter != self.id());
+        self.become_standby(promotions);
+        self.follow_source();
+        if has_peers { INQUIRY_WAIT } else { Millis(0) }
+    }
+
+    fn become_standby(&mut self, promotions: Vec<String>) {
+        self.standby = Some(Standby {
+            member: self.settings.clone(),
+            own: self.membership.current().clone(),
+            promotions,
+            promotion_txn: None,
+            source_members: None,
+            next_inquiry: self.now.mono,
+            lag: SourceLag::default(),
+        });
+    }
+
+    /// Takes the settings of an observer of the source, whose members it knows only by their addresses.
+    fn follow_source(&mut self) {
+        let Some(standby) = &self.standby else { return };
+        self.settings = Settings {
+            standing: Standing::Standby,
+            reconfig: Reconfig::Disabled,
+            observer: true,
+            observer_bytes_max: None,
+            // The source has another identity, and would refuse this one.
+            ensemble_id: None,
+            ..standby.member.clone()
+        };
+        let source = self.settings.source.clone().expect("only a server with a source follows");
+        self.membership = Membership::new(source, None, Reconfig::Disabled);
+        self.search = MasterSearch::default();
+    }
+
+    /// Takes the source's membership, in which this server has no vote.
+    fn join_source(&mut self, current: EnsembleConfig, proposed: Option<EnsembleConfig>) {
+        let Some(standby) = &self.standby else { return };
+        info!(members = %current.lines().join(" "), "joining the followed ensemble without a vote");
+        // A leader counts only the acknowledgements of its own learners, so this server uses no observer master.
+        self.settings =
+            Settings { reconfig: Reconfig::Enabled, observer_bytes_max: None, ..standby.member.clone() };
+        let proposed = proposed.filter(|proposed| proposed.version <= self.history.last());
+        self.membership = Membership::new(current, proposed, Reconfig::Enabled);
+        self.load_proposed_from_log();
+    }
+
+    /// Becomes a member of its own ensemble, which continues above `epoch`. The caller starts an election, which waits for
+    /// these writes.
+    fn leave_source(&mut self, epoch: Epoch) {
+        let Some(standby) = self.standby.take() else { return };
+        info!(%epoch, "promoted: not following another ensemble any more");
+        self.effects.write(Write::Source(SourceRecord::Left(epoch)));
+        self.settings = standby.member;
+        self.membership = Membership::new(standby.own.clone(), None, self.settings.reconfig);
+        self.search = MasterSearch::default();
+        self.promise(epoch, standby.own);
+        if !self.membership.current().members.is_empty() {
+            self.effects.emit(ZabEvent::Ensemble(self.membership.current().clone()));
+        }
+    }
+
+    /// Accepts the epoch at which this server has left its source.
+    fn promise(&mut self, epoch: Epoch, own: EnsembleConfig) {
+        self.epoch_min = epoch;
+        if self.epochs.accepted < epoch {
+            self.epochs.accepted = epoch;
+            self.write_epochs();
+        }
+        // The log may have reconfigs of the source. They are older than this version, so they have no effect.
+        self.membership.activate(EnsembleConfig { version: Zxid::new(epoch, 0), ..own });
+    }
+
+    /// Returns an epoch that the source never reaches. It is the same for all standbys, unless the source was about to.
+    fn epoch_after_source(&self) -> Epoch {
+        Epoch((self.epochs.accepted.0 / EPOCHS_APART + 1) * EPOCHS_APART).min(Epoch::MAX)
+    }
+
+    fn write_following(&mut self) {
+        let Some(standby) = &self.standby else { return };
+        self.effects.write(Write::Source(SourceRecord::Following { promotions: standby.promotions.clone() }));
+    }
+
+    /// Stores the memberships. Those of a joined source are kept apart until a reconfig has made this server a member.
+    pub(super) fn write_ensemble(&mut self) {
+        let (current, proposed) = (self.membership.current(), self.membership.proposed());
+        if self.standby.is_some() && !current.members.contains_key(&self.id()) {
+            let record = SourceRecord::Joined { current: current.clone(), proposed: proposed.cloned() };
+            self.effects.write(Write::Source(record));
+            return;
+        }
+        self.effects.write(self.membership.write());
+        if let Some(standby) = self.standby.take() {
+            info!("promoted: a reconfig has made this server a member");
+            self.settings = standby.member;
+            self.effects.write(Write::Source(SourceRecord::Left(current.version.epoch())));
+        }
+    }
+
+    pub(super) fn is_following(&self) -> bool {
+        self.settings.standing == Standing::Standby
+    }
+
     /// The id under which this server introduces itself to a leader.
     pub(super) fn learner_id(&self) -> ServerId {
-        match self.settings.standing {
-            Standing::Member | Standing::Guest => self.id(),
-            Standing::Standby => ServerId(self.id().0 + ID_OFFSET),
+        if self.is_following() { ServerId(self.id().0 + ID_OFFSET) } else { self.id() }
+    }
+
+    /// Keeps txns after the one that promotes this standby from being delivered. Only those up to it are certain to be in the
+    /// history of the new ensemble.
+    pub(super) fn commit_up_to_promotion(&mut self) {
+        let is_following = self.is_following();
+        let Some(standby) = self.standby.as_mut().filter(|_| is_following) else { return };
+        if standby.promotions.is_empty() {
+            return;
         }
+        let (delivered, committed) = (self.history.delivered(), self.history.committed());
+        let mut due = self.history.after(delivered).take_while(|proposal| proposal.zxid <= committed);
+        let found = due.find(|proposal| standby.is_promoted_by(proposal)).map(|proposal| proposal.zxid);
+        drop(due);
+        standby.promotion_txn = standby.promotion_txn.or(found);
+        if let Some(last) = standby.promotion_txn {
+            self.history.limit_commit(last);
+        }
+    }
+
+    /// Leaves the source if the txn that promotes this standby is delivered.
+    pub(super) fn leave_if_promoted(&mut self) -> Option<ZabRole> {
+        self.standby.as_ref()?.promotion_txn.filter(|last| *last <= self.history.delivered())?;
+        self.effects.emit(ZabEvent::Promoted);
+        self.leave_source(self.epoch_after_source());
+        Some(ZabRole::Looking(Looking::start(self)))
+    }
+
+    /// Asks the voters of its own ensemble for their leader. Only those that are promoted reply.
+    pub(super) fn inquire(&mut self) {
+        let (now, own_id, is_following) = (self.now.mono, self.id(), self.is_following());
+        let is_due = |standby: &&mut Standby| is_following && now >= standby.next_inquiry;
+        let Some(standby) = self.standby.as_mut().filter(is_due) else { return };
+        standby.next_inquiry = now + INQUIRY_INTERVAL;
+        // The notification of an empty disk without a vote: this one has no part in the history of that ensemble.
+        let vote = Vote { leader: ServerId::NOBODY, zxid: Zxid::NONE, round: ROUND_WITHOUT_VOTE, epoch: 0 };
+        let history = Some(DiskHistory { is_complete: false, epoch: Epoch(0), last: Zxid::ZERO });
+        for voter in standby.own.voters().filter(|voter| voter.id != own_id) {
+            let config = Some(standby.own.to_string());
+            self.effects.vote(
+                voter.id,
+                Notification { state: PeerState::Looking, vote, version: 2, config, history },
+            );
+        }
+    }
+
+    /// Leaves the source if a notification shows that the other standbys were promoted, and have a leader. An ensemble that
+    /// began with empty disks by mistake has neither the epoch of a promotion nor the membership of an exchange.
+    pub(super) fn on_standby_vote(&mut self, from: ServerId, notification: &Notification) -> Option<ZabRole> {
+        let has_leader = matches!(notification.state, PeerState::Following | PeerState::Leading);
+        self.standby.as_ref().filter(|standby| has_leader && standby.own.is_voter(from))?;
+        let members = EnsembleConfig::parse(notification.config.as_deref()?).ok()?;
+        let epoch = match self.epoch_after_source() {
+            epoch if notification.vote.epoch > raw_epoch(epoch) => epoch,
+            _ if members.version.counter() > 0 && members.members.contains_key(&self.id()) => {
+                members.version.epoch()
+            }
+            _ => return None,
+        };
+        warn!(peer = %from, "the other standbys were promoted without this one: replacing its data by theirs");
+        // This disk may be a new one of a server that has acknowledged txns there, or have txns that only the source has.
+        self.revoke_vote(IncompleteHistory::LOST);
+        self.leave_source(epoch);
+        Some(ZabRole::Looking(Looking::start(self)))
+    }
+
+    pub(super) fn standby_status(&self) -> Option<StandbyStatus> {
+        let (lag, has_joined) = (&self.standby.as_ref()?.lag, !self.is_following());
+        // A learner that the source knows is dropped if it lags, so it sends no probes.
+        let is_in_sync = has_joined && self.status().is_serving();
+        Some(StandbyStatus {
+            has_joined,
+            lag: if is_in_sync { 0 } else { lag.txns() },
+            age: if is_in_sync { Some(Millis(0)) } else { lag.age(self.now.mono) },
+            last_proposed: lag.last_proposed,
+        })
     }
 }
 
 impl Follower {
-    /// Leaves the source, since this server's session ids might be those of one of its members.
-    pub(super) fn leave_for_id(&mut self, ctx: &mut ZabContext) -> ZabRole {
+    /// Records the membership of the source. Leaves it if this server's session ids might be those of one of its members.
+    pub(super) fn on_source_members(
+        &mut self,
+        ctx: &mut ZabContext,
+        source: EnsembleConfig,
+    ) -> Option<ZabRole> {
+        if !source.members.contains_key(&ctx.id()) {
+            ctx.standby.as_mut()?.source_members = Some(source);
+            return None;
+        }
         error!(
             id = %ctx.id(),
             "not serving: a member of the ensemble that this server follows has the same id. Set another one in `myid`, such as 100"
         );
         let pause = ctx.ticks(WRONG_ID_PAUSE_TICKS);
-        ZabRole::Looking(Looking::start_after(ctx, pause))
+        Some(ZabRole::Looking(Looking::start_after(ctx, pause)))
     }
 }

@@ -166,6 +166,7 @@ fn settings() -> Settings {
             standalone_enabled: true,
             observer: false,
             standing: zab::Standing::Member,
+            source: None,
             commit_log_count: 500,
             observer_bytes_max: None,
             pinned_bytes_max: 1 << 20,

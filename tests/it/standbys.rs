@@ -8,13 +8,15 @@
 //! See also: standbys of Apache ZooKeeper (`tests/conformance/following`), with faults (`tests/sim`).
 
 use std::process::Command;
+use std::sync::Barrier;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use crate::server::client::{Client, ask};
 use crate::server::process::{Dir, Member, Said, Server, free_port, run_to_end, spawn_members};
 use crate::tls::keys::Keys;
 
-/// Starts three members with these additional settings. Returns them with their quorum ports in the form of `quorate.follow`.
+/// Starts three members with these additional settings. Returns them, and the settings that follow them.
 fn source(more: &str) -> (Vec<Member>, String) {
     let mut members =
         spawn_members(3, more, &["no voter to transfer leadership to", "disconnecting an observer"]);
@@ -22,11 +24,16 @@ fn source(more: &str) -> (Vec<Member>, String) {
     let config = membership(members[0].port);
     let ports = config.lines().filter_map(|line| line.split_once("=127.0.0.1:")?.1.split(':').next());
     let follow = ports.map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",");
-    (members, follow)
+    let clients =
+        members.iter().map(|member| format!("127.0.0.1:{}", member.port)).collect::<Vec<_>>().join(",");
+    (members, format!("quorate.follow={follow}\nquorate.follow.clients={clients}\n"))
 }
 
 fn membership(port: u16) -> String {
-    String::from_utf8(Client::connect(port).data("/zookeeper/config").unwrap()).unwrap()
+    let mut client = Client::connect(port);
+    let text = String::from_utf8(client.data("/zookeeper/config").unwrap()).unwrap();
+    client.close();
+    text
 }
 
 /// Returns the configuration of a standby without `quorate.follow` and the admin port.
@@ -90,12 +97,49 @@ fn epoch(port: u16) -> u64 {
     u64::from_str_radix(zxid, 16).unwrap() >> 32
 }
 
+/// Returns the value of a metric, as soon as the server has it.
+fn wait_for_metric(port: u16, name: &str) -> u64 {
+    let (begun, prefix) = (Instant::now(), format!("zk_{name}\t"));
+    loop {
+        if let Some(value) = ask(port, "mntr").lines().find_map(|line| line.strip_prefix(&prefix)) {
+            return value.parse().unwrap();
+        }
+        assert!(begun.elapsed() < Duration::from_secs(20), "there is no metric {name}");
+    }
+}
+
+/// Creates nodes through one connection to each port, before, during and after `action`. Returns their paths.
+fn write_during(ports: [u16; 3], action: impl FnOnce()) -> Vec<String> {
+    let (is_over, started) = (AtomicBool::new(false), Barrier::new(ports.len() + 1));
+    let write = |port: u16| {
+        let (mut client, mut paths, begun) = (Client::connect(port), Vec::new(), Instant::now());
+        started.wait();
+        for is_last in
+            std::iter::repeat_with(|| is_over.load(Relaxed) || begun.elapsed() > Duration::from_secs(20))
+        {
+            paths.push(format!("/{port}-{}", paths.len()));
+            assert_eq!(client.create(&paths[paths.len() - 1], b""), 0);
+            if is_last {
+                break;
+            }
+        }
+        paths
+    };
+    std::thread::scope(|scope| {
+        let writers = ports.map(|port| scope.spawn(move || write(port)));
+        started.wait();
+        action();
+        is_over.store(true, Relaxed);
+        writers.into_iter().flat_map(|writer| writer.join().unwrap()).collect()
+    })
+}
+
 #[test]
 fn a_standby_serves_the_clients_of_an_ensemble_that_does_not_know_it() {
     let (mut members, follow) = source("");
     let before = membership(members[0].port);
     let (dir, port) = (Dir::new(), free_port());
-    let config = format!("{}admin.enableServer=false\nquorate.follow={follow}\n", config(&dir, 100, port));
+    let config = format!("{}admin.enableServer=false\n{follow}", config(&dir, 100, port));
     let mut standby = Server::start(&dir, &config, &[]);
     let (mut near, mut far) = (Client::connect(port), Client::connect(members[0].port));
     assert_eq!(near.session.to_be_bytes()[0], 100, "session ids begin with the id of the standby");
@@ -129,7 +173,7 @@ fn standbys_that_stop_following_are_an_ensemble_whose_epochs_its_source_never_re
     let (members, follow) = source("reconfigEnabled=true\nskipACL=yes\n");
     let places = Places::new();
     let port = places.client_port(0);
-    let mut standbys = places.start(&format!("quorate.follow={follow}\n"));
+    let mut standbys = places.start(&follow);
     let mut client = Client::connect(port);
     assert_eq!((client.create("/a", b"1"), client.create_ephemeral("/mine")), (0, 0));
     // The standbys log this change of the source's membership, which must not become theirs.
@@ -167,7 +211,7 @@ fn standbys_of_a_source_with_tls_and_passwords_need_neither_among_themselves() {
     ));
     let places = Places::new();
     let _standbys = places.start(&format!(
-        "quorate.follow={follow}\nquorate.follow.sslQuorum=true\n{}quorate.follow.user=zk\n\
+        "{follow}quorate.follow.sslQuorum=true\n{}quorate.follow.user=zk\n\
          quorate.follow.passwordFile={}\n",
         keys.lines("quorate.follow.ssl", "standby"),
         dir.path("password").display()
@@ -175,61 +219,42 @@ fn standbys_of_a_source_with_tls_and_passwords_need_neither_among_themselves() {
     let mut client = Client::connect(places.client_port(0));
     assert_eq!(client.create("/a", b"1"), 0);
     assert!(places.promote(&["--abandon-clients"]).done().contains("the new ensemble serves"));
-    let mut moved = Client::reconnect(places.client_port(1), client.session, &client.password);
-    assert_eq!((moved.data("/a"), moved.create("/b", b"")), (Ok(b"1".to_vec()), 0));
+    assert_eq!((client.data("/a"), client.create("/b", b"")), (Ok(b"1".to_vec()), 0));
 }
 
 #[test]
-fn promoted_standbys_have_every_write_that_they_acknowledged() {
-    let (members, follow) = source("");
-    let (places, following) = (Places::new(), format!("quorate.follow={follow}\n"));
+fn promoted_standbys_keep_their_connections_and_every_write() {
+    let ((members, following), places) = (source("4lw.commands.whitelist=*\n"), Places::new());
     let mut standbys = places.start(&following);
     let mut client = Client::connect(places.client_port(0));
     assert_eq!(client.create_ephemeral("/mine"), 0);
 
     // Nothing happens while a client still uses the source.
     let unmoved = Client::connect(members[0].port);
-    (0..3).for_each(|index| Client::connect(places.client_port(index)).sync("/"));
-    let refusal = places.promote(&[]).refused(1);
-    assert!(refusal.contains(&format!("0x{:x}", unmoved.session)), "{refusal}");
+    (0..3).for_each(|index| Client::connect(places.client_port(index)).close());
+    let refused = places.promote(&[]);
+    let listed = refused.out.lines().find(|line| line.starts_with(&format!("0x{:x} ", unmoved.session)));
+    assert!(listed.is_some_and(|line| line.contains("127.0.0.1:")), "{}", refused.out);
+    assert!(
+        refused.out.contains("leader") && refused.out.contains("no reconfigEnabled=true"),
+        "{}",
+        refused.out
+    );
+    assert!(refused.refused(1).contains("1 of the sessions"));
+    assert!(places.promote(&["--abandon-clients", "--dry-run"]).done().contains("ready: "));
+    assert!(ask(places.client_port(0), "srvr").contains("Mode: observer"));
 
-    let (progress, written) = std::sync::mpsc::channel();
-    let write = |index: usize, progress: std::sync::mpsc::Sender<()>| {
-        let mut client = Client::connect(places.client_port(index));
-        let begun = Instant::now();
-        // Until the standby closes the connection, or for too long.
-        let goes_on = |number: &usize| {
-            if *number == 100 {
-                progress.send(()).unwrap();
-            }
-            client.try_create(&format!("/{index}-{number}"), b"").is_ok()
-                && begun.elapsed() < Duration::from_secs(20)
-        };
-        (0..).take_while(goes_on).count()
-    };
-    let acknowledged: Vec<usize> = std::thread::scope(|scope| {
-        let writers: Vec<_> = (0..3)
-            .map(|index| {
-                let progress = progress.clone();
-                scope.spawn(move || write(index, progress))
-            })
-            .collect();
-        (0..3).for_each(|_| written.recv().unwrap());
+    let acknowledged = write_during([0, 1, 2].map(|index| places.client_port(index)), || {
         let promoted = places.promote(&["--abandon-clients"]).done();
-        assert!(promoted.contains("the new ensemble serves"), "{promoted}");
-        writers.into_iter().map(|writer| writer.join().unwrap()).collect()
+        assert!(
+            promoted.contains("the new ensemble serves") && promoted.contains("disable --now"),
+            "{promoted}"
+        );
     });
-
-    // The same processes continue, although `quorate.follow` is still set.
-    standbys.iter_mut().for_each(Server::wait_until_it_serves);
-    let mut moved = Client::reconnect(places.client_port(0), client.session, &client.password);
-    assert_eq!((moved.session, moved.data("/mine")), (client.session, Ok(Vec::new())));
-    moved.sync("/");
-    for (index, count) in acknowledged.into_iter().enumerate() {
-        assert!(count > 0, "nothing was written through standby {index}");
-        (0..count).for_each(|number| assert_eq!(moved.data(&format!("/{index}-{number}")), Ok(Vec::new())));
-    }
-    assert_eq!(moved.create("/after", b""), 0);
+    client.sync("/");
+    assert!(acknowledged.iter().all(|path| client.data(path).is_ok()));
+    assert_eq!((client.data("/mine"), client.create("/after", b"")), (Ok(Vec::new()), 0));
+    assert!(places.promote(&[]).done().contains("promoted already"));
     assert_eq!(Client::connect(members[0].port).data("/after"), Err(-101));
 
     // With its later epoch, a member that followed again would push the source there.
@@ -239,12 +264,105 @@ fn promoted_standbys_have_every_write_that_they_acknowledged() {
     assert_eq!(Client::connect(places.client_port(0)).data("/after"), Ok(Vec::new()));
     let epochs = (epoch(members[0].port), epoch(places.client_port(0)));
     assert!(epochs.0 < 10 && epochs.1 > 1 << 16, "{epochs:?}");
+    let clients = wait_for_metric(places.client_port(0), "quorate_source_clients");
+    assert!(clients >= 1, "the client that has not moved is noticed");
+}
+
+#[test]
+fn one_reconfig_exchanges_the_members_of_a_source_that_allows_it() {
+    let dir = Dir::new();
+    dir.write("password", "one\n");
+    dir.write("super", "digest super:one\n");
+    let (mut members, follow) = source(&format!(
+        "reconfigEnabled=true\nquorate.superPasswordFile={}\n",
+        dir.path("password").display()
+    ));
+    let (places, settings) = (Places::new(), format!("{follow}reconfigEnabled=true\n"));
+    let mut standbys = places.start(&settings);
+    let mut unmoved = Client::connect(members[0].port);
+    assert_eq!(unmoved.create_ephemeral("/mine"), 0);
+    (0..3).for_each(|index| Client::connect(places.client_port(index)).close());
+    let refused = places.promote(&[]);
+    assert!(refused.out.contains("needs a user in --source-auth-file"), "{}", refused.out);
+    refused.refused(1);
+
+    let promoted = places.promote(&["--source-auth-file", dir.path("super").to_str().unwrap()]).done();
+    assert!(promoted.contains("one reconfig has exchanged the members"), "{promoted}");
+    // The client stays with its old server, which has no vote now.
+    members[0].server.wait_until_it_serves();
+    let mut unmoved = Client::reconnect(members[0].port, unmoved.session, &unmoved.password);
+    assert_eq!(unmoved.create("/after", b""), 0);
+    members.iter_mut().for_each(|member| member.server.kill());
+    standbys.iter_mut().for_each(Server::kill);
+    let _restarted = places.start(&settings);
+    let mut moved = Client::reconnect(places.client_port(0), unmoved.session, &unmoved.password);
+    assert_eq!((moved.data("/mine"), moved.data("/after")), (Ok(Vec::new()), Ok(Vec::new())));
+    assert_eq!(membership(places.client_port(0)).matches("server.10").count(), 3);
+}
+
+#[test]
+fn settings_that_differ_from_those_of_the_source_are_named() {
+    let (members, follow) = source(
+        "4lw.commands.whitelist=*\njute.maxbuffer=4000000\nextendedTypesEnabled=true\nskipACL=yes\nmaxSessionTimeout=90000\n",
+    );
+    let mut client = Client::connect(members[0].port);
+    assert_eq!(client.create("/large", &vec![0; 3_000_000]), 0);
+    assert_eq!(client.create_for("/digest", "digest", &format!("user:{}=", "a".repeat(43))), 0);
+    let mut shell = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    shell.args(["shell", "--server", &format!("127.0.0.1:{}", members[0].port)]);
+    assert!(
+        shell
+            .args(["-e", "create -t 600000 /ttl", "-e", "setquota -N 5 /ttl"])
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
+    let places = Places::new();
+    let mut standbys = places.start(&follow);
+    standbys[0].wait_for("a setting differs");
+    let evidence = places.promote(&["--dry-run", "--abandon-clients"]).done();
+    for difference in [
+        "digestAlg is SHA-1 here, but ACLs have hashes of SHA-256",
+        "extendedTypesEnabled is false here",
+        "enforceQuota is false here",
+        "jute.maxbuffer is 1048575 here, but a node has 3000000 bytes",
+        "maxSessionTimeout is 40000 here, and 90000 there",
+        "skipACL is no here, and yes there",
+    ] {
+        assert!(evidence.contains(difference), "{difference} is missing in {evidence}");
+    }
+    assert!(!evidence.contains("tickTime"), "{evidence}");
+    // A txn of that size arrives, too.
+    assert_eq!(client.set("/large", &vec![1; 3_000_000]), 0);
+    let mut near = Client::connect(places.client_port(0));
+    near.sync("/");
+    assert_eq!(near.data("/large").map(|data| data[0]), Ok(1));
+}
+
+#[test]
+fn a_standby_without_members_becomes_a_standalone_server_in_a_later_epoch() {
+    let (members, follow) = source("");
+    let (dir, port, admin) = (Dir::new(), free_port(), free_port());
+    let config = format!(
+        "{}admin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\n{follow}",
+        config(&dir, 100, port)
+    );
+    let mut standby = Server::start(&dir, &config, &[]);
+    let mut client = Client::connect(port);
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    Said::of(command.args(["promote", "--admin", &format!("127.0.0.1:{admin}")]).output().unwrap()).done();
+    assert_eq!(client.create("/after", b""), 0);
+    assert!(epoch(members[0].port) < 10 && epoch(port) == 1 << 16);
+    assert!(standby.stop().success());
+    let _restarted = Server::start(&dir, &config, &[]);
+    assert_eq!(Client::connect(port).data("/after"), Ok(Vec::new()));
+    assert!(ask(port, "srvr").contains("Mode: standalone"));
 }
 
 #[test]
 fn standbys_of_a_lost_ensemble_are_promoted_by_force() {
-    let (mut members, follow) = source("");
-    let (places, following) = (Places::new(), format!("quorate.follow={follow}\n"));
+    let ((mut members, following), places) = (source(""), Places::new());
     let mut standbys = places.start(&following);
     let mut client = Client::connect(places.client_port(1));
     assert_eq!(client.create("/a", b"1"), 0);
@@ -255,11 +373,15 @@ fn standbys_of_a_lost_ensemble_are_promoted_by_force() {
     standbys.iter_mut().for_each(|standby| standby.wait_for("to=Looking"));
     let refusal = places.promote(&[]).refused(1);
     assert!(refusal.contains("use --force"), "{refusal}");
-    // A standby that was away joins the others once its configuration no longer names the lost ensemble.
+    // A standby that was unreachable finds that the others are promoted.
     standbys[2].kill();
-    places.promote(&["--force"]).done();
+    let promoted = places.promote(&["--force"]).done();
+    assert!(
+        promoted.contains("standby 102 is unreachable") && promoted.contains("cannot be known"),
+        "{promoted}"
+    );
     standbys[..2].iter_mut().for_each(Server::wait_until_it_serves);
-    standbys[2] = places.start_one(2, "");
+    standbys[2] = places.start_one(2, &following);
     standbys[2].wait_until_it_serves();
     let mut moved = Client::reconnect(places.client_port(1), client.session, &client.password);
     assert_eq!(

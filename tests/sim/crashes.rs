@@ -110,7 +110,7 @@ impl Held {
             Write::Ensemble { current, proposed } => {
                 self.ensemble = (Some(current.clone()), proposed.clone())
             }
-            Write::Incomplete(_) => {}
+            Write::Incomplete(_) | Write::Source(_) => {}
         }
     }
 

@@ -102,6 +102,7 @@ impl History {
                 self.txns.clear();
             }
             Write::Incomplete(missing) => self.is_incomplete = missing.is_some(),
+            Write::Source(_) => {}
             Write::Ensemble { .. } => {}
         }
     }

@@ -78,14 +78,17 @@ fn story_in(setup: Setup, name: &str, turn: u64, tell: impl Fn(&mut World)) {
         recover(&mut world);
     }));
     if let Err(panic) = told {
-        let text = panic.downcast_ref::<String>().cloned();
-        let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
         let lines: Vec<&String> = world.trace.lines().collect();
         for line in &lines[lines.len().saturating_sub(60)..] {
             println!("    {line}");
         }
-        panic!("scenario {name}, turn {turn}: at {}: {}", world.queue.now(), text.unwrap_or_default());
+        panic!("scenario {name}, turn {turn}: at {}: {}", world.queue.now(), text_of(&*panic));
     }
+}
+
+fn text_of(panic: &dyn std::any::Any) -> &str {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or_default()
 }
 
 impl World {

@@ -216,16 +216,24 @@ impl Setup {
     /// Returns the settings of one server.
     pub fn settings(&self, id: ServerId) -> Settings {
         let (tick, standing) = (self.tick_ms(), self.standing(id));
+        let ensemble = if self.is_founder(id) { self.ensemble() } else { self.ensemble_of(self.servers) };
+        let (ensemble, source) = match standing {
+            Standing::Member | Standing::Guest => (ensemble, None),
+            Standing::Standby => {
+                (EnsembleConfig::parse(&Setup::line(id)).expect("the line is right"), Some(ensemble))
+            }
+        };
         let zab = zab::Settings {
             id,
             tick,
             init_limit_ticks: self.init_limit_ticks,
             sync_limit_ticks: self.sync_limit_ticks,
             leader_silence_max: self.leader_silence_max(tick),
-            reconfig: if standing == Standing::Standby { Reconfig::Disabled } else { Reconfig::Enabled },
+            reconfig: Reconfig::Enabled,
             standalone_enabled: false,
             observer: false,
-            standing,
+            standing: if source.is_some() { Standing::Member } else { standing },
+            source,
             commit_log_count: self.commit_log_count,
             observer_bytes_max: self.observer_bytes_max,
             pinned_bytes_max: self.held_bytes_max,
@@ -243,7 +251,7 @@ impl Setup {
         };
         Settings {
             zab,
-            ensemble: if self.is_founder(id) { self.ensemble() } else { self.ensemble_of(self.servers) },
+            ensemble,
             timeouts: TimeoutLimits { min: Millis(tick.0 * 2), max: Millis(tick.0 * 20) },
             local_sessions: self.local_sessions,
             read_only: self.read_only,

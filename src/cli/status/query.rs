@@ -156,6 +156,17 @@ pub async fn ask_admin(address: Address, transport: Transport) -> Option<ServerI
     Target { sockets: &sockets, deadline, host: &address.host, transport: &transport }.report().await
 }
 
+/// Sends a further four-letter word to a server that has replied.
+pub async fn send_word(server: &ServerReply, word: &str, transport: &Transport) -> Option<String> {
+    let target = Target {
+        sockets: &server.sockets,
+        deadline: Instant::now() + WAIT,
+        host: &server.address.host,
+        transport,
+    };
+    target.exchange(word.as_bytes()).await.ok()
+}
+
 /// One port of a server.
 #[derive(Clone, Copy)]
 struct Target<'a> {

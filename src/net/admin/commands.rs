@@ -94,8 +94,8 @@ pub struct Commands {
     pub limits: CommandLimits,
     /// Decodes the file that `restore` uploads.
     pub read_snapshot: ReadSnapshot,
-    /// The ensemble that this standby will belong to, as reported; `None` for other servers.
-    pub future_ensemble: Option<Value>,
+    /// The settings that a standby reports; `None` for other servers.
+    pub standby_settings: Option<Value>,
 }
 
 /// Decodes a snapshot file into its last zxid and its body. The error describes the damage.
@@ -188,7 +188,7 @@ impl Commands {
             "zabstate" => return success(name, answers::zabstate(&report)),
             // A standby has its data even if its source is lost.
             "standby" => {
-                let state = promotion::standby(self.future_ensemble.as_ref(), &report, &clients);
+                let state = promotion::standby(self.standby_settings.as_ref(), &report, &clients);
                 return outcome_in_json(name, state);
             }
             _ => {}
@@ -301,7 +301,7 @@ mod tests {
             written: Vec::new(),
             limits: CommandLimits::default(),
             read_snapshot: |_| Err("no snapshot is read here".to_owned()),
-            future_ensemble: None,
+            standby_settings: None,
         }
     }
 

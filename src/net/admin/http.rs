@@ -487,7 +487,7 @@ mod tests {
                 written: Vec::new(),
                 limits: crate::net::admin::commands::authorization::CommandLimits::default(),
                 read_snapshot: |_| Err("no snapshot is read here".to_owned()),
-                future_ensemble: None,
+                standby_settings: None,
             }),
             live: Arc::new(RuntimeConfig::new(|_| {}, RawConfig::default(), HostInputs::default())),
             timeouts,

@@ -107,11 +107,21 @@ pub fn member_report(context: &AdminContext, report: &StatusReport, clients: &Cl
             "reserveBytes": clients.context.stats.disk_reserve.value(),
         },
         "certificates": context.tls.each().into_iter().filter_map(certificate_report).collect::<Vec<_>>(),
+        "source": source_report(report),
         "pendingSyncs": zab.pending_syncs,
         "connections": clients.count(),
         "version": env!("CARGO_PKG_VERSION"),
         "uptimeSeconds": context.health.uptime().0 / 1000,
     })
+}
+
+/// Returns `source` in `GET /v1/member`: null unless this server follows another ensemble, or has followed one.
+fn source_report(report: &StatusReport) -> Option<Value> {
+    let Some(standby) = report.replica.zab.standby else {
+        return report.source.clients.map(|clients| json!({"clients": clients}));
+    };
+    let age_seconds = standby.age.map(|age| age.0 / 1000);
+    Some(json!({"lag": standby.lag, "ageSeconds": age_seconds, "differences": report.source.differences}))
 }
 
 /// Returns an entry of `certificates` in `GET /v1/member`, or `None` for a port without a certificate.

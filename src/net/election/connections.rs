@@ -48,8 +48,8 @@ const REDIAL_MAX: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub struct ElectionSettings {
     pub id: ServerId,
-    /// Whether the server is a guest or a standby, which neither vote nor dial.
-    pub is_outsider: bool,
+    /// Whether the server is a guest, which neither votes nor dials.
+    pub is_guest: bool,
     pub connect_timeout: Duration,
     /// Timeout for an initial message.
     pub handshake_timeout: Duration,
@@ -249,7 +249,7 @@ impl PeerConnections {
         }
         let watched = watched(self.settings.id, members);
         self.settings.presence.watch(&watched);
-        if self.settings.is_outsider {
+        if self.settings.is_guest {
             // A guest learns only from the quorum port which members are reachable.
             watched.keys().for_each(|id| self.settings.presence.on_reachable(*id, PeerPort::Election));
             return;

@@ -44,7 +44,7 @@ impl Server {
         let presence = Arc::new(PeerMonitor::new(|| Millis(0)));
         let mut settings = ElectionSettings {
             id: ServerId(id),
-            is_outsider: false,
+            is_guest: false,
             connect_timeout: TIMEOUT,
             handshake_timeout: TIMEOUT,
             tls: PortTls::new(TransportSecurity::plain()),
@@ -133,7 +133,7 @@ async fn is_closed(stream: &mut TcpStream) -> bool {
 
 #[tokio::test]
 async fn a_guest_calls_no_member() {
-    let guest = Server::start_with(-5, |settings| settings.is_outsider = true).await;
+    let guest = Server::start_with(-5, |settings| settings.is_guest = true).await;
     let member = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
     let port = member.local_addr().unwrap().port();
     let line = format!("server.1=127.0.0.1:1:{port}\n");

@@ -14,4 +14,4 @@ mod outbox;
 mod port;
 
 pub use outbox::Outbox;
-pub use port::{Dialing, QuorumSettings, QuorumTransport, SendQueueLimits};
+pub use port::{QuorumSettings, QuorumTransport, SendQueueLimits, SourcePorts};

@@ -71,8 +71,8 @@ pub struct QuorumSettings {
     pub limits: Limits,
     /// Limits of the bytes that are queued for slow links.
     pub waiting: SendQueueLimits,
-    /// How members are connected to.
-    pub dialing: Dialing,
+    /// The ensemble that this server follows until its promotion; `None` if it follows none.
+    pub source: Option<SourcePorts>,
     /// The observer master port, and the queue limit of one observer; `None` if followers do not serve observers.
     pub observer_master: Option<ObserverMaster>,
     /// TLS between servers.
@@ -83,13 +83,12 @@ pub struct QuorumSettings {
     pub tasks: TaskTracker,
 }
 
-/// How a server connects to the quorum ports of members.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dialing {
-    /// To an elected leader, which may need a moment to listen.
-    Leader,
-    /// To each member in turn, until one is the leader. Only that one has to listen.
-    Search,
+/// The quorum ports of a followed ensemble. Only its leader has to listen.
+#[derive(Clone, Debug)]
+pub struct SourcePorts {
+    pub members: EnsembleConfig,
+    /// TLS and SASL for connections to them.
+    pub tls: Arc<PortTls>,
 }
 
 /// Limits of the bytes in send queues.
@@ -196,33 +195,48 @@ impl QuorumTransport {
 
     /// Connects to a server, and reports `Input::LinkUp` or `Input::DialFailed`.
     pub fn dial(&self, peer: ServerId) {
-        let limit = self.state.settings.connect_limit;
-        match self.state.settings.dialing {
-            Dialing::Leader => self.dial_port(peer, None, DIAL_TRIES, limit),
-            Dialing::Search => self.dial_port(peer, None, 1, limit.min(MASTER_CONNECT_LIMIT)),
-        }
+        let QuorumSettings { connect_limit, source, tls, presence, .. } = &self.state.settings;
+        let of_source =
+            source.as_ref().and_then(|source| Some((source.members.members.get(&peer)?, &source.tls)));
+        self.spawn_dial(match of_source {
+            Some((member, tls)) => self.single_attempt(peer, member.quorum(), tls),
+            None => Dial {
+                peer,
+                addresses: self.addresses_of(peer, Member::quorum),
+                attempts: DIAL_TRIES,
+                limit: *connect_limit,
+                tls: Arc::clone(tls),
+                presence: Some(Arc::clone(presence)),
+            },
+        });
     }
 
     /// Connects to a server's observer master port. The outcome is reported as by `dial`.
     pub fn dial_master(&self, peer: ServerId) {
         let Some(ObserverMaster { port, .. }) = self.state.settings.observer_master else { return };
-        let limit = self.state.settings.connect_limit.min(MASTER_CONNECT_LIMIT);
-        self.dial_port(peer, Some(port), 1, limit);
+        let addresses = self.addresses_of(peer, |member| member.at_port(port));
+        self.spawn_dial(self.single_attempt(peer, addresses, &self.state.settings.tls));
     }
 
-    /// Connects to `port` of a server, or with `None` to its quorum port. `limit` is the timeout for all attempts.
-    fn dial_port(&self, peer: ServerId, port: Option<u16>, attempts: u32, limit: Duration) {
-        let memberships = self.members.borrow().clone();
-        let member = memberships.iter().find_map(|ensemble| ensemble.members.get(&peer));
-        let at = |member: &Member| port.map_or_else(|| member.quorum(), |port| member.at_port(port));
-        let addresses = member.map(at).unwrap_or_default();
-        // A member without an observer master port is not unreachable, nor is one that does not lead.
-        let is_expected = port.is_none() && self.state.settings.dialing == Dialing::Leader;
-        let presence = is_expected.then(|| Arc::clone(&self.state.settings.presence));
+    fn addresses_of(&self, peer: ServerId, port: impl Fn(&Member) -> Vec<Address>) -> Vec<Address> {
+        self.members
+            .borrow()
+            .iter()
+            .find_map(|ensemble| ensemble.members.get(&peer))
+            .map(port)
+            .unwrap_or_default()
+    }
+
+    /// Returns one attempt at a port that may be closed on a healthy server, and for which there are alternatives.
+    fn single_attempt(&self, peer: ServerId, addresses: Vec<Address>, tls: &Arc<PortTls>) -> Dial {
+        let limit = self.state.settings.connect_limit.min(MASTER_CONNECT_LIMIT);
+        Dial { peer, addresses, attempts: 1, limit, tls: Arc::clone(tls), presence: None }
+    }
+
+    fn spawn_dial(&self, dial: Dial) {
         let state = Arc::clone(&self.state);
         self.state.settings.tasks.spawn(async move {
-            let dial = dial_server(peer, &addresses, (attempts, limit), presence, &state);
-            state.stop.run_until_cancelled(dial).await;
+            state.stop.run_until_cancelled(dial_server(dial, &state)).await;
         });
     }
 
@@ -300,18 +314,25 @@ async fn admit(stream: TcpStream, from: SocketAddr, origin: LinkOrigin, state: A
     }
 }
 
-/// Connects to a peer, and opens a link. Records the outcome of each attempt in `presence`, if there is one.
-async fn dial_server(
+/// Attempts to connect to a peer.
+struct Dial {
     peer: ServerId,
-    addresses: &[Address],
-    (attempts, limit): (u32, Duration),
+    addresses: Vec<Address>,
+    attempts: u32,
+    /// Timeout for all attempts.
+    limit: Duration,
+    tls: Arc<PortTls>,
+    /// Records the outcome of each attempt; `None` if a failure does not mean that the peer is unreachable.
     presence: Option<Arc<PeerMonitor>>,
-    state: &Arc<PortState>,
-) {
+}
+
+/// Connects to a peer, and opens a link.
+async fn dial_server(dial: Dial, state: &Arc<PortState>) {
+    let Dial { peer, addresses, attempts, limit, tls, presence } = dial;
     let deadline = Instant::now() + limit;
     for attempt in 1..=attempts {
         let remaining = deadline.saturating_duration_since(Instant::now());
-        match dial::connect_with(&state.settings.tls, addresses, remaining, SaslTiming::AtOnce).await {
+        match dial::connect_with(&tls, &addresses, remaining, SaslTiming::AtOnce).await {
             Ok(stream) => {
                 if let Some(presence) = presence {
                     presence.on_reachable(peer, PeerPort::Quorum);

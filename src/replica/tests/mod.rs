@@ -76,6 +76,7 @@ pub(super) fn settings() -> Settings {
             standalone_enabled: true,
             observer: false,
             standing: zab::Standing::Member,
+            source: None,
             commit_log_count: 500,
             observer_bytes_max: None,
             pinned_bytes_max: 1 << 20,

@@ -179,7 +179,8 @@ impl Together {
                     Write::Epochs(_)
                     | Write::Replace { .. }
                     | Write::Ensemble { .. }
-                    | Write::Incomplete(_) => {}
+                    | Write::Incomplete(_)
+                    | Write::Source(_) => {}
                 }
                 self.queue.push_back((id, Event::Zab(Input::Synced(seq))));
             }

@@ -253,10 +253,10 @@ impl Follower {
             return None;
         };
         match config.as_deref().map(EnsembleConfig::parse) {
-            Some(Ok(source))
-                if ctx.settings.standing == Standing::Standby && source.members.contains_key(&ctx.id()) =>
-            {
-                return Some(self.leave_for_id(ctx));
+            Some(Ok(source)) if ctx.is_following() => {
+                if let Some(next) = self.on_source_members(ctx, source) {
+                    return Some(next);
+                }
             }
             Some(Ok(ensemble)) => {
                 // A membership proposed earlier that is not in the leader's history is void.

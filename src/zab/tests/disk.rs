@@ -25,6 +25,7 @@ pub(super) struct Disk {
     current: Option<String>,
     proposed: Option<String>,
     incomplete: Option<IncompleteHistory>,
+    source: Option<crate::base::SourceRecord>,
     /// Whether the disk is empty and has no vote.
     pub(super) is_blank: bool,
 }
@@ -91,6 +92,7 @@ impl Disk {
                 (self.current, self.proposed) = (Some(current), proposed);
             }
             Write::Incomplete(record) => self.incomplete = record,
+            Write::Source(record) => self.source = Some(record),
         }
     }
 
@@ -119,6 +121,7 @@ impl Disk {
             snapshot_zxid: self.snapshot_zxid(),
             txns: self.log.iter().cloned().collect(),
             incomplete: self.incomplete,
+            source: self.source.clone(),
         }
     }
 }

@@ -381,6 +381,7 @@ fn the_end_of_the_counter_ends_the_proposals() {
         standalone_enabled: true,
         observer: false,
         standing: Standing::Member,
+        source: None,
         commit_log_count: 500,
         observer_bytes_max: None,
         pinned_bytes_max: 1 << 20,

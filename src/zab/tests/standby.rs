@@ -9,14 +9,8 @@ use super::*;
 
 /// Server 100, which follows an ensemble whose members it knows only by their addresses.
 fn standby() -> Solo {
-    let settings = Settings {
-        id: id(100),
-        standing: Standing::Standby,
-        observer: true,
-        reconfig: Reconfig::Disabled,
-        ..settings()
-    };
-    Solo::with(settings, ensemble(&[-2, -3, -4], &[]), Disk::default())
+    let settings = Settings { id: id(100), source: Some(ensemble(&[-2, -3, -4], &[])), ..settings() };
+    Solo::with(settings, ensemble(&[100], &[]), Disk::default())
 }
 
 /// Connects to the source's members, of which only `leader` accepts, and returns the id in the first packet.

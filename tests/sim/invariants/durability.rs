@@ -94,7 +94,11 @@ impl Durability {
                 );
                 self.acked[slot.0] = self.acked[slot.0].min(*zxid);
             }
-            Write::Append { .. } | Write::Epochs(_) | Write::Ensemble { .. } | Write::Incomplete(_) => {}
+            Write::Append { .. }
+            | Write::Epochs(_)
+            | Write::Ensemble { .. }
+            | Write::Incomplete(_)
+            | Write::Source(_) => {}
         }
     }
 

@@ -1,83 +1,294 @@
-//! Standbys that are promoted: they stop following at the same txn, whatever fails meanwhile.
+//! Standbys that become an ensemble of their own, while servers die, lag, are cut off and return at each step.
 //!
-//! In: a world without chance faults. Out: the same invariants, oracle and recovery as in every run.
+//! In: a turn, from which the faults and their moments derive. Out: the checks of `client` on the new ensemble.
 //!
 //! Invariants:
 //! * a scenario that does not reach its point fails.
 //!
-//! See also: promoted standbys that elect a leader (`tests/it/standbys`).
+//! See also: standbys under the faults of every seed (`setup`), with real sockets (`tests/it/standbys`).
+
+mod client;
+mod world;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use quorate::base::Zxid;
-use quorate::replica::PROMOTION_PATH;
-use quorate::zab::effects::ServerState;
+use quorate::base::{ServerId, Zxid};
+use quorate::zab::{PROMOTION_PATH, PromotionError, PromotionStep};
 
-use super::{setup_of, story_in};
-use crate::nemesis::Crash;
-use crate::network::Slot;
-use crate::queue::Micros;
+use self::client::Client;
+use self::world::{SOURCE, STANDBYS, World};
+use super::text_of;
+use crate::acl::User;
 use crate::request::{Create, Request};
 use crate::setup::Setup;
-use crate::world::World;
 
-const STANDBYS: [Slot; 3] = [Slot(3), Slot(4), Slot(5)];
-const ID: &str = "promotion";
+/// The client with which the administrator writes.
+const ADMIN: usize = 0;
+/// An epoch that no source reaches in a scenario.
+const FAR_EPOCH: u32 = 1_000;
 
-/// Announces the promotion, as the server does before it, and again after each restart.
-fn announce(world: &mut World, slot: Slot) {
-    let running = world.servers[slot.0].running.as_mut().expect("it runs");
-    running.replica.announce_promotion(ID.to_owned());
+/// Runs a scenario in turns: a few, those of `QUORATE_SIM_SEEDS`, or with `QUORATE_SIM=ci` many. Three clients write at the
+/// standbys.
+fn in_turns(name: &str, scenario: impl Fn(&mut World)) {
+    let count = if std::env::var("QUORATE_SIM").is_ok_and(|amount| amount == "ci") { 300 } else { 12 };
+    for turn in crate::asked_seeds().unwrap_or_else(|| (0..count).collect()) {
+        let mut world = World::new(turn);
+        let outcome = catch_unwind(AssertUnwindSafe(|| {
+            world.clients.push(Client::new(ADMIN, &STANDBYS, 0));
+            world.clients.extend((1..=3).map(|name| Client::new(name, &STANDBYS, 1 + 3 * name as u64)));
+            world.all_write();
+            scenario(&mut world);
+        }));
+        if let Err(panic) = outcome {
+            panic!("scenario {name}, turn {turn}: at {}: {}", world.now_ms, text_of(&*panic));
+        }
+    }
 }
 
-/// Returns the last txn and the digest of a promoted standby, or `None` before its promotion.
-fn end(world: &World, slot: Slot) -> Option<(Zxid, u64)> {
-    let replica = &world.servers[slot.0].running.as_ref()?.replica;
-    let summary = replica.summary();
-    replica.is_promoted().then_some((summary.zxid, summary.digest))
+impl World {
+    /// Waits until every client that writes has done so again.
+    fn all_write(&mut self) {
+        let before: Vec<usize> = self.clients.iter().map(|client| client.acknowledged.len()).collect();
+        let has_written = |(client, before): (&Client, &usize)| {
+            client.write_interval_ms == 0 || client.acknowledged.len() > before + 10
+        };
+        self.until("every client writes", |world| world.clients.iter().zip(&before).all(has_written));
+    }
+
+    /// Does what `quorate promote` does: announces an id to all standbys, and then writes it. Gives up at the first failure.
+    fn begin_promotion(&mut self) {
+        let id = format!("id{}", self.now_ms);
+        if STANDBYS
+            .iter()
+            .all(|standby| self.promote(*standby, PromotionStep::Announce(id.clone())) == Some(Ok(())))
+        {
+            let (path, data) = (PROMOTION_PATH.to_owned(), Bytes::from(id));
+            let create = Request::Create(Create::open(&path, data.clone(), 0));
+            self.clients[ADMIN].requests = [create, Request::Set { path, data, expected: -1 }].into();
+        }
+    }
+
+    /// Does what `quorate promote` does for an exchange: lets the standbys join, and then sends the reconfig.
+    fn begin_exchange(&mut self) {
+        for standby in STANDBYS {
+            if self.promote(standby, PromotionStep::Join) != Some(Ok(())) {
+                return;
+            }
+            self.until("the standby has joined", |world| world.serves(standby));
+        }
+        let joining = STANDBYS.map(|id| Setup::line(ServerId(id))).join(",");
+        let reconfig = Request::Reconfig { joining, leaving: "1,2,3".to_owned() };
+        self.clients[ADMIN].requests = [Request::Auth(User::Super), reconfig].into();
+    }
+
+    /// Starts a random fault, within the milliseconds that a promotion takes.
+    fn fault(&mut self) {
+        let (moment, standby) = (self.rng.below(25), STANDBYS[self.rng.below(3) as usize]);
+        self.run_for(moment);
+        let others: Vec<i64> = STANDBYS.into_iter().filter(|id| *id != standby).collect();
+        match self.rng.below(9) {
+            0 => self.leader(SOURCE).into_iter().for_each(|leader| self.crash(leader)),
+            1 => SOURCE.into_iter().for_each(|id| self.crash(id)),
+            2 => self.crash(standby),
+            3 => STANDBYS.into_iter().for_each(|id| self.crash(id)),
+            4 => self.machines[&standby].disk.power_off_after(self.rng.below(24)),
+            5 => self.partition(&[standby], &SOURCE),
+            6 => self.partition(&others, &SOURCE),
+            7 => self.partition(&[standby], &others),
+            _ => self.leader(SOURCE).into_iter().for_each(|leader| self.partition(&[leader], &SOURCE)),
+        }
+    }
+
+    /// Runs two faults, ends them, and repeats `begin` until all standbys are promoted.
+    fn promote_through_faults(&mut self, begin: fn(&mut World)) {
+        begin(self);
+        self.fault();
+        self.fault();
+        let span = [100, 1_000, 4_000][self.rng.below(3) as usize];
+        self.run_for(span);
+        let is_done = |world: &World| STANDBYS.iter().all(|id| world.is_promoted(*id) && world.serves(*id));
+        for _ in 0..10 {
+            self.heal(&[SOURCE, STANDBYS].concat());
+            if self.run_until(5_000, is_done) {
+                // A power failure may still be due.
+                self.run_for(100);
+                return self.heal(&STANDBYS);
+            }
+            begin(self);
+        }
+        panic!("liveness: the standbys are never promoted");
+    }
+
+    /// Checks the tree of each member of the new ensemble, once all have every write.
+    fn check(&mut self, counts: impl Fn(Zxid) -> bool) {
+        self.all_write();
+        self.clients.iter_mut().for_each(|client| client.write_interval_ms = 0);
+        self.run_for(100);
+        self.heal(&STANDBYS);
+        self.until("the members are in sync", |world| {
+            let states = STANDBYS
+                .map(|id| world.replica(id).filter(|_| world.serves(id)).map(|one| one.summary().zxid));
+            states.iter().all(|state| state.is_some() && *state == states[0])
+        });
+        for id in STANDBYS {
+            let service = self.replica(id).expect("it serves").service();
+            self.clients.iter().for_each(|client| service.tree.read(|tree| client.check(tree, &counts)));
+        }
+    }
+
+    /// Restarts all servers, and checks that neither ensemble has the epochs of the other.
+    fn check_epochs(&mut self) {
+        let all = [SOURCE, STANDBYS].concat();
+        all.iter().for_each(|id| self.crash(*id));
+        self.heal(&all);
+        self.until("all servers serve", |world| all.iter().all(|id| world.serves(*id)));
+        let epoch = |id: &i64| self.replica(*id).expect("it serves").summary().epochs.accepted.0;
+        assert!(
+            SOURCE.iter().all(|id| epoch(id) < FAR_EPOCH),
+            "fence: the source has the epoch of the standbys"
+        );
+        assert!(
+            STANDBYS.iter().all(|id| epoch(id) > FAR_EPOCH),
+            "epochs: the standbys have one of the source"
+        );
+    }
 }
 
 #[test]
-fn promoted_standbys_have_the_same_data_whatever_fails() {
-    for turn in 0..40 {
-        let setup = Setup { guests: 3, standbys: 3, ..setup_of(3, turn) };
-        story_in(setup, "promotion", turn, |world| {
-            let serves = |world: &World, slot| matches!(world.status(slot), Some(ServerState::Observing(..)));
-            world.until("every standby serves", |world| STANDBYS.iter().all(|slot| serves(world, *slot)));
-            let (leader, _) = world.served();
-            STANDBYS.iter().for_each(|slot| announce(world, *slot));
-            for client in &mut world.clients {
-                let create = Create::open(PROMOTION_PATH, Bytes::from_static(ID.as_bytes()), 0);
-                client.workload.ask(Request::Create(create));
-            }
-            // Each turn meets another moment between the request and the last promotion.
-            world.for_ms(turn / 4);
-            match turn % 4 {
-                0 => {}
-                1 => {
-                    world.crash(leader, Crash::Kill);
-                    world.for_ms(300);
-                    world.start(leader);
-                }
-                2 => {
-                    world.crash(STANDBYS[0], Crash::Power);
-                    world.for_ms(300);
-                    world.start(STANDBYS[0]);
-                    announce(world, STANDBYS[0]);
-                }
-                _ => {
-                    let ways = world.ways(|from, to| from == STANDBYS[1] || to == STANDBYS[1]);
-                    world.cut(ways, Micros::of_s(1_000));
-                    world.for_ms(1_500);
-                    world.open_all();
-                }
-            }
-            world.until("every standby is promoted", |world| {
-                STANDBYS.iter().all(|slot| end(world, *slot).is_some())
-            });
-            let ends = STANDBYS.map(|slot| end(world, slot));
-            assert!(ends.iter().all(|end| *end == ends[0]), "the standbys differ: {ends:?}");
-            // They would start as another ensemble, which this world does not have.
-            STANDBYS.iter().for_each(|slot| world.crash(*slot, Crash::Kill));
-        });
-    }
+fn a_promotion_keeps_every_connection() {
+    in_turns("connections", |world| {
+        let connections = |world: &World| world.clients.iter().map(|client| client.connections).sum::<u64>();
+        let before = connections(world);
+        world.begin_promotion();
+        world.until("the standbys have a leader", |world| world.leader(STANDBYS).is_some());
+        world.check(|_| true);
+        assert_eq!(connections(world), before, "connections: a client had to connect again");
+        let gap = world.clients.iter().map(|client| client.gap_max_ms).max();
+        assert!(gap < Some(500), "liveness: writes paused for {gap:?} ms");
+        world.check_epochs();
+    });
+}
+
+#[test]
+fn a_promotion_keeps_every_acknowledged_write_whatever_fails() {
+    in_turns("promotion", |world| {
+        // Two standbys may lag, while the third one acknowledges writes.
+        if world.rng.below(2) == 0 {
+            let leader_ways = SOURCE.into_iter().flat_map(|from| [((from, 101), 3), ((from, 102), 3)]);
+            world.slow_ways.extend(leader_ways);
+            world.run_for(300);
+        }
+        world.promote_through_faults(World::begin_promotion);
+        world.check(|_| true);
+        world.check_epochs();
+    });
+}
+
+#[test]
+fn an_exchange_keeps_every_acknowledged_write_of_both_ensembles_whatever_fails() {
+    in_turns("exchange", |world| {
+        world.clients[ADMIN] = Client::new(ADMIN, &SOURCE, 0);
+        world.clients.push(Client::new(4, &SOURCE, 5));
+        world.promote_through_faults(World::begin_exchange);
+        world.all_write();
+        SOURCE.into_iter().for_each(|id| world.crash(id));
+        world.clients.iter_mut().for_each(|client| client.servers = STANDBYS.into());
+        world.check(|_| true);
+    });
+}
+
+#[test]
+fn a_standby_that_has_joined_follows_again_unless_a_reconfig_gives_it_a_vote() {
+    in_turns("return", |world| {
+        assert_eq!(world.promote(100, PromotionStep::Join), Some(Ok(())));
+        world.until("it has joined", |world| world.serves(100));
+        world.crash(100);
+        world.start(100);
+        world.until("it has joined again", |world| world.serves(100));
+        assert_eq!(
+            world.promote(100, PromotionStep::Announce("id".to_owned())),
+            Some(Err(PromotionError::Joined))
+        );
+        assert_eq!(world.promote(100, PromotionStep::Follow), Some(Ok(())));
+        world.until("it follows", |world| world.serves(100));
+        world.clients[ADMIN] = Client::new(ADMIN, &SOURCE, 0);
+        world.until("the administrator has a session", |world| world.clients[ADMIN].is_idle());
+        world.begin_exchange();
+        // Without a quorum of the new members the reconfig stays proposed.
+        world
+            .slow_ways
+            .extend(SOURCE.into_iter().flat_map(|to| [((101, to), u64::MAX), ((102, to), u64::MAX)]));
+        let is_proposed =
+            |world: &World| world.replica(100).is_some_and(|one| one.inspect().ensemble_proposed.is_some());
+        world.until("the reconfig is proposed", is_proposed);
+        assert_eq!(world.promote(100, PromotionStep::Follow), Some(Err(PromotionError::HasVote)));
+    });
+}
+
+#[test]
+fn a_standby_that_missed_a_forced_promotion_joins_the_others_although_the_source_returns() {
+    in_turns("force", |world| {
+        let absent = STANDBYS[world.rng.below(3) as usize];
+        let mut forced: Vec<i64> = STANDBYS.into_iter().filter(|id| *id != absent).collect();
+        world.crash(absent);
+        world.all_write();
+        world.partition(&forced[..1], &SOURCE);
+        world.run_for(50);
+        SOURCE.into_iter().for_each(|id| world.crash(id));
+        world.until("the source is lost", |world| forced.iter().all(|id| !world.serves(*id)));
+        forced
+            .sort_by_key(|id| std::cmp::Reverse(world.replica(*id).map(|one| one.inspect().zab.last_logged)));
+        forced.iter().for_each(|id| assert_eq!(world.promote(*id, PromotionStep::Force), Some(Ok(()))));
+        world.all_write();
+        if world.rng.below(2) == 0 {
+            world.replace_disk(absent);
+        }
+        // It may get txns of the source first, which the new ensemble does not have.
+        let is_cut_off = world.rng.below(2) == 0;
+        world.heal(&SOURCE);
+        world.clients.push(Client::new(4, &SOURCE, 5));
+        world.clients[..4].iter_mut().for_each(|client| client.servers = forced.iter().copied().collect());
+        world.all_write();
+        if is_cut_off {
+            world.partition(&[absent], &forced);
+        }
+        world.start(absent);
+        world.until("it serves", |world| world.serves(absent));
+        assert_eq!(
+            world.is_promoted(absent),
+            !is_cut_off,
+            "fence: it follows the source although it can ask"
+        );
+        world.heal(&[]);
+        world.until("it has joined the others", |world| world.is_promoted(absent) && world.serves(absent));
+        world.clients.pop();
+        world.check(|_| true);
+        world.check_epochs();
+    });
+}
+
+#[test]
+fn a_standby_behind_a_slow_link_keeps_the_queue_of_its_source_short() {
+    let mut world = World::new(0);
+    world.clients.push(Client::new(1, &SOURCE, 5));
+    world.all_write();
+    world.slow_ways.extend(SOURCE.map(|from| ((from, 100), 50)));
+    let status =
+        |world: &World| world.replica(100).and_then(|one| one.inspect().zab.standby).expect("a standby");
+    world.run_for(8_000);
+    assert!(
+        status(&world).lag > 50 && status(&world).age.is_some_and(|age| age.0 > 3_000),
+        "{:?}",
+        status(&world)
+    );
+    world.until("the standby leaves", |world| !world.serves(100));
+    let oldest =
+        SOURCE.iter().filter_map(|from| world.ways.get(&(*from, 100))?.front()).map(|(sent, _)| *sent).min();
+    assert!(oldest.is_none_or(|sent| world.now_ms - sent < 1_000), "the source still has a queue");
+    assert!(world.now_ms < 25_000, "it has left only after {} ms", world.now_ms);
+    world.heal(&[]);
+    world.until("it is in sync again", |world| {
+        status(world).age.is_some_and(|age| age.0 < 1_000) && status(world).lag < 5
+    });
 }

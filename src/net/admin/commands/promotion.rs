@@ -1,11 +1,11 @@
-//! The commands about standbys: `standby` reports one, `promote` makes it a member of its own ensemble.
+//! The commands about standbys: `standby` reports one, `promote` takes a step towards an ensemble of its own.
 //!
 //! In: requests of `quorate promote`. Out: the sessions that are known here, and a step of the promotion.
 //!
 //! Invariants:
-//! * a server that follows no other ensemble refuses both commands.
+//! * a server that has never followed another ensemble refuses both commands.
 //!
-//! See also: what a promotion is (`replica::promotion`), the order of the steps (`cli::promote`).
+//! See also: what a promotion is (`zab::standby`), the order of the steps (`cli::promote`).
 
 use std::collections::BTreeSet;
 
@@ -15,32 +15,48 @@ use tracing::info;
 
 use super::answers::CommandResult;
 use super::{HttpResponse, NOT_SERVING, parameter, refused, success};
-use crate::base::SessionId;
-use crate::config::Config;
+use crate::base::{Address, SessionId};
+use crate::config::{Config, ServerMode};
 use crate::net::client::port::ClientPort;
-use crate::net::status_report::{PromotionStep, StatusReport};
+use crate::net::status_report::StatusReport;
+use crate::zab::{PromotionError, PromotionStep};
 
-/// Error of a server that is no standby.
-const NO_STANDBY: &str =
-    "this server follows no other ensemble: quorate.follow is not set, or has no effect any more";
 /// Maximum length of a promotion's id.
 const ID_BYTES_MAX: usize = 64;
 
-/// Returns what a standby reports about the ensemble that it will belong to; `None` for other servers.
-pub fn future_ensemble(config: &Config) -> Option<Value> {
-    let members = config.standby.as_ref()?;
-    let secure = config.security.secure_client.as_ref();
+/// Returns the settings that a standby reports; `None` for servers without a source.
+pub fn standby_settings(config: &Config) -> Option<Value> {
+    let (Some(_), ServerMode::Ensemble(mode)) = (&config.source, &config.mode) else { return None };
+    let security = &config.security;
+    let is_own_plain = !security.connects_with_tls && security.member_sasl.is_none();
+    let has_same_security = security
+        .source
+        .as_ref()
+        .is_none_or(|source| source.tls.is_none() && source.login.is_none() && is_own_plain);
+    let no_exchange = if !config.changes.reconfig_enabled || mode.members.members.is_empty() {
+        Some("the standbys have no reconfigEnabled=true, or no server.N lines")
+    } else {
+        (!has_same_security)
+            .then_some("the standbys have other TLS or SASL among themselves than the followed servers")
+    };
     Some(json!({
-        "future_members": members.lines(),
-        "future_voters": members.voters().map(|member| member.id.0).collect::<Vec<i64>>(),
+        "future_members": mode.members.lines(),
+        "future_voters": mode.members.voters().map(|member| member.id.0).collect::<Vec<i64>>(),
         "client_port": config.client.as_ref().map(|client| client.port),
-        "secure_client_port": secure.map(|client| client.port),
+        "secure_client_port": security.secure_client.as_ref().map(|client| client.port),
+        "source_clients": config.source_clients.iter().map(Address::to_string).collect::<Vec<String>>(),
+        "skips_acls": config.access.skip_acl,
+        "no_exchange": no_exchange,
     }))
 }
 
 /// Returns the state of a standby: its last txn, and all sessions of the source. Those of its own clients are listed apart.
-pub(super) fn standby(future: Option<&Value>, report: &StatusReport, clients: &ClientPort) -> CommandResult {
-    let mut fields = future.cloned().ok_or(NO_STANDBY)?;
+pub(super) fn standby(
+    settings: Option<&Value>,
+    report: &StatusReport,
+    clients: &ClientPort,
+) -> CommandResult {
+    let mut fields = settings.cloned().ok_or(PromotionError::NoStandby.to_string())?;
     let activities = clients.entries().into_iter().map(|(_, entry)| entry.connection_stats.activity());
     let connected: BTreeSet<SessionId> = activities.filter_map(|activity| activity.session()).collect();
     let is_elsewhere = |session: &SessionId| !connected.contains(session);
@@ -49,32 +65,48 @@ pub(super) fn standby(future: Option<&Value>, report: &StatusReport, clients: &C
         .service
         .tree
         .read(|tree| tree.sessions().keys().copied().filter(is_elsewhere).collect::<Vec<SessionId>>());
+    let zab = &report.replica.zab;
     fields["id"] = json!(report.id.0);
-    fields["is_serving"] = json!(clients.is_serving());
-    fields["last_zxid"] = json!(report.replica.zxid.0);
+    fields["phase"] = json!(match zab.standby {
+        Some(standby) if standby.has_joined => "joined",
+        Some(_) => "following",
+        None => "promoted",
+    });
+    fields["is_serving"] = json!(report.status().is_serving());
+    fields["last_zxid"] = json!(zab.last_logged.0);
+    fields["last_proposed"] = json!(zab.standby.map_or(0, |standby| standby.last_proposed.0));
+    fields["age_ms"] = json!(zab.standby.and_then(|standby| standby.age).map(|age| age.0));
+    fields["differences"] = json!(report.source.differences);
     fields["sessions_here"] = connected.iter().map(|session| session.0).collect();
     fields["sessions_elsewhere"] = elsewhere.iter().map(|session| session.0).collect();
     Ok(fields)
 }
 
-/// Announces the promotion `?id=ID`, or promotes this standby at once with `?force=true`.
+/// Announces the promotion `?id=ID`, joins the source with `?join=true` and undoes that with `?join=false`, or promotes this
+/// standby at once with `?force=true`.
 pub(super) async fn promote(query: Option<&str>, clients: &ClientPort) -> HttpResponse {
     let name = "promote";
     let is_valid = |id: &&str| {
         (1..=ID_BYTES_MAX).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_alphanumeric())
     };
-    let step = match (parameter(query, "id").filter(is_valid), parameter(query, "force")) {
-        (Some(id), None) => PromotionStep::Announce(id.to_owned()),
-        (None, Some("true")) => PromotionStep::Force,
-        (_, _) => {
-            let error = "expected ?id=ID, of letters and digits, or ?force=true";
+    let (step, logged) = match (
+        parameter(query, "id").filter(is_valid),
+        parameter(query, "join"),
+        parameter(query, "force"),
+    ) {
+        // The id is not logged, since others could promote the standby with it.
+        (Some(id), None, None) => (PromotionStep::Announce(id.to_owned()), "announce"),
+        (None, Some("true"), None) => (PromotionStep::Join, "join"),
+        (None, Some("false"), None) => (PromotionStep::Follow, "follow"),
+        (None, None, Some("true")) => (PromotionStep::Force, "force"),
+        (_, _, _) => {
+            let error = "expected ?id=ID, of letters and digits, ?join=true, ?join=false or ?force=true";
             return refused(StatusCode::BAD_REQUEST, name, error);
         }
     };
-    // Without the id, with which others could promote the standby.
-    info!(is_forced = step == PromotionStep::Force, "promotion requested");
+    info!(step = logged, "step of a promotion requested");
     match clients.context.loop_handle.promote(step).await {
-        Some(Ok(())) => success(name, Value::Object(serde_json::Map::new())),
+        Some(Ok(_)) => success(name, Value::Object(serde_json::Map::new())),
         Some(Err(error)) => refused(StatusCode::CONFLICT, name, &error),
         None => refused(StatusCode::OK, name, NOT_SERVING),
     }

@@ -37,7 +37,7 @@ impl Port {
             limits: Limits { buffer_bytes_max: 4 << 20, snapshot_bytes_max: 4 << 20 },
             tick: Duration::ZERO,
             waiting,
-            dialing: Dialing::Leader,
+            source: None,
             observer_master: Some(ObserverMaster { port: 1, bytes_max: 8 << 20 }),
             tls: PortTls::new(TransportSecurity::plain()),
             presence: Arc::clone(&presence),

@@ -65,7 +65,7 @@ impl Model {
             Write::Ensemble { current, proposed } => {
                 self.ensemble = (Some(current.clone()), proposed.clone())
             }
-            Write::Incomplete(_) => {}
+            Write::Incomplete(_) | Write::Source(_) => {}
         }
     }
 

@@ -1,0 +1,365 @@
+//! The evidence for a promotion: the servers of the source, the standbys, and the sessions that have not moved.
+//!
+//! In: reports of the standbys, four-letter words of the source. Out: text, and the checks before a promotion.
+//!
+//! Invariants:
+//! * collecting changes nothing, and a source that does not reply is no error.
+//!
+//! See also: the report of a standby (`net::admin::commands`), the promotion itself (`promote`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use anyhow::{bail, ensure};
+use serde::Deserialize;
+
+use crate::base::{Address, SessionId, Zxid, table};
+use crate::cli::status::query::{self, AdminPortChoice, ServerReply};
+use crate::cli::transport::Transport;
+
+/// Maximum number of listed sessions.
+const LISTED_MAX: usize = 20;
+
+/// A standby, as its admin port reports it.
+#[derive(Clone, Debug, Default, Deserialize)]
+pub struct Standby {
+    pub id: i64,
+    pub phase: StandbyPhase,
+    /// Whether it has a leader, which before the promotion is that of its source.
+    pub is_serving: bool,
+    pub last_zxid: i64,
+    /// The last proposal that the source has announced to it.
+    last_proposed: i64,
+    /// Time since it last had every txn of the source; `None` if it has not had them since its start.
+    age_ms: Option<u64>,
+    /// The `server.N` lines of the new ensemble; none for a standalone server.
+    pub future_members: Vec<String>,
+    /// The ids of those with a vote.
+    pub future_voters: BTreeSet<i64>,
+    pub client_port: Option<u16>,
+    pub secure_client_port: Option<u16>,
+    /// The client ports of the source.
+    source_clients: Vec<String>,
+    /// Whether it has `skipACL=yes`.
+    pub skips_acls: bool,
+    /// Why its settings allow no exchange of members; `None` if they do.
+    pub no_exchange: Option<String>,
+    /// Its settings that differ from those of the source.
+    differences: Vec<String>,
+    /// Sessions whose clients are connected to this standby.
+    sessions_here: BTreeSet<i64>,
+    /// All other sessions of the source.
+    sessions_elsewhere: BTreeSet<i64>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum StandbyPhase {
+    #[default]
+    Following,
+    /// It has joined the source for an exchange of members.
+    Joined,
+    Promoted,
+}
+
+pub struct Evidence {
+    /// At least one.
+    pub standbys: Vec<Standby>,
+    source: Vec<ServerReply>,
+    /// The sessions without a connection to a standby, each with the address of its client if the source shows it.
+    elsewhere: BTreeMap<SessionId, Option<String>>,
+}
+
+impl Standby {
+    pub fn has_data(&self) -> bool {
+        self.last_zxid > 0
+    }
+}
+
+impl Evidence {
+    /// Queries the source of these standbys.
+    pub async fn collect(standbys: Vec<Standby>, transport: &Transport) -> Evidence {
+        let (mut source, mut connections) = (Vec::new(), Vec::new());
+        for address in standbys[0].source_clients.iter().filter_map(|text| Address::parse(text).ok()) {
+            let reply = query::ask(address, AdminPortChoice::Skip, transport.clone()).await;
+            if reply.fault.is_none() {
+                connections.extend(sessions_in(
+                    &query::send_word(&reply, "cons", transport).await.unwrap_or_default(),
+                ));
+            }
+            source.push(reply);
+        }
+        Evidence::new(standbys, source, connections)
+    }
+
+    fn new(
+        standbys: Vec<Standby>,
+        source: Vec<ServerReply>,
+        connections: Vec<(SessionId, String)>,
+    ) -> Evidence {
+        // A standby that lags may still have a session that has ended.
+        let is_known =
+            |session: &&i64| standbys.iter().all(|standby| standby.sessions_elsewhere.contains(session));
+        let global = standbys[0].sessions_elsewhere.iter().filter(is_known);
+        let mut elsewhere: BTreeMap<_, _> = global.map(|session| (SessionId(*session), None)).collect();
+        // These include local sessions, which only their server knows.
+        let has_moved =
+            |session: SessionId| standbys.iter().any(|standby| standby.sessions_here.contains(&session.0));
+        let connections = connections.into_iter().filter(|(session, _)| !has_moved(*session));
+        elsewhere.extend(connections.map(|(session, address)| (session, Some(address))));
+        Evidence { standbys, source, elsewhere }
+    }
+
+    /// Returns the last txn that any standby, or any server of the source, has.
+    pub fn last_zxid(&self) -> Zxid {
+        // The start of an epoch is not a txn.
+        let of_source =
+            self.source.iter().filter_map(|server| server.info.zxid).filter(|zxid| zxid.counter() > 0);
+        of_source.chain(self.standbys.iter().map(|standby| Zxid(standby.last_zxid))).max().unwrap_or_default()
+    }
+
+    /// Returns the client ports of the source that serve.
+    pub fn serving_addresses(&self) -> Vec<String> {
+        self.source
+            .iter()
+            .filter(|server| server.fault.is_none())
+            .map(|server| server.address.to_string())
+            .collect()
+    }
+
+    /// Returns the command that stops a server of the source, with the hosts in a comment.
+    pub fn stop_command(&self) -> String {
+        let is_quorate = self.source.iter().any(|server| server.info.is_quorate());
+        let command = if is_quorate { "systemctl disable --now quorate" } else { "zkServer.sh stop" };
+        let hosts: BTreeSet<&str> = self.source.iter().map(|server| server.address.host.as_str()).collect();
+        format!("{command}    # on {}", Vec::from_iter(hosts).join(", "))
+    }
+
+    /// Checks that the standbys can be promoted together with their source.
+    pub fn check_standbys(&self) -> anyhow::Result<()> {
+        self.check_members()?;
+        let queried: BTreeSet<i64> = self.standbys.iter().map(|standby| standby.id).collect();
+        if let Some(missing) = self.standbys[0].future_voters.difference(&queried).next() {
+            bail!(
+                "server {missing} of the new ensemble is missing: --admin needs the admin ports of all standbys"
+            );
+        }
+        if let Some(lost) = self.standbys.iter().find(|standby| !standby.is_serving) {
+            bail!(
+                "standby {} is not connected to the followed ensemble. If that ensemble is lost for good, use --force",
+                lost.id
+            );
+        }
+        Ok(())
+    }
+
+    /// Checks that every session is connected to a standby.
+    pub fn check_clients(&self) -> anyhow::Result<()> {
+        let Some(first) = self.elsewhere.keys().next() else { return Ok(()) };
+        bail!(
+            "{} of the sessions, such as {first}, have no connection to a standby. Give their clients the addresses of the \
+             standbys, and wait until the sessions of stopped clients have timed out. Or use --abandon-clients",
+            self.elsewhere.len()
+        );
+    }
+
+    /// Checks that a majority of the standbys has data, and that none of them reaches the source.
+    pub fn check_force(&self) -> anyhow::Result<()> {
+        self.check_members()?;
+        let voters = &self.standbys[0].future_voters;
+        let counts =
+            |standby: &&Standby| standby.has_data() && (voters.is_empty() || voters.contains(&standby.id));
+        let (found, needed) = (self.standbys.iter().filter(counts).count(), voters.len() / 2 + 1);
+        ensure!(
+            found >= needed,
+            "only {found} of {} standbys are reachable and have data, and {needed} are needed",
+            voters.len().max(1)
+        );
+        let follows = |standby: &&Standby| standby.is_serving && standby.phase != StandbyPhase::Promoted;
+        if let Some(standby) = self.standbys.iter().find(follows) {
+            bail!(
+                "standby {} is still connected to the followed ensemble: promote without --force",
+                standby.id
+            );
+        }
+        Ok(())
+    }
+
+    /// Checks that the standbys will belong to the same ensemble.
+    fn check_members(&self) -> anyhow::Result<()> {
+        let [first, others @ ..] = &self.standbys[..] else { return Ok(()) };
+        if let Some(other) = others.iter().find(|other| other.future_members != first.future_members) {
+            bail!("the server.N lines in the zoo.cfg of standbys {} and {} differ", first.id, other.id);
+        }
+        ensure!(
+            others.is_empty() || !first.future_members.is_empty(),
+            "the standbys have no server.N lines in zoo.cfg, so they would not form an ensemble"
+        );
+        Ok(())
+    }
+
+    /// Returns what a forced promotion may lose, and what cannot be known.
+    pub fn losses(&self) -> String {
+        let last = Zxid(self.standbys.iter().map(|standby| standby.last_zxid).max().unwrap_or(0));
+        let of_pings = self.standbys.iter().map(|standby| Zxid(standby.last_proposed));
+        let known = of_pings.chain([self.last_zxid()]).max().unwrap_or(last);
+        let mut text =
+            format!("the new ensemble continues with the txns up to {last}. Later ones are missing");
+        match self.standbys.iter().filter_map(|standby| standby.age_ms).min() {
+            Some(age_ms) => text += &format!(": at most the writes of the last {} s", age_ms.div_ceil(1000)),
+            None => text += ". Their age is unknown, since no standby has been connected since its start",
+        }
+        if known > last {
+            text += &format!("\nthe followed ensemble had txns up to {known} at least");
+        }
+        let absent =
+            self.standbys[0].future_voters.iter().filter(|id| self.standbys.iter().all(|one| one.id != **id));
+        for id in absent {
+            text += &format!(
+                "\nstandby {id} is unreachable, and may have acknowledged later writes. It loses them when it returns"
+            );
+        }
+        text += match self.serving_addresses().is_empty() {
+            true => {
+                "\nit cannot be known whether the followed ensemble still acknowledges writes, nor which sessions are alive there"
+            }
+            false => {
+                "\nthe followed ensemble still serves clients, and what they write there is missing, too"
+            }
+        };
+        text
+    }
+}
+
+impl fmt::Display for Evidence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let or_dash = |value: Option<String>| value.unwrap_or_else(|| "-".to_owned());
+        let mut rows = vec![["SOURCE", "ROLE", "VERSION", "LAST ZXID", "CLIENTS"].map(str::to_owned)];
+        rows.extend(self.source.iter().map(|ServerReply { address, info, fault, .. }| {
+            let role =
+                fault.as_ref().map(ToString::to_string).or(info.role.map(|role| role.name().to_owned()));
+            let (zxid, clients) =
+                (info.zxid.map(|zxid| zxid.to_string()), info.connections.map(|count| count.to_string()));
+            [Some(address.to_string()), role, info.version.clone(), zxid, clients].map(or_dash)
+        }));
+        writeln!(f, "{}", table(&rows))?;
+        let mut rows = vec![["STANDBY", "SOURCE", "LAST ZXID", "CLIENTS"].map(str::to_owned)];
+        rows.extend(self.standbys.iter().map(|standby| {
+            let source = match (standby.phase, standby.is_serving) {
+                (StandbyPhase::Promoted, _) => "left",
+                (StandbyPhase::Following | StandbyPhase::Joined, false) => "lost",
+                (StandbyPhase::Following, true) => "connected",
+                (StandbyPhase::Joined, true) => "joined",
+            };
+            let (zxid, clients) = (Zxid(standby.last_zxid), standby.sessions_here.len());
+            [standby.id.to_string(), source.to_owned(), zxid.to_string(), clients.to_string()]
+        }));
+        write!(f, "{}", table(&rows))?;
+        if !self.elsewhere.is_empty() {
+            let mut rows = vec![["SESSION ELSEWHERE", "CLIENT"].map(str::to_owned)];
+            let listed = self.elsewhere.iter().take(LISTED_MAX);
+            rows.extend(listed.map(|(session, address)| [session.to_string(), or_dash(address.clone())]));
+            write!(f, "\n{}", table(&rows))?;
+        }
+        if self.elsewhere.len() > LISTED_MAX {
+            writeln!(f, "and {} more", self.elsewhere.len() - LISTED_MAX)?;
+        }
+        let differences: BTreeSet<&String> =
+            self.standbys.iter().flat_map(|standby| &standby.differences).collect();
+        differences.into_iter().try_for_each(|difference| write!(f, "\nsetting: {difference}"))
+    }
+}
+
+/// Returns the sessions in the reply to `cons`, with the addresses of their clients.
+fn sessions_in(cons: &str) -> Vec<(SessionId, String)> {
+    let session = |line: &str| {
+        let (address, fields) = line.trim().trim_start_matches('/').split_once("](")?;
+        let id = fields.split([',', ')']).find_map(|field| field.strip_prefix("sid=0x"))?;
+        let id = u64::from_str_radix(id, 16).ok().filter(|id| *id != 0)?;
+        Some((SessionId(id.cast_signed()), address.rsplit_once('[')?.0.to_owned()))
+    };
+    cons.lines().filter_map(session).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn standbys() -> Vec<Standby> {
+        let lines = (100..103).map(|id| format!("server.{id}=new{id}:2888:3888;2181")).collect::<Vec<_>>();
+        let standby = |id: i64| Standby {
+            id,
+            is_serving: true,
+            last_zxid: 0x1_0000_0005,
+            future_members: lines.clone(),
+            future_voters: (100..103).collect(),
+            sessions_here: [id].into(),
+            sessions_elsewhere: (100..103).filter(|session| *session != id).collect(),
+            ..Standby::default()
+        };
+        (100..103).map(standby).collect()
+    }
+
+    fn evidence(standbys: &[Standby]) -> Evidence {
+        Evidence::new(standbys.to_vec(), Vec::new(), Vec::new())
+    }
+
+    fn refusal(standbys: &[Standby]) -> Option<String> {
+        let evidence = evidence(standbys);
+        evidence.check_standbys().and_then(|()| evidence.check_clients()).err().map(|error| error.to_string())
+    }
+
+    #[test]
+    fn only_a_whole_ensemble_with_all_clients_is_promoted() {
+        let is_refused =
+            |standbys: &[Standby], text| refusal(standbys).is_some_and(|error| error.contains(text));
+        let whole = standbys();
+        assert_eq!(refusal(&whole), None);
+        assert!(is_refused(&whole[..2], "server 102 of the new ensemble is missing"));
+        let mut lost = whole.clone();
+        lost[1].is_serving = false;
+        assert!(is_refused(&lost, "standby 101 is not connected"));
+        let mut different = whole.clone();
+        different[2].future_members.pop();
+        assert!(is_refused(&different, "100 and 102 differ"));
+        let mut busy = whole;
+        busy.iter_mut().for_each(|standby| standby.sessions_elsewhere.extend([7]));
+        assert!(is_refused(&busy, "1 of the sessions, such as 0x7,"));
+        assert_eq!(
+            refusal(&[Standby { is_serving: true, ..Standby::default() }]),
+            None,
+            "a standalone server"
+        );
+    }
+
+    #[test]
+    fn local_sessions_of_the_source_are_listed_with_their_addresses() {
+        let cons = " /10.1.2.3:40100[1](queued=0,recved=1,sent=1,sid=0x1000000aa,lop=SESS)\n \
+                    /[0:0:0:0:0:0:0:1]:40101[1](queued=0,recved=1,sent=1,sid=0x64,lop=PING)\n \
+                    /10.1.2.4:40102[0](queued=0,recved=1,sent=0)\n";
+        let evidence = Evidence::new(standbys(), Vec::new(), sessions_in(cons));
+        let listed = (SessionId(0x1_0000_00aa), Some("10.1.2.3:40100".to_owned()));
+        assert_eq!(evidence.elsewhere, [listed].into(), "session 100 has moved to a standby");
+    }
+
+    #[test]
+    fn a_forced_promotion_needs_a_majority_with_data_and_names_the_losses() {
+        let mut lost = standbys();
+        assert!(
+            evidence(&lost).check_force().is_err_and(|error| error.to_string().contains("still connected"))
+        );
+        lost.iter_mut().for_each(|standby| standby.is_serving = false);
+        (lost[1].last_proposed, lost[1].age_ms) = (0x1_0000_0009, Some(6_500));
+        evidence(&lost[..2]).check_force().expect("a majority");
+        let losses = evidence(&lost[..2]).losses();
+        for part in
+            ["up to 0x100000005", "last 7 s", "0x100000009 at least", "standby 102", "cannot be known"]
+        {
+            assert!(losses.contains(part), "{losses}");
+        }
+        lost[0].last_zxid = 0;
+        assert!(
+            evidence(&lost[..2]).check_force().is_err_and(|error| error.to_string().contains("only 1 of 3"))
+        );
+    }
+}
