@@ -53,6 +53,8 @@ pub struct StatusReport {
     /// The traffic of the links to learners.
     pub links: BTreeMap<LinkId, Arc<LinkStats>>,
     pub source: SourceFindings,
+    /// On a standby that does not serve: why its last connection to each member of the source has failed.
+    pub source_errors: Vec<String>,
 }
 
 /// The last check of the ensemble that this server follows or has followed.

@@ -48,6 +48,24 @@ pub struct MemberReport {
     /// The certificates of each kind of port with TLS.
     pub certificates: Vec<PortCertificate>,
     pub disk: DiskState,
+    /// `None` unless the server follows another ensemble, or has followed one.
+    pub source: Option<SourceReport>,
+}
+
+/// What a server knows about the ensemble that it follows or has followed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct SourceReport {
+    /// Number of transactions that the server lacks.
+    pub lag: u64,
+    /// Time since it last had all of them; `None` if it has not had them since its start.
+    pub age_seconds: Option<u64>,
+    /// Why it cannot connect to each member.
+    pub errors: Vec<String>,
+    /// One sentence for each setting that differs.
+    pub differences: Vec<String>,
+    /// After the promotion: the number of client connections there.
+    pub clients: Option<u64>,
 }
 
 /// Whether the disk of a server has all transactions that the server has acknowledged.
@@ -150,6 +168,7 @@ struct Document {
     certificates: Vec<PortCertificate>,
     #[serde(default)]
     disk: DiskReport,
+    source: Option<SourceReport>,
 }
 
 /// State of the disk. Older servers report neither field.
@@ -204,6 +223,7 @@ impl MemberReport {
             connections: document.connections,
             version: document.version,
             certificates: document.certificates,
+            source: document.source,
         })
     }
 

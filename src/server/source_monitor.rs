@@ -15,6 +15,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
 
 use super::source_settings::{differences_in_conf, differences_in_tree};
 use crate::base::Address;
@@ -27,6 +28,9 @@ use crate::tree::Tree;
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval while a standby is not in sync, so that it reports the differences soon after it is.
 const WAITING_INTERVAL: Duration = Duration::from_millis(500);
+/// When a standby logs that it cannot connect: after more time than an election of the source takes, and then at this interval.
+const FIRST_WARNING: Duration = Duration::from_secs(5);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after a scan of the tree is at least this multiple of its duration.
 const SCAN_PAUSE_FACTOR: u32 = 100;
 /// Timeout for a four-letter word.
@@ -45,11 +49,25 @@ pub struct SourceMonitor {
 impl SourceMonitor {
     /// Compares the settings while this server is a standby, and counts the clients of the source afterwards.
     pub async fn run(self) {
+        let mut next_warning = Instant::now() + FIRST_WARNING;
         loop {
             let report = self.clients.context.loop_handle.status().await;
             let pause = match report {
                 Some(report) if report.replica.zab.standby.is_none() => self.count_clients().await,
-                Some(report) if report.status().is_serving() => self.compare_settings().await,
+                Some(report) if report.status().is_serving() => {
+                    let pause = self.compare_settings().await;
+                    next_warning = Instant::now() + pause + FIRST_WARNING;
+                    pause
+                }
+                Some(report) if Instant::now() >= next_warning && !report.source_errors.is_empty() => {
+                    warn!(
+                        errors = report.source_errors.join("; "),
+                        "cannot follow the source; retrying. Only its leader accepts connections: check firewalls, TLS and SASL \
+                         of the quorum port, and set quorumListenOnAllIPs=true there if its host name is a loopback address"
+                    );
+                    next_warning = Instant::now() + WARNING_INTERVAL;
+                    WAITING_INTERVAL
+                }
                 Some(_) | None => WAITING_INTERVAL,
             };
             sleep(pause).await;
@@ -72,7 +90,7 @@ impl SourceMonitor {
         let known =
             self.findings.send_replace(SourceFindings { differences: differences.clone(), clients: None });
         for difference in differences.iter().filter(|difference| !known.differences.contains(difference)) {
-            tracing::info!(difference, "a setting differs from that of the followed ensemble");
+            info!(difference, "a setting differs from that of the followed ensemble");
         }
         pause
     }

@@ -26,6 +26,7 @@ pub fn collect(
     let link = |learner: &LearnerProgress| {
         Some((learner.link, between.and_then(|between| between.quorum.traffic(learner.link))?))
     };
+    let is_lost = replica_status.zab.standby.is_some() && !replica_status.zab.status.is_serving();
     StatusReport {
         id,
         status_age,
@@ -35,5 +36,9 @@ pub fn collect(
         links: replica_status.zab.peers.iter().filter_map(link).collect(),
         replica: replica_status,
         source,
+        source_errors: between
+            .filter(|_| is_lost)
+            .map(|between| between.quorum.source_errors())
+            .unwrap_or_default(),
     }
 }

@@ -160,9 +160,9 @@ class Servers:
         for i in ids:
             until("server %d serves" % i, 60, lambda: srvr(self.servers[i][1])[0])
 
-    def kill(self, i):
+    def kill(self, i, gracefully=False):
         p = self.running.pop(i)
-        p.send_signal(signal.SIGKILL)
+        p.send_signal(signal.SIGTERM if gracefully else signal.SIGKILL)
         p.wait()
 
     def kill_all(self):

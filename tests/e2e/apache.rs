@@ -5,7 +5,7 @@
 //! Invariants:
 //! * the write gap and lost sessions are reported, but no limit applies to them.
 //!
-//! See also: the same for Quorate (`losses`), moving from Apache ZooKeeper (`standbys`).
+//! See also: the same for Quorate (`losses`).
 
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ const ENSEMBLE: &str = r#"{apiVersion: v1, kind: List, items: [
                     volumeMounts: [{name: data, mountPath: /data}, {name: config, mountPath: /config}]}]}}}}]}"#;
 
 /// Starts the ensemble.
-pub async fn start(namespace: &str) -> anyhow::Result<()> {
+async fn start(namespace: &str) -> anyhow::Result<()> {
     cluster::apply(namespace, ENSEMBLE).await?;
     kubectl(namespace, &["rollout", "status", "statefulset/zk", "--timeout=120s"]).await.map(drop)
 }

@@ -275,7 +275,17 @@ pub const ALL: &[Scenario] = &[
     rotating(
         "E-32",
         Concurrency::Limited,
-        "an ensemble follows one of Apache ZooKeeper, and takes over from it while clients write",
+        "kazoo clients with locks and watches move from Apache ZooKeeper in a chart: by a promotion, and by an exchange of members",
+    ),
+    rotating(
+        "E-32-outside",
+        Concurrency::Limited,
+        "the same from servers outside of the cluster, and back to them",
+    ),
+    rotating(
+        "E-32-forced",
+        Concurrency::Limited,
+        "the followed ensemble, in another namespace, stops without warning; its standbys serve after `--force`",
     ),
     rotating(
         "E-00",
@@ -400,7 +410,7 @@ async fn run_in(namespace: &str, name: &str, coverage: Coverage, report: &Report
         "sessions-kept" => losses::sessions_kept(namespace, OperatorNode::Other, report).await,
         "sessions-kept-alone" => losses::sessions_kept(namespace, OperatorNode::SameAsLeader, report).await,
         "sessions-apache" => apache::sessions(namespace, report).await,
-        "E-32" => standbys::take_over(namespace, report).await,
+        "E-32" | "E-32-outside" | "E-32-forced" => standbys::run(namespace, name, report).await,
         "foreign-objects" => edits::foreign_objects(namespace).await,
         "identity-deleted" | "copy" | "backups" | "E-19" => restores::run(namespace, name, report).await,
         "corrected-spread" => edits::corrected_spread(namespace).await,

@@ -71,7 +71,8 @@ impl Places {
 
     /// Starts a server, and waits until it serves.
     fn start_one(&self, index: usize, more: &str) -> Server {
-        let announced = ["no voter", "member unreachable"];
+        let announced =
+            ["no voter", "member unreachable", "cannot follow the source", "promoted without this one"];
         Server::spawn(&self.0[index].0, &self.config(index, more), &announced)
     }
 
@@ -140,7 +141,7 @@ fn a_standby_serves_the_clients_of_an_ensemble_that_does_not_know_it() {
     let before = membership(members[0].port);
     let (dir, port) = (Dir::new(), free_port());
     let config = format!("{}admin.enableServer=false\n{follow}", config(&dir, 100, port));
-    let mut standby = Server::start(&dir, &config, &[]);
+    let mut standby = Server::start(&dir, &config, &["cannot follow the source"]);
     let (mut near, mut far) = (Client::connect(port), Client::connect(members[0].port));
     assert_eq!(near.session.to_be_bytes()[0], 100, "session ids begin with the id of the standby");
     assert_eq!((near.create("/near", b"1"), near.create_ephemeral("/mine")), (0, 0));
@@ -209,7 +210,12 @@ fn standbys_of_a_source_with_tls_and_passwords_need_neither_among_themselves() {
         keys.lines("ssl.quorum", "member"),
         dir.path("jaas.conf").display()
     ));
-    let places = Places::new();
+    let (places, other) = (Places::new(), Dir::new());
+    let untrusted = Keys::new(&other).lines("quorate.follow.ssl", "standby");
+    let mut refused = places.start_one(0, &format!("{follow}quorate.follow.sslQuorum=true\n{untrusted}"));
+    refused.wait_for("cannot follow the source");
+    assert!(refused.has_logged("TLS: "), "the warning has the reason");
+    refused.kill();
     let _standbys = places.start(&format!(
         "{follow}quorate.follow.sslQuorum=true\n{}quorate.follow.user=zk\n\
          quorate.follow.passwordFile={}\n",

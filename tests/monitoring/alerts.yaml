@@ -83,6 +83,10 @@ tests:
   - {series: 'quorate_certificate_refused{namespace="shop", pod="zk-0", key="members"}', values: '1x19'}
   - {series: 'digest_mismatches_count{namespace="shop", pod="zk-0"}', values: '0x4 1x20'}
   - {series: 'quorate_source_connected{namespace="shop", pod="zk-0"}', values: '1 0x9'}
+  - {series: 'quorate_source_age_seconds{namespace="shop", pod="zk-0"}', values: '0+60x9'}
+  - {series: 'quorate_source_connected{namespace="shop", pod="zk-1"}', values: '1x9'}
+  - {series: 'quorate_source_age_seconds{namespace="shop", pod="zk-1"}', values: '1 8x8'}
+  - {series: 'quorate_ensemble_condition{namespace="shop", ensemble="zk", condition="SourceInUse"}', values: '0 1x8'}
   - {series: 'connection_rejected{namespace="shop", pod="zk-0"}', values: '0+60x30'}
   - {series: 'quorate_operator_acting{pod="a"}', values: '1x30'}
   alert_rule_test:
@@ -139,6 +143,22 @@ tests:
       exp_annotations:
         summary: shop/zk-0 has lost the ensemble that it follows
         description: It serves no clients until it reaches that ensemble again. If that is lost for good, promote the members with `kubectl quorate promote NAME --force`.
+  - {eval_time: 5m, alertname: QuorateSourceLagging, exp_alerts: []}
+  - eval_time: 6m
+    alertname: QuorateSourceLagging
+    exp_alerts:
+    - exp_labels: {severity: warning, namespace: shop, pod: zk-1}
+      exp_annotations:
+        summary: shop/zk-1 is behind the ensemble that it follows
+        description: Its clients read old data, and a forced promotion would lose more writes. Check the link to that ensemble.
+  - {eval_time: 5m, alertname: QuorateSourceInUse, exp_alerts: []}
+  - eval_time: 6m
+    alertname: QuorateSourceInUse
+    exp_alerts:
+    - exp_labels: {severity: critical, namespace: shop, ensemble: zk, condition: SourceInUse}
+      exp_annotations:
+        summary: Clients still use the ensemble that shop/zk has replaced
+        description: Unless the members were exchanged, their writes are missing in the new ensemble. Give them its address, and stop the old one.
   - eval_time: 10m
     alertname: QuorateClientsRejected
     exp_alerts:

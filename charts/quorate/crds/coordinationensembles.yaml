@@ -184,6 +184,13 @@ spec:
                     description: Another ensemble, which the members follow until `kubectl quorate promote`.
                     nullable: true
                     properties:
+                      clientPort:
+                        description: 'Client port of these members, at which their settings and clients are checked. Default: 2181.'
+                        format: int32
+                        maximum: 65535.0
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
                       sasl:
                         description: 'SASL on these ports. Default: none.'
                         nullable: true

@@ -90,6 +90,20 @@ groups:
     annotations:
       summary: "{{ $labels.namespace }}/{{ $labels.pod }} has lost the ensemble that it follows"
       description: It serves no clients until it reaches that ensemble again. If that is lost for good, promote the members with `kubectl quorate promote NAME --force`.
+  - alert: QuorateSourceLagging
+    expr: quorate_source_age_seconds > 5 and quorate_source_connected == 1
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.namespace }}/{{ $labels.pod }} is behind the ensemble that it follows"
+      description: Its clients read old data, and a forced promotion would lose more writes. Check the link to that ensemble.
+  - alert: QuorateSourceInUse
+    expr: quorate_ensemble_condition{condition="SourceInUse"} == 1
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: Clients still use the ensemble that {{ $labels.namespace }}/{{ $labels.ensemble }} has replaced
+      description: Unless the members were exchanged, their writes are missing in the new ensemble. Give them its address, and stop the old one.
   - alert: QuorateClientsRejected
     expr: rate(connection_rejected[5m]) > 0.1
     for: 5m

@@ -60,17 +60,6 @@ pub fn member_report(context: &AdminContext, report: &StatusReport, clients: &Cl
         | ServerState::Joining(_)
         | ServerState::Standalone => zab.epochs.current,
     };
-    let role_of = |id: ServerId| match replica.ensemble.members.get(&id).map(|member| member.role) {
-        Some(MemberRole::Participant) => "Follower",
-        Some(MemberRole::Observer) | None => "Observer",
-    };
-    let mut synced = Vec::new();
-    if let ServerState::Leading(_) | ServerState::Standalone = zab.status {
-        synced.push(json!({"id": report.id.0, "role": "Leader", "lag": 0}));
-        for learner in zab.peers.iter().filter(|learner| learner.synced) {
-            synced.push(json!({"id": learner.id.0, "role": role_of(learner.id), "lag": learner.lag}));
-        }
-    }
     let refused_by =
         zab.refusal.map(|refusal| json!({"leaderId": refusal.leader.0, "epoch": refusal.epoch.0}));
     let disk = context.disk.get();
@@ -95,7 +84,7 @@ pub fn member_report(context: &AdminContext, report: &StatusReport, clients: &Cl
             "content": replica.ensemble.lines().join("\n"), "source": format!("{:?}", replica.membership_source),
         },
         "pendingConfigVersion": replica.ensemble_proposed.as_ref().map(|ensemble| ensemble.version.to_string()),
-        "synced": synced,
+        "synced": synced(report),
         "refusedBy": refused_by,
         "refused": zab.refused.iter().map(refused).collect::<Vec<_>>(),
         "peers": report.peers.iter().map(peer_report).collect::<Vec<_>>(),
@@ -115,13 +104,32 @@ pub fn member_report(context: &AdminContext, report: &StatusReport, clients: &Cl
     })
 }
 
+/// Returns `synced` in `GET /v1/member`: a leader and the learners that are in sync with it. Empty on other servers.
+fn synced(report: &StatusReport) -> Vec<Value> {
+    let (ensemble, zab) = (&report.replica.ensemble, &report.replica.zab);
+    if !matches!(zab.status, ServerState::Leading(_) | ServerState::Standalone) {
+        return Vec::new();
+    }
+    let role_of = |id: ServerId| match ensemble.members.get(&id).map(|member| member.role) {
+        Some(MemberRole::Participant) => "Follower",
+        Some(MemberRole::Observer) | None => "Observer",
+    };
+    let mut synced = vec![json!({"id": report.id.0, "role": "Leader", "lag": 0})];
+    for learner in zab.peers.iter().filter(|learner| learner.synced) {
+        synced.push(json!({"id": learner.id.0, "role": role_of(learner.id), "lag": learner.lag}));
+    }
+    synced
+}
+
 /// Returns `source` in `GET /v1/member`: null unless this server follows another ensemble, or has followed one.
 fn source_report(report: &StatusReport) -> Option<Value> {
     let Some(standby) = report.replica.zab.standby else {
         return report.source.clients.map(|clients| json!({"clients": clients}));
     };
     let age_seconds = standby.age.map(|age| age.0 / 1000);
-    Some(json!({"lag": standby.lag, "ageSeconds": age_seconds, "differences": report.source.differences}))
+    Some(
+        json!({"lag": standby.lag, "ageSeconds": age_seconds, "differences": report.source.differences, "errors": report.source_errors}),
+    )
 }
 
 /// Returns an entry of `certificates` in `GET /v1/member`, or `None` for a port without a certificate.

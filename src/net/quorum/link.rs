@@ -209,11 +209,13 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
         match arrived {
             Ok(Ok(0)) => {
                 debug!(peer = %link.traffic.peer_name(), "link closed by the peer");
+                link.state.on_link_error(&link.traffic, &"closed the connection");
                 return;
             }
             Ok(Ok(_)) => link.traffic.on_bytes(),
             Ok(Err(error)) => {
                 debug!(peer = %link.traffic.peer_name(), %error, "link failed");
+                link.state.on_link_error(&link.traffic, &error);
                 return;
             }
             Err(_) => {

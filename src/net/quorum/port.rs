@@ -128,6 +128,8 @@ pub(super) struct PortState {
     writing: AtomicUsize,
     /// Whether all links are closed, and no new one is opened.
     is_closing: AtomicBool,
+    /// Why the last connection to each member of a followed ensemble has failed.
+    source_errors: Mutex<BTreeMap<ServerId, String>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -171,6 +173,7 @@ impl QuorumTransport {
             handshakes: Handshakes::new(HANDSHAKES_MAX),
             writing: AtomicUsize::new(0),
             is_closing: AtomicBool::new(false),
+            source_errors: Mutex::default(),
         };
         QuorumTransport { state: Arc::new(state), members: watch::Sender::new(Vec::new()) }
     }
@@ -259,6 +262,11 @@ impl QuorumTransport {
         lock(&self.state.links).get(&link).map(|handle| Arc::clone(&handle.traffic))
     }
 
+    /// Returns why the last connection to each member of the followed ensemble has failed.
+    pub fn source_errors(&self) -> Vec<String> {
+        lock(&self.state.source_errors).values().rev().cloned().collect()
+    }
+
     /// Returns how many links may still have something to write.
     pub fn writing_count(&self) -> usize {
         self.state.writing.load(Ordering::Relaxed)
@@ -266,6 +274,14 @@ impl QuorumTransport {
 }
 
 impl PortState {
+    /// Records why a link has ended, if its peer is a member of the followed ensemble.
+    pub(super) fn on_link_error(&self, link: &LinkStats, error: &dyn std::fmt::Display) {
+        let source = self.settings.source.as_ref().zip(link.peer());
+        if let Some(member) = source.and_then(|(source, peer)| source.members.members.get(&peer)) {
+            lock(&self.source_errors).insert(member.id, format!("{}: {error}", member.quorum()[0]));
+        }
+    }
+
     /// Reports an outage of a closed link's peer if nothing has arrived from it for a while, on any link.
     pub(super) fn report_silence(&self, closed: &LinkStats) {
         let idle_time = closed.silence();
@@ -342,7 +358,17 @@ async fn dial_server(dial: Dial, state: &Arc<PortState>) {
             }
             Err(error) => match &presence {
                 Some(presence) => presence.on_unreachable(peer, PeerPort::Quorum, error),
-                None => debug!(peer = %peer, %error, "cannot connect to this port"),
+                None => {
+                    debug!(peer = %peer, %error, "cannot connect to this port");
+                    if state
+                        .settings
+                        .source
+                        .as_ref()
+                        .is_some_and(|source| source.members.members.contains_key(&peer))
+                    {
+                        lock(&state.source_errors).insert(peer, error);
+                    }
+                }
             },
         }
         if Instant::now() + DIAL_PAUSE >= deadline {

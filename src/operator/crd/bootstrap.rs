@@ -39,6 +39,10 @@ pub struct FollowSpec {
     /// Quorum ports of its members, as HOST:2888.
     #[schemars(length(min = 1, max = 32), inner(regex(pattern = r"^[-A-Za-z0-9.:\[\]]{1,262}$")))]
     pub servers: Vec<String>,
+    /// Client port of these members, at which their settings and clients are checked. Default: 2181.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65_535))]
+    pub client_port: Option<i32>,
     /// TLS on these ports. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<FollowTlsSpec>,

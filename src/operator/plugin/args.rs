@@ -51,13 +51,16 @@ pub(super) enum Command {
         to: Option<String>,
     },
     /// Make the members an ensemble of their own, if they follow another one
-    #[command(after_help = "Examples:\n  quorate kubectl promote main")]
+    #[command(after_help = "\
+Examples:
+  quorate kubectl promote main --dry-run                only show the evidence
+  quorate kubectl promote main --stop statefulset/zk
+  quorate kubectl promote main --force                  the followed ensemble is lost")]
     Promote {
         /// Name of the ensemble
         name: String,
-        /// Arguments of `quorate promote`, such as `--force`
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        arguments: Vec<String>,
+        #[command(flatten)]
+        flags: PromoteFlags,
     },
     /// Take a backup now, in the folder of the scheduled ones
     #[command(after_help = "Examples:\n  quorate kubectl backup main")]
@@ -126,6 +129,32 @@ pub(super) enum RolloutCommand {
         /// Name of the ensemble
         name: String,
     },
+}
+
+/// The flags of a promotion.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct PromoteFlags {
+    /// Scale the followed ensemble to 0 afterwards. No client may use it any more
+    #[arg(long, value_name = "statefulset/NAME")]
+    pub(super) stop: Option<String>,
+    /// File with the line `digest USER:PASSWORD` of a user of the followed ensemble who may reconfigure it
+    #[arg(long, value_name = "FILE")]
+    pub(super) source_auth_file: Option<std::path::PathBuf>,
+    /// Show the evidence and the way of the promotion, and promote nothing
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    /// Leave the followed ensemble without a reconfig, even if it allows one
+    #[arg(long)]
+    pub(super) no_reconfig: bool,
+    /// Promote although clients use the followed ensemble. What these write from now on is missing in the new one
+    #[arg(long)]
+    pub(super) abandon_clients: bool,
+    /// Promote a majority of the members without the followed ensemble, which is lost. Its last writes may be missing
+    #[arg(long)]
+    pub(super) force: bool,
+    /// Further arguments of `quorate promote`, after `--`
+    #[arg(last = true)]
+    pub(super) arguments: Vec<String>,
 }
 
 /// The flags for output.

@@ -14,11 +14,11 @@ use std::process::{ExitCode, ExitStatus};
 
 use anyhow::{Context as _, anyhow, bail};
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use kube::api::{Api, ListParams, Patch, PatchParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::runtime::{WatchStreamExt as _, watcher};
-use kube::{Client, Config};
+use kube::{Client, Config, ResourceExt as _};
 use serde_json::{Value, json};
 
 use super::args::PrintFlags;
@@ -26,7 +26,7 @@ use super::forward::Forward;
 use super::{Print, tables};
 use crate::admin_client::{self, AdminClient};
 use crate::crd::{ClientTls, CoordinationEnsemble};
-use crate::render::IDENTITY_PATH;
+use crate::render::ENSEMBLE;
 
 /// A client of a cluster, with the configuration and the rights of kubectl's user.
 pub(super) struct Cluster {
@@ -158,23 +158,37 @@ impl Cluster {
         Ok(format!("{name}: {leader} has transferred leadership\n"))
     }
 
-    /// Runs `quorate promote` in the first pod, which reaches the admin ports of all members. Returns its exit code.
-    pub(super) async fn promote(&self, name: &str, arguments: &[String]) -> anyhow::Result<ExitCode> {
-        let spec = self.ensemble(name).await?.spec;
-        let port = spec.network.ports.admin;
-        let ports: Vec<String> =
-            (0..spec.replicas).map(|ordinal| format!("{name}-{ordinal}.{name}-peers:{port}")).collect();
+    /// Returns the pod of a member whose server runs.
+    pub(super) async fn running_member(&self, name: &str) -> anyhow::Result<String> {
+        let pods = Api::<Pod>::namespaced(self.client.clone(), &self.namespace);
+        let own = ListParams::default().labels(&format!("{ENSEMBLE}={name}"));
+        let pods = pods.list(&own).await.context("list the pods of the ensemble")?.items;
+        let runs = |pod: &&Pod| {
+            let mut containers =
+                pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
+            containers.any(|one| {
+                one.name == "server" && one.state.as_ref().is_some_and(|state| state.running.is_some())
+            })
+        };
+        // The status of a pod on a lost node is outdated. Such a pod is being evicted after a while.
+        let is_evicted = |pod: &&Pod| {
+            let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+            pod.metadata.deletion_timestamp.is_some() || conditions.any(|one| one.type_ == "DisruptionTarget")
+        };
+        let pod = pods.iter().filter(runs).min_by_key(is_evicted);
+        pod.map(Pod::name_any).with_context(|| format!("no member of {name} runs"))
+    }
+
+    /// Returns the `kubectl exec` that runs a command of `quorate` in a member's pod.
+    pub(super) fn exec(&self, pod: &str, command: &str) -> tokio::process::Command {
         let mut kubectl = tokio::process::Command::new("kubectl");
-        kubectl.args(["exec", "--namespace", &self.namespace]);
+        kubectl.args(["exec", "--stdin", "--namespace", &self.namespace]);
         if let Some(context) = &self.context {
             kubectl.args(["--context", context]);
         }
-        let token = format!("{IDENTITY_PATH}/adminToken");
         // The server's own program, wherever the image has it.
-        kubectl.args([&format!("{name}-0"), "--container=server", "--", "/proc/1/exe", "promote"]);
-        kubectl.args(["--admin", &ports.join(","), "--auth-file", &token]).args(arguments);
-        let status = kubectl.status().await.context("run kubectl exec")?;
-        Ok(exit_code(status))
+        kubectl.args([pod, "--container=server", "--", "/proc/1/exe", command]);
+        kubectl
     }
 
     /// Runs `quorate shell` on the ensemble. Returns its exit code.
@@ -209,7 +223,7 @@ impl Cluster {
 }
 
 /// Returns the exit code of a program that has ended.
-fn exit_code(status: ExitStatus) -> ExitCode {
+pub(super) fn exit_code(status: ExitStatus) -> ExitCode {
     let code = status.code().and_then(|code| u8::try_from(code).ok());
     code.map_or(ExitCode::FAILURE, ExitCode::from)
 }

@@ -3,8 +3,8 @@
 //! In: flags, and the resources of a cluster, with the rights of kubectl's user. Out: tables, JSON, changed resources.
 //!
 //! Invariants:
-//! * commands change only the resource, and the operator applies the change. The exceptions are a leadership transfer, which is a
-//!   command to the leader, and a backup, which is a Job;
+//! * commands change only the resource, and the operator applies the change. The exceptions are a leadership transfer and a
+//!   promotion, which are commands to members, and a backup, which is a Job;
 //! * secrets are never printed.
 //!
 //! See also: how the operator applies a change (`plan`), the layout of tables (`tables`).
@@ -13,6 +13,7 @@ mod args;
 mod backup;
 mod cluster;
 mod forward;
+mod promote;
 mod support_bundle;
 mod tables;
 
@@ -64,7 +65,7 @@ async fn perform(cluster: &Cluster, command: Command, print: &Print) -> anyhow::
             print(&format!("{name}: approved\n"))?;
         }
         Command::Transfer { name, to } => print(&cluster.transfer(&name, to.as_deref()).await?)?,
-        Command::Promote { name, arguments } => return cluster.promote(&name, &arguments).await,
+        Command::Promote { name, flags } => return promote::run(cluster, &name, &flags, print).await,
         Command::Backup { name } => backup::take(cluster, &name, print).await?,
         Command::Restore { name, to, file } => {
             print(&backup::restored(&cluster.ensemble(&name).await?, &to, file)?)?;

@@ -86,7 +86,8 @@ pub fn network_policy(desired: &DesiredState) -> ManagedObject {
             "ingress": [
                 ingress(&clients, &wanted.allow_clients_from),
                 ingress(&[ports.metrics], &wanted.allow_metrics_from),
-                ingress(&[ports.peer, ports.election], &vec![json!({"podSelector": members})]),
+                // A promotion runs in one member's pod, and needs the admin ports of the others.
+                ingress(&[ports.peer, ports.election, ports.admin], &vec![json!({"podSelector": members})]),
                 ingress(&[ports.peer, clients[0], clients[1]], &vec![json!({"podSelector": sidecars})]),
                 ingress(&[ports.admin, clients[0], clients[1]], &vec![operator]),
                 ingress(&[ports.admin], &vec![backups]),

@@ -10,6 +10,7 @@
 use serde_json::{Value, json};
 
 use super::backup;
+use crate::base::Address;
 use crate::crd::BootstrapSpec;
 
 /// Mount path of the Secrets for the followed ensemble.
@@ -35,6 +36,16 @@ pub(super) fn settings(bootstrap: &BootstrapSpec) -> Vec<(&'static str, String)>
         lines.push(("quorate.follow.passwordFile", format!("{SOURCE_PATH}/password")));
     }
     lines
+}
+
+/// Returns the client ports of the followed ensemble. Members check them after the promotion, too.
+pub(super) fn source_clients(bootstrap: &BootstrapSpec) -> Option<(&'static str, String)> {
+    let source = bootstrap.follow.as_ref()?;
+    let port = source.client_port.unwrap_or(2181);
+    let hosts = source.servers.iter().filter_map(|server| Address::parse(server).ok());
+    let addresses =
+        hosts.filter_map(|at| Some(Address { port: u16::try_from(port).ok()?, ..at }.to_string()));
+    Some(("quorate.follow.clients", addresses.collect::<Vec<_>>().join(",")))
 }
 
 /// Builds the volumes with Secrets, each with the path at which it is mounted.

@@ -223,12 +223,14 @@ pub fn config_map(
     members_template: Option<&PodTemplateSpec>,
 ) -> ManagedObject {
     let link = desired.tls.map(|tls| tls.members);
+    let mut start = bootstrap.map(bootstrap::settings).unwrap_or_default();
+    start.extend(bootstrap::source_clients(&desired.spec.bootstrap));
     let mut data = BTreeMap::new();
     for (key, text) in existing.iter().filter(|(key, _)| in_use(key)) {
         let old = text.split(MEMBERS_LINE).next().unwrap_or_default();
-        data.insert(key.clone(), with_members(old, members, bootstrap, link));
+        data.insert(key.clone(), with_members(old, members, &start, link));
     }
-    data.insert(settings_key(desired), with_members(&settings_text(desired), members, bootstrap, link));
+    data.insert(settings_key(desired), with_members(&settings_text(desired), members, &start, link));
     let mut metadata = names::owned(desired, names::config_name(desired));
     if let Some(template) = members_template {
         let text = serde_json::to_string(template).expect("templates serialize to JSON");
@@ -240,14 +242,12 @@ pub fn config_map(
 fn with_members(
     settings: &str,
     members: &EnsembleConfig,
-    bootstrap: Option<&BootstrapSpec>,
+    start: &[(&str, String)],
     link: Option<PeerTlsMode>,
 ) -> String {
     let mut text = format!("{settings}{MEMBERS_LINE}\n");
-    if let Some(bootstrap) = bootstrap {
-        for (key, value) in bootstrap::settings(bootstrap) {
-            writeln!(text, "{key}={value}").expect("writing to a String never fails");
-        }
+    for (key, value) in start {
+        writeln!(text, "{key}={value}").expect("writing to a String never fails");
     }
     if let Some(link) = link.filter(|_| settings.contains(TLS_PATH)) {
         let (connects, accepts_both) = link.ssl_flags();

@@ -217,7 +217,7 @@ pub(super) fn all(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> 
         sole_operator(view),
         paused(view.observed),
     ];
-    conditions.into_iter().chain(backup::condition(view)).chain(source::condition(view)).collect()
+    conditions.into_iter().chain(backup::condition(view)).chain(source::conditions(view)).collect()
 }
 
 fn available(view: &EnsembleView<'_>, quorum: QuorumState) -> NewCondition {

@@ -1,35 +1,102 @@
-//! The condition `SourceConnected` of members that follow another ensemble.
+//! The conditions about an ensemble that the members follow or have followed, their source.
 //!
-//! In: a view of the ensemble. Out: the condition.
+//! In: a view of the ensemble. Out: `SourceConnected` and `SourceSettingsAgree` before the promotion, `SourceInUse` after it.
 //!
 //! Invariants:
-//! * an ensemble that follows no other one does not have it.
+//! * an ensemble without `bootstrap.follow` has none of them;
+//! * the message of members that are in sync has no figure that changes, so that the status is not written again and again.
 //!
-//! See also: the same as a metric and an alert, `quorate_source_connected` (`net::metrics`).
+//! See also: the same as metrics (`net::metrics`).
+
+use std::collections::BTreeSet;
 
 use super::conditions::{FOLLOWING, NewCondition};
-use crate::member_report::ServingState;
+use crate::member_report::{ServingState, SourceReport};
 use crate::plan::EnsembleView;
 
-/// Returns whether every member is connected to the followed ensemble. The transition time shows for how long.
-pub(super) fn condition(view: &EnsembleView<'_>) -> Option<NewCondition> {
-    if !view.follows() {
-        return None;
+/// Age up to which a member's data counts as current. Members check once a second.
+const AGE_SECONDS_MAX: u64 = 5;
+
+pub(super) fn conditions(view: &EnsembleView<'_>) -> Vec<NewCondition> {
+    let sources: Vec<&SourceReport> =
+        view.reports.values().filter_map(|report| report.source.as_ref()).collect();
+    if view.follows() {
+        [Some(connected(view, &sources)), settings(&sources)].into_iter().flatten().collect()
+    } else {
+        Vec::from_iter(view.desired.spec.bootstrap.follow.as_ref().and_then(|_| in_use(&sources)))
     }
-    let kind = "SourceConnected";
+}
+
+/// Returns whether every member is connected to the source. The transition time shows for how long.
+fn connected(view: &EnsembleView<'_>, sources: &[&SourceReport]) -> NewCondition {
+    if view.reports.is_empty() {
+        return NewCondition::no(
+            "SourceConnected",
+            "Starting",
+            "no member has connected to the followed ensemble yet",
+        );
+    }
     let lost = view.reports.values().filter(|report| report.service == ServingState::Closed);
     let lost: Vec<String> = lost.map(|report| report.id.to_string()).collect();
-    Some(if view.reports.is_empty() {
-        NewCondition::no(kind, "Starting", "no member has connected to the followed ensemble yet")
-    } else if lost.is_empty() {
-        NewCondition::yes(kind, FOLLOWING, "every member is connected to the followed ensemble")
-    } else {
-        let text = format!(
-            "servers {} have no connection to the followed ensemble, and serve no clients. If it is lost for good, promote them \
-             with `kubectl quorate promote {} --force`",
-            lost.join(", "),
-            view.desired.name
+    let lag = sources.iter().map(|source| source.lag).max().unwrap_or(0);
+    let age = sources.iter().filter_map(|source| source.age_seconds).max();
+    if !lost.is_empty() {
+        let mut text = format!(
+            "servers {} have no connection to the followed ensemble, and serve no clients",
+            lost.join(", ")
         );
-        NewCondition::no(kind, "SourceLost", text)
+        if let Some(source) = sources.iter().find(|source| !source.errors.is_empty()) {
+            text += &format!(" ({})", source.errors.join("; "));
+        }
+        if let Some(age) = age {
+            text += &format!(". The data is up to {} min old", age.div_ceil(60));
+        }
+        let name = &view.desired.name;
+        text += &format!(
+            ". If that ensemble is lost for good, promote them with `kubectl quorate promote {name} --force`"
+        );
+        return NewCondition::no("SourceConnected", "SourceLost", text);
+    }
+    match age.filter(|age| *age > AGE_SECONDS_MAX) {
+        Some(age) => {
+            let text =
+                format!("a member is {lag} txns behind the followed ensemble, and its data is {age} s old");
+            NewCondition::yes("SourceConnected", "Lagging", text)
+        }
+        None => {
+            let text = format!(
+                "every member is in sync with the followed ensemble: no data is older than {AGE_SECONDS_MAX} s"
+            );
+            NewCondition::yes("SourceConnected", FOLLOWING, text)
+        }
+    }
+}
+
+/// Returns whether the members have found settings that differ; `None` before one of them has had the source's data.
+fn settings(sources: &[&SourceReport]) -> Option<NewCondition> {
+    sources.iter().find(|source| source.age_seconds.is_some())?;
+    let differences: BTreeSet<&str> =
+        sources.iter().flat_map(|source| &source.differences).map(String::as_str).collect();
+    Some(if differences.is_empty() {
+        NewCondition::yes(
+            "SourceSettingsAgree",
+            "NoDifference",
+            "no setting is known to differ from the followed ensemble's",
+        )
+    } else {
+        NewCondition::no("SourceSettingsAgree", "SettingsDiffer", Vec::from_iter(differences).join("; "))
+    })
+}
+
+/// Returns whether clients use the source after the promotion; `None` before a member has checked.
+fn in_use(sources: &[&SourceReport]) -> Option<NewCondition> {
+    // The lowest count, since a member may count the check of another one.
+    Some(match sources.iter().filter_map(|source| source.clients).min()? {
+        0 => NewCondition::no("SourceInUse", "NoClients", "no client is known to use the old ensemble"),
+        _ => NewCondition::yes(
+            "SourceInUse",
+            "ClientsConnected",
+            "clients are connected to the old ensemble: give them the address of this one, and stop it",
+        ),
     })
 }

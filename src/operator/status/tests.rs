@@ -10,6 +10,7 @@ use super::{condition, invalid_status};
 use crate::base::{MemberRole, ServerId, Zxid};
 use crate::desired_state::Pool;
 use crate::member_report::ServingState;
+use crate::member_report::SourceReport;
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observed_state::{NodeReadiness, PodState};
 
@@ -362,6 +363,21 @@ fn members_that_lose_the_followed_ensemble_are_named() {
     };
     serve(&mut scene, ServingState::Serving);
     assert_eq!(scene.says("SourceConnected"), ("True".to_owned(), "Following".to_owned()));
+    let report = |scene: &mut StatusFixture, source: SourceReport| {
+        scene.observed.reports.values_mut().for_each(|report| report.source = Some(source.clone()));
+    };
+    let differences = vec!["tickTime differs".to_owned()];
+    report(
+        &mut scene,
+        SourceReport { lag: 700, age_seconds: Some(8), differences, ..SourceReport::default() },
+    );
+    let lagging = scene.condition("SourceConnected");
+    assert!(
+        lagging.reason == "Lagging"
+            && lagging.message.contains("700 txns behind")
+            && lagging.message.contains("8 s")
+    );
+    assert_eq!(scene.condition("SourceSettingsAgree").message, "tickTime differs");
     serve(&mut scene, ServingState::Closed);
     let lost = scene.condition("SourceConnected");
     assert_eq!((&*lost.status, &*lost.reason), ("False", "SourceLost"));

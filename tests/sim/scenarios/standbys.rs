@@ -72,10 +72,10 @@ impl World {
     /// Does what `quorate promote` does for an exchange: lets the standbys join, and then sends the reconfig.
     fn begin_exchange(&mut self) {
         for standby in STANDBYS {
-            if self.promote(standby, PromotionStep::Join) != Some(Ok(())) {
+            let has_joined = self.promote(standby, PromotionStep::Join) == Some(Ok(()));
+            if !has_joined || !self.run_until(10_000, |world| world.serves(standby)) {
                 return;
             }
-            self.until("the standby has joined", |world| world.serves(standby));
         }
         let joining = STANDBYS.map(|id| Setup::line(ServerId(id))).join(",");
         let reconfig = Request::Reconfig { joining, leaving: "1,2,3".to_owned() };

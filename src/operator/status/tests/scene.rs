@@ -219,6 +219,7 @@ impl StatusFixture {
             version: "0.1.0".to_owned(),
             certificates: self.certificates(&pod.settings),
             disk: DiskState::Complete,
+            source: None,
         };
         let claim = PvcSummary {
             name: format!("data-{name}"),

@@ -15,10 +15,14 @@ data:
     syncLimit=5
     dataDir=/bitnami/zookeeper/data
     clientPort=2181
-    reconfigEnabled=false
+    reconfigEnabled={{ .Values.reconfigEnabled }}
     quorumListenOnAllIPs=false
     electionPortBindRetry=0
     admin.enableServer=false
+    {{- if .Values.reconfigEnabled }}
+    # The password is `test`.
+    DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=
+    {{- end }}
     4lw.commands.whitelist=srvr,mntr,ruok
     {{- range $ordinal := until (int .Values.replicaCount) }}
     {{- if gt (int $.Values.replicaCount) 1 }}
@@ -58,6 +62,21 @@ spec:
   - {name: tcp-follower, port: 2888, targetPort: follower}
   - {name: tcp-election, port: 3888, targetPort: election}
 ---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ $name }}
+  labels: {{ include "labels" . }}
+spec:
+  podSelector:
+    matchLabels: {{ include "labels" . }}
+  ingress:
+  - ports: [{port: 2181}]
+  - ports: [{port: 2888}, {port: 3888}]
+    from:
+    - podSelector:
+        matchLabels: {{ include "labels" . }}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -80,15 +99,17 @@ spec:
       - name: myid
         image: quorate-kube/tools:1
         imagePullPolicy: Never
-        command: [sh, -ec, 'd=/bitnami/zookeeper/data; mkdir -p $d; [ -e $d/myid ] || echo $((${HOSTNAME##*-} + 1)) >$d/myid']
+        command: [sh, -ec, 'd=/bitnami/zookeeper/data; mkdir -p $d; [ -e $d/myid ] || echo $((${HOSTNAME##*-} + 1)) >$d/myid; cp /scripts/zoo.cfg /conf']
         securityContext: {runAsUser: 1001}
         volumeMounts:
+        - {name: scripts, mountPath: /scripts}
+        - {name: conf, mountPath: /conf}
         - {name: data, mountPath: /bitnami/zookeeper}
       containers:
       - name: zookeeper
         image: zookeeper:e2e
         imagePullPolicy: Never
-        args: [/scripts/zoo.cfg]
+        args: [/conf/zoo.cfg]
         env:
         - {name: JAVA_TOOL_OPTIONS, value: -Xmx{{ .Values.heapSize }}m}
         securityContext: {runAsUser: 1001}
@@ -102,8 +123,10 @@ spec:
           periodSeconds: 10
         volumeMounts:
         - {name: data, mountPath: /bitnami/zookeeper}
-        - {name: scripts, mountPath: /scripts}
+        - {name: conf, mountPath: /conf}
       volumes:
+      - name: conf
+        emptyDir: {}
       - name: scripts
         configMap: {name: {{ $name }}-scripts}
   volumeClaimTemplates:

@@ -93,6 +93,7 @@ impl World {
                 pending: None,
                 synced,
                 connections: 0,
+                source: None,
                 version: "0.1.0".to_owned(),
                 certificates: self.files.get(&pod.uid).map_or_else(Vec::new, |files| {
                     crate::tests::tls::reported(&files.settings, files.pair.as_ref())
