@@ -18,6 +18,7 @@ pub mod path;
 pub mod prefetch;
 pub mod properties;
 pub mod reconfig;
+pub mod recovery;
 pub mod rng;
 mod table;
 pub mod time;

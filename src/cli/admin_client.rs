@@ -151,6 +151,11 @@ impl AdminPort {
         answer.await.with_context(|| format!("ask {} for {name}", self.host))
     }
 
+    /// Returns the document of `GET /v1/member`.
+    pub async fn member_report(&self) -> anyhow::Result<Value> {
+        AdminPort { url: "/v1".to_owned(), ..self.clone() }.ask("member").await
+    }
+
     /// Runs a command that needs a credential.
     pub async fn order(
         &self,

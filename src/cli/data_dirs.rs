@@ -97,6 +97,11 @@ pub struct InitArgs {
 }
 
 impl DataDirArgs {
+    /// Returns the arguments for these directories.
+    pub fn of(data_dir: PathBuf, data_log_dir: Option<PathBuf>) -> DataDirArgs {
+        DataDirArgs { config: None, data_dir: Some(data_dir), data_log_dir }
+    }
+
     /// Returns whether the command line has any of these arguments.
     pub fn are_given(&self) -> bool {
         self.config.is_some() || self.data_dir.is_some()

@@ -21,6 +21,7 @@ use super::output::{StdoutError, report_failure, say};
 use crate::base::Zxid;
 use crate::net::client::four_letter::date::text as date;
 use crate::proto::Acl;
+use crate::server::recovery::replay;
 use crate::storage::FileSystem;
 use crate::storage::inspect::{
     LogSummary, LoggedTxn, RecoveryPreview, check_log, preview_recovery, read_log,
@@ -201,15 +202,6 @@ fn show_summary(path: &Path, summary: &LogSummary, form: OutputFormat) -> Result
         say!("{}: incomplete write at offset {end}, which a start removes: {torn}", path.display())?;
     }
     Ok(())
-}
-
-/// Returns the tree that a start would recover.
-pub(super) fn replay(found: RecoveryPreview<Tree>) -> Tree {
-    let mut tree = found.snapshot.map_or_else(Tree::new, |snapshot| snapshot.body);
-    for (_, txn) in found.txns {
-        tree.apply(&Txn::decode(txn).expect("txns are validated when they are read"));
-    }
-    tree
 }
 
 /// Prints what a start would recover, including the resulting tree.

@@ -24,6 +24,7 @@ pub mod manual;
 pub mod output;
 pub mod password;
 pub mod promote;
+pub mod recover;
 pub mod session_tunnel;
 pub mod shell;
 pub mod sidecar;
@@ -85,11 +86,12 @@ Examples:
 Examples:
   quorate snapshot save tree.gz --admin zk1:8080
   quorate snapshot restore tree.gz --admin zk1:8080
-  quorate snapshot dump version-2/snapshot.100000095
   quorate snapshot diff LEFT RIGHT")]
     Snapshot(snapshot::SnapshotArgs),
     /// Make standbys, which follow another ensemble, an ensemble of their own.
     Promote(promote::PromoteArgs),
+    /// Continue with one disk after an ensemble has lost its quorum for good.
+    Recover(recover::RecoverArgs),
     /// Remove old snapshots and logs.
     Purge(data_dirs::PurgeArgs),
     /// Create the data directories of a new server.
@@ -132,6 +134,7 @@ pub fn main() -> ExitCode {
         Command::Log(args) => log::run(&args),
         Command::Snapshot(args) => snapshot::run(&args),
         Command::Promote(args) => promote::run(&args),
+        Command::Recover(args) => recover::run(&args),
         Command::Purge(args) => data_dirs::run_purge(&args),
         Command::Init(args) => data_dirs::run_init(&args),
         #[cfg(feature = "operator")]

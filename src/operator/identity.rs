@@ -10,12 +10,15 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::{EnsembleConfig, ServerId, Zxid};
+use crate::base::{EnsembleConfig, Epoch, ServerId, Zxid};
 use crate::secret::{self, SecretData};
 use crate::security::hex;
 
 /// Maximum number of retired disks in the Secret; the oldest entries are removed first.
 const RETIRED_MAX: usize = 256;
+
+/// Seconds since 1970. Epochs that count from then last until 2094.
+const START_OF_2026: i64 = 1_767_225_600;
 
 /// Bits of a zxid that count the transactions of an epoch.
 const COUNTER: i64 = 0xffff_ffff;
@@ -31,7 +34,7 @@ pub struct Identity {
     pub ensemble: Option<String>,
     /// Allows empty disks to take part in the first election; `None` after the first commit.
     pub bootstrap: Option<Bootstrap>,
-    /// Disks that must not be used again: an incarnation, or `id=N` for any disk of a server.
+    /// Disks that must not be used again: an incarnation, `id=N` for any disk of a server, or the order of a recovery.
     pub retired: Vec<String>,
     /// The last known committed config; before the first commit, the initial one.
     pub members: EnsembleConfig,
@@ -54,7 +57,7 @@ pub struct Bootstrap {
     pub ids: BTreeSet<ServerId>,
 }
 
-/// Random values for a new identity.
+/// Random values and an epoch for a new identity.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GeneratedSecrets {
     /// A UUID.
@@ -67,11 +70,13 @@ pub struct GeneratedSecrets {
     pub super_password: String,
     /// Password of the user `client`.
     pub client_password: String,
+    /// An epoch above those of all earlier ensembles: the seconds since 2026, which pass faster than elections.
+    pub epoch: Epoch,
 }
 
 impl GeneratedSecrets {
-    /// Derives all values from random bytes.
-    pub fn new(random: &[u8; 80]) -> GeneratedSecrets {
+    /// Derives all values from random bytes, and from the time in seconds since 1970.
+    pub fn new(random: &[u8; 80], now: i64) -> GeneratedSecrets {
         let mut id: [u8; 16] = random[..16].try_into().expect("16 of 80 bytes");
         // Version 4 and variant 1 of RFC 9562.
         id[6] = id[6] & 0x0f | 0x40;
@@ -83,6 +88,7 @@ impl GeneratedSecrets {
             admin_token: hex(&random[32..48]),
             super_password: hex(&random[48..64]),
             client_password: hex(&random[64..]),
+            epoch: Epoch(u32::try_from(now - START_OF_2026).unwrap_or(0)),
         }
     }
 }
@@ -198,7 +204,7 @@ mod tests {
     fn identity() -> Identity {
         let members =
             EnsembleConfig::parse("server.1=a:2888:3888\nserver.2=b:2888:3888\n").expect("well formed");
-        Identity::first(GeneratedSecrets::new(&[7; 80]), members)
+        Identity::first(GeneratedSecrets::new(&[7; 80], 0), members)
     }
 
     #[test]

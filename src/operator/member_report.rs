@@ -35,6 +35,12 @@ pub struct MemberReport {
     pub leader_since_seconds: Option<u64>,
     /// The last transaction in its log.
     pub last_zxid: Zxid,
+    /// Time of the last transaction; `None` if it is unknown.
+    pub last_txn_time: Option<String>,
+    /// Whether the server knows the orders of `kubectl quorate recover`.
+    pub can_recover: bool,
+    /// The backup that the server has restored at its start, and what it holds.
+    pub restored: Option<String>,
     /// The committed config.
     pub members: EnsembleConfig,
     /// Version of a proposed config that is not committed yet.
@@ -156,6 +162,9 @@ struct Document {
     epoch: i64,
     leader_since_seconds: Option<u64>,
     last_zxid: String,
+    /// Empty if it is unknown. Older servers do not report it.
+    last_txn_time: Option<String>,
+    restored: Option<String>,
     config: Configuration,
     pending_config_version: Option<String>,
     #[serde(default)]
@@ -217,6 +226,9 @@ impl MemberReport {
             epoch: u32::try_from(document.epoch).unwrap_or(0),
             leader_since_seconds: document.leader_since_seconds,
             last_zxid: zxid("lastZxid", &document.last_zxid)?,
+            can_recover: document.last_txn_time.is_some(),
+            last_txn_time: document.last_txn_time.filter(|time| !time.is_empty()),
+            restored: document.restored,
             members,
             pending: pending.map(|text| zxid("pendingConfigVersion", text)).transpose()?,
             synced: document.synced.iter().map(|level| (ServerId(level.id), level.lag)).collect(),

@@ -36,6 +36,7 @@ use super::observed_state::{
 use super::render::{self, DETACHED, ENSEMBLE, EXTERNAL, MEMBER, MOVING_VOLUMES, STABLE_TEMPLATE};
 use super::secret::SecretContent;
 use super::{application_issues, ownership, pod_diagnostics, pod_summary, quantity};
+use crate::base::recovery::RecoveryOrder;
 
 /// Returns the observed state of an ensemble.
 pub async fn observe(
@@ -424,5 +425,6 @@ fn control_annotations(resource: &CoordinationEnsemble) -> ControlAnnotations {
         pause: annotations.get("quorate.dev/paused").filter(|value| *value == "true").map(|_| ()),
         approved: annotations.get("quorate.dev/approved").cloned(),
         copy_of: annotations.get("quorate.dev/copy-of").cloned(),
+        recover: annotations.get(render::RECOVER).and_then(|order| RecoveryOrder::parse(order)),
     }
 }

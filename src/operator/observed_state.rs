@@ -19,6 +19,7 @@ use super::member_report::MemberReport;
 use super::object::{ObjectKey, Objects};
 use super::secret::SecretContent;
 use crate::base::ServerId;
+use crate::base::recovery::RecoveryOrder;
 
 /// Observed state of an ensemble and its cluster.
 #[derive(Clone, Debug, PartialEq)]
@@ -198,8 +199,10 @@ pub struct ControlAnnotations {
     pub pause: Option<()>,
     /// `quorate.dev/approved`: the approved step of a supervised rollout, `leader-HASH` or `final-HASH` with the template's hash.
     pub approved: Option<String>,
-    /// `quorate.dev/copy-of`: the original ensemble, as `shop/main`, whose copied disks this ensemble may use.
+    /// `quorate.dev/copy-of`: the original ensemble, as `shop/main` or by its id, whose copied disks this ensemble may use.
     pub copy_of: Option<String>,
+    /// `quorate.dev/recover`: the disk with which the ensemble continues after its quorum was lost for good.
+    pub recover: Option<RecoveryOrder>,
 }
 
 /// State that one plan leaves to the next.
@@ -230,6 +233,13 @@ impl PodSummary {
     pub fn ready_for_ms(&self, now_ms: i64) -> Option<u64> {
         // The difference may be negative, since the times come from different clocks.
         self.ready_since_ms.map(|since| u64::try_from(now_ms - since).unwrap_or(0))
+    }
+
+    /// Returns the ensemble id on its disk, if its server has refused that disk.
+    pub fn foreign_id(&self) -> Option<String> {
+        let (_, rest) = self.last_lines.rsplit_once("this disk belongs to the ensemble ")?;
+        let is_of_id = |c: &char| c.is_ascii_alphanumeric() || "-_.".contains(*c);
+        Some(rest.trim_start_matches(['\\', '"']).chars().take_while(is_of_id).collect())
     }
 
     /// Returns the age of the pod in milliseconds.

@@ -462,5 +462,5 @@ fn now_ms() -> i64 {
 fn generate_secrets() -> std::io::Result<GeneratedSecrets> {
     let mut random = [0; 80];
     std::fs::File::open("/dev/urandom")?.read_exact(&mut random)?;
-    Ok(GeneratedSecrets::new(&random))
+    Ok(GeneratedSecrets::new(&random, Timestamp::now().as_second()))
 }

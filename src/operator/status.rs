@@ -15,6 +15,7 @@ mod degraded;
 mod disks;
 mod messages;
 mod ready;
+mod restore;
 mod source;
 #[cfg(test)]
 mod tests;

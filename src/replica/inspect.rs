@@ -29,6 +29,8 @@ pub struct ReplicaStatus {
     pub ensemble_proposed: Option<EnsembleConfig>,
     /// The last txn in the tree that is known to be committed.
     pub zxid: Zxid,
+    /// Time of the last txn in the tree; `None` if there was none after the snapshot.
+    pub last_txn_ms: Option<i64>,
     /// The zxid in replies to clients: `zxid`, or the start of the epoch that this server leads, or the last txn in the
     /// tree for read-only clients.
     pub last_processed: Zxid,
@@ -100,6 +102,7 @@ impl Replica {
             membership_source: self.membership_source,
             ensemble_proposed: self.zab.ensemble_proposed().cloned(),
             zxid,
+            last_txn_ms: tree.last_txn_ms(),
             last_processed: tree.last_processed(),
             digest,
             digest_mismatch_count: tree.digest_mismatch_count(),

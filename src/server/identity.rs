@@ -17,6 +17,8 @@ use std::path::{Path, PathBuf};
 use super::clock;
 use super::exit::{Failure, WRITE_FAILED, if_exists, in_file};
 use super::log_volume::{self, LogVolume};
+use super::recovery::begin_epoch;
+use crate::base::recovery::RecoveryOrder;
 use crate::base::{ServerId, SourceRecord};
 use crate::config::{Config, IdentityFiles};
 use crate::net::admin::DiskInfo;
@@ -80,8 +82,10 @@ pub fn establish(config: &Config, layout: &Layout) -> Result<Option<DiskIdentity
     let mut content = content(&config.data_dir)?.max(content(&config.data_log_dir)?);
     let log_identity = log_volume::identity(config)?;
     let stored = read_current(&path, &ensemble_id, &former_ids)?;
+    let (stored, recovery) = apply_recovery(stored, &ensemble_id, files, layout)?;
     // Why the data on this disk must not be used.
     let stale = match (&stored, &log_identity) {
+        (Some(_), _) if recovery.is_some() => recovery,
         (Some(stored), _) => {
             // First, since the data of another ensemble must stay where it is.
             check(stored, &ensemble_id, config)?;
@@ -166,9 +170,9 @@ fn ignore_initialize(config: &Config) -> Result<(), Failure> {
 
 impl DiskIdentity {
     /// Returns the fields that the admin port shows.
-    pub fn as_disk_info(&self) -> DiskInfo {
+    pub fn as_disk_info(&self, restored: Option<String>) -> DiskInfo {
         let (ensemble_id, incarnation) = (self.ensemble_id.clone(), self.incarnation.clone());
-        DiskInfo { ensemble_id, incarnation, start_mode: self.mode.name() }
+        DiskInfo { ensemble_id, incarnation, start_mode: self.mode.name(), restored }
     }
 
     /// Records that this disk was in sync with its ensemble. If it is empty later, no token lets its server vote.
@@ -290,7 +294,7 @@ fn create(
 
 /// Moves all files that a server wrote into a subdirectory named after the time. That includes the membership: it is
 /// outdated, and a server that joins gets the current one from the ensemble.
-fn quarantine_data(layout: &Layout, reason: &str) -> Result<(), Failure> {
+pub(super) fn quarantine_data(layout: &Layout, reason: &str) -> Result<(), Failure> {
     let name = format!("stale-{}", clock::now().wall_ms / 1000);
     let memberships = membership_files(layout)?;
     for dir in BTreeSet::from([&layout.data_dir, &layout.log_dir]) {
@@ -323,6 +327,30 @@ fn read_current(
         stored.store().map_err(in_file(path))?;
     }
     Ok(stored)
+}
+
+/// Applies the order for a disk from before a recovery. The disk that it keeps gets a new epoch and the current ensemble id.
+/// Returns the identity, and for any other such disk why its data must not be used.
+fn apply_recovery(
+    stored: Option<DiskIdentity>,
+    ensemble_id: &str,
+    files: &IdentityFiles,
+    layout: &Layout,
+) -> Result<(Option<DiskIdentity>, Option<&'static str>), Failure> {
+    let Some(mut stored) = stored else { return Ok((None, None)) };
+    let text = read_optional(files.retired.as_deref())?;
+    let mut orders = text.lines().filter_map(RecoveryOrder::parse);
+    match orders.find(|order| order.ensemble_id == stored.ensemble_id && order.ensemble_id != ensemble_id) {
+        None => Ok((Some(stored), None)),
+        Some(order) if order.kept == stored.incarnation => {
+            begin_epoch(layout, order.epoch)?;
+            (stored.ensemble_id, stored.initialised, stored.is_behind) =
+                (ensemble_id.to_owned(), true, false);
+            stored.store().map_err(in_file(&stored.path))?;
+            Ok((Some(stored), None))
+        }
+        Some(_) => Ok((Some(stored), Some("the ensemble was recovered from another disk"))),
+    }
 }
 
 /// Reads an identity file. Returns `None` if it does not exist.

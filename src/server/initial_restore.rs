@@ -1,4 +1,4 @@
-//! Begins a new ensemble with a backup instead of an empty tree.
+//! Begins a new ensemble with a backup or with copied disks, instead of an empty tree.
 //!
 //! In: `quorate.restore`, the identity of the disk. Out: restored directories.
 //!
@@ -6,6 +6,8 @@
 //! * only a disk that may vote in the first election is restored: any other one gets its data from the leader;
 //! * the restored disk has no vote until every voter has reported its own. If a majority of the disks is lost while the bootstrap
 //!   token is still valid, the last one has writes that the backup lacks, and its history wins;
+//! * the next leader's epoch is above that of a membership which the operator has set. For restored data the operator takes
+//!   that epoch from the clock, so that no client has seen a later zxid;
 //! * if the restore fails, the server stops, since with an empty disk it could elect a leader without the data.
 //!
 //! See also: the restore itself (`storage::restore`), stores of backups (`cli::snapshot`).
@@ -17,35 +19,51 @@ use tracing::info;
 
 use super::exit::Failure;
 use super::identity::{DiskIdentity, StartMode, establish};
-use crate::config::Config;
+use crate::base::Epoch;
+use crate::config::{Config, ServerMode};
+use crate::storage::restore::accept_epoch;
 use crate::storage::{FileSystem, Layout, mark_incomplete};
 
-/// Restores the backup that the configuration names, if this disk is new. Returns the identity of the disk after that.
+/// Restores the backup that the configuration names, if this disk is new. Returns the identity of the disk after that, and
+/// what was restored.
 pub async fn restore(
     config: &Config,
     layout: &Layout,
     identity: Option<DiskIdentity>,
-) -> Result<Option<DiskIdentity>, Failure> {
+) -> Result<(Option<DiskIdentity>, Option<String>), Failure> {
+    let Some(known) = &identity else { return Ok((None, None)) };
     let backup = config.identity.as_ref().and_then(|files| files.restore.as_ref());
-    let is_new = |known: &&DiskIdentity| !known.initialised && known.mode != StartMode::Join;
-    let mode = identity.as_ref().filter(is_new).map(|known| known.mode);
-    let (Some(backup), Some(mode)) = (backup, mode) else { return Ok(identity) };
+    let Some(backup) = backup.filter(|_| !known.initialised && known.mode != StartMode::Join) else {
+        if known.mode == StartMode::Resume {
+            accept_epoch(&FileSystem, layout, assigned_epoch(config))?;
+        }
+        return Ok((identity, None));
+    };
     // After an interrupted first start the backup is there already.
-    if mode == StartMode::Bootstrap {
-        run(config, backup).await?;
-    }
+    let restored = if known.mode == StartMode::Bootstrap { Some(run(config, backup).await?) } else { None };
     mark_incomplete(&FileSystem, layout)?;
-    establish(config, layout)
+    Ok((establish(config, layout)?, restored))
 }
 
-/// Restores a backup to the data directories.
-async fn run(config: &Config, backup: &str) -> Result<(), Failure> {
+/// Returns the epoch of a membership that the operator has set without a `reconfig`; 0 for any other membership.
+fn assigned_epoch(config: &Config) -> Epoch {
+    let ServerMode::Ensemble(mode) = &config.mode else { return Epoch(0) };
+    let version = mode.members.version;
+    if version.counter() == u32::MAX { version.epoch() } else { Epoch(0) }
+}
+
+/// Restores a backup to the data directories. Returns where it was found, and what it holds.
+async fn run(config: &Config, backup: &str) -> Result<String, Failure> {
     info!(backup, "new disk: restoring the backup");
-    let failed = |reason: &str| Failure::Unexpected(format!("cannot restore {backup}: {}", reason.trim()));
+    let failed = |reason: &str| {
+        let reason = reason.lines().next_back().unwrap_or_default().trim_start_matches("quorate: ");
+        Failure::Unexpected(format!("cannot restore {backup}: {reason}"))
+    };
     // A process of its own, whose memory is free again when the server loads the data.
     let program = std::env::current_exe().map_err(|error| failed(&error.to_string()))?;
     let mut command = Command::new(program);
-    command.args(["snapshot", "restore", backup, "--data-dir"]).arg(&config.data_dir);
+    command.args(["snapshot", "restore", backup, "--min-epoch", &assigned_epoch(config).to_string()]);
+    command.arg("--data-dir").arg(&config.data_dir);
     if config.data_log_dir != config.data_dir {
         command.arg("--data-log-dir").arg(&config.data_log_dir);
     }
@@ -53,9 +71,12 @@ async fn run(config: &Config, backup: &str) -> Result<(), Failure> {
     command.env("TMPDIR", &config.data_dir).stdin(Stdio::null()).kill_on_drop(true);
     let output = command.output().await.map_err(|error| failed(&error.to_string()))?;
     if !output.status.success() {
-        return Err(failed(&String::from_utf8_lossy(&output.stderr)));
+        let reason = String::from_utf8_lossy(&output.stderr);
+        return Err(failed(&if reason.is_empty() { output.status.to_string() } else { reason.into_owned() }));
     }
-    let result = String::from_utf8_lossy(&output.stdout);
-    info!(result = result.lines().next().unwrap_or_default(), "backup restored");
-    Ok(())
+    let lines = String::from_utf8_lossy(&output.stdout);
+    let result = lines.lines().filter(|line| line.starts_with("found ") || line.contains(" holds "));
+    let result = result.collect::<Vec<_>>().join("; ");
+    info!(result, "backup restored");
+    Ok(result)
 }

@@ -28,6 +28,7 @@ mod logs;
 mod membership;
 mod memory;
 mod peer_transports;
+pub mod recovery;
 mod reload;
 mod replication_timer;
 mod settings;

@@ -172,10 +172,11 @@ impl Startup {
         let ensemble = membership::preview(&self.layout(), &settings);
         let ports = BoundPorts::bind(&self.loaded.config, &ensemble).await?;
         let identity = identity::establish(&self.loaded.config, &self.layout())?;
-        let identity = initial_restore::restore(&self.loaded.config, &self.layout(), identity).await?;
+        let (identity, restored) =
+            initial_restore::restore(&self.loaded.config, &self.layout(), identity).await?;
         identity::check_standby(&self.loaded.config, &self.layout())?;
         if let Some(identity) = &identity {
-            disk.get_or_init(|| identity.as_disk_info());
+            disk.get_or_init(|| identity.as_disk_info(restored));
         }
         if let (Some(guest), Some(proxy)) = (&self.loaded.config.guest, proxy) {
             let attempts = CrashLoopGuard::new(guest, &self.loaded.config.data_dir);

@@ -144,6 +144,11 @@ pub fn stored_membership(layout: &Layout) -> Result<StoredMembership, Error> {
     load(&FileSystem, layout)
 }
 
+/// Stores a membership in `dataDir` of a stopped server.
+pub fn store_membership(layout: &Layout, members: &EnsembleConfig) -> Result<(), Error> {
+    store_in_data(&FileSystem, layout, &ConfigText::parse(&members.to_string()), None)
+}
+
 /// Lists the files in `dataDir` that hold a stored membership.
 pub fn membership_files(layout: &Layout) -> Result<Vec<PathBuf>, Error> {
     Ok(data_files(&FileSystem, layout)?.into_iter().map(|file| file.path).collect())
@@ -182,7 +187,10 @@ pub(super) fn remove_proposed(disk: &dyn Disk, layout: &Layout) -> Result<(), Er
     let in_data = data_files(disk, layout)?.into_iter().filter(|file| file.version.is_none());
     let near_static = layout.ensemble.static_file.iter().map(|file| next(file));
     for path in in_data.map(|file| file.path).chain(near_static) {
-        remove_file(disk, &path)?;
+        // On a read-only file system even the removal of a missing file fails.
+        if exists(disk, &path)? {
+            remove_file(disk, &path)?;
+        }
     }
     Ok(())
 }

@@ -10,6 +10,7 @@
 //!
 //! See also: decoding txns and nodes (`tree`), changing files (`offline`).
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::slice;
 
@@ -20,6 +21,7 @@ use super::disk::{Disk, exists, parent};
 use super::dynamic_config;
 use super::epochs;
 use super::error::Error;
+use super::incomplete;
 use super::layout::{Layout, NamedFile, refuse_missing, zxid_in_name};
 use super::log_format;
 use super::log_sync;
@@ -27,7 +29,7 @@ use super::recover::{find_history, prepare_dirs};
 use super::replay::{LogRepair, replay};
 use super::snapshot::{self, BODY_START, Sections};
 use super::store::{Options, lock_dirs};
-use crate::base::{ByteChunks, CheckTxn, Compression, RecoveredSnapshot, StateDecoder, Zxid};
+use crate::base::{ByteChunks, CheckTxn, Compression, Epochs, RecoveredSnapshot, StateDecoder, Zxid};
 
 /// One txn of a log file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,6 +101,10 @@ pub struct RecoveryPreview<T> {
     pub txns: Vec<(Zxid, Bytes)>,
     /// Repairs that it would make, in words.
     pub repairs: Vec<String>,
+    /// The stored epochs; 0 for a missing one.
+    pub epochs: Epochs,
+    /// Whether the history is not known to lack acknowledged txns.
+    pub is_complete: bool,
 }
 
 /// Reads all entries of a log file, also damaged ones.
@@ -190,7 +196,12 @@ pub fn preview_recovery<T>(
 ) -> Result<RecoveryPreview<T>, Error> {
     refuse_missing(disk, &layout.dirs())?;
     check_dirs(disk, layout, options)?;
-    let _locks = lock_dirs(disk, layout)?;
+    // Only a server creates the lock file: directories without one are those of Apache ZooKeeper, and may be read-only.
+    let has_lock = layout.locks().any(|path| exists(disk, &path).unwrap_or(false));
+    let _locks = match has_lock.then(|| lock_dirs(disk, layout)) {
+        Some(Err(Error::Io { source, .. })) if source.kind() == io::ErrorKind::ReadOnlyFilesystem => None,
+        locks => locks.transpose()?,
+    };
     let marker = layout.marker();
     if exists(disk, &marker)? {
         let reason = "an interrupted truncation or replacement of the history is pending; start the server to complete it";
@@ -199,9 +210,11 @@ pub fn preview_recovery<T>(
     let replacements = log_sync::unneeded_replacements(disk, &layout.logs())?;
     let history = find_history(disk, layout, options, contents).map_err(Error::with_remedy)?;
     // A start reads these files, too.
-    let invalid_epoch = match epochs::stored(disk, &layout.snapshots()) {
-        Ok(_) => None,
-        Err(error @ Error::InvalidContent { .. }) => Some(format!("{error}; the epoch is replaced")),
+    let ((current, accepted), invalid_epoch) = match epochs::stored(disk, &layout.snapshots()) {
+        Ok(epochs) => (epochs, None),
+        Err(error @ Error::InvalidContent { .. }) => {
+            ((None, None), Some(format!("{error}; the epoch is replaced")))
+        }
         Err(error) => return Err(error),
     };
     dynamic_config::load(disk, layout)?;
@@ -219,6 +232,8 @@ pub fn preview_recovery<T>(
         skipped_snapshots: skipped.collect(),
         repairs: repairs.chain(invalid_epoch).collect(),
         txns: history.replay.txns,
+        epochs: Epochs { accepted: accepted.unwrap_or_default(), current: current.unwrap_or_default() },
+        is_complete: matches!(incomplete::load(disk, &layout.snapshots()), Ok(None)),
     })
 }
 

@@ -59,7 +59,7 @@ mod writer;
 pub use batch_writer::DiskReport;
 pub use damage::OnDamage;
 pub use disk::{Disk, FileSystem};
-pub use dynamic_config::{StoredMembership, membership_files, stored_membership};
+pub use dynamic_config::{StoredMembership, membership_files, store_membership, stored_membership};
 pub use error::Error;
 pub use free_space::FreeSpaceReport;
 pub use incomplete::mark_incomplete;

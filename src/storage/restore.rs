@@ -23,7 +23,7 @@ use super::recover::prepare_dirs;
 use super::snapshot::Snapshots;
 use super::store::{Options, lock_dirs};
 use super::{dynamic_config, epochs, incomplete, rewrite};
-use crate::base::{Compression, Epoch, Zxid};
+use crate::base::{Compression, Epoch, Epochs, Zxid};
 
 /// A restored tree begins in the next epoch that is a multiple of this. Members whose epochs differ by some elections
 /// choose the same one, and a member that missed the restore is behind all of them.
@@ -41,6 +41,8 @@ pub struct BackupInfo {
     pub last: Zxid,
     /// The epoch in which it begins; `None` for the next multiple of 1,000.
     pub epoch: Option<Epoch>,
+    /// Without `epoch`: the epoch in which it begins if that is above every known one.
+    pub epoch_min: Epoch,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,6 +97,18 @@ pub fn restore(
     Ok(Restored { zxid, snapshot, renamed })
 }
 
+/// Makes a stopped server with data accept only leaders of later epochs than this one.
+pub fn accept_epoch(disk: &dyn Disk, layout: &Layout, epoch: Epoch) -> Result<(), Error> {
+    let dir = layout.snapshots();
+    // A start repairs missing and damaged files.
+    let Ok((Some(current), Some(accepted))) = epochs::stored(disk, &dir) else { return Ok(()) };
+    if epoch <= accepted.max(current) {
+        return Ok(());
+    }
+    let _locks = lock_dirs(disk, layout)?;
+    epochs::store(disk, &dir, Epochs { accepted, current }, Epochs { accepted: epoch, current })
+}
+
 /// The first zxid of a copy, or why there is none.
 fn first_zxid(known: Epoch, newest: Zxid, copy: BackupInfo) -> Result<Zxid, String> {
     let counter = u32::try_from(1 + copy.digest % COUNTERS).expect("the counter is at most COUNTERS");
@@ -108,13 +122,18 @@ fn first_zxid(known: Epoch, newest: Zxid, copy: BackupInfo) -> Result<Zxid, Stri
         Some(epoch) => {
             return Err(format!("the epoch {epoch} is not above {known}, the last one known to this server"));
         }
+        None if copy.epoch_min > known => Some(copy.epoch_min).filter(|epoch| *epoch <= Epoch::MAX),
         None => epoch_after(known),
     };
     epoch.map(|epoch| Zxid::new(epoch, counter)).ok_or("no epoch left for the copy".to_owned())
 }
 
 /// Renames files so that no server reads them, newest first, durably.
-fn rename_old_files(disk: &dyn Disk, layout: &Layout, old: &[&NamedFile]) -> Result<Vec<PathBuf>, Error> {
+pub(super) fn rename_old_files(
+    disk: &dyn Disk,
+    layout: &Layout,
+    old: &[&NamedFile],
+) -> Result<Vec<PathBuf>, Error> {
     let dirs = layout.dirs();
     let mut names = Vec::new();
     for dir in &dirs {
@@ -207,7 +226,7 @@ mod tests {
     }
 
     fn copy() -> BackupInfo {
-        BackupInfo { digest: 9, last: Zxid::new(Epoch(3), 4), epoch: None }
+        BackupInfo { digest: 9, last: Zxid::new(Epoch(3), 4), epoch: None, epoch_min: Epoch(0) }
     }
 
     fn restored(disk: &SimDisk, layout: &Layout, copy: BackupInfo) -> Result<Restored, Error> {

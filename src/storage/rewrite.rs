@@ -4,7 +4,8 @@
 //!
 //! Invariants:
 //! * a marker is durable before the first file changes, and is removed only after the last one has changed;
-//! * the operation in the marker is idempotent.
+//! * the operation in the marker is idempotent;
+//! * a history from before a recovery is renamed instead of removed: it may be the only copy of the last writes.
 //!
 //! See also: when a leader requires it (`zab`).
 
@@ -17,7 +18,9 @@ use super::layout::{Layout, NamedFile, list_logs, list_snapshots, snapshot_path}
 use super::log_format;
 use super::log_sync;
 use super::replay::{logs_for, truncate_file};
+use super::restore::rename_old_files;
 use super::snapshot::{SnapshotMeta, Snapshots, write_file};
+use crate::base::recovery::is_new_beginning;
 use crate::base::{Compression, Zxid};
 
 /// The temporary name of a snapshot that will replace the history.
@@ -165,9 +168,20 @@ fn redo_replace(disk: &dyn Disk, layout: &Layout, zxid: Zxid, compression: Compr
     }
     // Nothing is removed unless the new snapshot is there.
     disk.reader(&path, 0).map_err(Error::io("read", &path))?;
-    remove_all(disk, &layout.logs(), list_logs(disk, &layout.logs())?.iter())?;
-    let snapshots = list_snapshots(disk, &dir)?;
-    remove_all(disk, &dir, snapshots.iter().filter(|file| file.path != path))
+    let (logs, mut snapshots) = (list_logs(disk, &layout.logs())?, list_snapshots(disk, &dir)?);
+    snapshots.retain(|file| file.path != path);
+    let old: Vec<&NamedFile> = logs.iter().chain(&snapshots).collect();
+    let newest = old.iter().map(|file| file.zxid).max().filter(|newest| *newest > Zxid::ZERO);
+    if newest.is_some_and(|newest| is_new_beginning(newest.epoch(), zxid.epoch())) {
+        let kept = rename_old_files(disk, layout, &old)?;
+        tracing::warn!(
+            ?kept,
+            "data set aside: the ensemble was recovered or restored, and may lack writes that it has"
+        );
+        return Ok(());
+    }
+    remove_all(disk, &layout.logs(), logs.iter())?;
+    remove_all(disk, &dir, snapshots.iter())
 }
 
 /// Removes files, the newest first, durably.

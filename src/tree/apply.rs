@@ -76,8 +76,13 @@ impl Tree {
             TxnBody::Multi(ops) => Outcomes::Many(self.apply_multi(header, ops, listener)),
             body => Outcomes::One([self.apply_body(found, header, body, listener)]),
         };
-        self.zxid = header.zxid;
+        (self.zxid, self.last_txn_ms) = (header.zxid, Some(header.time));
         outcomes
+    }
+
+    /// Returns the time of the last applied txn, in milliseconds since 1970; `None` if there was none after the snapshot.
+    pub fn last_txn_ms(&self) -> Option<i64> {
+        self.last_txn_ms
     }
 
     fn apply_multi(

@@ -44,6 +44,8 @@ pub struct Tree {
     ttls: BTreeSet<u32>,
     pub(super) quotas: Quotas,
     pub(super) zxid: Zxid,
+    /// Time of the last applied txn; `None` if there was none after the snapshot.
+    pub(super) last_txn_ms: Option<i64>,
     pub(super) apply_state: ApplyState,
     pub(super) digest: u64,
     pub(super) history: History,
@@ -120,6 +122,7 @@ impl Tree {
             ttls: BTreeSet::new(),
             quotas: Quotas::default(),
             zxid: Zxid::ZERO,
+            last_txn_ms: None,
             apply_state: ApplyState::default(),
             digest: 0,
             history: History::default(),

@@ -147,7 +147,7 @@ impl ZabContext {
         warn!(
             missing = ?self.recovery.missing,
             "this disk is empty or incomplete and has no vote; waiting for the other voters, which may have the data. \
-             If their disks are lost, restore a backup"
+             If their disks are lost for good, see `quorate recover`"
         );
     }
 

@@ -56,6 +56,11 @@ spec:
 /// Fields of the spec for the bucket, without the URL.
 const BUCKET: &str = "endpoint: 'http://store:8333', credentialsSecret: store";
 
+/// Returns the patch that changes the credentials of the ensemble, and not those that the store accepts.
+fn secret_key(key: &str) -> String {
+    format!(r#"{{"stringData": {{"AWS_SECRET_ACCESS_KEY": "{key}"}}}}"#)
+}
+
 /// Waits until the store has a bucket.
 async fn start_store(namespace: &str) -> anyhow::Result<()> {
     wait(namespace, "pod/store", "condition=Ready", SOON).await?;
@@ -87,10 +92,9 @@ pub async fn scheduled(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let third = plugin(namespace, "backup main").await?;
     ensure!(third.contains("deleted s3://backups/main/quorate-2"), "old backups stay: {third}");
 
-    let key = |secret: &str| format!(r#"{{"stringData": {{"AWS_SECRET_ACCESS_KEY": "{secret}"}}}}"#);
-    kubectl(namespace, &["patch", "secret/store", "-p", &key("wrong")]).await?;
+    kubectl(namespace, &["patch", "secret/store", "-p", &secret_key("wrong")]).await?;
     until("a failed backup is reported", SOON, || healthy("False")).await?;
-    kubectl(namespace, &["patch", "secret/store", "-p", &key("secret")]).await?;
+    kubectl(namespace, &["patch", "secret/store", "-p", &secret_key("secret")]).await?;
     plugin(namespace, "backup main").await?;
     until("the next one succeeds", SOON, || healthy("True")).await?;
 
@@ -145,19 +149,22 @@ pub async fn begun_with_backup(namespace: &str, report: &Report) -> anyhow::Resu
     // Also the Secret with the credentials was deleted.
     apply(namespace, STORE).await?;
 
-    apply(namespace, &new.replace("s3://backups/main", "s3://backups/nothing")).await?;
+    kubectl(namespace, &["patch", "secret/store", "-p", &secret_key("wrong")]).await?;
+    apply(namespace, &new).await?;
     until("the status has the error", SOON, || async {
         let status = json(namespace, &["ens/other"]).await?["status"].to_string();
-        Ok(status.contains("no backup in s3://backups/nothing").then_some(()))
+        Ok((status.contains("RestoreFailed") && status.contains("SignatureDoesNotMatch")).then_some(()))
     })
     .await?;
-    apply(namespace, &new).await?;
+    kubectl(namespace, &["patch", "secret/store", "-p", &secret_key("secret")]).await?;
     let ready = wait(namespace, "ens/other", "condition=Ready", SOON).await?;
-    report.log(format!("ready {:.0} s after the URL was corrected", ready.as_secs_f64()));
+    report.log(format!("ready {:.0} s after the credentials were corrected", ready.as_secs_f64()));
     until("the old client continues", SOON, || async {
         Ok(client.get_data("/kept").await.ok().filter(|(data, _)| data == b"1").map(drop))
     })
     .await?;
+    let epoch = json(namespace, &["ens/other"]).await?["status"]["highestEpochSeen"].take();
+    ensure!(epoch.as_i64() > Some(1_000_000), "a second restore would begin in the epoch {epoch} again");
     let mine = client.check_stat("/mine").await?.context("the session was lost")?;
     ensure!(mine.ephemeral_owner == client.session_id().0, "the client has another session");
     ensure!(

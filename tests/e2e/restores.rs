@@ -9,14 +9,14 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use serde_json::{Value, json as object};
 
-use crate::backups;
-use crate::checker::Checker;
+use crate::checker::{Checker, Verdict};
 use crate::cluster::{self, condition, ensemble, json, kubectl, patch, pods, settled, until, wait};
 use crate::report::{Disruption, Report};
 use crate::scenarios::{READY, ROLLOUT, SMALL, SOON, address};
+use crate::{backups, recovery, volume_restores};
 
 /// How long the operator must not start the members of an unconfirmed copy.
 const NO_PODS: Duration = Duration::from_secs(20);
@@ -26,8 +26,13 @@ pub async fn run(namespace: &str, name: &str, report: &Report) -> anyhow::Result
     match name {
         "identity-deleted" => identity_deleted(namespace, report).await,
         "copy" => copy(namespace).await,
+        "no-secret" => without_secret(namespace, report).await,
         "backups" => backups::scheduled(namespace, report).await,
-        _ => backups::begun_with_backup(namespace, report).await,
+        "E-19" => backups::begun_with_backup(namespace, report).await,
+        "E-20" => recovery::two_disks_lost(namespace, report).await,
+        "apache-volume" => volume_restores::of_apache(namespace, report).await,
+        "bad-backups" => volume_restores::bad_input(namespace, report).await,
+        other => bail!("unknown scenario {other}"),
     }
 }
 
@@ -54,24 +59,10 @@ async fn identity_deleted(namespace: &str, report: &Report) -> anyhow::Result<()
 /// The volumes and the identity of a hibernated ensemble are moved to another namespace. No member starts there before the
 /// ensemble is annotated as a copy, as its status recommends. Then it has the data and a new identity.
 async fn copy(namespace: &str) -> anyhow::Result<()> {
-    ensemble(namespace, &format!("{{replicas: 3, {SMALL}}}")).await?;
-    settled(namespace, READY).await?;
-    // After a change of the membership, the volumes also contain the members' addresses, which are wrong in the other namespace.
-    patch(namespace, r#"{"replicas": 1}"#).await?;
-    settled(namespace, SOON).await?;
-    patch(namespace, r#"{"replicas": 3}"#).await?;
-    settled(namespace, SOON).await?;
-    let verdict = Checker::start(&address(namespace).await?).await?.end().await?;
-    patch(namespace, r#"{"replicas": 0}"#).await?;
-    until("no pod is left", SOON, || async { Ok(pods(namespace).await?.is_empty().then_some(())) }).await?;
-    let copy = format!("{namespace}-copy");
-    cluster::create_namespace(&copy).await?;
+    let (copy, verdict) = copy_volumes(namespace).await?;
     let mut identity = secret(namespace).await?;
     identity["metadata"] = object!({"name": "main-identity", "labels": {"quorate.dev/ensemble": "main"}});
     cluster::apply(&copy, &identity.to_string()).await?;
-    for ordinal in 0..3 {
-        move_volume(namespace, &copy, &format!("data-main-{ordinal}")).await?;
-    }
     ensemble(&copy, &format!("{{replicas: 3, {SMALL}}}")).await?;
     until("the operator recognizes the copy", SOON, || async {
         let spec = condition(&copy, "SpecAccepted").await.unwrap_or_default();
@@ -89,6 +80,50 @@ async fn copy(namespace: &str) -> anyhow::Result<()> {
         "the copy has the ensemble id of the original"
     );
     cluster::delete_namespace(&copy, SOON).await.map(drop)
+}
+
+/// The same without the Secret. The command in the status makes the members accept the volumes.
+async fn without_secret(namespace: &str, report: &Report) -> anyhow::Result<()> {
+    let (copy, verdict) = copy_volumes(namespace).await?;
+    ensemble(&copy, &format!("{{replicas: 3, {SMALL}}}")).await?;
+    let command = until("the status has a command", SOON, || async {
+        let message = r#"jsonpath={.status.conditions[?(@.type=="Ready")].message}"#;
+        let message = kubectl(&copy, &["get", "ens/main", "-o", message]).await?;
+        Ok(message.split_once("kubectl annotate ").map(|(_, rest)| format!("annotate {rest}")))
+    })
+    .await?;
+    cluster::run("kubectl", &command.split(' ').collect::<Vec<_>>(), "").await?;
+    let ready = wait(&copy, "ens/main", "condition=Ready", ROLLOUT).await?;
+    report.log(format!("ready {:.0} s after the command", ready.as_secs_f64()));
+    verdict.verify(&address(&copy).await?).await?;
+    let epoch = json(&copy, &["ens/main"]).await?["status"]["highestEpochSeen"].take();
+    ensure!(
+        epoch.as_i64() > Some(1_000_000),
+        "clients of the original may have seen later epochs than {epoch}"
+    );
+    patch(&copy, r#"{"replicas": 1}"#).await?;
+    settled(&copy, SOON).await?;
+    cluster::delete_namespace(&copy, SOON).await.map(drop)
+}
+
+/// Fills an ensemble, hibernates it, and moves its volumes to a new namespace. Returns that, and the acknowledged writes.
+async fn copy_volumes(namespace: &str) -> anyhow::Result<(String, Verdict)> {
+    ensemble(namespace, &format!("{{replicas: 3, {SMALL}}}")).await?;
+    settled(namespace, READY).await?;
+    // After a change of the membership, the volumes also contain the members' addresses, which are wrong in the other namespace.
+    patch(namespace, r#"{"replicas": 1}"#).await?;
+    settled(namespace, SOON).await?;
+    patch(namespace, r#"{"replicas": 3}"#).await?;
+    settled(namespace, SOON).await?;
+    let verdict = Checker::start(&address(namespace).await?).await?.end().await?;
+    patch(namespace, r#"{"replicas": 0}"#).await?;
+    until("no pod is left", SOON, || async { Ok(pods(namespace).await?.is_empty().then_some(())) }).await?;
+    let copy = format!("{namespace}-copy");
+    cluster::create_namespace(&copy).await?;
+    for ordinal in 0..3 {
+        move_volume(namespace, &copy, &format!("data-main-{ordinal}")).await?;
+    }
+    Ok((copy, verdict))
 }
 
 async fn secret(namespace: &str) -> anyhow::Result<Value> {

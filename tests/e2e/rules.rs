@@ -43,10 +43,12 @@ const CASES: &[(&str, &str, &str)] = &[
     ("R40", "{observers: {myidOffset: 64}}", "{deployment: {mode: Sidecar, statefulSet: shop}}"),
     ("R41", "", "{deployment: {mode: Sidecar, statefulSet: shop}, pod: {priorityClassName: high}}"),
     ("R43", "", "{backup: {schedule: '@daily', to: {}}}"),
+    ("R44", "", "{bootstrap: {follow: {servers: ['zk:2888']}, restore: {from: {volume: {claimName: old}}}}}"),
+    ("R45", "", "{bootstrap: {restore: {from: {}}}}"),
     (
-        "R44",
+        "R46",
         "",
-        "{bootstrap: {follow: {servers: ['zk:2888']}, restore: {s3: {url: 's3://backups', credentialsSecret: s3}}}}",
+        "{storage: {data: {type: Ephemeral}}, bootstrap: {restore: {from: {volume: {claimName: old}}}}}",
     ),
     ("R42", "", "{deployment: {mode: Sidecar, statefulSet: shop}, network: {policy: {enabled: true}}}"),
 ];

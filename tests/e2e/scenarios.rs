@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 
 use crate::cluster::{self, json};
 use crate::losses::OperatorNode;
@@ -247,6 +247,21 @@ pub const ALL: &[Scenario] = &[
         "an ensemble is deleted with its data; another one begins with its backup, and a client continues its session",
     ),
     rotating(
+        "no-secret",
+        Concurrency::Limited,
+        "volumes are restored in another namespace without Secrets and status; one command of the status makes them serve",
+    ),
+    rotating(
+        "apache-volume",
+        Concurrency::Limited,
+        "the volume of Apache ZooKeeper in a chart is restored into an ensemble, and stays as it is",
+    ),
+    rotating(
+        "bad-backups",
+        Concurrency::Limited,
+        "a backup on a volume is restored; a condition names one that is cut, of another product or too large, and a path with two servers",
+    ),
+    rotating(
         "backups",
         Concurrency::Limited,
         "backups to S3 and to a volume, by a schedule and by hand; one that fails is reported",
@@ -326,6 +341,11 @@ pub const ALL: &[Scenario] = &[
         "sidecars-off",
         Concurrency::Exclusive,
         "a node loses power, with the leader in a pod of an application, and with sidecars of other applications",
+    ),
+    rotating(
+        "E-20",
+        Concurrency::Exclusive,
+        "two of three nodes are lost with their disks; the ensemble is recovered from the third, and a disk that returns is set aside",
     ),
     rotating("leader-off", Concurrency::Exclusive, "the leader's node loses power"),
     rotating(
@@ -412,7 +432,6 @@ async fn run_in(namespace: &str, name: &str, coverage: Coverage, report: &Report
         "sessions-apache" => apache::sessions(namespace, report).await,
         "E-32" | "E-32-outside" | "E-32-forced" => standbys::run(namespace, name, report).await,
         "foreign-objects" => edits::foreign_objects(namespace).await,
-        "identity-deleted" | "copy" | "backups" | "E-19" => restores::run(namespace, name, report).await,
         "corrected-spread" => edits::corrected_spread(namespace).await,
         "corrected-retention" => edits::corrected_retention(namespace).await,
         "drained-pair" => edits::drained_pair(namespace).await,
@@ -426,7 +445,7 @@ async fn run_in(namespace: &str, name: &str, coverage: Coverage, report: &Report
         "frozen-api" => operator_faults::frozen_api(namespace, report).await,
         "old-definition" => operator_faults::old_crd(namespace).await,
         "operator-upgrade" => operator_faults::operator_upgrade(namespace).await,
-        other => bail!("unknown scenario {other}"),
+        other => restores::run(namespace, other, report).await,
     }
 }
 

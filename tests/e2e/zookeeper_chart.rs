@@ -22,7 +22,7 @@ use crate::zookeeper_values;
 
 pub const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/charts/zookeeper");
 /// Apache ZooKeeper in the layout of Bitnami's chart.
-const APACHE_CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/apache-chart");
+pub const APACHE_CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/apache-chart");
 /// The values of an application that used Bitnami's chart. Several have no effect, which is no error.
 const APPLICATION_VALUES: &str = r#"{zookeeper: {
     enabled: true, image: {tag: dev}, replicaCount: 1, heapSize: 512, allowAnonymousLogin: true, service: {port: 2181},

@@ -411,12 +411,26 @@ fn the_volume_of_a_stopped_server_is_searched_for_its_data() {
         Said::of(command(&line.split(' ').collect::<Vec<_>>()).current_dir(dir.path("")).output().unwrap())
     };
     copy("standalone", "volume/zookeeper/data/version-2");
+    let files = dir.names("volume/zookeeper/data");
     run("snapshot save tree.gz --data-dir volume").done();
+    std::fs::create_dir(dir.path("new")).unwrap();
+    let restored = run("snapshot restore volume --data-dir new --min-epoch 31000000").done();
+    assert!(restored.starts_with("found the data of a server in volume/zookeeper/data\n"), "{restored}");
+    assert!(restored.contains("--epoch 31000000"), "{restored}");
+    assert_eq!(dir.names("volume/zookeeper/data"), files);
     let start = run("log check --data-dir volume/zookeeper/data").done();
     let nodes = start.split(", ").find(|part| part.ends_with(" nodes")).unwrap();
     assert!(run("snapshot check tree.gz").done().contains(nodes), "{start}");
     copy("member", "volume/other/version-2");
     let several = run("snapshot save more.gz --data-dir volume").refused(1);
     assert!(several.contains("volume/other, volume/zookeeper/data"), "{several}");
-    assert!(run("snapshot save more.gz --data-dir /dev").refused(1).contains("no server's data below /dev"));
+    for log in dir.names("volume/other/version-2").iter().filter(|name| name.starts_with("log.")) {
+        std::fs::remove_file(dir.path("volume/other/version-2").join(log)).unwrap();
+    }
+    assert!(run("snapshot restore volume/other --data-dir new").refused(1).contains("snapshots but no log"));
+    assert!(
+        run("snapshot save more.gz --data-dir /dev")
+            .refused(1)
+            .contains("no version-2 with a snapshot below /dev")
+    );
 }

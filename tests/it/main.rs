@@ -17,6 +17,7 @@ mod objects;
 mod observers;
 mod operations;
 mod peers;
+mod recover;
 mod server;
 mod settings;
 mod shell;

@@ -99,7 +99,7 @@ fn render(spec: &str) -> String {
         refusals: Vec::new(),
         identity: SecretContent::Missing,
         certificates: Certificates::default(),
-        generated: GeneratedSecrets::new(&[1; 80]),
+        generated: GeneratedSecrets::new(&[1; 80], 0),
         sets: BTreeMap::new(),
         pods: Vec::new(),
         claims: Vec::new(),

@@ -244,45 +244,71 @@ spec:
                     - servers
                     type: object
                   restore:
-                    description: A backup with which the ensemble begins. Its epoch is above that of the backup by up to 1,000.
+                    description: A backup with which the ensemble begins.
                     nullable: true
                     properties:
-                      s3:
-                        description: The file in a bucket, or a path whose newest backup is restored.
+                      from:
+                        description: 'Where the backup is: s3 or volume.'
                         properties:
-                          caSecret:
-                            description: 'Secret with the CA of the store (ca.crt). Default: the public authorities in the image.'
-                            maxLength: 253
-                            minLength: 1
+                          s3:
+                            description: The file in a bucket, or a path whose newest backup is restored.
                             nullable: true
-                            type: string
-                          credentialsSecret:
-                            description: Secret with the credentials. Its keys are AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
-                            maxLength: 253
-                            minLength: 1
-                            type: string
-                          endpoint:
-                            description: URL of a store other than AWS.
+                            properties:
+                              caSecret:
+                                description: 'Secret with the CA of the store (ca.crt). Default: the public authorities in the image.'
+                                maxLength: 253
+                                minLength: 1
+                                nullable: true
+                                type: string
+                              credentialsSecret:
+                                description: Secret with the credentials. Its keys are AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                              endpoint:
+                                description: URL of a store other than AWS.
+                                nullable: true
+                                pattern: ^https?://[^/ ]{1,253}$
+                                type: string
+                              region:
+                                description: 'Region of the bucket. Default: us-east-1.'
+                                maxLength: 63
+                                minLength: 1
+                                nullable: true
+                                type: string
+                              url:
+                                description: Bucket and path, as `s3://BUCKET/PATH`. No other ensemble may use the same path.
+                                maxLength: 512
+                                pattern: ^s3://[-a-z0-9.]{3,63}(/[-A-Za-z0-9._]+)*$
+                                type: string
+                            required:
+                            - credentialsSecret
+                            - url
+                            type: object
+                          volume:
+                            description: An existing PVC with backups, or with the data of a stopped server of Quorate or Apache ZooKeeper.
                             nullable: true
-                            pattern: ^https?://[^/ ]{1,253}$
-                            type: string
-                          region:
-                            description: 'Region of the bucket. Default: us-east-1.'
-                            maxLength: 63
-                            minLength: 1
-                            nullable: true
-                            type: string
-                          url:
-                            description: Bucket and path, as `s3://BUCKET/PATH`. No other ensemble may use the same path.
-                            maxLength: 512
-                            pattern: ^s3://[-a-z0-9.]{3,63}(/[-A-Za-z0-9._]+)*$
-                            type: string
-                        required:
-                        - credentialsSecret
-                        - url
+                            properties:
+                              claimName:
+                                description: Name of the PVC, which is only read.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                              path:
+                                description: 'A backup, a directory with backups, or a directory that is searched for `version-2`. Default: the whole volume.'
+                                maxLength: 512
+                                nullable: true
+                                pattern: ^(/?[-A-Za-z0-9_][-A-Za-z0-9._]*)(/[-A-Za-z0-9_][-A-Za-z0-9._]*)*/?$
+                                type: string
+                            required:
+                            - claimName
+                            type: object
                         type: object
+                        x-kubernetes-validations:
+                        - message: restore from either s3 or volume
+                          rule: has(self.s3) != has(self.volume)
                     required:
-                    - s3
+                    - from
                     type: object
                 type: object
                 x-kubernetes-validations:
@@ -2136,6 +2162,8 @@ spec:
               rule: '!has(self.deployment) || (self.replicas > 0 && self.observers.replicas == 0 && !has(self.pod))'
             - message: with deployment, network.policy would also close the ports of the application; remove it, and create your own NetworkPolicy for these pods
               rule: '!has(self.deployment) || !has(self.network.policy) || !has(self.network.policy.enabled) || !self.network.policy.enabled'
+            - message: a restore from a volume needs members with their own pods and persistent storage; restore from s3 instead
+              rule: '!has(self.bootstrap) || !has(self.bootstrap.restore) || !has(self.bootstrap.restore.from.volume) || !has(self.deployment) && self.storage.data.type == ''Persistent'' && (!has(self.storage.dataLog) || self.storage.dataLog.type == ''Persistent'')'
           status:
             default:
               observedGeneration: -1

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, bail, ensure};
 use hyper::body::Bytes;
 
-use super::backup_folder::{BackupFolder, new_name};
+use super::backup_folder::{BackupFolder, LocalFile, new_name};
 use super::object_store::split_url;
 use super::restore_steps::RestoreSteps;
 use super::{Loaded, load_checked, paths, stopped_server, sums};
@@ -64,7 +64,8 @@ pub struct SaveArgs {
 /// Arguments of `quorate snapshot restore`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct RestoreArgs {
-    /// Backup file, or a snapshot of Quorate or Apache ZooKeeper. For a directory or `s3://BUCKET/PATH` the newest backup there.
+    /// Backup file, or a snapshot of Quorate or Apache ZooKeeper. For a directory or `s3://BUCKET/PATH` the newest backup there. A
+    /// directory without backups is searched for the `version-2` of a stopped server.
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Admin port of a running server, or of all members of an ensemble [default: localhost:8080].
@@ -79,6 +80,9 @@ pub struct RestoreArgs {
     /// First epoch after the restore, the same for every member [default: the next multiple of 1,000].
     #[arg(long, value_name = "N", conflicts_with_all = ["admin", "auth_file"])]
     epoch: Option<u32>,
+    /// First epoch after the restore, unless the backup or the server has reached it.
+    #[arg(long, value_name = "N", default_value_t = 0, conflicts_with = "epoch", hide = true)]
+    min_epoch: u32,
     #[command(flatten)]
     tls: TlsArgs,
 }
@@ -129,8 +133,7 @@ pub fn save(args: &SaveArgs) -> anyhow::Result<ExitCode> {
     }
     let whole = TempFile::of(file, "whole")?;
     if args.directories.are_given() {
-        let directories = args.directories.clone().search(stopped_server::find)?;
-        stopped_server::save(&directories, &whole.0)?;
+        stopped_server::save(&args.directories, &whole.0)?;
     } else {
         let sent = TempFile::of(file, "sent")?;
         if call(fetch(args, &sent.0))?.is_none() {
@@ -225,14 +228,26 @@ fn contents(loaded: &Loaded) -> String {
 /// Runs `quorate snapshot restore`.
 pub fn restore(args: &RestoreArgs) -> anyhow::Result<ExitCode> {
     let fetched = call(async {
-        let Some((folder, name)) = BackupFolder::of_backup(&args.file).await? else { return Ok(None) };
-        Ok(Some((folder.path_of(&name), folder.local(&name).await?)))
-    })?;
-    match fetched {
+        if let Some((folder, name)) = BackupFolder::of_backup(&args.file).await? {
+            say!("found {}", folder.path_of(&name).display())?;
+            return Ok((folder.path_of(&name), folder.local(&name).await?));
+        }
+        if !args.file.is_dir() {
+            return Ok((args.file.clone(), LocalFile::Own(args.file.clone())));
+        }
+        let copy = TempFile::of(&std::env::temp_dir().join("backup.gz"), "copy")?;
+        stopped_server::save_volume(&args.file, &copy.0)?;
+        Ok((args.file.clone(), LocalFile::Copy(copy)))
+    });
+    let restored = fetched.and_then(|fetched| match fetched {
         None => Ok(ExitCode::from(INTERRUPTED)),
-        Some(None) => restore_file(args, &args.file),
-        Some(Some((file, local))) => restore_file(&RestoreArgs { file, ..args.clone() }, local.path()),
-    }
+        Some((file, local)) => restore_file(&RestoreArgs { file, ..args.clone() }, local.path()),
+    });
+    restored.map_err(|error| {
+        let mut causes = error.chain().filter_map(|cause| cause.downcast_ref::<io::Error>());
+        let is_full = causes.any(|cause| cause.kind() == io::ErrorKind::StorageFull);
+        if is_full { error.context("the volume is too small for the backup") } else { error }
+    })
 }
 
 /// Restores a backup whose content is in this local file.
@@ -263,7 +278,8 @@ fn restore_file(args: &RestoreArgs, file: &Path) -> anyhow::Result<ExitCode> {
 
 fn restore_stopped(args: &RestoreArgs, loaded: &Loaded) -> anyhow::Result<ExitCode> {
     let image = loaded.tree.image();
-    let copy = BackupInfo { digest: image.digest(), last: last(loaded), epoch: args.epoch.map(Epoch) };
+    let (epoch, epoch_min) = (args.epoch.map(Epoch), Epoch(args.min_epoch));
+    let copy = BackupInfo { digest: image.digest(), last: last(loaded), epoch, epoch_min };
     let layout = args.directories.layout()?;
     let restored = restore_files(Arc::new(FileSystem), &layout, copy, |out| image.write_body(out))?;
     say!("{} holds {}", restored.snapshot.display(), contents(loaded))?;

@@ -110,7 +110,7 @@ impl BackupFolder {
     }
 
     /// Opens the folder of a backup that is to be restored, and returns its name: the given one, or that of the newest backup.
-    /// `None` for a path that is no folder.
+    /// `None` for a file, and for a directory without backups.
     pub async fn of_backup(path: &Path) -> anyhow::Result<Option<(BackupFolder, String)>> {
         let url = path.to_str().filter(|url| split_url(url).is_some());
         // A folder may have a dot in its name, too, if a slash follows.
@@ -122,6 +122,9 @@ impl BackupFolder {
         }
         let Some(folder) = BackupFolder::open(path)? else { return Ok(None) };
         let newest = folder.backups().await?.pop();
+        if newest.is_none() && url.is_none() {
+            return Ok(None);
+        }
         let newest = newest.with_context(|| format!("no backup in {}", path.display()))?;
         Ok(Some((folder, newest.name)))
     }

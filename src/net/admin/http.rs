@@ -113,6 +113,8 @@ pub struct DiskInfo {
     pub incarnation: String,
     /// `Bootstrap`, `Join` or `Resume`.
     pub start_mode: &'static str,
+    /// The backup that was restored at this start, and what it holds.
+    pub restored: Option<String>,
 }
 
 /// The kind of port that accepted a connection.

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::http::AdminContext;
 use crate::base::{MemberRole, ServerId};
+use crate::net::client::four_letter::date::compact;
 use crate::net::client::port::ClientPort;
 use crate::net::peer_monitor::PeerStatus;
 use crate::net::status_report::StatusReport;
@@ -78,6 +79,8 @@ pub fn member_report(context: &AdminContext, report: &StatusReport, clients: &Cl
         "acceptedEpoch": zab.epochs.accepted.0,
         "leaderSinceSeconds": has_leader.then_some(report.status_age.0 / 1000),
         "lastZxid": zab.last_logged.to_string(),
+        "lastTxnTime": replica.last_txn_ms.map(compact).unwrap_or_default(),
+        "restored": disk.and_then(|disk| disk.restored.as_ref()),
         "appliedZxid": replica.zxid.to_string(),
         "config": {
             "version": replica.ensemble.version.to_string(),

@@ -27,9 +27,14 @@ async fn look(
     resource: &CoordinationEnsemble,
 ) -> (DesiredState, ObservedState, Plan) {
     let desired = validate(resource, &operator.defaults).expect("the spec is valid");
-    let observed =
-        observe(&operator.client, resource, &desired, PlanState::default(), GeneratedSecrets::new(&[1; 80]))
-            .await;
+    let observed = observe(
+        &operator.client,
+        resource,
+        &desired,
+        PlanState::default(),
+        GeneratedSecrets::new(&[1; 80], 0),
+    )
+    .await;
     let observed = observed.expect("the API server replies");
     let plan = plan(&desired, "", &observed, Timestamp::now().as_millisecond());
     (desired, observed, plan)

@@ -19,7 +19,7 @@ pub struct BootstrapSpec {
     /// Another ensemble, which the members follow until `kubectl quorate promote`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub follow: Option<FollowSpec>,
-    /// A backup with which the ensemble begins. Its epoch is above that of the backup by up to 1,000.
+    /// A backup with which the ensemble begins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<RestoreSpec>,
 }
@@ -28,8 +28,36 @@ pub struct BootstrapSpec {
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RestoreSpec {
+    /// Where the backup is: s3 or volume.
+    pub from: RestoreSource,
+}
+
+/// Where the backup is: s3 or volume.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RestoreSource {
     /// The file in a bucket, or a path whose newest backup is restored.
-    pub s3: BucketSpec,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub s3: Option<BucketSpec>,
+    /// An existing PVC with backups, or with the data of a stopped server of Quorate or Apache ZooKeeper.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume: Option<RestoreVolumeSpec>,
+}
+
+/// An existing PVC with backups, or with the data of a stopped server of Quorate or Apache ZooKeeper.
+#[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RestoreVolumeSpec {
+    /// Name of the PVC, which is only read.
+    #[schemars(length(min = 1, max = 253))]
+    pub claim_name: String,
+    /// A backup, a directory with backups, or a directory that is searched for `version-2`. Default: the whole volume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(
+        regex(pattern = r"^(/?[-A-Za-z0-9_][-A-Za-z0-9._]*)(/[-A-Za-z0-9_][-A-Za-z0-9._]*)*/?$"),
+        length(max = 512)
+    )]
+    pub path: Option<String>,
 }
 
 /// Another ensemble, which the members follow until `kubectl quorate promote`.

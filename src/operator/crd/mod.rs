@@ -25,7 +25,7 @@ mod tls;
 
 pub use auth::{AuthScheme, AuthSpec, ClientSasl};
 pub use backup::{BackupSpec, BackupTarget, BackupVolumeSpec, BucketSpec};
-pub use bootstrap::{BootstrapSpec, FollowSpec, RestoreSpec};
+pub use bootstrap::{BootstrapSpec, FollowSpec, RestoreSource, RestoreSpec, RestoreVolumeSpec};
 pub use deployment::{DeploymentMode, DeploymentSpec};
 pub use network::{
     ClientServiceSpec, ExternalMode, ExternalSpec, IpFamily, IpFamilyPolicy, NetworkSpec, PolicySpec,

@@ -74,6 +74,18 @@ pub const RULES: &[Rule] = &[
         message: "set either follow or restore",
     },
     Rule {
+        id: "R45",
+        at: "spec.bootstrap.restore.from",
+        rule: "has(self.s3) != has(self.volume)",
+        message: "restore from either s3 or volume",
+    },
+    Rule {
+        id: "R46",
+        at: "spec",
+        rule: "!has(self.bootstrap) || !has(self.bootstrap.restore) || !has(self.bootstrap.restore.from.volume) || !has(self.deployment) && self.storage.data.type == 'Persistent' && (!has(self.storage.dataLog) || self.storage.dataLog.type == 'Persistent')",
+        message: "a restore from a volume needs members with their own pods and persistent storage; restore from s3 instead",
+    },
+    Rule {
         id: "R08",
         at: "spec.membership",
         rule: "self.myidOffset == oldSelf.myidOffset",

@@ -12,11 +12,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::action::PlanAction;
-use super::membership;
 use super::objects::apply_if_changed;
 use super::rollout::RolloutPlan;
 use super::view::EnsembleView;
-use crate::base::{EnsembleConfig, Member, MemberRole, ServerId};
+use super::{membership, recovery};
+use crate::base::{EnsembleConfig, Member, MemberRole, ServerId, Zxid};
 use crate::desired_state::{DesiredState, Pool};
 use crate::identity::{Bootstrap, Identity, any_disk_of, assigned_version};
 use crate::member_report::{MemberReport, StartMode};
@@ -28,18 +28,45 @@ use crate::secret::SecretContent;
 /// Returns the current identity: from the Secret, or the one that is about to be written. `None` if the Secret is invalid.
 pub fn current(desired: &DesiredState, observed: &ObservedState) -> Option<Identity> {
     match &observed.identity {
-        SecretContent::Missing => Some(
-            rebuilt(desired, observed)
-                .unwrap_or_else(|| Identity::first(observed.generated.clone(), first_members(desired))),
-        ),
+        SecretContent::Missing => {
+            Some(rebuilt(desired, observed).unwrap_or_else(|| first(desired, observed)))
+        }
         SecretContent::Valid(identity) => Some(match other_ensemble(desired, identity) {
             Some(other) if observed.orders.copy_of.as_ref() == Some(&other) => {
                 separated(desired, observed, identity)
             }
-            Some(_) | None => Identity::clone(identity),
+            Some(_) => Identity::clone(identity),
+            None => recovery::ordered(observed, identity)
+                .or_else(|| with_restored_disks(observed, identity))
+                .unwrap_or_else(|| Identity::clone(identity)),
         }),
         SecretContent::Invalid(_) => None,
     }
+}
+
+/// Creates the identity of a new ensemble.
+fn first(desired: &DesiredState, observed: &ObservedState) -> Identity {
+    let mut members = first_members(desired);
+    if desired.spec.bootstrap.restore.is_some() {
+        members.version = assigned_version(Zxid::new(observed.generated.epoch, 0));
+    }
+    Identity::first(observed.generated.clone(), members)
+}
+
+/// Returns the identity of a new ensemble that accepts disks which were restored without their Secret; `None` unless the user has
+/// named their id.
+fn with_restored_disks(observed: &ObservedState, identity: &Identity) -> Option<Identity> {
+    let is_on_a_disk = |id: &String| observed.pods.iter().any(|pod| pod.foreign_id().as_ref() == Some(id));
+    let id = observed.orders.copy_of.clone().filter(|id| identity.bootstrap.is_some() && is_on_a_disk(id))?;
+    // The disks may have other addresses, and their clients later zxids.
+    let version = assigned_version(Zxid::new(observed.generated.epoch, 0));
+    Some(Identity {
+        former_ids: vec![id],
+        bootstrap: None,
+        members: EnsembleConfig { version, ..identity.members.clone() },
+        rebuilt: Some(observed.generated.ensemble_id.chars().take(8).collect()),
+        ..identity.clone()
+    })
 }
 
 /// Returns whether there is no identity, and the status has no trace of an earlier one.

@@ -20,8 +20,10 @@ pub mod injected_members;
 mod log_volume;
 mod membership;
 mod objects;
+pub mod recovery;
 mod repair;
 mod restart_gate;
+mod restore;
 mod rollout;
 pub mod tls;
 mod upgrade_slot;
@@ -59,6 +61,7 @@ pub fn effective_state(desired: &DesiredState, observed: &ObservedState) -> (Des
     if desired.application.is_some() {
         return (injected_members::effective_state(desired, observed), String::new());
     }
+    let desired = &restore::effective_restore(desired.clone(), observed);
     let (desired, storage) = volumes::effective_volumes(desired, observed);
     let tls = tls::effective_tls(&desired, observed);
     (log_volume::defer_log_volume(DesiredState { tls, ..desired }, observed), storage)

@@ -3,15 +3,15 @@
 //! In: an [`EnsembleView`]. Out: restarts of pods.
 //!
 //! Invariants:
-//! * a pod is replaced only if it has an old template, or if the scheduler no longer retries it. Otherwise the new pod would
-//!   fail, too;
+//! * a pod is replaced only if it has an old template, if it started before a recovery, or if the scheduler no longer retries
+//!   it. Otherwise the new pod would fail, too;
 //! * a running voter that looks for a leader has not failed, since it may be needed to restore the quorum.
 //!
 //! See also: restarts of healthy pods (`rollout`).
 
 use super::action::{PlanAction, PodRemoval, Reason};
 use super::view::EnsembleView;
-use super::{disruption, log_volume};
+use super::{disruption, log_volume, recovery};
 use crate::base::ServerId;
 use crate::crd::VolumeType;
 use crate::observed_state::{NodeReadiness, PodState, PodSummary};
@@ -32,8 +32,10 @@ const STARTUP_MS: u64 = 1_200_000;
 /// Without a failed pod, one pod may be replaced to help an ensemble that has lost its quorum.
 pub fn decide(view: &EnsembleView<'_>) -> Vec<PlanAction> {
     let failed = |pod| Some((pod, failure_reason(view, pod)?));
-    let mut pods: Vec<(&PodSummary, String)> =
-        log_volume::pods_to_update(view).filter_map(failed).chain(unretried_pods(view)).collect();
+    let mut pods = recovery::outdated_pods(view);
+    if pods.is_empty() {
+        pods.extend(log_volume::pods_to_update(view).filter_map(failed).chain(unretried_pods(view)));
+    }
     if pods.is_empty() {
         pods.extend(failed_pod_without_quorum(view).or_else(|| pod_blocking_scheduling(view)));
     }

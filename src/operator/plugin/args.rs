@@ -80,9 +80,22 @@ Examples:
         /// Name of the new ensemble
         #[arg(long, value_name = "NAME")]
         to: String,
-        /// A backup in the same store, instead of the newest one
-        #[arg(long, value_name = "s3://BUCKET/FILE")]
+        /// Another backup than the newest one: its URL in the same store, or its path on the same volume
+        #[arg(long, value_name = "FILE")]
         file: Option<String>,
+    },
+    /// Continue with the latest disk that is left, after the quorum was lost for good
+    #[command(after_help = "\
+Shows what each disk holds and which writes may be missing, and asks for a confirmation. Nothing is deleted.
+
+Examples:
+  quorate kubectl recover main")]
+    Recover {
+        /// Name of the ensemble
+        name: String,
+        /// Only show the disks
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Open a shell on an ensemble, or run one of its commands
     #[command(after_help = "Examples:\n  quorate kubectl shell main ls /")]

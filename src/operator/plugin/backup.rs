@@ -18,7 +18,11 @@ use serde_json::{Value, json};
 
 use super::Print;
 use super::cluster::Cluster;
-use crate::crd::{BootstrapSpec, CoordinationEnsemble, RestoreSpec};
+use crate::crd::{
+    BackupTarget, BootstrapSpec, BucketSpec, CoordinationEnsemble, RestoreSource, RestoreSpec,
+    RestoreVolumeSpec,
+};
+use crate::render::VOLUME_PATH;
 
 /// Starts a Job, waits for its end, and prints what it has printed.
 pub(super) async fn take(cluster: &Cluster, name: &str, print: &Print) -> anyhow::Result<()> {
@@ -72,12 +76,14 @@ pub(super) fn restored(
 ) -> anyhow::Result<String> {
     let name = ensemble.name_any();
     let mut spec = ensemble.spec.clone();
-    let backup = spec.backup.take();
-    let Some(mut s3) = backup.as_ref().and_then(|backup| backup.to.s3.clone()) else {
-        bail!("{name} has no backups in S3, with which another ensemble could begin: see spec.backup");
-    };
-    s3.url = file.unwrap_or(s3.url);
-    spec.bootstrap = BootstrapSpec { restore: Some(RestoreSpec { s3 }), ..BootstrapSpec::default() };
+    let BackupTarget { s3, volume } =
+        spec.backup.take().with_context(|| format!("{name} has no spec.backup, which names its backups"))?.to;
+    let s3 = s3.map(|s3| BucketSpec { url: file.clone().unwrap_or(s3.url), ..s3 });
+    // The Job prints the paths at which it has mounted the volume.
+    let path = file.map_or(name.clone(), |file| file.trim_start_matches(VOLUME_PATH).to_owned());
+    let volume = volume.map(|volume| RestoreVolumeSpec { claim_name: volume.claim_name, path: Some(path) });
+    let restore = RestoreSpec { from: RestoreSource { s3, volume } };
+    spec.bootstrap = BootstrapSpec { restore: Some(restore), ..BootstrapSpec::default() };
     let resource = json!({
         "apiVersion": CoordinationEnsemble::api_version(&()),
         "kind": CoordinationEnsemble::kind(&()),
@@ -113,11 +119,17 @@ mod tests {
         let text = restored(&ensemble(json!({"s3": bucket})), "other", None).expect("there are backups");
         let new: CoordinationEnsemble = serde_yaml::from_str(&text).expect("an ensemble");
         assert_eq!((new.name_any().as_str(), new.spec.replicas, &new.spec.backup), ("other", 5, &None));
-        assert_eq!(json!(new.spec.bootstrap), json!({"restore": {"s3": bucket}}));
+        assert_eq!(json!(new.spec.bootstrap), json!({"restore": {"from": {"s3": bucket}}}));
         let file = "s3://backups/main/quorate-20261224T181843Z-0x100001f96.gz".to_owned();
         let text = restored(&ensemble(json!({"s3": bucket})), "other", Some(file.clone())).expect("a file");
         assert!(text.contains(&file), "{text}");
         let volume = json!({"volume": {"claimName": "backups"}});
-        restored(&ensemble(volume), "other", None).expect_err("a volume");
+        for (file, path) in [(None, "main"), (Some("/backup/main/one.gz".to_owned()), "/main/one.gz")] {
+            let text = restored(&ensemble(volume.clone()), "other", file).expect("a volume");
+            assert!(
+                text.contains("claimName: backups") && text.contains(&format!("path: {path}\n")),
+                "{text}"
+            );
+        }
     }
 }

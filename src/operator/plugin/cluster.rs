@@ -14,6 +14,7 @@ use std::process::{ExitCode, ExitStatus};
 
 use anyhow::{Context as _, anyhow, bail};
 use futures_util::{StreamExt as _, TryStreamExt as _};
+use hyper::Request;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use kube::api::{Api, ListParams, Patch, PatchParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
@@ -53,7 +54,7 @@ impl Cluster {
         Ok(Cluster { client, namespace, context })
     }
 
-    fn ensembles(&self) -> Api<CoordinationEnsemble> {
+    pub(super) fn ensembles(&self) -> Api<CoordinationEnsemble> {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
 
@@ -156,6 +157,12 @@ impl Cluster {
             .await
             .with_context(|| format!("{leader} does not transfer leadership"))?;
         Ok(format!("{name}: {leader} has transferred leadership\n"))
+    }
+
+    /// Reads a member's report through the proxy of the API server.
+    pub(super) async fn member_report(&self, pod: &str, port: i32) -> kube::Result<Value> {
+        let path = format!("/api/v1/namespaces/{}/pods/{pod}:{port}/proxy/v1/member", self.namespace);
+        self.client.request(Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?).await
     }
 
     /// Returns the pod of a member whose server runs.

@@ -14,6 +14,7 @@ mod backup;
 mod cluster;
 mod forward;
 mod promote;
+mod recover;
 mod support_bundle;
 mod tables;
 
@@ -69,6 +70,10 @@ async fn perform(cluster: &Cluster, command: Command, print: &Print) -> anyhow::
         Command::Backup { name } => backup::take(cluster, &name, print).await?,
         Command::Restore { name, to, file } => {
             print(&backup::restored(&cluster.ensemble(&name).await?, &to, file)?)?;
+        }
+        Command::Recover { name, dry_run } => {
+            let mode = if dry_run { recover::Mode::DryRun } else { recover::Mode::Recover };
+            recover::run(cluster, &name, mode, print).await?;
         }
         Command::Shell { name, arguments } => return cluster.shell(&name, &arguments).await,
         Command::Events { name } => print(&tables::events(&support_bundle::events(cluster, &name).await?))?,

@@ -11,7 +11,6 @@
 use std::collections::BTreeSet;
 
 use anyhow::Context as _;
-use hyper::Request;
 use k8s_openapi::api::core::v1::{Event, Pod};
 use kube::ResourceExt as _;
 use kube::api::{Api, ApiResource, DynamicObject, ListParams, LogParams, TypeMeta};
@@ -88,11 +87,9 @@ fn of(name: &str) -> ListParams {
     ListParams::default().labels(&format!("{ENSEMBLE}={name}"))
 }
 
-/// Reads a member's report through the proxy of the API server.
+/// Returns a member's report as a document.
 async fn report(cluster: &Cluster, pod: &str, port: i32) -> anyhow::Result<String> {
-    let path = format!("/api/v1/namespaces/{}/pods/{pod}:{port}/proxy/v1/member", cluster.namespace);
-    let request = Request::get(path).body(Vec::new()).context("make a request")?;
-    match cluster.client.request::<Value>(request).await {
+    match cluster.member_report(pod, port).await {
         Ok(report) => document(&json!({"kind": "Member", "pod": pod, "report": report})),
         Err(error) => missing(&format!("Member {pod}"), &error),
     }

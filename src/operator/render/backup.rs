@@ -30,7 +30,7 @@ const TOKEN_PATH: &str = "/etc/quorate/backup";
 /// Mount path of the CA of the store.
 const STORE_PATH: &str = "/etc/quorate/store";
 /// Mount path of the volume with the backups.
-const VOLUME_PATH: &str = "/backup";
+pub const VOLUME_PATH: &str = "/backup";
 
 /// Builds the CronJob, which is suspended while the ensemble is hibernated.
 pub fn backup_job(desired: &DesiredState, backup: &BackupSpec) -> ManagedObject {

@@ -7,22 +7,27 @@
 //!
 //! See also: the settings themselves (`config`).
 
+use k8s_openapi::api::core::v1::PodTemplateSpec;
 use serde_json::{Value, json};
 
 use super::backup;
 use crate::base::Address;
-use crate::crd::BootstrapSpec;
+use crate::crd::{BootstrapSpec, BucketSpec};
 
 /// Mount path of the Secrets for the followed ensemble.
 const SOURCE_PATH: &str = "/etc/quorate/source";
+/// Mount path of the volume whose data is restored.
+const RESTORE_PATH: &str = "/restore";
 /// Names of the volumes.
-pub(super) const VOLUMES: [&str; 2] = ["source", "store"];
+pub(super) const VOLUMES: [&str; 3] = ["source", "store", "quorate-restore"];
 
 /// Returns the settings of members without data of their own. TLS of a followed ensemble does not depend on theirs.
 pub(super) fn settings(bootstrap: &BootstrapSpec) -> Vec<(&'static str, String)> {
     let mut lines = Vec::new();
     if let Some(restore) = &bootstrap.restore {
-        lines.push(("quorate.restore", restore.s3.url.clone()));
+        let path = restore.from.volume.as_ref().and_then(|volume| volume.path.as_deref());
+        let on_volume = format!("{RESTORE_PATH}/{}", path.unwrap_or_default().trim_matches('/'));
+        lines.push(("quorate.restore", bucket(bootstrap).map_or(on_volume, |s3| s3.url.clone())));
     }
     let Some(source) = &bootstrap.follow else { return lines };
     lines.push(("quorate.follow", source.servers.join(",")));
@@ -48,7 +53,7 @@ pub(super) fn source_clients(bootstrap: &BootstrapSpec) -> Option<(&'static str,
     Some(("quorate.follow.clients", addresses.collect::<Vec<_>>().join(",")))
 }
 
-/// Builds the volumes with Secrets, each with the path at which it is mounted.
+/// Builds the volumes with Secrets or data, each with the path at which it is mounted.
 pub(super) fn volumes(bootstrap: &BootstrapSpec) -> Vec<(Value, &'static str)> {
     let follow = bootstrap.follow.as_ref();
     let tls = follow.and_then(|follow| follow.tls.as_ref());
@@ -60,12 +65,31 @@ pub(super) fn volumes(bootstrap: &BootstrapSpec) -> Vec<(Value, &'static str)> {
     let sources: Vec<Value> = tls.into_iter().chain(sasl).collect();
     let source = (!sources.is_empty())
         .then(|| json!({"name": VOLUMES[0], "projected": {"defaultMode": 0o444, "sources": sources}}));
-    let store = bootstrap.restore.as_ref().and_then(|restore| backup::store_volume(VOLUMES[1], &restore.s3));
-    source.map(|volume| (volume, SOURCE_PATH)).into_iter().chain(store).collect()
+    let store = bucket(bootstrap).and_then(|s3| backup::store_volume(VOLUMES[1], s3));
+    // Read-only, so that Kubernetes does not give its files to the group of the pod.
+    let data = bootstrap.restore.as_ref().and_then(|restore| restore.from.volume.as_ref()).map(|volume| {
+        let claim = json!({"claimName": volume.claim_name, "readOnly": true});
+        (json!({"name": VOLUMES[2], "persistentVolumeClaim": claim}), RESTORE_PATH)
+    });
+    source.map(|volume| (volume, SOURCE_PATH)).into_iter().chain(store).chain(data).collect()
+}
+
+/// Reports whether the pods of a template mount a volume whose data is restored.
+pub fn has_restore_volume(template: &PodTemplateSpec) -> bool {
+    let mut mounts = template
+        .spec
+        .iter()
+        .flat_map(|spec| &spec.containers)
+        .flat_map(|one| one.volume_mounts.iter().flatten());
+    mounts.any(|mount| mount.name == VOLUMES[2])
+}
+
+fn bucket(bootstrap: &BootstrapSpec) -> Option<&BucketSpec> {
+    bootstrap.restore.as_ref()?.from.s3.as_ref()
 }
 
 /// Returns the variables of the server for the store of the backup, and the Secret with further ones.
 pub(super) fn variables(bootstrap: &BootstrapSpec) -> (Vec<Value>, Option<Value>) {
-    let store = bootstrap.restore.as_ref().map(|restore| &restore.s3);
+    let store = bucket(bootstrap);
     (store.map(backup::variables).unwrap_or_default(), store.map(backup::credentials))
 }

@@ -20,7 +20,8 @@ mod services;
 mod statefulset;
 
 pub use access::{adopt, budget, claim, identity, network_policy, service_account, users};
-pub use backup::{BACKUP_OF, backup_job, backup_secret};
+pub use backup::{BACKUP_OF, VOLUME_PATH, backup_job, backup_secret};
+pub use bootstrap::has_restore_volume;
 pub use certificates::{certificate, certificate_spec, issuer, tls_secret};
 pub use config::{
     IDENTITY_PATH, LIVE_SETTINGS, config_map, has_sasl, member_template, peer_tls_mode, settings_of,
@@ -29,7 +30,7 @@ pub use config::{
 pub use discovery::{discovery, endpoints, external_addresses};
 pub use names::{
     DETACHED, ENSEMBLE, EVICTABLE_VOLUMES, LISTED_MEMBER, MEMBER, MEMBER_VERSION, MOVING_VOLUMES, PINNED,
-    POOL, SERVICE_LABEL, STABLE_TEMPLATE, TEMPLATE_HASH, account_name, backup_name, budget_name,
+    POOL, RECOVER, SERVICE_LABEL, STABLE_TEMPLATE, TEMPLATE_HASH, account_name, backup_name, budget_name,
     ca_secret_name, client_name, config_name, discovery_name, external_name, guests_name, identity_name,
     identity_name_of, is_optional, peers_name, selector, selector_text, tls_secret_name, users_name,
 };

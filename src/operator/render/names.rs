@@ -39,6 +39,8 @@ pub const EVICTABLE_VOLUMES: &str = "cluster-autoscaler.kubernetes.io/safe-to-ev
 /// Annotation of a StatefulSet: the last template with which all members were healthy, as JSON. For injected members it is an
 /// annotation of the ConfigMap, and has the template of new members.
 pub const STABLE_TEMPLATE: &str = "quorate.dev/stable-template";
+/// Annotation of the resource: the order to continue with one disk.
+pub const RECOVER: &str = "quorate.dev/recover";
 
 /// Annotation of a StatefulSet: the volumes that are migrated to another StorageClass.
 pub const MOVING_VOLUMES: &str = "quorate.dev/moving-volumes";

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
-use super::{backup, certificates, condition, degraded, disks, messages, now, ready, source};
+use super::{backup, certificates, condition, degraded, disks, messages, now, ready, restore, source};
 use crate::base::ServerId;
 use crate::crd::RolloutMode;
 use crate::installation;
@@ -217,7 +217,8 @@ pub(super) fn all(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> 
         sole_operator(view),
         paused(view.observed),
     ];
-    conditions.into_iter().chain(backup::condition(view)).chain(source::conditions(view)).collect()
+    let optional = [backup::condition(view), restore::data_loss(view)].into_iter().flatten();
+    conditions.into_iter().chain(optional).chain(source::conditions(view)).collect()
 }
 
 fn available(view: &EnsembleView<'_>, quorum: QuorumState) -> NewCondition {
@@ -292,6 +293,8 @@ fn initialized(view: &EnsembleView<'_>) -> NewCondition {
         NewCondition::no("Initialized", FOLLOWING, FOLLOWING_TEXT)
     } else if view.is_bootstrapping() {
         NewCondition::no("Initialized", "WaitingForFirstLeader", "waiting for the first leader")
+    } else if let Some(Reason { code, text }) = restore::restored(view) {
+        NewCondition::yes("Initialized", code, text)
     } else {
         NewCondition::yes("Initialized", "FirstCommitSeen", "the ensemble has elected its first leader")
     }
@@ -346,6 +349,9 @@ pub(super) fn storage_problem(view: &EnsembleView<'_>, plan: &Plan) -> Option<Re
     };
     let foreign = view.observed.pods.iter().find(has_foreign_disk);
     if let Some(pod) = foreign {
+        if let Some(text) = restore::adoption(view, pod) {
+            return Some(Reason::new("StorageForeign", text));
+        }
         let text = format!(
             "the disk of pod {} does not belong to the ensemble {}. Keep its PVC, which may have the only copy of the data, and \
              restore the disk's own Secret {}, or set ensembleId in the Secret to the id in the server's log",

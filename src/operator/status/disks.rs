@@ -13,7 +13,7 @@ use super::conditions::NewCondition;
 use super::messages;
 use crate::base::{ServerId, Zxid};
 use crate::member_report::DiskState;
-use crate::observed_state::PodState;
+use crate::observed_state::{NodeReadiness, PodState};
 use crate::plan::{EnsembleView, list};
 
 /// Returns the condition `DisksComplete`.
@@ -61,8 +61,9 @@ fn way_out(view: &EnsembleView<'_>) -> String {
     let awaited: Vec<String> = awaited_voters(view).iter().map(describe).collect();
     format!(
         "they wait for {}, whose disks may have the only copy of the data: restore the node or volume, and keep every PVC; if \
-         these disks are lost for good, restore a backup",
-        awaited.join(", ")
+         these disks are lost for good, run `kubectl quorate recover {}`",
+        awaited.join(", "),
+        view.desired.name
     )
 }
 
@@ -85,6 +86,11 @@ pub(super) fn quorum_lost_message(view: &EnsembleView<'_>) -> String {
     if !incomplete.is_empty() && !awaited_voters(view).is_empty() {
         let way_out = way_out(view);
         text = format!("{text}; the disks of servers {incomplete} are empty or incomplete, and {way_out}");
+    } else if view.observed.nodes.values().any(|node| *node != NodeReadiness::Ready) {
+        text = format!(
+            "{text}; if their disks are lost for good, run `kubectl quorate recover {}`",
+            view.desired.name
+        );
     }
     text
 }

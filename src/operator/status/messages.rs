@@ -73,7 +73,7 @@ pub(super) fn list(entries: impl ExactSizeIterator<Item = String>) -> Option<Str
 }
 
 /// Returns the beginning of a text, which has the reason in errors of the API server.
-fn head(text: &str) -> String {
+pub(super) fn head(text: &str) -> String {
     let line = one_line(text);
     match line.char_indices().nth(QUOTE_CHARS_MAX) {
         Some((end, _)) => format!("{}…", &line[..end]),

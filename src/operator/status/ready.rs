@@ -22,6 +22,7 @@
 //! | volumes are expanded or migrated | False, Expanding or MovingVolumes | False |
 //! | volumes cannot match the spec | False, NotExpandable | the same |
 //! | disk of another ensemble | False, StorageForeign | the same |
+//! | the backup cannot be restored | False, RestoreFailed | the same |
 //! | disks copied from another ensemble | False, CopiedIdentity | the same |
 //! | foreign object, missing storage class | False, ForeignObjects or StorageClassMissing | the same |
 //! | an application's StatefulSet is missing, or cannot run members | False, ApplicationNotFit | False |
@@ -38,7 +39,7 @@
 //! See also: the other conditions (`conditions`), invalid specs (`super::invalid_status`).
 
 use super::conditions::{self, NewCondition, QuorumState, stage_reasons};
-use super::{certificates, condition, disks};
+use super::{certificates, condition, disks, restore};
 use crate::plan::{EnsembleView, Plan, PlanAction, Reason, RolloutProgress, RolloutStage};
 
 /// Returns `Ready` and `Stalled`. `plan` contains all pending actions, even those that a pause postpones.
@@ -58,7 +59,10 @@ fn ready(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState, stalled: Opt
         QuorumState::Lost => {
             return NewCondition::no("Ready", "QuorumLost", disks::quorum_lost_message(view));
         }
-        QuorumState::Starting => Some(first_leader(view)),
+        QuorumState::Starting => stalled
+            .clone()
+            .filter(|it| ["RestoreFailed", "StorageForeign"].contains(&it.code))
+            .or(Some(first_leader(view))),
         QuorumState::Hibernated | QuorumState::Healthy | QuorumState::AtRisk => None,
     };
     let missing = served
@@ -102,6 +106,7 @@ fn stalled(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> Option<
     conditions::spec_blocker(view)
         .filter(|blocker| !may_pass.contains(&blocker.code))
         .or_else(|| conditions::storage_problem(view, plan))
+        .or_else(|| restore::failure(view))
         .or_else(|| is_stalled.then(|| Reason::new(reason, message.clone())))
         .or_else(|| progress.scale_blocker.clone().filter(|reason| reason.code == "CatchUpStalled"))
 }

@@ -15,6 +15,7 @@ mod copies;
 mod disruption;
 mod edits;
 mod hostile;
+mod recoveries;
 mod volumes;
 mod world;
 

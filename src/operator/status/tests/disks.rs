@@ -39,7 +39,13 @@ fn empty_disks_wait_for_the_member_that_may_have_the_only_copy() {
     assert_eq!(scene.says("QuorumLost"), pair("True", "VotersUnrecoverable"));
     for kind in ["DisksComplete", "QuorumLost", "Stalled"] {
         let message = scene.condition(kind).message;
-        for part in ["servers 1, 2 ", "server 3 (has no pod)", "the only copy", "keep every PVC", "backup"] {
+        for part in [
+            "servers 1, 2 ",
+            "server 3 (has no pod)",
+            "the only copy",
+            "keep every PVC",
+            "quorate recover main",
+        ] {
             assert!(message.contains(part), "{part:?} in {message}");
         }
     }

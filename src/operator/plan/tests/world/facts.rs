@@ -37,7 +37,7 @@ impl World {
             identity,
             certificates: self.certificates.clone(),
             // New values in each reconcile, so that an identity that is created twice gets two ids.
-            generated: GeneratedSecrets::new(&[(self.now_ms / 1000) as u8; 80]),
+            generated: GeneratedSecrets::new(&[(self.now_ms / 1000) as u8; 80], 0),
             sets: self.sets.clone(),
             pods: self.pods.clone(),
             claims: self.claims.values().cloned().collect(),
@@ -88,6 +88,9 @@ impl World {
                 leader: follows.map(|(leader, _, _)| leader),
                 epoch: follows.map_or(0, |(_, epoch, _)| epoch),
                 leader_since_seconds: follows.map(|(_, _, since)| ((self.now_ms - since) / 1000) as u64),
+                last_txn_time: None,
+                can_recover: true,
+                restored: None,
                 last_zxid: Zxid(1),
                 members: self.members.clone(),
                 pending: None,

@@ -1,0 +1,131 @@
+//! `kubectl quorate recover`: shows the disks that are left, and orders the operator to continue with the latest one.
+//!
+//! In: the members' reports, the status, a typed confirmation. Out: the annotation `quorate.dev/recover`.
+//!
+//! Invariants:
+//! * the command changes only the resource, and only after the confirmation.
+//!
+//! See also: the choice (`base::recovery`), applying the order (`plan::recovery`).
+
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use kube::runtime::wait::await_condition;
+use serde_json::json;
+use tokio::time::timeout;
+
+use super::Print;
+use super::cluster::Cluster;
+use crate::base::Zxid;
+use crate::base::recovery::{DiskEvidence, RecoveryOrder, choose, describe, next_epoch, possible_loss};
+use crate::crd::{CoordinationEnsemble, EnsembleStatus};
+use crate::member_report::{DiskState, MemberReport};
+use crate::plan::recovery::highest_epoch;
+use crate::render::RECOVER;
+use crate::status::condition;
+
+/// How long a member may take to report. The API server waits much longer for a pod on a lost node.
+const REPORT_WAIT: Duration = Duration::from_secs(5);
+/// How long the command waits for the ensemble to serve again.
+const SERVING_WAIT: Duration = Duration::from_secs(300);
+
+/// What the command may do.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    DryRun,
+    Recover,
+}
+
+/// Runs the command.
+pub(super) async fn run(cluster: &Cluster, name: &str, mode: Mode, print: &Print) -> anyhow::Result<()> {
+    let ensemble = cluster.ensemble(name).await?;
+    ensure!(
+        ensemble.spec.deployment.is_none(),
+        "the members of {name} run in an application: restore a backup"
+    );
+    let status = ensemble.status.clone().unwrap_or_default();
+    let (reports, silent) = reports(cluster, &ensemble, &status).await;
+    let disks: Vec<DiskEvidence> = reports.iter().map(|(pod, report)| evidence(pod, report)).collect();
+    print(&format!("{}{}\n", describe(&disks), silent.concat()))?;
+    let best = choose(&disks).map_err(|reason| anyhow!("not recovered: {reason}"))?;
+    let state = &status.quorum.state;
+    ensure!(state == "Lost", "not recovered: the state of the quorum is {state}, not Lost");
+    let seen = i64::from_str_radix(status.highest_zxid_seen.trim_start_matches("0x"), 16).unwrap_or(0);
+    print(&format!("{}\n", possible_loss(&disks, best, Zxid(seen))))?;
+    if mode == Mode::DryRun {
+        return Ok(());
+    }
+    let pod = &best.place;
+    let kept = reports.iter().find(|(_, report)| report.id == best.id && report.can_recover);
+    let Some(kept) = kept.and_then(|(_, report)| report.incarnation.clone()) else {
+        bail!(
+            "not recovered: the server in {pod} is too old for that; restore its volume with spec.bootstrap.restore"
+        );
+    };
+    print(&format!(
+        "{pod} becomes the only voter, and the data on all other disks is set aside.\n\
+         To continue, type the name of the ensemble:\n"
+    ))?;
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer).context("read the confirmation")?;
+    ensure!(answer.trim() == name, "not recovered: the confirmation is not {name}");
+
+    let epoch =
+        next_epoch(highest_epoch(status.highest_epoch_seen, reports.iter().map(|(_, report)| report)));
+    let order = RecoveryOrder { ensemble_id: status.ensemble_id, kept, epoch };
+    cluster.change(name, json!({"metadata": {"annotations": {RECOVER: order.to_string()}}})).await?;
+    let serving = timeout(SERVING_WAIT, await_condition(cluster.ensembles(), name, is_available)).await;
+    let serving =
+        serving.with_context(|| format!("{name} does not serve yet; see `kubectl quorate status {name}`"))?;
+    let status =
+        serving.context("watch the ensemble")?.and_then(|ensemble| ensemble.status).unwrap_or_default();
+    ensure!(status.ensemble_id != order.ensemble_id, "not recovered: the quorum has returned by itself");
+    print(&format!(
+        "{name} serves again. The other members get their votes when their disks are filled.\n\
+         The condition DataLossPossible stays until you remove the annotation {RECOVER}.\n"
+    ))
+}
+
+/// Returns the reports of the members with volumes, by pod, and a line for each member without a report.
+async fn reports(
+    cluster: &Cluster,
+    ensemble: &CoordinationEnsemble,
+    status: &EnsembleStatus,
+) -> (Vec<(String, MemberReport)>, Vec<String>) {
+    let ask = async |pod: &str| {
+        let report =
+            timeout(REPORT_WAIT, cluster.member_report(pod, ensemble.spec.network.ports.admin)).await;
+        let report = MemberReport::parse(report.ok()?.ok()?.to_string().as_bytes()).ok()?;
+        (report.ensemble_id.as_ref() == Some(&status.ensemble_id)).then_some(report)
+    };
+    let members: Vec<_> = status.members.iter().filter(|member| member.pool == "Voters").collect();
+    let replies = futures_util::future::join_all(members.iter().map(|member| ask(&member.pod))).await;
+    let (mut reports, mut silent) = (Vec::new(), Vec::new());
+    for (member, reply) in members.into_iter().zip(replies) {
+        match reply {
+            Some(report) => reports.push((member.pod.clone(), report)),
+            None => silent.push(format!("server {} does not respond ({})\n", member.id, member.message)),
+        }
+    }
+    (reports, silent)
+}
+
+fn evidence(pod: &str, report: &MemberReport) -> DiskEvidence {
+    DiskEvidence {
+        id: report.id,
+        place: pod.to_owned(),
+        is_complete: report.disk == DiskState::Complete,
+        has_leader: report.leader.is_some(),
+        epoch: crate::base::Epoch(report.epoch),
+        last: report.last_zxid,
+        time: report.last_txn_time.clone(),
+        members: report.members.clone(),
+    }
+}
+
+fn is_available(ensemble: Option<&CoordinationEnsemble>) -> bool {
+    let status = ensemble.and_then(|ensemble| ensemble.status.as_ref());
+    status
+        .and_then(|status| condition(status, "Available"))
+        .is_some_and(|available| available.status == "True")
+}

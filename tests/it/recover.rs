@@ -1,0 +1,192 @@
+//! `quorate recover`: an ensemble continues with one disk.
+//!
+//! In: ensembles of which most members are killed. Out: the command's text, and replies to clients afterwards.
+//!
+//! Invariants:
+//! * no file with data is deleted, not even on a member that returns.
+//!
+//! See also: the same on Kubernetes (`tests/e2e/recovery.rs`).
+
+use std::io::Write as _;
+use std::process::{Command, Stdio};
+
+use crate::server::client::Client;
+use crate::server::process::{Dir, Said, Server, free_port};
+
+const DYNAMIC: &str = "reconfigEnabled=true\nstandaloneEnabled=false\nskipACL=yes\n";
+
+/// The directories and ports of members, whose ids begin at 1.
+struct Places(Vec<(Dir, [u16; 4])>);
+
+impl Places {
+    /// Writes the configuration files, with these additional settings.
+    fn new(count: usize, more: &str) -> Places {
+        let places = Places((0..count).map(|_| (Dir::new(), std::array::from_fn(|_| free_port()))).collect());
+        let line = |(id, (_, [port, quorum, election, _])): (u8, &(Dir, [u16; 4]))| {
+            format!("server.{id}=127.0.0.1:{quorum}:{election};127.0.0.1:{port}\n")
+        };
+        let lines: String = (1..).zip(&places.0).map(line).collect();
+        for (id, (dir, [.., admin])) in (1..).zip(&places.0) {
+            dir.write("data/myid", &format!("{id}\n"));
+            let own =
+                format!("dataDir={}\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\n", dir.data());
+            dir.write("member.cfg", &format!("{own}tickTime=2000\ninitLimit=10\nsyncLimit=5\n{lines}{more}"));
+        }
+        places
+    }
+
+    fn dir(&self, id: usize) -> &Dir {
+        &self.0[id - 1].0
+    }
+
+    fn client(&self, id: usize) -> Client {
+        Client::connect(self.0[id - 1].1[0])
+    }
+
+    fn file(&self, id: usize) -> String {
+        self.dir(id).path("member.cfg").display().to_string()
+    }
+
+    /// Starts these members, and waits until they serve.
+    fn start(&self, ids: &[usize]) -> Vec<Server> {
+        let announced = ["no voter", "member unreachable", "data set aside", "skipACL", "4 participants"];
+        let start = |id: &usize| {
+            Server::run(quorate().args(["server", "--stop-with-stdin", &self.file(*id)]), &announced)
+        };
+        let mut servers: Vec<Server> = ids.iter().map(start).collect();
+        servers.iter_mut().for_each(Server::wait_until_it_serves);
+        servers
+    }
+
+    /// Creates a node through one member, and waits until it has reached these.
+    fn create(&self, path: &str, ids: &[usize]) {
+        assert_eq!(self.client(ids[0]).create(path, b"1"), 0);
+        ids.iter().for_each(|id| self.client(*id).sync(path));
+    }
+}
+
+fn quorate() -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
+}
+
+fn recover(arguments: &[&str], answer: &str) -> Said {
+    let mut child = quorate().arg("recover").args(arguments).spawn().unwrap();
+    // An error means that the command has ended without a question.
+    drop(child.stdin.take().unwrap().write_all(answer.as_bytes()));
+    Said::of(child.wait_with_output().unwrap())
+}
+
+#[test]
+fn one_disk_of_three_continues_and_a_member_that_returns_keeps_its_files() {
+    let places = Places::new(3, DYNAMIC);
+    let mut servers = places.start(&[1, 2, 3]);
+    places.create("/kept", &[1, 2, 3]);
+    servers[0].stop();
+    places.create("/lost", &[2, 3]);
+    drop(servers);
+
+    let (file, before) = (places.file(1), places.dir(1).names("data/version-2"));
+    assert!(recover(&[&file, &places.file(2)], "2\n").refused(1).contains("these disks are a quorum"));
+    assert!(recover(&[&file], "yes\n").refused(1).contains("the confirmation is not 1"));
+    let evidence = recover(&[&file, "--dry-run"], "1\n").done();
+    assert!(
+        evidence.contains("complete") && evidence.contains("servers 2, 3 could acknowledge them alone"),
+        "{evidence}"
+    );
+    assert_eq!(places.dir(1).names("data/version-2"), before);
+
+    let steps = recover(&[&file], "1\n").done();
+    let mut first = places.start(&[1]);
+    places.create("/new", &[1]);
+    first[0].stop();
+    let _first = places.start(&[1]);
+    let is_kept =
+        |id, name: &str| places.dir(id).names("data/version-2").contains(&format!("replaced-1.{name}"));
+    assert!(is_kept(1, "log.100000001"));
+
+    let _returned = places.start(&[2]);
+    assert!(is_kept(2, "log.100000001"), "the only copy of /lost is gone");
+    std::fs::remove_dir_all(places.dir(3).path("data/version-2")).unwrap();
+    let _new = places.start(&[3]);
+    let reconfig = steps.lines().last().unwrap().trim();
+    let server = format!("127.0.0.1:{}", places.0[0].1[0]);
+    Said::of(quorate().args(["shell", "--server", &server, "-e", reconfig]).output().unwrap()).done();
+    for id in 1..=3 {
+        let mut client = places.client(id);
+        client.sync("/");
+        assert!(client.data("/kept").is_ok() && client.data("/new").is_ok() && client.data("/lost").is_err());
+        let members = String::from_utf8(client.data("/zookeeper/config").unwrap()).unwrap();
+        assert_eq!(members.matches(":participant").count(), 3, "{members}");
+    }
+}
+
+#[test]
+fn the_latest_of_two_disks_is_kept_whether_its_server_runs_or_not() {
+    let places = Places::new(4, DYNAMIC);
+    let mut servers = places.start(&[1, 2, 3, 4]);
+    places.create("/first", &[1, 2, 3, 4]);
+    servers[0].stop();
+    places.create("/second", &[2, 3, 4]);
+    let (older, admin) = (places.file(1), format!("127.0.0.1:{}", places.0[1].1[3]));
+    assert!(recover(&[&older, "--admin", &admin], "2\n").refused(1).contains("server 2 has a leader"));
+    assert!(recover(&[&places.file(2)], "2\n").refused(21).contains("quorate.lock"));
+    drop(servers);
+
+    let mut alone = Server::run(
+        quorate().args(["server", "--stop-with-stdin", &places.file(2)]),
+        &["member unreachable", "skipACL"],
+    );
+    alone.wait_for("looking for a leader");
+    let refusal = recover(&[&older, "--admin", &admin], "2\n").refused(1);
+    assert!(refusal.contains("stop server 2, and run this command on its machine"), "{refusal}");
+    drop(alone);
+
+    let text = recover(&[&older, &places.file(2)], "2\n").done();
+    assert!(text.contains("Server 2 has every acknowledged write"), "{text}");
+    assert!(places.dir(1).names("data").iter().any(|name| name.starts_with("stale-")));
+    let _servers = places.start(&[2, 1]);
+    assert!(places.client(1).data("/second").is_ok());
+}
+
+#[test]
+fn a_configuration_without_reconfig_is_refused_with_the_lines_that_it_lacks() {
+    let places = Places::new(3, "");
+    let servers = places.start(&[1, 2, 3]);
+    places.create("/kept", &[1]);
+    drop(servers);
+    let refusal = recover(&[&places.file(1)], "1\n").refused(1);
+    assert!(refusal.contains("reconfigEnabled=true and standaloneEnabled=false"), "{refusal}");
+}
+
+#[test]
+fn the_order_of_the_operator_keeps_one_disk_and_sets_the_others_aside() {
+    let files = Dir::new();
+    files.write("id", "old");
+    files.write("token", "token 1,2,3");
+    let [id, token, retired] = ["id", "token", "retired"].map(|name| files.path(name).display().to_string());
+    let identity = format!(
+        "quorate.ensembleIdFile={id}\nquorate.bootstrapTokenFile={token}\nquorate.retiredFile={retired}\n"
+    );
+    let places = Places::new(3, &format!("{DYNAMIC}{identity}"));
+    let mut servers = places.start(&[1, 2, 3]);
+    places.create("/kept", &[1, 2, 3]);
+    servers[0].stop();
+    places.create("/lost", &[2, 3]);
+    drop(servers);
+
+    let kept = std::fs::read_to_string(places.dir(1).path("data/quorate-identity")).unwrap();
+    let kept = kept.lines().find_map(|line| line.strip_prefix("incarnation=")).unwrap();
+    files.remove("token");
+    files.write("id", "new");
+    files.write("retired", &format!("ensemble=old keep={kept} epoch=1001\n"));
+    // The other two would be a quorum with later data.
+    let _servers = places.start(&[2, 3, 1]);
+    for id in [2, 3] {
+        let mut client = places.client(id);
+        assert!(client.data("/kept").is_ok() && client.data("/lost").is_err());
+        assert!(places.dir(id).names("data").iter().any(|name| name.starts_with("stale-")));
+    }
+    assert_eq!(std::fs::read_to_string(places.dir(1).path("data/version-2/currentEpoch")).unwrap(), "1002");
+}
