@@ -138,7 +138,7 @@ fn the_latest_of_two_disks_is_kept_whether_its_server_runs_or_not() {
         quorate().args(["server", "--stop-with-stdin", &places.file(2)]),
         &["member unreachable", "skipACL"],
     );
-    alone.wait_for("looking for a leader");
+    alone.wait_for(&format!("at=127.0.0.1:{}", places.0[1].1[0]));
     let refusal = recover(&[&older, "--admin", &admin], "2\n").refused(1);
     assert!(refusal.contains("stop server 2, and run this command on its machine"), "{refusal}");
     drop(alone);
