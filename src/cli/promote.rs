@@ -226,7 +226,9 @@ impl Promotion<'_> {
         let port =
             port.with_context(|| format!("standby {} has no client port for this connection", standby.id))?;
         let host = self.ports[0].host.rsplit_once(':').map_or("", |(host, _)| host);
-        let (client, _tunnel) = self.transport.open(Client::connector(), &format!("{host}:{port}")).await?;
+        // ZooKeeper 3.4 does not know the newer request for creating a node.
+        let connector = Client::connector().with_server_version(3, 4, 0);
+        let (client, _tunnel) = self.transport.open(connector, &format!("{host}:{port}")).await?;
         if let Some((scheme, secret)) = self.credential.as_ref().and_then(Credential::of_client) {
             client.auth(scheme, secret.as_bytes()).await?;
         }

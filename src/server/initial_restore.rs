@@ -57,7 +57,9 @@ async fn run(config: &Config, backup: &str) -> Result<String, Failure> {
     info!(backup, "new disk: restoring the backup");
     let failed = |reason: &str| {
         let reason = reason.lines().next_back().unwrap_or_default().trim_start_matches("quorate: ");
-        Failure::Unexpected(format!("cannot restore {backup}: {reason}"))
+        let cause =
+            if reason.contains("No space left") { "the volume is too small for the backup: " } else { "" };
+        Failure::Unexpected(format!("cannot restore {backup}: {cause}{reason}"))
     };
     // A process of its own, whose memory is free again when the server loads the data.
     let program = std::env::current_exe().map_err(|error| failed(&error.to_string()))?;

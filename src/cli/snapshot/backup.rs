@@ -238,16 +238,11 @@ pub fn restore(args: &RestoreArgs) -> anyhow::Result<ExitCode> {
         let copy = TempFile::of(&std::env::temp_dir().join("backup.gz"), "copy")?;
         stopped_server::save_volume(&args.file, &copy.0)?;
         Ok((args.file.clone(), LocalFile::Copy(copy)))
-    });
-    let restored = fetched.and_then(|fetched| match fetched {
+    })?;
+    match fetched {
         None => Ok(ExitCode::from(INTERRUPTED)),
         Some((file, local)) => restore_file(&RestoreArgs { file, ..args.clone() }, local.path()),
-    });
-    restored.map_err(|error| {
-        let mut causes = error.chain().filter_map(|cause| cause.downcast_ref::<io::Error>());
-        let is_full = causes.any(|cause| cause.kind() == io::ErrorKind::StorageFull);
-        if is_full { error.context("the volume is too small for the backup") } else { error }
-    })
+    }
 }
 
 /// Restores a backup whose content is in this local file.

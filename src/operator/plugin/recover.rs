@@ -104,7 +104,7 @@ async fn reports(
     for (member, reply) in members.into_iter().zip(replies) {
         match reply {
             Some(report) => reports.push((member.pod.clone(), report)),
-            None => silent.push(format!("server {} does not respond ({})\n", member.id, member.message)),
+            None => silent.push(format!("server {} does not respond\n", member.id)),
         }
     }
     (reports, silent)
