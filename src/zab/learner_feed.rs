@@ -80,16 +80,25 @@ pub(super) fn send_history(
     last
 }
 
+/// Returns the last txn that followers may get: none after a reconfig that is not committed. Its new voters cannot lead yet. If
+/// they alone had later txns after a power failure, no other server could lead them either.
+pub(super) fn last_to_send(ctx: &ZabContext) -> Zxid {
+    let pending = ctx.membership.proposed().map(|proposed| proposed.version);
+    let last = ctx.history.last();
+    pending.filter(|version| *version > ctx.history.committed()).map_or(last, |version| version.min(last))
+}
+
 /// Sends learners in sync what they lack: new proposals and commits to followers, committed txns to observers. Learners at
 /// the same position get the same packets, which are encoded only once. `leader` leads after a reconfig among these txns.
 pub(super) fn feed(ctx: &mut ZabContext, learners: BTreeMap<FeedPosition, Vec<LinkId>>, leader: ServerId) {
-    let committed = ctx.history.committed();
+    let (last, committed) = (last_to_send(ctx), ctx.history.committed());
     for (FeedPosition { kind, sent, committed: last_commit }, links) in learners {
         let commits = ctx.history.after(last_commit).take_while(|proposal| proposal.zxid <= committed);
         let commits = commits.map(|proposal| commit_packet(kind, proposal, leader));
         let packets = match kind {
             LearnerType::Follower => {
-                ctx.history.after(sent).cloned().map(Packet::Proposal).chain(commits).collect()
+                let proposals = ctx.history.after(sent).take_while(|proposal| proposal.zxid <= last);
+                proposals.cloned().map(Packet::Proposal).chain(commits).collect()
             }
             LearnerType::Observer => commits.collect(),
         };

@@ -15,7 +15,7 @@ use super::{Leader, LeaderPhase, LearnerStage, PingTargets};
 use crate::base::{LinkId, ServerId, SessionId, Zxid};
 use crate::zab::context::ZabContext;
 use crate::zab::effects::{SendOrder, ZabEvent};
-use crate::zab::learner_feed::{FeedPosition, LearnerType, feed};
+use crate::zab::learner_feed::{FeedPosition, LearnerType, feed, last_to_send};
 use crate::zab::machine::ZabRole;
 use crate::zab::membership::membership_of;
 use crate::zab::packet::{FORWARDED_OPS, ForwardedRequest, Packet, Proposal, SYNC_OP};
@@ -137,7 +137,7 @@ impl Leader {
 
     /// Sends each learner in sync what it lacks. `leader` leads after a reconfig among these txns.
     pub(super) fn feed(&mut self, ctx: &mut ZabContext, leader: ServerId) {
-        let (last, committed) = (ctx.history.last(), ctx.history.committed());
+        let (last, committed) = (last_to_send(ctx), ctx.history.committed());
         let mut lacking: BTreeMap<FeedPosition, Vec<LinkId>> = BTreeMap::new();
         for (link, learner) in self.learners.iter_mut().filter(|(_, learner)| learner.is_in_sync()) {
             let position =

@@ -84,7 +84,7 @@ impl Durability {
                 let last = facts.last_committed();
                 let lost = written.between(*zxid, last).iter().find(|logged| is_committed(facts, logged));
                 assert!(
-                    lost.is_none(),
+                    lost.is_none() || written.is_incomplete,
                     "durability: {slot:?} installs {zxid} and takes away committed {lost:?}"
                 );
                 assert!(

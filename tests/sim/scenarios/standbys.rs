@@ -117,7 +117,14 @@ impl World {
             }
             begin(self);
         }
-        panic!("liveness: the standbys are never promoted");
+        let state = |id: &i64| {
+            let status = self.replica(*id).map(|replica| replica.inspect());
+            let status =
+                status.map(|it| (it.zab.status, it.zab.epochs, it.zab.last_logged, it.ensemble.version));
+            format!("\n{id}: promoted: {}, {status:?}", self.is_promoted(*id))
+        };
+        let states: String = SOURCE.iter().chain(&STANDBYS).map(state).collect();
+        panic!("liveness: the standbys are never promoted:{states}");
     }
 
     /// Checks the tree of each member of the new ensemble, once all have every write.
