@@ -74,7 +74,14 @@ pub async fn attach_crash_logs(client: &Client, desired: &DesiredState, pods: &m
             limit_bytes: Some(LOG_BYTES_MAX),
             ..LogParams::default()
         };
-        match api.logs(&pod.name, &params).await {
+        let log = match api.logs(&pod.name, &params).await {
+            // Right after a crash the kubelet still counts that container as the current one, and has removed the one before.
+            Ok(log) if log.starts_with("unable to retrieve container logs") => {
+                api.logs(&pod.name, &LogParams { previous: false, ..params }).await
+            }
+            log => log,
+        };
+        match log {
             Ok(log) => pod.last_lines = last_characters(&log),
             Err(error) => tracing::info!(pod = %pod.name, %error, "cannot read the log of a crashed server"),
         }

@@ -14,6 +14,7 @@ use serde_json::{Value, json as object};
 
 use crate::checker::{Checker, Verdict};
 use crate::cluster::{self, condition, ensemble, json, kubectl, patch, pods, settled, until, wait};
+use crate::plugin::plugin;
 use crate::report::{Disruption, Report};
 use crate::scenarios::{READY, ROLLOUT, SMALL, SOON, address};
 use crate::{backups, recovery, volume_restores};
@@ -91,7 +92,10 @@ async fn without_secret(namespace: &str, report: &Report) -> anyhow::Result<()> 
         let message = kubectl(&copy, &["get", "ens/main", "-o", message]).await?;
         Ok(message.split_once("kubectl annotate ").map(|(_, rest)| format!("annotate {rest}")))
     })
-    .await?;
+    .await;
+    let state =
+        kubectl(&copy, &["get", "pods,pvc", "-o", "wide"]).await? + &plugin(&copy, "status main").await?;
+    let command = command.context(state)?;
     cluster::run("kubectl", &command.split(' ').collect::<Vec<_>>(), "").await?;
     let ready = wait(&copy, "ens/main", "condition=Ready", ROLLOUT).await?;
     report.log(format!("ready {:.0} s after the command", ready.as_secs_f64()));

@@ -349,7 +349,7 @@ pub(super) fn storage_problem(view: &EnsembleView<'_>, plan: &Plan) -> Option<Re
     };
     let foreign = view.observed.pods.iter().find(has_foreign_disk);
     if let Some(pod) = foreign {
-        if let Some(text) = restore::adoption(view, pod) {
+        if let Some(text) = view.observed.pods.iter().find_map(|pod| restore::adoption(view, pod)) {
             return Some(Reason::new("StorageForeign", text));
         }
         let text = format!(
