@@ -6,6 +6,7 @@ use crate::base::{Epoch, ServerId};
 use crate::desired_state::DesiredState;
 use crate::identity::Identity;
 use crate::member_report::Role;
+use crate::object::ObjectKind;
 use crate::observed_state::{NodeReadiness, ObservedState};
 use crate::plan::{PlanAction, effective_state, identity, plan};
 use crate::secret::SecretContent;
@@ -59,11 +60,12 @@ fn an_order_makes_one_disk_the_only_voter_under_a_new_id() {
     let plan = plan(&desired, &storage, &observed, NOW_MS);
     let restarts = plan.actions.iter().filter(|action| matches!(action, PlanAction::RestartPod { .. }));
     assert_eq!(restarts.count(), 3, "{:?}", plan.actions);
-    assert!(
-        !plan.actions.iter().any(|action| matches!(action, PlanAction::Delete { .. })),
-        "{:?}",
-        plan.actions
-    );
+    for action in &plan.actions {
+        // One voter has no budget.
+        if let PlanAction::Delete { object, .. } = action {
+            assert_eq!(object.kind, ObjectKind::PodDisruptionBudget);
+        }
+    }
 
     observed.identity = SecretContent::Valid(Box::new(next.clone()));
     assert_eq!(current(&desired, &observed), next, "an order is applied once");
