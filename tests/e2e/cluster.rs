@@ -49,6 +49,14 @@ pub async fn kube(arguments: &[&str]) -> anyhow::Result<String> {
     run(&kit, arguments, "").await
 }
 
+/// Returns once the cluster's network interface is gone.
+pub async fn removed() {
+    let mut ticks = interval(POLL_INTERVAL);
+    while std::path::Path::new("/sys/class/net/qkube").exists() {
+        ticks.tick().await;
+    }
+}
+
 pub async fn apply(namespace: &str, yaml: &str) -> anyhow::Result<()> {
     run("kubectl", &["--namespace", namespace, "apply", "-f", "-"], yaml).await.map(drop)
 }

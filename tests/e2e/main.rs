@@ -103,7 +103,10 @@ async fn run() -> anyhow::Result<usize> {
         return cluster::delete_namespace("figures", Duration::from_secs(120)).await.map(|_| missed);
     }
     let started = Instant::now();
-    let rows = run_all(chosen, coverage).await;
+    let rows = tokio::select! {
+        rows = run_all(chosen, coverage) => rows,
+        () = cluster::removed() => bail!("the cluster was removed during the run"),
+    };
     let failed = rows.iter().filter(|row| row.result.is_err()).count();
     println!("{}", report::table(&rows));
     if has("--write") {
