@@ -41,6 +41,11 @@ const UNKNOWN_PEERS_MAX: usize = 64;
 const DIAL_BACK_TIMEOUT: Duration = Duration::from_millis(700);
 /// When the smaller id dials, an existing connection younger than this is kept: both servers dialed at once.
 const SIMULTANEOUS_DIAL: Duration = Duration::from_millis(700);
+/// Age up to which a notification is sent on a new connection. A server that looks for a leader repeats its vote sooner. With
+/// old votes for it, a restarted Apache ZooKeeper server would lead without followers, and not join anybody for `initLimit`.
+pub(super) const NOTIFICATION_AGE_MAX: Duration = Duration::from_millis(2_500);
+/// Pause after an attempt to dial has failed. Standbys have a notification to send after every write.
+const FAILED_DIAL_PAUSE: Duration = Duration::from_millis(100);
 /// First and longest pause between attempts to dial a member, unless there is a notification to send.
 const REDIAL_MIN: Duration = Duration::from_secs(1);
 const REDIAL_MAX: Duration = Duration::from_secs(10);
@@ -138,6 +143,8 @@ struct PeerEntry {
     is_watched: bool,
     /// The last notification to it.
     newest: watch::Sender<Option<Bytes>>,
+    /// When that was queued.
+    queued_at: Instant,
     /// The connection in use: its number, the token that ends it, and when it was established.
     link: Option<(u64, CancellationToken, Instant)>,
     is_calling: bool,
@@ -215,6 +222,7 @@ impl PeerConnections {
     fn on_send(&mut self, id: ServerId, payload: Bytes) {
         let Some(peer) = self.peer(id) else { return };
         peer.newest.send_replace(Some(payload));
+        peer.queued_at = Instant::now();
         if peer.link.is_none() {
             self.dial(id);
         }
@@ -312,6 +320,9 @@ impl PeerConnections {
         let own_id = self.settings.id;
         let Some(peer) = self.peers.get_mut(&id) else { return };
         peer.is_calling = false;
+        if outcome.is_err() {
+            peer.call_after = Instant::now() + FAILED_DIAL_PAUSE;
+        }
         match outcome {
             Ok(socket) if id < own_id => self.use_connection(id, socket),
             Ok(_) => {
@@ -366,6 +377,9 @@ impl PeerConnections {
         self.link_number += 1;
         let (number, stop) = (self.link_number, self.stop.child_token());
         let Some(peer) = self.peers.get_mut(&id) else { return };
+        if peer.queued_at.elapsed() > NOTIFICATION_AGE_MAX {
+            peer.newest.send_replace(None);
+        }
         let newest = peer.newest.subscribe();
         if let Some((_, previous, _)) = peer.link.replace((number, stop.clone(), Instant::now())) {
             previous.cancel();
@@ -408,6 +422,7 @@ impl PeerEntry {
             is_member: false,
             is_watched: false,
             newest: watch::Sender::new(None),
+            queued_at: Instant::now(),
             link: None,
             is_calling: false,
             call_after: Instant::now(),

@@ -3,7 +3,7 @@
 //! In: a socket. Out: events for `connections`: the connection, and why it has ended.
 //!
 //! Invariants:
-//! * a new connection starts with the newest notification, if there is one;
+//! * a new connection starts with the newest notification, if there is a recent one;
 //! * invalid bytes close the connection, with one log line.
 //!
 //! See also: which connections are kept (`connections`).

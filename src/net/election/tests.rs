@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::connections::NOTIFICATION_AGE_MAX;
 use super::link::HANDSHAKES_MAX;
 use super::{ElectionSettings, ElectionTransport};
 use crate::base::{Address, EnsembleConfig, Millis, ServerId, Zxid};
@@ -165,6 +166,23 @@ async fn the_last_notification_is_sent_again_on_a_new_connection() {
         let mut stream = one.connect().await;
         stream.write_all(&hello(5)).await.unwrap();
         assert_eq!(next_round(&mut stream).await, 2);
+    }
+}
+
+#[tokio::test]
+async fn a_restarted_server_gets_no_vote_of_an_old_election() {
+    let one = Server::start(1).await;
+    one.election.set_members(vec![EnsembleConfig::parse("server.5=127.0.0.1:1:9").unwrap()]);
+    for (round, idle) in [(1, NOTIFICATION_AGE_MAX), (2, Duration::ZERO)] {
+        let mut stream = one.connect().await;
+        stream.write_all(&hello(5)).await.unwrap();
+        assert!(
+            timeout(Duration::from_millis(500), stream.read_u8()).await.is_err(),
+            "an old vote has arrived"
+        );
+        one.election.send(ServerId(5), &notification(round));
+        assert_eq!(next_round(&mut stream).await, round);
+        assert!(timeout(idle, stream.read_u8()).await.is_err());
     }
 }
 
