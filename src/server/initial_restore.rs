@@ -8,6 +8,7 @@
 //!   token is still valid, the last one has writes that the backup lacks, and its history wins;
 //! * the next leader's epoch is above that of a membership which the operator has set. For restored data the operator takes
 //!   that epoch from the clock, so that no client has seen a later zxid;
+//! * no session continues: its client may believe that it holds a lock whose node is not in the backup;
 //! * if the restore fails, the server stops, since with an empty disk it could elect a leader without the data.
 //!
 //! See also: the restore itself (`storage::restore`), stores of backups (`cli::snapshot`).
@@ -65,7 +66,7 @@ async fn run(config: &Config, backup: &str) -> Result<String, Failure> {
     let program = std::env::current_exe().map_err(|error| failed(&error.to_string()))?;
     let mut command = Command::new(program);
     command.args(["snapshot", "restore", backup, "--min-epoch", &assigned_epoch(config).to_string()]);
-    command.arg("--data-dir").arg(&config.data_dir);
+    command.arg("--end-sessions").arg("--data-dir").arg(&config.data_dir);
     if config.data_log_dir != config.data_dir {
         command.arg("--data-log-dir").arg(&config.data_log_dir);
     }

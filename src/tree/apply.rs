@@ -80,6 +80,13 @@ impl Tree {
         outcomes
     }
 
+    /// Closes every session and deletes its ephemeral nodes, as if the txn `last` had done that. For a tree that is restored.
+    pub fn end_sessions(&mut self, last: Zxid) {
+        for session in Vec::from_iter(self.sessions.keys().copied()) {
+            self.apply_close(&TxnHeader { session, cxid: 0, zxid: last, time: 0 }, &[], &mut |_| {});
+        }
+    }
+
     /// Returns the time of the last applied txn, in milliseconds since 1970; `None` if there was none after the snapshot.
     pub fn last_txn_ms(&self) -> Option<i64> {
         self.last_txn_ms

@@ -7,7 +7,7 @@
 //!
 //! See also: the same store without Kubernetes (`tests/backups`).
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use zookeeper_client::{Acls, Client, CreateMode, Error};
@@ -119,9 +119,10 @@ spec: {selector: {app.kubernetes.io/name: quorate}, ports: [{port: 2181}]}
 ";
 /// Clients outlive the time without an ensemble.
 const LONG_SESSIONS: &str = "config: {maxSessionTimeout: 300000}";
+const SESSION_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// E-19: an ensemble is deleted with all of its data, and a new one with another name begins with its backup. A client that has
-/// seen later txns continues its session.
+/// seen later txns learns that its session has expired.
 pub async fn begun_with_backup(namespace: &str, report: &Report) -> anyhow::Result<()> {
     apply(namespace, STORE).await?;
     apply(namespace, CLIENTS).await?;
@@ -132,9 +133,9 @@ pub async fn begun_with_backup(namespace: &str, report: &Report) -> anyhow::Resu
     start_store(namespace).await?;
     let service = json(namespace, &["service/clients"]).await?;
     let address = format!("{}:2181", service["spec"]["clusterIP"].as_str().context("no address")?);
-    let client = Client::connector().with_session_timeout(Duration::from_secs(200)).connect(&address).await?;
+    let client = Client::connector().with_session_timeout(SESSION_TIMEOUT).connect(&address).await?;
     let (persistent, ephemeral) = (CreateMode::Persistent, CreateMode::Ephemeral);
-    client.create("/kept", b"1", &persistent.with_acls(Acls::anyone_all())).await?;
+    let (kept, _) = client.create("/kept", b"1", &persistent.with_acls(Acls::anyone_all())).await?;
     client.create("/mine", b"", &ephemeral.with_acls(Acls::anyone_all())).await?;
     plugin(namespace, "backup main").await?;
     // The next epoch has txns that are not in the backup.
@@ -145,6 +146,7 @@ pub async fn begun_with_backup(namespace: &str, report: &Report) -> anyhow::Resu
     })
     .await?;
     let new = plugin(namespace, "restore main --to other").await?;
+    let deleted = Instant::now();
     delete_with_data(namespace).await?;
     // Also the Secret with the credentials was deleted.
     apply(namespace, STORE).await?;
@@ -159,14 +161,17 @@ pub async fn begun_with_backup(namespace: &str, report: &Report) -> anyhow::Resu
     kubectl(namespace, &["patch", "secret/store", "-p", &secret_key("secret")]).await?;
     let ready = wait(namespace, "ens/other", "condition=Ready", SOON).await?;
     report.log(format!("ready {:.0} s after the credentials were corrected", ready.as_secs_f64()));
-    until("the old client continues", SOON, || async {
-        Ok(client.get_data("/kept").await.ok().filter(|(data, _)| data == b"1").map(drop))
+    until("the old client learns that its session has expired", SOON, || async {
+        Ok(matches!(client.get_data("/kept").await, Err(Error::SessionExpired)).then_some(()))
     })
     .await?;
+    // The client would end its session by itself only after the timeout.
+    ensure!(deleted.elapsed() < SESSION_TIMEOUT, "no server has accepted the old client");
+    let client = Client::connect(&address).await?;
+    ensure!(client.get_data("/kept").await? == (b"1".to_vec(), kept), "the node has changed");
     let epoch = json(namespace, &["ens/other"]).await?["status"]["highestEpochSeen"].take();
     ensure!(epoch.as_i64() > Some(1_000_000), "a second restore would begin in the epoch {epoch} again");
-    let mine = client.check_stat("/mine").await?.context("the session was lost")?;
-    ensure!(mine.ephemeral_owner == client.session_id().0, "the client has another session");
+    ensure!(client.check_stat("/mine").await?.is_none(), "the ephemeral node is still there");
     ensure!(
         client.check_stat("/lost").await?.is_none(),
         "the new ensemble has data that is not in the backup"

@@ -244,7 +244,7 @@ pub const ALL: &[Scenario] = &[
     rotating(
         "E-19",
         Concurrency::Limited,
-        "an ensemble is deleted with its data; another one begins with its backup, and a client continues its session",
+        "an ensemble is deleted with its data; another one begins with its backup, and accepts the old clients",
     ),
     rotating(
         "no-secret",

@@ -397,6 +397,41 @@ fn a_new_ensemble_begins_with_a_backup_and_a_lost_disk_is_not_restored() {
 }
 
 #[test]
+fn a_restore_keeps_the_digest_and_ends_the_sessions_only_on_request() {
+    let place = Place::alone("");
+    let mut server = Server::start(&place.dir, &place.config, &[]);
+    let mut client = Client::connect(place.port);
+    assert_eq!((client.create("/kept", b"1"), client.create_ephemeral("/mine")), (0, 0));
+    assert!(server.stop().success());
+    place.run("snapshot save tree --data-dir data").done();
+    let digest = |file: &str| {
+        let checked = place.run(&format!("snapshot check --json {file}")).done();
+        serde_json::from_str::<serde_json::Value>(&checked).unwrap()["digest"]["digest"]
+            .as_str()
+            .unwrap()
+            .to_owned()
+    };
+    let restore = |flags: &str| {
+        let restored = place.run(&format!("snapshot restore tree --data-dir data{flags}")).done();
+        restored.split(' ').next().unwrap().to_owned()
+    };
+    assert_eq!(digest(&restore("")), digest("tree"));
+
+    let refusal = place.run("snapshot restore tree --end-sessions").refused(1);
+    assert!(refusal.contains("a stopped server"), "{refusal}");
+    let ended = restore(" --end-sessions");
+    assert!(place.run(&format!("snapshot check {ended}")).done().contains("the digest matches"));
+    let _server = Server::start(&place.dir, &place.config, &[]);
+    assert_eq!(
+        Client::reconnect(place.port, client.session, &client.password).session,
+        0,
+        "the session continues"
+    );
+    let mut new = Client::connect(place.port);
+    assert_eq!((new.data("/kept"), new.data("/mine")), (Ok(b"1".to_vec()), Err(-101)));
+}
+
+#[test]
 fn the_volume_of_a_stopped_server_is_searched_for_its_data() {
     let dir = Dir::new();
     let sample = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/zookeeper-3.9.5");

@@ -83,6 +83,9 @@ pub struct RestoreArgs {
     /// First epoch after the restore, unless the backup or the server has reached it.
     #[arg(long, value_name = "N", default_value_t = 0, conflicts_with = "epoch", hide = true)]
     min_epoch: u32,
+    /// End the sessions of the backup, and delete their ephemeral nodes. Only for a stopped server; the same for every member.
+    #[arg(long, conflicts_with_all = ["admin", "auth_file"])]
+    end_sessions: bool,
     #[command(flatten)]
     tls: TlsArgs,
 }
@@ -266,18 +269,26 @@ fn restore_file(args: &RestoreArgs, file: &Path) -> anyhow::Result<ExitCode> {
         );
     }
     if args.directories.are_given() {
-        return restore_stopped(args, &loaded);
+        return restore_stopped(args, loaded);
     }
+    ensure!(
+        !args.end_sessions,
+        "--end-sessions needs the directories of a stopped server: --config or --data-dir"
+    );
     restore_running(args, file, loaded)
 }
 
-fn restore_stopped(args: &RestoreArgs, loaded: &Loaded) -> anyhow::Result<ExitCode> {
+fn restore_stopped(args: &RestoreArgs, mut loaded: Loaded) -> anyhow::Result<ExitCode> {
+    let last = last(&loaded);
+    if args.end_sessions {
+        loaded.tree.end_sessions(last);
+    }
     let image = loaded.tree.image();
     let (epoch, epoch_min) = (args.epoch.map(Epoch), Epoch(args.min_epoch));
-    let copy = BackupInfo { digest: image.digest(), last: last(loaded), epoch, epoch_min };
+    let copy = BackupInfo { digest: image.digest(), last, epoch, epoch_min };
     let layout = args.directories.layout()?;
     let restored = restore_files(Arc::new(FileSystem), &layout, copy, |out| image.write_body(out))?;
-    say!("{} holds {}", restored.snapshot.display(), contents(loaded))?;
+    say!("{} holds {}", restored.snapshot.display(), contents(&loaded))?;
     for path in &restored.renamed {
         say!("kept: {}", path.display())?;
     }
