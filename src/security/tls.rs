@@ -302,7 +302,11 @@ fn reason(error: &rustls::Error) -> String {
             AlertDescription::CertificateRequired => "the peer requires a certificate".to_owned(),
             AlertDescription::BadCertificate
             | AlertDescription::CertificateUnknown
-            | AlertDescription::DecryptError => "the peer refuses the local certificate".to_owned(),
+            | AlertDescription::DecryptError => {
+                "the peer refuses the local certificate: it must trust the issuer, and ZooKeeper may expect this machine's \
+                 name or address in it"
+                    .to_owned()
+            }
             AlertDescription::CertificateExpired => "the local certificate has expired".to_owned(),
             other => format!("the peer refused the connection ({other:?})"),
         },
