@@ -62,6 +62,8 @@ pub struct MemberReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SourceReport {
+    /// Whether the server is in sync with that ensemble. It serves only if a majority of the members is.
+    pub is_connected: bool,
     /// Number of transactions that the server lacks.
     pub lag: u64,
     /// Time since it last had all of them; `None` if it has not had them since its start.

@@ -239,6 +239,12 @@ impl Replica {
         match event {
             Event::Tick | Event::Zab(Input::Tick) => {
                 self.zab.step(now, Input::Tick);
+                // The other standbys may have been promoted, and then this one never serves before it is, too.
+                if self.zab.standby_status().is_some_and(|standby| standby.is_connected)
+                    && !self.status.is_serving()
+                {
+                    self.promote_if_in_tree(now);
+                }
                 self.process_zab_effects(now);
                 self.on_leading_tick(now);
                 self.expire_locals(now);

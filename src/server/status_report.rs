@@ -26,7 +26,7 @@ pub fn collect(
     let link = |learner: &LearnerProgress| {
         Some((learner.link, between.and_then(|between| between.quorum.traffic(learner.link))?))
     };
-    let is_lost = replica_status.zab.standby.is_some() && !replica_status.zab.status.is_serving();
+    let is_lost = replica_status.zab.standby.is_some_and(|standby| !standby.is_connected);
     StatusReport {
         id,
         status_age,

@@ -62,7 +62,9 @@ impl Zab {
         let mut awaited = ctx.membership.voters();
         awaited.retain(|id| *id != ctx.id() && token.is_none_or(|listed| listed.contains(id)));
         if ctx.may_vote && is_blank && !awaited.is_empty() {
-            info!(?awaited, "empty disk: asking the other servers for data before voting");
+            if !ctx.is_following() {
+                info!(?awaited, "empty disk: asking the other servers for data before voting");
+            }
             ctx.may_vote = false;
             let until = token.map(|_| ctx.now.mono + TOKEN_WAIT);
             ctx.first_vote = BootstrapVote::Deferred { awaited, until };

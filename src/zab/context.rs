@@ -241,7 +241,7 @@ impl ZabContext {
     /// Delivers committed and durable txns, then reports the syncs that waited for them.
     pub(super) fn deliver(&mut self) {
         self.commit_up_to_promotion();
-        let due = self.history.deliver();
+        let due = self.history.deliver(self.delivery_limit());
         if !due.is_empty() {
             self.effects.emit(ZabEvent::Deliver(due));
         }
@@ -261,6 +261,7 @@ impl ZabContext {
     pub(super) fn stop_serving(&mut self) {
         self.syncs.clear();
         self.history.pin(None);
+        self.standby.iter_mut().for_each(|standby| standby.quorum.stop_waiting());
     }
 
     pub(super) fn write_epochs(&mut self) -> crate::base::WriteSeq {

@@ -250,7 +250,10 @@ impl Follower {
             return None;
         }
         self.keep_alive(ctx);
-        let is_live = matches!(self.phase, FollowerPhase::Broadcast { .. });
+        let is_live = self.is_in_broadcast();
+        if is_live && ctx.release_overdue_txns() && self.is_serving() {
+            return Some(ZabRole::Looking(Looking::start(ctx)));
+        }
         ctx.check_source_lag(
             self.link?,
             if is_live { SourcePhase::Broadcast } else { SourcePhase::Synchronization },
@@ -271,11 +274,10 @@ impl Follower {
         from: ServerId,
         notification: &Notification,
     ) -> Option<ZabRole> {
-        let is_live = matches!(self.phase, FollowerPhase::Broadcast { .. });
         let has_stepped_down = from == self.leader
             && notification.state == PeerState::Looking
             && notification.vote.round > ctx.vote.round;
-        if has_stepped_down && !is_live {
+        if has_stepped_down && !self.is_in_broadcast() {
             Some(self.resync(ctx, "the leader gave up leadership"))
         } else {
             None
@@ -403,6 +405,7 @@ impl Follower {
     fn after_commit(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
         let FollowerPhase::Broadcast { .. } = self.phase else { return None };
         self.feed_observers(ctx, FeedTrigger::Commit);
+        ctx.report_to_standbys(self.epoch);
         // A commit may arrive before this disk has the txn. Then the next durable write delivers it.
         ctx.deliver();
         if let Some(role) = ctx.leave_if_promoted() {
@@ -412,7 +415,7 @@ impl Follower {
             return None;
         };
         let delivered = ctx.history.delivered();
-        *serving |= *is_in_sync && delivered >= *serve_from;
+        *serving |= *is_in_sync && delivered >= *serve_from && !ctx.is_ahead_of_standbys();
         let is_serving = *serving;
         // Applies to both COMMIT and COMMITANDACTIVATE.
         let is_committed = |ensemble: &&EnsembleConfig| {
@@ -455,6 +458,10 @@ impl Follower {
         info!(%leader, "the leader transfers leadership");
         let vote = Vote { leader, zxid: last, round, epoch: ctx.vote.epoch };
         Some(follow_or_lead(ctx, vote))
+    }
+
+    pub(super) fn is_in_broadcast(&self) -> bool {
+        matches!(self.phase, FollowerPhase::Broadcast { .. })
     }
 
     fn is_serving(&self) -> bool {

@@ -106,7 +106,7 @@ impl ZabStatus {
             vote: ctx.vote,
             round: ctx.round,
             source: None,
-            standby: ctx.standby_status(),
+            standby: None,
             has_observer_port: ctx.settings.observer_bytes_max.is_some(),
             peers: Vec::new(),
             outstanding: 0,

@@ -171,11 +171,11 @@ impl LogTail {
         self.committed = self.committed.min(last).max(self.delivered);
     }
 
-    /// Returns the txns that are newly both committed and durable, and marks them as delivered.
-    pub(super) fn deliver(&mut self) -> Vec<Proposal> {
+    /// Returns the txns that are newly both committed and durable, at most those up to `last`, and marks them as delivered.
+    pub(super) fn deliver(&mut self, last: Option<Zxid>) -> Vec<Proposal> {
         // A quorum may commit a txn before this disk has it. The tree must not get ahead of the log, since a snapshot
         // of it would contain txns that a crash removes from the log.
-        let limit = self.committed.min(self.durable);
+        let limit = self.committed.min(self.durable).min(last.unwrap_or(self.committed));
         let end = self.entries.partition_point(|entry| entry.zxid <= limit);
         if end <= self.delivered_count {
             return Vec::new();
@@ -274,7 +274,7 @@ mod tests {
             history.append(&mut fx, txn(1, counter));
             history.on_synced(WriteSeq(u64::from(counter)));
             history.commit(zxid(1, counter));
-            assert_eq!(history.deliver(), [txn(1, counter)]);
+            assert_eq!(history.deliver(None), [txn(1, counter)]);
         }
     }
 
@@ -285,13 +285,13 @@ mod tests {
             history.append(&mut fx, txn(1, counter));
         }
         history.commit(zxid(1, 3));
-        assert_eq!(history.deliver(), []);
+        assert_eq!(history.deliver(None), []);
         history.on_synced(WriteSeq(2));
-        assert_eq!(history.deliver(), [txn(1, 1), txn(1, 2)]);
-        assert_eq!(history.deliver(), []);
+        assert_eq!(history.deliver(None), [txn(1, 1), txn(1, 2)]);
+        assert_eq!(history.deliver(None), []);
         history.on_synced(WriteSeq(4));
-        assert_eq!(history.deliver(), [txn(1, 3)]);
-        assert_eq!(history.deliver(), []);
+        assert_eq!(history.deliver(None), [txn(1, 3)]);
+        assert_eq!(history.deliver(None), []);
         assert_eq!((history.base(), history.last()), (zxid(1, 1), zxid(1, 4)));
     }
 
@@ -303,11 +303,11 @@ mod tests {
         }
         history.commit(zxid(1, 3));
         history.on_synced(WriteSeq(2));
-        assert_eq!(history.deliver(), [txn(1, 1), txn(1, 2)]);
+        assert_eq!(history.deliver(None), [txn(1, 1), txn(1, 2)]);
         assert_eq!((history.base(), history.delivered()), (zxid(1, 2), zxid(1, 2)));
         assert_eq!((history.after(Zxid::ZERO).count(), history.bytes()), (1, txn(1, 3).txn.len()));
         history.on_synced(WriteSeq(3));
-        assert_eq!(history.deliver(), [txn(1, 3)]);
+        assert_eq!(history.deliver(None), [txn(1, 3)]);
         assert_eq!((history.last(), history.bytes()), (zxid(1, 3), 0));
     }
 
@@ -325,7 +325,7 @@ mod tests {
         let txns = (1..=4).map(|counter| (zxid(1, counter), Bytes::new())).collect();
         let (mut fx, mut history) = (Effects::default(), LogTail::new(Zxid::ZERO, txns, 9));
         history.commit(zxid(1, 2));
-        assert_eq!(history.deliver().len(), 2);
+        assert_eq!(history.deliver(None).len(), 2);
         assert!(!history.can_truncate(zxid(1, 1)) && !history.can_truncate(zxid(1, 9)));
         history.truncate(&mut fx, zxid(1, 2));
         assert_eq!((history.last(), history.durable()), (zxid(1, 2), zxid(1, 2)));

@@ -251,6 +251,10 @@ impl Zab {
     /// Processes a notification. A server with a leader replies to those that look for one, since they join it only
     /// with the votes of a quorum.
     fn on_vote(&mut self, from: ServerId, notification: Notification) -> Option<ZabRole> {
+        self.ctx.on_standby_report(from, &notification);
+        if notification.is_standby_report() {
+            return None;
+        }
         if self.ctx.is_following() {
             return self.ctx.on_standby_vote(from, &notification);
         }
@@ -479,7 +483,7 @@ impl Zab {
 
     /// A copy of the state for metrics, admin commands and tests.
     pub fn inspect(&self) -> ZabStatus {
-        let mut status = ZabStatus::of(&self.ctx);
+        let mut status = ZabStatus { standby: self.standby_status(), ..ZabStatus::of(&self.ctx) };
         match &self.role {
             ZabRole::Standalone(_) | ZabRole::Looking(_) => {}
             ZabRole::Leading(leader) => leader.inspect(&self.ctx, &mut status),

@@ -52,6 +52,7 @@ mod snapshot_scanner;
 mod source_lag;
 mod standalone;
 mod standby;
+mod standby_quorum;
 mod sync_plan;
 pub mod vote;
 

@@ -23,7 +23,8 @@
 //! members in turn. Votes would be misleading: a member that looks for a leader names its former one to servers that it does
 //! not know, and that one may be dead.
 //!
-//! See also: the search (`follower::sync_source`), the lag (`source_lag`), clients during a promotion (`replica::promotion`).
+//! See also: the search (`follower::sync_source`), the lag (`source_lag`), the quorum among standbys (`standby_quorum`),
+//! clients during a promotion (`replica::promotion`).
 
 use tracing::{error, info, warn};
 
@@ -34,10 +35,10 @@ use super::follower::{Follower, MasterSearch};
 use super::machine::{Zab, ZabRole};
 use super::membership::{Membership, Reconfig, txn_body};
 use super::packet::Proposal;
-use super::recovery_vote::ROUND_WITHOUT_VOTE;
 use super::settings::{Settings, Standing};
 use super::source_lag::SourceLag;
-use super::vote::{DiskHistory, Notification, PeerState, Vote, raw_epoch};
+use super::standby_quorum::{NO_VOTE, StandbyQuorum};
+use super::vote::{DiskHistory, Notification, PeerState, raw_epoch};
 use crate::base::{
     EnsembleConfig, Epoch, IncompleteHistory, Millis, Now, ServerId, SourceRecord, Write, Zxid,
 };
@@ -96,6 +97,8 @@ pub enum PromotionError {
 pub struct StandbyStatus {
     /// Whether it has joined its source for an exchange of members.
     pub has_joined: bool,
+    /// Whether it is in sync with its source. It serves only if a quorum of the standbys is.
+    pub is_connected: bool,
     /// Number of txns that the source had committed and this server had not received, when it last checked.
     pub lag: u64,
     /// Time since this server last had every txn of the source; `None` if that has not happened since its start.
@@ -110,7 +113,7 @@ pub(super) struct Standby {
     /// The settings of this server as a member.
     member: Settings,
     /// The membership of its own ensemble.
-    own: EnsembleConfig,
+    pub(super) own: EnsembleConfig,
     /// The ids of announced promotions, oldest first.
     promotions: Vec<String>,
     /// The committed txn that promotes this server; `None` before there is one.
@@ -119,6 +122,7 @@ pub(super) struct Standby {
     source_members: Option<EnsembleConfig>,
     next_inquiry: Millis,
     pub(super) lag: SourceLag,
+    pub(super) quorum: StandbyQuorum,
 }
 
 impl Zab {
@@ -174,6 +178,22 @@ impl Zab {
     /// Whether this is the id of an announced promotion, and this server still follows its source.
     pub fn is_announced(&self, id: &[u8]) -> bool {
         self.ctx.is_following() && self.ctx.standby.as_ref().is_some_and(|standby| standby.is_announced(id))
+    }
+
+    /// The state of this standby; `None` for other servers.
+    pub fn standby_status(&self) -> Option<StandbyStatus> {
+        let ctx = &self.ctx;
+        let (lag, has_joined) = (&ctx.standby.as_ref()?.lag, !ctx.is_following());
+        let is_connected = matches!(&self.role, ZabRole::Following(follower) if follower.is_in_broadcast());
+        // A learner that the source knows is dropped if it lags, so it sends no probes.
+        let is_in_sync = has_joined && is_connected;
+        Some(StandbyStatus {
+            has_joined,
+            is_connected,
+            lag: if is_in_sync { 0 } else { lag.txns() },
+            age: if is_in_sync { Some(Millis(0)) } else { lag.age(ctx.now.mono) },
+            last_proposed: lag.last_proposed,
+        })
     }
 
     /// Whether this server observes another ensemble, which does not know it.
@@ -236,6 +256,7 @@ impl ZabContext {
             source_members: None,
             next_inquiry: self.now.mono,
             lag: SourceLag::default(),
+            quorum: StandbyQuorum::default(),
         });
     }
 
@@ -295,7 +316,7 @@ impl ZabContext {
     }
 
     /// Returns an epoch that the source never reaches. It is the same for all standbys, unless the source was about to.
-    fn epoch_after_source(&self) -> Epoch {
+    pub(super) fn epoch_after_source(&self) -> Epoch {
         Epoch((self.epochs.accepted.0 / EPOCHS_APART + 1) * EPOCHS_APART).min(Epoch::MAX)
     }
 
@@ -361,14 +382,14 @@ impl ZabContext {
         let is_due = |standby: &&mut Standby| is_following && now >= standby.next_inquiry;
         let Some(standby) = self.standby.as_mut().filter(is_due) else { return };
         standby.next_inquiry = now + INQUIRY_INTERVAL;
+        standby.quorum.defer_report(now);
         // The notification of an empty disk without a vote: this one has no part in the history of that ensemble.
-        let vote = Vote { leader: ServerId::NOBODY, zxid: Zxid::NONE, round: ROUND_WITHOUT_VOTE, epoch: 0 };
         let history = Some(DiskHistory { is_complete: false, epoch: Epoch(0), last: Zxid::ZERO });
         for voter in standby.own.voters().filter(|voter| voter.id != own_id) {
             let config = Some(standby.own.to_string());
             self.effects.vote(
                 voter.id,
-                Notification { state: PeerState::Looking, vote, version: 2, config, history },
+                Notification { state: PeerState::Looking, vote: NO_VOTE, version: 2, config, history },
             );
         }
     }
@@ -391,18 +412,6 @@ impl ZabContext {
         self.revoke_vote(IncompleteHistory::LOST);
         self.leave_source(epoch);
         Some(ZabRole::Looking(Looking::start(self)))
-    }
-
-    pub(super) fn standby_status(&self) -> Option<StandbyStatus> {
-        let (lag, has_joined) = (&self.standby.as_ref()?.lag, !self.is_following());
-        // A learner that the source knows is dropped if it lags, so it sends no probes.
-        let is_in_sync = has_joined && self.status().is_serving();
-        Some(StandbyStatus {
-            has_joined,
-            lag: if is_in_sync { 0 } else { lag.txns() },
-            age: if is_in_sync { Some(Millis(0)) } else { lag.age(self.now.mono) },
-            last_proposed: lag.last_proposed,
-        })
     }
 }
 

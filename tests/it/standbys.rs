@@ -18,8 +18,11 @@ use crate::tls::keys::Keys;
 
 /// Starts three members with these additional settings. Returns them, and the settings that follow them.
 fn source(more: &str) -> (Vec<Member>, String) {
-    let mut members =
-        spawn_members(3, more, &["no voter to transfer leadership to", "disconnecting an observer"]);
+    let mut members = spawn_members(
+        3,
+        more,
+        &["no voter to transfer leadership to", "disconnecting an observer", "skipACL=yes"],
+    );
     members.iter_mut().for_each(|member| member.server.wait_until_it_serves());
     let config = membership(members[0].port);
     let ports = config.lines().filter_map(|line| line.split_once("=127.0.0.1:")?.1.split(':').next());
@@ -306,6 +309,24 @@ fn one_reconfig_exchanges_the_members_of_a_source_that_allows_it() {
     assert_eq!(membership(places.client_port(0)).matches("server.10").count(), 3);
 }
 
+/// Servers of pravega's operator have `skipACL=yes`, and each adds itself to the membership when its pod starts.
+#[test]
+fn an_old_member_that_restarts_after_an_exchange_cannot_add_itself() {
+    let (mut members, follow) = source("reconfigEnabled=true\nskipACL=yes\n");
+    let (places, old) = (Places::new(), membership(members[0].port));
+    let _standbys = places.start(&format!("{follow}reconfigEnabled=true\n"));
+    let promoted = places.promote(&[]).done();
+    assert!(promoted.contains("one reconfig has exchanged the members"), "{promoted}");
+    members[0].restart("reconfigEnabled=true\nskipACL=yes\n");
+    let mut shell = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let add = format!("reconfig -add {}", old.lines().next().unwrap());
+    shell.args(["shell", "--server", &format!("127.0.0.1:{}", members[0].port), "-e", &add]);
+    let refusal = Said::of(shell.output().unwrap()).refused(1);
+    assert!(refusal.contains("Insufficient permission"), "{refusal}");
+    assert_eq!(membership(places.client_port(0)).matches("server.").count(), 3);
+    assert_eq!(Client::connect(members[0].port).create("/after", b""), 0);
+}
+
 #[test]
 fn settings_that_differ_from_those_of_the_source_are_named() {
     let (members, follow) = source(
@@ -382,10 +403,7 @@ fn standbys_of_a_lost_ensemble_are_promoted_by_force() {
     // A standby that was unreachable finds that the others are promoted.
     standbys[2].kill();
     let promoted = places.promote(&["--force"]).done();
-    assert!(
-        promoted.contains("standby 102 is unreachable") && promoted.contains("cannot be known"),
-        "{promoted}"
-    );
+    assert!(promoted.contains("acknowledged is kept") && promoted.contains("cannot be known"), "{promoted}");
     standbys[..2].iter_mut().for_each(Server::wait_until_it_serves);
     standbys[2] = places.start_one(2, &following);
     standbys[2].wait_until_it_serves();

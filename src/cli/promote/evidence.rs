@@ -14,6 +14,7 @@ use anyhow::{bail, ensure};
 use serde::Deserialize;
 
 use crate::base::{Address, SessionId, Zxid, table};
+use crate::cli::status::members::all_of;
 use crate::cli::status::query::{self, AdminPortChoice, ServerReply};
 use crate::cli::transport::Transport;
 
@@ -25,7 +26,8 @@ const LISTED_MAX: usize = 20;
 pub struct Standby {
     pub id: i64,
     pub phase: StandbyPhase,
-    /// Whether it has a leader, which before the promotion is that of its source.
+    /// Whether it is in sync with its source.
+    is_connected: bool,
     pub is_serving: bool,
     pub last_zxid: i64,
     /// The last proposal that the source has announced to it.
@@ -79,15 +81,14 @@ impl Standby {
 impl Evidence {
     /// Queries the source of these standbys.
     pub async fn collect(standbys: Vec<Standby>, transport: &Transport) -> Evidence {
-        let (mut source, mut connections) = (Vec::new(), Vec::new());
-        for address in standbys[0].source_clients.iter().filter_map(|text| Address::parse(text).ok()) {
-            let reply = query::ask(address, AdminPortChoice::Skip, transport.clone()).await;
-            if reply.fault.is_none() {
-                connections.extend(sessions_in(
-                    &query::send_word(&reply, "cons", transport).await.unwrap_or_default(),
-                ));
-            }
-            source.push(reply);
+        let addresses = standbys[0].source_clients.iter().filter_map(|text| Address::parse(text).ok());
+        // In parallel, since each server of a lost source takes a timeout.
+        let ask = |address| query::ask(address, AdminPortChoice::Skip, transport.clone());
+        let source = all_of(addresses.collect(), ask).await;
+        let mut connections = Vec::new();
+        for server in source.iter().filter(|server| server.fault.is_none()) {
+            connections
+                .extend(sessions_in(&query::send_word(server, "cons", transport).await.unwrap_or_default()));
         }
         Evidence::new(standbys, source, connections)
     }
@@ -144,10 +145,16 @@ impl Evidence {
                 "server {missing} of the new ensemble is missing: --admin needs the admin ports of all standbys"
             );
         }
-        if let Some(lost) = self.standbys.iter().find(|standby| !standby.is_serving) {
+        if let Some(lost) = self.standbys.iter().find(|standby| !standby.is_connected) {
             bail!(
                 "standby {} is not connected to the followed ensemble. If that ensemble is lost for good, use --force",
                 lost.id
+            );
+        }
+        if let Some(alone) = self.standbys.iter().find(|standby| !standby.is_serving) {
+            bail!(
+                "standby {} does not serve: it must reach the election ports of the other standbys",
+                alone.id
             );
         }
         Ok(())
@@ -175,8 +182,7 @@ impl Evidence {
             "only {found} of {} standbys are reachable and have data, and {needed} are needed",
             voters.len().max(1)
         );
-        let follows = |standby: &&Standby| standby.is_serving && standby.phase != StandbyPhase::Promoted;
-        if let Some(standby) = self.standbys.iter().find(follows) {
+        if let Some(standby) = self.standbys.iter().find(|standby| standby.is_connected) {
             bail!(
                 "standby {} is still connected to the followed ensemble: promote without --force",
                 standby.id
@@ -212,13 +218,7 @@ impl Evidence {
         if known > last {
             text += &format!("\nthe followed ensemble had txns up to {known} at least");
         }
-        let absent =
-            self.standbys[0].future_voters.iter().filter(|id| self.standbys.iter().all(|one| one.id != **id));
-        for id in absent {
-            text += &format!(
-                "\nstandby {id} is unreachable, and may have acknowledged later writes. It loses them when it returns"
-            );
-        }
+        text += "\nevery write that a standby has acknowledged is kept";
         text += match self.serving_addresses().is_empty() {
             true => {
                 "\nit cannot be known whether the followed ensemble still acknowledges writes, nor which sessions are alive there"
@@ -245,7 +245,7 @@ impl fmt::Display for Evidence {
         writeln!(f, "{}", table(&rows))?;
         let mut rows = vec![["STANDBY", "SOURCE", "LAST ZXID", "CLIENTS"].map(str::to_owned)];
         rows.extend(self.standbys.iter().map(|standby| {
-            let source = match (standby.phase, standby.is_serving) {
+            let source = match (standby.phase, standby.is_connected) {
                 (StandbyPhase::Promoted, _) => "left",
                 (StandbyPhase::Following | StandbyPhase::Joined, false) => "lost",
                 (StandbyPhase::Following, true) => "connected",
@@ -289,6 +289,7 @@ mod tests {
         let lines = (100..103).map(|id| format!("server.{id}=new{id}:2888:3888;2181")).collect::<Vec<_>>();
         let standby = |id: i64| Standby {
             id,
+            is_connected: true,
             is_serving: true,
             last_zxid: 0x1_0000_0005,
             future_members: lines.clone(),
@@ -318,6 +319,8 @@ mod tests {
         assert!(is_refused(&whole[..2], "server 102 of the new ensemble is missing"));
         let mut lost = whole.clone();
         lost[1].is_serving = false;
+        assert!(is_refused(&lost, "standby 101 does not serve"));
+        lost[1].is_connected = false;
         assert!(is_refused(&lost, "standby 101 is not connected"));
         let mut different = whole.clone();
         different[2].future_members.pop();
@@ -326,7 +329,7 @@ mod tests {
         busy.iter_mut().for_each(|standby| standby.sessions_elsewhere.extend([7]));
         assert!(is_refused(&busy, "1 of the sessions, such as 0x7,"));
         assert_eq!(
-            refusal(&[Standby { is_serving: true, ..Standby::default() }]),
+            refusal(&[Standby { is_connected: true, is_serving: true, ..Standby::default() }]),
             None,
             "a standalone server"
         );
@@ -348,13 +351,17 @@ mod tests {
         assert!(
             evidence(&lost).check_force().is_err_and(|error| error.to_string().contains("still connected"))
         );
-        lost.iter_mut().for_each(|standby| standby.is_serving = false);
+        lost.iter_mut().for_each(|standby| standby.is_connected = false);
         (lost[1].last_proposed, lost[1].age_ms) = (0x1_0000_0009, Some(6_500));
         evidence(&lost[..2]).check_force().expect("a majority");
         let losses = evidence(&lost[..2]).losses();
-        for part in
-            ["up to 0x100000005", "last 7 s", "0x100000009 at least", "standby 102", "cannot be known"]
-        {
+        for part in [
+            "up to 0x100000005",
+            "last 7 s",
+            "0x100000009 at least",
+            "acknowledged is kept",
+            "cannot be known",
+        ] {
             assert!(losses.contains(part), "{losses}");
         }
         lost[0].last_zxid = 0;

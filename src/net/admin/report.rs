@@ -130,9 +130,13 @@ fn source_report(report: &StatusReport) -> Option<Value> {
         return report.source.clients.map(|clients| json!({"clients": clients}));
     };
     let age_seconds = standby.age.map(|age| age.0 / 1000);
-    Some(
-        json!({"lag": standby.lag, "ageSeconds": age_seconds, "differences": report.source.differences, "errors": report.source_errors}),
-    )
+    Some(json!({
+        "isConnected": standby.is_connected,
+        "lag": standby.lag,
+        "ageSeconds": age_seconds,
+        "differences": report.source.differences,
+        "errors": report.source_errors,
+    }))
 }
 
 /// Returns an entry of `certificates` in `GET /v1/member`, or `None` for a port without a certificate.

@@ -17,7 +17,7 @@ pub(super) fn metrics(report: &StatusReport) -> Vec<Metric> {
         );
     };
     let mut metrics = vec![
-        Metric::gauge("quorate_source_connected", u64::from(report.status().is_serving())),
+        Metric::gauge("quorate_source_connected", u64::from(standby.is_connected)),
         Metric::gauge("quorate_source_lag", standby.lag),
         Metric::gauge("quorate_source_different_settings", report.source.differences.len() as u64),
     ];

@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 
 use super::conditions::{FOLLOWING, NewCondition};
-use crate::member_report::{ServingState, SourceReport};
+use crate::member_report::{MemberReport, ServingState, SourceReport};
 use crate::plan::EnsembleView;
 
 /// Age up to which a member's data counts as current. Members check once a second.
@@ -36,14 +36,18 @@ fn connected(view: &EnsembleView<'_>, sources: &[&SourceReport]) -> NewCondition
             "no member has connected to the followed ensemble yet",
         );
     }
-    let lost = view.reports.values().filter(|report| report.service == ServingState::Closed);
-    let lost: Vec<String> = lost.map(|report| report.id.to_string()).collect();
+    let closed = view.reports.values().filter(|report| report.service == ServingState::Closed);
+    let (waiting, lost): (Vec<&MemberReport>, Vec<&MemberReport>) =
+        closed.partition(|report| report.source.as_ref().is_some_and(|source| source.is_connected));
+    let ids = |reports: &[&MemberReport]| {
+        Vec::from_iter(reports.iter().map(|report| report.id.to_string())).join(", ")
+    };
     let lag = sources.iter().map(|source| source.lag).max().unwrap_or(0);
     let age = sources.iter().filter_map(|source| source.age_seconds).max();
     if !lost.is_empty() {
         let mut text = format!(
             "servers {} have no connection to the followed ensemble, and serve no clients",
-            lost.join(", ")
+            ids(&lost)
         );
         if let Some(source) = sources.iter().find(|source| !source.errors.is_empty()) {
             text += &format!(" ({})", source.errors.join("; "));
@@ -56,6 +60,13 @@ fn connected(view: &EnsembleView<'_>, sources: &[&SourceReport]) -> NewCondition
             ". If that ensemble is lost for good, promote them with `kubectl quorate promote {name} --force`"
         );
         return NewCondition::no("SourceConnected", "SourceLost", text);
+    }
+    if !waiting.is_empty() {
+        let text = format!(
+            "servers {} follow, but serve no clients until they reach a majority of members that follow, too",
+            ids(&waiting)
+        );
+        return NewCondition::no("SourceConnected", "TooFewMembers", text);
     }
     match age.filter(|age| *age > AGE_SECONDS_MAX) {
         Some(age) => {

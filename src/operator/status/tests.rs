@@ -382,5 +382,7 @@ fn members_that_lose_the_followed_ensemble_are_named() {
     let lost = scene.condition("SourceConnected");
     assert_eq!((&*lost.status, &*lost.reason), ("False", "SourceLost"));
     assert!(lost.message.contains("promote main --force"), "{}", lost.message);
+    report(&mut scene, SourceReport { is_connected: true, ..SourceReport::default() });
+    assert_eq!(scene.says("SourceConnected"), ("False".to_owned(), "TooFewMembers".to_owned()));
     assert!(condition(&StatusFixture::settled().tell(), "SourceConnected").is_none());
 }

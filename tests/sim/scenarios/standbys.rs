@@ -13,10 +13,10 @@ mod world;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use quorate::base::{ServerId, Zxid};
+use quorate::base::ServerId;
 use quorate::zab::{PROMOTION_PATH, PromotionError, PromotionStep};
 
-use self::client::Client;
+use self::client::{Client, SESSION_TIMEOUT_MS};
 use self::world::{SOURCE, STANDBYS, World};
 use super::text_of;
 use crate::acl::User;
@@ -128,7 +128,7 @@ impl World {
     }
 
     /// Checks the tree of each member of the new ensemble, once all have every write.
-    fn check(&mut self, counts: impl Fn(Zxid) -> bool) {
+    fn check(&mut self) {
         self.all_write();
         self.clients.iter_mut().for_each(|client| client.write_interval_ms = 0);
         self.run_for(100);
@@ -140,7 +140,7 @@ impl World {
         });
         for id in STANDBYS {
             let service = self.replica(id).expect("it serves").service();
-            self.clients.iter().for_each(|client| service.tree.read(|tree| client.check(tree, &counts)));
+            self.clients.iter().for_each(|client| service.tree.read(|tree| client.check(tree)));
         }
     }
 
@@ -169,7 +169,7 @@ fn a_promotion_keeps_every_connection() {
         let before = connections(world);
         world.begin_promotion();
         world.until("the standbys have a leader", |world| world.leader(STANDBYS).is_some());
-        world.check(|_| true);
+        world.check();
         assert_eq!(connections(world), before, "connections: a client had to connect again");
         let gap = world.clients.iter().map(|client| client.gap_max_ms).max();
         assert!(gap < Some(500), "liveness: writes paused for {gap:?} ms");
@@ -187,7 +187,7 @@ fn a_promotion_keeps_every_acknowledged_write_whatever_fails() {
             world.run_for(300);
         }
         world.promote_through_faults(World::begin_promotion);
-        world.check(|_| true);
+        world.check();
         world.check_epochs();
     });
 }
@@ -201,7 +201,7 @@ fn an_exchange_keeps_every_acknowledged_write_of_both_ensembles_whatever_fails()
         world.all_write();
         SOURCE.into_iter().for_each(|id| world.crash(id));
         world.clients.iter_mut().for_each(|client| client.servers = STANDBYS.into());
-        world.check(|_| true);
+        world.check();
     });
 }
 
@@ -261,18 +261,97 @@ fn a_standby_that_missed_a_forced_promotion_joins_the_others_although_the_source
             world.partition(&[absent], &forced);
         }
         world.start(absent);
-        world.until("it serves", |world| world.serves(absent));
+        let serves = world.run_until(8_000, |world| world.serves(absent));
         assert_eq!(
             world.is_promoted(absent),
             !is_cut_off,
             "fence: it follows the source although it can ask"
         );
+        assert_eq!(serves, !is_cut_off, "fence: it serves the source's data without the other standbys");
         world.heal(&[]);
         world.until("it has joined the others", |world| world.is_promoted(absent) && world.serves(absent));
         world.clients.pop();
-        world.check(|_| true);
+        world.check();
         world.check_epochs();
     });
+}
+
+#[test]
+fn a_forced_promotion_keeps_the_writes_of_a_standby_that_is_lost_with_the_source() {
+    in_turns("lost together", |world| {
+        let lost = STANDBYS[world.rng.below(3) as usize];
+        let others: Vec<i64> = STANDBYS.into_iter().filter(|id| *id != lost).collect();
+        world.clients.push(Client::new(4, &[lost], 2));
+        world.all_write();
+        if world.rng.below(3) == 0 {
+            assert_eq!(world.promote(lost, PromotionStep::Join), Some(Ok(())));
+            world.all_write();
+        }
+        // The others lag, or get nothing any more.
+        let interval = [5, 40, u64::MAX][world.rng.below(3) as usize];
+        let ways = SOURCE.into_iter().flat_map(|from| others.iter().map(move |to| ((from, *to), interval)));
+        world.slow_ways.extend(ways);
+        let span = [30, 500, 4_000][world.rng.below(3) as usize];
+        world.run_for(span);
+        world.fault();
+        SOURCE.into_iter().chain([lost]).for_each(|id| world.crash(id));
+        world.run_for(100);
+        for _ in 0..2 {
+            // A power failure may still be due.
+            world.heal(&others);
+            for id in &others {
+                world.promote(*id, PromotionStep::Force);
+            }
+            world.run_for(3_000);
+        }
+        world.clients[4].servers = STANDBYS.into();
+        world.all_write();
+        world.replace_disk(lost);
+        world.check();
+    });
+}
+
+#[test]
+fn a_standby_without_the_others_stops_serving_and_goes_on_following() {
+    let mut world = World::new(0);
+    world.clients.extend([Client::new(1, &SOURCE, 5), Client::new(2, &[100], 5)]);
+    world.all_write();
+    world.crash(101);
+    world.all_write();
+    world.crash(102);
+    world.run_for(50);
+    let acknowledged = world.clients[1].acknowledged.len();
+    world.until("it stops serving", |world| !world.serves(100));
+    let applied = |world: &World| world.replica(100).expect("it runs").summary().zxid;
+    for _ in 0..3 {
+        let before = applied(&world);
+        world.until("it applies later txns", |world| applied(world) > before);
+        assert!(!world.serves(100) && world.clients[1].acknowledged.len() == acknowledged);
+    }
+    world.start(102);
+    world.all_write();
+}
+
+#[test]
+fn a_long_outage_of_the_link_ends_only_the_sessions_that_stay_with_the_standbys() {
+    let mut world = World::new(0);
+    world.clients.extend([Client::new(1, &STANDBYS, 500), Client::new(2, &STANDBYS, 500)]);
+    world.all_write();
+    let sessions = |world: &World, id: i64| {
+        world.replica(id).expect("it runs").service().tree.read(|tree| tree.sessions().len())
+    };
+    assert_eq!(sessions(&world, 1), 2);
+    world.partition(&STANDBYS, &SOURCE);
+    world.until("the standbys close their connections", |world| STANDBYS.iter().all(|id| !world.serves(*id)));
+    world.clients[0].servers.extend(SOURCE);
+    let stayed = world.clients.pop().expect("it was added");
+    world.run_for(SESSION_TIMEOUT_MS.unsigned_abs().into());
+    assert_eq!((sessions(&world, 1), sessions(&world, 100)), (1, 2));
+    world.heal(&[]);
+    world.until("the standbys serve", |world| STANDBYS.iter().all(|id| world.serves(*id)));
+    assert!(STANDBYS.iter().all(|id| sessions(&world, *id) == 1), "an expired session is left");
+    world.check();
+    world.replica(100).expect("it serves").service().tree.read(|tree| stayed.check(tree));
 }
 
 #[test]

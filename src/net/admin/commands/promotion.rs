@@ -72,6 +72,7 @@ pub(super) fn standby(
         Some(_) => "following",
         None => "promoted",
     });
+    fields["is_connected"] = json!(zab.standby.is_some_and(|standby| standby.is_connected));
     fields["is_serving"] = json!(report.status().is_serving());
     fields["last_zxid"] = json!(zab.last_logged.0);
     fields["last_proposed"] = json!(zab.standby.map_or(0, |standby| standby.last_proposed.0));

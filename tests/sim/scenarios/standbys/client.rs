@@ -20,7 +20,7 @@ use crate::wire::{self, ConnectMode, Connected};
 
 const IN_FLIGHT_MAX: usize = 4;
 /// Long enough for every fault of a scenario.
-const SESSION_TIMEOUT_MS: i32 = 60_000;
+pub const SESSION_TIMEOUT_MS: i32 = 60_000;
 
 #[derive(Default)]
 pub struct Client {
@@ -121,8 +121,8 @@ impl Client {
         }
     }
 
-    /// Checks that a tree has each write at most once and in order, and every acknowledged one whose zxid `counts`.
-    pub fn check(&self, tree: &Tree, counts: impl Fn(Zxid) -> bool) {
+    /// Checks that a tree has each write at most once and in order, and every acknowledged one.
+    pub fn check(&self, tree: &Tree) {
         let root = tree.node("/").expect("the root");
         let numbers = |name: &str| {
             let (xid, sequence) = name.strip_prefix(&format!("{}-", self.name))?.split_once('-')?;
@@ -132,7 +132,7 @@ impl Client {
             root.children().filter_map(numbers).collect::<BTreeMap<_, _>>().into_values().collect();
         let wrong = in_order.windows(2).find(|pair| pair[0] >= pair[1]);
         assert!(wrong.is_none(), "order: the writes {wrong:?} of client {} follow each other", self.name);
-        let is_missing = |(xid, zxid): &(&i32, &Zxid)| counts(**zxid) && in_order.binary_search(xid).is_err();
+        let is_missing = |(xid, _): &(&i32, &Zxid)| in_order.binary_search(xid).is_err();
         let missing = self.acknowledged.iter().find(is_missing);
         assert!(
             missing.is_none(),

@@ -1,0 +1,150 @@
+//! The quorum among standbys: their clients learn of a txn only once a majority of the standbys has it on disk.
+//!
+//! In: this server's history, notifications of the other standbys, the time. Out: reports to them, and how far txns may be
+//! delivered.
+//!
+//! The source serves each standby separately, so some may lag. Without this quorum, a write that one standby has acknowledged
+//! would be lost if that standby failed together with the source. The reports are notifications on the election port.
+//!
+//! Invariants:
+//! * while a standby serves, a quorum of standbys has every txn that it has delivered. So every forced promotion keeps them,
+//!   and a standby that has missed the promotion acknowledges no more writes;
+//! * txns wait for a quorum no longer than `syncLimit`. Then the standby stops serving, and goes on following.
+//!
+//! See also: following (`standby`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tracing::warn;
+
+use super::context::ZabContext;
+use super::recovery_vote::ROUND_WITHOUT_VOTE;
+use super::vote::{DiskHistory, Notification, PeerState, Vote};
+use crate::base::{EnsembleConfig, Epoch, Millis, ServerId, Zxid};
+
+/// The vote in the notifications of a standby. It counts in no election.
+pub(super) const NO_VOTE: Vote =
+    Vote { leader: ServerId::NOBODY, zxid: Zxid::NONE, round: ROUND_WITHOUT_VOTE, epoch: 0 };
+/// Interval at which a report is repeated. The election port sends only the newest notification, so one may get lost.
+const REPORT_INTERVAL: Millis = Millis(250);
+
+#[derive(Debug, Default)]
+pub(super) struct StandbyQuorum {
+    /// The last committed txn on the disk of each standby, this one included.
+    stored: BTreeMap<ServerId, Zxid>,
+    /// The last txn that a quorum has; `None` before a quorum has reported.
+    confirmed: Option<Zxid>,
+    /// Txns up to this one have waited too long, and are delivered while this server does not serve.
+    released: Zxid,
+    /// A txn that was not confirmed at this time.
+    pending: Option<(Zxid, Millis)>,
+    next_report: Millis,
+}
+
+impl StandbyQuorum {
+    /// Keeps the next repeated report from replacing a notification that was just sent.
+    pub(super) fn defer_report(&mut self, now: Millis) {
+        self.next_report = now + REPORT_INTERVAL;
+    }
+
+    pub(super) fn stop_waiting(&mut self) {
+        self.pending = None;
+    }
+
+    fn record(&mut self, standbys: &EnsembleConfig, id: ServerId, last: Zxid) {
+        self.stored.insert(id, last);
+        let is_on_quorum = |zxid: &Zxid| {
+            let holders = self.stored.iter().filter(|(_, stored)| *stored >= zxid).map(|(id, _)| *id);
+            standbys.is_quorum(&holders.collect::<BTreeSet<ServerId>>())
+        };
+        self.confirmed = self.confirmed.max(self.stored.values().copied().filter(is_on_quorum).max());
+    }
+
+    fn has_confirmed(&self, zxid: Zxid) -> bool {
+        self.confirmed >= Some(zxid)
+    }
+}
+
+impl Notification {
+    /// Whether this is a standby's report of its disk.
+    pub(super) fn is_standby_report(&self) -> bool {
+        self.state == PeerState::Observing && self.vote == NO_VOTE
+    }
+}
+
+impl ZabContext {
+    /// The quorum that txns wait for. `None` without other standbys, and once a reconfig has made them a quorum of the source.
+    fn standby_quorum(&self) -> Option<&StandbyQuorum> {
+        let standby = self.standby.as_ref().filter(|standby| standby.own.members.len() > 1)?;
+        let is_exchange = |next: &EnsembleConfig| {
+            next.version <= self.history.committed() && next.members.contains_key(&self.id())
+        };
+        (!self.membership.proposed().is_some_and(is_exchange)).then_some(&standby.quorum)
+    }
+
+    /// The last txn that may be delivered; `None` if there is no such limit.
+    pub(super) fn delivery_limit(&self) -> Option<Zxid> {
+        self.standby_quorum().map(|quorum| quorum.released.max(quorum.confirmed.unwrap_or_default()))
+    }
+
+    /// Whether clients must not see the tree, since it has txns that no quorum of standbys has.
+    pub(super) fn is_ahead_of_standbys(&self) -> bool {
+        let delivered = self.history.delivered();
+        self.standby_quorum().is_some_and(|quorum| !quorum.has_confirmed(delivered.max(quorum.released)))
+    }
+
+    /// Reports to the other standbys which committed txns are on this disk. This server is in sync with a leader of `epoch`.
+    pub(super) fn report_to_standbys(&mut self, epoch: Epoch) {
+        let (own_id, now) = (self.id(), self.now.mono);
+        let Some(standby) = self.standby.as_mut().filter(|standby| standby.own.is_voter(own_id)) else {
+            return;
+        };
+        // A snapshot of another standby may have the zxid at which the epoch begins.
+        let last = self.history.committed().min(self.history.durable()).max(Zxid::new(epoch, 0));
+        if standby.quorum.stored.get(&own_id) >= Some(&last) && now < standby.quorum.next_report {
+            return;
+        }
+        standby.quorum.record(&standby.own, own_id, last);
+        standby.quorum.defer_report(now);
+        let history = Some(DiskHistory { is_complete: true, epoch, last });
+        for id in standby.own.members.keys().filter(|id| **id != own_id) {
+            let state = PeerState::Observing;
+            self.effects.vote(*id, Notification { state, vote: NO_VOTE, version: 2, config: None, history });
+        }
+    }
+
+    /// Records what another standby has on its disk. Its first vote after a promotion may have replaced its last report.
+    pub(super) fn on_standby_report(&mut self, from: ServerId, notification: &Notification) {
+        let promotion = Zxid::new(self.epoch_after_source(), 0);
+        let Some(standby) = self.standby.as_mut().filter(|standby| standby.own.is_voter(from)) else {
+            return;
+        };
+        let is_promoted = |text: &str| EnsembleConfig::parse(text).is_ok_and(|own| own.version == promotion);
+        let counts =
+            notification.is_standby_report() || notification.config.as_deref().is_some_and(is_promoted);
+        if let Some(disk) =
+            notification.history.filter(|disk| counts && disk.is_complete && disk.last < promotion)
+        {
+            standby.quorum.record(&standby.own, from, disk.last);
+        }
+    }
+
+    /// Releases the txns that have waited too long for a quorum. Returns whether there are any: then the caller must stop serving.
+    pub(super) fn release_overdue_txns(&mut self) -> bool {
+        let Some(quorum) = self.standby_quorum() else { return false };
+        let (now, last) = (self.now.mono, self.history.committed());
+        let pending = quorum.pending.filter(|(zxid, _)| !quorum.has_confirmed(*zxid));
+        let is_overdue = pending.is_some_and(|(_, since)| self.idle_time(since) > self.sync_limit());
+        let Some(standby) = &mut self.standby else { return false };
+        standby.quorum.pending = pending.filter(|_| !is_overdue).or(Some((last, now)));
+        if is_overdue {
+            if standby.quorum.released <= standby.quorum.confirmed.unwrap_or_default() {
+                warn!(
+                    "not serving: too few other standbys have the last txns. Check that they run, and reach this election port"
+                );
+            }
+            standby.quorum.released = last;
+        }
+        is_overdue
+    }
+}
