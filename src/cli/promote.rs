@@ -26,7 +26,7 @@ use self::evidence::{Evidence, Standby, StandbyPhase};
 use super::admin_client::{AdminPort, AdminPorts, Credential, parse_ports};
 use super::output::say;
 use super::status::block_on;
-use super::transport::{Transport, TransportArgs};
+use super::transport::{Transport, TransportArgs, close, is_without_reply};
 use crate::base::Zxid;
 use crate::server::random_id;
 use crate::zab::PROMOTION_PATH;
@@ -237,14 +237,10 @@ impl Promotion<'_> {
             Err(Error::NodeExists) => client.set_data(PROMOTION_PATH, id.as_bytes(), None).await.map(drop),
             created => created.map(drop),
         };
-        super::transport::close(client).await;
-        match written {
-            // The txn may be committed all the same.
-            Ok(()) | Err(Error::ConnectionLoss | Error::SessionExpired | Error::ClientClosed) => Ok(()),
-            Err(error) => {
-                Err(error).with_context(|| format!("write {PROMOTION_PATH} to the followed ensemble"))
-            }
-        }
+        close(client).await;
+        // Without a reply the txn may be committed all the same.
+        let written = written.or_else(|error| if is_without_reply(&error) { Ok(()) } else { Err(error) });
+        written.with_context(|| format!("write {PROMOTION_PATH} to the followed ensemble"))
     }
 
     /// Waits until a majority serves the new ensemble, and prints how to stop the source.

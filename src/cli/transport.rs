@@ -235,6 +235,13 @@ impl Transport {
     }
 }
 
+/// Returns whether a request has failed without a reply, so that it may have taken effect. The client reports a connection that
+/// was reset or has timed out with an error of its own.
+pub fn is_without_reply(error: &Error) -> bool {
+    use Error::{ClientClosed, ConnectionLoss, Custom, NoHosts, SessionExpired, Timeout};
+    matches!(error, ClientClosed | ConnectionLoss | Custom(_) | NoHosts | SessionExpired | Timeout)
+}
+
 /// Closes a session, and waits until the server has confirmed it. A dead server must not block the program.
 pub async fn close(session: Session) {
     let mut states = session.state_watcher();
@@ -256,6 +263,30 @@ fn user_in(file: &Path, section: &str) -> anyhow::Result<(String, Secret)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_request_whose_connection_is_reset_has_no_reply() {
+        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let server = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let length = stream.read_u32().await.unwrap();
+            stream.read_exact(&mut vec![0; length as usize]).await.unwrap();
+            let mut session = crate::base::wire::Writer::new();
+            session.i32(37).i32(0).i32(30_000).i64(1).i32(16).raw(&[0; 16]).bool(false);
+            stream.write_all(&session.finish()).await.unwrap();
+            let mut ping = [0; 12];
+            stream.read_exact(&mut ping).await.unwrap();
+            stream.write_all(&[&16_i32.to_be_bytes(), &ping[4..8], &[0; 12]].concat()).await.unwrap();
+            // A socket that is closed with unread bytes resets its connection.
+            stream.read_u8().await.unwrap();
+        };
+        let client = async { Session::connect(&address).await.unwrap().get_data("/").await.unwrap_err() };
+        let ((), error) = tokio::join!(server, client);
+        assert!(is_without_reply(&error) && !is_without_reply(&Error::NoAuth), "{error:?}");
+        assert_ne!(error, Error::ConnectionLoss, "the client no longer has an error of its own for this");
+    }
 
     #[test]
     fn a_client_configuration_limits_the_versions_of_tls() {

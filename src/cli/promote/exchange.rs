@@ -20,7 +20,7 @@ use crate::base::{EnsembleConfig, ServerId};
 use crate::cli::admin_client::{AdminPort, Credential};
 use crate::cli::output::say;
 use crate::cli::session_tunnel::SessionTunnel;
-use crate::cli::transport::close;
+use crate::cli::transport::{close, is_without_reply};
 use crate::proto::ErrorCode;
 
 const CONFIG_PATH: &str = "/zookeeper/config";
@@ -126,13 +126,9 @@ impl Promotion<'_> {
         }
         let started = Instant::now();
         loop {
-            match self.try_reconfig(evidence).await {
-                // The source may have lost its leader before or after the commit.
-                Ok(())
-                | Err(Error::ConnectionLoss | Error::SessionExpired | Error::Timeout | Error::NoHosts) => {}
-                Err(error) if is_temporary(&error) => {}
-                Err(error) => return Ok(Err(format!("the followed ensemble refuses the reconfig: {error}"))),
-            }
+            // The source may have lost its leader before or after the commit, so only the standbys show the result.
+            let error = self.try_reconfig(evidence).await.err();
+            let refusal = error.filter(|error| !is_without_reply(error) && !is_temporary(error));
             let sent = Instant::now();
             while sent.elapsed() < RETRY_PAUSE {
                 if self.standbys().await?.iter().any(|standby| standby.phase == StandbyPhase::Promoted) {
@@ -142,6 +138,9 @@ impl Promotion<'_> {
                     return Ok(Ok(started));
                 }
                 sleep(INTERVAL).await;
+            }
+            if let Some(error) = refusal {
+                return Ok(Err(format!("the followed ensemble refuses the reconfig: {error}")));
             }
             ensure!(
                 started.elapsed() < WAIT,
