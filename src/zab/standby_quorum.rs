@@ -9,7 +9,7 @@
 //! Invariants:
 //! * while a standby serves, a quorum of standbys has every txn that it has delivered. So every forced promotion keeps them,
 //!   and a standby that has missed the promotion acknowledges no more writes;
-//! * txns wait for a quorum no longer than `syncLimit`. Then the standby stops serving, and goes on following.
+//! * txns wait for a quorum no longer than `syncLimit`. Then the standby stops serving, but keeps following.
 //!
 //! See also: following (`standby`).
 

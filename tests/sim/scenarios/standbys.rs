@@ -312,7 +312,7 @@ fn a_forced_promotion_keeps_the_writes_of_a_standby_that_is_lost_with_the_source
 }
 
 #[test]
-fn a_standby_without_the_others_stops_serving_and_goes_on_following() {
+fn a_standby_without_the_others_stops_serving_but_keeps_following() {
     let mut world = World::new(0);
     world.clients.extend([Client::new(1, &SOURCE, 5), Client::new(2, &[100], 5)]);
     world.all_write();
