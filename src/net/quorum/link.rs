@@ -26,6 +26,7 @@ use super::port::PortState;
 use crate::base::LinkId;
 use crate::net::stream::{ReadHalf, WriteHalf};
 use crate::replica::event::Event;
+use crate::security::HandshakeError;
 use crate::tree::TreeSnapshot;
 use crate::zab::Input;
 use crate::zab::codec::{Decoder, Side, encode_snapshot_end, encode_snapshot_head};
@@ -215,7 +216,8 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
             Ok(Ok(_)) => link.traffic.on_bytes(),
             Ok(Err(error)) => {
                 debug!(peer = %link.traffic.peer_name(), %error, "link failed");
-                link.state.on_link_error(&link.traffic, &error);
+                // With TLS 1.3, the peer refuses a certificate only after the handshake has ended here.
+                link.state.on_link_error(&link.traffic, &HandshakeError::from(error));
                 return;
             }
             Err(_) => {
