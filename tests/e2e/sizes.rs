@@ -19,6 +19,7 @@ use crate::chaos;
 use crate::checker::Checker;
 use crate::cluster::{self, ensemble, json, kubectl, patch, pods, settled, until, wait};
 use crate::report::{Disruption, Report};
+use crate::rollouts::make_leader;
 use crate::scenarios::{READY, ROLLOUT, SMALL, SOON, WITH_LOG, address};
 
 /// How long the objects of a settled ensemble must stay unchanged.
@@ -132,8 +133,8 @@ pub async fn grow(namespace: &str, coverage: Coverage, report: &Report) -> anyho
 pub async fn shrink_with_leader(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensemble(namespace, &format!("{{replicas: 5, {SMALL}}}")).await?;
     wait(namespace, "ens/main", "condition=Ready", READY).await?;
-    // A new ensemble elects the member with the highest id, which scaling down removes first.
-    wait(namespace, "ens/main", "jsonpath={.status.quorum.leaderPod}=main-4", SOON).await?;
+    // Scaling down removes the member with the highest id first.
+    make_leader(namespace, "main-4").await?;
     let checker = Checker::start(&address(namespace).await?).await?;
     scale(namespace, 3).await?;
     voters(namespace, 3).await?;
