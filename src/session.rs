@@ -192,6 +192,8 @@ enum SessionPhase {
 pub struct SessionTracker {
     tick: Millis,
     clock: ActiveClock,
+    /// The end of the first pause since sessions were last expired.
+    resumed: Option<Millis>,
     sessions: BTreeMap<SessionId, TrackedSession>,
     /// Live sessions by expiry time on `clock`, which is always a multiple of the tick.
     due: BTreeMap<Millis, BTreeSet<SessionId>>,
@@ -206,7 +208,8 @@ impl SessionTracker {
     ) -> SessionTracker {
         let tick = tick.max(Millis(1));
         let clock = ActiveClock::new(now);
-        let mut tracker = SessionTracker { tick, clock, sessions: BTreeMap::new(), due: BTreeMap::new() };
+        let mut tracker =
+            SessionTracker { tick, clock, resumed: None, sessions: BTreeMap::new(), due: BTreeMap::new() };
         for (session, timeout) in sessions {
             tracker.insert(now, session, timeout, None);
         }
@@ -216,6 +219,9 @@ impl SessionTracker {
     /// Records the time of a step of this process, before the step touches or expires sessions. A long gap since the last
     /// one was a pause, which moves every expiry by its length.
     pub fn on_step(&mut self, now: Millis) {
+        if now.since(self.clock.last_step) > STEP_MAX {
+            self.resumed.get_or_insert(now);
+        }
         self.clock.on_step(now);
     }
 
@@ -283,8 +289,13 @@ impl SessionTracker {
         }
     }
 
-    /// Returns the expired sessions in the order of their expiry, and marks them as closing.
+    /// Returns the expired sessions in the order of their expiry, and marks them as closing. None expires within
+    /// [`STEP_MAX`] after a pause, while the touches that arrived during it are being read.
     pub fn expire(&mut self, now: Millis) -> Vec<SessionId> {
+        self.resumed.take_if(|resumed| now.since(*resumed) >= STEP_MAX);
+        if self.resumed.is_some() {
+            return Vec::new();
+        }
         let later = self.due.split_off(&Millis(self.clock.time_at(now).0.saturating_add(1)));
         let due = std::mem::replace(&mut self.due, later);
         let expired: Vec<SessionId> = due.into_values().flatten().collect();
@@ -542,6 +553,18 @@ mod tests {
         assert_eq!(tracker.expire(Millis(17_000)), [SESSION]);
         assert_eq!(tracker.expire(Millis(18_999)), []);
         assert_eq!(tracker.expire(Millis(19_000)), [late]);
+    }
+
+    #[test]
+    fn touches_that_arrived_during_a_pause_are_read_before_a_session_expires() {
+        let silent = SessionId(8);
+        let mut tracker = tracker();
+        tracker.open(Millis(0), silent, Millis(4_000), HERE);
+        (0..=5_900).step_by(100).for_each(|now| tracker.on_step(Millis(now)));
+        tracker.on_step(Millis(6_500));
+        assert_eq!(tracker.expire(Millis(6_500)), []);
+        assert!(tracker.touch(Millis(6_502), SESSION, Millis(4_000)));
+        assert_eq!(tracker.expire(Millis(6_750)), [silent]);
     }
 
     #[test]
