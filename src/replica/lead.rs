@@ -48,7 +48,7 @@ pub(super) struct Leading {
     writer: Writer,
 }
 
-/// A change that needs a proposal.
+/// A change that needs a proposal, or a sync that must keep its place among them.
 #[derive(Debug)]
 pub(super) enum PendingProposal {
     /// Opens a global session for a client of this server, or makes its local session global.
@@ -70,6 +70,8 @@ pub(super) enum PendingProposal {
     CloseSession(SessionId),
     /// Deletes a container or TTL node.
     DeleteExpired(String),
+    /// A sync from a learner.
+    LearnerSync(LinkId),
 }
 
 /// A request to prepare and propose, with its client.
@@ -207,6 +209,7 @@ impl Replica {
             PendingProposal::Forwarded(server, forwarded, origin) => {
                 self.propose_forwarded(now, server, forwarded, origin)
             }
+            PendingProposal::LearnerSync(link) => self.zab.sync_learner(link),
             PendingProposal::CloseSession(session) => {
                 let requester = Requester { session, server, identities: &[] };
                 let (prep, origin) = (PrepRequest::CloseSession, ReplyTo::Nobody);

@@ -333,6 +333,7 @@ impl Replica {
             ZabEvent::Request(server, forwarded) => {
                 self.submit(now, PendingProposal::Forwarded(server, forwarded, ReplyTo::Nobody))
             }
+            ZabEvent::LearnerSync(link) => self.submit(now, PendingProposal::LearnerSync(link)),
             ZabEvent::SessionsTouched(sessions) => self.on_learner_touched(now, &sessions),
             ZabEvent::RevalidateSession(link, server, session, timeout_ms) => match self.role {
                 ServingRole::Learning(_) => self.on_presented_to_observer(link, session),

@@ -92,6 +92,9 @@ pub enum ZabEvent {
     /// Leader: a learner forwards a write, or the opening or closing of a session. It must lead to exactly one
     /// proposal, even if that is an error txn.
     Request(ServerId, ForwardedRequest),
+    /// Leader: a learner forwards a sync. It must be passed to `Zab::sync_learner` after the proposals of earlier requests,
+    /// and before those of later ones.
+    LearnerSync(LinkId),
     /// Leader: sessions with traffic at a learner, with their timeouts in ms.
     SessionsTouched(Vec<(SessionId, i32)>),
     /// A learner asks whether a session is alive. A leader replies with `Zab::revalidated`. An observer master has

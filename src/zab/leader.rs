@@ -15,14 +15,15 @@ mod catch_up;
 mod discovery;
 mod free_space;
 mod learner;
+mod syncs;
 pub(super) mod transfer;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tracing::{info, warn};
 
-use self::broadcast::PendingSync;
 use self::learner::{LearnerHandler, LearnerStage, OldestPending};
+use self::syncs::PendingSync;
 use self::transfer::Transfer;
 use super::context::{LinkKind, ZabContext};
 use super::effects::{SendOrder, ServerState, ZabEvent};
@@ -68,7 +69,10 @@ pub(super) struct Leader {
     next_anonymous_id: i64,
     last_proposed: Zxid,
     uncommitted: OldestPending,
+    /// Syncs of this server's clients.
     syncs: VecDeque<PendingSync>,
+    /// The last confirmation round that a sync needs.
+    requested_round: u64,
     /// Number of started confirmation rounds, and the last one that a quorum confirmed.
     confirmation_round: u64,
     confirmed_round: u64,
@@ -120,6 +124,7 @@ impl Leader {
             last_proposed: Zxid::ZERO,
             uncommitted: OldestPending::default(),
             syncs: VecDeque::new(),
+            requested_round: 0,
             confirmation_round: 0,
             confirmed_round: 0,
             transfer: None,
@@ -170,7 +175,6 @@ impl Leader {
             // Its acknowledgement remains valid, but the epoch should be established with connected learners.
             self.new_leader_acks.remove(&learner.id);
         }
-        self.syncs.retain(|sync| sync.of != Some(link));
         self.pin(ctx);
     }
 
@@ -425,7 +429,8 @@ impl Leader {
             identified.map(|(link, learner)| learner.progress(*link, current, self.last_proposed));
         status.peers = identified.collect();
         status.outstanding = ctx.history.after(ctx.history.committed()).count();
-        status.pending_syncs = self.syncs.len();
+        status.pending_syncs =
+            self.syncs.len() + self.learners.values().map(|learner| learner.syncs.len()).sum::<usize>();
         status.transferring = self.transferring();
         let refused = self.refused.values().filter(|member| current.role(member.id).is_some());
         status.refused = refused.copied().collect();

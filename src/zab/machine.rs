@@ -16,14 +16,12 @@ use super::election::Looking;
 use super::follower::Follower;
 use super::inspect::ZabStatus;
 use super::leader::Leader;
-use super::leader::transfer::{ReconfigError, TransferError};
 use super::log_tail::LogTail;
-use super::membership::{Membership, Reconfig, membership_of};
+use super::membership::{Membership, membership_of};
 use super::packet::{Packet, Proposal};
 use super::settings::{Settings, ZabRecovered};
 use super::standalone::Standalone;
 use super::vote::{Notification, PeerState};
-use crate::base::reconfig::ReconfigChange;
 use crate::base::{
     EnsembleConfig, Epochs, LinkId, Millis, Now, ServerId, SessionId, TxnBatch, WriteSeq, Zxid,
 };
@@ -348,9 +346,16 @@ impl Zab {
     pub fn sync(&mut self, session: SessionId, cxid: i32, path: &str) {
         match &mut self.role {
             ZabRole::Standalone(_) => self.ctx.complete_sync(self.ctx.history.last()),
-            ZabRole::Leading(leader) => leader.sync(&mut self.ctx),
+            ZabRole::Leading(leader) => leader.add_sync(&mut self.ctx, None),
             ZabRole::Following(follower) => follower.sync(&mut self.ctx, session, cxid, path),
             ZabRole::Looking(_) => {}
+        }
+    }
+
+    /// Leader: accepts the sync of `ZabEvent::LearnerSync`.
+    pub fn sync_learner(&mut self, link: LinkId) {
+        if let ZabRole::Leading(leader) = &mut self.role {
+            leader.add_sync(&mut self.ctx, Some(link));
         }
     }
 
@@ -406,51 +411,6 @@ impl Zab {
             ZabRole::Standalone(_) | ZabRole::Looking(_) => None,
         };
         self.enter(next);
-    }
-
-    /// Transfers leadership to a voter: stops making proposals, waits until the voter has caught up, and steps down. If
-    /// it does not catch up within a second, this server remains the leader.
-    pub fn transfer(&mut self, now: Now, target: ServerId) -> Result<(), TransferError> {
-        self.ctx.set_now(now);
-        let ZabRole::Leading(leader) = &mut self.role else { return Err(TransferError::NotLeading) };
-        let next = leader.transfer(&mut self.ctx, target)?;
-        self.enter(next);
-        Ok(())
-    }
-
-    /// The voter to which leadership is being transferred; `None` without a transfer.
-    pub fn transferring(&self) -> Option<ServerId> {
-        match &self.role {
-            ZabRole::Leading(leader) => leader.transferring(),
-            ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Following(_) => None,
-        }
-    }
-
-    /// Leader: the best voter to transfer leadership to. One with free disk space is preferred, then Quorate to Apache
-    /// ZooKeeper, then the one with the most acknowledged txns. `None` if there is none.
-    pub fn best_successor(&self) -> Option<ServerId> {
-        match &self.role {
-            ZabRole::Leading(leader) => leader.best_successor(&self.ctx),
-            ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Following(_) => None,
-        }
-    }
-
-    /// Leader: computes the membership that results from a change in the next proposal, or returns why it cannot be
-    /// proposed. After `ReconfigError::Disabled` the caller checks the session, and before it proposes everything else.
-    pub fn check_reconfig(
-        &self,
-        change: &ReconfigChange,
-        from_version: Zxid,
-    ) -> Result<EnsembleConfig, ReconfigError> {
-        if self.ctx.membership.reconfig() == Reconfig::Disabled {
-            return Err(ReconfigError::Disabled);
-        }
-        match &self.role {
-            ZabRole::Leading(leader) => leader.check_reconfig(&self.ctx, change, from_version),
-            ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Following(_) => {
-                Err(ReconfigError::NotLeading)
-            }
-        }
     }
 
     /// The committed membership.

@@ -3,7 +3,7 @@
 use super::together::{At, Together, sync};
 use super::*;
 use crate::replica::event::RequestKind;
-use crate::zab::ServerState;
+use crate::zab::{ForwardedRequest, Packet, ServerState};
 
 #[test]
 fn a_learner_answers_its_clients_as_a_leader_does() {
@@ -349,6 +349,41 @@ fn leadership_is_handed_over_and_writes_go_on() {
     together.run();
     assert!(matches!(together.transferred, Some(Err(_))));
     together.assert_level();
+}
+
+/// Apache ZooKeeper matches commits and the replies to syncs with one queue of its requests.
+#[test]
+fn a_learner_gets_the_reply_to_a_sync_between_the_commits_of_its_writes() {
+    for is_deferred in [false, true] {
+        let mut together = Together::new();
+        let (leader, learner, successor) =
+            (together.leader(), together.learners()[0], together.learners()[1]);
+        let at = together.client(learner);
+        let session = together.session(at);
+        let link_to = |id: i64| together.links.iter().find(|(_, far)| far.0 == id).expect("a link").0.1;
+        let (link, successor_link) = (link_to(learner), link_to(successor));
+        if is_deferred {
+            // The transfer defers all requests, and fails since the successor never gets this write.
+            together.links.remove(&(leader, successor_link));
+            assert_eq!(together.err(at, create(1, "/n", 0)), 0);
+            together.queue.push_back((leader, Event::TransferLeadership(Some(ServerId(successor)))));
+        }
+        let request = |op: Op| {
+            let (op, body, identities) = (op.as_wire(), Bytes::new(), Vec::new());
+            Packet::Request(ForwardedRequest { session, cxid: 7, op, body, identities })
+        };
+        let requests = [Op::SetData, Op::Sync, Op::SetData, Op::Sync].map(request);
+        together.queue.push_back((leader, Event::Packets(link, requests.to_vec())));
+        together.sent.clear();
+        together.wait(1_500);
+        let sent = together.sent.iter().filter(|(near, _)| *near == (leader, link));
+        let replies = sent.filter_map(|(_, packet)| match packet {
+            Packet::Commit(_) => Some("commit"),
+            Packet::Sync => Some("sync"),
+            _ => None,
+        });
+        assert_eq!(replies.collect::<Vec<_>>(), ["commit", "sync", "commit", "sync"], "{is_deferred}");
+    }
 }
 
 #[test]

@@ -26,6 +26,8 @@ pub(super) struct Together {
     pub(super) links: Links,
     link_count: u64,
     pub(super) queue: VecDeque<(i64, Event)>,
+    /// Every packet, with the server that sent it and its link.
+    pub(super) sent: Vec<((i64, LinkId), Packet)>,
     conns: BTreeMap<At, ConnectionCore>,
     received: BTreeMap<At, BytesMut>,
     pub(super) closed: BTreeMap<At, CloseMode>,
@@ -63,6 +65,7 @@ impl Together {
             links: Links::new(),
             link_count: 0,
             queue: VecDeque::new(),
+            sent: Vec::new(),
             conns: BTreeMap::new(),
             received: BTreeMap::new(),
             closed: BTreeMap::new(),
@@ -240,6 +243,7 @@ impl Together {
     }
 
     pub(super) fn send(&mut self, near: (i64, LinkId), packet: Packet) {
+        self.sent.push((near, packet.clone()));
         if let Some((id, link)) = self.links.get(&near) {
             self.queue.push_back((*id, Event::Packets(*link, vec![packet])));
         }

@@ -1,17 +1,15 @@
-//! The broadcast phase of a leader: proposals, acknowledgements and commits; requests, syncs and pings of learners.
+//! The broadcast phase of a leader: proposals, acknowledgements and commits; requests and pings of learners.
 //!
 //! In: proposals of the replica, packets of learners. Out: proposals, commits, deliveries, replies.
 //!
 //! Invariants:
-//! * a txn is committed once all earlier ones are, and a quorum of every relevant membership has it on disk;
-//! * the reply to a sync is sent only after a quorum has confirmed that it still followed this leader when the sync
-//!   arrived.
+//! * a txn is committed once all earlier ones are, and a quorum of every relevant membership has it on disk.
 //!
-//! See also: turning requests into txns (`replica`).
+//! See also: turning requests into txns (`replica`), replies to syncs (`syncs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Leader, LeaderPhase, LearnerStage, PingTargets};
+use super::{Leader, LeaderPhase, LearnerStage};
 use crate::base::{LinkId, ServerId, SessionId, Zxid};
 use crate::zab::context::ZabContext;
 use crate::zab::effects::{SendOrder, ZabEvent};
@@ -19,15 +17,6 @@ use crate::zab::learner_feed::{FeedPosition, LearnerType, feed, last_to_send};
 use crate::zab::machine::ZabRole;
 use crate::zab::membership::membership_of;
 use crate::zab::packet::{FORWARDED_OPS, ForwardedRequest, Packet, Proposal, SYNC_OP};
-
-/// A sync that waits until earlier txns are committed, and a quorum has confirmed this leader.
-#[derive(Debug)]
-pub(super) struct PendingSync {
-    /// The learner that sent it; `None` for this server.
-    pub(super) of: Option<LinkId>,
-    after: Zxid,
-    probe: u64,
-}
 
 impl Leader {
     /// The zxid of the next proposal; `None` if none can be made.
@@ -101,7 +90,7 @@ impl Leader {
         // Before the delivery, after which a txn may no longer be in memory.
         self.feed(ctx, ctx.id());
         ctx.deliver();
-        self.release_syncs(ctx);
+        self.complete_own_syncs(ctx);
         self.continue_transfer(ctx)
     }
 
@@ -137,6 +126,7 @@ impl Leader {
 
     /// Sends each learner in sync what it lacks. `leader` leads after a reconfig among these txns.
     pub(super) fn feed(&mut self, ctx: &mut ZabContext, leader: ServerId) {
+        self.reply_to_syncs(ctx, leader);
         let (last, committed) = (last_to_send(ctx), ctx.history.committed());
         let mut lacking: BTreeMap<FeedPosition, Vec<LinkId>> = BTreeMap::new();
         for (link, learner) in self.learners.iter_mut().filter(|(_, learner)| learner.is_in_sync()) {
@@ -173,7 +163,7 @@ impl Leader {
         let (id, request) =
             (learner.id, if learner.is_guest { request.without_admin_ids() } else { request });
         if request.op == SYNC_OP {
-            self.add_sync(ctx, Some(link));
+            ctx.effects.emit(ZabEvent::LearnerSync(link));
         } else if ForwardedRequest::accepts(request.op) {
             ctx.effects.emit(ZabEvent::Request(id, request));
         } else {
@@ -207,73 +197,6 @@ impl Leader {
     ) {
         if self.learners.get(&link).is_some_and(super::learner::LearnerHandler::has_up_to_date) {
             ctx.effects.send(link, Packet::Revalidated { session, valid }, SendOrder::InOrder);
-        }
-    }
-
-    /// Handles a sync of this server's own client.
-    pub(in crate::zab) fn sync(&mut self, ctx: &mut ZabContext) {
-        if self.phase == LeaderPhase::Broadcast {
-            self.add_sync(ctx, None);
-        }
-    }
-
-    /// Adds a sync, which waits for all earlier txns and for a confirmation round.
-    fn add_sync(&mut self, ctx: &mut ZabContext, requester: Option<LinkId>) {
-        // A leader that was replaced without noticing would reply with an old state. So a quorum must confirm this one
-        // after the sync has arrived: replies to earlier pings prove nothing, and the sync belongs to the next round.
-        self.syncs.push_back(PendingSync {
-            of: requester,
-            after: self.last_proposed,
-            probe: self.confirmation_round + 1,
-        });
-        if self.confirmed_round == self.confirmation_round {
-            self.start_confirmation(ctx);
-        }
-    }
-
-    fn start_confirmation(&mut self, ctx: &mut ZabContext) {
-        self.confirmation_round += 1;
-        self.ping(ctx, PingTargets::All);
-        // A single voter needs no replies.
-        self.on_confirmation(ctx);
-    }
-
-    /// Completes a confirmation round once a quorum has replied to its pings. Syncs that arrived meanwhile belong to
-    /// the next round.
-    fn on_confirmation(&mut self, ctx: &mut ZabContext) {
-        if self.confirmed_round == self.confirmation_round {
-            return;
-        }
-        let confirming =
-            self.learners.values().filter(|learner| learner.confirmed >= self.confirmation_round);
-        let confirming: BTreeSet<ServerId> = confirming.map(|learner| learner.id).chain([ctx.id()]).collect();
-        if !ctx.membership.is_quorum(&confirming) {
-            return;
-        }
-        self.confirmed_round = self.confirmation_round;
-        self.release_syncs(ctx);
-        if self.syncs.back().is_some_and(|sync| sync.probe > self.confirmation_round) {
-            self.start_confirmation(ctx);
-        }
-    }
-
-    /// Completes the syncs whose conditions are met, in order.
-    fn release_syncs(&mut self, ctx: &mut ZabContext) {
-        // Before the first txn of the epoch, a sync waits for its start, which is never committed itself.
-        let committed = ctx.history.committed().max(Zxid::new(self.epoch, 0));
-        let confirmed = self.confirmed_round;
-        while let Some(sync) =
-            self.syncs.pop_front_if(|sync| sync.after <= committed && sync.probe <= confirmed)
-        {
-            let Some(link) = sync.of else {
-                ctx.complete_sync(ctx.history.committed());
-                continue;
-            };
-            match self.learners.get_mut(&link).filter(|learner| !learner.is_in_sync()) {
-                // It has not received all earlier committed txns yet.
-                Some(trailing) => trailing.syncs_due += 1,
-                None => ctx.effects.send(link, Packet::Sync, SendOrder::InOrder),
-            }
         }
     }
 }

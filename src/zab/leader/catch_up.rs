@@ -16,7 +16,7 @@ use tracing::info;
 
 use super::learner::{CatchUpState, LearnerHandler};
 use super::{Leader, LearnerStage};
-use crate::base::{LinkId, LogPosition, TxnBatch};
+use crate::base::{LinkId, LogPosition, ServerId, TxnBatch};
 use crate::zab::context::ZabContext;
 use crate::zab::effects::SendOrder;
 use crate::zab::learner_feed::{LearnerType, commit_packet};
@@ -70,7 +70,7 @@ impl Leader {
         if bytes <= PART_BYTES {
             return self.finish_catch_up(ctx, link);
         }
-        part.into_iter().for_each(|proposal| send_committed(ctx, link, learner, proposal));
+        part.into_iter().for_each(|proposal| send_committed(ctx, link, learner, proposal, ctx.id()));
         let position = LogPosition { after: learner.last_commit_sent, at: None };
         self.pin(ctx);
         self.expect_ack(ctx, link, position);
@@ -101,7 +101,7 @@ impl Leader {
         // The log also has uncommitted txns. The learner gets those once it is in sync.
         let next = part.map(|part| {
             for (zxid, txn) in part.txns.into_iter().take_while(|(zxid, _)| *zxid <= committed) {
-                send_committed(ctx, link, learner, Proposal { zxid, txn });
+                send_committed(ctx, link, learner, Proposal { zxid, txn }, ctx.id());
             }
             part.next
         });
@@ -130,11 +130,8 @@ impl Leader {
     fn finish_catch_up(&mut self, ctx: &mut ZabContext, link: LinkId) {
         let Some(learner) = self.learners.get_mut(&link) else { return };
         learner.stage = LearnerStage::InSync;
-        let (syncs_due, is_quorate) = (std::mem::take(&mut learner.syncs_due), learner.quorate);
+        let is_quorate = learner.quorate;
         self.feed(ctx, ctx.id());
-        for _ in 0..syncs_due {
-            ctx.effects.send(link, Packet::Sync, SendOrder::InOrder);
-        }
         if is_quorate {
             // The learner serves clients once it has delivered the txn in this ping.
             self.ping_one(ctx, link);
@@ -159,10 +156,20 @@ impl Leader {
     }
 }
 
-/// Sends a committed txn to a learner, or only its commit if the learner already has it.
-fn send_committed(ctx: &mut ZabContext, link: LinkId, learner: &mut LearnerHandler, proposal: Proposal) {
+/// Sends a committed txn to a learner, or only its commit if the learner already has it. The replies to its earlier syncs
+/// come first. `leader` leads after a reconfig.
+pub(super) fn send_committed(
+    ctx: &mut ZabContext,
+    link: LinkId,
+    learner: &mut LearnerHandler,
+    proposal: Proposal,
+    leader: ServerId,
+) {
     let zxid = proposal.zxid;
-    let commit = commit_packet(learner.kind, &proposal, ctx.id());
+    while learner.syncs.pop_front_if(|sync| sync.after < zxid).is_some() {
+        ctx.effects.send(link, Packet::Sync, SendOrder::InOrder);
+    }
+    let commit = commit_packet(learner.kind, &proposal, leader);
     if learner.kind == LearnerType::Follower && zxid > learner.sent {
         ctx.effects.send(link, Packet::Proposal(proposal), SendOrder::InOrder);
         learner.on_proposed(zxid, ctx.now.mono);

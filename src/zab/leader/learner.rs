@@ -7,6 +7,9 @@
 //!
 //! See also: sending packets (`discovery`, `broadcast`).
 
+use std::collections::VecDeque;
+
+use super::syncs::PendingSync;
 use crate::base::{DiskSpace, EnsembleConfig, Epoch, LinkId, LogPosition, Millis, ServerId, Zxid};
 use crate::zab::inspect::LearnerProgress;
 use crate::zab::learner_feed::LearnerType;
@@ -96,8 +99,8 @@ pub(super) struct LearnerHandler {
     pub(super) acked: Zxid,
     /// Whether the txns that it lacks are kept in memory for it.
     pub(super) is_log_pinned: bool,
-    /// Number of syncs to confirm once it is in sync.
-    pub(super) syncs_due: u32,
+    /// The syncs that it has forwarded, oldest first.
+    pub(super) syncs: VecDeque<PendingSync>,
     pub(super) unacked: OldestPending,
     /// Number of pings sent that it replies to, and number of replies.
     pings: u64,
@@ -123,7 +126,7 @@ impl LearnerHandler {
             last_commit_sent: Zxid::ZERO,
             acked: Zxid::ZERO,
             is_log_pinned: true,
-            syncs_due: 0,
+            syncs: VecDeque::new(),
             unacked: OldestPending::default(),
             pings: 0,
             pongs: 0,

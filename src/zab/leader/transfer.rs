@@ -14,13 +14,14 @@ use tracing::{info, warn};
 
 use super::{Leader, LeaderPhase, LearnerHandler};
 use crate::base::reconfig::{ReconfigChange, ReconfigChangeError};
-use crate::base::{EnsembleConfig, Millis, ServerId, Zxid};
+use crate::base::{EnsembleConfig, Millis, Now, ServerId, Zxid};
 use crate::zab::context::{DesignatedLeader, ZabContext};
 use crate::zab::effects::SendOrder;
 use crate::zab::election::Looking;
 use crate::zab::follower::follow_or_lead;
 use crate::zab::learner_feed::LearnerType;
-use crate::zab::machine::ZabRole;
+use crate::zab::machine::{Zab, ZabRole};
+use crate::zab::membership::Reconfig;
 use crate::zab::packet::Packet;
 use crate::zab::vote::{Vote, raw_epoch};
 
@@ -75,6 +76,53 @@ pub enum ReconfigError {
 pub(super) struct Transfer {
     target: ServerId,
     deadline: Millis,
+}
+
+impl Zab {
+    /// Transfers leadership to a voter: stops making proposals, waits until the voter has caught up, and steps down. If
+    /// it does not catch up within a second, this server remains the leader.
+    pub fn transfer(&mut self, now: Now, target: ServerId) -> Result<(), TransferError> {
+        self.ctx.set_now(now);
+        let ZabRole::Leading(leader) = &mut self.role else { return Err(TransferError::NotLeading) };
+        let next = leader.transfer(&mut self.ctx, target)?;
+        self.enter(next);
+        Ok(())
+    }
+
+    /// The voter to which leadership is being transferred; `None` without a transfer.
+    pub fn transferring(&self) -> Option<ServerId> {
+        match &self.role {
+            ZabRole::Leading(leader) => leader.transferring(),
+            ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Following(_) => None,
+        }
+    }
+
+    /// Leader: the best voter to transfer leadership to. One with free disk space is preferred, then Quorate to Apache
+    /// ZooKeeper, then the one with the most acknowledged txns. `None` if there is none.
+    pub fn best_successor(&self) -> Option<ServerId> {
+        match &self.role {
+            ZabRole::Leading(leader) => leader.best_successor(&self.ctx),
+            ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Following(_) => None,
+        }
+    }
+
+    /// Leader: computes the membership that results from a change in the next proposal, or returns why it cannot be
+    /// proposed. After `ReconfigError::Disabled` the caller checks the session, and before it proposes everything else.
+    pub fn check_reconfig(
+        &self,
+        change: &ReconfigChange,
+        from_version: Zxid,
+    ) -> Result<EnsembleConfig, ReconfigError> {
+        if self.ctx.membership.reconfig() == Reconfig::Disabled {
+            return Err(ReconfigError::Disabled);
+        }
+        match &self.role {
+            ZabRole::Leading(leader) => leader.check_reconfig(&self.ctx, change, from_version),
+            ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Following(_) => {
+                Err(ReconfigError::NotLeading)
+            }
+        }
+    }
 }
 
 impl Leader {

@@ -323,14 +323,6 @@ fn what_does_not_fit_behind_an_apache_leaders_snapshot_ends_the_link() {
 fn leading_one_far_behind(mark: Option<QuorateExtension>) -> Solo {
     let settings = Settings { commit_log_count: 1, pinned_bytes_max: 0, ..settings() };
     let mut solo = Solo::with(settings, ensemble(&[1], &[]), Disk::default());
-    let propose = |solo: &mut Solo, count: usize| {
-        for _ in 0..count {
-            let zxid = solo.zab.next_zxid().expect("it leads");
-            let now = Now { mono: Millis(solo.now), wall_ms: 0 };
-            solo.zab.propose(now, Proposal { zxid, txn: txn(zxid, 5, b"x") });
-            solo.tell(Input::Tick);
-        }
-    };
     propose(&mut solo, 5);
     solo.tell(Input::LinkUp { link: LINK, dialed: None });
     let (observer, accepted, config_version) = (false, Epoch(0), Some(Zxid::ZERO));
@@ -341,6 +333,15 @@ fn leading_one_far_behind(mark: Option<QuorateExtension>) -> Solo {
     solo.hear(Packet::Ack(zxid(0)));
     assert_eq!((&solo.sent[..], &solo.log_reads[..]), (&[Packet::UpToDate][..], &[zxid(5)][..]));
     solo
+}
+
+fn propose(solo: &mut Solo, count: usize) {
+    for _ in 0..count {
+        let zxid = solo.zab.next_zxid().expect("it leads");
+        let now = Now { mono: Millis(solo.now), wall_ms: 0 };
+        solo.zab.propose(now, Proposal { zxid, txn: txn(zxid, 5, b"x") });
+        solo.tell(Input::Tick);
+    }
 }
 
 /// An Apache ZooKeeper learner serves clients after UPTODATE, even if it is not in sync, so that their syncs must wait.
@@ -357,6 +358,7 @@ fn a_learner_gets_from_the_log_what_memory_does_not_hold_and_is_level_then() {
             identities: vec![],
         };
         solo.hear(Packet::Request(sync));
+        propose(&mut solo, 2);
         let part = |solo: &Solo, from: usize, to: usize| {
             let next = LogPosition { after: solo.log[to - 1].0, at: None };
             Input::LogRead(LINK, Ok(TxnBatch { txns: solo.log[from..to].to_vec(), next }))
@@ -367,11 +369,11 @@ fn a_learner_gets_from_the_log_what_memory_does_not_hold_and_is_level_then() {
         assert_eq!(solo.log_reads, [zxid(5), zxid(6)]);
         let is_level = |packet: &Packet| matches!(packet, Packet::Ping(last) if *last != Zxid::NONE);
         assert_eq!(solo.has_sent(is_level), !is_quorate);
-        solo.tell(part(&solo, 6, 9));
+        solo.tell(part(&solo, 6, 10));
         let told = solo.sent.iter().filter(|packet| !matches!(packet, Packet::Ping(_) | Packet::Proposal(_)));
         let mut expected = vec![Packet::UpToDate];
         expected.extend((6..=9).map(|counter| Packet::Commit(zxid(counter))));
-        expected.push(Packet::Sync);
+        expected.extend([Packet::Sync, Packet::Commit(zxid(10)), Packet::Commit(zxid(11))]);
         assert_eq!(told.cloned().collect::<Vec<_>>(), expected);
         assert!(solo.has_sent(is_level) && solo.dropped.is_empty());
     }

@@ -123,6 +123,10 @@ impl Solo {
                     self.delivered.extend(due.iter().map(|proposal| proposal.zxid));
                 }
                 Effect::Event(ZabEvent::SessionRevalidated(session, _)) => self.revalidated.push(session),
+                Effect::Event(ZabEvent::LearnerSync(link)) => {
+                    self.zab.sync_learner(link);
+                    self.zab.finish_step(now);
+                }
                 Effect::Event(ZabEvent::SyncCompleted) => self.synced += 1,
                 Effect::ReadLog(_, place) => self.log_reads.push(place.after),
                 Effect::Event(ZabEvent::SendSnapshot(link)) => {
