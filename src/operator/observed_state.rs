@@ -96,6 +96,8 @@ pub struct PodSummary {
     pub ordinal: u32,
     /// Hash of the template from which the pod was created; empty if the pod has no such annotation.
     pub template_hash: String,
+    /// Its annotation `quorate.dev/restart-at`; empty if it has none.
+    pub restart_at: String,
     /// Name of the settings file that its server reads; empty if the pod names none.
     pub settings: String,
     /// Creation time, in milliseconds since 1970.

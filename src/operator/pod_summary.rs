@@ -13,7 +13,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use super::desired_state::{DesiredState, Pool};
 use super::inject::member;
 use super::observed_state::{PodState, PodSummary};
-use super::render::{POOL, SECURE_CLIENT, TEMPLATE_HASH, has_certificates, has_log_claim, settings_of};
+use super::render::{
+    POOL, RESTART_AT, SECURE_CLIENT, TEMPLATE_HASH, has_certificates, has_log_claim, settings_of,
+};
 
 /// Reasons of waiting containers that will not start by themselves, or not soon.
 const STUCK: &[&str] = &[
@@ -47,7 +49,8 @@ pub fn summary(desired: &DesiredState, pod: &Pod) -> Option<PodSummary> {
     let container =
         beside.or_else(|| status.container_statuses.iter().flatten().find(|it| it.name == "server"));
     let template = member::template_of(pod);
-    let hash = meta.annotations.as_ref().and_then(|annotations| annotations.get(TEMPLATE_HASH));
+    let annotation =
+        |key| meta.annotations.as_ref().and_then(|all| all.get(key)).cloned().unwrap_or_default();
     // A member in an application's pod is ready independently of the pod's other containers.
     let ready_since = match beside {
         Some(member) => member
@@ -61,7 +64,8 @@ pub fn summary(desired: &DesiredState, pod: &Pod) -> Option<PodSummary> {
         uid: meta.uid.clone().unwrap_or_default(),
         pool,
         ordinal,
-        template_hash: hash.cloned().unwrap_or_default(),
+        template_hash: annotation(TEMPLATE_HASH),
+        restart_at: annotation(RESTART_AT),
         settings: settings_of(&template),
         created_ms: meta.creation_timestamp.as_ref().map_or(0, |time| time.0.as_millisecond()),
         condition: state(pod, container),

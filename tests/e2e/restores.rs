@@ -48,10 +48,9 @@ async fn identity_deleted(namespace: &str, report: &Report) -> anyhow::Result<()
     kubectl(namespace, &["delete", "secret/main-identity"]).await?;
     until("the Secret is recreated", SOON, || async { Ok(id().await.ok()) }).await?;
     ensure!(id().await? == before, "the new Secret has another ensemble id");
-    settled(namespace, ROLLOUT).await?;
-    // Scaling fails unless the operator and the members use the same new passwords.
+    // Scaling needs the new password, so it must wait until the members have restarted.
     patch(namespace, r#"{"replicas": 5}"#).await?;
-    settled(namespace, SOON).await?;
+    settled(namespace, ROLLOUT).await?;
     let verdict = checker.end().await?;
     report.judge(Disruption::Restarts, &verdict)?;
     verdict.verify(&address(namespace).await?).await

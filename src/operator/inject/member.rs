@@ -18,7 +18,9 @@ use serde_json::{Value, json};
 use super::application_pod::{add_container, add_pull_secrets, add_volumes};
 use super::sidecar::{check_port, connect_to};
 use crate::desired_state::{DesiredState, Pool};
-use crate::render::{ENSEMBLE, LISTED_MEMBER, MEMBER, MEMBER_VERSION, POOL, TEMPLATE_HASH, image_group};
+use crate::render::{
+    ENSEMBLE, LISTED_MEMBER, MEMBER, MEMBER_VERSION, POOL, RESTART_AT, TEMPLATE_HASH, image_group,
+};
 
 /// Name of the member's container.
 pub const NAME: &str = "quorate-member";
@@ -65,7 +67,9 @@ pub fn inject_member(
         pod["metadata"]["labels"][key] = json!(value);
     }
     let known = template.metadata.iter().flat_map(|meta| meta.annotations.iter().flatten());
-    for (key, value) in known.filter(|(key, _)| [TEMPLATE_HASH, MEMBER_VERSION].contains(&key.as_str())) {
+    for (key, value) in
+        known.filter(|(key, _)| [TEMPLATE_HASH, MEMBER_VERSION, RESTART_AT].contains(&key.as_str()))
+    {
         pod["metadata"]["annotations"][key] = json!(value);
     }
     pod["metadata"]["annotations"][MEMBER] = json!(desired.member_service(ordinal));

@@ -188,6 +188,14 @@ pub fn with_restart(desired: &DesiredState, observed: &ObservedState) -> Desired
     desired
 }
 
+/// Returns whether a server has not been restarted since the Secret was rebuilt.
+pub fn has_old_password(view: &EnsembleView<'_>, id: ServerId) -> bool {
+    // The template gets the mark only once the Secret is written. Pods of applications may have the template without the mark.
+    let is_written = view.observed.identity.present().is_some();
+    let pod = view.pod_of(id).filter(|pod| !is_written || view.is_outdated(pod));
+    pod.zip(view.identity.rebuilt.as_ref()).is_some_and(|(pod, mark)| !pod.restart_at.ends_with(mark))
+}
+
 /// Rebuilds a lost identity from the members' reports and the status; `None` if neither has an ensemble id.
 fn rebuilt(desired: &DesiredState, observed: &ObservedState) -> Option<Identity> {
     let ensemble_id = ensemble_id(observed)?;

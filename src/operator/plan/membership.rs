@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use super::action::{PlanAction, Reason};
 use super::repair::is_unschedulable;
 use super::view::EnsembleView;
-use super::volume_migration;
+use super::{identity, volume_migration};
 use crate::base::{EnsembleConfig, MemberRole, ServerId};
 use crate::crd::{OperationStatus, VolumeType};
 use crate::desired_state::{Pool, voters_of};
@@ -114,6 +114,11 @@ pub fn decide(view: &EnsembleView<'_>) -> MembershipPlan {
     if leader.pending.is_some() {
         let text = "waiting for the pending reconfig to be committed";
         return MembershipPlan { blocks_restarts: true, ..change.wait(view, "OperationInFlight", text) };
+    }
+    if view.in_sync_voters().into_iter().any(|id| identity::has_old_password(view, id)) {
+        // As the leader, that server would refuse the reconfig, which would block its restart forever.
+        let text = "waiting for the members to restart with the passwords of the rebuilt identity Secret";
+        return change.wait(view, "RolloutInProgress", text);
     }
     if change.is_leave() {
         // A rollout does not delay this: it may be waiting for one of the members that leave.

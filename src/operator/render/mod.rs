@@ -30,9 +30,10 @@ pub use config::{
 pub use discovery::{discovery, endpoints, external_addresses};
 pub use names::{
     DETACHED, ENSEMBLE, EVICTABLE_VOLUMES, LISTED_MEMBER, MEMBER, MEMBER_VERSION, MOVING_VOLUMES, PINNED,
-    POOL, RECOVER, SERVICE_LABEL, STABLE_TEMPLATE, TEMPLATE_HASH, account_name, backup_name, budget_name,
-    ca_secret_name, client_name, config_name, discovery_name, external_name, guests_name, identity_name,
-    identity_name_of, is_optional, peers_name, selector, selector_text, tls_secret_name, users_name,
+    POOL, RECOVER, RESTART_AT, SERVICE_LABEL, STABLE_TEMPLATE, TEMPLATE_HASH, account_name, backup_name,
+    budget_name, ca_secret_name, client_name, config_name, discovery_name, external_name, guests_name,
+    identity_name, identity_name_of, is_optional, peers_name, selector, selector_text, tls_secret_name,
+    users_name,
 };
 pub use pod::{
     CERTIFICATES, SECURE_CLIENT, has_certificates, has_log_claim, image_group, matches_spec, taken_name,

@@ -32,6 +32,8 @@ pub const MEMBER: &str = "quorate.dev/member";
 pub const DETACHED: &str = "quorate.dev/detached";
 /// Annotation of a pod: the hash of its template.
 pub const TEMPLATE_HASH: &str = "quorate.dev/template-hash";
+/// Annotation of a pod: `rollout.restartAt`, followed by the mark of a rebuilt identity.
+pub const RESTART_AT: &str = "quorate.dev/restart-at";
 /// Annotation of a pod: the desired version of the server.
 pub const MEMBER_VERSION: &str = "quorate.dev/version";
 /// Annotation of a pod: the volumes that the cluster autoscaler may delete together with their node.

@@ -21,7 +21,7 @@ use super::config::{
     CONFIG_PATH, DATA_PATH, IDENTITY_PATH, LOG_PATH, TLS_PATH, USERS_PATH, has_sasl, reload_mode,
     settings_key, settings_of,
 };
-use super::names::{self, EVICTABLE_VOLUMES, MEMBER_VERSION, TEMPLATE_HASH, non_empty};
+use super::names::{self, EVICTABLE_VOLUMES, MEMBER_VERSION, RESTART_AT, TEMPLATE_HASH, non_empty};
 use crate::crd::{ClientTls, PullPolicy, Spread, VolumeSpec, VolumeType};
 use crate::desired_state::{DesiredState, FsGroup, Pool};
 use crate::object::{self, typed};
@@ -78,7 +78,7 @@ pub fn template(desired: &DesiredState, pool: Pool) -> PodTemplateSpec {
     let mut annotations = pod.annotations.clone();
     annotations.insert(MEMBER_VERSION.to_owned(), desired.version.clone());
     if let Some(restart_at) = &desired.rollout.restart_at {
-        annotations.insert("quorate.dev/restart-at".to_owned(), restart_at.clone());
+        annotations.insert(RESTART_AT.to_owned(), restart_at.clone());
     }
     let labels = pod.labels.clone().into_iter().chain(names::pool_labels(desired, pool)).collect();
     let metadata =

@@ -163,12 +163,17 @@ impl World {
         let start_ms =
             START_MS * (1 + self.hostility.as_mut().map_or(0, |it| it.dice.below(12).cast_signed()));
         self.placements.insert(uid.clone(), Placement { start_ms, ..Placement::of(&set.template) });
+        let annotations = set.template.metadata.as_ref().and_then(|meta| meta.annotations.as_ref());
         self.pods.push(PodSummary {
             name,
             uid,
             pool,
             ordinal,
             template_hash: template_hash(&set.template),
+            restart_at: annotations
+                .and_then(|all| all.get(crate::render::RESTART_AT))
+                .cloned()
+                .unwrap_or_default(),
             settings: crate::render::settings_of(&set.template),
             created_ms: self.now_ms,
             condition: PodState::Starting,

@@ -32,7 +32,7 @@ use crate::identity::Identity;
 use crate::member_report::StartMode;
 use crate::object::{ManagedObject, ObjectKey, ObjectKind, Objects};
 use crate::observed_state::{
-    ControlAnnotations, ObservedState, PlanState, PodSummary, PvcSummary, StatefulSetSummary,
+    ControlAnnotations, ObservedState, PlanState, PodState, PodSummary, PvcSummary, StatefulSetSummary,
 };
 use crate::plan::{Plan, PlanAction, effective_state, plan};
 use crate::status::status;
@@ -69,6 +69,8 @@ pub(super) struct World {
     pub(super) identity: Option<Identity>,
     /// Ensemble id on the disks; empty before the first start.
     ensemble_id: String,
+    /// UIDs of the pods whose servers have read the password of a Secret that was deleted since.
+    with_old_password: BTreeSet<String>,
     certificates: Certificates,
     /// Files that the servers have read, by the UIDs of their pods.
     files: BTreeMap<String, tls::Files>,
@@ -119,6 +121,7 @@ impl World {
             objects: Objects::new(),
             identity: None,
             ensemble_id: String::new(),
+            with_old_password: BTreeSet::new(),
             certificates: Certificates::default(),
             files: BTreeMap::new(),
             sets: BTreeMap::new(),
@@ -206,6 +209,8 @@ impl World {
     /// Deletes the Secret with the identity, as an administrator might.
     pub(super) fn delete_identity(&mut self) {
         self.identity = None;
+        let running = self.pods.iter().filter(|pod| pod.condition == PodState::Running);
+        self.with_old_password.extend(running.map(|pod| pod.uid.clone()));
         self.objects.retain(|key, _| key.name != "main-identity");
     }
 

@@ -187,6 +187,7 @@ impl StatusFixture {
             pool: Pool::Voters,
             ordinal,
             template_hash: templates.target_hash.clone(),
+            restart_at: String::new(),
             settings: render::settings_of(&templates.target),
             created_ms: self.now_ms,
             condition: PodState::Running,

@@ -18,7 +18,7 @@ use crate::base::{Member, MemberRole, ServerId, Zxid};
 use crate::desired_state::{DesiredState, Pool};
 use crate::object::{ManagedObject, ObjectKey, ObjectKind, typed};
 use crate::observe::{claim_size, volume_names};
-use crate::observed_state::{ObservedState, PlanState, PvcPhase, PvcUsage, StatefulSetSummary};
+use crate::observed_state::{ObservedState, PlanState, PodSummary, PvcPhase, PvcUsage, StatefulSetSummary};
 use crate::plan::view::template_hash;
 use crate::plan::{PlanAction, PodRemoval};
 use crate::render::{DETACHED, MOVING_VOLUMES, STABLE_TEMPLATE};
@@ -43,6 +43,12 @@ impl World {
             }
             PlanAction::Reconfigure { from, join, leave, reason } => {
                 assert_eq!(*from, self.members.version, "planned on the committed configuration");
+                let leads = |pod: &&PodSummary| {
+                    Some(desired.id(pod.pool, pod.ordinal)) == self.leader.map(|(id, ..)| id)
+                };
+                let is_refused =
+                    self.pods.iter().filter(leads).any(|pod| self.with_old_password.contains(&pod.uid));
+                assert!(!is_refused, "the leader does not know the password for the reconfig");
                 self.reconfigure(join, leave, desired);
                 let voters: Vec<String> = self.members.voters().map(|member| member.id.to_string()).collect();
                 self.say(format!("{}: {}; voters {}", reason.code, reason.text, voters.join(",")));
