@@ -110,6 +110,18 @@ def until(what, seconds, f):
         time.sleep(0.05)
 
 
+def sync_between_writes(client, path):
+    """Sends syncs and writes of a node without waiting in between, and then waits for all replies.
+
+    A learner of Apache ZooKeeper stops answering if it gets the reply to a sync out of order with the commits.
+    """
+    replies = []
+    for _ in range(20):
+        replies += [client.sync_async("/"), client.set_async(path, b"")]
+    for reply in replies:
+        reply.get(30)
+
+
 class Ensemble:
     """An ensemble of n members below a directory. Any launcher can start it with the data of another one."""
 
