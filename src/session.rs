@@ -290,7 +290,7 @@ impl SessionTracker {
     }
 
     /// Returns the expired sessions in the order of their expiry, and marks them as closing. None expires within
-    /// [`STEP_MAX`] after a pause, while the touches that arrived during it are being read.
+    /// `STEP_MAX` after a pause, while the touches that arrived during it are being read.
     pub fn expire(&mut self, now: Millis) -> Vec<SessionId> {
         self.resumed.take_if(|resumed| now.since(*resumed) >= STEP_MAX);
         if self.resumed.is_some() {
