@@ -16,7 +16,7 @@ import time
 HERE = os.path.dirname(os.path.realpath(__file__))
 ROOT = os.path.dirname(os.path.dirname(HERE))
 SHARED = os.path.abspath(os.environ.get("QUORATE_SHARED") or os.path.join(ROOT, "../shared"))
-KIT = os.path.join(SHARED, "conformance")
+KIT = HERE
 LAUNCHERS = os.path.join(KIT, "launchers")
 OWN_LAUNCHERS = os.path.join(HERE, "launchers")
 HOME = os.path.abspath(os.environ.get("CONF_HOME") or os.path.expanduser("~/.cache/quorate-conformance"))
