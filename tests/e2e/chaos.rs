@@ -9,15 +9,12 @@
 //! See also: the scenarios that use this (`losses`, `outages`, `operator_faults`).
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
 use crate::cluster::{json, kube, run};
-
-/// The variable with the directory of the running cluster's state, and its default.
-const STATE: (&str, &str) = ("QUORATE_KUBE_STATE", "/var/tmp/quorate-kube");
 
 /// The address range of all pods.
 const PODS: &str = "10.214.0.0/16";
@@ -99,7 +96,7 @@ fn is_server(process: &Path, group: &str) -> bool {
 /// Cuts the power of a node: removes its network link from the outside, then kills all its processes. In the other order the
 /// kernel would reset the node's connections, and peers would notice the outage at once.
 pub async fn cut_power(node: &str) -> anyhow::Result<()> {
-    let control = first_process(&state().join("control"))?;
+    let control = first_process("control")?;
     let ip = async |words: &[&str]| {
         run("nsenter", &[&["--target", &control, "--net", "ip"], words].concat(), "").await
     };
@@ -131,18 +128,17 @@ pub async fn isolate_pod(pod: &Value, isolation: Isolation) -> anyhow::Result<()
         Isolation::Off => "--delete",
     };
     let rule = ["iptables", change, "FORWARD", "--source", address, "--destination", PODS, "--jump", "DROP"];
-    let machine = first_process(&state().join(node))?;
+    let machine = first_process(node)?;
     let enter = [&["--target", &machine, "--net"][..], &rule].concat();
     run("nsenter", &enter, "").await.with_context(|| format!("iptables {change} on {node}")).map(drop)
 }
 
-fn state() -> PathBuf {
-    std::env::var_os(STATE.0).map_or_else(|| STATE.1.into(), PathBuf::from)
-}
-
-/// Returns the first process inside a machine of the cluster: the only child of the process in the kit's `pid` file.
-fn first_process(machine: &Path) -> anyhow::Result<String> {
-    let parent = fs::read_to_string(machine.join("pid")).context("read the pid file of a machine")?;
+/// Returns the first process inside a machine of the cluster: the only child of the process in its `pid` file.
+fn first_process(machine: &str) -> anyhow::Result<String> {
+    let state =
+        std::env::var("QUORATE_KUBE_STATE").context("QUORATE_KUBE_STATE is not set; use tests/e2e/run")?;
+    let file = format!("{state}/{machine}/pid");
+    let parent = fs::read_to_string(&file).with_context(|| format!("cannot read {file}"))?;
     let parent = parent.trim();
     let children = fs::read_to_string(format!("/proc/{parent}/task/{parent}/children"))?;
     let child = children.trim();

@@ -43,10 +43,9 @@ pub async fn kubectl(namespace: &str, arguments: &[&str]) -> anyhow::Result<Stri
     run("kubectl", &[&["--namespace", namespace], arguments].concat(), "").await
 }
 
-/// Runs the command of the cluster kit, which stops, freezes and resumes nodes and parts of the control plane.
+/// Runs `tests/kube/kube`, which stops, freezes and resumes nodes and parts of the control plane.
 pub async fn kube(arguments: &[&str]) -> anyhow::Result<String> {
-    let kit = std::env::var("QUORATE_KUBE").context("QUORATE_KUBE is not set; use tests/e2e/run")?;
-    run(&kit, arguments, "").await
+    run(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kube/kube"), arguments, "").await
 }
 
 /// Returns once the cluster's network interface is gone.

@@ -129,7 +129,7 @@ const EXCEPTIONS: &[(&str, &str, &str, &str)] = &[
     ("phrases", "tests/it/tidy", "", "contains the phrases that it searches for"),
     ("phrases", "docs/contributing.md", "", "the glossary lists them"),
     ("machine", "tests/it/tidy.rs", "", "contains the paths that it searches for"),
-    ("machine", "tests/e2e/chaos.rs", "/tmp/", "the default of the kit that runs the cluster"),
+    ("sleep", "tests/kube/", "", "polls a component until it is up, and pauses before restarting one"),
     ("sleep", "tests/e2e/sessions.rs", "", "the pause of ZooKeeper's client before it connects again"),
     ("sleep", "tests/it/tidy.rs", "", "contains the calls that it searches for"),
     ("sleep", "tests/conformance/kit.py", "", "polls a server until a condition holds, up to a timeout"),
