@@ -20,6 +20,7 @@ pub mod properties;
 pub mod reconfig;
 pub mod recovery;
 pub mod rng;
+pub mod sasl;
 mod table;
 pub mod time;
 pub mod wire;

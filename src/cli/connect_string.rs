@@ -10,7 +10,7 @@
 
 use std::fmt;
 
-use crate::base::{Address, path};
+use quorate_base::{Address, path};
 
 /// The servers of an ensemble, and the chroot.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -15,12 +15,12 @@ use anyhow::Context as _;
 use serde_json::json;
 
 use super::output::{StdoutError, report_failure, say};
-use crate::base::{ServerId, properties};
-use crate::config::{ConfigError, HostInputs, RawConfig, check};
-use crate::server::Failure;
-use crate::storage::offline::{ExistingData, initialize, purge};
-use crate::storage::restore::{misplaced_snapshots, misplaced_warning};
-use crate::storage::{Error, FileSystem, Layout, Options};
+use quorate_base::{ServerId, properties};
+use quorate_server::Failure;
+use quorate_server::config::{ConfigError, HostInputs, RawConfig, check};
+use quorate_storage::offline::{ExistingData, initialize, purge};
+use quorate_storage::restore::{misplaced_snapshots, misplaced_warning};
+use quorate_storage::{Error, FileSystem, Layout, Options};
 
 /// Returns the given directory; by default the one with this name in the user's data directory, which is `quorate` in
 /// `$XDG_DATA_HOME`, else in `~/.local/share`.

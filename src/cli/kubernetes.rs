@@ -12,7 +12,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use super::output;
-use crate::operator::plugin::{self, PluginArgs};
+use quorate_operator::plugin::{self, PluginArgs};
 
 /// Inserts the subcommand `kubectl` if the program was started as `kubectl-quorate`.
 pub fn insert_plugin_subcommand(mut args: Vec<OsString>) -> Vec<OsString> {
@@ -30,7 +30,7 @@ pub fn run(args: PluginArgs) -> anyhow::Result<ExitCode> {
 
 /// Prints the operator's CustomResourceDefinition.
 pub fn print_definition() -> anyhow::Result<ExitCode> {
-    output::print(crate::operator::crds().as_bytes())?;
+    output::print(quorate_operator::crds().as_bytes())?;
     Ok(ExitCode::SUCCESS)
 }
 

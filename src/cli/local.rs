@@ -30,9 +30,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use self::certificates::LocalCertificates;
 use super::output::say;
-use crate::base::ServerId;
-use crate::storage::disk::DiskLock;
-use crate::storage::{FileSystem, Layout, lock_dirs};
+use quorate_base::ServerId;
+use quorate_storage::disk::DiskLock;
+use quorate_storage::{FileSystem, Layout, lock_dirs};
 
 pub const EXAMPLES: &str = "\
 Examples:
@@ -204,7 +204,7 @@ fn check_data(members: &[Member], data: &Path) -> anyhow::Result<()> {
 }
 
 /// Locks the members' directories. An error names the one that another process uses.
-fn lock(members: &[Member]) -> Result<Vec<Box<dyn DiskLock>>, crate::storage::Error> {
+fn lock(members: &[Member]) -> Result<Vec<Box<dyn DiskLock>>, quorate_storage::Error> {
     let mut locks = Vec::new();
     for dir in members.iter().map(Member::data_dir).filter(|dir| dir.exists()) {
         locks.extend(lock_dirs(&FileSystem, &Layout::in_dir(&dir, ServerId(0)))?);
@@ -494,13 +494,13 @@ mod tests {
         let args = LocalArgs { members: 1, data: None, base_port: 2181, restart: false, tls: false };
         let members = members(&args, Path::new("/d")).unwrap();
         let text = zoo_cfg(&members[0], &members, Path::new("/d"), None);
-        let raw = crate::config::RawConfig::parse("zoo.cfg", &text).unwrap();
+        let raw = quorate_server::config::RawConfig::parse("zoo.cfg", &text).unwrap();
         let my_id = Some(("myid".to_owned(), "1\n".to_owned()));
-        let found = crate::config::HostInputs { my_id, ..Default::default() };
-        let (config, warnings) = crate::config::check(&raw, &found).unwrap();
+        let found = quorate_server::config::HostInputs { my_id, ..Default::default() };
+        let (config, warnings) = quorate_server::config::check(&raw, &found).unwrap();
         assert_eq!(warnings, Vec::<String>::new());
         assert_eq!(config.client.map(|client| client.port), Some(2181));
         assert_eq!(config.metrics.map(|metrics| metrics.port), Some(2581));
-        assert!(matches!(config.mode, crate::config::ServerMode::Ensemble(_)));
+        assert!(matches!(config.mode, quorate_server::config::ServerMode::Ensemble(_)));
     }
 }

@@ -18,15 +18,15 @@ use serde_json::{Value, json};
 use super::data_dirs::{DataDirArgs, OutputFormat, check_files};
 use super::log_repair::{CutArgs, FixArgs, cut, fix};
 use super::output::{StdoutError, report_failure, say};
-use crate::base::Zxid;
-use crate::net::client::four_letter::date::text as date;
-use crate::proto::Acl;
-use crate::server::recovery::replay;
-use crate::storage::FileSystem;
-use crate::storage::inspect::{
+use quorate_base::Zxid;
+use quorate_core::proto::Acl;
+use quorate_core::tree::{CreateKind, DeleteReason, SetDataReason, Tree, Txn, TxnBody};
+use quorate_server::net::client::four_letter::date::text as date;
+use quorate_server::recovery::replay;
+use quorate_storage::FileSystem;
+use quorate_storage::inspect::{
     LogSummary, LoggedTxn, RecoveryPreview, check_log, preview_recovery, read_log,
 };
-use crate::tree::{CreateKind, DeleteReason, SetDataReason, Tree, Txn, TxnBody};
 
 /// The exit status for damaged files, as in a server.
 const DAMAGED: u8 = 22;

@@ -13,12 +13,12 @@ use std::process::ExitCode;
 
 use super::log::zxid;
 use super::output::say;
-use crate::base::Zxid;
-use crate::storage::FileSystem;
-use crate::storage::offline::{
+use quorate_base::Zxid;
+use quorate_core::tree::Txn;
+use quorate_storage::FileSystem;
+use quorate_storage::offline::{
     TruncateAt, copy_repaired, copy_truncated, plan_truncation, truncate_in_place,
 };
-use crate::tree::Txn;
 
 /// Arguments of `quorate log cut`.
 #[derive(Debug, clap::Args)]

@@ -138,8 +138,8 @@ mod tests {
     use clap::{CommandFactory as _, Parser as _, ValueEnum as _};
 
     use super::*;
-    use crate::cli::shell::command::split;
-    use crate::cli::{Arguments, shell};
+    use crate::shell::command::split;
+    use crate::{Arguments, shell};
 
     fn walk(command: &Command, visit: &mut impl FnMut(&Command)) {
         // What prints help needs no examples.

@@ -13,8 +13,8 @@ use std::fmt::Arguments;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
-use crate::server::Failure;
-use crate::storage;
+use quorate_server::Failure;
+use quorate_storage as storage;
 
 /// A command could not write to standard output.
 #[derive(Debug, thiserror::Error)]
@@ -30,7 +30,7 @@ impl StdoutError {
 
 /// Like `println!`, but returns an error instead of panicking.
 macro_rules! say {
-    ($($line:tt)*) => { $crate::cli::output::print_line(format_args!($($line)*)) };
+    ($($line:tt)*) => { $crate::output::print_line(format_args!($($line)*)) };
 }
 pub(super) use say;
 

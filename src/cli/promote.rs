@@ -27,9 +27,9 @@ use super::admin_client::{AdminPort, AdminPorts, Credential, parse_ports};
 use super::output::say;
 use super::status::block_on;
 use super::transport::{Transport, TransportArgs, close, is_without_reply};
-use crate::base::Zxid;
-use crate::server::random_id;
-use crate::zab::PROMOTION_PATH;
+use quorate_base::Zxid;
+use quorate_server::random_id;
+use quorate_zab::PROMOTION_PATH;
 
 const NOTES: &str = "\
 If the followed ensemble allows a reconfig, its members are exchanged, and clients that still use it go on. Otherwise all clients

@@ -16,9 +16,9 @@ use super::admin_client::{AdminPort, AdminPorts, parse_ports};
 use super::output::say;
 use super::status::block_on;
 use super::transport::TlsArgs;
-use crate::base::recovery::{DiskEvidence, choose, describe, next_epoch, possible_loss};
-use crate::base::{EnsembleConfig, Epoch, ServerId, Zxid};
-use crate::server::recovery::StoppedMember;
+use quorate_base::recovery::{DiskEvidence, choose, describe, next_epoch, possible_loss};
+use quorate_base::{EnsembleConfig, Epoch, ServerId, Zxid};
+use quorate_server::recovery::StoppedMember;
 
 /// Arguments of `quorate recover`.
 #[derive(Debug, clap::Args)]

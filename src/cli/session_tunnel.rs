@@ -21,8 +21,8 @@ use tokio::task::JoinSet;
 use zookeeper_client::TlsOptions;
 
 use super::transport::Transport;
-use crate::security::TlsContext;
-use crate::security::authority::{CertificateAuthority, CertificateRequest};
+use quorate_security::TlsContext;
+use quorate_security::authority::{CertificateAuthority, CertificateRequest};
 
 /// Validity of the ports' certificate: longer than a session lasts.
 const VALIDITY: Duration = Duration::from_secs(10 * 365 * 86_400);

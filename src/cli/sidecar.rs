@@ -12,8 +12,8 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 
-use crate::base::Address;
-use crate::server::{self, ServerArgs};
+use quorate_base::Address;
+use quorate_server::{self as server, ServerArgs};
 
 /// Arguments of `quorate sidecar`.
 #[derive(Clone, Debug, clap::Args)]
@@ -49,7 +49,7 @@ pub fn run(args: &SidecarArgs) -> anyhow::Result<ExitCode> {
     #[cfg(feature = "operator")]
     if args.print_pod_patch {
         let patch =
-            crate::operator::inject::patch(&args.ensemble, listen.port).map_err(anyhow::Error::msg)?;
+            quorate_operator::inject::patch(&args.ensemble, listen.port).map_err(anyhow::Error::msg)?;
         super::output::print(patch.as_bytes())?;
         return Ok(ExitCode::SUCCESS);
     }

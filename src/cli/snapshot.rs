@@ -30,11 +30,11 @@ use super::data_dirs::{OutputFormat, check_files};
 use super::log::acl_json;
 use super::output::{StdoutError, say};
 use super::snapshot_diff::{self, DiffArgs};
-use crate::base::{Compression, Zxid};
-use crate::net::client::four_letter::date::text as date;
-use crate::storage::inspect::{SnapshotSummary, check_snapshot, read_snapshot};
-use crate::storage::{Error, FileSystem};
-use crate::tree::{NodeKind, NodeRef, Tree};
+use quorate_base::{Compression, Zxid};
+use quorate_core::tree::{NodeKind, NodeRef, Tree};
+use quorate_server::net::client::four_letter::date::text as date;
+use quorate_storage::inspect::{SnapshotSummary, check_snapshot, read_snapshot};
+use quorate_storage::{Error, FileSystem};
 
 /// Arguments of `quorate snapshot`.
 #[derive(Debug, clap::Args)]
@@ -421,7 +421,7 @@ mod tests {
     use super::*;
 
     fn sample(name: &str) -> PathBuf {
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/zookeeper-3.9.5").join(name)
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data/zookeeper-3.9.5").join(name)
     }
 
     #[test]

@@ -18,7 +18,7 @@ use serde_json::json;
 use super::data_dirs::OutputFormat;
 use super::output::{StdoutError, say};
 use super::snapshot::{SubtreeSize, level, load, paths, sums};
-use crate::tree::{NodeRef, Tree};
+use quorate_core::tree::{NodeRef, Tree};
 
 /// Arguments of `quorate snapshot diff`.
 #[derive(Debug, clap::Args)]
@@ -213,8 +213,8 @@ mod tests {
     use super::*;
 
     fn tree(name: &str) -> Tree {
-        let path =
-            Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/zookeeper-3.9.5/standalone/version-2");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("../../tests/data/zookeeper-3.9.5/standalone/version-2");
         load(&path.join(name)).expect("it is whole").tree
     }
 

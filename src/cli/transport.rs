@@ -19,12 +19,12 @@ use zookeeper_client::{Client as Session, Connector, Error, SaslOptions};
 
 use super::password::prompt_password;
 use super::session_tunnel::SessionTunnel;
-use crate::base::properties;
-use crate::net::stream::AnyStream;
-use crate::security::certificate::Host;
-use crate::security::jaas::{self, DIGEST_MODULE};
-use crate::security::sasl::{Client, SaslService};
-use crate::security::{Protocol, Secret, StoreFormat, StoreSettings, TlsContext, TlsSettings};
+use quorate_base::properties;
+use quorate_security::certificate::Host;
+use quorate_security::jaas::{self, DIGEST_MODULE};
+use quorate_security::sasl::{Client, SaslService};
+use quorate_security::{Protocol, Secret, StoreFormat, StoreSettings, TlsContext, TlsSettings};
+use quorate_server::net::stream::AnyStream;
 
 /// Timeout for closing a session.
 const CLOSE_WAIT: Duration = Duration::from_secs(2);
@@ -273,7 +273,7 @@ mod tests {
             let (mut stream, _) = listener.accept().await.unwrap();
             let length = stream.read_u32().await.unwrap();
             stream.read_exact(&mut vec![0; length as usize]).await.unwrap();
-            let mut session = crate::base::wire::Writer::new();
+            let mut session = quorate_base::wire::Writer::new();
             session.i32(37).i32(0).i32(30_000).i64(1).i32(16).raw(&[0; 16]).bool(false);
             stream.write_all(&session.finish()).await.unwrap();
             let mut ping = [0; 12];
@@ -291,7 +291,7 @@ mod tests {
     #[test]
     fn a_client_configuration_limits_the_versions_of_tls() {
         let file = std::env::temp_dir().join(format!("quorate-client-{}.properties", std::process::id()));
-        let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/stores");
+        let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/stores");
         for (line, protocols) in [
             ("", vec![Protocol::Tls12, Protocol::Tls13]),
             ("zookeeper.ssl.protocol=TLSv1.3", vec![Protocol::Tls13]),

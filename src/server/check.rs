@@ -16,10 +16,10 @@ use super::exit::Failure;
 use super::load::{LoadedConfig, load};
 use super::membership::layout_of;
 use super::{ServerArgs, listeners};
-use crate::base::{EnsembleConfig, ServerId};
 use crate::config::ConfigError;
-use crate::storage::inspect::check_dirs;
-use crate::storage::{Error, FileSystem, Layout, Options, stored_membership};
+use quorate_base::{EnsembleConfig, ServerId};
+use quorate_storage::inspect::check_dirs;
+use quorate_storage::{Error, FileSystem, Layout, Options, stored_membership};
 
 /// Checks the configuration, and prints notes and warnings if it can be used.
 pub fn run(args: &ServerArgs) -> Result<(), Failure> {

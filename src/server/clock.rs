@@ -11,7 +11,7 @@ use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::sync::OnceLock;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use crate::base::{Millis, Now};
+use quorate_base::{Millis, Now};
 
 /// The first value of the monotonic clock.
 const BEGINNING: Millis = Millis(1000);

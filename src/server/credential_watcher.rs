@@ -23,7 +23,7 @@ use super::load::LoadedConfig;
 use crate::config;
 use crate::net::admin::AdminToken;
 use crate::net::tls::{PortTls, ServerTls};
-use crate::security::ReloadResult;
+use quorate_security::ReloadResult;
 
 /// Interval of the check for changed files.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -16,11 +16,11 @@ use super::load::read_secret;
 use crate::config::{self, Config, ConfigError, PortSecurity, RawConfig, Sasl, SourceSecurity};
 use crate::net::quorum_auth::QuorumAuth;
 use crate::net::tls::{ServerTls, TransportSecurity};
-use crate::security::jaas::{self, JaasError, KERBEROS_MODULE};
+use quorate_security::jaas::{self, JaasError, KERBEROS_MODULE};
 #[cfg(feature = "kerberos")]
-use crate::security::sasl::Gssapi;
-use crate::security::sasl::{DigestMd5, Mechanism, PrincipalMapping, SaslService, Users};
-use crate::security::{Secret, TlsContext, TlsError};
+use quorate_security::sasl::Gssapi;
+use quorate_security::sasl::{DigestMd5, Mechanism, PrincipalMapping, SaslService, Users};
+use quorate_security::{Secret, TlsContext, TlsError};
 
 /// The key of the JAAS file.
 const JAAS_FILE: &str = "java.security.auth.login.config";

@@ -25,9 +25,6 @@ use super::listeners::Listeners;
 use super::peer_transports::PeerTransports;
 use super::replication_timer::LoggedTxns;
 use super::write_scheduler::WriteScheduler;
-use crate::base::{
-    EnsembleConfig, LinkId, LogPosition, LogThrottle, Millis, ServerId, SourceRecord, Write, WriteSeq,
-};
 use crate::config::{Config, ServerMode};
 use crate::net::admin::health::Health;
 use crate::net::client::audit::log_deleted_ephemerals;
@@ -35,11 +32,14 @@ use crate::net::client::port::{ClientPort, Delivery};
 use crate::net::quorum::Outbox;
 use crate::net::stats::ServerStats;
 use crate::net::status_report::SavedSnapshot;
-use crate::replica::event::{Effect, Event};
-use crate::storage::{DiskWriter, Error, Snapshots};
-use crate::tree::{ExceededLimit, TreeSnapshot};
-use crate::zab::Input;
-use crate::zab::effects::ServerState;
+use quorate_base::{
+    EnsembleConfig, LinkId, LogPosition, LogThrottle, Millis, ServerId, SourceRecord, Write, WriteSeq,
+};
+use quorate_core::replica::event::{Effect, Event};
+use quorate_core::tree::{ExceededLimit, TreeSnapshot};
+use quorate_storage::{DiskWriter, Error, Snapshots};
+use quorate_zab::Input;
+use quorate_zab::effects::ServerState;
 
 /// Minimum duration of a slow write of a snapshot: it has occupied the disk, or a processor that compresses it.
 const SLOW_WRITE_MIN: Duration = Duration::from_millis(1);
@@ -456,7 +456,7 @@ fn memberships(write: &Write, configured: &EnsembleConfig) -> Option<Vec<Ensembl
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Epochs;
+    use quorate_base::Epochs;
 
     #[test]
     fn the_addresses_of_a_proposed_membership_are_known_before_it_is_in_force() {

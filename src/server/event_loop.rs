@@ -25,13 +25,13 @@ use super::effect_executor::EffectExecutor;
 use super::identity::DiskIdentity;
 use super::stage_timer::StageTimer;
 use super::{clock, status_report};
-use crate::base::{DiskSpace, Millis, ServerId, WriteSeq, Zxid};
 use crate::net::stats::ServerStats;
 use crate::net::status_report::{LoopRequest, SettingsUpdate, SourceFindings};
-use crate::replica::Replica;
-use crate::replica::event::{Effect, Event};
-use crate::zab::Input;
-use crate::zab::effects::ServerState;
+use quorate_base::{DiskSpace, Millis, ServerId, WriteSeq, Zxid};
+use quorate_core::replica::Replica;
+use quorate_core::replica::event::{Effect, Event};
+use quorate_zab::Input;
+use quorate_zab::effects::ServerState;
 
 const TICK: Duration = Duration::from_millis(25);
 /// Delay from which a tick counts as late. The event loop drains its inbox before a late tick.

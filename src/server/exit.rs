@@ -15,9 +15,9 @@ use std::process::Command;
 use tracing::error;
 
 use super::load::absolute;
-use crate::base::{Address, ServerId};
 use crate::config::{ConfigError, RawConfig, Setting};
-use crate::storage;
+use quorate_base::{Address, ServerId};
+use quorate_storage as storage;
 
 /// The reason why a server ends without a stop signal.
 #[derive(Debug, thiserror::Error)]

@@ -20,13 +20,13 @@ use tracing::{info, warn};
 
 use super::exit::{Failure, PortKind};
 use super::listeners;
-use crate::base::wire::{Reader, Writer};
-use crate::base::{EnsembleConfig, Zxid};
 use crate::config::{Config, ServerMode};
 use crate::net::client::ensemble_proxy::EnsembleProxy;
 use crate::net::stream::AnyStream;
 use crate::net::tls::PortTls;
-use crate::proto::{ErrorCode, Op};
+use quorate_base::wire::{Reader, Writer};
+use quorate_base::{EnsembleConfig, Zxid};
+use quorate_core::proto::{ErrorCode, Op};
 
 /// The znode with the membership.
 const MEMBERSHIP: &str = "/zookeeper/config";
@@ -121,8 +121,9 @@ async fn read_membership(
     let mut get = Writer::new();
     get.i32(1).i32(Op::GetData.as_wire()).string(MEMBERSHIP).bool(false);
     let mut reply = Reader::new(request(stream, get).await?);
-    let invalid =
-        |error: crate::base::wire::DecodeError| io::Error::new(io::ErrorKind::InvalidData, error.to_string());
+    let invalid = |error: quorate_base::wire::DecodeError| {
+        io::Error::new(io::ErrorKind::InvalidData, error.to_string())
+    };
     reply.raw("xid and zxid", 12).map_err(invalid)?;
     let error = reply.i32("error").map_err(invalid)?;
     if error != 0 {

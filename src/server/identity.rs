@@ -18,12 +18,12 @@ use super::clock;
 use super::exit::{Failure, WRITE_FAILED, if_exists, in_file};
 use super::log_volume::{self, LogVolume};
 use super::recovery::begin_epoch;
-use crate::base::recovery::RecoveryOrder;
-use crate::base::{ServerId, SourceRecord};
 use crate::config::{Config, IdentityFiles};
 use crate::net::admin::DiskInfo;
-use crate::storage::disk::{FileSystem, replace_file};
-use crate::storage::{Layout, membership_files, source_record};
+use quorate_base::recovery::RecoveryOrder;
+use quorate_base::{ServerId, SourceRecord};
+use quorate_storage::disk::{FileSystem, replace_file};
+use quorate_storage::{Layout, membership_files, source_record};
 
 /// The file with a disk's identity, in `dataDir`, and also in `dataLogDir` if that is another directory.
 pub(super) const FILE: &str = "quorate-identity";

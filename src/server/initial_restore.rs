@@ -20,10 +20,10 @@ use tracing::info;
 
 use super::exit::Failure;
 use super::identity::{DiskIdentity, StartMode, establish};
-use crate::base::Epoch;
 use crate::config::{Config, ServerMode};
-use crate::storage::restore::accept_epoch;
-use crate::storage::{FileSystem, Layout, mark_incomplete};
+use quorate_base::Epoch;
+use quorate_storage::restore::accept_epoch;
+use quorate_storage::{FileSystem, Layout, mark_incomplete};
 
 /// Restores the backup that the configuration names, if this disk is new. Returns the identity of the disk after that, and
 /// what was restored.

@@ -26,10 +26,10 @@ use tracing::{info, warn};
 
 use super::exit::{Failure, PortKind};
 use super::peer_transports::PeerTransports;
-use crate::base::{Address, EnsembleConfig, MemberRole};
 use crate::config::{Config, ConfigError, ListenAddress, MemberSettings, ServerMode};
 use crate::net::client::accept::ClientListener;
 use crate::net::client::port::ClientPort;
+use quorate_base::{Address, EnsembleConfig, MemberRole};
 
 /// Default backlog of a listener: Linux's usual maximum. With ZooKeeper's 50, thousands of clients that reconnect after an
 /// election lose packets, and wait for a second or more.

@@ -17,7 +17,6 @@ use super::ServerArgs;
 use super::credentials::Credentials;
 use super::exit::{Failure, if_exists, in_file};
 use super::{clock, stateful_set};
-use crate::base::{LogThrottle, Millis, ServerId, Zxid, properties};
 use crate::config::{
     AdminSettings, AuthSettings, Config, ConfigError, HostInputs, RawConfig, ServerMode, check,
 };
@@ -25,9 +24,10 @@ use crate::net::admin::commands::Commands;
 use crate::net::admin::commands::authorization::CommandLimits;
 use crate::net::admin::commands::promotion::standby_settings;
 use crate::net::admin::{AdminScope, AdminToken, HttpTimeouts};
-use crate::storage::copy::uncompressed;
-use crate::storage::inspect::read_snapshot_bytes;
-use crate::tree::acl;
+use quorate_base::{LogThrottle, Millis, ServerId, Zxid, properties};
+use quorate_core::tree::acl;
+use quorate_storage::copy::uncompressed;
+use quorate_storage::inspect::read_snapshot_bytes;
 
 /// A configuration with all files that it names.
 pub struct LoadedConfig {

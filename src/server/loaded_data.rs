@@ -14,11 +14,11 @@ use tracing::info;
 
 use super::exit::Failure;
 use super::identity::StartMode;
-use crate::base::{Millis, Recovered};
 use crate::config::{Config, EmptyDiskVote, ServerMode};
 use crate::net::stats::ServerStats;
-use crate::storage::{FileSystem, Layout, OnDamage, Options, Store};
-use crate::tree::Tree;
+use quorate_base::{Millis, Recovered};
+use quorate_core::tree::Tree;
+use quorate_storage::{FileSystem, Layout, OnDamage, Options, Store};
 
 /// The data that a start has loaded.
 pub struct LoadedData {

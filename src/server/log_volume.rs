@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 use super::exit::{Failure, if_exists, in_file};
 use super::identity::{self, DataContent, DiskIdentity, FILE};
 use crate::config::Config;
-use crate::storage::disk::FileSystem;
-use crate::storage::{Layout, mark_incomplete};
+use quorate_storage::disk::FileSystem;
+use quorate_storage::{Layout, mark_incomplete};
 
 /// The volume of a disk's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,12 +15,12 @@ use tracing::{info, warn};
 
 use super::exit::Failure;
 use super::load::{LoadedConfig, absolute};
-use crate::base::{EnsembleConfig, Recovered};
 use crate::config::ServerMode;
-use crate::replica::Settings;
-use crate::replica::membership::{EffectiveMembership, MembershipSource};
-use crate::storage::{EnsembleFiles, Layout, Store, stored_membership};
-use crate::tree::Tree;
+use quorate_base::{EnsembleConfig, Recovered};
+use quorate_core::replica::Settings;
+use quorate_core::replica::membership::{EffectiveMembership, MembershipSource};
+use quorate_core::tree::Tree;
+use quorate_storage::{EnsembleFiles, Layout, Store, stored_membership};
 
 /// Returns the layout of a server's files.
 pub fn layout_of(LoadedConfig { config, raw, .. }: &LoadedConfig) -> Layout {

@@ -14,14 +14,14 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::clock;
-use crate::base::EnsembleConfig;
 use crate::config::{Config, MemberSettings};
 use crate::net::election::{ElectionSettings, ElectionTransport};
 use crate::net::peer_monitor::PeerMonitor;
 use crate::net::quorum::{QuorumSettings, QuorumTransport, SendQueueLimits, SourcePorts};
 use crate::net::tls::ServerTls;
-use crate::replica::event::Event;
-use crate::zab::codec::Limits;
+use quorate_base::EnsembleConfig;
+use quorate_core::replica::event::Event;
+use quorate_zab::codec::Limits;
 
 /// Size up to which the servers of a standby's ensemble accept a txn or a node, whatever their `jute.maxbuffer` is. With a
 /// lower limit than that of its source, a standby could never get the data.

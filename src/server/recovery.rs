@@ -17,14 +17,14 @@ use super::identity::quarantine_data;
 use super::load::load;
 use super::membership::{layout_of, preview};
 use super::{ServerArgs, settings};
-use crate::base::recovery::{DiskEvidence, next_members};
-use crate::base::{EnsembleConfig, Epoch, Zxid};
 use crate::config::{ConfigError, ServerMode};
 use crate::net::client::four_letter::date::compact;
-use crate::storage::inspect::{RecoveryPreview, preview_recovery};
-use crate::storage::restore::{BackupInfo, restore};
-use crate::storage::{FileSystem, Layout, Options, lock_dirs, store_membership};
-use crate::tree::{Tree, Txn};
+use quorate_base::recovery::{DiskEvidence, next_members};
+use quorate_base::{EnsembleConfig, Epoch, Zxid};
+use quorate_core::tree::{Tree, Txn};
+use quorate_storage::inspect::{RecoveryPreview, preview_recovery};
+use quorate_storage::restore::{BackupInfo, restore};
+use quorate_storage::{FileSystem, Layout, Options, lock_dirs, store_membership};
 
 /// A stopped member on this machine.
 pub struct StoppedMember {

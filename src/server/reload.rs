@@ -21,7 +21,7 @@ use super::load::{LoadedConfig, load};
 use crate::net::admin::health::Health;
 use crate::net::admin::runtime_config::RuntimeConfig;
 use crate::net::tls::ServerTls;
-use crate::security::{FileVersion, file_version};
+use quorate_security::{FileVersion, file_version};
 
 /// Interval of the check whether the file has changed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

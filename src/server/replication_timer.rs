@@ -12,12 +12,12 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::base::{Write, WriteSeq, Zxid};
 use crate::net::stats::ServerStats;
-use crate::replica::event::Event;
-use crate::tree::Txn;
-use crate::zab::effects::ServerState;
-use crate::zab::packet::{Packet, Proposal};
+use quorate_base::{Write, WriteSeq, Zxid};
+use quorate_core::replica::event::Event;
+use quorate_core::tree::Txn;
+use quorate_zab::effects::ServerState;
+use quorate_zab::packet::{Packet, Proposal};
 
 /// Maximum number of pending txns of a leader, and of pending batches, that are timed. Further ones are not timed.
 const TIMED_MAX: usize = 4096;
@@ -163,7 +163,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::base::{Epoch, LinkId, ServerId};
+    use quorate_base::{Epoch, LinkId, ServerId};
 
     /// The head of a txn that was made at this time.
     fn txn(made_at: i64) -> Bytes {

@@ -12,15 +12,15 @@ use std::sync::Arc;
 use super::credentials::Authenticator;
 use super::identity::DiskIdentity;
 use super::load::LoadedConfig;
-use crate::base::{EnsembleConfig, Millis, Zxid};
 use crate::config::{Config, Ratio, ServerMode};
 use crate::net::admin::runtime_config;
-use crate::replica::prepare::Switch;
-use crate::replica::{ClientSettings, Reaping, Sasl, Settings};
-use crate::session::SessionMode;
-use crate::tree::acl::SchemeState;
-use crate::tree::{AclCheck, Schemes};
-use crate::zab::{self, Reconfig, Standing};
+use quorate_base::{EnsembleConfig, Millis, Zxid};
+use quorate_core::replica::prepare::Switch;
+use quorate_core::replica::{ClientSettings, Reaping, Sasl, Settings};
+use quorate_core::session::SessionMode;
+use quorate_core::tree::acl::SchemeState;
+use quorate_core::tree::{AclCheck, Schemes};
+use quorate_zab::{self as zab, Reconfig, Standing};
 
 /// Returns the settings of a replica, from the configuration, the identity of the disk and the SASL mechanism.
 pub fn of_replica(

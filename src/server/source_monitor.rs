@@ -18,12 +18,12 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::source_settings::{differences_in_conf, differences_in_tree};
-use crate::base::Address;
 use crate::config::Config;
 use crate::net::client::port::ClientPort;
 use crate::net::status_report::SourceFindings;
-use crate::replica::Settings;
-use crate::tree::Tree;
+use quorate_base::Address;
+use quorate_core::replica::Settings;
+use quorate_core::tree::Tree;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval while a standby is not in sync, so that it reports the differences soon after it is.

@@ -10,10 +10,10 @@
 use std::collections::BTreeSet;
 
 use crate::config::{Config, ServerMode};
-use crate::replica::Settings;
-use crate::replica::prepare::Switch;
-use crate::tree::TreeSnapshot;
-use crate::tree::acl::{SchemeState, hashed_id};
+use quorate_core::replica::Settings;
+use quorate_core::replica::prepare::Switch;
+use quorate_core::tree::TreeSnapshot;
+use quorate_core::tree::acl::{SchemeState, hashed_id};
 
 /// Maximum length of the name of an unknown scheme in a sentence. Clients of the source have chosen it.
 const SCHEME_CHARS_MAX: usize = 32;

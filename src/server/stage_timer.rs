@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 
 use super::clock;
 use super::replication_timer::{LoggedTxns, ReplicationTimer};
-use crate::base::{Millis, WriteSeq, Zxid};
 use crate::net::stats::ServerStats;
-use crate::replica::event::Event;
-use crate::zab::effects::ServerState;
+use quorate_base::{Millis, WriteSeq, Zxid};
+use quorate_core::replica::event::Event;
+use quorate_zab::effects::ServerState;
 
 /// Maximum number of pending batches that are timed. Further ones are not timed.
 const TIMED_MAX: usize = 1024;

@@ -37,7 +37,6 @@ use super::peer_transports::PeerTransports;
 use super::reload::Reload;
 use super::source_monitor::SourceMonitor;
 use super::{ServerArgs, clock, credentials, guest, initial_restore, logs, memory, settings, signals};
-use crate::base::{DiskSpace, EnsembleConfig, Millis, Recovered, SourceRecord, WriteSeq};
 use crate::config::{EmptyDiskVote, ListenAddress, ServerMode};
 use crate::net::admin::health::Health;
 use crate::net::admin::runtime_config::RuntimeConfig;
@@ -51,10 +50,11 @@ use crate::net::stats::ServerStats;
 use crate::net::status_report::{LoopHandle, QUESTIONS_MAX, SourceFindings};
 use crate::net::tls::ServerTls;
 use crate::net::workers;
-use crate::replica::event::Event;
-use crate::replica::{Replica, Settings};
-use crate::storage::{DiskReport, DiskWriter, Layout, Store};
-use crate::tree::Tree;
+use quorate_base::{DiskSpace, EnsembleConfig, Millis, Recovered, SourceRecord, WriteSeq};
+use quorate_core::replica::event::Event;
+use quorate_core::replica::{Replica, Settings};
+use quorate_core::tree::Tree;
+use quorate_storage::{DiskReport, DiskWriter, Layout, Store};
 
 /// Capacity of the event loop's inbox. When it is full, connections and links wait, which gives backpressure.
 const INBOX_MAX: usize = 4096;

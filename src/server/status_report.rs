@@ -8,10 +8,10 @@
 //! See also: formatting the report (`net`).
 
 use super::peer_transports::PeerTransports;
-use crate::base::{Millis, ServerId};
 use crate::net::status_report::{SourceFindings, StatusReport};
-use crate::replica::Replica;
-use crate::zab::LearnerProgress;
+use quorate_base::{Millis, ServerId};
+use quorate_core::replica::Replica;
+use quorate_zab::LearnerProgress;
 
 /// Returns the current status. `status_age` is the time since the server's role changed.
 pub fn collect(

@@ -15,9 +15,9 @@
 use std::time::{Duration, Instant};
 
 use super::clock;
-use crate::base::{Millis, Write, WriteSeq};
 use crate::net::workers::Workers;
-use crate::storage::{DiskWriter, Error, WriterBusy};
+use quorate_base::{Millis, Write, WriteSeq};
+use quorate_storage::{DiskWriter, Error, WriterBusy};
 
 /// Number of writes from which a batch is submitted at once, even if the workers are busy.
 const WORTH_A_SYNC: usize = 64;
@@ -143,8 +143,8 @@ mod tests {
     use tokio::runtime::Builder;
 
     use super::*;
-    use crate::base::{ServerId, StateDecoder, Zxid};
-    use crate::storage::{Layout, Options, SimDisk, Store};
+    use quorate_base::{ServerId, StateDecoder, Zxid};
+    use quorate_storage::{Layout, Options, SimDisk, Store};
 
     fn start() -> WriteScheduler {
         let (layout, options) = (Layout::in_dir(Path::new("/d"), ServerId(1)), Options::default());

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use super::error::Error;
 use super::free_space::FreeSpaceReport;
 use super::store::Store;
-use crate::base::{Write, WriteSeq};
+use quorate_base::{Write, WriteSeq};
 
 /// Interval between checks of the free disk space, which other processes change, too.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -14,7 +14,7 @@ use flate2::bufread::MultiGzDecoder;
 use flate2::write::GzEncoder;
 
 use super::snappy::{SnappyReader, SnappyWriter};
-use crate::base::Compression;
+use quorate_base::Compression;
 
 /// The size of one read from a file.
 const PIECE_BYTES: usize = 256 * 1024;

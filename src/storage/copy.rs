@@ -16,7 +16,7 @@ use super::compress::{Decoder, Encoder, detect, split_suffix};
 use super::disk::Disk;
 use super::error::Error;
 use super::snapshot::{SnapshotMeta, SyncedWriter, write_file};
-use crate::base::{Compression, Zxid};
+use quorate_base::{Compression, Zxid};
 
 /// Maximum uncompressed size of a snapshot held in memory, in bytes.
 pub const UNCOMPRESSED_BYTES_MAX: u64 = 4 << 30;
@@ -68,7 +68,7 @@ pub fn copy_snapshot(disk: &dyn Disk, source_path: &Path, target_path: &Path) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::sim_disk::SimDisk;
+    use crate::sim_disk::SimDisk;
 
     #[test]
     fn a_snapshot_takes_the_form_that_its_name_promises() {
@@ -83,7 +83,7 @@ mod tests {
         }
         let cut = disk.read(Path::new("/b.gz")).unwrap()[..30].to_vec();
         assert!(uncompressed(&cut.into()).is_err());
-        disk.crash_with(crate::storage::sim_disk::CrashLoss::All);
+        disk.crash_with(crate::sim_disk::CrashLoss::All);
         assert_eq!(disk.files(), [("/sent".into(), content.len() as u64)], "names are the caller's");
     }
 }

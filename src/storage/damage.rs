@@ -20,7 +20,7 @@ use super::layout::{Layout, NamedFile, create_dirs, list_logs, list_snapshots};
 use super::log_format::HEADER;
 use super::log_sync::{publish_replacement, write_replacement};
 use super::recover::SkippedSnapshot;
-use crate::base::Zxid;
+use quorate_base::Zxid;
 
 /// What a start does with damage that may have hit acknowledged txns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]

@@ -19,7 +19,7 @@ use super::disk::{
 };
 use super::error::Error;
 use super::layout::{EnsembleFiles, Layout};
-use crate::base::{EnsembleConfig, ServerId, properties};
+use quorate_base::{EnsembleConfig, ServerId, properties};
 
 /// Base name of the dynamic files in `dataDir`.
 const NAME: &str = "quorate";
@@ -386,7 +386,7 @@ fn cannot_change(err: &io::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::sim_disk::SimDisk;
+    use crate::sim_disk::SimDisk;
 
     const STATIC: &str =
         "# mine\ntickTime=2000\nclientPort=2181\nserver.1=a:1:2\\\n  :observer\npeerType=observer\n";

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use super::disk::{Disk, read_file, replace_file};
 use super::error::Error;
-use crate::base::{Epoch, Epochs, Zxid};
+use quorate_base::{Epoch, Epochs, Zxid};
 
 const ACCEPTED: &str = "acceptedEpoch";
 const CURRENT: &str = "currentEpoch";
@@ -94,7 +94,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::storage::sim_disk::SimDisk;
+    use crate::sim_disk::SimDisk;
 
     fn epochs(accepted: u32, current: u32) -> Epochs {
         Epochs { accepted: Epoch(accepted), current: Epoch(current) }

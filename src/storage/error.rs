@@ -11,7 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::base::Zxid;
+use quorate_base::Zxid;
 
 /// Why the data directories cannot be used. The process exits with this message.
 #[derive(Clone, Debug, thiserror::Error)]

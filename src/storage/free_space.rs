@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use super::disk::{Disk, Space};
 use super::error::Error;
-use crate::base::DiskSpace;
+use quorate_base::DiskSpace;
 
 /// The reserve is at most 1/8 of a file system.
 const RESERVED_PART_MAX: u64 = 8;
@@ -133,7 +133,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::storage::sim_disk::{DiskFaults, SimDisk};
+    use crate::sim_disk::{DiskFaults, SimDisk};
 
     #[test]
     fn a_level_ends_above_where_it_begins() {

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use super::disk::{Disk, read_file, remove_file, replace_file};
 use super::error::Error;
 use super::layout::{Layout, create_dirs};
-use crate::base::{Epoch, IncompleteHistory, ServerId};
+use quorate_base::{Epoch, IncompleteHistory, ServerId};
 
 const FILE: &str = "quorate-refusal";
 
@@ -73,7 +73,7 @@ fn parse(bytes: &[u8]) -> Option<IncompleteHistory> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::sim_disk::SimDisk;
+    use crate::sim_disk::SimDisk;
 
     #[test]
     fn the_note_survives_a_crash_until_it_is_removed() {

@@ -29,7 +29,7 @@ use super::recover::{find_history, prepare_dirs};
 use super::replay::{LogRepair, replay};
 use super::snapshot::{self, BODY_START, Sections};
 use super::store::{Options, lock_dirs};
-use crate::base::{ByteChunks, CheckTxn, Compression, Epochs, RecoveredSnapshot, StateDecoder, Zxid};
+use quorate_base::{ByteChunks, CheckTxn, Compression, Epochs, RecoveredSnapshot, StateDecoder, Zxid};
 
 /// One txn of a log file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -269,9 +269,9 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::base::{ServerId, Write, WriteSeq};
-    use crate::storage::sim_disk::SimDisk;
-    use crate::storage::store::Store;
+    use crate::sim_disk::SimDisk;
+    use crate::store::Store;
+    use quorate_base::{ServerId, Write, WriteSeq};
 
     const EMPTY: &[u8] = &[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, b'/'];
 

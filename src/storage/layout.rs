@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use super::compress::{split_suffix, suffix};
 use super::disk::{Disk, parent, sync_dir};
 use super::error::Error;
-use crate::base::{Compression, ServerId, Zxid};
+use quorate_base::{Compression, ServerId, Zxid};
 
 /// The subdirectory of `dataDir` and `dataLogDir` for this version of the file formats.
 const VERSION_DIR: &str = "version-2";
@@ -167,7 +167,7 @@ fn parse_hex(hex: &str) -> Option<Zxid> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::sim_disk::SimDisk;
+    use crate::sim_disk::SimDisk;
 
     #[test]
     fn only_exact_names_count() {

@@ -28,7 +28,7 @@ use super::layout::log_path;
 use super::log_format::{self, HEADER};
 use super::log_sync::{mark_unsynced, sync_file};
 use super::store::Options;
-use crate::base::Zxid;
+use quorate_base::Zxid;
 
 /// Buffer size from which appended txns are written without waiting for `sync`.
 const BUFFER_BYTES_MAX: usize = 1 << 20;
@@ -232,8 +232,8 @@ impl LogFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Epoch;
-    use crate::storage::sim_disk::{DiskFaults, SimDisk};
+    use crate::sim_disk::{DiskFaults, SimDisk};
+    use quorate_base::Epoch;
 
     fn txn(zxid: Zxid) -> Vec<u8> {
         let mut txn = vec![0; 32];

@@ -24,7 +24,7 @@ use bytes::BufMut;
 use simd_adler32::adler32;
 
 use super::error::Error;
-use crate::base::Zxid;
+use quorate_base::Zxid;
 
 /// "ZKLG", version 2, database 0.
 pub(super) const HEADER: [u8; 16] = [0x5a, 0x4b, 0x4c, 0x47, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0];

@@ -18,7 +18,7 @@ use super::error::Error;
 use super::layout::{NamedFile, list_logs, log_path};
 use super::log_format::{self, HEADER};
 use super::snapshot::Snapshots;
-use crate::base::{LogPosition, TxnBatch};
+use quorate_base::{LogPosition, TxnBatch};
 
 /// Minimum size of one read, in bytes.
 const PIECE_BYTES_MIN: usize = 64 << 10;
@@ -98,8 +98,8 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::base::{ServerId, StateDecoder, Write, WriteSeq, Zxid};
-    use crate::storage::{Layout, Options, SimDisk, Store};
+    use crate::{Layout, Options, SimDisk, Store};
+    use quorate_base::{ServerId, StateDecoder, Write, WriteSeq, Zxid};
 
     fn txn(zxid: i64, bytes: usize) -> Bytes {
         let mut txn = vec![0; 32.max(bytes)];

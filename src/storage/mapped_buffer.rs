@@ -18,7 +18,7 @@ use bytes::Bytes;
 use memmap2::{Advice, MmapMut};
 
 use super::disk::Disk;
-use crate::base::ByteChunks;
+use quorate_base::ByteChunks;
 
 /// Content is kept in pieces of this size, which can be dropped one by one.
 const PIECE_BYTES: usize = 4 << 20;
@@ -129,7 +129,7 @@ impl MappedBuffer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::FileSystem;
+    use crate::FileSystem;
 
     #[test]
     fn what_is_read_is_kept_in_one_piece_or_in_several() {

@@ -21,7 +21,7 @@ use super::log_format::{self, Entry, HEADER};
 use super::replay::truncate_file;
 use super::snapshot::Snapshots;
 use super::store::lock_dirs;
-use crate::base::{CheckTxn, Compression, ServerId, Zxid};
+use quorate_base::{CheckTxn, Compression, ServerId, Zxid};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TruncateAt {
@@ -249,9 +249,9 @@ pub fn initialize(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{Recovered, StateDecoder, Write, WriteSeq};
-    use crate::storage::sim_disk::SimDisk;
-    use crate::storage::store::{Options, Store};
+    use crate::sim_disk::SimDisk;
+    use crate::store::{Options, Store};
+    use quorate_base::{Recovered, StateDecoder, Write, WriteSeq};
 
     const EMPTY: &[u8] = &[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, b'/'];
 

@@ -14,7 +14,7 @@ use super::error::Error;
 use super::layout::{NamedFile, list_logs, list_snapshots};
 use super::replay::logs_for;
 use super::snapshot::{self, Snapshots};
-use crate::base::Zxid;
+use quorate_base::Zxid;
 
 /// Minimum number of snapshots kept.
 const KEPT_MIN: usize = 3;
@@ -95,8 +95,8 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::base::Compression;
-    use crate::storage::sim_disk::SimDisk;
+    use crate::sim_disk::SimDisk;
+    use quorate_base::Compression;
 
     const EMPTY: &[u8] = &[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, b'/'];
 

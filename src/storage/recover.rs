@@ -28,7 +28,7 @@ use super::snapshot::{self, Sections, Snapshots, TMP_PREFIX};
 use super::source_record::source_record;
 use super::store::Options;
 use super::{epochs, incomplete, rewrite};
-use crate::base::{CheckTxn, Epochs, Recovered, RecoveredSnapshot, StateDecoder, Zxid};
+use quorate_base::{CheckTxn, Epochs, Recovered, RecoveredSnapshot, StateDecoder, Zxid};
 
 /// How long recovery took. Snapshot and txns are read in parallel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -18,7 +18,7 @@ use super::layout::NamedFile;
 use super::log_format::{self, Entry};
 use super::log_sync::sync_file;
 use super::mapped_buffer;
-use crate::base::{CheckTxn, Zxid};
+use quorate_base::{CheckTxn, Zxid};
 
 /// The log after a snapshot.
 #[derive(Debug, Default)]
@@ -183,9 +183,9 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::storage::layout::list_logs;
-    use crate::storage::log_format::HEADER;
-    use crate::storage::sim_disk::SimDisk;
+    use crate::layout::list_logs;
+    use crate::log_format::HEADER;
+    use crate::sim_disk::SimDisk;
 
     fn txn(zxid: i64, kind: i32) -> Vec<u8> {
         let mut txn = vec![0; 32];

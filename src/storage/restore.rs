@@ -23,7 +23,7 @@ use super::recover::prepare_dirs;
 use super::snapshot::Snapshots;
 use super::store::{Options, lock_dirs};
 use super::{dynamic_config, epochs, incomplete, rewrite};
-use crate::base::{Compression, Epoch, Epochs, Zxid};
+use quorate_base::{Compression, Epoch, Epochs, Zxid};
 
 /// A restored tree begins in the next epoch that is a multiple of this. Members whose epochs differ by some elections
 /// choose the same one, and a member that missed the restore is behind all of them.
@@ -190,9 +190,9 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::base::{Recovered, ServerId, StateDecoder, Write, WriteSeq};
-    use crate::storage::sim_disk::SimDisk;
-    use crate::storage::store::Store;
+    use crate::sim_disk::SimDisk;
+    use crate::store::Store;
+    use quorate_base::{Recovered, ServerId, StateDecoder, Write, WriteSeq};
 
     const EMPTY: &[u8] = &[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, b'/'];
     const COPY: &[u8] = &[0, 0, 0, 0, 0, 0, 0, 0, 7, 7, 0, 0, 0, 1, b'/'];
@@ -220,7 +220,7 @@ mod tests {
                 store.snapshots().write(zxid, 7, |out| out.write_all(EMPTY)).unwrap();
             }
         }
-        let epochs = crate::base::Epochs { accepted: Epoch(7), current: Epoch(5) };
+        let epochs = quorate_base::Epochs { accepted: Epoch(7), current: Epoch(5) };
         store.perform(&[(WriteSeq(7), Write::Epochs(epochs))]).unwrap();
         disk
     }

@@ -20,8 +20,8 @@ use super::log_sync;
 use super::replay::{logs_for, truncate_file};
 use super::restore::rename_old_files;
 use super::snapshot::{SnapshotMeta, Snapshots, write_file};
-use crate::base::recovery::is_new_beginning;
-use crate::base::{Compression, Zxid};
+use quorate_base::recovery::is_new_beginning;
+use quorate_base::{Compression, Zxid};
 
 /// The temporary name of a snapshot that will replace the history.
 const REPLACEMENT: &str = "quorate-replacement.tmp";

@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::disk::{BLOCK_BYTES, DirEntry, Disk, DiskFile, DiskLock, Space, parent};
-use crate::base::rng::Rng;
+use quorate_base::rng::Rng;
 
 mod medium;
 
@@ -368,7 +368,7 @@ impl Disk for SimDisk {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::disk::replace_file;
+    use crate::disk::replace_file;
 
     const FILE: &str = "/f";
 

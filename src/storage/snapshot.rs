@@ -22,7 +22,7 @@ use super::error::Error;
 use super::free_space::ReserveWriter;
 use super::layout::{NamedFile, snapshot_path};
 use super::mapped_buffer::TeeReader;
-use crate::base::{ByteChunks, Compression, Zxid};
+use quorate_base::{ByteChunks, Compression, Zxid};
 
 /// "ZKSN", version 2, database -1.
 const HEADER: [u8; 16] = [0x5a, 0x4b, 0x53, 0x4e, 0, 0, 0, 2, 255, 255, 255, 255, 255, 255, 255, 255];
@@ -434,8 +434,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::storage::layout::list_snapshots;
-    use crate::storage::sim_disk::{CrashLoss, DiskFaults, SimDisk};
+    use crate::layout::list_snapshots;
+    use crate::sim_disk::{CrashLoss, DiskFaults, SimDisk};
 
     const EMPTY: &[u8] = &[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, b'/'];
 

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use super::disk::{Disk, read_file, replace_file};
 use super::error::Error;
 use super::layout::Layout;
-use crate::base::{EnsembleConfig, Epoch, SourceRecord};
+use quorate_base::{EnsembleConfig, Epoch, SourceRecord};
 
 const FILE: &str = "quorate-source";
 

@@ -22,7 +22,7 @@ use super::log::Log;
 use super::recover::{LoadTimes, RecoveryInfo, prepare_dirs, recover};
 use super::snapshot::Snapshots;
 use super::{dynamic_config, epochs, incomplete, restore, rewrite, source_record};
-use crate::base::{Compression, Epochs, Recovered, StateDecoder, Write, WriteSeq};
+use quorate_base::{Compression, Epochs, Recovered, StateDecoder, Write, WriteSeq};
 
 /// How files are written and validated. The defaults are Apache ZooKeeper's.
 #[derive(Clone, Debug, PartialEq, Eq)]

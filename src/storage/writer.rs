@@ -22,7 +22,7 @@ use super::batch_writer::{AfterBatch, BatchWriter, DiskReport};
 use super::error::Error;
 use super::group_commit::GroupCommit;
 use super::store::Store;
-use crate::base::{Write, WriteSeq};
+use quorate_base::{Write, WriteSeq};
 
 /// Capacity of the queue. It is full only if the disk has stalled for far more than the number of proposals that a
 /// leader allows in flight. The sender then waits, since a write must not be dropped or reordered.
@@ -186,9 +186,9 @@ mod tests {
     use std::sync::mpsc::{self, channel};
 
     use super::*;
-    use crate::base::{DiskSpace, Recovered, ServerId, StateDecoder, Zxid};
-    use crate::storage::sim_disk::{DiskFaults, SimDisk};
-    use crate::storage::{Disk, FreeSpaceReport, Layout, Options};
+    use crate::sim_disk::{DiskFaults, SimDisk};
+    use crate::{Disk, FreeSpaceReport, Layout, Options};
+    use quorate_base::{DiskSpace, Recovered, ServerId, StateDecoder, Zxid};
 
     fn open(disk: &SimDisk) -> Store {
         reopen(disk).0

@@ -32,7 +32,7 @@ use tracing::{info, warn};
 use super::context::ZabContext;
 use super::machine::Zab;
 use super::vote::{Notification, PeerState};
-use crate::base::{Epoch, Millis, ServerId, Zxid};
+use quorate_base::{Epoch, Millis, ServerId, Zxid};
 
 /// How long a server with a token waits for silent peers: longer than the restart of a node.
 const TOKEN_WAIT: Millis = Millis(120_000);

@@ -17,8 +17,8 @@ use self::extension::{SNAPSHOT_REQUEST, mark, put_mark, space_identity, space_of
 
 use super::packet::{AuthId, ForwardedRequest, Packet, PrevTxn, Proposal};
 use super::snapshot_scanner::SnapshotScanner;
-use crate::base::wire::{DecodeError, Reader, Writer};
-use crate::base::{Epoch, ServerId, SessionId, Zxid};
+use quorate_base::wire::{DecodeError, Reader, Writer};
+use quorate_base::{Epoch, ServerId, SessionId, Zxid};
 
 /// The protocol version that every learner and leader since 3.4 sends.
 const PROTOCOL_VERSION: i32 = 0x10000;

@@ -22,8 +22,8 @@ use super::recovery_vote::{ROUND_WITHOUT_VOTE, RecoveryVote};
 use super::settings::{Settings, Standing};
 use super::standby::Standby;
 use super::vote::{Notification, PeerState, Vote, raw_epoch};
-use crate::base::rng::Rng;
-use crate::base::{
+use quorate_base::rng::Rng;
+use quorate_base::{
     EnsembleConfig, Epoch, Epochs, IncompleteHistory, LinkId, LogThrottle, MemberRole, Millis, Now, ServerId,
     SessionId, Write, Zxid,
 };
@@ -264,7 +264,7 @@ impl ZabContext {
         self.standby.iter_mut().for_each(|standby| standby.quorum.stop_waiting());
     }
 
-    pub(super) fn write_epochs(&mut self) -> crate::base::WriteSeq {
+    pub(super) fn write_epochs(&mut self) -> quorate_base::WriteSeq {
         assert!(
             self.epochs.current <= self.epochs.accepted,
             "{:?}: the current epoch must have been accepted",

@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use super::packet::{ForwardedRequest, Packet, Proposal};
 use super::vote::Notification;
-use crate::base::{EnsembleConfig, Epoch, LinkId, LogPosition, ServerId, SessionId, Write, WriteSeq, Zxid};
+use quorate_base::{EnsembleConfig, Epoch, LinkId, LogPosition, ServerId, SessionId, Write, WriteSeq, Zxid};
 
 /// When a packet may leave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -23,7 +23,7 @@ use super::machine::ZabRole;
 use super::settings::Standing;
 use super::standalone::Standalone;
 use super::vote::{Notification, PeerState, Vote};
-use crate::base::{EnsembleConfig, Epoch, Millis, ServerId, WriteSeq, Zxid};
+use quorate_base::{EnsembleConfig, Epoch, Millis, ServerId, WriteSeq, Zxid};
 
 /// Maximum plausible round. Rounds count up from 1 in memory. Adopting an absurdly high one would exhaust the counter.
 const ROUND_MAX: i64 = 1 << 48;

@@ -42,7 +42,7 @@ use super::membership::membership_of;
 use super::packet::{Packet, Proposal};
 use super::source_lag::SourcePhase;
 use super::vote::{Notification, PeerState, Vote};
-use crate::base::{EnsembleConfig, Epoch, LinkId, MemberRole, Millis, ServerId, SessionId, Zxid};
+use quorate_base::{EnsembleConfig, Epoch, LinkId, MemberRole, Millis, ServerId, SessionId, Zxid};
 
 /// Initial pause between two attempts to connect. It doubles each time.
 const REDIAL_MS: Millis = Millis(50);

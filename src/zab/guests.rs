@@ -15,7 +15,7 @@ use super::election::Looking;
 use super::machine::{Zab, ZabRole};
 use super::packet::{ForwardedRequest, Packet, QuorateExtension};
 use super::settings::Standing;
-use crate::base::{Millis, Now, ServerId, SessionId};
+use quorate_base::{Millis, Now, ServerId, SessionId};
 
 /// Maximum number of guests that one member synchronizes at a time.
 const GUESTS_AT_ONCE: usize = 4;

@@ -18,7 +18,7 @@ use tracing::{info, warn};
 
 use super::bootstrap_vote::BootstrapVote;
 use super::context::ZabContext;
-use crate::base::{Epoch, IncompleteHistory, ServerId, Write};
+use quorate_base::{Epoch, IncompleteHistory, ServerId, Write};
 
 impl ZabContext {
     /// Records a refusal: the leader's epoch is below the current epoch of this disk.

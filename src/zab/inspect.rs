@@ -13,7 +13,7 @@ use super::machine::Zab;
 use super::packet::Proposal;
 use super::standby::StandbyStatus;
 use super::vote::Vote;
-use crate::base::{Epoch, Epochs, IncompleteHistory, LinkId, ServerId, Zxid};
+use quorate_base::{Epoch, Epochs, IncompleteHistory, LinkId, ServerId, Zxid};
 
 /// A learner, as seen by its leader or observer master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

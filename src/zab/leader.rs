@@ -33,7 +33,7 @@ use super::learner_feed::LearnerType;
 use super::machine::ZabRole;
 use super::packet::Packet;
 use super::vote::{Notification, PeerState};
-use crate::base::{Epoch, LinkId, Millis, ServerId, WriteSeq, Zxid};
+use quorate_base::{Epoch, LinkId, Millis, ServerId, WriteSeq, Zxid};
 
 /// Maximum number of connected learners, including those without a vote. Further ones are refused.
 const LEARNERS_MAX: usize = 1_024;
@@ -447,10 +447,10 @@ enum PingTargets {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{EnsembleConfig, Epochs, Now};
-    use crate::zab::log_tail::LogTail;
-    use crate::zab::membership::{Membership, Reconfig};
-    use crate::zab::tests::settings;
+    use crate::log_tail::LogTail;
+    use crate::membership::{Membership, Reconfig};
+    use crate::tests::settings;
+    use quorate_base::{EnsembleConfig, Epochs, Now};
 
     #[test]
     fn an_epoch_whose_counter_is_used_up_ends() {

@@ -14,7 +14,7 @@ use super::effects::{SendOrder, ZabEvent};
 use super::membership::is_reconfig;
 use super::packet::{Packet, Proposal};
 use super::sync_plan::{StateSummary, SyncPlan};
-use crate::base::{Epoch, LinkId, ServerId, Zxid};
+use quorate_base::{Epoch, LinkId, ServerId, Zxid};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum LearnerType {

@@ -16,7 +16,7 @@ use bytes::Bytes;
 
 use super::effects::Effects;
 use super::packet::{PrevTxn, Proposal};
-use crate::base::{Write, WriteSeq, Zxid};
+use quorate_base::{Write, WriteSeq, Zxid};
 
 /// Maximum size of the txns kept for learners beyond the minimum number, in bytes.
 const KEPT_BYTES_MAX: usize = 16 << 20;
@@ -257,7 +257,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::base::Epoch;
+    use quorate_base::Epoch;
 
     fn zxid(epoch: u32, counter: u32) -> Zxid {
         Zxid::new(Epoch(epoch), counter)

@@ -22,7 +22,7 @@ use super::packet::{Packet, Proposal};
 use super::settings::{Settings, ZabRecovered};
 use super::standalone::Standalone;
 use super::vote::{Notification, PeerState};
-use crate::base::{
+use quorate_base::{
     EnsembleConfig, Epochs, LinkId, Millis, Now, ServerId, SessionId, TxnBatch, WriteSeq, Zxid,
 };
 

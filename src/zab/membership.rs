@@ -12,8 +12,8 @@
 use std::collections::BTreeSet;
 
 use super::packet::Proposal;
-use crate::base::wire::Reader;
-use crate::base::{EnsembleConfig, ServerId, Write, Zxid};
+use quorate_base::wire::Reader;
+use quorate_base::{EnsembleConfig, ServerId, Write, Zxid};
 
 /// The type of a reconfig's txn, which follows the header.
 const RECONFIG: i32 = 16;
@@ -153,7 +153,7 @@ pub(super) fn txn_body(proposal: &Proposal) -> Option<(i32, Reader)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::wire::Writer;
+    use quorate_base::wire::Writer;
 
     fn ensemble(voters: &[i64], version: i64) -> EnsembleConfig {
         let lines: String = voters.iter().map(|id| format!("server.{id}=h{id}:1:2\n")).collect();

@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 
-use crate::base::{DiskSpace, Epoch, ServerId, SessionId, Zxid};
+use quorate_base::{DiskSpace, Epoch, ServerId, SessionId, Zxid};
 
 /// A proposed txn: opaque except for its zxid, and the membership in a reconfig.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@
 
 use std::collections::VecDeque;
 
-use crate::base::Millis;
+use quorate_base::Millis;
 
 /// Minimum gap between two steps that counts as a pause of this process.
 const PAUSE_MIN: Millis = Millis(500);

@@ -26,7 +26,7 @@ use tracing::{error, warn};
 use super::context::ZabContext;
 use super::settings::Standing;
 use super::vote::{DiskHistory, Notification, PeerState, Vote, raw_epoch};
-use crate::base::{Epoch, Millis, ServerId, Zxid};
+use quorate_base::{Epoch, Millis, ServerId, Zxid};
 
 /// How long a report counts. Every Quorate server that looks for a leader notifies the others at least every two
 /// seconds, and Apache ZooKeeper replies to each notification of a server without a vote, see [`ROUND_WITHOUT_VOTE`].

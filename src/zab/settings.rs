@@ -10,7 +10,7 @@
 use bytes::Bytes;
 
 use super::membership::Reconfig;
-use crate::base::{EnsembleConfig, Epochs, IncompleteHistory, Millis, ServerId, SourceRecord, Zxid};
+use quorate_base::{EnsembleConfig, Epochs, IncompleteHistory, Millis, ServerId, SourceRecord, Zxid};
 
 /// Default memory limit for txns kept for joining learners, in bytes: enough for the seconds that sending most trees
 /// takes, even under heavy load.

@@ -9,7 +9,7 @@
 //! See also: decoding the fields (`tree::image`).
 
 use super::codec::{Limits, SIGNATURE, checked_len, int_at};
-use crate::base::wire::DecodeError;
+use quorate_base::wire::DecodeError;
 
 /// Size of a node's fields after its data: ACL id and stat.
 const NODE_REST_BYTES: usize = 8 + 60;

@@ -18,7 +18,7 @@ use super::effects::SendOrder;
 use super::election::Looking;
 use super::machine::ZabRole;
 use super::packet::Packet;
-use crate::base::{LinkId, Millis, SessionId, Zxid};
+use quorate_base::{LinkId, Millis, SessionId, Zxid};
 
 const PROBE_INTERVAL: Millis = Millis(1_000);
 /// Limits of the source's queue for this server: a small part of a default heap, and less than most session timeouts.

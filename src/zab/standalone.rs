@@ -10,7 +10,7 @@
 use super::context::ZabContext;
 use super::effects::ServerState;
 use super::packet::Proposal;
-use crate::base::{Epoch, Zxid};
+use quorate_base::{Epoch, Zxid};
 
 #[derive(Debug)]
 pub(super) struct Standalone;

@@ -39,7 +39,7 @@ use super::settings::{Settings, Standing};
 use super::source_lag::SourceLag;
 use super::standby_quorum::{NO_VOTE, StandbyQuorum};
 use super::vote::{DiskHistory, Notification, PeerState, raw_epoch};
-use crate::base::{
+use quorate_base::{
     EnsembleConfig, Epoch, IncompleteHistory, Millis, Now, ServerId, SourceRecord, Write, Zxid,
 };
 

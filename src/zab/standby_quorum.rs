@@ -20,7 +20,7 @@ use tracing::warn;
 use super::context::ZabContext;
 use super::recovery_vote::ROUND_WITHOUT_VOTE;
 use super::vote::{DiskHistory, Notification, PeerState, Vote};
-use crate::base::{EnsembleConfig, Epoch, Millis, ServerId, Zxid};
+use quorate_base::{EnsembleConfig, Epoch, Millis, ServerId, Zxid};
 
 /// The vote in the notifications of a standby. It counts in no election.
 pub(super) const NO_VOTE: Vote =

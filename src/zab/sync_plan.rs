@@ -9,7 +9,7 @@
 //! See also: sending packets (`leader`), sending the tree (`replica`).
 
 use super::log_tail::LogTail;
-use crate::base::{Epoch, Zxid};
+use quorate_base::{Epoch, Zxid};
 
 /// The history that a learner reports in ACKEPOCH.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

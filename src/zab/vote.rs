@@ -11,8 +11,8 @@ use std::fmt;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::base::wire::{DecodeError, Reader, Writer};
-use crate::base::{Address, Epoch, ServerId, Zxid};
+use quorate_base::wire::{DecodeError, Reader, Writer};
+use quorate_base::{Address, Epoch, ServerId, Zxid};
 
 /// Maximum size of a frame after the initial message, in bytes.
 pub const FRAME_BYTES_MAX: usize = 524_288;

@@ -290,7 +290,7 @@ fn upgrades_of_the_chart_keep_its_values() {
 
 #[test]
 fn every_own_key_has_its_line() {
-    let text = source("src/config/keys.rs");
+    let text = source("src/server/config/keys.rs");
     let keys: BTreeSet<&str> = text.split('"').filter(|word| word.starts_with("quorate.")).collect();
     assert!(keys.len() >= 12, "{keys:?}");
     let page = Page::read("docs/configuration.md");

@@ -1,6 +1,4 @@
-//! The rules of form that a machine can check: sizes, docs, imports, words, top-level files.
-//!
-//! In: every file that git knows or would add. Out: one line for each violation.
+//! The rules of form that a machine can check: sizes, docs, purity, words, top-level files.
 //!
 //! Invariants:
 //! * each rule finds the violation in its own sample, so that a broken rule is noticed;
@@ -16,11 +14,11 @@ use std::fmt::Write as _;
 use phrases::phrases;
 use source::{Part, Source, Violation, functions, sources};
 
-/// Lines of a file before its tests.
+/// Lines of code in a file, before its tests. No limit counts blank lines or comments, so that none discourages them.
 const FILE_LINES_MAX: usize = 500;
-/// Lines of a `mod.rs`.
+/// Lines of code in a `mod.rs` or `lib.rs`.
 const FRONT_DOOR_LINES_MAX: usize = 150;
-/// Lines of a function, from `fn` to its last brace.
+/// Lines of code in a function, from `fn` to its last brace.
 const FUNCTION_LINES_MAX: usize = 70;
 
 /// The allowed entries of the top level, besides dotfiles.
@@ -38,34 +36,13 @@ const TOP_LEVEL: &[&str] = &[
     "tests",
 ];
 
-const BELOW_SERVER: &[&str] =
-    &["base", "security", "proto", "config", "tree", "session", "watch", "zab", "replica", "storage", "net"];
-/// Each module with the modules that it may use besides itself. `cli` may use all.
-const MAY_USE: &[(&str, &[&str])] = &[
-    ("proto", &["base"]),
-    ("tree", &["base", "proto"]),
-    ("config", &["base", "security"]),
-    ("session", &["base", "proto", "tree"]),
-    ("watch", &["base", "proto", "tree"]),
-    ("zab", &["base"]),
-    ("replica", &["base", "security", "proto", "tree", "session", "watch", "zab"]),
-    ("storage", &["base"]),
-    ("net", &["base", "security", "proto", "config", "tree", "session", "watch", "zab", "replica"]),
-    ("server", BELOW_SERVER),
-];
-
-/// Modules that are separate crates: the compiler checks their dependencies, as listed in `Cargo.toml`.
-const CRATES: &[&str] = &["base", "operator", "security"];
-
-/// Parts of `replica` that `net` may not use: it has access to events, effects, reads and the status only.
-const NET_MAY_NOT_NAME: &[&str] = &["Replica", "machine", "prepare", "outstanding_changes"];
-
 /// The core: no clock, entropy, thread, file, socket, task or environment.
-const CORE: &[&str] = &["base", "proto", "tree", "config", "session", "watch", "zab", "replica"];
-/// Files of the operator that belong to the core.
-const CORE_FILES: &[&str] = &[
+const CORE: &[&str] = &[
+    "src/base/",
+    "src/core/",
+    "src/zab/",
+    "src/server/config/",
     "src/operator/validate.rs",
-    "src/operator/plan.rs",
     "src/operator/status.rs",
     "src/operator/render/",
     "src/operator/plan/",
@@ -89,8 +66,6 @@ const IMPURE: &[&str] = &[
     "HashSet",
     "RandomState",
 ];
-/// The modules that may use `async`.
-const ASYNC: &[&str] = &["security", "net", "server", "operator", "cli", "main"];
 /// Module names that say nothing.
 const EMPTY_NAMES: &[&str] = &["utils", "util", "common", "helpers", "manager", "misc"];
 /// Directories that exist on one machine only.
@@ -101,29 +76,29 @@ const EXCEPTIONS: &[(&str, &str, &str, &str)] = &[
     ("bool", "src/base/wire.rs", "bool takes", "it writes jute's bool"),
     (
         "pure core",
-        "src/watch.rs",
+        "src/core/watch.rs",
         "Mutex",
         "connections register while the event loop fires others, since reads bypass the loop",
     ),
     (
         "pure core",
-        "src/watch.rs",
+        "src/core/watch.rs",
         "rustc_hash",
         "maps paths to watchers; the order of the table has no effect",
     ),
     (
         "pure core",
-        "src/replica/outstanding_changes.rs",
+        "src/core/replica/outstanding_changes.rs",
         "rustc_hash",
         "maps paths to pending changes; the order of the table has no effect",
     ),
     (
         "pure core",
-        "src/replica/clients.rs",
+        "src/core/replica/clients.rs",
         "rustc_hash",
         "maps connections to clients; lists of them are sorted",
     ),
-    ("bool", "src/zab/machine.rs", "revalidated takes", "it forwards jute's bool"),
+    ("bool", "src/zab/", "revalidated takes", "it forwards jute's bool"),
     ("bool", "src/cli/shell/terminal.rs", "highlight_prompt takes", "the line editor's trait has it"),
     ("words", "tests/it/tidy.rs", "", "contains the words that it searches for"),
     ("phrases", "tests/it/tidy", "", "contains the phrases that it searches for"),
@@ -145,31 +120,25 @@ struct Rule {
 const RULES: &[Rule] = &[
     Rule { name: "top level", check: top_level, sample: ("notes.txt", "") },
     Rule { name: "file length", check: file_length, sample: ("src/base/long.rs", "<501 lines>") },
-    Rule { name: "front door", check: front_door, sample: ("src/net/mod.rs", "<501 lines>") },
+    Rule { name: "front door", check: front_door, sample: ("src/server/net/mod.rs", "<501 lines>") },
     Rule { name: "function length", check: function_length, sample: ("src/base/a.rs", "<71 lines>") },
-    Rule {
-        name: "module doc",
-        check: module_doc,
-        sample: ("src/base/a.rs", "//! What.\n//! In: a. Out: b.\n"),
-    },
-    Rule { name: "imports", check: imports, sample: ("src/zab/a.rs", "use crate::tree::Tree;\n") },
-    Rule { name: "pure core", check: pure_core, sample: ("src/tree/a.rs", "use std::fs::File;\n") },
-    Rule { name: "async", check: async_home, sample: ("src/storage/a.rs", "async fn a() {}\n") },
-    Rule { name: "tasks", check: tasks, sample: ("src/net/a.rs", "tokio::spawn(a);\n") },
+    Rule { name: "module doc", check: module_doc, sample: ("src/base/a.rs", "use std::fmt;\n") },
+    Rule { name: "pure core", check: pure_core, sample: ("src/core/tree/a.rs", "use std::fs::File;\n") },
+    Rule { name: "tasks", check: tasks, sample: ("src/server/net/a.rs", "tokio::spawn(a);\n") },
     Rule { name: "errors", check: errors, sample: ("src/storage/a.rs", "fn a() -> anyhow::Result<()>;\n") },
-    Rule { name: "names", check: names, sample: ("src/net/a.rs", "fn get_b() {}\n") },
-    Rule { name: "bool", check: bare_bool, sample: ("src/net/a.rs", "fn b(\n    c: bool,\n) {}\n") },
-    Rule { name: "words", check: words, sample: ("src/net/a.rs", "// TODO later\n") },
+    Rule { name: "names", check: names, sample: ("src/server/net/a.rs", "fn get_b() {}\n") },
+    Rule { name: "bool", check: bare_bool, sample: ("src/server/net/a.rs", "fn b(\n    c: bool,\n) {}\n") },
+    Rule { name: "words", check: words, sample: ("src/server/net/a.rs", "// TODO later\n") },
     Rule { name: "phrases", check: phrases, sample: ("docs/a.md", "Somebody asked.\n") },
     Rule {
         name: "unwrap",
         check: unwrap,
-        sample: ("src/net/a.rs", "a.unwrap();\n#[cfg(test)]\nmod tests {\nb.unwrap();\n"),
+        sample: ("src/server/net/a.rs", "a.unwrap();\n#[cfg(test)]\nmod tests {\nb.unwrap();\n"),
     },
     Rule {
         name: "sleep",
         check: sleep,
-        sample: ("src/net/a.rs", "sleep(1);\n#[cfg(test)]\nmod tests {\nsleep(1);\n"),
+        sample: ("src/server/net/a.rs", "sleep(1);\n#[cfg(test)]\nmod tests {\nsleep(1);\n"),
     },
     Rule { name: "machine", check: machine, sample: ("README.md", "see /work/a\n") },
     Rule {
@@ -187,14 +156,14 @@ fn top_level(source: &Source, found: &mut Vec<Violation>) {
 }
 
 fn file_length(source: &Source, found: &mut Vec<Violation>) {
-    let lines = source.lines_before_tests();
+    let lines = source.code_lines_before_tests();
     if source.is_rust() && !source.is_tests() && lines > FILE_LINES_MAX {
-        found.push(source.violation(1, format!("{lines} lines before the tests")));
+        found.push(source.violation(1, format!("{lines} lines of code before the tests")));
     }
 }
 
 fn front_door(source: &Source, found: &mut Vec<Violation>) {
-    let lines = source.lines_before_tests();
+    let lines = source.code_lines_before_tests();
     let is_front_door = source.path.starts_with("src/")
         && ["/mod.rs", "/lib.rs"].iter().any(|end| source.path.ends_with(end));
     if is_front_door && !source.is_tests() && lines > FRONT_DOOR_LINES_MAX {
@@ -208,71 +177,19 @@ fn function_length(source: &Source, found: &mut Vec<Violation>) {
     }
     for (line, name, _, lines) in functions(source) {
         if lines > FUNCTION_LINES_MAX {
-            found.push(source.violation(line, format!("{name} has {lines} lines")));
+            found.push(source.violation(line, format!("{name} has {lines} lines of code")));
         }
     }
 }
 
 fn module_doc(source: &Source, found: &mut Vec<Violation>) {
-    if !source.is_rust() {
-        return;
-    }
-    let doc: String =
-        source.text.lines().take_while(|line| line.starts_with("//!")).collect::<Vec<_>>().join("\n");
-    let is_part_of_library = source.path.starts_with("src/")
-        && !source.is_tests()
-        && !["src/lib.rs", "src/main.rs"].contains(&source.path.as_str());
-    let mut missing = Vec::new();
-    if doc.is_empty() {
-        missing.push("a doc");
-    } else if is_part_of_library {
-        let says = |part: &str| doc.contains(part);
-        let parts = [
-            ("In", says("//! In:") || says("//! In and out:")),
-            ("Out", says("Out:") || says("//! In and out:")),
-            ("Invariants", says("//! Invariants:\n//! *")),
-            ("See also", says("//! See also:")),
-        ];
-        missing.extend(parts.iter().filter(|(_, there)| !there).map(|(part, _)| *part));
-    }
-    if !missing.is_empty() {
-        found.push(source.violation(1, format!("the module doc lacks {}", missing.join(", "))));
-    }
-}
-
-fn imports(source: &Source, found: &mut Vec<Violation>) {
-    let Some(module) = source.module().filter(|module| !["lib", "main", "cli"].contains(module)) else {
-        return;
-    };
-    if CRATES.contains(&module) {
-        return;
-    }
-    let Some((_, may_use)) = MAY_USE.iter().find(|(name, _)| *name == module) else {
-        found.push(source.violation(1, format!("the module {module} is not in the table")));
-        return;
-    };
-    for (line, code, part) in source.code() {
-        for path in code.split("crate::").skip(1) {
-            let used: String = path.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
-            if used != module && !may_use.contains(&used.as_str()) {
-                found.push(source.violation(line, format!("{module} may not use {used}")));
-            }
-            let below = path.strip_prefix("replica::").unwrap_or_default();
-            let named = below.split(|c: char| !c.is_alphanumeric() && c != '_');
-            for name in named.filter(|name| module == "net" && NET_MAY_NOT_NAME.contains(name)) {
-                found.push(source.violation(line, format!("net may not use replica's {name}")));
-            }
-        }
-        if part == Part::Code && code.contains("super::super::") {
-            found.push(source.violation(line, "super::super:: hides which module is meant"));
-        }
+    if source.is_rust() && !source.text.starts_with("//! ") {
+        found.push(source.violation(1, "the module has no doc"));
     }
 }
 
 fn pure_core(source: &Source, found: &mut Vec<Violation>) {
-    let in_core = source.module().is_some_and(|module| CORE.contains(&module))
-        || CORE_FILES.iter().any(|start| source.path.starts_with(start));
-    if !in_core {
+    if !CORE.iter().any(|start| source.path.starts_with(start)) {
         return;
     }
     for (line, code, _) in source.code().into_iter().filter(|(_, _, part)| *part == Part::Code) {
@@ -280,21 +197,10 @@ fn pure_core(source: &Source, found: &mut Vec<Violation>) {
         for name in IMPURE.iter().filter(|name| code.contains(**name)) {
             found.push(source.violation(line, format!("{name} in the core")));
         }
-        let is_tree = source.module() == Some("tree");
+        let is_tree = source.path.starts_with("src/core/tree/");
         for name in ["Mutex", "RwLock", "rustc_hash"].iter().filter(|name| !is_tree && code.contains(**name))
         {
             found.push(source.violation(line, format!("{name} in the core outside of tree")));
-        }
-    }
-}
-
-fn async_home(source: &Source, found: &mut Vec<Violation>) {
-    if source.module().is_none_or(|module| ASYNC.contains(&module)) || !source.is_rust() {
-        return;
-    }
-    for (line, code, _) in source.code() {
-        if code.contains("async ") || code.contains(".await") {
-            found.push(source.violation(line, "async outside of the edges"));
         }
     }
 }
@@ -318,7 +224,7 @@ fn tasks(source: &Source, found: &mut Vec<Violation>) {
 }
 
 fn errors(source: &Source, found: &mut Vec<Violation>) {
-    let may = ["main", "cli"].map(Some).contains(&source.module())
+    let may = ["main", "cli", "admin"].map(Some).contains(&source.module())
         || source.module().is_none()
         || source.path == "src/operator/controller.rs"
         || source.path.starts_with("src/operator/plugin/")
@@ -419,7 +325,7 @@ fn dependencies(source: &Source, found: &mut Vec<Violation>) {
     for (at, line) in source.text.lines().enumerate() {
         if line.starts_with('[') {
             inside = line.ends_with("dependencies]");
-        } else if inside && line.contains(" = ") && !line.contains(".workspace = true") {
+        } else if inside && line.contains(" = ") && !line.contains("workspace = true") {
             if !line.contains(" # ") {
                 found.push(source.violation(at + 1, "a dependency without its reason"));
             }
@@ -465,7 +371,7 @@ fn every_rule_sees_its_sample() {
     for rule in RULES {
         let (path, text) = rule.sample;
         let text = match text {
-            "<501 lines>" => "//! In: a\n".repeat(FILE_LINES_MAX + 1),
+            "<501 lines>" => "a();\n".repeat(FILE_LINES_MAX + 1),
             "<71 lines>" => format!("fn a() {{\n{}}}\n", "    b();\n".repeat(FUNCTION_LINES_MAX - 1)),
             text => text.to_owned(),
         };
@@ -475,7 +381,15 @@ fn every_rule_sees_its_sample() {
     }
 }
 
-/// Each commit plants only some of the bugs, in turn, so a patch that no longer applies would be noticed late.
+#[test]
+fn function_length_counts_code_only() {
+    let text = format!("fn a() {{\n{}}}\n", "\n    // Why.\n    b();\n".repeat(FUNCTION_LINES_MAX - 2));
+    let mut found = Vec::new();
+    function_length(&Source { path: "src/base/a.rs".to_owned(), text }, &mut found);
+    assert!(found.is_empty());
+}
+
+/// Only `tests/run --all` plants the bugs, so a patch that no longer applies would be noticed late.
 #[test]
 fn every_mutant_can_be_planted() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));

@@ -33,7 +33,9 @@ fn every_behaviour_that_clients_depend_on_has_tests_that_exist() {
 fn exists(root: &Path, test: &str) -> bool {
     let (place, test) = match test.strip_prefix("it::") {
         Some(test) => ("tests/it", test),
-        None => ("src", test),
+        None if ["base::", "cli::", "server::"].iter().any(|name| test.starts_with(name)) => ("src", test),
+        None if ["config::", "net::"].iter().any(|name| test.starts_with(name)) => ("src/server", test),
+        None => ("src/core", test),
     };
     let (module, name) = test.rsplit_once("::").unwrap();
     let own = module.strip_suffix("::tests").unwrap_or(module);

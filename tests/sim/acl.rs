@@ -3,13 +3,13 @@
 //! In: the identities of a connection, ACLs. Out: whether an operation is allowed.
 //!
 //! Invariants:
-//! * it uses nothing of `quorate::tree` but the hash of a password.
+//! * it uses nothing of `quorate_core::tree` but the hash of a password.
 //!
 //! See also: the order of the checks (`oracle::expect`).
 
 use std::sync::LazyLock;
 
-use quorate::tree::acl::digest_id;
+use quorate_core::tree::acl::digest_id;
 
 use crate::wire::AclEntry;
 

@@ -14,8 +14,8 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
-use quorate::base::rng::Rng;
-use quorate::base::{SessionId, Zxid};
+use quorate_base::rng::Rng;
+use quorate_base::{SessionId, Zxid};
 
 use crate::acl::Identities;
 use crate::invariants::local_sessions::{self, Reign, Silence};
@@ -322,7 +322,7 @@ impl Client {
     fn on_reply(&mut self, now: Micros, mut reply: Reply, oracle: &mut Oracle) {
         if reply.xid == EVENT_XID {
             let mut body = reply.body.clone();
-            let read = |body: &mut quorate::base::wire::Reader| -> Result<(i32, String), wire::Unreadable> {
+            let read = |body: &mut quorate_base::wire::Reader| -> Result<(i32, String), wire::Unreadable> {
                 let kind = body.i32("type")?;
                 body.i32("state")?;
                 Ok((kind, wire::string(body)?))

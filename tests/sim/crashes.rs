@@ -17,14 +17,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate::base::rng::Rng;
-use quorate::base::{Compression, Epoch, Epochs, Recovered, ServerId, SessionId, Write, WriteSeq, Zxid};
-use quorate::proto::Acl;
-use quorate::storage::sim_disk::CrashLoss;
-use quorate::storage::{Error, Layout, OnDamage, Options, SimDisk, Store};
-use quorate::tree::{
+use quorate_base::rng::Rng;
+use quorate_base::{Compression, Epoch, Epochs, Recovered, ServerId, SessionId, Write, WriteSeq, Zxid};
+use quorate_core::proto::Acl;
+use quorate_core::tree::{
     CreateKind, CreateTxn, DeleteReason, SetDataReason, SetDataTxn, Tree, Txn, TxnBody, TxnHeader,
 };
+use quorate_storage::sim_disk::CrashLoss;
+use quorate_storage::{Error, Layout, OnDamage, Options, SimDisk, Store};
 
 use crate::trace::hash_bytes;
 

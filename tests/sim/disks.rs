@@ -6,15 +6,15 @@
 //! * a write is reported once the real storage code has synced it on the simulated disk;
 //! * there is one batch at a time; writes that arrive while the disk is busy form the next one.
 //!
-//! See also: the data that survives a crash (`quorate::storage::SimDisk`).
+//! See also: the data that survives a crash (`quorate_storage::SimDisk`).
 
 use std::path::Path;
 
-use quorate::base::{DiskSpace, LinkId, LogPosition, Write, WriteSeq};
-use quorate::replica::Event;
-use quorate::storage::{Disk, Error};
-use quorate::tree::TreeSnapshot;
-use quorate::zab::Input;
+use quorate_base::{DiskSpace, LinkId, LogPosition, Write, WriteSeq};
+use quorate_core::replica::Event;
+use quorate_core::tree::TreeSnapshot;
+use quorate_storage::{Disk, Error};
+use quorate_zab::Input;
 
 use crate::files::RESERVE_BYTES;
 use crate::nemesis::Crash;

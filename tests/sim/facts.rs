@@ -13,9 +13,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use quorate::base::{DiskSpace, EnsembleConfig, Epoch, Epochs, Recovered, ServerId, Write, WriteSeq, Zxid};
-use quorate::tree::Tree;
-use quorate::zab::effects::ServerState;
+use quorate_base::{DiskSpace, EnsembleConfig, Epoch, Epochs, Recovered, ServerId, Write, WriteSeq, Zxid};
+use quorate_core::tree::Tree;
+use quorate_zab::effects::ServerState;
 
 use crate::network::Slot;
 use crate::trace::{hash_bytes, mix};

@@ -8,7 +8,7 @@
 //!
 //! See also: injecting a fault (`nemesis`).
 
-use quorate::base::rng::Rng;
+use quorate_base::rng::Rng;
 
 use crate::queue::Micros;
 

@@ -5,13 +5,13 @@
 //! Invariants:
 //! * no code here depends on a file format.
 //!
-//! See also: the duration of writes (`disks`), losses in a crash (`quorate::storage::SimDisk`).
+//! See also: the duration of writes (`disks`), losses in a crash (`quorate_storage::SimDisk`).
 
 use std::sync::Arc;
 
-use quorate::base::{DiskSpace, LogPosition, Recovered, TxnBatch, Write, WriteSeq};
-use quorate::storage::{Error, Layout, OnDamage, Options, SimDisk, Snapshots, Store};
-use quorate::tree::{Tree, TreeSnapshot};
+use quorate_base::{DiskSpace, LogPosition, Recovered, TxnBatch, Write, WriteSeq};
+use quorate_core::tree::{Tree, TreeSnapshot};
+use quorate_storage::{Error, Layout, OnDamage, Options, SimDisk, Snapshots, Store};
 
 /// Number of snapshots that are kept.
 const SNAPSHOTS_KEPT: usize = 3;

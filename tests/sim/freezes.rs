@@ -8,7 +8,7 @@
 //!
 //! See also: machines that lose power (`nemesis`).
 
-use quorate::zab::packet::Packet;
+use quorate_zab::packet::Packet;
 
 use crate::invariants::sessions::Sign;
 use crate::network::{Item, Process, Side, Slot};

@@ -11,11 +11,11 @@
 
 use std::collections::BTreeMap;
 
-use quorate::base::rng::Rng;
-use quorate::base::{Epoch, LinkId, ServerId, SessionId, Zxid};
-use quorate::replica::Event;
-use quorate::zab::Input;
-use quorate::zab::packet::{Packet, QuorateExtension};
+use quorate_base::rng::Rng;
+use quorate_base::{Epoch, LinkId, ServerId, SessionId, Zxid};
+use quorate_core::replica::Event;
+use quorate_zab::Input;
+use quorate_zab::packet::{Packet, QuorateExtension};
 
 use crate::facts::{Facts, Logged};
 use crate::network::{End, Item, Link, Process, Side, Slot};

@@ -9,12 +9,12 @@
 //!
 //! See also: delays and cuts (`network`), their causes (`nemesis`).
 
-use quorate::base::{LinkId, ServerId};
-use quorate::replica::Event;
-use quorate::tree::TreeSnapshot;
-use quorate::zab::Input;
-use quorate::zab::packet::Packet;
-use quorate::zab::vote::Notification;
+use quorate_base::{LinkId, ServerId};
+use quorate_core::replica::Event;
+use quorate_core::tree::TreeSnapshot;
+use quorate_zab::Input;
+use quorate_zab::packet::Packet;
+use quorate_zab::vote::Notification;
 
 use crate::faults::Kind;
 use crate::invariants::Seen;

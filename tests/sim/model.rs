@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate::base::{SessionId, Zxid};
+use quorate_base::{SessionId, Zxid};
 
 use crate::acl::List;
 use crate::invariants::quotas;

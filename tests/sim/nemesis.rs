@@ -8,9 +8,9 @@
 //!
 //! See also: the choice of the next fault (`faults`).
 
-use quorate::base::Zxid;
-use quorate::replica::Event;
-use quorate::storage::sim_disk::DiskFaults;
+use quorate_base::Zxid;
+use quorate_core::replica::Event;
+use quorate_storage::sim_disk::DiskFaults;
 
 use crate::client::{Client, Wish};
 use crate::facts::ServerFacts;

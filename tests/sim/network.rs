@@ -11,10 +11,10 @@
 
 use std::collections::VecDeque;
 
-use quorate::base::LinkId;
-use quorate::base::rng::Rng;
-use quorate::zab::packet::Packet;
-use quorate::zab::vote::Notification;
+use quorate_base::LinkId;
+use quorate_base::rng::Rng;
+use quorate_zab::packet::Packet;
+use quorate_zab::vote::Notification;
 
 use crate::queue::Micros;
 

@@ -22,8 +22,8 @@ mod writes;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate::base::{SessionId, Zxid};
-use quorate::session::SessionMode;
+use quorate_base::{SessionId, Zxid};
+use quorate_core::session::SessionMode;
 
 use crate::acl::Identities;
 use crate::invariants::{local_sessions, reaping};

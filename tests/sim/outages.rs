@@ -10,9 +10,9 @@
 //! See also: recovery once all faults are over (`run`).
 
 use bytes::Bytes;
-use quorate::base::Write;
-use quorate::tree::Tree;
-use quorate::zab::effects::ServerState;
+use quorate_base::Write;
+use quorate_core::tree::Tree;
+use quorate_zab::effects::ServerState;
 
 use crate::facts::Picture;
 use crate::faults::Kind;

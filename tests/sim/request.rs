@@ -8,8 +8,8 @@
 //! See also: checking replies (`oracle`), choosing requests (`workload`).
 
 use bytes::Bytes;
-use quorate::base::Zxid;
-use quorate::base::wire::Writer;
+use quorate_base::Zxid;
+use quorate_base::wire::Writer;
 
 use crate::acl::{List, User};
 use crate::wire::{self, op};

@@ -11,9 +11,9 @@
 
 use std::path::Path;
 
-use quorate::base::ServerId;
-use quorate::replica::Settings;
-use quorate::storage::{EnsembleFiles, Layout};
+use quorate_base::ServerId;
+use quorate_core::replica::Settings;
+use quorate_storage::{EnsembleFiles, Layout};
 
 /// Returns the layout of a member's files for this process.
 pub fn layout(me: ServerId, life: u32) -> Layout {

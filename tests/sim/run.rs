@@ -12,9 +12,9 @@
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use quorate::base::{SessionId, Zxid};
-use quorate::tree::Tree;
-use quorate::zab::effects::ServerState;
+use quorate_base::{SessionId, Zxid};
+use quorate_core::tree::Tree;
+use quorate_zab::effects::ServerState;
 
 use crate::faults::{Counts, Growth, Plan};
 use crate::invariants::{quotas, reaping};

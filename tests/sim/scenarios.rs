@@ -16,10 +16,10 @@ mod standbys;
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use quorate::base::Zxid;
-use quorate::replica::Event;
-use quorate::session::SessionMode;
-use quorate::zab::effects::ServerState;
+use quorate_base::Zxid;
+use quorate_core::replica::Event;
+use quorate_core::session::SessionMode;
+use quorate_zab::effects::ServerState;
 
 use crate::faults::{FrozenLeader, Growth, Kind};
 use crate::nemesis::Crash;

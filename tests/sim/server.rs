@@ -13,14 +13,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
-use quorate::base::rng::Rng;
-use quorate::base::{ConnId, LinkId, Millis, Now, Recovered, ServerId, Write, WriteSeq};
-use quorate::replica::ConnectionCore;
-use quorate::replica::{Effect, Event, Replica};
-use quorate::storage::sim_disk::{CrashLoss, DiskFaults};
-use quorate::storage::{Error, SimDisk};
-use quorate::tree::{Tree, TreeSnapshot};
-use quorate::zab::effects::ServerState;
+use quorate_base::rng::Rng;
+use quorate_base::{ConnId, LinkId, Millis, Now, Recovered, ServerId, Write, WriteSeq};
+use quorate_core::replica::ConnectionCore;
+use quorate_core::replica::{Effect, Event, Replica};
+use quorate_core::tree::{Tree, TreeSnapshot};
+use quorate_storage::sim_disk::{CrashLoss, DiskFaults};
+use quorate_storage::{Error, SimDisk};
+use quorate_zab::effects::ServerState;
 
 use crate::facts::Picture;
 use crate::files::{EmptyDisk, Files, LogFormat};

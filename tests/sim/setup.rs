@@ -8,13 +8,13 @@
 //!
 //! See also: the events of a run (`faults`, `workload`).
 
-use quorate::base::rng::Rng;
-use quorate::base::{EnsembleConfig, Millis, ServerId, Zxid};
-use quorate::replica::prepare::Switch;
-use quorate::replica::{ClientSettings, Reaping, Settings, SnapshotPolicy};
-use quorate::session::{SessionMode, TimeoutLimits};
-use quorate::tree::{AclCheck, Schemes};
-use quorate::zab::{self, Reconfig, Standing};
+use quorate_base::rng::Rng;
+use quorate_base::{EnsembleConfig, Millis, ServerId, Zxid};
+use quorate_core::replica::prepare::Switch;
+use quorate_core::replica::{ClientSettings, Reaping, Settings, SnapshotPolicy};
+use quorate_core::session::{SessionMode, TimeoutLimits};
+use quorate_core::tree::{AclCheck, Schemes};
+use quorate_zab::{self as zab, Reconfig, Standing};
 
 use crate::acl::User;
 use crate::faults::{FrozenLeader, Growth};

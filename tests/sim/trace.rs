@@ -10,7 +10,7 @@
 
 use std::collections::VecDeque;
 
-use quorate::replica::Effect;
+use quorate_core::replica::Effect;
 
 /// Maximum number of lines that are kept.
 const LINES_MAX: usize = 400;

@@ -7,13 +7,13 @@
 //! * bytes of one connection arrive in order; those in flight at its end may be lost;
 //! * a server that does not serve accepts no client, and closes its connections.
 //!
-//! See also: the clients (`client`), the server's side of a connection (`quorate::replica::conn`).
+//! See also: the clients (`client`), the server's side of a connection (`quorate_core::replica::conn`).
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use quorate::base::ConnId;
-use quorate::replica::{CloseMode, ConnectionMessage, Event};
+use quorate_base::ConnId;
+use quorate_core::replica::{CloseMode, ConnectionMessage, Event};
 
 use crate::client::Wish;
 use crate::invariants::local_sessions::Reign;
@@ -221,7 +221,7 @@ impl World {
     pub fn notify(
         &mut self,
         process: Process,
-        zxid: quorate::base::Zxid,
+        zxid: quorate_base::Zxid,
         conns: &[ConnId],
         events: &mut VecDeque<Event>,
     ) {

@@ -4,15 +4,15 @@
 //! In: requests, and bytes of a server or of a log. Out: frames, replies, txns.
 //!
 //! Invariants:
-//! * nothing of `quorate::proto` or `quorate::tree` is used.
+//! * nothing of `quorate_core::proto` or `quorate_core::tree` is used.
 //!
 //! See also: sending requests (`client`), applying txns (`model`).
 
 use bytes::Bytes;
-use quorate::base::wire::{Reader, Writer};
+use quorate_base::wire::{Reader, Writer};
 
-pub use quorate::base::wire::DecodeError as Unreadable;
-use quorate::base::{SessionId, Zxid};
+pub use quorate_base::wire::DecodeError as Unreadable;
+use quorate_base::{SessionId, Zxid};
 
 /// Operation codes.
 pub mod op {

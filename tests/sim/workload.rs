@@ -12,7 +12,7 @@
 mod others;
 
 use bytes::Bytes;
-use quorate::base::rng::Rng;
+use quorate_base::rng::Rng;
 
 use crate::acl::User;
 use crate::invariants::quotas::{self, Amount};

@@ -13,13 +13,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use quorate::base::rng::Rng;
-use quorate::base::{ConnId, Epoch, Millis, ServerId, Write};
-use quorate::replica::{Effect, Event};
-use quorate::zab::Input;
-use quorate::zab::effects::ServerState;
-use quorate::zab::packet::Packet;
-use quorate::zab::vote::Notification;
+use quorate_base::rng::Rng;
+use quorate_base::{ConnId, Epoch, Millis, ServerId, Write};
+use quorate_core::replica::{Effect, Event};
+use quorate_zab::Input;
+use quorate_zab::effects::ServerState;
+use quorate_zab::packet::Packet;
+use quorate_zab::vote::Notification;
 
 use crate::client::Client;
 use crate::facts::{Facts, Picture};

@@ -23,8 +23,8 @@ use super::mix::{Mix, OPERATIONS};
 use super::nodes::Nodes;
 use super::request::{ParentPaths, Template};
 use super::worker::{self, ClientWorkload, HostProvider};
-use crate::cli::connect_string::ConnectString;
-use crate::cli::transport::{Targets, Transport};
+use crate::connect_string::ConnectString;
+use crate::transport::{Targets, Transport};
 
 /// Default number of connections: a server accepts 60 from one address (`maxClientCnxns`), and other clients on this
 /// machine need some of them.

@@ -16,7 +16,7 @@ use hdrhistogram::Histogram;
 use super::connection::name_of;
 use super::gaps::LongestGaps;
 use super::mix::{OPERATIONS, Operation};
-use crate::cli::output::with_commas;
+use crate::output::with_commas;
 
 /// Latencies above this are recorded as this, in µs: one minute.
 const LATENCY_US_MAX: u64 = 60_000_000;
@@ -207,7 +207,7 @@ impl fmt::Display for LoadResult {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::bench::gaps::Gaps;
+    use crate::bench::gaps::Gaps;
 
     #[test]
     fn a_measurement_is_a_rate_and_latencies() {

@@ -9,7 +9,7 @@
 
 use std::str::FromStr;
 
-use crate::base::rng::Rng;
+use quorate_base::rng::Rng;
 
 /// An operation of a load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -70,7 +70,7 @@ enum BenchCommand {
 
 /// Runs `quorate bench`.
 pub fn run(args: &BenchArgs) -> anyhow::Result<ExitCode> {
-    crate::server::raise_open_files();
+    quorate_server::raise_open_files();
     let runtime = Builder::new_multi_thread().enable_all().build().context("start tasks")?;
     if let Some(BenchCommand::Compare(compare)) = &args.command {
         return runtime.block_on(compare::run(compare));

@@ -17,9 +17,9 @@ use super::connection::{Connection, name_of};
 use super::mix::Operation;
 use super::request::{ParentPaths, Template, digits};
 use super::worker::HostProvider;
-use crate::base::wire::Reader;
-use crate::cli::transport::Targets;
-use crate::proto::{Acl, Op};
+use crate::transport::Targets;
+use quorate_base::wire::Reader;
+use quorate_core::proto::{Acl, Op};
 
 /// The create flag for sequential nodes.
 const SEQUENTIAL: i32 = 2;

@@ -11,8 +11,8 @@
 use bytes::{Bytes, BytesMut};
 
 use super::mix::Operation;
-use crate::base::wire::Writer;
-use crate::proto::{Acl, Op};
+use quorate_base::wire::Writer;
+use quorate_core::proto::{Acl, Op};
 
 /// Number of digits in a path, as in ZooKeeper's sequential nodes.
 const DIGITS: usize = 10;
@@ -136,7 +136,7 @@ pub fn framed(payload: &[u8]) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::wire::Reader;
+    use quorate_base::wire::Reader;
 
     #[test]
     fn a_request_is_its_template_with_xid_and_numbers() {

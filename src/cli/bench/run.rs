@@ -17,7 +17,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use super::BenchArgs;
 use super::load::Load;
 use super::measured::LoadResult;
-use crate::cli::output::with_commas;
+use crate::output::with_commas;
 
 /// Interval between updates of the progress bar.
 const DRAW_EVERY: Duration = Duration::from_millis(100);

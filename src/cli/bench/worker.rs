@@ -20,8 +20,8 @@ use super::load::{LoadPhase, LoadState};
 use super::measured::Counts;
 use super::mix::{Mix, Operation};
 use super::request::Template;
-use crate::base::rng::Rng;
-use crate::cli::transport::Targets;
+use crate::transport::Targets;
+use quorate_base::rng::Rng;
 
 /// Silence, with requests in flight, after which the client disconnects: a third of the session timeout.
 const SILENCE_MAX: Duration = Duration::from_secs(10);

@@ -16,7 +16,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::Context as _;
 
 use super::escape;
-use crate::security::authority::{CertificateAuthority, CertificateRequest};
+use quorate_security::authority::{CertificateAuthority, CertificateRequest};
 
 /// Validity of the certificates: longer than an ensemble on one machine is kept.
 const VALID: Duration = Duration::from_secs(3_650 * 86_400);

@@ -13,10 +13,10 @@ use std::fmt;
 use anyhow::{bail, ensure};
 use serde::Deserialize;
 
-use crate::base::{Address, SessionId, Zxid, table};
-use crate::cli::status::members::all_of;
-use crate::cli::status::query::{self, AdminPortChoice, ServerReply};
-use crate::cli::transport::Transport;
+use crate::status::members::all_of;
+use crate::status::query::{self, AdminPortChoice, ServerReply};
+use crate::transport::Transport;
+use quorate_base::{Address, SessionId, Zxid, table};
 
 /// Maximum number of listed sessions.
 const LISTED_MAX: usize = 20;

@@ -16,12 +16,12 @@ use zookeeper_client::{Client, EnsembleUpdate, Error, Permission};
 
 use super::evidence::{Evidence, StandbyPhase};
 use super::{INTERVAL, Promotion, WAIT};
-use crate::base::{EnsembleConfig, ServerId};
-use crate::cli::admin_client::{AdminPort, Credential};
-use crate::cli::output::say;
-use crate::cli::session_tunnel::SessionTunnel;
-use crate::cli::transport::{close, is_without_reply};
-use crate::proto::ErrorCode;
+use crate::admin_client::{AdminPort, Credential};
+use crate::output::say;
+use crate::session_tunnel::SessionTunnel;
+use crate::transport::{close, is_without_reply};
+use quorate_base::{EnsembleConfig, ServerId};
+use quorate_core::proto::ErrorCode;
 
 const CONFIG_PATH: &str = "/zookeeper/config";
 /// A version that no membership has. With it a reconfig changes nothing, and its error shows whether one would be allowed.

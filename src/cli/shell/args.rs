@@ -17,8 +17,8 @@ use zookeeper_client::{Client, Connector};
 use super::command_table::{COMMANDS, CommandSpec};
 use super::connection::Connection;
 use super::screen::{ColorWhen, Screen};
-use crate::cli::connect_string::ConnectString;
-use crate::cli::transport::{Transport, TransportArgs};
+use crate::connect_string::ConnectString;
+use crate::transport::{Transport, TransportArgs};
 
 /// Arguments of `quorate shell`.
 #[derive(Clone, Debug, clap::Args)]

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use super::command_table::{COMMANDS, CommandSpec, OptionGroup, OptionSpec, Verb};
-use crate::base::path::is_forbidden;
+use quorate_base::path::is_forbidden;
 
 /// A parsed command.
 #[derive(Clone, Debug, PartialEq, Eq)]

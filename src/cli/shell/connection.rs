@@ -16,9 +16,9 @@ use super::output::CommandError;
 use super::screen::Screen;
 use super::watches::Watches;
 use super::zkcli_format::{Event, error_on};
-use crate::cli::connect_string::ConnectString;
-use crate::cli::session_tunnel::SessionTunnel;
-use crate::cli::transport::{Transport, close};
+use crate::connect_string::ConnectString;
+use crate::session_tunnel::SessionTunnel;
+use crate::transport::{Transport, close};
 
 /// How long an interactive command waits for the session to reconnect: longer than an election takes.
 const RECONNECT_WAIT: Duration = Duration::from_secs(5);

@@ -23,7 +23,7 @@ use super::null_data::NullNode;
 use super::output::{Base64, CommandError, CommandOutput, acl_json, data_json};
 use super::watches::{WatchKind, Watcher};
 use super::zkcli_format::{self, error_on};
-use crate::proto::{ErrorCode, Op};
+use quorate_core::proto::{ErrorCode, Op};
 
 /// Timeout of `sync`, as in zkCli.
 const SYNC_WAIT: Duration = Duration::from_secs(30);

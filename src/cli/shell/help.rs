@@ -70,8 +70,8 @@ fn example(verb: Verb) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::shell::command::{Input, ParsedCommand, split};
-    use crate::cli::shell::hints;
+    use crate::shell::command::{Input, ParsedCommand, split};
+    use crate::shell::hints;
 
     #[test]
     fn every_example_is_a_command_that_needs_no_advice() {

@@ -14,10 +14,10 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use super::command::{ParseError, ParsedCommand};
 use super::command_table::{COMMANDS, Verb};
 use super::output::{CommandError, CommandOutput};
-use crate::cli::connect_string::ConnectString;
-use crate::cli::status::diagnose;
-use crate::cli::transport::Transport;
-use crate::tree::acl::digest_id;
+use crate::connect_string::ConnectString;
+use crate::status::diagnose;
+use crate::transport::Transport;
+use quorate_core::tree::acl::digest_id;
 
 /// Hash lengths, in bytes, of the algorithms allowed for `DigestAuthenticationProvider.digestAlg`: SHA-1, SHA-2 and
 /// SHA-3.
@@ -147,7 +147,7 @@ fn missing_parent(command: &ParsedCommand, chroot: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::shell::command::{Input, split};
+    use crate::shell::command::{Input, split};
 
     fn command(line: &str) -> ParsedCommand {
         ParsedCommand::parse(&split(line), Input::Terminal).expect("it is a command")

@@ -15,9 +15,9 @@ use bytes::Bytes;
 use zookeeper_client::Acl;
 
 use super::connection::Connection;
-use crate::base::wire::{Reader, Writer};
-use crate::cli::bench::connection::{Connection as ShortSession, name_of};
-use crate::proto::Op;
+use crate::bench::connection::{Connection as ShortSession, name_of};
+use quorate_base::wire::{Reader, Writer};
+use quorate_core::proto::Op;
 
 /// Timeout for opening a session, and for one request.
 const WAIT: Duration = Duration::from_secs(10);

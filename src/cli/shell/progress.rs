@@ -10,7 +10,7 @@
 use std::io::{self, Write as _};
 
 use super::screen::Audience;
-use crate::cli::output::with_commas;
+use crate::output::with_commas;
 
 /// Number of nodes between two updates: some hundred updates per second on a fast server, and several on a slow one.
 const STEP: usize = 1_000;

@@ -14,8 +14,8 @@ use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error};
 use super::execute::CommandRunner;
 use super::output::{CommandError, CommandOutput};
 use super::zkcli_format::{self, error_on};
-use crate::tree::UsageDelta;
-use crate::tree::quota::{LIMITS, STATS, StatsTrack, TOP};
+use quorate_core::tree::UsageDelta;
+use quorate_core::tree::quota::{LIMITS, STATS, StatsTrack, TOP};
 
 /// The options of `setquota` and `delquota`, with the names of their limits.
 const LIMIT_OPTIONS: [(&str, &str); 4] =

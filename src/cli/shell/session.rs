@@ -24,9 +24,9 @@ use super::hints;
 use super::output::{CommandError, CommandOutput};
 use super::screen::Audience;
 use super::zkcli_format::{self, Event};
-use crate::cli::connect_string::ConnectString;
-use crate::cli::status::diagnose;
-use crate::tree::acl::digest_id;
+use crate::connect_string::ConnectString;
+use crate::status::diagnose;
+use quorate_core::tree::acl::digest_id;
 
 /// Number of commands that `history` shows, as in zkCli.
 const HISTORY_SHOWN: usize = 11;

@@ -22,16 +22,16 @@ use super::backup_folder::{BackupFolder, LocalFile, new_name};
 use super::object_store::split_url;
 use super::restore_steps::RestoreSteps;
 use super::{Loaded, load_checked, paths, stopped_server, sums};
-use crate::base::{Epoch, Zxid};
-use crate::cli::INTERRUPTED;
-use crate::cli::admin_client::{AdminPort, AdminPorts, Credential, parse_ports};
-use crate::cli::data_dirs::DataDirArgs;
-use crate::cli::output::say;
-use crate::cli::status::block_on;
-use crate::cli::transport::TlsArgs;
-use crate::storage::copy::{UNCOMPRESSED_BYTES_MAX, copy_snapshot, uncompressed};
-use crate::storage::restore::{BackupInfo, restore as restore_files};
-use crate::storage::{Error, FileSystem};
+use crate::INTERRUPTED;
+use crate::admin_client::{AdminPort, AdminPorts, Credential, parse_ports};
+use crate::data_dirs::DataDirArgs;
+use crate::output::say;
+use crate::status::block_on;
+use crate::transport::TlsArgs;
+use quorate_base::{Epoch, Zxid};
+use quorate_storage::copy::{UNCOMPRESSED_BYTES_MAX, copy_snapshot, uncompressed};
+use quorate_storage::restore::{BackupInfo, restore as restore_files};
+use quorate_storage::{Error, FileSystem};
 
 /// Arguments of `quorate snapshot save`.
 #[derive(Debug, clap::Args)]

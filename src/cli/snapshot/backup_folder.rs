@@ -21,11 +21,11 @@ use serde_json::json;
 use super::backup::{TempFile, call};
 use super::load_checked;
 use super::object_store::{Object, ObjectStore, split_url};
-use crate::base::Zxid;
-use crate::cli::INTERRUPTED;
-use crate::cli::data_dirs::OutputFormat;
-use crate::cli::output::say;
-use crate::net::client::four_letter::date::compact;
+use crate::INTERRUPTED;
+use crate::data_dirs::OutputFormat;
+use crate::output::say;
+use quorate_base::Zxid;
+use quorate_server::net::client::four_letter::date::compact;
 
 /// The start of the name of each backup.
 const PREFIX: &str = "quorate-";

@@ -26,7 +26,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::aws_settings::AwsSettings;
-use crate::cli::transport::{TlsArgs, Transport};
+use crate::transport::{TlsArgs, Transport};
 
 /// Size of the parts in which a file is sent. A file may have 10,000 of them.
 const PART_BYTES: u64 = 64 << 20;

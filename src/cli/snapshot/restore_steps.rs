@@ -16,10 +16,10 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use serde_json::Value;
 
-use crate::base::{Address, EnsembleConfig, Epoch, MemberRole, Zxid};
-use crate::cli::admin_client::AdminPort;
-use crate::cli::status::members::{Admin, survey};
-use crate::storage::restore::epoch_after;
+use crate::admin_client::AdminPort;
+use crate::status::members::{Admin, survey};
+use quorate_base::{Address, EnsembleConfig, Epoch, MemberRole, Zxid};
+use quorate_storage::restore::epoch_after;
 
 /// An ensemble, as reported by some of its members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -13,13 +13,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{bail, ensure};
 
-use crate::cli::data_dirs::DataDirArgs;
-use crate::cli::output::say;
-use crate::server::recovery::replay;
-use crate::storage::FileSystem;
-use crate::storage::copy::write_snapshot;
-use crate::storage::inspect::preview_recovery;
-use crate::tree::Tree;
+use crate::data_dirs::DataDirArgs;
+use crate::output::say;
+use quorate_core::tree::Tree;
+use quorate_server::recovery::replay;
+use quorate_storage::FileSystem;
+use quorate_storage::copy::write_snapshot;
+use quorate_storage::inspect::preview_recovery;
 
 /// How deep the data is searched below the given directory. Charts and operators mount their volumes at different levels.
 const DEPTH_MAX: usize = 4;

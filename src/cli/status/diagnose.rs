@@ -14,10 +14,10 @@ use tokio::time::timeout;
 use super::members::{Admin, all_of, survey};
 use super::query::{AdminPortChoice, UnavailableReason, WAIT, ask};
 use super::{block_on, table};
-use crate::base::Address;
-use crate::cli::bench::connection::Connection;
-use crate::cli::connect_string::ConnectString;
-use crate::cli::transport::Transport;
+use crate::bench::connection::Connection;
+use crate::connect_string::ConnectString;
+use crate::transport::Transport;
+use quorate_base::Address;
 
 /// Returns why no session can be opened: a line for each server.
 pub fn why_unreachable(servers: &ConnectString, transport: &Transport) -> String {

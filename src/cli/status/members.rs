@@ -18,8 +18,8 @@ use zookeeper_client::Client;
 use super::overview::{AddressSource, EnsembleOverview, Row};
 use super::query::{AdminPortChoice, ServerReply, UnavailableReason, WAIT, ask, ask_admin, resolve};
 use super::server_info::{Role, ServerInfo, read_membership};
-use crate::base::{Address, EnsembleConfig, Member, PeerAddress, ServerId};
-use crate::cli::transport::{Transport, close};
+use crate::transport::{Transport, close};
+use quorate_base::{Address, EnsembleConfig, Member, PeerAddress, ServerId};
 
 /// Timeout of a session that reads the membership: short, in case the session cannot be closed.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(5);

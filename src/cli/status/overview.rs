@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use super::query::{ServerReply, UnavailableReason};
 use super::server_info::Role;
-use crate::base::{EnsembleConfig, ServerId};
+use quorate_base::{EnsembleConfig, ServerId};
 
 /// The state of one server.
 #[derive(Clone, Debug)]
@@ -108,8 +108,8 @@ impl EnsembleOverview {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::base::{Address, Zxid};
-    use crate::cli::status::server_info::ServerInfo;
+    use crate::status::server_info::ServerInfo;
+    use quorate_base::{Address, Zxid};
 
     /// Returns the overview of three members with these answers: a zxid if the member serves, else the reason. The last
     /// member that serves leads.

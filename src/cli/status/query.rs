@@ -17,10 +17,10 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, timeout_at};
 
 use super::server_info::ServerInfo;
-use crate::base::Address;
-use crate::cli::transport::Transport;
-use crate::net::stream::AnyStream;
-use crate::security::HandshakeError;
+use crate::transport::Transport;
+use quorate_base::Address;
+use quorate_security::HandshakeError;
+use quorate_server::net::stream::AnyStream;
 
 /// Timeout for all requests to one server.
 pub const WAIT: Duration = Duration::from_secs(2);

@@ -10,7 +10,7 @@
 use serde_json::Value;
 
 use super::query::UnavailableReason;
-use crate::base::{Address, EnsembleConfig, Epoch, ServerId, Zxid};
+use quorate_base::{Address, EnsembleConfig, Epoch, ServerId, Zxid};
 
 /// The reply to every word while a server has no leader.
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";

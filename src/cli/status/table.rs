@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::overview::{EnsembleOverview, Row};
 use super::query::UnavailableReason;
 use super::server_info::{Role, ServerInfo};
-use crate::base::{MemberRole, table};
+use quorate_base::{MemberRole, table};
 
 const HEAD: [&str; 10] =
     ["ID", "ADDRESS", "ROLE", "VERSION", "EPOCH", "LAST ZXID", "LAG", "CONNECTIONS", "DISK", "STATE"];
@@ -178,8 +178,8 @@ pub fn json(survey: &EnsembleOverview) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{Epoch, ServerId};
-    use crate::cli::status::overview::tests::survey;
+    use crate::status::overview::tests::survey;
+    use quorate_base::{Epoch, ServerId};
 
     #[test]
     fn columns_are_as_wide_as_what_stands_in_them() {

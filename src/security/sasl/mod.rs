@@ -14,6 +14,7 @@ mod gssapi;
 pub use digest_md5::{Client, DigestMd5, SaslService, Users};
 #[cfg(feature = "kerberos")]
 pub use gssapi::Gssapi;
+pub use quorate_base::sasl::{Exchange, Mechanism, SaslStep};
 
 /// How a Kerberos principal, `primary[/instance]@realm`, is mapped to an id.
 ///
@@ -38,33 +39,6 @@ impl PrincipalMapping {
         let name = if self.removes_host { name.split('/').next().unwrap_or(name) } else { name };
         if self.removes_realm { name.to_owned() } else { format!("{name}@{realm}") }
     }
-}
-
-/// A SASL mechanism, on the server's side.
-pub trait Mechanism: std::fmt::Debug + Send + Sync {
-    /// Starts an exchange with one client.
-    fn begin(&self) -> Box<dyn Exchange>;
-}
-
-/// The server's end of an exchange.
-pub trait Exchange: std::fmt::Debug + Send {
-    /// Handles the client's next token.
-    fn step(&mut self, token: &[u8]) -> SaslStep;
-}
-
-/// The result of a client's token.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SaslStep {
-    /// The exchange continues with this token for the client.
-    Challenge(Vec<u8>),
-    /// The client has proven that it is this user.
-    Done {
-        /// The last token for the client; `None` if there is none.
-        token: Option<Vec<u8>>,
-        user: String,
-    },
-    /// The authentication failed, for this reason.
-    Failed(&'static str),
 }
 
 #[cfg(test)]

@@ -8,9 +8,9 @@
 //! See also: queues and sockets of links (`net::quorum`).
 
 use super::{EffectExecutor, PeerTransports};
-use crate::base::LinkId;
 use crate::net::quorum::QuorumTransport;
-use crate::zab::packet::Packet;
+use quorate_base::LinkId;
+use quorate_zab::packet::Packet;
 
 impl EffectExecutor {
     /// Adds packets for these links to the batch.

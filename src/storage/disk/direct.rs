@@ -16,7 +16,7 @@ use bytes::BufMut;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 
 use super::{BLOCK_BYTES, Disk, DiskFile, FileSystem};
-use crate::storage::aligned::AlignedBuffer;
+use crate::aligned::AlignedBuffer;
 
 #[derive(Debug)]
 struct DirectFile {

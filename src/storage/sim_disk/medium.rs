@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 
 use super::{CrashLoss, DiskFaults};
-use crate::base::rng::Rng;
-use crate::storage::disk::{BLOCK_BYTES, parent};
+use crate::disk::{BLOCK_BYTES, parent};
+use quorate_base::rng::Rng;
 
 /// The unit that a disk writes atomically, in bytes.
 const SECTOR_BYTES: u64 = 512;

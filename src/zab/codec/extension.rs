@@ -7,9 +7,9 @@
 //!
 //! See also: the packets themselves (`codec`).
 
-use crate::base::wire::{Reader, Writer};
-use crate::base::{DiskSpace, SessionId};
-use crate::zab::packet::{AuthId, QuorateExtension};
+use crate::packet::{AuthId, QuorateExtension};
+use quorate_base::wire::{Reader, Writer};
+use quorate_base::{DiskSpace, SessionId};
 
 /// The start of Quorate's extension of LearnerInfo and LEADERINFO. Apache ZooKeeper ignores everything after its own
 /// fields.

@@ -3,8 +3,8 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::base::DiskSpace;
-use crate::zab::packet::QuorateExtension;
+use crate::packet::QuorateExtension;
+use quorate_base::DiskSpace;
 
 fn hex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();

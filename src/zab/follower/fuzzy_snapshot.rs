@@ -16,11 +16,11 @@ use bytes::Bytes;
 use tracing::info;
 
 use super::{Follower, FollowerPhase};
-use crate::base::Zxid;
-use crate::zab::context::ZabContext;
-use crate::zab::effects::ZabEvent;
-use crate::zab::machine::ZabRole;
-use crate::zab::packet::{Packet, Proposal};
+use crate::context::ZabContext;
+use crate::effects::ZabEvent;
+use crate::machine::ZabRole;
+use crate::packet::{Packet, Proposal};
+use quorate_base::Zxid;
 
 /// An incomplete tree.
 #[derive(Debug)]

@@ -15,11 +15,11 @@ use std::collections::BTreeMap;
 
 use super::Follower;
 use super::observers::{Observer, Observers};
-use crate::base::{LinkId, Millis, ServerId, SessionId, Zxid};
-use crate::zab::context::ZabContext;
-use crate::zab::learner_feed::{FeedPosition, feed};
-use crate::zab::membership::is_reconfig;
-use crate::zab::packet::Proposal;
+use crate::context::ZabContext;
+use crate::learner_feed::{FeedPosition, feed};
+use crate::membership::is_reconfig;
+use crate::packet::Proposal;
+use quorate_base::{LinkId, Millis, ServerId, SessionId, Zxid};
 
 /// With fewer guests, each gets a txn at once.
 const GUESTS_MIN: usize = 4;

@@ -19,14 +19,14 @@ use tracing::{info, warn};
 
 use super::Follower;
 use super::inform::{FeedTrigger, GuestBatch};
-use crate::base::{LinkId, MemberRole, Millis, ServerId, SessionId, Zxid};
-use crate::zab::context::ZabContext;
-use crate::zab::effects::{SendOrder, ZabEvent};
-use crate::zab::inspect::LearnerProgress;
-use crate::zab::learner_feed::{send_history, start_sync};
-use crate::zab::membership::Reconfig;
-use crate::zab::packet::{FORWARDED_OPS, Packet, SYNC_OP};
-use crate::zab::sync_plan::{self, StateSummary, SyncPlan};
+use crate::context::ZabContext;
+use crate::effects::{SendOrder, ZabEvent};
+use crate::inspect::LearnerProgress;
+use crate::learner_feed::{send_history, start_sync};
+use crate::membership::Reconfig;
+use crate::packet::{FORWARDED_OPS, Packet, SYNC_OP};
+use crate::sync_plan::{self, StateSummary, SyncPlan};
+use quorate_base::{LinkId, MemberRole, Millis, ServerId, SessionId, Zxid};
 
 /// The observers of a follower, and pending requests to the leader.
 #[derive(Debug, Default)]
@@ -146,7 +146,7 @@ impl Observer {
 
 impl Follower {
     /// Adds a new connection of an observer.
-    pub(in crate::zab) fn on_observer_up(&mut self, ctx: &mut ZabContext, link: LinkId) {
+    pub(crate) fn on_observer_up(&mut self, ctx: &mut ZabContext, link: LinkId) {
         let is_master =
             ctx.settings.observer_bytes_max.is_some() && ctx.member_role() == MemberRole::Participant;
         if !is_master {
@@ -157,7 +157,7 @@ impl Follower {
     }
 
     /// Handles a packet on an accepted link: from an observer, or from a learner that considers this server its leader.
-    pub(in crate::zab) fn on_learner_packet(&mut self, ctx: &mut ZabContext, link: LinkId, packet: Packet) {
+    pub(crate) fn on_learner_packet(&mut self, ctx: &mut ZabContext, link: LinkId, packet: Packet) {
         let is_serving = self.is_serving();
         // Guests connect to the quorum port of any member.
         if packet.is_from_guest() && ctx.serves_as_observer(link) {
@@ -286,7 +286,7 @@ impl Follower {
     }
 
     /// Continues once the tree at `zxid` was sent to the observer.
-    pub(in crate::zab) fn on_snapshot_sent(&mut self, ctx: &mut ZabContext, link: LinkId, zxid: Zxid) {
+    pub(crate) fn on_snapshot_sent(&mut self, ctx: &mut ZabContext, link: LinkId, zxid: Zxid) {
         let Some(observer) = self.observers.links.get_mut(&link) else { return };
         if let ObserverStage::SendingSnapshot = observer.stage {
             observer.sent = zxid;

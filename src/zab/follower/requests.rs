@@ -8,13 +8,13 @@
 //! See also: requests of observers (`observers`), replies of the leader (`follower`).
 
 use super::{Follower, FollowerPhase};
-use crate::base::wire::Writer;
-use crate::base::{DiskSpace, Millis, SessionId, Zxid};
-use crate::zab::Zab;
-use crate::zab::context::ZabContext;
-use crate::zab::effects::SendOrder;
-use crate::zab::machine::ZabRole;
-use crate::zab::packet::{ForwardedRequest, Packet, SYNC_OP};
+use crate::Zab;
+use crate::context::ZabContext;
+use crate::effects::SendOrder;
+use crate::machine::ZabRole;
+use crate::packet::{ForwardedRequest, Packet, SYNC_OP};
+use quorate_base::wire::Writer;
+use quorate_base::{DiskSpace, Millis, SessionId, Zxid};
 
 /// Traffic of sessions with a shorter timeout is reported to the leader at once. With the next reply to a ping they
 /// might expire: a connection reports traffic within half a tick, and an Apache ZooKeeper leader pings twice per tick.
@@ -83,13 +83,13 @@ impl Follower {
         }
     }
 
-    pub(in crate::zab) fn forward(&mut self, ctx: &mut ZabContext, request: ForwardedRequest) {
+    pub(crate) fn forward(&mut self, ctx: &mut ZabContext, request: ForwardedRequest) {
         if self.is_serving() {
             self.send(ctx, Packet::Request(request), SendOrder::Unordered);
         }
     }
 
-    pub(in crate::zab) fn sync(&mut self, ctx: &mut ZabContext, session: SessionId, cxid: i32, path: &str) {
+    pub(crate) fn sync(&mut self, ctx: &mut ZabContext, session: SessionId, cxid: i32, path: &str) {
         if self.is_serving() {
             self.observers.syncs.push_back(None);
             let mut body = Writer::new();
@@ -99,14 +99,14 @@ impl Follower {
         }
     }
 
-    pub(in crate::zab) fn revalidate(&mut self, ctx: &mut ZabContext, session: SessionId, timeout_ms: i32) {
+    pub(crate) fn revalidate(&mut self, ctx: &mut ZabContext, session: SessionId, timeout_ms: i32) {
         if self.is_serving() {
             self.observers.revalidations.push_back(None);
             self.send(ctx, Packet::Revalidate { session, timeout_ms }, SendOrder::Unordered);
         }
     }
 
-    pub(in crate::zab) fn touch(&mut self, ctx: &mut ZabContext, session: SessionId, timeout_ms: i32) {
+    pub(crate) fn touch(&mut self, ctx: &mut ZabContext, session: SessionId, timeout_ms: i32) {
         // Kept even if it is reported at once, since older Quorate leaders read sessions only from replies to pings.
         self.touched.insert(session, timeout_ms);
         let is_short = u64::try_from(timeout_ms).is_ok_and(|ms| Millis(ms) < ctx.ticks(SHORT_SESSION_TICKS));

@@ -16,14 +16,14 @@ use tracing::{info, warn};
 
 use super::fuzzy_snapshot::FuzzySnapshot;
 use super::{Follower, FollowerPhase, MasterSearch, SnapshotRetry, SyncProgress, log};
-use crate::base::{EnsembleConfig, Epoch, Millis, Zxid};
-use crate::zab::context::ZabContext;
-use crate::zab::effects::{SendOrder, ZabEvent};
-use crate::zab::election::Looking;
-use crate::zab::machine::ZabRole;
-use crate::zab::packet::Packet;
-use crate::zab::settings::Standing;
-use crate::zab::vote::{Vote, raw_epoch};
+use crate::context::ZabContext;
+use crate::effects::{SendOrder, ZabEvent};
+use crate::election::Looking;
+use crate::machine::ZabRole;
+use crate::packet::Packet;
+use crate::settings::Standing;
+use crate::vote::{Vote, raw_epoch};
+use quorate_base::{EnsembleConfig, Epoch, Millis, Zxid};
 
 /// Ticks after which a refused server tries again, since the ensemble may have reached its epoch.
 const REFUSED_PAUSE_TICKS: u64 = 2;
@@ -186,12 +186,7 @@ impl Follower {
     }
 
     /// Continues once the tree of a snapshot is installed.
-    pub(in crate::zab) fn on_installed(
-        &mut self,
-        ctx: &mut ZabContext,
-        body: Bytes,
-        digest: u64,
-    ) -> Option<ZabRole> {
+    pub(crate) fn on_installed(&mut self, ctx: &mut ZabContext, body: Bytes, digest: u64) -> Option<ZabRole> {
         let FollowerPhase::InstallingSnapshot { zxid, queue } = &mut self.phase else { return None };
         let (zxid, queue) = (*zxid, std::mem::take(queue));
         // From here on the disk has a part of the data. Until the txns after the tree are durable, too, it may lack what

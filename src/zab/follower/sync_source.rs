@@ -15,17 +15,17 @@ use std::collections::BTreeSet;
 use tracing::{debug, info};
 
 use super::{Follower, FollowerPhase, log};
-use crate::base::{Millis, ServerId};
-use crate::zab::context::ZabContext;
-use crate::zab::election::Looking;
-use crate::zab::machine::ZabRole;
-use crate::zab::packet::Packet;
-use crate::zab::settings::Standing;
-use crate::zab::standby::SEARCH_PAUSE;
+use crate::context::ZabContext;
+use crate::election::Looking;
+use crate::machine::ZabRole;
+use crate::packet::Packet;
+use crate::settings::Standing;
+use crate::standby::SEARCH_PAUSE;
+use quorate_base::{Millis, ServerId};
 
 /// The search for an observer master since this server was last in sync.
 #[derive(Debug, Default)]
-pub(in crate::zab) struct MasterSearch {
+pub(crate) struct MasterSearch {
     since: Option<Millis>,
     /// Observer masters that failed this server. Others are tried first.
     failed: BTreeSet<ServerId>,

@@ -12,10 +12,10 @@ use std::ops::RangeInclusive;
 use tracing::warn;
 
 use super::{Follower, FollowerPhase};
-use crate::base::Millis;
-use crate::base::rng::Rng;
-use crate::zab::context::ZabContext;
-use crate::zab::machine::ZabRole;
+use crate::context::ZabContext;
+use crate::machine::ZabRole;
+use quorate_base::Millis;
+use quorate_base::rng::Rng;
 
 /// Initial and maximum pause before a follower requests the leader's tree again.
 const SNAPSHOT_RETRY_MS: RangeInclusive<u64> = 1_000..=600_000;
@@ -25,7 +25,7 @@ const SNAPSHOT_RETRY_MS: RangeInclusive<u64> = 1_000..=600_000;
 /// A new leader may have to be asked again: it sends its tree only if that has every txn in the learner's log. The pauses
 /// are random, so that learners do not leave at the same time, and grow, since clients have to reconnect each time.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::zab) struct SnapshotRetry {
+pub(crate) struct SnapshotRetry {
     pause_ms: u64,
     at: Option<Millis>,
 }
@@ -49,7 +49,7 @@ impl SnapshotRetry {
 
 impl Follower {
     /// Requests the leader's tree, since this one differs from it.
-    pub(in crate::zab) fn on_digest_mismatch(&self, ctx: &mut ZabContext) {
+    pub(crate) fn on_digest_mismatch(&self, ctx: &mut ZabContext) {
         ctx.needs_snapshot = true;
         ctx.snapshot_retry.start(ctx.now.mono);
     }

@@ -10,17 +10,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Leader, LeaderPhase, LearnerStage};
-use crate::base::{LinkId, ServerId, SessionId, Zxid};
-use crate::zab::context::ZabContext;
-use crate::zab::effects::{SendOrder, ZabEvent};
-use crate::zab::learner_feed::{FeedPosition, LearnerType, feed, last_to_send};
-use crate::zab::machine::ZabRole;
-use crate::zab::membership::membership_of;
-use crate::zab::packet::{FORWARDED_OPS, ForwardedRequest, Packet, Proposal, SYNC_OP};
+use crate::context::ZabContext;
+use crate::effects::{SendOrder, ZabEvent};
+use crate::learner_feed::{FeedPosition, LearnerType, feed, last_to_send};
+use crate::machine::ZabRole;
+use crate::membership::membership_of;
+use crate::packet::{FORWARDED_OPS, ForwardedRequest, Packet, Proposal, SYNC_OP};
+use quorate_base::{LinkId, ServerId, SessionId, Zxid};
 
 impl Leader {
     /// The zxid of the next proposal; `None` if none can be made.
-    pub(in crate::zab) fn next_zxid(&self, ctx: &ZabContext) -> Option<Zxid> {
+    pub(crate) fn next_zxid(&self, ctx: &ZabContext) -> Option<Zxid> {
         let may_propose = self.phase == LeaderPhase::Broadcast && self.transfer.is_none();
         let has_room = self.last_proposed.counter() < ctx.settings.epoch_txns_max;
         (may_propose && has_room).then(|| self.last_proposed.next())
@@ -28,7 +28,7 @@ impl Leader {
 
     /// Logs a txn. [`Leader::feed`] sends it to the followers at the end of the step, before it is durable here: all disks
     /// write in parallel.
-    pub(in crate::zab) fn propose(&mut self, ctx: &mut ZabContext, proposal: Proposal) {
+    pub(crate) fn propose(&mut self, ctx: &mut ZabContext, proposal: Proposal) {
         self.last_proposed = proposal.zxid;
         self.uncommitted.add(proposal.zxid, ctx.now.mono);
         let reconfig = membership_of(&proposal);
@@ -73,7 +73,7 @@ impl Leader {
 
     /// Ends a step: commits what a quorum has on disk, and sends every learner in sync what it lacks. Packets that arrive
     /// together are one step, so that their txns are committed, sent and delivered together.
-    pub(in crate::zab) fn finish_step(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
+    pub(crate) fn finish_step(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
         if self.phase != LeaderPhase::Broadcast {
             return None;
         }
@@ -188,7 +188,7 @@ impl Leader {
         None
     }
 
-    pub(in crate::zab) fn revalidated(
+    pub(crate) fn revalidated(
         &mut self,
         ctx: &mut ZabContext,
         link: LinkId,

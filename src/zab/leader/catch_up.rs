@@ -16,11 +16,11 @@ use tracing::info;
 
 use super::learner::{CatchUpState, LearnerHandler};
 use super::{Leader, LearnerStage};
-use crate::base::{LinkId, LogPosition, ServerId, TxnBatch};
-use crate::zab::context::ZabContext;
-use crate::zab::effects::SendOrder;
-use crate::zab::learner_feed::{LearnerType, commit_packet};
-use crate::zab::packet::{Packet, Proposal};
+use crate::context::ZabContext;
+use crate::effects::SendOrder;
+use crate::learner_feed::{LearnerType, commit_packet};
+use crate::packet::{Packet, Proposal};
+use quorate_base::{LinkId, LogPosition, ServerId, TxnBatch};
 
 /// Size of one part, in bytes, from memory or from the log.
 const PART_BYTES: usize = 1 << 20;
@@ -86,12 +86,7 @@ impl Leader {
     }
 
     /// Sends a part of the log that was read for a learner.
-    pub(in crate::zab) fn on_log_read(
-        &mut self,
-        ctx: &mut ZabContext,
-        link: LinkId,
-        part: Result<TxnBatch, String>,
-    ) {
+    pub(crate) fn on_log_read(&mut self, ctx: &mut ZabContext, link: LinkId, part: Result<TxnBatch, String>) {
         let committed = ctx.history.committed();
         let Some(learner) = self.learners.get_mut(&link) else { return };
         if learner.stage != LearnerStage::CatchingUp(CatchUpState::ReadingLog) {

@@ -14,16 +14,16 @@
 use tracing::{info, warn};
 
 use super::{Leader, LeaderPhase, LearnerHandler, LearnerStage};
-use crate::base::{EnsembleConfig, Epoch, LinkId, MemberRole, ServerId, Zxid};
-use crate::zab::context::ZabContext;
-use crate::zab::effects::{SendOrder, ServerState};
-use crate::zab::inspect::RefusedMember;
-use crate::zab::learner_feed::{LearnerType, send_history, start_sync};
-use crate::zab::machine::ZabRole;
-use crate::zab::membership::Reconfig;
-use crate::zab::packet::Packet;
-use crate::zab::sync_plan::{self, StateSummary, SyncPlan};
-use crate::zab::vote::{Vote, raw_epoch};
+use crate::context::ZabContext;
+use crate::effects::{SendOrder, ServerState};
+use crate::inspect::RefusedMember;
+use crate::learner_feed::{LearnerType, send_history, start_sync};
+use crate::machine::ZabRole;
+use crate::membership::Reconfig;
+use crate::packet::Packet;
+use crate::sync_plan::{self, StateSummary, SyncPlan};
+use crate::vote::{Vote, raw_epoch};
+use quorate_base::{EnsembleConfig, Epoch, LinkId, MemberRole, ServerId, Zxid};
 
 /// How far the accepted epoch of a server without a vote may be above the voters' epochs and still raise the new one.
 /// Without that the server could not follow, but no server without a vote may exhaust the epochs.
@@ -345,7 +345,7 @@ impl Leader {
     }
 
     /// Continues once the tree at `zxid` was sent to the learner.
-    pub(in crate::zab) fn on_snapshot_sent(&mut self, ctx: &mut ZabContext, link: LinkId, zxid: Zxid) {
+    pub(crate) fn on_snapshot_sent(&mut self, ctx: &mut ZabContext, link: LinkId, zxid: Zxid) {
         let Some(learner) = self.learners.get_mut(&link) else { return };
         if learner.stage == LearnerStage::SendingSnapshot {
             (learner.sent, learner.last_commit_sent) = (zxid, zxid);

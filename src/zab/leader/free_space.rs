@@ -10,10 +10,10 @@
 use std::collections::BTreeSet;
 
 use super::Leader;
-use crate::base::{DiskSpace, ServerId};
-use crate::zab::Zab;
-use crate::zab::context::ZabContext;
-use crate::zab::machine::ZabRole;
+use crate::Zab;
+use crate::context::ZabContext;
+use crate::machine::ZabRole;
+use quorate_base::{DiskSpace, ServerId};
 
 impl Zab {
     /// Leader: the level of free space that a quorum has. This server counts as part of the quorum, whatever its own

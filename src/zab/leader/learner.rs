@@ -10,9 +10,9 @@
 use std::collections::VecDeque;
 
 use super::syncs::PendingSync;
-use crate::base::{DiskSpace, EnsembleConfig, Epoch, LinkId, LogPosition, Millis, ServerId, Zxid};
-use crate::zab::inspect::LearnerProgress;
-use crate::zab::learner_feed::LearnerType;
+use crate::inspect::LearnerProgress;
+use crate::learner_feed::LearnerType;
+use quorate_base::{DiskSpace, EnsembleConfig, Epoch, LinkId, LogPosition, Millis, ServerId, Zxid};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LearnerStage {

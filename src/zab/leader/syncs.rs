@@ -14,10 +14,10 @@ use std::collections::BTreeSet;
 
 use super::catch_up::send_committed;
 use super::{Leader, LeaderPhase, PingTargets};
-use crate::base::{LinkId, ServerId, Zxid};
-use crate::zab::context::ZabContext;
-use crate::zab::effects::SendOrder;
-use crate::zab::packet::Packet;
+use crate::context::ZabContext;
+use crate::effects::SendOrder;
+use crate::packet::Packet;
+use quorate_base::{LinkId, ServerId, Zxid};
 
 /// A sync that waits until earlier txns are committed, and a quorum has confirmed this leader.
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +37,7 @@ impl PendingSync {
 
 impl Leader {
     /// Adds a sync of a learner, or with `None` of this server's own client.
-    pub(in crate::zab) fn add_sync(&mut self, ctx: &mut ZabContext, requester: Option<LinkId>) {
+    pub(crate) fn add_sync(&mut self, ctx: &mut ZabContext, requester: Option<LinkId>) {
         let syncs = match requester.map(|link| self.learners.get_mut(&link)) {
             None if self.phase == LeaderPhase::Broadcast => &mut self.syncs,
             Some(Some(learner)) => &mut learner.syncs,

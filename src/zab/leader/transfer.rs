@@ -13,17 +13,17 @@ use std::cmp::Reverse;
 use tracing::{info, warn};
 
 use super::{Leader, LeaderPhase, LearnerHandler};
-use crate::base::reconfig::{ReconfigChange, ReconfigChangeError};
-use crate::base::{EnsembleConfig, Millis, Now, ServerId, Zxid};
-use crate::zab::context::{DesignatedLeader, ZabContext};
-use crate::zab::effects::SendOrder;
-use crate::zab::election::Looking;
-use crate::zab::follower::follow_or_lead;
-use crate::zab::learner_feed::LearnerType;
-use crate::zab::machine::{Zab, ZabRole};
-use crate::zab::membership::Reconfig;
-use crate::zab::packet::Packet;
-use crate::zab::vote::{Vote, raw_epoch};
+use crate::context::{DesignatedLeader, ZabContext};
+use crate::effects::SendOrder;
+use crate::election::Looking;
+use crate::follower::follow_or_lead;
+use crate::learner_feed::LearnerType;
+use crate::machine::{Zab, ZabRole};
+use crate::membership::Reconfig;
+use crate::packet::Packet;
+use crate::vote::{Vote, raw_epoch};
+use quorate_base::reconfig::{ReconfigChange, ReconfigChangeError};
+use quorate_base::{EnsembleConfig, Millis, Now, ServerId, Zxid};
 
 /// Time limit for the successor to catch up. No proposals are made meanwhile.
 const CATCH_UP_TIMEOUT_MS: Millis = Millis(1_000);
@@ -128,7 +128,7 @@ impl Zab {
 impl Leader {
     /// Computes the membership that results from a change. The checks are made in the same order as in Apache
     /// ZooKeeper.
-    pub(in crate::zab) fn check_reconfig(
+    pub(crate) fn check_reconfig(
         &self,
         ctx: &ZabContext,
         change: &ReconfigChange,
@@ -211,7 +211,7 @@ impl Leader {
     }
 
     /// The best voter to transfer leadership to; `None` if there is none.
-    pub(in crate::zab) fn best_successor(&self, ctx: &ZabContext) -> Option<ServerId> {
+    pub(crate) fn best_successor(&self, ctx: &ZabContext) -> Option<ServerId> {
         let current = ctx.membership.current();
         let candidates = self.learners.values().filter(|learner| {
             learner.is_in_sync() && learner.kind == LearnerType::Follower && current.is_voter(learner.id)
@@ -222,12 +222,12 @@ impl Leader {
         candidates.max_by_key(rank).map(|learner| learner.id)
     }
 
-    pub(in crate::zab) fn transferring(&self) -> Option<ServerId> {
+    pub(crate) fn transferring(&self) -> Option<ServerId> {
         self.transfer.map(|transfer| transfer.target)
     }
 
     /// Starts a transfer: stops making proposals, so that the successor can catch up.
-    pub(in crate::zab) fn transfer(
+    pub(crate) fn transfer(
         &mut self,
         ctx: &mut ZabContext,
         target: ServerId,

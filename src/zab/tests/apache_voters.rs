@@ -7,9 +7,9 @@
 
 use super::solo::{Solo, zxid};
 use super::*;
-use crate::base::IncompleteHistory;
-use crate::zab::Vote;
-use crate::zab::vote::DiskHistory;
+use crate::Vote;
+use crate::vote::DiskHistory;
+use quorate_base::IncompleteHistory;
 
 /// An Apache ZooKeeper server that looks for a leader. It does not repeat its vote during the test.
 struct ApacheVoter {

@@ -6,9 +6,9 @@
 
 use super::solo::{LINK, Solo, following, leading_two, new_leader, reconfig, zxid};
 use super::*;
-use crate::base::{LogPosition, SessionId};
-use crate::zab::packet::QuorateExtension;
-use crate::zab::{ForwardedRequest, Vote};
+use crate::packet::QuorateExtension;
+use crate::{ForwardedRequest, Vote};
+use quorate_base::{LogPosition, SessionId};
 
 /// An Apache ZooKeeper leader sends the newest proposed membership in NEWLEADER, committed or not.
 #[test]

@@ -11,9 +11,9 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::base::wire::{Reader, Writer};
-use crate::base::{EnsembleConfig, Epochs, IncompleteHistory, LogPosition, TxnBatch, Write, Zxid};
-use crate::zab::ZabRecovered;
+use crate::ZabRecovered;
+use quorate_base::wire::{Reader, Writer};
+use quorate_base::{EnsembleConfig, Epochs, IncompleteHistory, LogPosition, TxnBatch, Write, Zxid};
 
 /// The durable state of a server.
 #[derive(Clone, Debug, Default)]
@@ -25,7 +25,7 @@ pub(super) struct Disk {
     current: Option<String>,
     proposed: Option<String>,
     incomplete: Option<IncompleteHistory>,
-    source: Option<crate::base::SourceRecord>,
+    source: Option<quorate_base::SourceRecord>,
     /// Whether the disk is empty and has no vote.
     pub(super) is_blank: bool,
 }

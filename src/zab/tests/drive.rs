@@ -5,7 +5,7 @@
 //! See also: faults (`scenarios`, `random`).
 
 use super::*;
-use crate::zab::{ReconfigError, TransferError};
+use crate::{ReconfigError, TransferError};
 
 impl World {
     pub(super) fn zab(&mut self, node: ServerId) -> &mut Zab {

@@ -7,8 +7,8 @@
 
 use super::solo::{LINK, Solo, following, zxid};
 use super::*;
-use crate::base::SessionId;
-use crate::zab::packet::{ForwardedRequest, QuorateExtension};
+use crate::packet::{ForwardedRequest, QuorateExtension};
+use quorate_base::SessionId;
 
 /// The link of the guest to the server under test.
 const GUEST: LinkId = LinkId(2);

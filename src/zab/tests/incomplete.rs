@@ -6,7 +6,7 @@
 //! See also: whole servers with real files (`tests/sim`).
 
 use super::*;
-use crate::base::IncompleteHistory;
+use quorate_base::IncompleteHistory;
 
 const ALL: [i64; 3] = [1, 2, 3];
 

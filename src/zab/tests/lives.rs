@@ -6,9 +6,9 @@
 
 use super::solo::{LINK, Solo, leading_two, zxid};
 use super::*;
-use crate::base::IncompleteHistory;
-use crate::zab::Vote;
-use crate::zab::packet::{PrevTxn, QuorateExtension};
+use crate::Vote;
+use crate::packet::{PrevTxn, QuorateExtension};
+use quorate_base::IncompleteHistory;
 
 #[test]
 fn a_log_of_another_history_loses_its_vote_before_the_leaders_tree_has_come() {

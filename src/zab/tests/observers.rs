@@ -10,9 +10,9 @@
 
 use super::solo::{LINK, Solo, new_leader, zxid};
 use super::*;
-use crate::base::{MemberRole, SessionId};
-use crate::zab::ForwardedRequest;
-use crate::zab::packet::QuorateExtension;
+use crate::ForwardedRequest;
+use crate::packet::QuorateExtension;
+use quorate_base::{MemberRole, SessionId};
 
 /// Limit of an observer's queue, in bytes, that only one test reaches.
 const BYTES_MAX: usize = 1 << 20;

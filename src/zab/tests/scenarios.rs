@@ -8,9 +8,9 @@
 //! See also: random schedules (`random`).
 
 use super::*;
-use crate::base::SessionId;
-use crate::zab::packet::QuorateExtension;
-use crate::zab::{ForwardedRequest, Vote};
+use crate::packet::QuorateExtension;
+use crate::{ForwardedRequest, Vote};
+use quorate_base::SessionId;
 
 /// A reconfig that adds servers or changes their role.
 fn joining(ids: &[i64], role: &str) -> ReconfigChange {
@@ -193,9 +193,9 @@ fn an_ensemble_of_one_grows_to_three_by_servers_that_nobody_named() {
 fn a_new_quorum_that_is_not_level_is_refused() {
     let mut world = World::started(9, &[1], &[]);
     world.settle(&[1], 2_000);
-    assert_eq!(world.reconfigure(&joining(&[2, 3], "participant")), Err(crate::zab::ReconfigError::NoQuorum));
+    assert_eq!(world.reconfigure(&joining(&[2, 3], "participant")), Err(crate::ReconfigError::NoQuorum));
     let gone = leaving(&[1]);
-    assert!(matches!(world.reconfigure(&gone), Err(crate::zab::ReconfigError::BadArguments(_))));
+    assert!(matches!(world.reconfigure(&gone), Err(crate::ReconfigError::BadArguments(_))));
 }
 
 #[test]
@@ -230,7 +230,7 @@ fn leadership_is_handed_to_the_chosen_voter_without_an_election() {
 
 #[test]
 fn leadership_is_not_handed_to_whom_it_cannot_be() {
-    use crate::zab::TransferError::{AlreadyLeader, NotAVoter, NotInSync};
+    use crate::TransferError::{AlreadyLeader, NotAVoter, NotInSync};
     let mut world = World::started(12, &[1, 2, 3], &[4]);
     world.settle(&[1, 2, 3, 4], 3_000);
     world.crash(id(1), Crash::Kill);

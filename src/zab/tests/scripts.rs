@@ -19,7 +19,7 @@ const RULE: &str = "---\n";
 const SETTLE_MS: u64 = 6_000;
 
 fn scripts() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts/zab");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/scripts/zab");
     let entries = fs::read_dir(folder).expect("the scripts are there");
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("readable").path()).collect();
     paths.sort();

@@ -8,9 +8,9 @@
 //! See also: the packets that it gets (`dialogue`, `observers`).
 
 use super::*;
-use crate::base::{IncompleteHistory, SessionId, Write};
-use crate::zab::Vote;
-use crate::zab::packet::QuorateExtension;
+use crate::Vote;
+use crate::packet::QuorateExtension;
+use quorate_base::{IncompleteHistory, SessionId, Write};
 
 /// The link under test.
 pub(super) const LINK: LinkId = LinkId(1);

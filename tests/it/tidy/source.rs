@@ -34,7 +34,7 @@ pub struct Violation {
 }
 
 impl Source {
-    /// Returns the module right below the root, `main` or `lib`; `None` outside of `src`.
+    /// Returns the crate, `main` or `lib`; `None` outside of `src`.
     pub fn module(&self) -> Option<&str> {
         let inside = self.path.strip_prefix("src/")?;
         inside.split('/').next().map(|first| first.trim_end_matches(".rs"))
@@ -61,7 +61,12 @@ impl Source {
             .collect()
     }
 
-    pub fn lines_before_tests(&self) -> usize {
+    pub fn code_lines_before_tests(&self) -> usize {
+        let lines = self.text.lines().take(self.lines_before_tests());
+        lines.filter(|line| !without_comment(line).trim().is_empty()).count()
+    }
+
+    fn lines_before_tests(&self) -> usize {
         let lines: Vec<&str> = self.text.lines().collect();
         let tests = lines.windows(2).position(|pair| {
             pair[0] == "#[cfg(test)]" && (pair[1].starts_with("mod ") || pair[1].starts_with("#["))
@@ -91,7 +96,7 @@ fn without_comment(line: &str) -> &str {
     line
 }
 
-/// Returns every function: the line of its `fn`, its name, its signature, and its length in lines.
+/// Returns every function: the line of its `fn`, its name, its signature, and its lines of code.
 pub fn functions(source: &Source) -> Vec<(usize, String, String, usize)> {
     let lines: Vec<&str> = source.text.lines().map(without_comment).map(str::trim_end).collect();
     let mut found = Vec::new();
@@ -113,7 +118,8 @@ pub fn functions(source: &Source) -> Vec<(usize, String, String, usize)> {
             true => lines[body..].iter().position(|line| *line == close).map_or(body, |offset| body + offset),
             false => body,
         };
-        found.push((start + 1, name, lines[start..=body].join(" "), end - start + 1));
+        let code_lines = lines[start..=end].iter().filter(|line| !line.is_empty()).count();
+        found.push((start + 1, name, lines[start..=body].join(" "), code_lines));
     }
     found
 }

@@ -15,10 +15,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate::base::{EnsembleConfig, Epoch, LinkId, Recovered, ServerId, Write, Zxid};
-use quorate::tree::Tree;
-use quorate::zab::packet::Packet;
-use quorate::zab::vote::{Notification, PeerState};
+use quorate_base::{EnsembleConfig, Epoch, LinkId, Recovered, ServerId, Write, Zxid};
+use quorate_core::tree::Tree;
+use quorate_zab::packet::Packet;
+use quorate_zab::vote::{Notification, PeerState};
 
 use super::Seen;
 use crate::facts::{Facts, History, Logged};

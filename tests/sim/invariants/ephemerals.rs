@@ -8,7 +8,7 @@
 //! See also: the check that the end of a session deletes exactly its own nodes, and none of them is deleted earlier
 //! (`model`).
 
-use quorate::tree::Tree;
+use quorate_core::tree::Tree;
 
 use crate::network::Slot;
 

@@ -11,8 +11,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate::base::{Epoch, Epochs, Write, Zxid};
-use quorate::zab::packet::Packet;
+use quorate_base::{Epoch, Epochs, Write, Zxid};
+use quorate_zab::packet::Packet;
 
 use super::Seen;
 use crate::facts::Facts;

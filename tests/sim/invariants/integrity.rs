@@ -8,7 +8,7 @@
 //!
 //! See also: the checks that the primary was entitled to propose (`leadership`, `primary_integrity`).
 
-use quorate::base::Write;
+use quorate_base::Write;
 
 use super::Seen;
 use crate::facts::Facts;

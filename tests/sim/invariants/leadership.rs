@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::base::Epoch;
+use quorate_base::Epoch;
 
 use super::Seen;
 use crate::facts::Facts;

@@ -9,8 +9,8 @@
 
 use std::collections::BTreeSet;
 
-use quorate::base::SessionId;
-use quorate::zab::packet::{Packet, QuorateExtension};
+use quorate_base::SessionId;
+use quorate_zab::packet::{Packet, QuorateExtension};
 
 use super::Seen;
 use crate::network::Slot;

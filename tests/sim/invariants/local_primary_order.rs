@@ -7,7 +7,7 @@
 //!
 //! See also: the order between epochs (`global_primary_order`).
 
-use quorate::base::{Write, Zxid};
+use quorate_base::{Write, Zxid};
 
 use super::Seen;
 use crate::facts::Facts;

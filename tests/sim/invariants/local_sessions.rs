@@ -11,8 +11,8 @@
 //!
 //! See also: global sessions (`sessions`), nodes of sessions that do not live (`ephemerals`).
 
-use quorate::base::{SessionId, Zxid};
-use quorate::session::SessionMode;
+use quorate_base::{SessionId, Zxid};
+use quorate_core::session::SessionMode;
 
 use crate::network::Process;
 use crate::queue::Micros;

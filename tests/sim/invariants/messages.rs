@@ -11,8 +11,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate::base::{LinkId, Zxid};
-use quorate::zab::packet::Packet;
+use quorate_base::{LinkId, Zxid};
+use quorate_zab::packet::Packet;
 
 use super::Seen;
 use crate::network::Slot;

@@ -31,11 +31,11 @@ pub mod total_order;
 pub mod watch_events;
 pub mod watches;
 
-use quorate::base::{Epochs, LinkId, Recovered, Write, WriteSeq, Zxid};
-use quorate::tree::Tree;
-use quorate::zab::effects::ServerState;
-use quorate::zab::packet::Packet;
-use quorate::zab::vote::Notification;
+use quorate_base::{Epochs, LinkId, Recovered, Write, WriteSeq, Zxid};
+use quorate_core::tree::Tree;
+use quorate_zab::effects::ServerState;
+use quorate_zab::packet::Packet;
+use quorate_zab::vote::Notification;
 
 use crate::facts::{Facts, Logged, Picture, chain};
 use crate::network::Slot;

@@ -7,7 +7,7 @@
 //!
 //! See also: at most one leader in each epoch (`leadership`).
 
-use quorate::base::Zxid;
+use quorate_base::Zxid;
 
 use super::Seen;
 use crate::facts::Facts;

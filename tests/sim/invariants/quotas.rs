@@ -13,8 +13,8 @@
 
 use std::fmt;
 
-use quorate::base::Zxid;
-use quorate::tree::Tree;
+use quorate_base::Zxid;
+use quorate_core::tree::Tree;
 
 use crate::model::{Model, QUOTA, covers};
 use crate::network::Slot;
@@ -151,9 +151,9 @@ pub fn check(slot: Slot, tree: &Tree) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate::base::SessionId;
-    use quorate::proto::Acl;
-    use quorate::tree::{CreateKind, CreateTxn, Txn, TxnBody, TxnHeader};
+    use quorate_base::SessionId;
+    use quorate_core::proto::Acl;
+    use quorate_core::tree::{CreateKind, CreateTxn, Txn, TxnBody, TxnHeader};
 
     #[test]
     fn limits_are_read_as_they_are_written() {

@@ -10,9 +10,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate::base::Zxid;
-use quorate::zab::effects::ServerState;
-use quorate::zab::packet::Packet;
+use quorate_base::Zxid;
+use quorate_zab::effects::ServerState;
+use quorate_zab::packet::Packet;
 
 use super::Seen;
 use crate::facts::Picture;

@@ -10,8 +10,8 @@
 //!
 //! See also: ephemeral nodes (`ephemerals`).
 
-use quorate::base::Zxid;
-use quorate::replica::Reaping;
+use quorate_base::Zxid;
+use quorate_core::replica::Reaping;
 
 use crate::model::{Model, Node};
 use crate::wire::NodeKind;
@@ -56,7 +56,7 @@ mod tests {
     use crate::acl::List;
     use crate::wire::{Change, Txn};
     use bytes::Bytes;
-    use quorate::base::{Millis, SessionId};
+    use quorate_base::{Millis, SessionId};
 
     fn ended_at(time: i64) {
         let mut model = Model::new();

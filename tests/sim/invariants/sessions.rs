@@ -14,8 +14,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate::base::{Epoch, Millis, SessionId, Zxid};
-use quorate::zab::packet::Packet;
+use quorate_base::{Epoch, Millis, SessionId, Zxid};
+use quorate_zab::packet::Packet;
 
 use crate::network::Slot;
 
@@ -170,7 +170,7 @@ mod tests {
         let (mut sessions, slot) = (Sessions::default(), Slot(0));
         sessions.on_status(slot, Millis(100), Some(Epoch(1)));
         let touched = vec![(SESSION, 1_000)];
-        sessions.on_packet(slot, Millis(300), &Packet::Pong { zxid: quorate::base::Zxid::ZERO, touched });
+        sessions.on_packet(slot, Millis(300), &Packet::Pong { zxid: quorate_base::Zxid::ZERO, touched });
         sessions.on_status(slot, Millis(400), Some(Epoch(1)));
         sessions.on_expiry(slot, Millis(now), (Zxid(1), SESSION), SPAN);
         sessions.on_committed(Zxid(1));

@@ -11,7 +11,7 @@
 
 use std::collections::VecDeque;
 
-use quorate::base::Zxid;
+use quorate_base::Zxid;
 
 use super::watches::Table;
 use crate::model::{Changed, What, parent_of};

@@ -18,7 +18,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use quorate::base::Zxid;
+use quorate_base::Zxid;
 
 use super::watch_events::{self, Told, event};
 use crate::model::{CONFIG, Changed, Model, covers};
@@ -276,7 +276,7 @@ mod tests {
     use super::*;
     use crate::wire::{Change, NodeKind, Txn};
     use bytes::Bytes;
-    use quorate::base::SessionId;
+    use quorate_base::SessionId;
 
     fn model() -> Model {
         let mut model = Model::new();

@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate::base::{SessionId, Zxid};
-use quorate::session::SessionMode;
+use quorate_base::{SessionId, Zxid};
+use quorate_core::session::SessionMode;
 
 use super::{Decided, Oracle, code};
 use crate::acl::{Identities, List, perms};

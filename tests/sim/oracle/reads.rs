@@ -7,8 +7,8 @@
 //!
 //! See also: watches that reads set (`invariants::watches`).
 
-use quorate::base::wire::Reader;
-use quorate::base::{SessionId, Zxid};
+use quorate_base::wire::Reader;
+use quorate_base::{SessionId, Zxid};
 
 use super::writes::same_stat;
 use super::{Asked, Oracle, code, read};

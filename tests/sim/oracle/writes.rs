@@ -7,7 +7,7 @@
 //!
 //! See also: the expected result (`expect`).
 
-use quorate::base::{SessionId, Zxid};
+use quorate_base::{SessionId, Zxid};
 
 use super::{Asked, Oracle, code, read};
 use crate::model::{CONFIG, Node, parent_of};

@@ -10,11 +10,11 @@
 
 use std::collections::VecDeque;
 
-use quorate::base::{EnsembleConfig, Millis, Now, ServerId};
-use quorate::replica::{Effect, Event, Replica, Settings};
-use quorate::zab::Input;
-use quorate::zab::Reconfig;
-use quorate::zab::effects::ServerState;
+use quorate_base::{EnsembleConfig, Millis, Now, ServerId};
+use quorate_core::replica::{Effect, Event, Replica, Settings};
+use quorate_zab::Input;
+use quorate_zab::Reconfig;
+use quorate_zab::effects::ServerState;
 
 use super::{setup_of, story_in};
 use crate::files::{EmptyDisk, Files, LogFormat};

@@ -13,8 +13,8 @@ mod world;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use quorate::base::ServerId;
-use quorate::zab::{PROMOTION_PATH, PromotionError, PromotionStep};
+use quorate_base::ServerId;
+use quorate_zab::{PROMOTION_PATH, PromotionError, PromotionStep};
 
 use self::client::{Client, SESSION_TIMEOUT_MS};
 use self::world::{SOURCE, STANDBYS, World};

@@ -19,12 +19,12 @@ use tokio::task::JoinSet;
 use super::cpu_time;
 use super::product::{EnsembleSetup, Product, Running};
 use super::rows::{Group, Row, Value};
-use crate::cli::bench::connection::{Connection, keep};
-use crate::cli::bench::load::{Load, LoadArgs, LoadPhase, LoadState};
-use crate::cli::bench::measured::LoadResult;
-use crate::cli::bench::nodes::make;
-use crate::cli::bench::request::{Template, digits};
-use crate::cli::transport::Transport;
+use crate::bench::connection::{Connection, keep};
+use crate::bench::load::{Load, LoadArgs, LoadPhase, LoadState};
+use crate::bench::measured::LoadResult;
+use crate::bench::nodes::make;
+use crate::bench::request::{Template, digits};
+use crate::transport::Transport;
 
 /// Duration of the mixed load before the first measurement, which lets a JVM compile the hot code.
 const MIXED: Duration = Duration::from_secs(10);

@@ -24,8 +24,8 @@ use anyhow::{Context as _, bail};
 use product::{EnsembleSetup, Product};
 use rows::{Group, LEGEND, Rounds};
 
-use crate::cli::data_dirs::given_or_default;
-use crate::cli::output::say;
+use crate::data_dirs::given_or_default;
+use crate::output::say;
 
 /// The measurements without `--only`.
 const GROUPS: [Group; 3] = [Group::Load, Group::Sessions, Group::Tree];

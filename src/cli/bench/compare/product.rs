@@ -22,7 +22,7 @@ use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 use tokio::time::{interval, timeout};
 
-use crate::cli::local::{escape, serves};
+use crate::local::{escape, serves};
 
 /// Interval between checks whether a server is ready.
 const LOOK_EVERY: Duration = Duration::from_millis(5);

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::product::Product;
-use crate::cli::output::with_commas;
+use crate::output::with_commas;
 
 /// Mark of a value during whose measurement a snapshot was taken.
 const SNAPSHOT_MARK: &str = "†";

@@ -16,9 +16,9 @@ use bytes::Bytes;
 
 use super::super::*;
 use super::EMPTY;
-use crate::base::rng::Rng;
-use crate::base::{Compression, Epoch, ServerId, Zxid};
-use crate::storage::sim_disk::{CrashLoss, DiskFaults, SimDisk};
+use crate::sim_disk::{CrashLoss, DiskFaults, SimDisk};
+use quorate_base::rng::Rng;
+use quorate_base::{Compression, Epoch, ServerId, Zxid};
 
 /// Number of batches in a script.
 const BATCHES: usize = 14;

@@ -8,7 +8,7 @@
 //! See also: crashes during the recovery (`crash`).
 
 use super::*;
-use crate::storage::sim_disk::CrashLoss;
+use crate::sim_disk::CrashLoss;
 
 fn member() -> Options {
     Options { damage: OnDamage::SetAside, ..options() }

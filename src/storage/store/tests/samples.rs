@@ -11,13 +11,13 @@
 use std::path::{Path, PathBuf};
 
 use super::super::*;
-use crate::base::{Epoch, ServerId, Zxid};
-use crate::storage::sim_disk::SimDisk;
-use crate::storage::snapshot::{SnapshotMeta, write_file};
+use crate::sim_disk::SimDisk;
+use crate::snapshot::{SnapshotMeta, write_file};
+use quorate_base::{Epoch, ServerId, Zxid};
 
 /// A copy of `tests/data/zookeeper-3.9.5/<name>`, with padding behind the logs.
 fn sample(name: &str) -> SimDisk {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/zookeeper-3.9.5").join(name);
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data/zookeeper-3.9.5").join(name);
     let disk = SimDisk::new(1);
     for entry in std::fs::read_dir(root.join("version-2")).unwrap() {
         let path = entry.unwrap().path();

@@ -10,9 +10,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use quorate::base::wire::Reader;
-use quorate::base::{ConnId, SessionId, Zxid};
-use quorate::tree::Tree;
+use quorate_base::wire::Reader;
+use quorate_base::{ConnId, SessionId, Zxid};
+use quorate_core::tree::Tree;
 
 use super::world::World;
 use crate::request::{Create, Request, flags};

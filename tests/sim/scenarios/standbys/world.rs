@@ -12,16 +12,16 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::Ipv4Addr;
 
 use bytes::Bytes;
-use quorate::base::rng::Rng;
-use quorate::base::{
+use quorate_base::rng::Rng;
+use quorate_base::{
     ConnId, EnsembleConfig, LinkId, Millis, Now, ServerId, SourceRecord, Write, WriteSeq, Zxid,
 };
-use quorate::replica::prepare::Switch;
-use quorate::replica::{ConnectionCore, ConnectionMessage, Effect, Event, Replica, Settings};
-use quorate::storage::SimDisk;
-use quorate::zab::effects::ServerState;
-use quorate::zab::packet::Packet;
-use quorate::zab::{Input, PromotionError, PromotionStep};
+use quorate_core::replica::prepare::Switch;
+use quorate_core::replica::{ConnectionCore, ConnectionMessage, Effect, Event, Replica, Settings};
+use quorate_storage::SimDisk;
+use quorate_zab::effects::ServerState;
+use quorate_zab::packet::Packet;
+use quorate_zab::{Input, PromotionError, PromotionStep};
 
 use super::client::Client;
 use crate::files::{EmptyDisk, Files, LogFormat};

@@ -1,0 +1,30 @@
+//! The interface of a SASL mechanism, so that the core can run an exchange without depending on its cryptography.
+//!
+//! See also: the mechanisms (`security::sasl`), the packets around the tokens (`replica::conn::sasl`).
+
+/// A SASL mechanism, on the server's side.
+pub trait Mechanism: std::fmt::Debug + Send + Sync {
+    /// Starts an exchange with one client.
+    fn begin(&self) -> Box<dyn Exchange>;
+}
+
+/// The server's end of an exchange.
+pub trait Exchange: std::fmt::Debug + Send {
+    /// Handles the client's next token.
+    fn step(&mut self, token: &[u8]) -> SaslStep;
+}
+
+/// The result of a client's token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SaslStep {
+    /// The exchange continues with this token for the client.
+    Challenge(Vec<u8>),
+    /// The client has proven that it is this user.
+    Done {
+        /// The last token for the client; `None` if there is none.
+        token: Option<Vec<u8>>,
+        user: String,
+    },
+    /// The authentication failed, for this reason.
+    Failed(&'static str),
+}

@@ -1,0 +1,350 @@
+//! The clients of this server, and the queue of each client's requests.
+//!
+//! In: requests, and their results. Out: replies, for each client in the order of its requests.
+//!
+//! Invariants:
+//! * a request gets its reply only after every earlier one of its client;
+//! * a read sees every earlier write of its client, and no later one.
+//!
+//! See also: ordering writes (`machine`), the connection itself (`conn`).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use rustc_hash::FxHashMap;
+
+use super::event::{AfterReply, ClientRequest, Replies, RequestKind};
+use super::read::{LocalRequest, Reply};
+use super::replies::ReplyBuffer;
+use crate::proto::{Id, Request};
+use quorate_base::{ConnId, Millis, SessionId, Zxid};
+
+#[derive(Debug, Default)]
+pub struct Clients {
+    by_conn: FxHashMap<ConnId, Client>,
+    by_session: BTreeMap<SessionId, ConnId>,
+    /// Clients with unsent replies, in the order of their first ones.
+    replied: VecDeque<ConnId>,
+}
+
+/// A client, with its session and its pending requests.
+#[derive(Debug)]
+pub struct Client {
+    /// Its session, which may not be granted yet.
+    pub session: SessionId,
+    /// Whether the session is local or global.
+    pub session_kind: SessionKind,
+    /// The negotiated timeout.
+    pub timeout: Millis,
+    /// The read-only byte of its connect request, for the response.
+    pub read_only: Option<bool>,
+    pending: VecDeque<PendingRequest>,
+    /// How many of the pending requests block later writes.
+    blocker_count: usize,
+    /// How many of the pending requests are reads.
+    reading: usize,
+    /// Replies that were not sent yet.
+    replies: ReplyBuffer,
+}
+
+/// The servers that know a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SessionKind {
+    /// Global: every server knows the session.
+    Replicated,
+    /// Only this server knows the session.
+    Local,
+}
+
+/// A queued request.
+#[derive(Debug)]
+struct PendingRequest {
+    xid: i32,
+    pending_bytes: u32,
+    state: RequestState,
+}
+
+/// The identities with which a request is executed.
+type AuthIds = Arc<Vec<Id>>;
+
+#[derive(Debug)]
+enum RequestState {
+    /// A write or sync behind a pending sync, which must not see it.
+    Blocked(Box<RequestKind>, AuthIds),
+    Writing,
+    /// A pending sync, with its path.
+    Syncing(Option<String>, AuthIds),
+    /// A request without a txn, which is executed once it is the oldest.
+    Ready(LocalRequest, AuthIds),
+    /// A completed write, with the zxid of its reply.
+    Answered(Zxid, Box<Reply>),
+}
+
+/// The next step for a client's oldest request.
+#[derive(Debug)]
+pub enum NextRequest {
+    /// A completed write. Its reply is already buffered.
+    Replied,
+    /// A request to execute on the current tree.
+    Read {
+        xid: i32,
+        /// The connection's identities when the request was read.
+        identities: AuthIds,
+        local: LocalRequest,
+    },
+}
+
+/// A write or sync that may start.
+#[derive(Debug)]
+pub struct RunnableRequest {
+    pub session: SessionId,
+    pub xid: i32,
+    /// The connection's identities when the request was read.
+    pub identities: AuthIds,
+    pub kind: RequestKind,
+}
+
+impl Clients {
+    /// Adds a client whose session is not granted yet.
+    pub fn insert(&mut self, conn: ConnId, client: Client) {
+        self.by_conn.insert(conn, client);
+    }
+
+    /// Records that the client's local session becomes global.
+    pub fn on_upgraded(&mut self, conn: ConnId) {
+        if let Some(client) = self.by_conn.get_mut(&conn) {
+            client.session_kind = SessionKind::Replicated;
+        }
+    }
+
+    /// Grants the client's session. No other connection of this server may have it.
+    pub fn grant(&mut self, conn: ConnId) -> Option<&Client> {
+        let client = self.by_conn.get(&conn)?;
+        self.by_session.insert(client.session, conn);
+        Some(client)
+    }
+
+    pub fn client(&self, conn: ConnId) -> Option<&Client> {
+        self.by_conn.get(&conn)
+    }
+
+    /// Returns the connection to which a session is granted.
+    pub fn conn_of(&self, session: SessionId) -> Option<ConnId> {
+        self.by_session.get(&session).copied()
+    }
+
+    /// Removes a client. Its pending requests continue without a reply.
+    pub fn remove(&mut self, conn: ConnId) -> Option<Client> {
+        let client = self.by_conn.remove(&conn)?;
+        if self.conn_of(client.session) == Some(conn) {
+            self.by_session.remove(&client.session);
+        }
+        Some(client)
+    }
+
+    /// Removes every client and returns their connections.
+    pub fn remove_all(&mut self) -> Vec<ConnId> {
+        self.by_session.clear();
+        let mut conns: Vec<ConnId> = self.by_conn.drain().map(|(conn, _)| conn).collect();
+        conns.sort_unstable();
+        conns
+    }
+
+    /// Returns the number of clients, including those whose session is not granted yet.
+    pub fn count(&self) -> usize {
+        self.by_conn.len()
+    }
+
+    /// Returns the number of queued requests.
+    pub fn pending_count(&self) -> usize {
+        self.by_conn.values().map(|client| client.pending.len()).sum()
+    }
+
+    /// Queues a request, and returns it if it can start at once.
+    pub fn push(&mut self, conn: ConnId, request: ClientRequest) -> Option<RunnableRequest> {
+        let client = self.by_conn.get_mut(&conn)?;
+        let ClientRequest { xid, bytes: _, pending_bytes, kind: ask, identities } = request;
+        let is_blocked = client.blocker_count > 0;
+        let (state, start) = match ask {
+            RequestKind::Local(local) => (RequestState::Ready(local, identities), None),
+            // The state that a sync returns must not include later writes of the client.
+            ask if is_blocked => (RequestState::Blocked(Box::new(ask), identities), None),
+            ask => client.initial_state(xid, ask, identities),
+        };
+        client.blocker_count += usize::from(state.blocks_writes());
+        client.reading += usize::from(matches!(state, RequestState::Ready(..)));
+        client.pending.push_back(PendingRequest { xid, pending_bytes, state });
+        start
+    }
+
+    /// Completes the client's oldest pending write, with a reply that has the zxid `state`. Returns whether the client
+    /// needs a flush: further requests are ready, or its connection closes.
+    pub fn complete_write(&mut self, conn: ConnId, state: Zxid, answer: impl FnOnce(i32) -> Reply) -> bool {
+        let Some(client) = self.by_conn.get_mut(&conn) else { return false };
+        if let Some(request) =
+            client.pending.pop_front_if(|request| matches!(request.state, RequestState::Writing))
+        {
+            client.replies.release(request.pending_bytes);
+            client.queue_reply(conn, &mut self.replied, state, &answer(request.xid));
+            return client.replies.then() == AfterReply::Close
+                || client.pending.front().is_some_and(PendingRequest::is_ready);
+        }
+        // An earlier request has no reply yet, so this one must wait.
+        let request =
+            client.pending.iter_mut().find(|request| matches!(request.state, RequestState::Writing));
+        let request = request.expect("a completed write has a pending request");
+        request.state = RequestState::Answered(state, Box::new(answer(request.xid)));
+        false
+    }
+
+    /// Buffers the reply to the client's oldest request.
+    pub fn queue_reply(&mut self, conn: ConnId, state: Zxid, answer: &Reply) {
+        if let Some(client) = self.by_conn.get_mut(&conn) {
+            client.queue_reply(conn, &mut self.replied, state, answer);
+        }
+    }
+
+    /// Returns whether the client has reads behind its writes, which must see exactly those writes.
+    pub fn has_pending_reads(&self, conn: ConnId) -> bool {
+        self.by_conn.get(&conn).is_some_and(|client| client.reading + client.blocker_count > 0)
+    }
+
+    /// Returns whether the client's last reply closes its connection.
+    pub fn is_closing(&self, conn: ConnId) -> bool {
+        self.by_conn.get(&conn).is_some_and(|client| client.replies.then() == AfterReply::Close)
+    }
+
+    /// Takes the replies that were not sent yet, if there are any.
+    pub fn take_replies(&mut self, conn: ConnId) -> Option<Replies> {
+        self.by_conn.get_mut(&conn)?.replies.take()
+    }
+
+    /// Takes the replies of the next client that has any.
+    pub fn next_replies(&mut self) -> Option<(ConnId, Replies)> {
+        loop {
+            let conn = self.replied.pop_front()?;
+            if let Some(replies) = self.take_replies(conn) {
+                return Some((conn, replies));
+            }
+        }
+    }
+
+    /// Completes the client's oldest sync. Its reply may have to wait for earlier ones, and then gets the zxid of the
+    /// tree at that time, since the zxids of replies never decrease.
+    pub fn complete_sync(&mut self, conn: ConnId) {
+        let Some(client) = self.by_conn.get_mut(&conn) else { return };
+        let pending = &mut client.pending;
+        let request = pending.iter_mut().find(|request| matches!(request.state, RequestState::Syncing(..)));
+        let request = request.expect("a completed sync has a pending request");
+        if let RequestState::Syncing(path, identities) = &mut request.state {
+            let sync = Request::Sync { path: path.take() };
+            request.state = RequestState::Ready(LocalRequest::Read(sync), Arc::clone(identities));
+            client.blocker_count -= 1;
+            client.reading += 1;
+        }
+    }
+
+    /// Takes the client's oldest request if it can be answered.
+    pub fn take_ready(&mut self, conn: ConnId) -> Option<NextRequest> {
+        let client = self.by_conn.get_mut(&conn)?;
+        let PendingRequest { xid, pending_bytes, state } =
+            client.pending.pop_front_if(|request| request.is_ready())?;
+        client.replies.release(pending_bytes);
+        match state {
+            RequestState::Answered(state, answer) => {
+                self.queue_reply(conn, state, &answer);
+                Some(NextRequest::Replied)
+            }
+            RequestState::Ready(local, identities) => {
+                client.reading -= 1;
+                Some(NextRequest::Read { xid, identities, local })
+            }
+            RequestState::Blocked(..) | RequestState::Writing | RequestState::Syncing(..) => None,
+        }
+    }
+
+    /// Takes the client's oldest blocked request that no sync precedes any more.
+    pub fn take_unblocked(&mut self, conn: ConnId) -> Option<RunnableRequest> {
+        let client = self.by_conn.get_mut(&conn)?;
+        let index = client.pending.iter().position(|request| request.state.blocks_writes())?;
+        // If this is a pending sync, everything after it stays blocked.
+        let PendingRequest { xid, state: RequestState::Blocked(ask, identities), .. } =
+            &client.pending[index]
+        else {
+            return None;
+        };
+        let (state, start) = client.initial_state(*xid, RequestKind::clone(ask), Arc::clone(identities));
+        client.blocker_count -= usize::from(!state.blocks_writes());
+        client.reading += usize::from(matches!(state, RequestState::Ready(..)));
+        client.pending[index].state = state;
+        start
+    }
+}
+
+impl Client {
+    pub fn new(
+        session: SessionId,
+        session_kind: SessionKind,
+        timeout: Millis,
+        read_only: Option<bool>,
+    ) -> Client {
+        Client {
+            session,
+            session_kind,
+            timeout,
+            read_only,
+            pending: VecDeque::new(),
+            blocker_count: 0,
+            reading: 0,
+            replies: ReplyBuffer::default(),
+        }
+    }
+
+    fn queue_reply(&mut self, conn: ConnId, replied: &mut VecDeque<ConnId>, state: Zxid, answer: &Reply) {
+        if self.replies.is_empty() {
+            replied.push_back(conn);
+        }
+        self.replies.add(state, answer, self.pending.len());
+    }
+
+    /// Returns the initial state of a request, and the request itself if it must be submitted. A local session is
+    /// closed without a txn.
+    fn initial_state(
+        &self,
+        xid: i32,
+        kind: RequestKind,
+        identities: AuthIds,
+    ) -> (RequestState, Option<RunnableRequest>) {
+        let state = match &kind {
+            RequestKind::Write { request: Request::CloseSession, .. }
+                if self.session_kind == SessionKind::Local =>
+            {
+                return (RequestState::Ready(LocalRequest::CloseSession, identities), None);
+            }
+            RequestKind::Write { .. } | RequestKind::MalformedMulti { .. } => RequestState::Writing,
+            RequestKind::Sync(path) => RequestState::Syncing(path.clone(), Arc::clone(&identities)),
+            RequestKind::Local(local) => RequestState::Ready(local.clone(), Arc::clone(&identities)),
+        };
+        (state, Some(RunnableRequest { session: self.session, xid, identities, kind }))
+    }
+}
+
+impl PendingRequest {
+    /// Returns whether the request can be answered once it is the oldest.
+    fn is_ready(&self) -> bool {
+        match self.state {
+            RequestState::Ready(..) | RequestState::Answered(..) => true,
+            RequestState::Blocked(..) | RequestState::Writing | RequestState::Syncing(..) => false,
+        }
+    }
+}
+
+impl RequestState {
+    /// Returns whether later writes must wait.
+    fn blocks_writes(&self) -> bool {
+        match self {
+            RequestState::Blocked(..) | RequestState::Syncing(..) => true,
+            RequestState::Writing | RequestState::Ready(..) | RequestState::Answered(..) => false,
+        }
+    }
+}

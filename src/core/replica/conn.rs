@@ -1,0 +1,476 @@
+//! One client's connection as a state machine: frames in, replies and watch events out.
+//!
+//! In: frames of the client, and messages of the event loop. Out: bytes for the client, events for the event loop, and
+//! when and how the connection ends.
+//!
+//! Invariants:
+//! * replies are sent in the order of the requests, one for each;
+//! * while a request of this client is in the event loop, later ones get no reply: a read waits here (`waiting_reads`),
+//!   or in the event loop if a write follows it, so that it sees exactly the earlier writes;
+//! * a watch event is sent before any reply that includes its change, and after every reply of an earlier state.
+//!
+//! See also: sockets, frames and four-letter words (`net`), the content of replies (`read`), the order of writes
+//! (`machine`).
+
+pub mod auth_info;
+mod prefetch;
+mod requests;
+pub mod sasl;
+mod waiting_reads;
+
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use bytes::{Bytes, BytesMut};
+use tracing::info;
+
+use self::auth_info::{AuthInfo, TooManyIds};
+use self::sasl::Sasl;
+use self::waiting_reads::WaitingRead;
+use super::event::{AfterReply, CloseMode, ConnectionMessage, Event, NegotiatedSession};
+use super::meters::Meters;
+use crate::proto::{ConnectRequest, ConnectResponse, Id, Op};
+use crate::tree::{AclCheck, HINTS_MAX, Schemes, SharedTree};
+use crate::watch::{Overflow, Watcher, Watches};
+use quorate_base::sasl::Exchange;
+use quorate_base::wire::Writer;
+use quorate_base::{ConnId, LogThrottle, Millis, Zxid};
+
+/// High watermark of unsent replies: no further read is answered above it. It may be exceeded by the size of one reply,
+/// and for reads that a write follows by that of [`READS_PER_HOLD`] replies.
+const OUTPUT_HIGH_WATERMARK: usize = 256 << 10;
+/// How many reads of one connection share a read lock of the tree before a writer can get it.
+const READS_PER_HOLD: usize = HINTS_MAX;
+
+/// The tree, the watches and the settings, which connections share with their replica.
+#[derive(Debug)]
+pub struct ServerContext {
+    pub tree: SharedTree,
+    pub watches: Watches,
+    pub settings: ClientSettings,
+    /// Whether this server orders writes itself, as a leader or standalone. Others forward them to their leader.
+    pub is_leading: AtomicBool,
+    /// Whether the event loop reports ephemeral nodes that are deleted with their sessions.
+    pub is_audited: AtomicBool,
+    pub meters: Meters,
+    /// Limits the log lines that any client can cause.
+    pub rejections: LogThrottle,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientSettings {
+    /// The interval at which a connection reports activity to the event loop: half a tick, or less for a short session
+    /// ([`NegotiatedSession::touch_every`]).
+    pub touch_every: Millis,
+    /// How long a connection may stay without a session. ZooKeeper: 10 s.
+    pub session_wait: Millis,
+    /// Maximum number of pending requests of one connection. Above it, reading from its socket pauses.
+    pub pending_max: usize,
+    /// High watermark for the bytes of one connection's requests and replies in the event loop. Above it, reading from
+    /// its socket pauses. It may be exceeded by the size of one frame or reply.
+    pub pending_high_watermark: usize,
+    /// The schemes by which clients authenticate.
+    pub schemes: Schemes,
+    /// `None` if SASL is not configured.
+    pub sasl: Option<Sasl>,
+    pub acl_check: AclCheck,
+}
+
+/// The state of one client's connection.
+#[derive(Debug)]
+pub struct ConnectionCore {
+    id: ConnId,
+    service: Arc<ServerContext>,
+    watcher: Arc<Watcher>,
+    auth_info: AuthInfo,
+    /// The schemes of the ensemble, which replace the settings on a guest; `None` on other servers.
+    schemes: Option<Arc<Schemes>>,
+    /// Whether the client has satisfied every required scheme.
+    is_admitted: bool,
+    /// The SASL exchange in progress, if there is one.
+    exchange: Option<Box<dyn Exchange>>,
+    address: IpAddr,
+    state: ConnectionPhase,
+    accepted_at: Millis,
+    /// Number of requests in the event loop without a reply.
+    in_loop: usize,
+    /// The size of the largest write among them. A read that waits behind them may have to return its data.
+    largest_bytes: usize,
+    /// Reads that wait behind the requests in the event loop.
+    waiting_reads: VecDeque<WaitingRead>,
+    /// The sum of `pending_bytes` of all requests, in the event loop and waiting here.
+    pending_bytes: usize,
+    /// Number of reads answered here since the last `take_read_counts`, by arrival time.
+    answered: Vec<(Millis, u64)>,
+    /// Number of watch events sent since the last `take_event_count`.
+    event_count: u64,
+    last_operation: LastOperation,
+    /// When activity was last reported to the event loop.
+    touch_reported_at: Millis,
+    /// The latest activity since that report.
+    unreported_touch: Option<Millis>,
+    output: Writer,
+    /// Size of the last write to the socket, up to [`OUTPUT_HIGH_WATERMARK`]: the expected size of the next one.
+    written_bytes: usize,
+    events: Vec<Event>,
+}
+
+/// The last operation of a connection, as `cons` shows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LastOperation {
+    /// The last operation code, except for credentials; 0 before the first.
+    pub op: i32,
+    /// The client's last xid that is not negative, which excludes pings; -1 before the first.
+    pub xid: i32,
+    /// The zxid of the last reply; `Zxid::NONE` before the first.
+    pub zxid: Zxid,
+}
+
+#[derive(Debug)]
+enum ConnectionPhase {
+    /// The first frame has not arrived.
+    Handshake,
+    /// The event loop decides about the session. Frames after the connect request wait here.
+    AwaitingSession(Vec<Bytes>),
+    /// The client has a session.
+    Open(NegotiatedSession),
+    /// The last request was read. Later frames are ignored, and pending requests still get their replies.
+    Draining(NegotiatedSession),
+    /// The connection must be closed, or is closed.
+    Closed(CloseMode),
+}
+
+impl ConnectionCore {
+    /// Creates the state of an accepted connection. The client's address is its first identity.
+    pub fn new(now: Millis, id: ConnId, peer: IpAddr, service: Arc<ServerContext>) -> ConnectionCore {
+        let auth_info = AuthInfo::new(peer);
+        let watcher = service.watches.open(id, Arc::clone(auth_info.list()));
+        let is_admitted = service.settings.schemes.has_required_scheme(auth_info.list());
+        ConnectionCore {
+            id,
+            service,
+            watcher,
+            auth_info,
+            schemes: None,
+            is_admitted,
+            exchange: None,
+            address: peer,
+            state: ConnectionPhase::Handshake,
+            accepted_at: now,
+            in_loop: 0,
+            largest_bytes: 0,
+            waiting_reads: VecDeque::new(),
+            pending_bytes: 0,
+            answered: Vec::new(),
+            event_count: 0,
+            last_operation: LastOperation { op: 0, xid: -1, zxid: Zxid::NONE },
+            touch_reported_at: now,
+            unreported_touch: None,
+            output: Writer::new(),
+            written_bytes: 0,
+            events: Vec::new(),
+        }
+    }
+
+    /// Adds authenticated identities. They apply to every request that is read after this call.
+    pub fn add_auth(&mut self, ids: impl IntoIterator<Item = Id>) -> Result<(), TooManyIds> {
+        ids.into_iter().try_for_each(|id| self.auth_info.add(id))?;
+        self.is_admitted = self.is_admitted || self.schemes().has_required_scheme(self.auth_info.list());
+        Ok(())
+    }
+
+    /// Returns the schemes by which the client may authenticate.
+    fn schemes(&self) -> &Schemes {
+        self.schemes.as_deref().unwrap_or(&self.service.settings.schemes)
+    }
+
+    pub fn id(&self) -> ConnId {
+        self.id
+    }
+
+    /// Returns the granted session, if there is one.
+    pub fn granted(&self) -> Option<NegotiatedSession> {
+        match self.state {
+            ConnectionPhase::Open(granted) | ConnectionPhase::Draining(granted) => Some(granted),
+            ConnectionPhase::Handshake | ConnectionPhase::AwaitingSession(_) | ConnectionPhase::Closed(_) => {
+                None
+            }
+        }
+    }
+
+    pub fn last_operation(&self) -> LastOperation {
+        self.last_operation
+    }
+
+    /// Handles complete frames, without their lengths, in order. Handles the first one, and further ones only while
+    /// [`ConnectionCore::can_read`].
+    pub fn on_frames(&mut self, now: Millis, frames: &mut impl Iterator<Item = Bytes>) {
+        let mut next = frames.next();
+        while let Some(frame) = next {
+            self.take(now, frame);
+            if self.waiting_reads.len() >= READS_PER_HOLD {
+                self.answer_ready_reads();
+            }
+            next = if self.can_read() { frames.next() } else { None };
+        }
+        self.update_watcher_ids();
+        self.answer_ready_reads();
+        self.prefetch_nodes();
+    }
+
+    /// Handles one frame, without its length.
+    pub fn on_frame(&mut self, now: Millis, frame: Bytes) {
+        self.on_frames(now, &mut std::iter::once(frame));
+    }
+
+    /// Records activity of a client whose requests are handled later.
+    pub fn on_activity(&mut self, now: Millis) {
+        if let ConnectionPhase::Open(_) = self.state {
+            self.touch(now);
+        }
+    }
+
+    /// Handles a message of the event loop.
+    pub fn on_message(&mut self, now: Millis, message: ConnectionMessage) {
+        if let ConnectionPhase::Closed(_) = self.state {
+            return;
+        }
+        match message {
+            ConnectionMessage::Schemes(schemes) => {
+                self.is_admitted = schemes.has_required_scheme(self.auth_info.list());
+                self.schemes = Some(schemes);
+            }
+            ConnectionMessage::Connected(response) => self.on_connected(now, &response),
+            ConnectionMessage::Replies(replies) => {
+                let in_loop = self.in_loop.checked_sub(replies.count());
+                self.in_loop = in_loop.expect("every reply has a request in the event loop");
+                self.pending_bytes -= replies.pending_bytes;
+                let mut remaining = &replies.frames[..];
+                self.output.reserve(remaining.len());
+                // The events of a change precede the first reply that includes it.
+                for run in &replies.runs {
+                    self.drain(run.state);
+                    self.last_operation.zxid = run.state;
+                    let (frames, rest) = remaining.split_at(run.bytes);
+                    self.output.raw(frames);
+                    remaining = rest;
+                }
+                if self.in_loop == 0 {
+                    self.largest_bytes = 0;
+                }
+                self.after_reply(replies.then);
+                self.answer_ready_reads();
+            }
+            ConnectionMessage::Notify(zxid) => self.drain(zxid),
+            ConnectionMessage::Close(closing) => self.state = ConnectionPhase::Closed(closing),
+        }
+    }
+
+    /// Closes a connection that got no session in time, or reports activity. To be called once `deadline` is reached.
+    pub fn on_tick(&mut self, now: Millis) {
+        match self.state {
+            ConnectionPhase::Handshake | ConnectionPhase::AwaitingSession(_) => {
+                if now >= self.accepted_at + self.service.settings.session_wait {
+                    self.state = ConnectionPhase::Closed(CloseMode::Immediate);
+                }
+            }
+            ConnectionPhase::Open(_) | ConnectionPhase::Draining(_) => {
+                if now >= self.touch_due() {
+                    self.report_touch(now);
+                }
+            }
+            ConnectionPhase::Closed(_) => {}
+        }
+    }
+
+    /// Returns when `on_tick` must be called; `None` if it need not be.
+    pub fn deadline(&self) -> Option<Millis> {
+        match self.state {
+            ConnectionPhase::Handshake | ConnectionPhase::AwaitingSession(_) => {
+                Some(self.accepted_at + self.service.settings.session_wait)
+            }
+            ConnectionPhase::Open(_) | ConnectionPhase::Draining(_) => {
+                self.unreported_touch.map(|_| self.touch_due())
+            }
+            ConnectionPhase::Closed(_) => None,
+        }
+    }
+
+    /// Handles a disconnect: removes the watches, and notifies the event loop.
+    pub fn on_disconnect(&mut self, now: Millis) {
+        // Before the disconnect, after which the event loop does not know this connection's session.
+        self.report_touch(now);
+        self.service.watches.close(&self.watcher);
+        self.state = ConnectionPhase::Closed(CloseMode::Immediate);
+        self.events.push(Event::ClientDisconnected(self.id));
+    }
+
+    /// Returns whether more may be read from the socket: not while the client waits for its session, or has too many
+    /// pending requests or unsent replies.
+    pub fn can_read(&self) -> bool {
+        match self.state {
+            ConnectionPhase::Handshake | ConnectionPhase::Draining(_) => true,
+            ConnectionPhase::Open(_) => {
+                self.in_loop + self.waiting_reads.len() < self.service.settings.pending_max
+                    && self.pending_bytes < self.service.settings.pending_high_watermark
+                    && self.output.bytes.len() < OUTPUT_HIGH_WATERMARK
+            }
+            ConnectionPhase::AwaitingSession(_) | ConnectionPhase::Closed(_) => false,
+        }
+    }
+
+    /// Takes the bytes for the client. There are more as long as the connection
+    /// [`has ready reads`](ConnectionCore::has_ready_reads).
+    pub fn take_bytes(&mut self) -> BytesMut {
+        self.answer_ready_reads();
+        let bytes = std::mem::take(&mut self.output.bytes);
+        if !bytes.is_empty() {
+            self.written_bytes = bytes.len().min(OUTPUT_HIGH_WATERMARK);
+        }
+        bytes
+    }
+
+    /// Returns whether there are bytes for the client that can be sent together with the next reply of the event loop.
+    pub fn may_delay_write(&self) -> bool {
+        !self.output.bytes.is_empty() && self.in_loop > 0 && self.can_read()
+    }
+
+    /// Takes the number of reads answered here since the last call, by arrival time.
+    pub fn take_read_counts(&mut self) -> impl Iterator<Item = (Millis, u64)> + '_ {
+        self.answered.drain(..)
+    }
+
+    /// Takes the number of watch events sent since the last call.
+    pub fn take_event_count(&mut self) -> u64 {
+        std::mem::take(&mut self.event_count)
+    }
+
+    /// Returns how many reads wait behind requests in the event loop.
+    pub fn behind_count(&self) -> usize {
+        self.waiting_reads.len()
+    }
+
+    /// Frees memory that an idle connection does not need.
+    pub fn shrink_buffers(&mut self) {
+        self.waiting_reads.shrink_to_fit();
+        self.answered.shrink_to_fit();
+    }
+
+    /// Takes the events for the event loop, in order.
+    pub fn take_events(&mut self) -> Vec<Event> {
+        std::mem::take(&mut self.events)
+    }
+
+    /// Appends the events for the event loop to `target`.
+    pub fn move_events(&mut self, target: &mut Vec<Event>) {
+        target.append(&mut self.events);
+    }
+
+    /// Returns whether and how the connection ends. A graceful close first writes the bytes taken so far.
+    pub fn closing(&self) -> Option<CloseMode> {
+        match self.state {
+            ConnectionPhase::Closed(closing) => Some(closing),
+            ConnectionPhase::Handshake
+            | ConnectionPhase::AwaitingSession(_)
+            | ConnectionPhase::Open(_)
+            | ConnectionPhase::Draining(_) => None,
+        }
+    }
+
+    fn on_connect(&mut self, frame: Bytes) {
+        match ConnectRequest::decode(frame) {
+            Ok(request) => {
+                self.state = ConnectionPhase::AwaitingSession(Vec::new());
+                self.events.push(Event::ClientConnected(self.id, request));
+            }
+            Err(_) => self.state = ConnectionPhase::Closed(CloseMode::Immediate),
+        }
+    }
+
+    fn on_connected(&mut self, now: Millis, response: &ConnectResponse) {
+        response.encode(&mut self.output);
+        if response.is_refusal() {
+            self.state = ConnectionPhase::Closed(CloseMode::Graceful);
+            return;
+        }
+        let timeout = Millis(u64::try_from(response.timeout_ms).unwrap_or(0));
+        let open = ConnectionPhase::Open(NegotiatedSession { session: response.session, timeout });
+        let ConnectionPhase::AwaitingSession(frames) = std::mem::replace(&mut self.state, open) else {
+            panic!("a session is granted only to a connection that has requested one");
+        };
+        self.touch_reported_at = now; // opening or resuming the session has counted as activity
+        self.last_operation.op = Op::CreateSession.as_wire();
+        self.last_operation.xid = 0;
+        // These frames were already read from the socket, so all are handled, whatever `can_read` returns.
+        let mut frames = frames.into_iter();
+        while frames.len() > 0 {
+            self.on_frames(now, &mut frames);
+        }
+    }
+
+    fn take(&mut self, now: Millis, frame: Bytes) {
+        match &mut self.state {
+            ConnectionPhase::Handshake => self.on_connect(frame),
+            ConnectionPhase::AwaitingSession(early) => early.push(frame),
+            ConnectionPhase::Draining(_) | ConnectionPhase::Closed(_) => {}
+            ConnectionPhase::Open(_) => {
+                let bytes = frame.len();
+                if let Some((xid, kind)) = self.on_request(now, frame) {
+                    self.enqueue(now, xid, kind, bytes);
+                }
+            }
+        }
+    }
+
+    fn drain(&mut self, zxid: Zxid) {
+        match self.watcher.drain(zxid, &mut self.output.bytes) {
+            Ok(count) => self.event_count += count,
+            Err(error @ Overflow) => {
+                // Without a rate limit: each connection logs this once, after megabytes of requests or events.
+                if self.closing().is_none() {
+                    info!(conn = %self.id, %error, "closing client connection");
+                }
+                self.state = ConnectionPhase::Closed(CloseMode::Immediate);
+            }
+        }
+    }
+
+    fn after_reply(&mut self, after: AfterReply) {
+        // A draining connection reads no more requests, so it closes after its last reply.
+        let is_last = matches!(self.state, ConnectionPhase::Draining(_))
+            && self.in_loop == 0
+            && self.waiting_reads.is_empty();
+        if is_last || after == AfterReply::Close {
+            self.state = ConnectionPhase::Closed(CloseMode::Graceful);
+        }
+    }
+
+    fn start_draining(&mut self) {
+        if let ConnectionPhase::Open(granted) = self.state {
+            self.state = ConnectionPhase::Draining(granted);
+        }
+    }
+
+    /// Returns when activity since the last report must be reported to the event loop.
+    fn touch_due(&self) -> Millis {
+        let every = self.service.settings.touch_every;
+        self.touch_reported_at + self.granted().map_or(every, |granted| granted.touch_every(every))
+    }
+
+    /// Reports the first activity after an idle interval at once, and later activity at the end of the interval.
+    fn touch(&mut self, now: Millis) {
+        self.unreported_touch = Some(now);
+        if now >= self.touch_due() {
+            self.report_touch(now);
+        }
+    }
+
+    fn report_touch(&mut self, now: Millis) {
+        if let Some(at) = self.unreported_touch.take() {
+            self.touch_reported_at = now;
+            self.events.push(Event::SessionTouched(self.id, at));
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Decodes requests: the event loop must order some, and the connection answers the others.
+//!
+//! In: frames. Out: requests, each with its xid.
+//!
+//! Invariants:
+//! * a credential counts for every request read after it, and for none before;
+//! * bytes that are no valid request end the connection, and are never forwarded.
+//!
+//! See also: when a request is submitted or answered (`conn`, `waiting_reads`).
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use tracing::warn;
+
+use super::{ConnectionCore, ConnectionPhase};
+use crate::proto::request::RequestHeader;
+use crate::proto::{ErrorCode, Op, Request, RequestError};
+use crate::replica::event::{AfterReply, CloseMode, RequestKind};
+use crate::replica::read::LocalRequest;
+use crate::tree::acl::EnsembleMatch;
+use quorate_base::wire::DecodeError;
+use quorate_base::{Millis, Zxid};
+
+impl ConnectionCore {
+    /// Decodes a request, and handles at once what concerns only the connection.
+    pub(super) fn on_request(&mut self, now: Millis, mut frame: Bytes) -> Option<(i32, RequestKind)> {
+        let Ok(header) = RequestHeader::decode(&mut frame) else {
+            self.state = ConnectionPhase::Closed(CloseMode::Immediate);
+            return None;
+        };
+        // A leader needs the body as received. A server that decides itself does not. If its role changes before the
+        // event loop gets the request, this connection is already closed.
+        let is_leading = self.service.is_leading.load(Relaxed);
+        let body = if is_leading { Bytes::new() } else { frame.clone() };
+        let request = Request::decode(header.op, frame);
+        // Authentication is no activity of a session, and `cons` does not show it as the last operation.
+        let is_of_connection =
+            matches!(request, Ok(Request::Auth { .. } | Request::Sasl { .. }) | Err(RequestError::Frame(_)));
+        if !is_of_connection {
+            if !self.is_admitted {
+                return Some((
+                    header.xid,
+                    RequestKind::Local(self.refuse(ErrorCode::SessionClosedRequireSaslAuth)),
+                ));
+            }
+            self.update_watcher_ids();
+            self.touch(now);
+            self.last_operation.op = header.op;
+            self.last_operation.xid = if header.xid < 0 { self.last_operation.xid } else { header.xid };
+        }
+        let kind = match request {
+            Ok(request) => self.on_known(now, request, body)?,
+            Err(RequestError::Body { op: Op::Multi, source }) => broken_multi(&source, body),
+            Err(RequestError::Body { .. }) => {
+                RequestKind::Local(LocalRequest::Error(ErrorCode::MarshallingError))
+            }
+            Err(RequestError::UnknownOp(_)) => {
+                self.start_draining();
+                let err = ErrorCode::Unimplemented.as_wire();
+                RequestKind::Local(LocalRequest::HeaderOnly {
+                    zxid: Zxid::NONE,
+                    err,
+                    then: AfterReply::Close,
+                })
+            }
+            Err(RequestError::Frame(_)) => {
+                self.state = ConnectionPhase::Closed(CloseMode::Immediate);
+                return None;
+            }
+        };
+        Some((header.xid, kind))
+    }
+
+    /// Returns `None` if the request has ended the connection.
+    fn on_known(&mut self, now: Millis, request: Request, body: Bytes) -> Option<RequestKind> {
+        Some(match request {
+            Request::Create(_)
+            | Request::Delete { .. }
+            | Request::SetData { .. }
+            | Request::SetAcl { .. }
+            | Request::Multi(_)
+            | Request::Reconfig(_) => RequestKind::Write { op: request.op(), request, body, seen: None },
+            Request::CloseSession => {
+                self.start_draining();
+                RequestKind::Write { op: request.op(), request, body: Bytes::new(), seen: None }
+            }
+            Request::Sync { path } => RequestKind::Sync(path),
+            Request::Sasl { token } => RequestKind::Local(self.on_sasl(now, &token)),
+            Request::Auth { scheme, auth } => {
+                RequestKind::Local(self.on_auth(now, scheme.as_deref(), auth.as_deref())?)
+            }
+            Request::Exists(_)
+            | Request::GetData(_)
+            | Request::GetAcl { .. }
+            | Request::GetChildren(_)
+            | Request::GetChildren2(_)
+            | Request::Ping
+            | Request::MultiRead(_)
+            | Request::CheckWatches(_)
+            | Request::RemoveWatches(_)
+            | Request::SetWatches(_)
+            | Request::SetWatches2(_)
+            | Request::GetEphemerals { .. }
+            | Request::GetAllChildrenNumber { .. }
+            | Request::AddWatch { .. }
+            | Request::WhoAmI => RequestKind::Local(LocalRequest::Read(request)),
+        })
+    }
+
+    /// Handles a credential. It counts for every later request, and its reply keeps its place in the order. Returns
+    /// `None` if the client expects another ensemble: then the connection closes without an error, so that the client
+    /// tries its next server.
+    fn on_auth(&mut self, now: Millis, scheme: Option<&str>, auth: Option<&[u8]>) -> Option<LocalRequest> {
+        let schemes = self.schemes();
+        let accepted = LocalRequest::HeaderOnly { zxid: Zxid::ZERO, err: 0, then: AfterReply::KeepOpen };
+        if let Some(is_match) = schemes.match_ensemble(scheme, auth) {
+            self.service.meters.ensembles_meant[is_match as usize].add(1);
+            if is_match == EnsembleMatch::Mismatch {
+                self.state = ConnectionPhase::Closed(CloseMode::Immediate);
+                return None;
+            }
+            return Some(accepted);
+        }
+        let added = schemes.authenticate(scheme, auth, self.address).and_then(|identities| {
+            self.add_auth(identities).map_err(|error| {
+                if let Some(suppressed) = self.service.rejections.record(now) {
+                    warn!(conn = %self.id, %error, suppressed, "closing client connection: credential refused");
+                }
+                ErrorCode::AuthFailed
+            })
+        });
+        if let Err(code) = added {
+            self.service.meters.auth_failures.add(1);
+            return Some(self.refuse(code));
+        }
+        Some(accepted)
+    }
+
+    /// Returns the last reply to a client that does not satisfy a required scheme.
+    fn refuse(&mut self, code: ErrorCode) -> LocalRequest {
+        self.start_draining();
+        LocalRequest::HeaderOnly { zxid: Zxid::ZERO, err: code.as_wire(), then: AfterReply::Close }
+    }
+
+    /// Applies the current identities to watch events, before any request relies on them.
+    pub(super) fn update_watcher_ids(&mut self) {
+        if let Some(identities) = self.auth_info.take_changed() {
+            self.watcher.set_identities(identities);
+        }
+    }
+}
+
+/// Returns how to handle a multi that cannot be decoded. ZooKeeper uses a zxid for it, unless the cause is a null
+/// value.
+fn broken_multi(error: &DecodeError, body: Bytes) -> RequestKind {
+    match error {
+        DecodeError::Null { .. } => RequestKind::Local(LocalRequest::Error(ErrorCode::MarshallingError)),
+        DecodeError::Unknown { field: "create flags", .. } => {
+            RequestKind::MalformedMulti { body: Some(body) }
+        }
+        DecodeError::TooShort { .. }
+        | DecodeError::Length { .. }
+        | DecodeError::OverLimit { .. }
+        | DecodeError::Unknown { .. }
+        | DecodeError::Invalid { .. } => RequestKind::MalformedMulti { body: None },
+    }
+}

@@ -1,0 +1,181 @@
+//! Reads that wait behind requests in the event loop, and are answered by the connection's task, in batches.
+//!
+//! In: decoded requests. Out: replies to reads, and requests for the event loop.
+//!
+//! Invariants:
+//! * a read sees every earlier write of its client, and no later one: when a write arrives while a read waits, the read
+//!   goes to the event loop before it;
+//! * the replies of one batch fill one write to the socket, except for reads before a client's write.
+//!
+//! See also: the content of replies (`read`).
+
+use std::sync::Arc;
+
+use super::{ConnectionCore, ConnectionPhase, OUTPUT_HIGH_WATERMARK, READS_PER_HOLD};
+use crate::proto::response::{encode_reply, encode_reply_with};
+use crate::proto::{Id, ReplyHeader, Request};
+use crate::replica::event::{AfterReply, ClientRequest, CloseMode, Event, RequestKind};
+use crate::replica::read::{self, LocalRequest, ReadContext, Reply};
+use crate::tree::{Hint, Hints, PrefetchDepth, Tree};
+use quorate_base::{Millis, SessionId, Zxid};
+
+/// Number of further requests for which memory is allocated with the second one.
+const REQUESTS_EXPECTED: usize = 15;
+/// With fewer pending requests than this, the size of the replies is not estimated.
+const REQUESTS_FEW: usize = 32;
+
+/// A read that waits until earlier requests return from the event loop.
+#[derive(Debug)]
+pub(super) struct WaitingRead {
+    xid: i32,
+    local: LocalRequest,
+    /// The identities for the permission to read, at the time of the request.
+    identities: Arc<Vec<Id>>,
+    /// Request size in bytes, plus the estimated reply.
+    bytes: u32,
+    arrived: Millis,
+}
+
+impl ConnectionCore {
+    /// Submits a request to the event loop, or queues a read behind the requests that are there.
+    pub(super) fn enqueue(&mut self, now: Millis, xid: i32, kind: RequestKind, bytes: usize) {
+        match kind {
+            RequestKind::Local(local) => {
+                let bytes = clamped(bytes + self.reply_bytes(&local));
+                let identities = match local {
+                    // They need no identities, and another reference would make the next credential copy the list.
+                    LocalRequest::HeaderOnly { .. } | LocalRequest::Sasl { .. } => Arc::default(),
+                    LocalRequest::Read(_) | LocalRequest::Error(_) | LocalRequest::CloseSession => {
+                        Arc::clone(self.auth_info.list())
+                    }
+                };
+                self.pending_bytes += bytes as usize;
+                self.waiting_reads.push_back(WaitingRead { xid, local, identities, bytes, arrived: now });
+            }
+            RequestKind::Write { .. } | RequestKind::MalformedMulti { .. } | RequestKind::Sync(_) => {
+                // Even above the high watermark: the event loop would have to answer the rest, and all clients would
+                // wait.
+                while self.has_ready_reads() {
+                    self.answer_read_batch();
+                }
+                // The other reads go to the event loop, too, since they must not see this write.
+                while let Some(WaitingRead { xid, local, identities, bytes, .. }) =
+                    self.waiting_reads.pop_front()
+                {
+                    let kind = RequestKind::Local(local);
+                    self.send(ClientRequest { xid, bytes, pending_bytes: bytes, kind, identities });
+                }
+                // A learner forwards the identities with each write.
+                let pending_bytes = clamped(bytes + self.auth_info.bytes());
+                self.pending_bytes += pending_bytes as usize;
+                self.largest_bytes = self.largest_bytes.max(bytes);
+                let (bytes, identities) = (clamped(bytes), Arc::clone(self.auth_info.list()));
+                self.send(ClientRequest { xid, bytes, pending_bytes, kind, identities });
+            }
+        }
+    }
+
+    /// Returns how many bytes the reply to a read counts against this connection. If a write follows the read, the
+    /// event loop answers it even if the client does not read its replies, so the limit must apply to the requests.
+    fn reply_bytes(&self, local: &LocalRequest) -> usize {
+        if self.in_loop == 0 || self.in_loop + self.waiting_reads.len() < REQUESTS_FEW {
+            return 0;
+        }
+        self.service.tree.read(|tree| read::estimate_reply_bytes(tree, local, self.largest_bytes))
+    }
+
+    fn send(&mut self, request: ClientRequest) {
+        self.in_loop += 1;
+        match self.events.last_mut() {
+            Some(Event::Requests(_, requests)) => {
+                if requests.len() == 1 {
+                    requests.reserve(REQUESTS_EXPECTED);
+                }
+                requests.push(request);
+            }
+            Some(_) | None => self.events.push(Event::Requests(self.id, vec![request])),
+        }
+    }
+
+    /// Returns whether a read can be answered as soon as there is capacity.
+    pub fn has_ready_reads(&self) -> bool {
+        let is_open = matches!(self.state, ConnectionPhase::Open(_) | ConnectionPhase::Draining(_));
+        is_open && self.in_loop == 0 && !self.waiting_reads.is_empty()
+    }
+
+    /// Answers the reads that wait behind nothing, up to the capacity.
+    pub(super) fn answer_ready_reads(&mut self) {
+        while self.has_ready_reads() && self.output.bytes.len() < OUTPUT_HIGH_WATERMARK {
+            self.answer_read_batch();
+        }
+    }
+
+    /// Answers one read, and others under the same read lock until the replies fill a write.
+    fn answer_read_batch(&mut self) {
+        let service = Arc::clone(&self.service);
+        // Reserves the size of the last write to the socket, since a buffer that grows in steps is copied each time.
+        if self.waiting_reads.len() > 1 {
+            self.output.bytes.reserve(self.written_bytes.saturating_sub(self.output.bytes.len()));
+        }
+        service.tree.read(|tree| {
+            if tree.last_processed() < self.last_operation.zxid {
+                // While there was no leader, the client has read txns of the log that were not committed. The event
+                // loop is about to close the connection, too.
+                self.state = ConnectionPhase::Closed(CloseMode::Immediate);
+                return;
+            }
+            let hints = (self.waiting_reads.len() > 1).then(|| {
+                Hints::new(tree, PrefetchDepth::Node, self.waiting_reads.iter().map(|read| read.local.path()))
+            });
+            for at in 0..READS_PER_HOLD {
+                let Some(read) = self.waiting_reads.pop_front() else { return };
+                self.pending_bytes -= read.bytes as usize;
+                self.answer(tree, &read, hints.as_ref().and_then(|hints| hints.at(at)));
+                if !self.has_ready_reads() || self.output.bytes.len() >= OUTPUT_HIGH_WATERMARK {
+                    return;
+                }
+            }
+        });
+    }
+
+    fn answer(&mut self, tree: &Tree, read: &WaitingRead, hint: Option<Hint<'_>>) {
+        let context = ReadContext {
+            session: self.granted().map_or(SessionId::NONE, |granted| granted.session),
+            identities: &read.identities,
+            acl_check: self.service.settings.acl_check,
+            watches: &self.service.watches,
+            watcher: &self.watcher,
+        };
+        // Most reads are `getData`, whose data is encoded straight from the tree.
+        if let LocalRequest::Read(Request::GetData(request)) = &read.local
+            && let Ok(node) = read::data(tree, &context, request, hint)
+        {
+            let header = ReplyHeader { xid: read.xid, zxid: tree.last_processed(), err: 0 };
+            self.begin_reply(header.zxid, read.arrived);
+            encode_reply_with(header, &mut self.output, |out| {
+                out.buffer(node.data());
+                node.stat().encode(out);
+            });
+            return self.after_reply(AfterReply::KeepOpen);
+        }
+        let Reply { header, response, then } = read::execute(tree, &context, read.xid, &read.local, hint);
+        self.begin_reply(tree.last_processed(), read.arrived);
+        encode_reply(header, &response, &mut self.output);
+        self.after_reply(then);
+    }
+
+    /// Sends the watch events up to the zxid `state` before the reply, and counts the read, which arrived at `arrived`.
+    fn begin_reply(&mut self, state: Zxid, arrived: Millis) {
+        self.drain(state);
+        self.last_operation.zxid = state;
+        match self.answered.last_mut() {
+            Some((same, count)) if *same == arrived => *count += 1,
+            Some(_) | None => self.answered.push((arrived, 1)),
+        }
+    }
+}
+
+/// Limits a size to the type in which it is counted until the reply.
+fn clamped(bytes: usize) -> u32 {
+    u32::try_from(bytes).unwrap_or(u32::MAX)
+}

@@ -1,0 +1,178 @@
+//! Applies committed txns: to the tree, the watches, and the clients that wait for them.
+//!
+//! In: committed txns that are durable here, in order. Out: the changed tree, events, replies, due snapshots.
+//!
+//! Invariants:
+//! * the events of a txn are in the mailboxes before any client can read its change;
+//! * a read that waits in the event loop for a write is answered before any later txn is applied.
+//!
+//! See also: the effect of a txn on the tree (`tree`), the order of replies (`clients`).
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use tracing::error;
+
+use super::event::{CloseMode, Effect};
+use super::machine::{Replica, ReplyTo, ServingRole};
+use crate::tree::{ApplyResult, DigestMismatch, NodeChange, NodeLocation, Tree, Txn, TxnBody};
+use quorate_base::{Millis, Now};
+use quorate_zab::packet::Proposal;
+
+/// Number of txns that are applied under one write lock of the tree. Connections read in between, and wait for at most
+/// a few dozen microseconds.
+const TXNS_PER_HOLD: usize = 16;
+/// Initial and maximum time between two reactions to digest mismatches.
+const RESYNC_MIN: Millis = Millis(1_000);
+const RESYNC_MAX: Millis = Millis(600_000);
+
+/// A txn that is applied once it is committed.
+#[derive(Debug)]
+pub(super) struct PendingTxn {
+    pub(super) txn: Txn,
+    /// Results of lookups during preparation; `None` if they must be repeated.
+    pub(super) found: Option<NodeLocation>,
+    pub(super) origin: ReplyTo,
+    /// Its size in the log.
+    pub(super) bytes: usize,
+    /// The length of its data, which is only in the log; `None` for null.
+    pub(super) data_bytes: Option<usize>,
+}
+
+impl PendingTxn {
+    /// Decodes a txn that was not prepared here, and for which no client of this server waits.
+    pub(super) fn read(proposal: Proposal) -> PendingTxn {
+        let bytes = proposal.txn.len();
+        let txn = Txn::decode(proposal.txn).expect("txns are checked when they are received or recovered");
+        PendingTxn::new(txn, bytes)
+    }
+
+    /// Creates a decoded txn of this size in the log, for which no client of this server waits.
+    pub(super) fn new(txn: Txn, bytes: usize) -> PendingTxn {
+        PendingTxn { txn, found: None, origin: ReplyTo::Nobody, bytes, data_bytes: None }
+    }
+}
+
+impl Replica {
+    /// Applies txns in batches, which end where a client must read the state between two txns.
+    pub(super) fn on_deliver(&mut self, now: Now, proposals: Vec<Proposal>) {
+        if let ServingRole::ReadOnly(_) = self.role {
+            // This server starts to lead. The status for that comes after these txns.
+            self.stop_serving(CloseMode::Immediate);
+        }
+        let mut batch = Vec::with_capacity(TXNS_PER_HOLD.min(proposals.len()));
+        for proposal in proposals {
+            let due = self.due(proposal);
+            // Reads that wait for this txn must be answered before the next one is applied.
+            let has_reads = self.has_reads_behind(due.origin);
+            batch.push(due);
+            if has_reads || batch.len() == TXNS_PER_HOLD {
+                self.apply(now, &batch);
+                batch.clear();
+            }
+        }
+        if !batch.is_empty() {
+            self.apply(now, &batch);
+        }
+    }
+
+    /// Applies txns under one write lock of the tree, and handles their results after it.
+    fn apply(&mut self, now: Now, batch: &[PendingTxn]) {
+        let (watches, conns_to_notify) = (&self.service.watches, &mut self.conns_to_notify);
+        let (is_audited, mut deleted) = (self.service.is_audited.load(Relaxed), Vec::new());
+        let (applied, image_bytes) = self.service.tree.write(|tree| {
+            // Prefetches the nodes of all txns, so that their memory accesses overlap.
+            tree.fetch(batch.iter().filter_map(|due| Some((due.found?.place, due.txn.body.path()?))));
+            let mut apply = |PendingTxn { txn, found, .. }: &PendingTxn| {
+                let zxid = txn.header.zxid;
+                let is_logged = is_audited && matches!(txn.body, TxnBody::CloseSession { .. });
+                tree.apply_with_listener(*found, txn, &mut |change| {
+                    if let (true, NodeChange::Deleted { path, .. }) = (is_logged, change) {
+                        deleted.push((txn.header.session, path.to_owned()));
+                    }
+                    watches.fire(zxid, change, conns_to_notify);
+                })
+            };
+            let applied: Vec<ApplyResult> = batch.iter().map(&mut apply).collect();
+            (applied, tree.image_bytes())
+        });
+        self.restore_config(now, batch);
+        if !deleted.is_empty() {
+            self.effects.push(Effect::EphemeralsDeleted(deleted));
+        }
+        self.service.meters.applied.add(batch.len() as u64);
+        // Not during a synchronization, whose txns are old.
+        if let ServingRole::Leading(_) | ServingRole::Learning(_) = self.role {
+            let took = batch.iter().map(|due| u64::try_from(now.wall_ms - due.txn.header.time).unwrap_or(0));
+            self.service.meters.propagation.observe_all(took);
+            batch.iter().for_each(|due| self.written.on_applied(&due.txn.body));
+        }
+        self.zab.set_retained_bytes(self.settings.diff_bytes(image_bytes));
+        if let ServingRole::Leading(leading) = &mut self.role {
+            leading.on_applied(&applied);
+        }
+        for (due, applied) in batch.iter().zip(&applied) {
+            self.on_applied(now, due, applied);
+            if self.snapshots.is_due_after_txn(due.bytes, image_bytes) {
+                self.effects.push(Effect::TakeSnapshot(self.service.tree.read(Tree::image)));
+            }
+        }
+        // A snapshot now keeps a later start from finding the overridden reconfig in the log.
+        let is_applied = |change| applied.last().is_some_and(|last| last.zxid >= change);
+        if self.overridden_reconfig.is_some_and(is_applied) && self.snapshots.begin() {
+            self.overridden_reconfig = None;
+            self.effects.push(Effect::TakeSnapshot(self.service.tree.read(Tree::image)));
+        }
+    }
+
+    /// Returns the pending txn of a proposal. Decodes it, unless it was prepared here.
+    fn due(&mut self, proposal: Proposal) -> PendingTxn {
+        match &mut self.role {
+            ServingRole::Leading(leading) => leading.due(proposal),
+            ServingRole::Learning(learning) => learning.due(proposal),
+            ServingRole::Idle | ServingRole::ReadOnly(_) => PendingTxn::read(proposal),
+        }
+    }
+
+    fn has_reads_behind(&self, origin: ReplyTo) -> bool {
+        match origin {
+            ReplyTo::Request(conn) | ReplyTo::LocalEphemeral(conn) => self.clients.has_pending_reads(conn),
+            ReplyTo::Connect(_) | ReplyTo::Nobody => false,
+        }
+    }
+
+    fn on_applied(&mut self, now: Now, due: &PendingTxn, applied: &ApplyResult) {
+        let PendingTxn { txn, origin, .. } = due;
+        if let TxnBody::CreateSession { .. } = txn.body {
+            self.ids.skip_past(std::iter::once(txn.header.session));
+        }
+        self.complete(*origin, txn, applied);
+        self.disconnect_closed_sessions(*origin, applied);
+        self.drop_client_if_moved(*origin, txn);
+        if let Some(DigestMismatch { expected, found }) = applied.mismatch {
+            error!(zxid = %applied.zxid, expected, found, "tree digest mismatch");
+            if self.resync_limiter.is_due(now.mono) {
+                self.zab.on_digest_mismatch(now);
+            }
+        }
+    }
+}
+
+/// Limits how often a server reacts to a digest mismatch. The leader's tree may be the wrong one, so once is not always
+/// enough; but a permanent mismatch must not stop an ensemble from serving.
+#[derive(Debug, Default)]
+pub(super) struct ResyncLimiter {
+    pause: Millis,
+    next: Option<Millis>,
+}
+
+impl ResyncLimiter {
+    /// Returns whether to react now. The interval doubles with each reaction, from [`RESYNC_MIN`] to [`RESYNC_MAX`].
+    fn is_due(&mut self, now: Millis) -> bool {
+        let is_due = self.next.is_none_or(|next| now >= next);
+        if is_due {
+            self.pause = Millis(2 * self.pause.0).clamp(RESYNC_MIN, RESYNC_MAX);
+            self.next = Some(now + self.pause);
+        }
+        is_due
+    }
+}

@@ -1,0 +1,266 @@
+//! The rules between an ensemble and its guests, for the sessions of a guest's clients.
+//!
+//! In: packets between a member and its guests. Out: the same packets without requests that a guest may not make, and
+//! the [`ClientPolicy`] by which a guest serves its clients.
+//!
+//! Invariants:
+//! * a guest ends, extends and uses only sessions that its clients opened or resumed there;
+//! * a session of a guest's client has a timeout within the limits of the ensemble;
+//! * a guest serves no client that a member would refuse for a missing credential.
+//!
+//! See also: assigning session ids to guests and synchronizing them (`zab`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::learn::moved_write;
+use super::machine::{Replica, in_ms};
+use super::settings::Settings;
+use crate::proto::Op;
+use crate::session::TimeoutLimits;
+use crate::tree::Schemes;
+use crate::tree::acl::SchemeState;
+use quorate_base::wire::{DecodeError, Reader, Writer};
+use quorate_base::{DigestAlgorithm, LinkId, Millis, SessionId};
+use quorate_zab::effects::ServerState;
+use quorate_zab::packet::{Packet, QuorateExtension};
+use quorate_zab::{GUEST_SCHEMES, Standing};
+
+/// The sessions of the guests that are connected to this server.
+#[derive(Debug, Default)]
+pub(super) struct GuestSessions {
+    /// The first session id of each guest's range.
+    ranges: BTreeMap<LinkId, SessionId>,
+    /// The guest to which a client has moved with a session that was opened elsewhere.
+    resumed: BTreeMap<SessionId, LinkId>,
+}
+
+impl GuestSessions {
+    /// Records the sessions that a packet gives to a guest, and adds the policy for the guest's clients to LEADERINFO.
+    pub fn on_sent(&mut self, link: LinkId, packet: &mut Packet, settings: &Settings) {
+        match packet {
+            Packet::LeaderInfo {
+                mark: Some(QuorateExtension { sessions: Some(first), client_policy, .. }),
+                ..
+            } => {
+                self.ranges.insert(link, *first);
+                *client_policy = Some(ClientPolicy::of(settings).encode());
+            }
+            Packet::Revalidated { session, valid: true } if self.ranges.contains_key(&link) => {
+                self.resumed.insert(*session, link);
+            }
+            _ => {}
+        }
+    }
+
+    /// Removes foreign sessions from a guest's packet, and limits the timeouts in it. A request that is not allowed is
+    /// replaced by one that the leader rejects, since the guest waits for its txn. Packets of other servers do not
+    /// change.
+    pub fn restrict(&self, link: LinkId, packet: &mut Packet, timeouts: TimeoutLimits) {
+        let Some(range) = self.ranges.get(&link) else { return };
+        let is_in_range = |session: SessionId| {
+            session.0.checked_sub(range.0).is_some_and(|offset| (0..SessionId::GUEST_RANGE).contains(&offset))
+        };
+        let is_own = |session: SessionId| is_in_range(session) || self.resumed.get(&session) == Some(&link);
+        let limited = |timeout_ms: i32| in_ms(timeouts.negotiate(timeout_ms));
+        match packet {
+            Packet::Request(request) if request.op == Op::Sync.as_wire() => {}
+            Packet::Request(request) if request.op == Op::CreateSession.as_wire() => {
+                match Reader::new(request.body.clone()).i32("timeOut") {
+                    Ok(timeout_ms) if is_in_range(request.session) => {
+                        request.body = Bytes::copy_from_slice(&limited(timeout_ms).to_be_bytes());
+                    }
+                    Ok(_) | Err(_) => moved_write(request),
+                }
+            }
+            Packet::Request(request) if !is_own(request.session) => moved_write(request),
+            Packet::Revalidate { timeout_ms, .. } => *timeout_ms = limited(*timeout_ms),
+            Packet::Pong { touched, .. } => {
+                touched.retain(|(session, _)| is_own(*session));
+                touched.iter_mut().for_each(|(_, timeout_ms)| *timeout_ms = limited(*timeout_ms));
+            }
+            _ => {}
+        }
+    }
+
+    /// Removes a closed session.
+    pub fn on_session_closed(&mut self, session: SessionId) {
+        self.resumed.remove(&session);
+    }
+
+    /// Removes the sessions of a guest whose link has closed.
+    pub fn on_link_closed(&mut self, link: LinkId) {
+        if self.ranges.remove(&link).is_some() {
+            self.resumed.retain(|_, owner| *owner != link);
+        }
+    }
+}
+
+/// The requirements of an ensemble for its clients. A guest's own settings may add to them, but not relax them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ClientPolicy {
+    timeouts: TimeoutLimits,
+    /// The schemes, with the required ones.
+    schemes: Arc<Schemes>,
+}
+
+impl ClientPolicy {
+    /// Returns the policy of a member with these settings.
+    fn of(settings: &Settings) -> ClientPolicy {
+        ClientPolicy { timeouts: settings.timeouts, schemes: Arc::new(settings.clients.schemes.clone()) }
+    }
+
+    fn encode(&self) -> Bytes {
+        let ClientPolicy { timeouts, schemes } = self;
+        let mut writer = Writer::new();
+        writer.i32(in_ms(timeouts.min)).i32(in_ms(timeouts.max));
+        writer.bool(schemes.digest == SchemeState::Enabled).count(schemes.required.len());
+        for scheme in &schemes.required {
+            writer.string(scheme);
+        }
+        writer.string(schemes.digest_algorithm.name());
+        writer.finish()
+    }
+
+    /// Decodes a member's policy, and adds the requirements of the guest's own settings.
+    fn decode(policy: &Bytes, settings: &Schemes) -> Result<ClientPolicy, DecodeError> {
+        let mut reader = Reader::new(policy.clone());
+        let mut limit = || reader.i32("session timeout").map(|ms| Millis(u64::try_from(ms).unwrap_or(0)));
+        let timeouts = TimeoutLimits { min: limit()?, max: limit()? };
+        let digest = if reader.bool("digest")? { settings.digest } else { SchemeState::Disabled };
+        let count = reader.count("required schemes", 4)?.unwrap_or(0);
+        let required = (0..count).map(|_| Ok(reader.string("scheme")?.unwrap_or_default()));
+        let mut required = required.collect::<Result<Vec<_>, DecodeError>>()?;
+        if required.is_empty() {
+            required.clone_from(&settings.required);
+        }
+        let algorithm = reader.string("digest algorithm")?.and_then(|name| DigestAlgorithm::parse(&name));
+        let (digest, digest_algorithm) = match algorithm {
+            Some(algorithm) => (digest, algorithm),
+            // A newer member has an unknown algorithm, so this guest cannot check users.
+            None => (SchemeState::Disabled, settings.digest_algorithm),
+        };
+        Ok(ClientPolicy {
+            timeouts,
+            schemes: Arc::new(Schemes { digest, digest_algorithm, required, ..settings.clone() }),
+        })
+    }
+
+    /// Returns whether a guest can check the credentials that are required.
+    fn is_enforceable(&self) -> bool {
+        let Schemes { digest, required, .. } = &*self.schemes;
+        let is_checked = |scheme: &String| {
+            GUEST_SCHEMES.contains(&scheme.as_str())
+                && (scheme != "digest" || *digest == SchemeState::Enabled)
+        };
+        required.is_empty() || required.iter().any(is_checked)
+    }
+}
+
+impl Replica {
+    /// Applies the policy that a member has sent, if this server is a guest. Older members send none.
+    pub(super) fn adopt_client_policy(&mut self, mark: Option<&QuorateExtension>) -> Result<(), DecodeError> {
+        let policy = mark
+            .and_then(|mark| mark.client_policy.as_ref())
+            .filter(|_| self.settings.zab.standing == Standing::Guest);
+        let policy = policy.map(|policy| ClientPolicy::decode(policy, &self.settings.clients.schemes));
+        self.client_policy = policy.transpose()?;
+        Ok(())
+    }
+
+    /// Returns the range of session timeouts for this server's clients.
+    pub(super) fn timeout_limits(&self) -> TimeoutLimits {
+        self.client_policy.as_ref().map_or(self.settings.timeouts, |policy| policy.timeouts)
+    }
+
+    /// Returns the schemes that replace the settings for this server's clients, or `None` unless it is a guest.
+    pub(super) fn ensemble_schemes(&self) -> Option<Arc<Schemes>> {
+        self.client_policy.as_ref().map(|policy| Arc::clone(&policy.schemes))
+    }
+
+    /// Returns the status for clients. A guest that cannot check their credentials never serves, so the ensemble
+    /// continues to serve them.
+    pub(super) fn client_status(&self, status: ServerState) -> ServerState {
+        match status {
+            ServerState::Observing(source, _)
+                if self.client_policy.as_ref().is_some_and(|policy| !policy.is_enforceable()) =>
+            {
+                ServerState::Joining(source)
+            }
+            status => status,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_base::Zxid;
+    use quorate_zab::packet::ForwardedRequest;
+
+    const LIMITS: TimeoutLimits = TimeoutLimits { min: Millis(4_000), max: Millis(40_000) };
+    const GUEST: LinkId = LinkId(1);
+    const LENT: SessionId = SessionId(7 << 56 | 1 << 30);
+
+    /// The sessions of one guest, to which a client has moved with session 9.
+    fn sessions() -> GuestSessions {
+        let lent = BTreeMap::from([(GUEST, LENT)]);
+        GuestSessions { ranges: lent, resumed: BTreeMap::from([(SessionId(9), GUEST)]) }
+    }
+
+    fn restricted(link: LinkId, mut packet: Packet) -> Packet {
+        sessions().restrict(link, &mut packet, LIMITS);
+        packet
+    }
+
+    #[test]
+    fn a_guest_extends_only_its_own_sessions_and_only_within_the_limits() {
+        let pong =
+            |touched: &[(SessionId, i32)]| Packet::Pong { zxid: Zxid::ZERO, touched: touched.to_vec() };
+        let own = SessionId(LENT.0 + SessionId::GUEST_RANGE - 1);
+        let touched = pong(&[(own, i32::MAX), (SessionId(8), 5_000), (SessionId(9), 5_000)]);
+        assert_eq!(restricted(GUEST, touched.clone()), pong(&[(own, 40_000), (SessionId(9), 5_000)]));
+        assert_eq!(restricted(LinkId(2), touched.clone()), touched, "a member may");
+        let revalidate = |timeout_ms| Packet::Revalidate { session: SessionId(8), timeout_ms };
+        assert_eq!(restricted(GUEST, revalidate(i32::MAX)), revalidate(40_000));
+    }
+
+    #[test]
+    fn a_guest_reads_the_policy_that_a_member_sends() {
+        let own = Schemes { super_digest: Some("super:x".to_owned()), ..Schemes::default() };
+        let schemes = Schemes {
+            digest_algorithm: DigestAlgorithm::Sha3Bits256,
+            required: ["sasl", "digest"].map(str::to_owned).into(),
+            ..own.clone()
+        };
+        let sent = ClientPolicy { timeouts: LIMITS, schemes: Arc::new(schemes) };
+        let received = ClientPolicy::decode(&sent.encode(), &own).expect("a valid policy");
+        assert_eq!(received, sent);
+        assert!(received.is_enforceable());
+        let without_digest = Schemes { digest: SchemeState::Disabled, ..Schemes::clone(&sent.schemes) };
+        let sent = ClientPolicy { schemes: Arc::new(without_digest), ..sent };
+        assert!(!ClientPolicy::decode(&sent.encode(), &own).expect("a valid policy").is_enforceable());
+        let lax = ClientPolicy { timeouts: LIMITS, schemes: Arc::default() };
+        let strict = Schemes { required: vec!["digest".to_owned()], ..own.clone() };
+        let received = ClientPolicy::decode(&lax.encode(), &strict).expect("a valid policy");
+        assert_eq!(*received.schemes, strict, "its own settings may demand more");
+        assert!(ClientPolicy::decode(&Bytes::from_static(b"cut"), &own).is_err());
+    }
+
+    #[test]
+    fn a_guest_opens_sessions_in_its_range_only() {
+        let create = |session: SessionId, timeout_ms: i32| {
+            let (op, body) = (Op::CreateSession.as_wire(), Bytes::copy_from_slice(&timeout_ms.to_be_bytes()));
+            Packet::Request(ForwardedRequest { session, cxid: 0, op, body, identities: Vec::new() })
+        };
+        assert_eq!(restricted(GUEST, create(LENT, i32::MAX)), create(LENT, 40_000));
+        for foreign in [SessionId(9), SessionId(LENT.0 - 1), SessionId(LENT.0 + SessionId::GUEST_RANGE)] {
+            let Packet::Request(request) = restricted(GUEST, create(foreign, 5_000)) else {
+                panic!("a request")
+            };
+            assert_eq!(request.op, Op::SetData.as_wire(), "{foreign} is refused by the leader");
+        }
+    }
+}

@@ -1,0 +1,372 @@
+//! A server that orders writes: the leader of an ensemble, or a standalone server.
+//!
+//! In: writes of its own clients and of its learners' clients, and the clock. Out: one proposal for each.
+//!
+//! Invariants:
+//! * every write gets its own zxid and exactly one proposal, even if it fails or cannot be decoded;
+//! * a session ends only by a proposal.
+//!
+//! See also: turning writes into txns (`prepare`), the replication of proposals (`zab`).
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::deliver::PendingTxn;
+use super::event::Effect;
+use super::learn::MOVED_BODY;
+use super::machine::{Replica, ReplyTo, ServingRole, in_ms};
+use super::outstanding_changes::OutstandingChanges;
+use super::prepare::{PrepContext, PrepRequest, Requester, prepare};
+use super::reap::Reaper;
+use crate::proto::request::ReconfigRequest;
+use crate::proto::{ErrorCode, Id, Op, Request};
+use crate::session::SessionTracker;
+use crate::tree::{ApplyResult, LimitKind, NodeLocation, Outcome, Txn, TxnBody, TxnHeader};
+use quorate_base::wire::{Reader, Writer};
+use quorate_base::{ConnId, DiskSpace, LinkId, Millis, Now, ServerId, SessionId, Zxid};
+use quorate_zab::effects::ServerState;
+use quorate_zab::packet::{ForwardedRequest, Proposal};
+use quorate_zab::{ReconfigError, Zab};
+
+/// Size of a buffer that many txns share, which costs less than a buffer for each.
+const TXNS_BYTES: usize = 64 << 10;
+
+/// The state of a leader or standalone server, besides the tree.
+#[derive(Debug)]
+pub(super) struct Leading {
+    /// Expiry and owners of all global sessions.
+    pub tracker: SessionTracker,
+    /// The free space of a quorum of the voters.
+    pub quorum_space: DiskSpace,
+    in_flight: OutstandingChanges,
+    /// Proposals that are not applied, oldest first, without their data, which is in the encoded txns.
+    proposed: VecDeque<PendingTxn>,
+    /// Proposals that are deferred during a leadership transfer. If the transfer fails, they are submitted.
+    waiting: VecDeque<PendingProposal>,
+    pub reaper: Reaper,
+    /// The buffer of [`TXNS_BYTES`] for encoded txns.
+    writer: Writer,
+}
+
+/// A change that needs a proposal, or a sync that must keep its place among them.
+#[derive(Debug)]
+pub(super) enum PendingProposal {
+    /// Opens a global session for a client of this server, or makes its local session global.
+    CreateSession { origin: ReplyTo, session: SessionId, timeout: Millis },
+    /// A write of this server's client.
+    Write {
+        conn: ConnId,
+        session: SessionId,
+        xid: i32,
+        identities: Arc<Vec<Id>>,
+        request: Request,
+        seen: Option<NodeLocation>,
+    },
+    /// A write of this server's client that cannot be decoded.
+    Malformed { conn: ConnId, session: SessionId, xid: i32 },
+    /// A write from a learner, or the opening or closing of a session there. That learner may be this server before its promotion.
+    Forwarded(ServerId, ForwardedRequest, ReplyTo),
+    /// Closes a session without a request of its client.
+    CloseSession(SessionId),
+    /// Deletes a container or TTL node.
+    DeleteExpired(String),
+    /// A sync from a learner.
+    LearnerSync(LinkId),
+}
+
+/// A request to prepare and propose, with its client.
+struct ProposalRequest<'a> {
+    requester: Requester<'a>,
+    cxid: i32,
+    request: PrepRequest<'a>,
+    origin: ReplyTo,
+}
+
+impl Leading {
+    /// Returns the txn that was prepared for this proposal. Decodes the proposal if an earlier leader made it.
+    pub fn due(&mut self, proposal: Proposal) -> PendingTxn {
+        match self.proposed.pop_front_if(|due| due.txn.header.zxid == proposal.zxid) {
+            Some(mut own) => {
+                own.txn.reattach_data(proposal.txn, own.data_bytes);
+                own
+            }
+            None => PendingTxn::read(proposal),
+        }
+    }
+
+    /// Removes applied txns from the outstanding changes, and closed sessions from the tracker.
+    pub fn on_applied(&mut self, applied: &[ApplyResult]) {
+        if let Some(last) = applied.last() {
+            self.in_flight.applied(last.zxid);
+        }
+        for outcome in applied.iter().flat_map(|applied| applied.outcomes.iter()) {
+            if let Outcome::SessionClosed(session) = outcome {
+                self.tracker.remove(*session);
+            }
+        }
+    }
+
+    pub fn outstanding_count(&self) -> usize {
+        self.proposed.len()
+    }
+}
+
+impl Replica {
+    /// Starts to order writes. Every session gets its full timeout. Ephemeral nodes without a session are deleted by
+    /// txns, so that all servers delete them.
+    pub(super) fn start_leading(&mut self, now: Now) {
+        let tick = self.settings.zab.tick;
+        let reaper = Reaper::new(now.mono + self.settings.reaping.every);
+        let (leading, unknown_sessions) = self.service.tree.read(|tree| {
+            let sessions = tree
+                .sessions()
+                .iter()
+                .map(|(session, timeout_ms)| (*session, Millis(u64::try_from(*timeout_ms).unwrap_or(0))));
+            let tracker = SessionTracker::new(tick, now.mono, sessions);
+            let owners = tree.ephemeral_owners().map(|(session, _)| session);
+            let unknown_sessions: Vec<SessionId> =
+                owners.filter(|session| !tree.sessions().contains_key(session)).collect();
+            let in_flight = OutstandingChanges::new(tree);
+            let (proposed, waiting) = (VecDeque::new(), VecDeque::new());
+            let writer = Writer::with_capacity(TXNS_BYTES);
+            let quorum_space = DiskSpace::Enough;
+            (
+                Leading { tracker, quorum_space, in_flight, proposed, waiting, reaper, writer },
+                unknown_sessions,
+            )
+        });
+        self.role = ServingRole::Leading(Box::new(leading));
+        if let ServerState::Leading(epoch) = self.status {
+            self.service.tree.write(|tree| tree.begin_epoch(epoch));
+        }
+        for session in unknown_sessions {
+            self.submit(now, PendingProposal::CloseSession(session));
+        }
+    }
+
+    /// Closes expired sessions, and deletes containers and TTL nodes that are due.
+    pub(super) fn on_leading_tick(&mut self, now: Now) {
+        self.update_quorum_space();
+        let space = self.free_space();
+        let ServingRole::Leading(leading) = &mut self.role else { return };
+        // `expire` marks sessions as closing, so their end must be proposed at once.
+        if self.zab.next_zxid().is_none() {
+            return;
+        }
+        if space == DiskSpace::Scarce {
+            return; // sessions expire once there is space for their txns
+        }
+        let expired = leading.tracker.expire(now.mono);
+        self.service.meters.sessions_expired.add(expired.len() as u64);
+        for session in expired {
+            self.submit(now, PendingProposal::CloseSession(session));
+        }
+        if space == DiskSpace::Enough {
+            self.reap(now);
+        }
+    }
+
+    /// Proposes a change, or defers it if this server cannot propose now or others are deferred already.
+    pub(super) fn submit(&mut self, now: Now, proposal: PendingProposal) {
+        let ServingRole::Leading(leading) = &mut self.role else { return };
+        if leading.waiting.is_empty() && self.zab.next_zxid().is_some() {
+            return self.propose_pending(now, proposal);
+        }
+        leading.waiting.push_back(proposal);
+        self.resume(now);
+    }
+
+    /// Proposes the deferred changes, if this server can propose again.
+    pub(super) fn resume(&mut self, now: Now) {
+        loop {
+            let ServingRole::Leading(leading) = &mut self.role else { return };
+            if self.zab.next_zxid().is_none() {
+                return;
+            }
+            let Some(proposal) = leading.waiting.pop_front() else { return };
+            self.propose_pending(now, proposal);
+        }
+    }
+
+    fn propose_pending(&mut self, now: Now, proposal: PendingProposal) {
+        let server = self.settings.zab.id;
+        match proposal {
+            PendingProposal::CreateSession { origin, session, timeout } => {
+                let requester = Requester { session, server, identities: &[] };
+                let prep = PrepRequest::CreateSession(in_ms(timeout));
+                self.propose(now, ProposalRequest { requester, cxid: 0, request: prep, origin });
+            }
+            PendingProposal::Write { conn, session, xid, identities, request, seen } => {
+                let requester = Requester { session, server, identities: &identities };
+                let (prep, origin) = (PrepRequest::Write(request, seen), ReplyTo::Request(conn));
+                self.propose(now, ProposalRequest { requester, cxid: xid, request: prep, origin });
+            }
+            PendingProposal::Malformed { conn, session, xid } => {
+                let requester = Requester { session, server, identities: &[] };
+                let (prep, origin) = (PrepRequest::Malformed, ReplyTo::Request(conn));
+                self.propose(now, ProposalRequest { requester, cxid: xid, request: prep, origin });
+            }
+            PendingProposal::Forwarded(server, forwarded, origin) => {
+                self.propose_forwarded(now, server, forwarded, origin)
+            }
+            PendingProposal::LearnerSync(link) => self.zab.sync_learner(link),
+            PendingProposal::CloseSession(session) => {
+                let requester = Requester { session, server, identities: &[] };
+                let (prep, origin) = (PrepRequest::CloseSession, ReplyTo::Nobody);
+                self.propose(now, ProposalRequest { requester, cxid: 0, request: prep, origin });
+            }
+            PendingProposal::DeleteExpired(path) => {
+                let requester = Requester { session: SessionId::NONE, server, identities: &[] };
+                let (prep, origin) = (PrepRequest::DeleteExpired(&path), ReplyTo::Nobody);
+                self.propose(now, ProposalRequest { requester, cxid: 0, request: prep, origin });
+            }
+        }
+    }
+
+    fn propose_forwarded(
+        &mut self,
+        now: Now,
+        server: ServerId,
+        forwarded: ForwardedRequest,
+        origin: ReplyTo,
+    ) {
+        let ForwardedRequest { session, cxid, op, body, identities } = forwarded;
+        let identities: Vec<Id> =
+            identities.into_iter().map(|identity| Id::new(identity.scheme, identity.id)).collect();
+        let is_of_session = [Op::CreateSession.as_wire(), Op::CloseSession.as_wire()].contains(&op);
+        let prep = if op == Op::SetData.as_wire() && body == MOVED_BODY {
+            // A learner also sends this for a session that it has just seen end.
+            let is_alive =
+                matches!(&self.role, ServingRole::Leading(leading) if leading.tracker.is_alive(session));
+            PrepRequest::Rejected(if is_alive { ErrorCode::SessionMoved } else { ErrorCode::SessionExpired })
+        } else if self.free_space() != DiskSpace::Enough && !is_of_session {
+            // The learner needs a txn to complete the write, and an error txn is the smallest. For a session it would save
+            // nothing.
+            PrepRequest::Rejected(ErrorCode::ThrottledOp)
+        } else if op == Op::CreateSession.as_wire() {
+            match Reader::new(body).i32("timeOut") {
+                Ok(timeout_ms) => PrepRequest::CreateSession(timeout_ms),
+                Err(_) => PrepRequest::Malformed,
+            }
+        } else {
+            match Request::decode(op, body) {
+                Ok(request) => PrepRequest::Write(request, None),
+                Err(_) => PrepRequest::Malformed,
+            }
+        };
+        let requester = Requester { session, server, identities: &identities };
+        self.propose(now, ProposalRequest { requester, cxid, request: prep, origin });
+    }
+
+    /// Extends the sessions whose activity a learner has reported.
+    pub(super) fn on_learner_touched(&mut self, now: Now, sessions: &[(SessionId, i32)]) {
+        let ServingRole::Leading(leading) = &mut self.role else { return };
+        for (session, timeout_ms) in sessions {
+            let timeout = Millis(u64::try_from(*timeout_ms).unwrap_or(0));
+            leading.tracker.touch(now.mono, *session, timeout);
+        }
+    }
+
+    /// Replies to a learner whether the session that a client presents there is alive. If so, that server becomes the
+    /// owner of the session.
+    pub(super) fn on_revalidate(
+        &mut self,
+        now: Now,
+        link: LinkId,
+        server: ServerId,
+        requested: (SessionId, i32),
+    ) {
+        let ServingRole::Leading(leading) = &mut self.role else { return };
+        let (session, timeout_ms) = requested;
+        let timeout = Millis(u64::try_from(timeout_ms).unwrap_or(0));
+        let is_valid = leading.tracker.reopen(now.mono, session, timeout, server);
+        self.zab.revalidated(link, session, is_valid);
+    }
+
+    /// Turns a request into a txn and proposes it. A request that fails becomes an error txn.
+    fn propose(&mut self, now: Now, proposal: ProposalRequest<'_>) {
+        let ServingRole::Leading(leading) = &mut self.role else { return };
+        let zxid = self.zab.next_zxid().expect("the caller has checked that this server can propose");
+        let ProposalRequest { requester, cxid, request: prep, origin } = proposal;
+        let zab = &self.zab;
+        let check_reconfig =
+            |request: &ReconfigRequest| -> Result<String, ErrorCode> { check_reconfig(zab, request) };
+        let decided = self.service.tree.read(|tree| {
+            let ground = PrepContext {
+                rules: &self.rules,
+                tracker: &mut leading.tracker,
+                locals: &self.locals,
+                tree,
+                in_flight: &mut leading.in_flight,
+                check_reconfig: &check_reconfig,
+                zxid,
+                time: now.wall_ms,
+            };
+            prepare(ground, requester, prep)
+        });
+        let header = TxnHeader { session: requester.session, cxid, zxid, time: now.wall_ms };
+        // The digest that the tree will have after this txn. Each server compares it with its own tree.
+        let digest = decided.body.has_digest().then_some(leading.in_flight.digest());
+        let mut txn = Txn { header, body: decided.body, digest };
+        txn.write(&mut leading.writer);
+        let mut bytes = leading.writer.take();
+        for limit in decided.passed {
+            if limit.limit_kind == LimitKind::Hard {
+                *self.quota_refusals.entry(limit.namespace().to_owned()).or_default() += 1;
+            }
+            self.effects.push(Effect::QuotaExceeded(limit));
+        }
+        // A longer txn could not be read by ZooKeeper servers with the same settings.
+        if bytes.len() > self.settings.txn_bytes_max as usize {
+            let err = ErrorCode::MarshallingError.as_wire();
+            txn = Txn { header, body: TxnBody::Error { err }, digest: None };
+            bytes = txn.to_bytes();
+            leading.in_flight.rollback();
+        }
+        let data_bytes = txn.detach_data();
+        leading.in_flight.commit();
+        // Sessions change now and not when the txn is applied, since later requests must already see the change.
+        match &txn.body {
+            TxnBody::CreateSession { timeout_ms } => {
+                let timeout = Millis(u64::try_from(*timeout_ms).unwrap_or(0));
+                leading.tracker.open(now.mono, requester.session, timeout, requester.server);
+            }
+            TxnBody::CloseSession { .. } => leading.tracker.close(requester.session),
+            TxnBody::Error { .. }
+            | TxnBody::Create(_)
+            | TxnBody::Delete { .. }
+            | TxnBody::SetData(_)
+            | TxnBody::SetAcl { .. }
+            | TxnBody::Check { .. }
+            | TxnBody::Multi(_) => {}
+        }
+        leading.proposed.push_back(PendingTxn {
+            txn,
+            found: decided.found,
+            origin,
+            bytes: bytes.len(),
+            data_bytes,
+        });
+        self.zab.propose(now, Proposal { zxid, txn: bytes });
+    }
+}
+
+/// Returns the text of the membership that a reconfig leads to, or the error for the client.
+fn check_reconfig(zab: &Zab, request: &ReconfigRequest) -> Result<String, ErrorCode> {
+    match zab.check_reconfig(&request.change, Zxid(request.config_id)) {
+        Ok(ensemble) => Ok(ensemble.to_string()),
+        Err(error) => Err(reconfig_code(&error)),
+    }
+}
+
+fn reconfig_code(error: &ReconfigError) -> ErrorCode {
+    match error {
+        ReconfigError::Disabled => ErrorCode::ReconfigDisabled,
+        ReconfigError::NotLeading => ErrorCode::Unimplemented,
+        ReconfigError::InProgress => ErrorCode::ReconfigInProgress,
+        ReconfigError::BadVersion(_) => ErrorCode::BadVersion,
+        ReconfigError::NotAnId(_) => ErrorCode::MarshallingError,
+        ReconfigError::BadArguments(_) => ErrorCode::BadArguments,
+        ReconfigError::NoQuorum => ErrorCode::NewConfigNoQuorum,
+    }
+}

@@ -1,0 +1,444 @@
+//! `Replica`: a whole server without disk, network and clock.
+//!
+//! In: an [`Event`] and the time. Out: the [`Effect`]s to perform, in order.
+//!
+//! Invariants:
+//! * the tree holds exactly the txns that are committed and durable here, in order;
+//! * a connected client gets replies from the history of one leader: when that leader is lost, its clients are
+//!   disconnected.
+//!
+//! See also: replication (`zab`), the meaning of a request (`prepare`), applying it (`deliver`), reads (`read`),
+//! sockets and files.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use super::clients::Clients;
+use super::clients_ahead::ClientAhead;
+use super::conn::ServerContext;
+use super::deliver::ResyncLimiter;
+use super::event::{Effect, Event};
+use super::guests::{ClientPolicy, GuestSessions};
+use super::lead::{Leading, PendingProposal};
+use super::learn::{Learning, Validity};
+use super::membership::{EffectiveMembership, MembershipSource, last_overridden_reconfig};
+use super::meters::Meters;
+use super::namespace_stats::Namespaces;
+use super::prepare::Rules;
+use super::settings::{RecoverError, Settings};
+use super::snapshot_scheduler::SnapshotScheduler;
+use crate::session::{LocalSessions, SessionIds, SessionMode};
+use crate::tree::{SharedTree, Tree, TreeSnapshot, Txn};
+use crate::watch::Watches;
+use quorate_base::{ConnId, DiskSpace, Epoch, LinkId, LogThrottle, Millis, Now, Recovered, ServerId, Zxid};
+use quorate_zab::effects::{self, ServerState, ZabEvent};
+use quorate_zab::packet::Packet;
+use quorate_zab::{Input, Zab, ZabRecovered};
+
+/// One server: replication, sessions, clients, and the tree, which it shares with the connections' tasks.
+#[derive(Debug)]
+pub struct Replica {
+    pub(super) settings: Settings,
+    pub(super) rules: Rules,
+    pub(super) zab: Zab,
+    pub(super) service: Arc<ServerContext>,
+    pub(super) clients: Clients,
+    /// Clients that wait until this guest has the txns that they have seen.
+    pub(super) clients_ahead: Vec<ClientAhead>,
+    pub(super) ids: SessionIds,
+    pub(super) guests: GuestSessions,
+    /// The client policy of this guest's ensemble; `None` for other servers, or before it has joined.
+    pub(super) client_policy: Option<ClientPolicy>,
+    /// Local sessions, which end with this server's role.
+    pub(super) locals: LocalSessions,
+    pub(super) role: ServingRole,
+    pub(super) status: ServerState,
+    /// The time when the leader was lost; `None` while there is one.
+    pub(super) leaderless_since: Option<Millis>,
+    /// Whether this server has served since its start: then its tree has every txn that is known to be committed.
+    pub(super) has_served: bool,
+    /// Connections with pending syncs, oldest first.
+    pub(super) syncs: VecDeque<ConnId>,
+    /// Writes that were refused for a quota, by its top-level node.
+    pub(super) quota_refusals: BTreeMap<String, u64>,
+    /// Writes by top-level node since the start.
+    pub(super) written: Namespaces,
+    pub(super) snapshots: SnapshotScheduler,
+    /// The source of the effective membership.
+    pub(super) membership_source: MembershipSource,
+    /// A change of the membership in the log that the configuration overrides, until a later snapshot is taken.
+    pub(super) overridden_reconfig: Option<Zxid>,
+    /// The tree of a received snapshot, until the protocol installs or rejects it.
+    pub(super) received_snapshot: Option<Tree>,
+    pub(super) resync_limiter: ResyncLimiter,
+    pub(super) disk_space: DiskSpace,
+    /// The voter that leadership is being given to.
+    pub(super) transfer_target: Option<ServerId>,
+    /// Connections for which events of this step's txns wait.
+    pub(super) conns_to_notify: BTreeSet<ConnId>,
+    pub(super) effects: Vec<Effect>,
+}
+
+/// The role of a server towards its clients.
+#[derive(Debug)]
+pub(super) enum ServingRole {
+    /// Serves no clients.
+    Idle,
+    /// Orders writes: the leader, or a standalone server.
+    Leading(Box<Leading>),
+    /// Forwards writes to its leader: a follower or an observer.
+    Learning(Learning),
+    /// Serves read-only clients without a leader. The value is the tree without the uncommitted txns of the log; `None`
+    /// if clients do not see those.
+    ReadOnly(Option<Box<Tree>>),
+}
+
+/// The client of this server that waits for a txn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ReplyTo {
+    Request(ConnId),
+    /// A client's connect request.
+    Connect(ConnId),
+    /// A create of an ephemeral node in a local session. The client gets the error for that, whatever error the leader
+    /// returns.
+    LocalEphemeral(ConnId),
+    /// No client of this server.
+    Nobody,
+}
+
+impl ReplyTo {
+    pub(super) fn conn(self) -> Option<ConnId> {
+        match self {
+            ReplyTo::Request(conn) | ReplyTo::Connect(conn) | ReplyTo::LocalEphemeral(conn) => Some(conn),
+            ReplyTo::Nobody => None,
+        }
+    }
+}
+
+impl Replica {
+    /// Creates a server from the recovered data of its disk.
+    pub fn new(
+        now: Now,
+        settings: Settings,
+        mut recovered: Recovered<Tree>,
+        seed: u64,
+    ) -> Result<Replica, RecoverError> {
+        let EffectiveMembership { ensemble: current, proposed, source } =
+            EffectiveMembership::new(&settings, &recovered)?;
+        let overridden = last_overridden_reconfig(source, &settings, &recovered.txns);
+        let (mut tree, snapshot_zxid) = tree_of(&mut recovered, source)?;
+        // Even if the clock went back, new sessions must not reuse the ids of old ones.
+        let ids = SessionIds::new(settings.zab.id, now.wall_ms.max(time_of_last(&recovered)), seed);
+        let rule =
+            if source == MembershipSource::Alone { SessionMode::Global } else { settings.local_sessions };
+        let locals = LocalSessions::new(settings.zab.id, settings.zab.tick, rule);
+        let zab_recovered = ZabRecovered {
+            epochs: recovered.epochs,
+            may_vote: recovered.may_vote,
+            snapshot_zxid,
+            txns: recovered.txns,
+            incomplete: recovered.incomplete,
+            source: recovered.source,
+        };
+        let mut zab = Zab::new(now, settings.zab.clone(), current, proposed, zab_recovered, seed);
+        let mut written = Namespaces::default();
+        // On a standby, `/zookeeper/config` shows the membership of the source.
+        if !zab.is_following() && !zab.ensemble().members.is_empty() {
+            let text = zab.ensemble().to_string();
+            tree.set_config(&text, zab.ensemble().version, now.wall_ms);
+            written.on_config(&text);
+        }
+        zab.set_retained_bytes(settings.diff_bytes(tree.image_bytes()));
+        let service = Arc::new(ServerContext {
+            tree: SharedTree::new(tree),
+            watches: Watches::new(settings.clients.acl_check),
+            settings: settings.clients.clone(),
+            is_leading: AtomicBool::new(false),
+            is_audited: AtomicBool::new(false),
+            meters: Meters::default(),
+            rejections: LogThrottle::default(),
+        });
+        Ok(Replica {
+            snapshots: SnapshotScheduler::new(settings.snapshots, seed),
+            rules: settings.rules(),
+            settings,
+            zab,
+            service,
+            clients: Clients::default(),
+            clients_ahead: Vec::new(),
+            ids,
+            guests: GuestSessions::default(),
+            client_policy: None,
+            locals,
+            role: ServingRole::Idle,
+            status: ServerState::Looking,
+            leaderless_since: Some(now.mono),
+            has_served: false,
+            syncs: VecDeque::new(),
+            quota_refusals: BTreeMap::new(),
+            written,
+            membership_source: source,
+            overridden_reconfig: overridden,
+            received_snapshot: None,
+            resync_limiter: ResyncLimiter::default(),
+            disk_space: DiskSpace::Enough,
+            transfer_target: None,
+            conns_to_notify: BTreeSet::new(),
+            effects: Vec::new(),
+        })
+    }
+
+    /// Defers the vote of a server with an empty disk until the servers that its token lists have reported their disks,
+    /// or without a token all members.
+    pub fn defer_bootstrap_vote(&mut self, token: Option<&BTreeSet<ServerId>>) {
+        self.zab.defer_bootstrap_vote(token);
+    }
+
+    /// Returns whether a peer has shown that the ensemble has data, so that no token may let this empty disk vote.
+    pub fn is_bootstrap_vote_revoked(&self) -> bool {
+        self.zab.is_bootstrap_vote_revoked()
+    }
+
+    /// Returns the tree, the watches and the settings, which the connections' tasks share.
+    pub fn service(&self) -> Arc<ServerContext> {
+        Arc::clone(&self.service)
+    }
+
+    /// Returns the current tree for `Effect::TakeSnapshot`, or `None` while another snapshot is being written.
+    pub fn snapshot_now(&mut self) -> Option<TreeSnapshot> {
+        self.snapshots.begin().then(|| self.committed_tree(Tree::image))
+    }
+
+    /// Handles one event and returns the effects to perform. Never waits.
+    pub fn step(&mut self, now: Now, event: Event) -> impl Iterator<Item = Effect> + '_ {
+        // Before the event touches or expires sessions, so that a pause of this process does not count against them.
+        self.locals.on_step(now.mono);
+        if let ServingRole::Leading(leading) = &mut self.role {
+            leading.tracker.on_step(now.mono);
+        }
+        self.on_event(now, event);
+        self.process_zab_effects(now);
+        // The end of a step may end a leadership transfer, which had deferred proposals.
+        self.zab.finish_step(now);
+        self.process_zab_effects(now);
+        self.resume(now);
+        self.zab.finish_step(now);
+        self.process_zab_effects(now);
+        if !self.zab.is_completing() {
+            self.received_snapshot = None;
+        }
+        self.end_restore(now);
+        self.report_transfer();
+        // Last, so that each client gets all replies of this step in one message.
+        self.flush_clients();
+        self.effects.drain(..)
+    }
+
+    fn on_event(&mut self, now: Now, event: Event) {
+        match event {
+            Event::Tick | Event::Zab(Input::Tick) => {
+                self.zab.step(now, Input::Tick);
+                // The other standbys may have been promoted, and then this one never serves before it is, too.
+                if self.zab.standby_status().is_some_and(|standby| standby.is_connected)
+                    && !self.status.is_serving()
+                {
+                    self.promote_if_in_tree(now);
+                }
+                self.process_zab_effects(now);
+                self.on_leading_tick(now);
+                self.expire_locals(now);
+                self.expire_pause(now);
+                self.serve_read_only(now);
+                self.admit_waiting_clients(now);
+                // A guest is assigned session ids only when it joins.
+                if self.ids.is_range_low() && matches!(self.role, ServingRole::Learning(_)) {
+                    self.zab.rejoin(now);
+                }
+            }
+            Event::Packets(link, packets) => {
+                for packet in packets {
+                    self.on_packet(now, link, packet);
+                    self.process_zab_effects(now);
+                }
+            }
+            Event::Zab(input) => {
+                if let Input::LinkDown(link) = input {
+                    self.guests.on_link_closed(link);
+                }
+                self.zab.step(now, input);
+            }
+            Event::SnapshotTaken(_, _) => self.snapshots.on_taken(),
+            Event::ClientConnected(conn, request) => self.on_client_up(now, conn, &request),
+            Event::Requests(conn, requests) => self.on_requests(now, conn, requests),
+            Event::SessionTouched(conn, at) => self.on_touched(conn, at),
+            Event::ClientDisconnected(conn) => {
+                self.clients.remove(conn);
+                self.clients_ahead.retain(|client| client.conn != conn);
+            }
+            Event::DiskSpace(room) => self.on_disk_space(now, room),
+            Event::TransferLeadership(to) => self.on_transfer(now, to),
+        }
+    }
+
+    /// Performs the effects of the protocol until there are none left.
+    pub(super) fn process_zab_effects(&mut self, now: Now) {
+        while let Some(effect) = self.zab.pop_effect() {
+            match effect {
+                effects::Effect::Write(seq, write) => self.effects.push(Effect::Write(seq, write)),
+                effects::Effect::Send(link, mut packet) => {
+                    self.guests.on_sent(link, &mut packet, &self.settings);
+                    self.effects.push(Effect::Send(link, packet));
+                }
+                effects::Effect::SendAll(links, packets) => {
+                    self.effects.push(Effect::SendAll(links, packets))
+                }
+                effects::Effect::SendVote(server, vote) => self.effects.push(Effect::Vote(server, vote)),
+                effects::Effect::Dial(server) => self.effects.push(Effect::Dial(server)),
+                effects::Effect::DialObserverMaster(server) => self.effects.push(Effect::DialMaster(server)),
+                effects::Effect::CloseLink(link) => {
+                    self.guests.on_link_closed(link);
+                    self.effects.push(Effect::DropLink(link));
+                }
+                effects::Effect::ReadLog(link, place) => self.effects.push(Effect::ReadLog(link, place)),
+                effects::Effect::Event(news) => self.on_zab_event(now, news),
+            }
+        }
+    }
+
+    fn on_zab_event(&mut self, now: Now, event: ZabEvent) {
+        match event {
+            ZabEvent::Status(status) => self.on_status(now, status),
+            ZabEvent::Ensemble(ensemble) => {
+                self.membership_source = MembershipSource::Stored;
+                let (text, version) = (ensemble.to_string(), ensemble.version);
+                let set = |tree: &mut Tree| tree.set_config(&text, version, now.wall_ms);
+                self.service.tree.write(set);
+                if let ServingRole::ReadOnly(Some(committed)) = &mut self.role {
+                    set(committed);
+                }
+                self.written.on_config(&text);
+                self.effects.push(Effect::Ensemble(ensemble));
+            }
+            ZabEvent::Deliver(due) => self.on_deliver(now, due),
+            ZabEvent::ApplyToSnapshot(proposal) => self.apply_to_snapshot(proposal),
+            ZabEvent::InstallSnapshot { zxid, body } => self.on_install(now, zxid, body),
+            ZabEvent::SendSnapshot(link) => {
+                let image = self.committed_tree(Tree::image);
+                let zxid = image.zxid();
+                self.effects.push(Effect::SendSnapshot(link, image));
+                let bytes = self.committed_tree(Tree::image_bytes);
+                self.zab.on_snapshot_sent(link, zxid, bytes);
+            }
+            ZabEvent::Request(server, forwarded) => {
+                self.submit(now, PendingProposal::Forwarded(server, forwarded, ReplyTo::Nobody))
+            }
+            ZabEvent::LearnerSync(link) => self.submit(now, PendingProposal::LearnerSync(link)),
+            ZabEvent::SessionsTouched(sessions) => self.on_learner_touched(now, &sessions),
+            ZabEvent::RevalidateSession(link, server, session, timeout_ms) => match self.role {
+                ServingRole::Learning(_) => self.on_presented_to_observer(link, session),
+                ServingRole::Idle | ServingRole::Leading(_) | ServingRole::ReadOnly(_) => {
+                    self.on_revalidate(now, link, server, (session, timeout_ms));
+                }
+            },
+            ZabEvent::SessionRevalidated(session, true) => self.on_revalidated(session, Validity::Alive),
+            ZabEvent::SessionRevalidated(session, false) => self.on_revalidated(session, Validity::Gone),
+            ZabEvent::Promoted => self.pause(now),
+            ZabEvent::SyncCompleted => self.on_synced(now),
+            ZabEvent::SessionIdRange(first) => self.ids.assign_range(first),
+        }
+    }
+
+    /// Handles a packet. Payloads are checked here, since `zab` does not decode them: an invalid one closes the link.
+    fn on_packet(&mut self, now: Now, link: LinkId, mut packet: Packet) {
+        self.guests.restrict(link, &mut packet, self.settings.timeouts);
+        if let (Packet::Request(request), ServingRole::Learning(learning)) = (&mut packet, &self.role) {
+            learning.reject_if_moved(link, request);
+        }
+        let invalid = match &packet {
+            Packet::Proposal(proposal)
+            | Packet::Inform(proposal)
+            | Packet::InformAndActivate { proposal, .. } => {
+                match (Txn::decode_as(proposal.zxid, proposal.txn.clone()), &mut self.role) {
+                    (Ok(txn), ServingRole::Learning(learning)) => {
+                        learning.on_received(txn);
+                        None
+                    }
+                    (decoded, _) => decoded.err(),
+                }
+            }
+            // A second tree while one is being completed violates the protocol, or is left over from an earlier link.
+            Packet::Snap { .. } if self.zab.is_completing() => None,
+            Packet::Snap { zxid, body } => match Tree::from_body(*zxid, body.clone(), None) {
+                Ok(tree) => {
+                    self.received_snapshot = Some(tree);
+                    None
+                }
+                Err(error) => Some(error.to_string()),
+            },
+            Packet::LeaderInfo { mark, .. } => {
+                self.adopt_client_policy(mark.as_ref()).err().map(|error| error.to_string())
+            }
+            Packet::LearnerInfo { .. }
+            | Packet::AckEpoch { .. }
+            | Packet::AckEpochForSnapshot { .. }
+            | Packet::SpaceReport(_)
+            | Packet::Diff(..)
+            | Packet::Trunc(..)
+            | Packet::NewLeader { .. }
+            | Packet::UpToDate
+            | Packet::Ack(_)
+            | Packet::Commit(_)
+            | Packet::CommitAndActivate { .. }
+            | Packet::Ping(_)
+            | Packet::Pong { .. }
+            | Packet::Request(_)
+            | Packet::Revalidate { .. }
+            | Packet::Revalidated { .. }
+            | Packet::TransferLeadership { .. }
+            | Packet::Sync => None,
+        };
+        let reported = if let Packet::SpaceReport(space) = packet { Some(space) } else { None };
+        match invalid {
+            None => self.zab.step(now, Input::Packet(link, packet)),
+            Some(_) => {
+                self.effects.push(Effect::DropLink(link));
+                self.guests.on_link_closed(link);
+                self.zab.step(now, Input::LinkDown(link));
+            }
+        }
+        // After `step`, which has recorded the report.
+        if let Some(space) = reported {
+            self.on_space_report(now, space);
+        }
+    }
+}
+
+/// Returns the tree of the snapshot, and the zxid from which the history continues.
+fn tree_of(recovered: &mut Recovered<Tree>, source: MembershipSource) -> Result<(Tree, Zxid), RecoverError> {
+    let last = recovered.last_zxid();
+    let mut tree = recovered.snapshot.take().map_or_else(Tree::new, |snapshot| snapshot.body);
+    let zxid = tree.zxid();
+    match tree.fuzzy_until().filter(|reaches| *reaches > last) {
+        Some(reaches) if !recovered.txns.is_empty() => Err(RecoverError::LogTooShort { reaches, last }),
+        // Clients have seen the zxids of txns that are in a snapshot without its log. A leader starts a new epoch in
+        // any case, and a standalone server does so here.
+        Some(reaches) if source == MembershipSource::Alone && reaches.epoch() < Epoch::MAX => {
+            let epoch = reaches.epoch().next();
+            tree.begin_epoch(epoch);
+            Ok((tree, Zxid::new(epoch, 0)))
+        }
+        Some(_) | None => Ok((tree, zxid)),
+    }
+}
+
+/// Returns the time of the last txn in the log; 0 without one.
+fn time_of_last<T>(recovered: &Recovered<T>) -> i64 {
+    let last = recovered.txns.last().and_then(|(_, txn)| Txn::decode(txn.clone()).ok());
+    last.map_or(0, |txn| txn.header.time)
+}
+
+/// Converts a duration to the type of requests and responses.
+pub(super) fn in_ms(span: Millis) -> i32 {
+    i32::try_from(span.0).unwrap_or(i32::MAX)
+}

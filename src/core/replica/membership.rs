@@ -1,0 +1,146 @@
+//! Chooses the effective membership when a server starts: the configured or the stored one.
+//!
+//! In: settings, and the memberships on disk. Out: [`EffectiveMembership`].
+//!
+//! Invariants:
+//! * a standalone server has no membership, whatever is on its disk;
+//! * with `reconfigEnabled=false` the configuration decides, as in ZooKeeper;
+//! * otherwise the newer one is effective, and of equal versions the stored one.
+//!
+//! See also: stored memberships (`storage`), changes while a server runs (`zab`).
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::deliver::PendingTxn;
+use super::machine::Replica;
+use super::settings::Settings;
+use crate::proto::Op;
+use quorate_base::ensemble_config::EnsembleConfigError;
+use quorate_base::{EnsembleConfig, Now, Recovered, Zxid};
+use quorate_zab::Reconfig;
+
+/// The position of a txn's type: at the end of its header.
+const TXN_KIND: Range<usize> = 28..32;
+
+/// The membership that a server starts with.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EffectiveMembership {
+    /// Empty for a standalone server.
+    pub ensemble: EnsembleConfig,
+    /// A later membership that is only proposed.
+    pub proposed: Option<EnsembleConfig>,
+    pub source: MembershipSource,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MembershipSource {
+    /// None, since the server is configured as standalone. A stored membership is kept for a later start as a member.
+    Alone,
+    /// The configuration files.
+    Configuration,
+    /// A membership that this server has stored, after a change while the ensemble was running.
+    Stored,
+}
+
+/// Returns the last of these txns that changes a membership which the configuration overrides, if there is one. Once a
+/// snapshot includes it, a later start as a member does not find it in the log and apply it.
+pub(super) fn last_overridden_reconfig(
+    source: MembershipSource,
+    settings: &Settings,
+    txns: &[(Zxid, Bytes)],
+) -> Option<Zxid> {
+    let is_overruled = source == MembershipSource::Alone || settings.zab.reconfig == Reconfig::Disabled;
+    let kind = Op::Reconfig.as_wire().to_be_bytes();
+    let mut changes = txns.iter().filter(|(_, txn)| txn.get(TXN_KIND) == Some(&kind[..]));
+    changes.next_back().filter(|_| is_overruled).map(|(zxid, _)| *zxid)
+}
+
+impl Replica {
+    /// Shows this server's membership in `/zookeeper/config` again, after a reconfig of an ensemble that it has followed. That
+    /// reconfig is in its log, but older than the membership, which begins with an epoch.
+    pub(super) fn restore_config(&mut self, now: Now, applied: &[PendingTxn]) {
+        let ensemble = self.zab.ensemble();
+        let version = ensemble.version;
+        let is_overridden =
+            |PendingTxn { txn, .. }: &PendingTxn| txn.header.zxid < version && txn.body.op() == Op::Reconfig;
+        if version.counter() == 0 && applied.iter().any(is_overridden) {
+            let text = ensemble.to_string();
+            self.service.tree.write(|tree| tree.set_config(&text, version, now.wall_ms));
+        }
+    }
+}
+
+impl EffectiveMembership {
+    /// Chooses between the configured and the stored membership.
+    pub fn new<T>(
+        settings: &Settings,
+        recovered: &Recovered<T>,
+    ) -> Result<EffectiveMembership, EnsembleConfigError> {
+        let configured = &settings.ensemble;
+        let source = if configured.members.is_empty() {
+            MembershipSource::Alone
+        } else {
+            MembershipSource::Configuration
+        };
+        let of_configuration = EffectiveMembership { ensemble: configured.clone(), proposed: None, source };
+        if source == MembershipSource::Alone || settings.zab.reconfig == Reconfig::Disabled {
+            return Ok(of_configuration);
+        }
+        let parse = |text: &Option<String>| text.as_deref().map(EnsembleConfig::parse).transpose();
+        let stored = parse(&recovered.ensemble_current)?;
+        let proposed = parse(&recovered.ensemble_proposed)?;
+        Ok(match stored.filter(|stored| stored.version >= configured.version) {
+            Some(ensemble) => EffectiveMembership { ensemble, proposed, source: MembershipSource::Stored },
+            None => EffectiveMembership { proposed, ..of_configuration },
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::tests::settings;
+
+    const STORED: &str = "server.1=a:1:2\nserver.2=b:1:2\nversion=5";
+    const PROPOSED: &str = "server.1=a:1:2\nversion=6";
+
+    /// Returns the effective membership with this text in the configuration.
+    fn in_force(configured: &str, reconfig: Reconfig) -> EffectiveMembership {
+        let mut settings = settings();
+        settings.ensemble = EnsembleConfig::parse(configured).expect("a membership");
+        settings.zab.reconfig = reconfig;
+        let (ensemble_current, ensemble_proposed) = (Some(STORED.to_owned()), Some(PROPOSED.to_owned()));
+        let recovered = Recovered::<()> { ensemble_current, ensemble_proposed, ..Recovered::default() };
+        EffectiveMembership::new(&settings, &recovered).expect("both can be read")
+    }
+
+    #[test]
+    fn the_newer_membership_is_in_force_and_the_stored_one_of_equal_ones() {
+        for (version, source, expected) in [
+            (0, MembershipSource::Stored, 5),
+            (5, MembershipSource::Stored, 5),
+            (7, MembershipSource::Configuration, 7),
+        ] {
+            let found = in_force(&format!("server.1=a:1:2\nversion={version}"), Reconfig::Enabled);
+            assert_eq!((found.source, found.ensemble.version), (source, Zxid(expected)));
+            assert_eq!(found.proposed.map(|proposed| proposed.version), Some(Zxid(6)));
+        }
+    }
+
+    #[test]
+    fn the_configuration_decides_for_a_server_that_is_alone_and_without_reconfig() {
+        let alone = in_force("", Reconfig::Enabled);
+        assert_eq!(
+            (alone.ensemble, alone.proposed, alone.source),
+            (EnsembleConfig::default(), None, MembershipSource::Alone)
+        );
+        let fixed = in_force("server.7=g:1:2", Reconfig::Disabled);
+        assert_eq!(
+            (fixed.ensemble.lines(), fixed.source),
+            (vec!["server.7=g:1:2:participant".to_owned()], MembershipSource::Configuration)
+        );
+        assert_eq!(fixed.proposed, None);
+    }
+}

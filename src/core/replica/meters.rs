@@ -1,0 +1,32 @@
+//! Counters of a replica, for the metrics.
+//!
+//! In: events of connections and of the event loop. Out: numbers that any thread may read.
+//!
+//! Invariants:
+//! * nothing that a replica does depends on them.
+//!
+//! See also: names of metrics (`net::metrics`).
+
+use quorate_base::metrics::{Counter, Summary};
+
+#[derive(Debug, Default)]
+pub struct Meters {
+    /// Refused credentials of clients.
+    pub auth_failures: Counter,
+    /// Credentials of the scheme `ensemble`, by `EnsembleMatch`.
+    pub ensembles_meant: [Counter; 3],
+    /// Sessions that expired on this leader's clock.
+    pub sessions_expired: Counter,
+    pub applied: Counter,
+    /// Time from the creation of a txn by the leader until it was applied here, in ms, by both servers' wall clocks.
+    pub propagation: Summary,
+}
+
+impl Meters {
+    /// Resets the counters, except for refused credentials, which ZooKeeper never resets.
+    pub fn reset(&self) {
+        self.sessions_expired.reset();
+        self.applied.reset();
+        self.propagation.reset();
+    }
+}

@@ -1,0 +1,290 @@
+//! Proposed changes that are not applied yet, as later requests must see them.
+//!
+//! In: the tree, and the changes of each proposal. Out: a view of the tree as if all proposals were applied, with its
+//! digest.
+//!
+//! Invariants:
+//! * a failed request leaves no changes, however far it came;
+//! * nothing depends on the order of the records;
+//! * a record is freed once the last txn that wrote it is applied, since the tree then has the same state.
+//!
+//! See also: checks of requests (`prepare`), pending requests of clients (`clients`).
+
+use std::collections::{BTreeSet, VecDeque};
+use std::hash::Hasher;
+use std::sync::Arc;
+
+use hashbrown::HashTable;
+use rustc_hash::FxHasher;
+
+use crate::proto::{Acl, StatPersisted};
+use crate::tree::digest::NodeChecksums;
+use crate::tree::{NodeIndex, NodeKind, NodeLocation, NodeRef, Tree};
+use quorate_base::{SessionId, Zxid};
+
+/// Capacity for the next path that a free record keeps.
+const PATH_BYTES_KEPT: usize = 128;
+
+/// A node after the outstanding changes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeState {
+    /// The checksums. A request updates `prefix` with the data. [`PendingView::put`] updates `part`, the node's part of
+    /// the digest, which is 0 for a new node.
+    pub sums: NodeChecksums,
+    pub acl: Arc<[Acl]>,
+    pub stat: StatPersisted,
+    /// Size of the data in bytes; 0 for null.
+    pub data_bytes: u32,
+    pub children: u32,
+    /// The position in the tree; `None` if the first outstanding change created the node, even if it was applied since.
+    pub place: Option<NodeIndex>,
+}
+
+/// The changes of all outstanding proposals, and of the request that is being prepared.
+#[derive(Debug, Default)]
+pub struct OutstandingChanges {
+    records: Vec<ChangeRecord>,
+    /// Indexes of the used `records`, by path.
+    by_path: HashTable<usize>,
+    /// Indexes of the free `records`.
+    free: Vec<usize>,
+    /// The proposal and the record of each write, oldest first.
+    written: VecDeque<(Zxid, usize)>,
+    /// Bytes of all records' paths.
+    path_bytes: usize,
+    digest: u64,
+    /// Records that the current request replaced, oldest first; `None` where there was none.
+    undo_log: Vec<(usize, Option<PendingChange>)>,
+    /// The digest before that request.
+    digest_before: u64,
+}
+
+/// The outstanding change of a path. A free record keeps the memory of its path.
+#[derive(Debug, Default)]
+struct ChangeRecord {
+    path: String,
+    hash: u64,
+    /// `None` if the record is free.
+    written: Option<PendingChange>,
+}
+
+#[derive(Debug)]
+struct PendingChange {
+    /// The last proposal that wrote the path.
+    zxid: Zxid,
+    /// `None` if that proposal deletes the node.
+    node: Option<NodeState>,
+}
+
+/// The view of one request: the tree, the outstanding changes, and the request's own changes so far.
+#[derive(Debug)]
+pub struct PendingView<'a> {
+    tree: &'a Tree,
+    in_flight: &'a mut OutstandingChanges,
+    zxid: Zxid,
+}
+
+impl OutstandingChanges {
+    /// Creates the state without outstanding changes.
+    pub fn new(tree: &Tree) -> OutstandingChanges {
+        OutstandingChanges { digest: tree.digest(), ..OutstandingChanges::default() }
+    }
+
+    /// Returns a view for the next request, which gets this zxid.
+    pub fn view<'a>(&'a mut self, tree: &'a Tree, zxid: Zxid) -> PendingView<'a> {
+        self.commit();
+        PendingView { tree, in_flight: self, zxid }
+    }
+
+    /// Keeps the changes of the last request, which is proposed.
+    pub fn commit(&mut self) {
+        self.undo_log.clear();
+        self.digest_before = self.digest;
+    }
+
+    /// Undoes the changes of the last request.
+    pub fn rollback(&mut self) {
+        // Newest first, since the request may have written a path several times.
+        while let Some((index, written)) = self.undo_log.pop() {
+            self.written.pop_back();
+            match written {
+                Some(_) => self.records[index].written = written,
+                None => self.free_record(index),
+            }
+        }
+        self.digest = self.digest_before;
+    }
+
+    /// Frees the records whose last txn is applied.
+    pub fn applied(&mut self, zxid: Zxid) {
+        while let Some((_, index)) = self.written.pop_front_if(|(proposed, _)| *proposed <= zxid) {
+            // If a proposal wrote a record twice, it is already free the second time.
+            if self.records[index].written.as_ref().is_some_and(|written| written.zxid <= zxid) {
+                self.free_record(index);
+            }
+        }
+    }
+
+    /// Returns the digest of the tree after all outstanding changes.
+    pub fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    /// Returns the outstanding state of a path: `Some(None)` if it will be deleted.
+    fn get(&self, path: &str) -> Option<Option<&NodeState>> {
+        let index = self.find(hash_of(path), path)?;
+        self.records[index].written.as_ref().map(|written| written.node.as_ref())
+    }
+
+    /// Records a change of the current request, and the replaced one for [`OutstandingChanges::rollback`].
+    fn write(&mut self, zxid: Zxid, path: &str, node: Option<NodeState>) {
+        let hash = hash_of(path);
+        let index = self.find(hash, path).unwrap_or_else(|| self.add(hash, path));
+        let replaced = self.records[index].written.replace(PendingChange { zxid, node });
+        self.written.push_back((zxid, index));
+        self.undo_log.push((index, replaced));
+    }
+
+    fn find(&self, hash: u64, path: &str) -> Option<usize> {
+        self.by_path.find(hash, |index| self.records[*index].path == path).copied()
+    }
+
+    fn add(&mut self, hash: u64, path: &str) -> usize {
+        let index = self.free.pop().unwrap_or_else(|| {
+            self.records.push(ChangeRecord::default());
+            self.records.len() - 1
+        });
+        let record = &mut self.records[index];
+        record.path.push_str(path);
+        record.hash = hash;
+        self.path_bytes += path.len();
+        let records = &self.records;
+        self.by_path.insert_unique(hash, index, |index| records[*index].hash);
+        index
+    }
+
+    fn free_record(&mut self, index: usize) {
+        let record = &mut self.records[index];
+        self.path_bytes -= record.path.len();
+        record.path.clear();
+        record.path.shrink_to(PATH_BYTES_KEPT);
+        record.written = None;
+        if let Ok(entry) = self.by_path.find_entry(record.hash, |other| *other == index) {
+            entry.remove();
+        }
+        self.free.push(index);
+    }
+}
+
+fn hash_of(path: &str) -> u64 {
+    let mut hasher = FxHasher::default();
+    hasher.write(path.as_bytes());
+    hasher.finish()
+}
+
+impl PendingView<'_> {
+    /// Returns a node after the outstanding changes.
+    pub fn node(&self, path: &str) -> Option<NodeState> {
+        self.node_seen(path, None)
+    }
+
+    /// Returns the same for a node whose location in the tree is known.
+    pub fn node_seen(&self, path: &str, lookup: Option<NodeLocation>) -> Option<NodeState> {
+        match self.in_flight.get(path) {
+            Some(node) => node.cloned(),
+            None => self.tree.node_seen(path, lookup).map(|node| NodeState::of(path, node)),
+        }
+    }
+
+    /// Returns whether there will be a node at this path, whose parent is `parent`.
+    pub fn has_child(&self, parent: &NodeState, path: &str) -> bool {
+        match self.in_flight.get(path) {
+            Some(node) => node.is_some(),
+            None => match parent.place {
+                Some(index) => self.tree.has_child(index, path),
+                // The parent was new when it was first written, and may be in the tree since, with children.
+                None => self.tree.node(path).is_some(),
+            },
+        }
+    }
+
+    /// Returns the tree without the outstanding changes.
+    pub fn tree(&self) -> &Tree {
+        self.tree
+    }
+
+    /// Stores a node that the request has created or changed. A changed node is based on [`PendingView::node`].
+    pub fn put(&mut self, path: &str, mut node: NodeState) {
+        let sums = node.sums.with(path, &node.stat);
+        let digest = &mut self.in_flight.digest;
+        *digest = digest.wrapping_sub(u64::from(node.sums.part)).wrapping_add(u64::from(sums.part));
+        node.sums = sums;
+        self.in_flight.write(self.zxid, path, Some(node));
+    }
+
+    pub fn remove(&mut self, path: &str) {
+        // The digest is a sum, from which the node's part is subtracted.
+        let part = self.node(path).map_or(0, |node| node.sums.part);
+        self.in_flight.digest = self.in_flight.digest.wrapping_sub(u64::from(part));
+        self.in_flight.write(self.zxid, path, None);
+    }
+
+    /// Returns the sorted paths of a session's ephemeral nodes after the outstanding changes.
+    pub fn ephemerals(&self, session: SessionId) -> Vec<String> {
+        // Starts with the nodes in the tree, and then applies the outstanding creates and deletes.
+        let mut paths: BTreeSet<String> = self.tree.ephemerals(session).into_iter().collect();
+        for ChangeRecord { path, written, .. } in &self.in_flight.records {
+            let Some(written) = written else { continue };
+            match &written.node {
+                Some(node) if node.kind() == NodeKind::Ephemeral(session) => paths.insert(path.clone()),
+                Some(_) | None => paths.remove(path),
+            };
+        }
+        paths.into_iter().collect()
+    }
+
+    /// Returns an upper limit for the total size of the paths of a session's ephemeral nodes: those in the tree, and
+    /// all outstanding ones, even of other sessions.
+    pub fn ephemeral_path_bytes_max(&self, session: SessionId) -> usize {
+        self.tree.ephemeral_path_bytes(session) + self.in_flight.path_bytes
+    }
+}
+
+impl NodeState {
+    /// Returns the state of a node in the tree.
+    fn of(path: &str, node: NodeRef<'_>) -> NodeState {
+        NodeState {
+            sums: node.sums(path),
+            acl: Arc::clone(node.acl()),
+            stat: *node.stat_persisted(),
+            data_bytes: node.data().map_or(0, <[u8]>::len) as u32,
+            children: node.child_count(),
+            place: Some(node.place()),
+        }
+    }
+
+    /// Returns the location for a txn that changes this node or one of its children, so that applying the txn needs no
+    /// lookup. `prefix` is the [checksum](crate::tree::digest::prefix) of the txn's path and data.
+    pub fn found(&self, prefix: u32) -> Option<NodeLocation> {
+        self.place.map(|index| NodeLocation { place: index, czxid: self.stat.czxid, prefix })
+    }
+
+    pub fn kind(&self) -> NodeKind {
+        NodeKind::of_owner(self.stat.ephemeral_owner)
+    }
+
+    /// Adds a child, as `Tree::apply` does. `cversion` never decreases.
+    pub fn add_child(&mut self, cversion: i32, zxid: Zxid) {
+        if cversion > self.stat.cversion {
+            self.stat.cversion = cversion;
+            self.stat.pzxid = self.stat.pzxid.max(zxid);
+        }
+        self.children += 1;
+    }
+
+    /// Removes a child, as `Tree::apply` does. `cversion` does not change.
+    pub fn remove_child(&mut self, zxid: Zxid) {
+        self.stat.pzxid = self.stat.pzxid.max(zxid);
+        self.children -= 1;
+    }
+}

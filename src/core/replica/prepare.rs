@@ -1,0 +1,483 @@
+//! Prepares requests: turns each into a txn, or into an error code.
+//!
+//! In: a request, its client, and the tree with all outstanding changes. Out: the body of a txn, and its changes.
+//!
+//! Invariants:
+//! * checks run in ZooKeeper's order, so that the same one of several errors is reported;
+//! * every request that can be decoded gives exactly one txn, even if it fails;
+//! * a failed multi changes nothing.
+//!
+//! See also: applying the txn (`tree`), proposing it (`machine`), checking a new membership (`zab`).
+
+mod checks;
+
+use std::fmt::Write as _;
+
+use bytes::Bytes;
+
+use self::checks::{
+    byte_count, check_acl_count, code_of, expect_version, next_version, path_of, valid, validate, weak_parent,
+};
+use super::outstanding_changes::{NodeState, OutstandingChanges, PendingView};
+use crate::proto::multi::MultiOp;
+use crate::proto::request::{CreateMode, CreateRequest, ReconfigRequest};
+use crate::proto::{Acl, ErrorCode, Id, Op, Request, StatPersisted, perms};
+use crate::session::{LocalSessions, SessionError, SessionTracker};
+use crate::tree::digest::{self, NodeChecksums};
+use crate::tree::txn::{CreateKind, CreateTxn, DeleteReason, SetDataReason, SetDataTxn};
+use crate::tree::{
+    AclCheck, ExceededLimit, LimitKind, NodeKind, NodeLocation, Schemes, Tree, TxnBody, UsageDelta, acl,
+};
+use quorate_base::path::parent_of;
+use quorate_base::{ServerId, SessionId, Zxid};
+
+/// Node with the text of the membership.
+pub(super) const CONFIG_PATH: &str = "/zookeeper/config";
+/// Paths that cannot be deleted.
+const KEPT: [&str; 4] = ["/", "/zookeeper", "/zookeeper/quota", CONFIG_PATH];
+/// The longest time to live: 40 bits of milliseconds.
+const TTL_MS_MAX: i64 = (1 << 40) - 1;
+/// Limit for the total size of the paths of one session's ephemeral nodes: the txn that closes the session lists them,
+/// and ZooKeeper reads no txn above twice the default `jute.maxbuffer`.
+const EPHEMERAL_BYTES_MAX: usize = 1 << 20;
+
+/// Settings that requests are checked against.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rules {
+    /// The schemes that ids in ACLs may have.
+    pub schemes: Schemes,
+    pub acl_check: AclCheck,
+    /// Whether nodes may have a time to live.
+    pub ttl_nodes: Switch,
+    pub quotas: Switch,
+}
+
+/// Whether a feature is enabled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub enum Switch {
+    #[default]
+    Off,
+    On,
+}
+
+/// The client that a request comes from.
+#[derive(Clone, Copy, Debug)]
+pub struct Requester<'a> {
+    /// `SessionId::NONE` for the server itself.
+    pub session: SessionId,
+    /// The server that the client is connected to.
+    pub server: ServerId,
+    /// The connection's identities when the request was read.
+    pub identities: &'a [Id],
+}
+
+/// A request that becomes a txn.
+#[derive(Clone, Debug)]
+pub enum PrepRequest<'a> {
+    /// A client's write, or its request to close the session. The lookup has the node of a `setData`, if it is known.
+    Write(Request, Option<NodeLocation>),
+    /// A new session with this timeout in ms.
+    CreateSession(i32),
+    /// Closes a session without a request of its client: it expired, or only its ephemeral nodes are left.
+    CloseSession,
+    /// Deletes a container or TTL node that is due.
+    DeleteExpired(&'a str),
+    /// A write whose body cannot be decoded.
+    Malformed,
+    /// A write that fails with this error without further checks.
+    Rejected(ErrorCode),
+}
+
+/// Returns the text of the membership that a reconfig leads to, or the error for the client.
+pub type CheckReconfig<'a> = &'a dyn Fn(&ReconfigRequest) -> Result<String, ErrorCode>;
+
+/// The state that a request is checked against.
+pub struct PrepContext<'a> {
+    pub rules: &'a Rules,
+    /// The global sessions.
+    pub tracker: &'a mut SessionTracker,
+    pub locals: &'a LocalSessions,
+    pub tree: &'a Tree,
+    /// The outstanding changes, to which the request's changes are added.
+    pub in_flight: &'a mut OutstandingChanges,
+    pub check_reconfig: CheckReconfig<'a>,
+    /// The zxid of the new txn.
+    pub zxid: Zxid,
+    /// The time of the new txn, in ms since 1970.
+    pub time: i64,
+}
+
+/// A txn without its header.
+#[derive(Debug)]
+pub struct PreparedTxn {
+    pub body: TxnBody,
+    /// Results of lookups during preparation; `None` if they must be repeated.
+    pub found: Option<NodeLocation>,
+    /// Quota limits that the request exceeds, including those for which it is refused.
+    pub passed: Vec<ExceededLimit>,
+}
+
+/// Prepares one request. Its changes become outstanding, unless it fails.
+pub fn prepare(context: PrepContext<'_>, requester: Requester<'_>, request: PrepRequest<'_>) -> PreparedTxn {
+    let in_flight = context.in_flight;
+    let mut decision = TxnPreparer {
+        rules: context.rules,
+        tracker: context.tracker,
+        locals: context.locals,
+        check_reconfig: context.check_reconfig,
+        zxid: context.zxid,
+        time: context.time,
+        requester,
+        view: in_flight.view(context.tree, context.zxid),
+        lookup: None,
+        found: None,
+        passed: Vec::new(),
+        acl_entries: 0,
+    };
+    let decided = match request {
+        PrepRequest::CreateSession(timeout_ms) => Ok(TxnBody::CreateSession { timeout_ms }),
+        PrepRequest::CloseSession => Ok(decision.close_session()),
+        PrepRequest::DeleteExpired(path) => decision.reap(path),
+        PrepRequest::Malformed => Err(ErrorCode::MarshallingError),
+        PrepRequest::Rejected(code) => Err(code),
+        PrepRequest::Write(request, seen) => {
+            decision.lookup = seen;
+            decision.write(request)
+        }
+    };
+    let TxnPreparer { found, passed, .. } = decision;
+    let body = decided.unwrap_or_else(|err| TxnBody::Error { err: err.as_wire() });
+    // A failed request may have changed nodes before its last check, and its txn changes none.
+    if matches!(body, TxnBody::Error { .. }) || is_failed_multi(&body) {
+        in_flight.rollback();
+    }
+    PreparedTxn { body, found, passed }
+}
+
+fn is_failed_multi(body: &TxnBody) -> bool {
+    let TxnBody::Multi(ops) = body else { return false };
+    ops.iter().any(|op| matches!(op, TxnBody::Error { .. }))
+}
+
+type Checked<T> = Result<T, ErrorCode>;
+
+/// The preparation of one request: its context, and the view in which it changes nodes.
+struct TxnPreparer<'a> {
+    rules: &'a Rules,
+    tracker: &'a mut SessionTracker,
+    locals: &'a LocalSessions,
+    check_reconfig: CheckReconfig<'a>,
+    zxid: Zxid,
+    time: i64,
+    requester: Requester<'a>,
+    view: PendingView<'a>,
+    /// The location of the node of a `setData`, if the connection has looked it up.
+    lookup: Option<NodeLocation>,
+    /// Results of lookups that applying the txn can use.
+    found: Option<NodeLocation>,
+    /// Quota limits that were exceeded so far.
+    passed: Vec<ExceededLimit>,
+    /// Number of ACL entries so far: in each node of a multi, `auth` may expand to thousands.
+    acl_entries: usize,
+}
+
+impl TxnPreparer<'_> {
+    fn write(&mut self, request: Request) -> Checked<TxnBody> {
+        match request {
+            Request::Create(create) => self.create(create),
+            Request::Delete { path, version } => self.delete(path, version),
+            Request::SetData { path, data, version } => self.set_data(path, data, version),
+            Request::SetAcl { path, acl, version } => self.set_acl(path, acl, version),
+            Request::Multi(ops) => self.multi(ops),
+            Request::Reconfig(request) => self.reconfig(&request),
+            // Any holder of the session may end it, so its owner is not checked.
+            Request::CloseSession => Ok(self.close_session()),
+            Request::Exists(_)
+            | Request::GetData(_)
+            | Request::GetAcl { .. }
+            | Request::GetChildren(_)
+            | Request::GetChildren2(_)
+            | Request::Sync { .. }
+            | Request::Ping
+            | Request::MultiRead(_)
+            | Request::CheckWatches(_)
+            | Request::RemoveWatches(_)
+            | Request::Auth { .. }
+            | Request::SetWatches(_)
+            | Request::SetWatches2(_)
+            | Request::Sasl { .. }
+            | Request::GetEphemerals { .. }
+            | Request::GetAllChildrenNumber { .. }
+            | Request::AddWatch { .. }
+            | Request::WhoAmI => Err(ErrorCode::Unimplemented),
+        }
+    }
+
+    /// Prepares all operations or none. After the first failure, the rest get `RuntimeInconsistency` without a check,
+    /// as in ZooKeeper. An operation that ZooKeeper cannot handle, such as one with a null path, fails the request.
+    fn multi(&mut self, ops: Vec<MultiOp>) -> Checked<TxnBody> {
+        if ops.iter().any(|op| path_of(op).is_none()) {
+            return Err(ErrorCode::MarshallingError);
+        }
+        let count = ops.len();
+        let mut bodies = Vec::with_capacity(count);
+        for op in ops {
+            match self.multi_op(op) {
+                Ok(body) => bodies.push(body),
+                Err(ErrorCode::MarshallingError) => return Err(ErrorCode::MarshallingError),
+                Err(err) => {
+                    bodies.push(TxnBody::Error { err: err.as_wire() });
+                    break;
+                }
+            }
+        }
+        let skipped = TxnBody::Error { err: ErrorCode::RuntimeInconsistency.as_wire() };
+        bodies.resize(count, skipped);
+        self.found = None; // a location belongs to a txn with one node
+        Ok(TxnBody::Multi(bodies))
+    }
+
+    fn multi_op(&mut self, op: MultiOp) -> Checked<TxnBody> {
+        match op {
+            MultiOp::Create(create) => self.create(create),
+            MultiOp::Delete { path, version } => self.delete(path, version),
+            MultiOp::SetData { path, data, version } => self.set_data(path, data, version),
+            MultiOp::Check { path, version } => self.check(path, version),
+        }
+    }
+
+    fn create(&mut self, create: CreateRequest) -> Checked<TxnBody> {
+        let mode = self.create_mode(&create)?;
+        match mode.is_ephemeral() {
+            true => self.check_global_session(create.op)?,
+            false => self.check_session()?,
+        }
+        let mut path = create.path.ok_or(ErrorCode::MarshallingError)?;
+        // A path that passes the full validation also passes the weak one, even with a sequence number appended. Other
+        // paths, such as `/a/`, may become valid by the number, and are validated again with it.
+        let is_valid = validate(Some(&path)).is_ok();
+        let parent_end = if is_valid { parent_of(&path) } else { weak_parent(&path)? }.len();
+        let acl = self.rules.schemes.fix_up(create.acl, self.requester.identities)?;
+        self.acl_entries = check_acl_count(self.acl_entries + acl.len())?;
+        let mut parent = self.view.node(&path[..parent_end]).ok_or(ErrorCode::NoNode)?;
+        self.check_acl(&parent.acl, perms::CREATE)?;
+        if mode.is_sequential() {
+            write!(path, "{:010}", parent.stat.cversion).expect("writing to a string cannot fail");
+        }
+        if !is_valid {
+            validate(Some(&path))?;
+        }
+        // Pipelined creates may have added the node, or the parent itself, by txns that are not applied yet.
+        if self.view.has_child(&parent, &path) {
+            return Err(ErrorCode::NodeExists);
+        }
+        if matches!(parent.kind(), NodeKind::Ephemeral(_)) {
+            return Err(ErrorCode::NoChildrenForEphemerals);
+        }
+        let data_bytes = byte_count(create.data.as_ref());
+        self.check_quota(&path, UsageDelta { count: 1, bytes: i64::from(data_bytes) })?;
+        let ephemeral = mode.is_ephemeral();
+        let kind = match create.op {
+            Op::CreateContainer => CreateKind::Container,
+            Op::CreateTtl => CreateKind::Ttl { ttl_ms: create.ttl },
+            Op::Create2 => CreateKind::Create2 { ephemeral },
+            _ => CreateKind::Create { ephemeral },
+        };
+        let owner = kind.node_kind(self.requester.session);
+        if matches!(owner, NodeKind::Ephemeral(_)) {
+            self.check_ephemeral_limit(&path)?;
+        }
+        let parent_cversion = parent.stat.cversion.wrapping_add(1);
+        parent.add_child(parent_cversion, self.zxid);
+        let prefix = digest::prefix(&path, create.data.as_deref());
+        self.found = parent.found(prefix);
+        self.view.put(&path[..parent_end], parent);
+        let node = NodeState {
+            sums: NodeChecksums { prefix, part: 0 },
+            acl: self.view.tree().share_acl(&acl),
+            stat: StatPersisted::created(self.zxid, self.time, owner.as_owner()),
+            data_bytes,
+            children: 0,
+            place: None,
+        };
+        self.view.put(&path, node);
+        Ok(TxnBody::Create(CreateTxn { path, data: create.data, acl, kind, parent_cversion }))
+    }
+
+    /// Returns the kind of node. If the flags contradict the operation, the operation decides, as in ZooKeeper.
+    /// Operation 21 with flags without a TTL is refused, since it stops a ZooKeeper server.
+    fn create_mode(&self, create: &CreateRequest) -> Checked<CreateMode> {
+        let mode = CreateMode::from_wire(create.flags).ok_or(ErrorCode::BadArguments)?;
+        if mode.is_ttl() {
+            if self.rules.ttl_nodes == Switch::Off {
+                return Err(ErrorCode::Unimplemented);
+            }
+            if !(1..=TTL_MS_MAX).contains(&create.ttl) {
+                return Err(ErrorCode::BadArguments);
+            }
+        } else if create.op == Op::CreateTtl {
+            return Err(ErrorCode::BadArguments);
+        }
+        Ok(mode)
+    }
+
+    fn delete(&mut self, path: Option<String>, version: i32) -> Checked<TxnBody> {
+        self.check_session()?;
+        let path = path.ok_or(ErrorCode::MarshallingError)?;
+        let parent_path = weak_parent(&path)?;
+        if KEPT.contains(&&*path) {
+            return Err(ErrorCode::BadArguments);
+        }
+        let parent = self.view.node(parent_path).ok_or(ErrorCode::NoNode)?;
+        self.check_acl(&parent.acl, perms::DELETE)?;
+        let node = self.view.node(&path).ok_or(ErrorCode::NoNode)?;
+        expect_version(version, node.stat.version)?;
+        if node.children > 0 {
+            return Err(ErrorCode::NotEmpty);
+        }
+        self.found = parent.found(0);
+        self.remove(&path);
+        Ok(TxnBody::Delete { path, reason: DeleteReason::Client })
+    }
+
+    /// Deletes a container or TTL node, unless an outstanding write has given it a child or replaced it.
+    fn reap(&mut self, path: &str) -> Checked<TxnBody> {
+        let node = self.view.node(path).ok_or(ErrorCode::NoNode)?;
+        if node.children > 0 {
+            return Err(ErrorCode::NotEmpty);
+        }
+        match node.kind() {
+            NodeKind::Container | NodeKind::Ttl(_) => {}
+            NodeKind::Persistent | NodeKind::Ephemeral(_) => return Err(ErrorCode::BadVersion),
+        }
+        self.remove(path);
+        Ok(TxnBody::Delete { path: path.to_owned(), reason: DeleteReason::Reaped })
+    }
+
+    fn set_data(&mut self, path: Option<String>, data: Option<Bytes>, version: i32) -> Checked<TxnBody> {
+        self.check_session()?;
+        // The path of a node that was found is valid.
+        let path = if self.lookup.is_some() { path.ok_or(ErrorCode::BadArguments)? } else { valid(path)? };
+        let mut node = self.view.node_seen(&path, self.lookup).ok_or(ErrorCode::NoNode)?;
+        self.check_acl(&node.acl, perms::WRITE)?;
+        let data_bytes = byte_count(data.as_ref());
+        let growth = i64::from(data_bytes) - i64::from(node.data_bytes);
+        self.check_quota(&path, UsageDelta { count: 0, bytes: growth })?;
+        let version = next_version(version, node.stat.version)?;
+        node.sums.prefix =
+            self.lookup.map_or_else(|| digest::prefix(&path, data.as_deref()), |lookup| lookup.prefix);
+        node.data_bytes = data_bytes;
+        node.stat.version = version;
+        node.stat.mzxid = self.zxid;
+        node.stat.mtime = self.time;
+        self.found = node.found(node.sums.prefix);
+        self.view.put(&path, node);
+        let reason = SetDataReason::Client;
+        Ok(TxnBody::SetData(SetDataTxn { path, data, version, reason }))
+    }
+
+    fn set_acl(&mut self, path: Option<String>, acl: Option<Vec<Acl>>, version: i32) -> Checked<TxnBody> {
+        self.check_session()?;
+        let path = valid(path)?;
+        let acl = self.rules.schemes.fix_up(acl, self.requester.identities)?;
+        let mut node = self.view.node(&path).ok_or(ErrorCode::NoNode)?;
+        self.check_acl(&node.acl, perms::ADMIN)?;
+        let version = next_version(version, node.stat.aversion)?;
+        node.acl = self.view.tree().share_acl(&acl);
+        node.stat.aversion = version;
+        self.view.put(&path, node);
+        Ok(TxnBody::SetAcl { path, acl, version })
+    }
+
+    fn check(&mut self, path: Option<String>, version: i32) -> Checked<TxnBody> {
+        self.check_session()?;
+        let path = valid(path)?;
+        let node = self.view.node(&path).ok_or(ErrorCode::NoNode)?;
+        self.check_acl(&node.acl, perms::READ)?;
+        expect_version(version, node.stat.version)?;
+        Ok(TxnBody::Check { path, version })
+    }
+
+    fn reconfig(&mut self, request: &ReconfigRequest) -> Checked<TxnBody> {
+        // ZooKeeper's order: the session is checked only if reconfig is enabled, but before any other error.
+        let text = (self.check_reconfig)(request);
+        if text == Err(ErrorCode::ReconfigDisabled) {
+            return Err(ErrorCode::ReconfigDisabled);
+        }
+        self.check_session()?;
+        let text = text?;
+        let mut node = self.view.node(CONFIG_PATH).ok_or(ErrorCode::NoNode)?;
+        self.check_acl(&node.acl, perms::WRITE)?;
+        let data = Some(Bytes::from(text));
+        let version = -1; // always, as in ZooKeeper
+        node.sums.prefix = digest::prefix(CONFIG_PATH, data.as_deref());
+        node.data_bytes = byte_count(data.as_ref());
+        node.stat.version = version;
+        node.stat.mzxid = self.zxid;
+        node.stat.mtime = self.time;
+        self.view.put(CONFIG_PATH, node);
+        let reason = SetDataReason::Reconfig;
+        Ok(TxnBody::SetData(SetDataTxn { path: CONFIG_PATH.to_owned(), data, version, reason }))
+    }
+
+    fn close_session(&mut self) -> TxnBody {
+        // The txn also lists nodes whose creation is still outstanding.
+        let paths = self.view.ephemerals(self.requester.session);
+        for path in &paths {
+            self.remove(path);
+        }
+        TxnBody::CloseSession { paths }
+    }
+
+    /// Removes a node, and updates the child count and pzxid of its parent.
+    fn remove(&mut self, path: &str) {
+        self.view.remove(path);
+        let parent_path = parent_of(path);
+        if let Some(mut parent) = self.view.node(parent_path) {
+            parent.remove_child(self.zxid);
+            self.view.put(parent_path, parent);
+        }
+    }
+
+    fn check_session(&mut self) -> Checked<()> {
+        let session = self.requester.session;
+        match self.tracker.check(session, self.requester.server) {
+            Err(SessionError::Unknown) if self.locals.may_write(session) => Ok(()),
+            checked => checked.map_err(code_of),
+        }
+    }
+
+    /// Checks that the session can own ephemeral nodes. The leader does not know the local sessions of other servers.
+    /// As in ZooKeeper, a container with an ephemeral flag does not upgrade a session.
+    fn check_global_session(&mut self, op: Op) -> Checked<()> {
+        let session = self.requester.session;
+        let is_local = matches!(op, Op::Create | Op::Create2) && self.locals.has(session);
+        match self.tracker.check(session, self.requester.server) {
+            Err(SessionError::Unknown) if is_local => Err(ErrorCode::EphemeralOnLocalSession),
+            checked => checked.map_err(code_of),
+        }
+    }
+
+    fn check_acl(&self, acl: &[Acl], perms: i32) -> Checked<()> {
+        match acl::allows(self.rules.acl_check, acl, perms, self.requester.identities) {
+            true => Ok(()),
+            false => Err(ErrorCode::NoAuth),
+        }
+    }
+
+    /// Refuses a change that would exceed a hard limit. As in ZooKeeper, outstanding changes do not count.
+    fn check_quota(&mut self, path: &str, growth: UsageDelta) -> Checked<()> {
+        if self.rules.quotas == Switch::Off {
+            return Ok(());
+        }
+        let exceeded = self.view.tree().exceeded_limits(path, growth)?;
+        let is_refused = exceeded.iter().any(|limit| limit.limit_kind == LimitKind::Hard);
+        self.passed.extend(exceeded);
+        if is_refused { Err(ErrorCode::QuotaExceeded) } else { Ok(()) }
+    }
+
+    fn check_ephemeral_limit(&self, path: &str) -> Checked<()> {
+        let used = self.view.ephemeral_path_bytes_max(self.requester.session);
+        if used + path.len() <= EPHEMERAL_BYTES_MAX { Ok(()) } else { Err(ErrorCode::MarshallingError) }
+    }
+}

@@ -1,0 +1,405 @@
+//! Executes requests without the leader: reads, watches, pings, and errors that keep their place in the order.
+//!
+//! In: the tree under a read lock, a request and its client. Out: the reply, with the zxid of exactly that tree.
+//!
+//! Invariants:
+//! * a read and the registration of its watch are atomic with respect to txns, because the tree stays locked;
+//! * a read that fails registers no watch, except for `exists` on a missing node.
+//!
+//! See also: locking the tree (`conn`, `clients`), the order of replies (`conn`).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::event::AfterReply;
+use crate::proto::request::{AddWatchMode, ReadRequest, SetWatchesRequest, WatcherRequest};
+use crate::proto::{ErrorCode, EventKind, Id, Op, ReadOp, ReplyHeader, Request, Response, perms};
+use crate::tree::{AclCheck, Hint, NodeRef, Tree, acl};
+use crate::watch::{WatchTable, Watcher, WatcherMode, Watches};
+use quorate_base::{SessionId, Zxid};
+
+/// Estimated size of a child's name in a reply.
+const NAME_BYTES: usize = 20;
+
+/// Limit for the data and names in the reply to a multiRead, in bytes. A larger one is refused, since a short request
+/// may read the same nodes many times. ZooKeeper's own clients accept 1 MiB, unless configured otherwise.
+const MULTI_READ_BYTES_MAX: usize = 16 << 20;
+
+/// A request that this server executes itself, in the client's order.
+#[derive(Clone, Debug, PartialEq)]
+pub enum LocalRequest {
+    /// A request that needs only the tree and the connection.
+    Read(Request),
+    /// A request that cannot be decoded or is refused. Its reply has this code and the zxid of the tree.
+    Error(ErrorCode),
+    /// Closes a local session.
+    CloseSession,
+    /// A request whose reply was determined when it was read, and has no body.
+    HeaderOnly {
+        /// 0 or -1, which the client does not store as its last zxid.
+        zxid: Zxid,
+        /// 0 for success.
+        err: i32,
+        /// Whether the connection stays open.
+        then: AfterReply,
+    },
+    /// A request with a SASL token, and its reply.
+    Sasl {
+        /// 0 for success.
+        err: i32,
+        /// The server's token; `None` if there is none.
+        token: Option<Bytes>,
+        /// Whether the connection stays open.
+        then: AfterReply,
+    },
+}
+
+impl LocalRequest {
+    /// Returns the path of a read that is frequent enough to prefetch its node.
+    pub fn path(&self) -> Option<&str> {
+        match self {
+            LocalRequest::Read(
+                Request::GetData(read)
+                | Request::Exists(read)
+                | Request::GetChildren(read)
+                | Request::GetChildren2(read),
+            ) => read.path.as_deref(),
+            LocalRequest::Read(_)
+            | LocalRequest::Error(_)
+            | LocalRequest::CloseSession
+            | LocalRequest::HeaderOnly { .. }
+            | LocalRequest::Sasl { .. } => None,
+        }
+    }
+}
+
+/// The client that a request is executed for.
+#[derive(Debug)]
+pub struct ReadContext<'a> {
+    pub session: SessionId,
+    /// The connection's identities when the request was read.
+    pub identities: &'a [Id],
+    pub acl_check: AclCheck,
+    pub watches: &'a Watches,
+    /// The connection's entry in `watches`.
+    pub watcher: &'a Arc<Watcher>,
+}
+
+/// A reply that is not encoded yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reply {
+    pub header: ReplyHeader,
+    /// The body, if the header has no error.
+    pub response: Response,
+    pub then: AfterReply,
+}
+
+/// Executes a request on the current tree. `hint` is for the request's [path](LocalRequest::path). Events that a
+/// `setWatches` triggers go into the client's mailbox.
+pub fn execute(
+    tree: &Tree,
+    context: &ReadContext<'_>,
+    xid: i32,
+    local: &LocalRequest,
+    hint: Option<Hint<'_>>,
+) -> Reply {
+    let zxid = tree.last_processed();
+    let from_tree = |xid, result: Result<Response, ErrorCode>| {
+        let (err, response) = match result {
+            Ok(response) => (0, response),
+            Err(code) => (code.as_wire(), Response::Empty),
+        };
+        Reply { header: ReplyHeader { xid, zxid, err }, response, then: AfterReply::KeepOpen }
+    };
+    match local {
+        LocalRequest::Read(Request::Ping) => from_tree(ReplyHeader::PING_XID, Ok(Response::Empty)),
+        LocalRequest::Sasl { err, token, then } => Reply {
+            header: ReplyHeader { xid, zxid: Zxid::ZERO, err: *err },
+            response: Response::Sasl(token.clone()),
+            then: *then,
+        },
+        LocalRequest::Read(Request::MultiRead(reads)) => {
+            let (err, response) = multi_read(tree, context, reads);
+            Reply { header: ReplyHeader { xid, zxid, err }, response, then: AfterReply::KeepOpen }
+        }
+        LocalRequest::Read(request) => from_tree(xid, read(tree, context, request, hint)),
+        LocalRequest::Error(code) => from_tree(xid, Err(*code)),
+        LocalRequest::CloseSession => {
+            Reply { then: AfterReply::Close, ..from_tree(xid, Ok(Response::Empty)) }
+        }
+        LocalRequest::HeaderOnly { zxid, err, then } => Reply {
+            header: ReplyHeader { xid, zxid: *zxid, err: *err },
+            response: Response::Empty,
+            then: *then,
+        },
+    }
+}
+
+/// Estimates the size of data and names in the reply to a read, if an earlier write may leave `written_bytes` in a
+/// node.
+pub fn estimate_reply_bytes(tree: &Tree, local: &LocalRequest, written_bytes: usize) -> usize {
+    let node = |path: &Option<String>| find(tree, path.as_deref()?);
+    let data = |path: &Option<String>| node(path).map_or(0, |node| data_bytes(&node)).max(written_bytes);
+    let names = |path: &Option<String>| node(path).map_or(0, |node| names_bytes(&node));
+    match local {
+        LocalRequest::Read(Request::GetData(read)) => data(&read.path),
+        LocalRequest::Read(Request::GetChildren(read) | Request::GetChildren2(read)) => names(&read.path),
+        LocalRequest::Read(Request::MultiRead(reads)) => {
+            let estimate = |read: &ReadOp| match read {
+                ReadOp::GetData(path) => data(path),
+                ReadOp::GetChildren(path) => names(path),
+            };
+            reads.iter().map(estimate).sum::<usize>().min(MULTI_READ_BYTES_MAX)
+        }
+        LocalRequest::Read(_)
+        | LocalRequest::Error(_)
+        | LocalRequest::CloseSession
+        | LocalRequest::HeaderOnly { .. }
+        | LocalRequest::Sasl { .. } => 0,
+    }
+}
+
+fn data_bytes(node: &NodeRef<'_>) -> usize {
+    node.data().map_or(0, <[u8]>::len)
+}
+
+fn names_bytes(node: &NodeRef<'_>) -> usize {
+    node.child_count() as usize * NAME_BYTES
+}
+
+fn read(
+    tree: &Tree,
+    context: &ReadContext<'_>,
+    request: &Request,
+    hint: Option<Hint<'_>>,
+) -> Result<Response, ErrorCode> {
+    match request {
+        Request::Exists(read) => exists(tree, context, read, hint),
+        Request::GetData(read) => data(tree, context, read, hint)
+            .map(|node| Response::Data { data: copy(&node), stat: node.stat() }),
+        Request::GetAcl { path } => read_acl(tree, context, path.as_deref()),
+        Request::GetChildren(read) => {
+            let node = readable(tree, context, read.path.as_deref(), hint)?;
+            context.register_watch(read, WatchTable::Child);
+            Ok(Response::Names(names(&node)))
+        }
+        Request::GetChildren2(read) => {
+            let node = readable(tree, context, read.path.as_deref(), hint)?;
+            context.register_watch(read, WatchTable::Child);
+            Ok(Response::Children { names: names(&node), stat: node.stat() })
+        }
+        Request::CheckWatches(check) => {
+            watcher_request(check, |path| context.watches.has(context.watcher, path, check.kind))
+        }
+        Request::RemoveWatches(check) => {
+            watcher_request(check, |path| context.watches.remove(context.watcher, path, check.kind))
+        }
+        Request::AddWatch { path, mode } => {
+            let path = path.as_deref().ok_or(ErrorCode::MarshallingError)?;
+            context.add_watch(path, *mode);
+            Ok(Response::WatchAdded)
+        }
+        Request::SetWatches(set) | Request::SetWatches2(set) => {
+            set_watches(tree, context, set).map(|()| Response::Empty)
+        }
+        Request::GetEphemerals { prefix } => {
+            Ok(Response::Names(ephemerals(tree, context, prefix.as_deref())))
+        }
+        Request::GetAllChildrenNumber { path } => {
+            let node = readable(tree, context, path.as_deref(), None)?;
+            // As in ZooKeeper, the root counts itself if it is requested by the empty path.
+            let root_count = u64::from(path.as_deref() == Some(""));
+            Ok(Response::Count(i32::try_from(node.descendant_count() + root_count).unwrap_or(i32::MAX)))
+        }
+        // By now the sync itself is complete.
+        Request::Sync { path } => Ok(Response::Path(path.clone())),
+        Request::WhoAmI => Ok(Response::WhoAmI(acl::client_infos(context.identities))),
+        Request::Ping
+        | Request::MultiRead(_)
+        | Request::Sasl { .. }
+        | Request::Auth { .. }
+        | Request::Create(_)
+        | Request::Delete { .. }
+        | Request::SetData { .. }
+        | Request::SetAcl { .. }
+        | Request::Multi(_)
+        | Request::Reconfig(_)
+        | Request::CloseSession => panic!("{:?} is not answered from the tree", request.op()),
+    }
+}
+
+/// Returns the node of a `getData`, and registers its watch.
+pub fn data<'a>(
+    tree: &'a Tree,
+    context: &ReadContext<'_>,
+    read: &ReadRequest,
+    hint: Option<Hint<'a>>,
+) -> Result<NodeRef<'a>, ErrorCode> {
+    let node = readable(tree, context, read.path.as_deref(), hint)?;
+    context.register_watch(read, WatchTable::Data);
+    Ok(node)
+}
+
+/// Returns the node at `path`, if the client may read it.
+fn readable<'a>(
+    tree: &'a Tree,
+    context: &ReadContext<'_>,
+    path: Option<&str>,
+    hint: Option<Hint<'a>>,
+) -> Result<NodeRef<'a>, ErrorCode> {
+    let path = path.ok_or(ErrorCode::MarshallingError)?;
+    let node = tree.node_by(path, hint).ok_or(ErrorCode::NoNode)?;
+    match context.has_permission(&node, perms::READ) {
+        true => Ok(node),
+        false => Err(ErrorCode::NoAuth),
+    }
+}
+
+/// Finds a node for a read, which does not validate the path. The empty path is the root.
+fn find<'a>(tree: &'a Tree, path: &str) -> Option<NodeRef<'a>> {
+    tree.node(path)
+}
+
+fn copy(node: &NodeRef<'_>) -> Option<Bytes> {
+    node.data().map(Bytes::copy_from_slice)
+}
+
+fn names(node: &NodeRef<'_>) -> Vec<String> {
+    node.children().map(str::to_owned).collect()
+}
+
+fn exists(
+    tree: &Tree,
+    context: &ReadContext<'_>,
+    read: &ReadRequest,
+    hint: Option<Hint<'_>>,
+) -> Result<Response, ErrorCode> {
+    let path = read.path.as_deref().ok_or(ErrorCode::MarshallingError)?;
+    if path.contains('\0') {
+        return Err(ErrorCode::BadArguments);
+    }
+    let node = tree.node_by(path, hint);
+    if node.as_ref().is_some_and(|node| !context.has_permission(node, perms::READ)) {
+        return Err(ErrorCode::NoAuth);
+    }
+    // Even if there is no node: the watch then reports its creation.
+    context.register_watch(read, WatchTable::Data);
+    Ok(Response::Stat(node.ok_or(ErrorCode::NoNode)?.stat()))
+}
+
+fn read_acl(tree: &Tree, context: &ReadContext<'_>, path: Option<&str>) -> Result<Response, ErrorCode> {
+    let node = find(tree, path.ok_or(ErrorCode::MarshallingError)?).ok_or(ErrorCode::NoNode)?;
+    if !context.has_permission(&node, perms::READ | perms::ADMIN) {
+        return Err(ErrorCode::NoAuth);
+    }
+    let acl = acl::visible(context.acl_check, node.acl(), context.identities);
+    Ok(Response::Acl { acl, stat: node.stat() })
+}
+
+/// Returns the results of all reads, each with its own error. A null path fails the whole request, after the results
+/// before it.
+fn multi_read(tree: &Tree, context: &ReadContext<'_>, reads: &[ReadOp]) -> (i32, Response) {
+    let mut results = Vec::with_capacity(reads.len());
+    let mut bytes = 0;
+    for read in reads {
+        let (ReadOp::GetData(path) | ReadOp::GetChildren(path)) = read;
+        let outcome = readable(tree, context, path.as_deref(), None).map(|node| match read {
+            ReadOp::GetData(_) => {
+                let response = Response::Data { data: copy(&node), stat: node.stat() };
+                (data_bytes(&node), (Op::GetData, response))
+            }
+            ReadOp::GetChildren(_) => (names_bytes(&node), (Op::GetChildren, Response::Names(names(&node)))),
+        });
+        match outcome {
+            Ok((more, result)) => {
+                bytes += more;
+                if bytes > MULTI_READ_BYTES_MAX {
+                    return (ErrorCode::MarshallingError.as_wire(), Response::Empty);
+                }
+                results.push(Ok(result));
+            }
+            Err(code @ ErrorCode::MarshallingError) => {
+                return (code.as_wire(), Response::MultiRead(results));
+            }
+            Err(code) => results.push(Err(code.as_wire())),
+        }
+    }
+    (0, Response::MultiRead(results))
+}
+
+fn watcher_request(
+    request: &WatcherRequest,
+    found: impl FnOnce(&str) -> bool,
+) -> Result<Response, ErrorCode> {
+    // A null path has no watches.
+    if request.path.as_deref().is_some_and(found) { Ok(Response::Empty) } else { Err(ErrorCode::NoWatcher) }
+}
+
+/// Registers the watches of a client that has reconnected. A watch whose event the client missed is triggered at once.
+/// As in ZooKeeper, a null list fails the request after the lists before it are handled.
+fn set_watches(tree: &Tree, context: &ReadContext<'_>, set: &SetWatchesRequest) -> Result<(), ErrorCode> {
+    let notify = |kind, path: &str| context.watcher.queue_missed_event(tree.zxid(), kind, path);
+    let register = |table, path: &str, mode| context.watches.register(context.watcher, table, path, mode);
+    for path in require_list(&set.data)? {
+        match find(tree, path) {
+            None => notify(EventKind::Deleted, path),
+            Some(node) if node.stat().mzxid > set.relative_zxid => notify(EventKind::DataChanged, path),
+            Some(_) => register(WatchTable::Data, path, WatcherMode::Standard),
+        }
+    }
+    for path in require_list(&set.exist)? {
+        match find(tree, path) {
+            None => register(WatchTable::Data, path, WatcherMode::Standard),
+            Some(_) => notify(EventKind::Created, path),
+        }
+    }
+    for path in require_list(&set.child)? {
+        match find(tree, path) {
+            None => notify(EventKind::Deleted, path),
+            Some(node) if node.stat().pzxid > set.relative_zxid => notify(EventKind::ChildrenChanged, path),
+            Some(_) => register(WatchTable::Child, path, WatcherMode::Standard),
+        }
+    }
+    require_list(&set.persistent)?.iter().for_each(|path| context.add_watch(path, AddWatchMode::Persistent));
+    require_list(&set.recursive)?
+        .iter()
+        .for_each(|path| context.add_watch(path, AddWatchMode::PersistentRecursive));
+    Ok(())
+}
+
+fn require_list(list: &Option<Vec<String>>) -> Result<&[String], ErrorCode> {
+    list.as_deref().ok_or(ErrorCode::MarshallingError)
+}
+
+fn ephemerals(tree: &Tree, context: &ReadContext<'_>, prefix: Option<&str>) -> Vec<String> {
+    // As Java's `String.trim` does.
+    let prefix = prefix.map(|prefix| prefix.trim_matches(|letter| letter <= ' '));
+    let prefix = prefix.filter(|prefix| *prefix != "/").unwrap_or_default();
+    let all = tree.ephemerals(context.session).into_iter();
+    all.filter(|path| path.starts_with(prefix)).collect()
+}
+
+impl ReadContext<'_> {
+    fn has_permission(&self, node: &NodeRef<'_>, perm: i32) -> bool {
+        acl::allows(self.acl_check, node.acl(), perm, self.identities)
+    }
+
+    fn register_watch(&self, read: &ReadRequest, table: WatchTable) {
+        if let Some(path) = read.path.as_deref().filter(|_| read.watch) {
+            self.watches.register(self.watcher, table, path, WatcherMode::Standard);
+        }
+    }
+
+    fn add_watch(&self, path: &str, mode: AddWatchMode) {
+        match mode {
+            AddWatchMode::Persistent => {
+                self.watches.register(self.watcher, WatchTable::Data, path, WatcherMode::Persistent);
+                self.watches.register(self.watcher, WatchTable::Child, path, WatcherMode::Persistent);
+            }
+            AddWatchMode::PersistentRecursive => {
+                self.watches.register(self.watcher, WatchTable::Data, path, WatcherMode::Recursive);
+            }
+        }
+    }
+}

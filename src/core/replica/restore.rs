@@ -1,0 +1,70 @@
+//! Replaces the tree of a standalone server by a snapshot, as ZooKeeper's command `restore` does.
+//!
+//! In: a snapshot's body, and its last txn. Out: the new history, to be made durable, and disconnected clients.
+//!
+//! Invariants:
+//! * an invalid snapshot changes nothing;
+//! * no client sees the new tree before it is durable, and new zxids are above every zxid that clients have seen;
+//! * a member of an ensemble accepts only its leader's tree.
+//!
+//! See also: reading a snapshot file (`storage`), authorization (`net::commands`).
+
+use bytes::Bytes;
+
+use super::event::{CloseMode, ConnectionMessage, Effect};
+use super::machine::{Replica, ServingRole};
+use crate::tree::Tree;
+use quorate_base::{Now, Zxid};
+use quorate_zab::effects::ServerState;
+
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// A member's history must be that of its ensemble.
+    #[error("only a standalone server can restore a snapshot; this one is a member of an ensemble")]
+    NotStandalone,
+    #[error("no zxid is left for the restored tree")]
+    ZxidsExhausted,
+    /// The previous restored snapshot is not durable yet.
+    #[error("another snapshot is being restored")]
+    Busy,
+    #[error("the snapshot cannot be decoded: {0}")]
+    Unreadable(#[from] quorate_base::wire::DecodeError),
+}
+
+impl Replica {
+    /// Replaces tree and history by a snapshot whose last txn is `last`. The snapshot's sessions get their full
+    /// timeouts. Clients are disconnected, and are served again once the last write of the returned effects is durable.
+    pub fn restore(&mut self, now: Now, last: Zxid, body: Bytes) -> Result<Vec<Effect>, RestoreError> {
+        if self.status != ServerState::Standalone {
+            return Err(RestoreError::NotStandalone);
+        }
+        if !matches!(self.role, ServingRole::Leading(_)) {
+            return Err(RestoreError::Busy);
+        }
+        // A new zxid, since clients must not see a known zxid with other contents.
+        let next = self.zab.next_zxid().ok_or(RestoreError::ZxidsExhausted)?;
+        let zxid = next.max(last);
+        let tree = Tree::from_body(zxid, body.clone(), None)?;
+        for conn in self.clients.remove_all() {
+            self.send_to_client(conn, ConnectionMessage::Close(CloseMode::Immediate));
+        }
+        self.syncs.clear();
+        self.role = ServingRole::Idle;
+        self.ids.skip_past(tree.sessions().keys().copied());
+        let digest = tree.digest();
+        self.service.tree.write(|current| *current = tree);
+        self.snapshots.on_replaced();
+        self.zab.restore(now, zxid, body, digest);
+        self.process_zab_effects(now);
+        self.flush_clients();
+        Ok(self.effects.drain(..).collect())
+    }
+
+    /// Serves clients again once a restored snapshot is durable.
+    pub(super) fn end_restore(&mut self, now: Now) {
+        let is_restoring = self.status == ServerState::Standalone && matches!(self.role, ServingRole::Idle);
+        if is_restoring && self.zab.is_durable() {
+            self.start_leading(now);
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Decides when a server writes a snapshot of its tree.
+//!
+//! In: applied txns. Out: whether a snapshot is due.
+//!
+//! Invariants:
+//! * one snapshot is written at a time;
+//! * the members of an ensemble do not all write at the same txn;
+//! * a large tree is not written again before the log has grown by the same size, so that snapshots cost a constant
+//!   share of the writes, and a start reads at most twice the size of the tree.
+//!
+//! See also: writing snapshots (`storage`).
+
+use quorate_base::rng::Rng;
+
+/// A snapshot up to this size is cheap enough to be written at any time.
+const SMALL_BYTES: u64 = 16 << 20;
+
+/// Limits for the log between two snapshots.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SnapshotPolicy {
+    /// `snapCount`, in txns. ZooKeeper: 100,000.
+    pub txns: u64,
+    /// `snapSizeLimitInKb`, in bytes of txns. ZooKeeper: 4 GiB; `None` for no limit.
+    pub bytes: Option<u64>,
+}
+
+/// Counts txns until the next snapshot is due.
+#[derive(Debug)]
+pub(super) struct SnapshotScheduler {
+    policy: SnapshotPolicy,
+    rng: Rng,
+    /// Txns applied since the last snapshot was requested.
+    txns: u64,
+    /// The size of those txns.
+    bytes: u64,
+    /// Number of txns until the next one is due: a random value between half of the limit and all of it, as in
+    /// ZooKeeper.
+    due_after: u64,
+    /// The same for the size; `None` for no limit.
+    due_bytes: Option<u64>,
+    is_writing: bool,
+}
+
+impl SnapshotScheduler {
+    pub fn new(policy: SnapshotPolicy, seed: u64) -> SnapshotScheduler {
+        let (rng, is_writing) = (Rng::new(seed), false);
+        let mut snapshots =
+            SnapshotScheduler { policy, rng, txns: 0, bytes: 0, due_after: 0, due_bytes: None, is_writing };
+        snapshots.randomize_threshold();
+        snapshots
+    }
+
+    pub fn policy(&self) -> SnapshotPolicy {
+        self.policy
+    }
+
+    /// Changes the limits, which apply from the next txn on.
+    pub fn set_policy(&mut self, policy: SnapshotPolicy) {
+        self.policy = policy;
+        self.randomize_threshold();
+    }
+
+    /// Counts an applied txn of `bytes` bytes. Returns whether a snapshot is due, given the size of a snapshot. If so,
+    /// it counts as started.
+    pub fn is_due_after_txn(&mut self, bytes: usize, snapshot_bytes: u64) -> bool {
+        self.txns += 1;
+        self.bytes += bytes as u64;
+        // A large tree is only written once the log has as many bytes.
+        let is_log_large = snapshot_bytes <= SMALL_BYTES.max(self.bytes);
+        let is_due = self.txns >= self.due_after && is_log_large
+            || self.due_bytes.is_some_and(|due| self.bytes >= due);
+        if self.is_writing || !is_due {
+            return false;
+        }
+        self.is_writing = true;
+        self.on_replaced();
+        self.randomize_threshold();
+        true
+    }
+
+    /// Starts a requested snapshot. Returns `false` while another one is being written.
+    pub fn begin(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_writing, true)
+    }
+
+    /// Records that the snapshot was written, or failed. In both cases the next one may start.
+    pub fn on_taken(&mut self) {
+        self.is_writing = false;
+    }
+
+    /// Records that the tree was replaced by one that is already on disk as a snapshot.
+    pub fn on_replaced(&mut self) {
+        (self.txns, self.bytes) = (0, 0);
+    }
+
+    fn randomize_threshold(&mut self) {
+        let half = self.policy.txns / 2;
+        self.due_after = (half + self.rng.below(half) + 1).max(1);
+        self.due_bytes = self.policy.bytes.map(|bytes| bytes / 2 + self.rng.below(bytes / 2) + 1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_is_due_between_half_of_the_count_and_all_of_it() {
+        for seed in 0..50 {
+            let mut snapshots = SnapshotScheduler::new(SnapshotPolicy { txns: 100, bytes: None }, seed);
+            let due = (1..=200).find(|_| snapshots.is_due_after_txn(1, 0)).expect("it is due");
+            assert!((51..=100).contains(&due), "{due}");
+        }
+    }
+
+    #[test]
+    fn a_large_tree_is_written_when_the_log_is_as_long() {
+        for seed in 0..50 {
+            let mut snapshots = SnapshotScheduler::new(SnapshotPolicy { txns: 100, bytes: None }, seed);
+            for _ in 0..2 {
+                let due = (1..).find(|_| snapshots.is_due_after_txn(1 << 20, 200 << 20)).expect("it is due");
+                assert_eq!(due, 200);
+                snapshots.on_taken();
+            }
+        }
+    }
+
+    #[test]
+    fn a_snapshot_is_due_by_the_bytes_of_txns_too_and_both_may_change() {
+        for seed in 0..50 {
+            let policy = SnapshotPolicy { txns: 1_000, bytes: Some(400) };
+            let mut snapshots = SnapshotScheduler::new(policy, seed);
+            let due = (1..=200).find(|_| snapshots.is_due_after_txn(4, 0)).expect("it is due");
+            assert!((51..=100).contains(&due), "{due}");
+            snapshots.on_taken();
+            snapshots.set_policy(SnapshotPolicy { txns: 10, bytes: None });
+            let due = (1..=200).find(|_| snapshots.is_due_after_txn(400, 0)).expect("it is due");
+            assert!((6..=10).contains(&due), "{due}");
+        }
+    }
+
+    #[test]
+    fn no_snapshot_is_due_while_one_is_written() {
+        let mut snapshots = SnapshotScheduler::new(SnapshotPolicy { txns: 2, bytes: None }, 1);
+        assert!((0..2).any(|_| snapshots.is_due_after_txn(1, 0)));
+        assert!((0..9).all(|_| !snapshots.is_due_after_txn(1, 0)));
+        snapshots.on_taken();
+        assert!(snapshots.is_due_after_txn(1, 0));
+    }
+}

@@ -1,0 +1,134 @@
+//! The synchronization of a member with an Apache ZooKeeper leader, packet by packet.
+
+use super::*;
+use crate::tree::{CreateKind, CreateTxn, DeleteReason, SetDataReason, SetDataTxn, TxnBody, TxnHeader};
+use quorate_base::{Epoch, LinkId};
+use quorate_zab::Input;
+use quorate_zab::packet::{Packet, Proposal};
+use quorate_zab::{Notification, PeerState, ServerState, Vote};
+
+const MEMBERS: &str = "server.1=a:2888:3888\nserver.2=b:2888:3888\nserver.3=c:2888:3888\nversion=0";
+const LINK: LinkId = LinkId(7);
+
+/// Server 1, and its effects so far.
+struct Member {
+    replica: Replica,
+    now: Now,
+    effects: Vec<Effect>,
+}
+
+impl Member {
+    fn tell(&mut self, event: Event) {
+        let mut events = VecDeque::from([event]);
+        while let Some(event) = events.pop_front() {
+            for effect in self.replica.step(self.now, event) {
+                if let Effect::Write(seq, _) = &effect {
+                    events.push_back(Event::Zab(Input::Synced(*seq)));
+                }
+                self.effects.push(effect);
+            }
+        }
+    }
+
+    fn hear(&mut self, packet: Packet) {
+        self.tell(Event::Packets(LINK, vec![packet]));
+    }
+
+    /// Starts a member that follows server 3, which leads epoch 1 and sends no Quorate extension.
+    fn following() -> Member {
+        let mut settings = settings();
+        settings.ensemble = EnsembleConfig::parse(MEMBERS).expect("a membership");
+        let now = Now { mono: Millis(1_000), wall_ms: WALL_MS };
+        let recovered = Recovered { may_vote: true, ..Recovered::default() };
+        let replica = Replica::new(now, settings, recovered, SEED).expect("it recovers");
+        let mut member = Member { replica, now, effects: Vec::new() };
+        member.tell(Event::Tick);
+        for (from, state) in [(2, PeerState::Following), (3, PeerState::Leading)] {
+            let vote = Vote { leader: ServerId(3), zxid: Zxid::ZERO, round: 1, epoch: 1 };
+            let notification = Notification { state, vote, version: 2, config: None, history: None };
+            member.tell(Event::Zab(Input::Vote(ServerId(from), notification)));
+        }
+        member.tell(Event::Zab(Input::LinkUp { link: LINK, dialed: Some(ServerId(3)) }));
+        member.hear(Packet::LeaderInfo { epoch: Epoch(1), mark: None });
+        member
+    }
+}
+
+/// Returns the txns with their digests, and the leader's trees: before the first txn, and after each.
+fn history(bodies: impl IntoIterator<Item = TxnBody>) -> (Vec<Proposal>, Vec<Tree>) {
+    let (mut proposals, mut trees) = (Vec::new(), vec![Tree::new()]);
+    for (counter, body) in (1..).zip(bodies) {
+        let before = trees.last().expect("the first tree is there");
+        let mut tree = Tree::from_body(before.zxid(), before.image().to_body(), None).expect("a tree");
+        let zxid = Zxid::new(Epoch(1), counter);
+        let header = TxnHeader { session: SessionId(5), cxid: 1, zxid, time: 1_000 };
+        let mut txn = Txn { header, body, digest: None };
+        tree.apply(&txn);
+        txn.digest = Some(tree.digest());
+        proposals.push(Proposal { zxid, txn: txn.to_bytes() });
+        trees.push(tree);
+    }
+    (proposals, trees)
+}
+
+fn create(path: &str, parent_cversion: i32) -> TxnBody {
+    let kind = CreateKind::Create { ephemeral: false };
+    let data = Some(Bytes::from_static(b"new"));
+    TxnBody::Create(CreateTxn { path: path.to_owned(), data, acl: Acl::open(), kind, parent_cversion })
+}
+
+fn set(path: &str, version: i32) -> TxnBody {
+    let (data, reason) = (Some(Bytes::from(vec![b'x'; version as usize])), SetDataReason::Client);
+    TxnBody::SetData(SetDataTxn { path: path.to_owned(), data, version, reason })
+}
+
+/// The leader applies txns while it sends its tree. So the tree has txns 1 to 3 and parts of later ones, and is
+/// followed by the proposals from 2 on.
+#[test]
+fn a_tree_that_changed_while_it_was_sent_is_taken_once_and_agrees_with_its_leaders() {
+    let delete = TxnBody::Delete { path: "/a".to_owned(), reason: DeleteReason::Client };
+    let bodies = [
+        create("/a", 1),
+        create("/b", 2),
+        set("/b", 1),
+        set("/b", 2),
+        delete,
+        create("/a", 3),
+        set("/a", 1),
+        set("/b", 3),
+        create("/c", 4),
+    ];
+    let (proposals, trees) = history(bodies);
+    let mut member = Member::following();
+    member.effects.clear();
+    let (zxid, body) = (proposals[2].zxid, trees[7].image().to_body());
+    member.hear(Packet::Snap { zxid, body });
+    for proposal in &proposals[1..7] {
+        member.hear(Packet::Proposal(proposal.clone()));
+        member.hear(Packet::Commit(proposal.zxid));
+    }
+    member.hear(Packet::Proposal(proposals[7].clone()));
+    member.hear(Packet::NewLeader { zxid: Zxid::new(Epoch(1), 0), config: None });
+    member.hear(Packet::UpToDate);
+    assert_eq!(member.replica.inspect().zab.status, ServerState::Following(ServerId(3), Epoch(1)));
+    member.hear(Packet::Commit(proposals[7].zxid));
+    member.hear(Packet::Proposal(proposals[8].clone()));
+    member.hear(Packet::Commit(proposals[8].zxid));
+
+    let inspect = member.replica.inspect();
+    assert_eq!((inspect.zxid, inspect.digest), (trees[9].zxid(), trees[9].digest()));
+    assert_eq!(inspect.digest_mismatch_count, 0);
+    let mut snapshots = Vec::new();
+    for effect in &member.effects {
+        match effect {
+            Effect::Dial(_) | Effect::DropLink(_) => panic!("the member fetches the tree again: {effect:?}"),
+            Effect::Write(_, Write::Replace { zxid, body, digest }) => {
+                snapshots.push((*zxid, *digest));
+                let stored = Tree::from_body(*zxid, body.clone(), Some((*zxid, *digest))).expect("a tree");
+                assert_eq!((stored.digest(), stored.digest_mismatch_count()), (trees[7].digest(), 0));
+            }
+            _ => {}
+        }
+    }
+    assert_eq!(snapshots, [(proposals[6].zxid, trees[7].digest())], "the stored snapshot is complete");
+}

@@ -1,0 +1,650 @@
+//! Sessions: ids, passwords, expiry and owners, also of the local sessions of one server.
+//!
+//! In: requested timeouts, touches, moves between servers, the clock. Out: ids, negotiated timeouts, expired sessions.
+//!
+//! Invariants:
+//! * a session never expires before its timeout has passed since the last touch, and at most one tick after that;
+//! * time during which this process was paused, and so could not receive a touch, does not count;
+//! * an id is never assigned twice, and never if the replicated table contains it;
+//! * a session that is closing is never revived.
+//!
+//! See also: the replicated table of sessions (`tree`), proposing their creation and end (`replica`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_base::rng::Rng;
+use quorate_base::{Millis, ServerId, SessionId};
+
+const SERVER_SHIFT: u32 = SessionId::SERVER_SHIFT;
+/// The bits below the server id.
+const COUNTER_MASK: i64 = (1 << SERVER_SHIFT) - 1;
+/// A guest requests another range when it has fewer ids left than this.
+const RANGE_REFILL_AT: i64 = 1 << 10;
+/// Minimum distance by which ids are advanced if the clock went back: more than the number of sessions that one process opens.
+const CLOCK_BACK_GAP: i64 = 1 << 24;
+/// Maximum random addition to that distance: about four hours of clock time in an id.
+const CLOCK_BACK_SPREAD: u64 = 0xff_ffff_0000;
+/// Maximum time between two steps that counts for expiry. The event loop ticks every 25 ms, so a longer gap means that the
+/// process was paused or starved.
+const STEP_MAX: Millis = Millis(250);
+/// As the owner of a znode this id marks a container, so no session may have it.
+const CONTAINER_OWNER: i64 = i64::MIN;
+/// ZooKeeper XORs this into a session id to get the seed of its password.
+const PASSWORD_SALT: i64 = 0xB341_5C00;
+
+/// Returns the password of a session: a function of its id with the same result on every server, 16 bytes of
+/// `java.util.Random`.
+pub fn password(session: SessionId) -> [u8; 16] {
+    const MULTIPLIER: u64 = 0x5_DEEC_E66D;
+    const MASK: u64 = (1 << 48) - 1;
+    let mut state = ((session.0 ^ PASSWORD_SALT) as u64 ^ MULTIPLIER) & MASK;
+    let mut password = [0; 16];
+    for word in password.chunks_exact_mut(4) {
+        state = state.wrapping_mul(MULTIPLIER).wrapping_add(0xB) & MASK;
+        word.copy_from_slice(&((state >> 16) as u32).to_le_bytes());
+    }
+    password
+}
+
+/// Returns whether a client with this password may resume the session.
+pub fn is_password(session: SessionId, presented: Option<&[u8]>) -> bool {
+    session != SessionId::NONE && presented == Some(password(session).as_slice())
+}
+
+/// The range of negotiable session timeouts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TimeoutLimits {
+    /// `minSessionTimeout`; at most `max`.
+    pub min: Millis,
+    /// `maxSessionTimeout`.
+    pub max: Millis,
+}
+
+impl TimeoutLimits {
+    /// Returns the timeout granted for a request of `requested_ms`.
+    pub fn negotiate(self, requested_ms: i32) -> Millis {
+        let requested = Millis(u64::try_from(requested_ms).unwrap_or(0));
+        requested.max(self.min).min(self.max)
+    }
+}
+
+/// Assigns the ids of new sessions of this server.
+#[derive(Clone, Debug)]
+pub struct SessionIds {
+    server_byte: i64,
+    counter: i64,
+    rng: Rng,
+    /// The end of a range that another server has assigned; `None` for this server's own ids.
+    end: Option<i64>,
+}
+
+impl SessionIds {
+    /// Starts at the wall clock time, with a random counter: two starts may see the same time, and must not reuse ids
+    /// of local sessions, which are in no table. `seed` determines the counter, and by how much ids are advanced if the
+    /// clock went back.
+    ///
+    /// As in ZooKeeper, an id has the server in its highest byte, then 40 bits of the time in ms, and then a 16-bit
+    /// counter, which may overflow into the time.
+    pub fn new(server: ServerId, wall_ms: i64, seed: u64) -> SessionIds {
+        let server_byte = server.0 << SERVER_SHIFT;
+        let mut rng = Rng::new(seed);
+        let random = (rng.next_u64() & 0xffff) as i64;
+        SessionIds { server_byte, counter: (wall_ms << 16 | random) & COUNTER_MASK, rng, end: None }
+    }
+
+    /// Uses the ids of a range that another server has assigned to this one.
+    pub fn assign_range(&mut self, first: SessionId) {
+        (self.server_byte, self.counter) = (first.0 & !COUNTER_MASK, first.0 & COUNTER_MASK);
+        self.end = Some(self.counter + SessionId::GUEST_RANGE);
+    }
+
+    /// Returns whether an assigned range has hardly any ids left.
+    pub fn is_range_low(&self) -> bool {
+        self.end.is_some_and(|end| end - self.counter < RANGE_REFILL_AT)
+    }
+
+    /// Advances beyond this server's known sessions if the clock went back behind them. The distance is large and
+    /// random, since later ids may belong to closed sessions that no table contains, and must not be assigned again.
+    pub fn skip_past(&mut self, used: impl Iterator<Item = SessionId>) {
+        if self.end.is_some() {
+            return; // no other server uses an assigned range
+        }
+        let own_ids = used.filter(|id| id.0 & !COUNTER_MASK == self.server_byte);
+        let highest = own_ids.map(|id| id.0 & COUNTER_MASK).max();
+        if let Some(highest) = highest.filter(|highest| *highest >= self.counter) {
+            let distance = CLOCK_BACK_GAP + (self.rng.next_u64() & CLOCK_BACK_SPREAD) as i64;
+            self.counter = highest.wrapping_add(distance) & COUNTER_MASK;
+        }
+    }
+
+    pub fn next_id(&mut self) -> SessionId {
+        loop {
+            let id = self.server_byte | self.counter;
+            self.counter = self.counter.wrapping_add(1) & COUNTER_MASK;
+            if id != SessionId::NONE.0 && id != CONTAINER_OWNER {
+                return SessionId(id);
+            }
+        }
+    }
+}
+
+/// Why a session may not write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SessionError {
+    /// The session is not tracked: it has expired, or is not global.
+    Unknown,
+    Expired,
+    /// A client of another server has resumed the session.
+    Moved,
+}
+
+/// A clock that stops while this process is paused. Each step advances it by at most [`STEP_MAX`], so that it also
+/// advances on a server whose steps are always late.
+#[derive(Clone, Copy, Debug)]
+struct ActiveClock {
+    last_step: Millis,
+    /// Total length of all pauses.
+    paused: Millis,
+    /// The last step before the latest pause, and the total length of the earlier ones.
+    before_pause: (Millis, Millis),
+}
+
+impl ActiveClock {
+    fn new(now: Millis) -> ActiveClock {
+        ActiveClock { last_step: now, paused: Millis(0), before_pause: (Millis(0), Millis(0)) }
+    }
+
+    /// Advances the clock. The part of the step above [`STEP_MAX`] counts as a pause.
+    fn on_step(&mut self, now: Millis) {
+        let pause = now.since(self.last_step).since(STEP_MAX);
+        if pause > Millis(0) {
+            self.before_pause = (self.last_step, self.paused);
+            self.paused = self.paused + pause;
+        }
+        self.last_step = now;
+    }
+
+    /// Returns the time on this clock at `at`. That may be before the latest pause, since a touch that a connection read
+    /// just before the pause is processed only after it. Then only the earlier pauses are subtracted.
+    fn time_at(&self, at: Millis) -> Millis {
+        let (started, paused) = self.before_pause;
+        at.since(self.paused).max(at.min(started).since(paused))
+    }
+}
+
+/// The state of a tracked session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct TrackedSession {
+    /// On the tracker's [`ActiveClock`].
+    expires: Millis,
+    phase: SessionPhase,
+    owner: Option<ServerId>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SessionPhase {
+    Alive,
+    Closing,
+}
+
+/// Tracks the expiry of all global sessions, on the leader or on a standalone server.
+#[derive(Clone, Debug)]
+pub struct SessionTracker {
+    tick: Millis,
+    clock: ActiveClock,
+    /// The end of the first pause since sessions were last expired.
+    resumed: Option<Millis>,
+    sessions: BTreeMap<SessionId, TrackedSession>,
+    /// Live sessions by expiry time on `clock`, which is always a multiple of the tick.
+    due: BTreeMap<Millis, BTreeSet<SessionId>>,
+}
+
+impl SessionTracker {
+    /// Tracks every session of the replicated table with its full timeout and without an owner.
+    pub fn new(
+        tick: Millis,
+        now: Millis,
+        sessions: impl Iterator<Item = (SessionId, Millis)>,
+    ) -> SessionTracker {
+        let tick = tick.max(Millis(1));
+        let clock = ActiveClock::new(now);
+        let mut tracker =
+            SessionTracker { tick, clock, resumed: None, sessions: BTreeMap::new(), due: BTreeMap::new() };
+        for (session, timeout) in sessions {
+            tracker.insert(now, session, timeout, None);
+        }
+        tracker
+    }
+
+    /// Records the time of a step of this process, before the step touches or expires sessions. A long gap since the last
+    /// one was a pause, which moves every expiry by its length.
+    pub fn on_step(&mut self, now: Millis) {
+        if now.since(self.clock.last_step) > STEP_MAX {
+            self.resumed.get_or_insert(now);
+        }
+        self.clock.on_step(now);
+    }
+
+    /// Tracks a session whose creation is proposed. Its owner is the server of the requesting client.
+    pub fn open(&mut self, now: Millis, session: SessionId, timeout: Millis, owner: ServerId) {
+        self.remove(session);
+        self.insert(now, session, timeout, Some(owner));
+    }
+
+    /// Extends a session whose client sent something at `at`, by the timeout that its connection negotiated last. Returns
+    /// `false` if the session is unknown or closing.
+    pub fn touch(&mut self, at: Millis, session: SessionId, timeout: Millis) -> bool {
+        let expires = self.expiry(at, timeout);
+        let Some(tracked) = self.sessions.get_mut(&session) else { return false };
+        if tracked.phase == SessionPhase::Closing {
+            return false;
+        }
+        // A delayed report of an earlier touch must not shorten the session.
+        if expires > tracked.expires {
+            let previous = std::mem::replace(&mut tracked.expires, expires);
+            self.remove_expiry(previous, session);
+            self.due.entry(expires).or_default().insert(session);
+        }
+        true
+    }
+
+    /// Extends a session that a client resumes on the server `owner`, and makes that server its owner. Returns `false` if
+    /// the session is unknown or closing.
+    pub fn reopen(&mut self, at: Millis, session: SessionId, timeout: Millis, owner: ServerId) -> bool {
+        let is_alive = self.touch(at, session, timeout);
+        if let Some(tracked) = self.sessions.get_mut(&session).filter(|_| is_alive) {
+            tracked.owner = Some(owner);
+        }
+        is_alive
+    }
+
+    /// Checks whether a client of the server `requester` may write in this session. If the session has no owner yet, the
+    /// requester becomes its owner. So after a client has moved, delayed writes through its previous server are refused.
+    pub fn check(&mut self, session: SessionId, requester: ServerId) -> Result<(), SessionError> {
+        let tracked = self.sessions.get_mut(&session).ok_or(SessionError::Unknown)?;
+        if tracked.phase == SessionPhase::Closing {
+            return Err(SessionError::Expired);
+        }
+        match tracked.owner {
+            None => tracked.owner = Some(requester),
+            Some(owner) if owner == requester => {}
+            Some(_) => return Err(SessionError::Moved),
+        }
+        Ok(())
+    }
+
+    /// Marks a session as closing once its end is proposed: further requests are refused, and it cannot expire.
+    pub fn close(&mut self, session: SessionId) {
+        if let Some(tracked) = self.sessions.get_mut(&session) {
+            tracked.phase = SessionPhase::Closing;
+            let expires = tracked.expires;
+            self.remove_expiry(expires, session);
+        }
+    }
+
+    /// Removes a session once its end is applied.
+    pub fn remove(&mut self, session: SessionId) {
+        if let Some(tracked) = self.sessions.remove(&session) {
+            self.remove_expiry(tracked.expires, session);
+        }
+    }
+
+    /// Returns the expired sessions in the order of their expiry, and marks them as closing. None expires within
+    /// `STEP_MAX` after a pause, while the touches that arrived during it are being read.
+    pub fn expire(&mut self, now: Millis) -> Vec<SessionId> {
+        self.resumed.take_if(|resumed| now.since(*resumed) >= STEP_MAX);
+        if self.resumed.is_some() {
+            return Vec::new();
+        }
+        let later = self.due.split_off(&Millis(self.clock.time_at(now).0.saturating_add(1)));
+        let due = std::mem::replace(&mut self.due, later);
+        let expired: Vec<SessionId> = due.into_values().flatten().collect();
+        for session in &expired {
+            let tracked = self.sessions.get_mut(session).expect("every session with an expiry is tracked");
+            tracked.phase = SessionPhase::Closing;
+        }
+        expired
+    }
+
+    /// Returns whether the session is known and not closing.
+    pub fn is_alive(&self, session: SessionId) -> bool {
+        self.sessions.get(&session).is_some_and(|tracked| tracked.phase == SessionPhase::Alive)
+    }
+
+    /// Returns the server that owns the session; `None` until a client uses it.
+    pub fn owner(&self, session: SessionId) -> Option<ServerId> {
+        self.sessions.get(&session).and_then(|tracked| tracked.owner)
+    }
+
+    /// Returns live sessions by the time at which they expire unless this process is paused again.
+    pub fn expiries(&self) -> impl Iterator<Item = (Millis, &BTreeSet<SessionId>)> {
+        self.due.iter().map(|(at, sessions)| (*at + self.clock.paused, sessions))
+    }
+
+    /// Returns the number of tracked sessions, including closing ones.
+    pub fn count(&self) -> usize {
+        self.sessions.len()
+    }
+
+    fn insert(&mut self, now: Millis, session: SessionId, timeout: Millis, owner: Option<ServerId>) {
+        let expires = self.expiry(now, timeout);
+        self.sessions.insert(session, TrackedSession { expires, phase: SessionPhase::Alive, owner });
+        self.due.entry(expires).or_default().insert(session);
+    }
+
+    /// Returns the smallest multiple of a tick strictly after `at + timeout`, on `clock`. Rounded to ticks, many sessions
+    /// share an entry in `due`.
+    fn expiry(&self, at: Millis, timeout: Millis) -> Millis {
+        let end = self.clock.time_at(at) + timeout;
+        Millis((end.0 / self.tick.0 + 1).saturating_mul(self.tick.0))
+    }
+
+    fn remove_expiry(&mut self, expires: Millis, session: SessionId) {
+        if let Some(sessions) = self.due.get_mut(&expires) {
+            sessions.remove(&session);
+            if sessions.is_empty() {
+                self.due.remove(&expires);
+            }
+        }
+    }
+}
+
+/// The kind of new sessions in an ensemble.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub enum SessionMode {
+    /// New sessions are global: replicated to all servers.
+    #[default]
+    Global,
+    /// New sessions are local: known only to the server that opened them, and without ephemeral nodes.
+    Local,
+    /// New sessions are local, and become global before they create an ephemeral node.
+    LocalUpgrading,
+}
+
+/// The local sessions of this server. No other server knows them, and as in Apache ZooKeeper they end when the server's
+/// role changes.
+#[derive(Clone, Debug)]
+pub struct LocalSessions {
+    server: ServerId,
+    mode: SessionMode,
+    tracker: SessionTracker,
+    /// The timeout of each session at its creation, needed for its upgrade.
+    timeouts: BTreeMap<SessionId, Millis>,
+}
+
+impl LocalSessions {
+    pub fn new(server: ServerId, tick: Millis, mode: SessionMode) -> LocalSessions {
+        let tracker = SessionTracker::new(tick, Millis(0), std::iter::empty());
+        LocalSessions { server, mode, tracker, timeouts: BTreeMap::new() }
+    }
+
+    pub fn mode(&self) -> SessionMode {
+        self.mode
+    }
+
+    /// Records the time of a step, as [`SessionTracker::on_step`] does.
+    pub fn on_step(&mut self, now: Millis) {
+        self.tracker.on_step(now);
+    }
+
+    pub fn open(&mut self, now: Millis, session: SessionId, timeout: Millis) {
+        self.tracker.open(now, session, timeout, self.server);
+        self.timeouts.insert(session, timeout);
+    }
+
+    /// Extends a session whose client sent something at `at`. Returns `false` if it is not a local session.
+    pub fn touch(&mut self, at: Millis, session: SessionId, timeout: Millis) -> bool {
+        self.tracker.touch(at, session, timeout)
+    }
+
+    pub fn has(&self, session: SessionId) -> bool {
+        self.timeouts.contains_key(&session)
+    }
+
+    /// Removes a session that ends or becomes global. Returns its timeout at its creation.
+    pub fn remove(&mut self, session: SessionId) -> Option<Millis> {
+        self.tracker.remove(session);
+        self.timeouts.remove(&session)
+    }
+
+    /// Removes and returns the expired sessions.
+    pub fn expire(&mut self, now: Millis) -> Vec<SessionId> {
+        let expired = self.tracker.expire(now);
+        for session in &expired {
+            self.remove(*session);
+        }
+        expired
+    }
+
+    /// Removes all sessions.
+    pub fn clear(&mut self) {
+        self.tracker.sessions.clear();
+        self.tracker.due.clear();
+        self.timeouts.clear();
+    }
+
+    /// Returns the number of local sessions.
+    pub fn count(&self) -> usize {
+        self.timeouts.len()
+    }
+
+    /// Returns whether a leader accepts writes of a session that its tracker does not know: the session is local here,
+    /// or belongs to another server and may be local there. An unknown session of this server has ended.
+    pub fn may_write(&self, session: SessionId) -> bool {
+        let is_own = session.0 & !COUNTER_MASK == self.server.0 << SERVER_SHIFT;
+        self.mode != SessionMode::Global && (self.has(session) || !is_own)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TICK: Millis = Millis(2_000);
+    const HERE: ServerId = ServerId(1);
+    const THERE: ServerId = ServerId(2);
+    const SESSION: SessionId = SessionId(7);
+
+    fn tracker() -> SessionTracker {
+        SessionTracker::new(TICK, Millis(0), [(SESSION, Millis(4_000))].into_iter())
+    }
+
+    fn hex(bytes: &[u8]) -> String {
+        bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    #[test]
+    fn passwords_are_those_of_zookeeper() {
+        for (id, expected) in [
+            (0x0100_0022_edf3_0000, "4f2646af307bb246455fec4cf9d67a5d"),
+            (0x0100_0015_b140_0000, "32099fa4d707a79c604c5e18780de756"),
+            (0x0000_0000_0000_0001, "054cc74a37327db215e702e20c73f005"),
+            (0x0100_0000_0000_0000, "f22acd4a97e69d6d20a49bb638eadb38"),
+            (0x0100_00a5_e055_0000, "e14c01bb5a13a19427e5f08a33e4083e"),
+            (0x0100_001e_19a9_0000, "fd07146846e685dfa3bb6e1dff9ea0ee"),
+            (0x0200_00ab_cdef_0001, "76b39f6d54c3bc4f6ebe2fdff1198ecf"),
+        ] {
+            assert_eq!(hex(&password(SessionId(id))), expected, "{id:x}");
+            assert!(is_password(SessionId(id), Some(&password(SessionId(id)))));
+        }
+        assert!(!is_password(SessionId::NONE, Some(&password(SessionId::NONE))));
+        assert!(!is_password(SESSION, None));
+        assert!(!is_password(SESSION, Some(b"")));
+    }
+
+    #[test]
+    fn a_timeout_is_kept_within_the_limits() {
+        let limits = TimeoutLimits { min: Millis(4_000), max: Millis(40_000) };
+        let requested = [-1, 0, 3_999, 4_000, 10_000, 40_001, i32::MAX];
+        let negotiated = requested.map(|ms| limits.negotiate(ms).0);
+        assert_eq!(negotiated, [4_000, 4_000, 4_000, 4_000, 10_000, 40_000, 40_000]);
+    }
+
+    #[test]
+    fn an_id_is_server_clock_and_counter() {
+        let mut ids = SessionIds::new(ServerId(3), 0x12_3456_789a, 1);
+        let first = ids.next_id();
+        assert_eq!(first.0 >> 16, 0x0312_3456_789a);
+        assert_eq!(ids.next_id(), SessionId(first.0 + 1));
+    }
+
+    #[test]
+    fn two_starts_within_a_millisecond_give_different_ids() {
+        let first = |seed| SessionIds::new(ServerId(3), 0x12_3456_789a, seed).next_id();
+        let ids: BTreeSet<SessionId> = (0..100).map(first).collect();
+        assert!(ids.len() > 90, "{} different ids of 100", ids.len());
+    }
+
+    #[test]
+    fn an_id_of_the_replicated_table_is_not_given_again() {
+        let taken = [SessionId(0x0300_0000_0005_0009), SessionId(0x0400_0000_0009_0000)];
+        let mut ids = SessionIds::new(ServerId(3), 4, 1);
+        ids.skip_past(taken.into_iter());
+        let id = ids.next_id();
+        assert!(id.0 >= taken[0].0 + (1 << 24), "those just behind it may be closed and forgotten: {id}");
+        ids.skip_past(taken.into_iter().chain([id]));
+        assert_eq!(ids.next_id(), SessionId(id.0 + 1));
+        let mut again = SessionIds::new(ServerId(3), 4, 2);
+        again.skip_past(taken.into_iter());
+        assert_ne!(again.next_id(), id);
+    }
+
+    #[test]
+    fn neither_nothing_nor_the_mark_of_containers_is_an_id() {
+        let at_its_zero = |server: i64| {
+            let server_byte = server << SERVER_SHIFT;
+            SessionIds { server_byte, counter: 0, rng: Rng::new(1), end: None }.next_id()
+        };
+        assert_eq!(at_its_zero(0), SessionId(1));
+        assert_eq!(at_its_zero(128), SessionId(i64::MIN + 1));
+    }
+
+    #[test]
+    fn a_silent_session_expires_after_its_timeout_and_within_a_tick() {
+        let mut tracker = tracker();
+        assert!(tracker.touch(Millis(700), SESSION, Millis(4_000)));
+        assert_eq!(tracker.expire(Millis(5_999)), []);
+        assert_eq!(tracker.expire(Millis(6_000)), [SESSION]);
+        assert_eq!(tracker.expire(Millis(60_000)), [], "once only");
+        assert!(!tracker.touch(Millis(6_001), SESSION, Millis(4_000)), "never revived");
+    }
+
+    #[test]
+    fn a_pause_of_this_process_moves_every_expiry_by_its_length() {
+        let late = SessionId(8);
+        let mut tracker = tracker();
+        tracker.open(Millis(0), late, Millis(4_000), HERE);
+        tracker.on_step(Millis(100));
+        // Nothing runs from 100 to 9,350, except for the 250 ms that any step may take.
+        tracker.on_step(Millis(9_350));
+        assert_eq!(tracker.expire(Millis(9_350)), []);
+        assert!(
+            tracker.touch(Millis(90), SESSION, Millis(6_000)),
+            "read before the pause, reported after it"
+        );
+        assert!(tracker.touch(Millis(9_350), late, Millis(8_000)), "read after the pause");
+        let expiries: Vec<Millis> = tracker.expiries().map(|(at, _)| at).collect();
+        assert_eq!(
+            expiries,
+            [Millis(9_000 + 8_000), Millis(9_000 + 10_000)],
+            "as the wall clock will show them"
+        );
+        assert_eq!(tracker.expire(Millis(16_999)), []);
+        assert_eq!(tracker.expire(Millis(17_000)), [SESSION]);
+        assert_eq!(tracker.expire(Millis(18_999)), []);
+        assert_eq!(tracker.expire(Millis(19_000)), [late]);
+    }
+
+    #[test]
+    fn touches_that_arrived_during_a_pause_are_read_before_a_session_expires() {
+        let silent = SessionId(8);
+        let mut tracker = tracker();
+        tracker.open(Millis(0), silent, Millis(4_000), HERE);
+        (0..=5_900).step_by(100).for_each(|now| tracker.on_step(Millis(now)));
+        tracker.on_step(Millis(6_500));
+        assert_eq!(tracker.expire(Millis(6_500)), []);
+        assert!(tracker.touch(Millis(6_502), SESSION, Millis(4_000)));
+        assert_eq!(tracker.expire(Millis(6_750)), [silent]);
+    }
+
+    #[test]
+    fn a_server_whose_steps_are_always_late_expires_silent_sessions() {
+        let expired_at = |step: u64| {
+            let mut tracker = tracker();
+            let mut steps = (0..).map(|count| Millis(count * step));
+            let expires = |now: &Millis| {
+                tracker.on_step(*now);
+                tracker.expire(*now) == [SESSION]
+            };
+            steps.find(expires).expect("steps never end").0
+        };
+        assert_eq!(expired_at(25), 6_000);
+        assert_eq!(expired_at(250), 6_000, "lateness does not add up");
+        assert_eq!(expired_at(500), 12_000);
+    }
+
+    #[test]
+    fn a_session_due_exactly_at_a_tick_gets_the_whole_next_one() {
+        let mut tracker = tracker();
+        assert_eq!(tracker.expire(Millis(4_000)), []);
+        assert_eq!(tracker.expire(Millis(6_000)), [SESSION]);
+    }
+
+    #[test]
+    fn a_late_report_of_an_early_touch_does_not_shorten_a_life() {
+        let mut tracker = tracker();
+        assert!(tracker.touch(Millis(5_000), SESSION, Millis(4_000)));
+        assert!(tracker.touch(Millis(1_000), SESSION, Millis(4_000)));
+        assert_eq!(tracker.expire(Millis(9_999)), []);
+        assert_eq!(tracker.expire(Millis(10_000)), [SESSION]);
+    }
+
+    #[test]
+    fn the_first_writer_owns_a_session_until_it_is_presented_elsewhere() {
+        let mut tracker = tracker();
+        assert_eq!(tracker.check(SESSION, HERE), Ok(()));
+        assert_eq!(tracker.check(SESSION, THERE), Err(SessionError::Moved));
+        assert!(tracker.reopen(Millis(1), SESSION, Millis(4_000), THERE));
+        assert_eq!(tracker.check(SESSION, HERE), Err(SessionError::Moved));
+        assert_eq!(tracker.check(SESSION, THERE), Ok(()));
+    }
+
+    #[test]
+    fn a_closing_session_is_refused_and_never_expires() {
+        let mut tracker = tracker();
+        tracker.close(SESSION);
+        assert_eq!(tracker.check(SESSION, HERE), Err(SessionError::Expired));
+        assert!(!tracker.reopen(Millis(1), SESSION, Millis(4_000), THERE));
+        assert_eq!(tracker.expire(Millis(60_000)), []);
+        tracker.remove(SESSION);
+        assert_eq!((tracker.count(), tracker.is_alive(SESSION)), (0, false));
+    }
+
+    #[test]
+    fn a_leader_lets_local_sessions_write_that_may_be_alive() {
+        let (own, other) = (SessionId(1 << 56 | 7), SessionId(2 << 56 | 7));
+        for (rule, allowed) in [(SessionMode::Global, false), (SessionMode::Local, true)] {
+            let mut locals = LocalSessions::new(HERE, TICK, rule);
+            assert_eq!([own, other].map(|session| locals.may_write(session)), [false, allowed]);
+            locals.open(Millis(0), own, Millis(4_000));
+            assert_eq!(locals.may_write(own), allowed);
+            assert_eq!(
+                (locals.expire(Millis(6_000)), locals.has(own), locals.count()),
+                (vec![own], false, 0)
+            );
+            assert!(!locals.may_write(own), "it has ended");
+        }
+    }
+
+    #[test]
+    fn a_local_session_that_is_upgraded_or_cleared_never_expires_here() {
+        let mut locals = LocalSessions::new(HERE, TICK, SessionMode::LocalUpgrading);
+        locals.open(Millis(0), SESSION, Millis(4_000));
+        assert!(locals.touch(Millis(1), SESSION, Millis(9_000)));
+        assert_eq!((locals.remove(SESSION), locals.remove(SESSION)), (Some(Millis(4_000)), None));
+        assert!(!locals.touch(Millis(2), SESSION, Millis(9_000)));
+        locals.open(Millis(0), SESSION, Millis(4_000));
+        locals.clear();
+        assert_eq!((locals.expire(Millis(60_000)), locals.has(SESSION)), (vec![], false));
+    }
+}

@@ -1,0 +1,466 @@
+//! `Tree`: read access, and the basic changes from which txns are applied. Only this module writes nodes.
+//!
+//! In: paths and changes. Out: nodes, sessions, the digest.
+//!
+//! Invariants:
+//! * `digest` is always the sum of all nodes' digests;
+//! * the indexes contain exactly the ephemeral, container and TTL nodes in the tree.
+//!
+//! See also: applying txns (`apply`), snapshots (`snapshot`), permissions (`acl`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::acl_table::AclTable;
+use super::apply::ApplyState;
+use super::children::ChildLists;
+use super::digest::{History, NodeChecksums, NodeContent};
+use super::name_index::{ChildKey, NameIndex};
+use super::node::{Node, NodeFields, NodeKind, pack_into};
+use super::node_ref::NodeRef;
+use super::paths::{path_by, split};
+use super::quota::Quotas;
+use super::slots::Slots;
+use crate::proto::record::DerivedStat;
+use crate::proto::{Acl, Stat, StatPersisted};
+use quorate_base::{SessionId, Zxid};
+
+/// Number of the root, which is its own parent.
+pub(super) const ROOT: u32 = 0;
+const CONFIG_PATH: &str = "/zookeeper/config";
+/// Size of a node in a snapshot without path and data, in bytes: two lengths, ACL id and stat.
+const IMAGE_BYTES_OF_NODE: u64 = 76;
+
+/// The data tree, the global sessions, and the zxid of the last applied txn. Clones share unchanged nodes.
+#[derive(Clone, Debug)]
+pub struct Tree {
+    pub(super) nodes: Slots<Node>,
+    pub(super) names: NameIndex,
+    pub(super) links: ChildLists,
+    pub(super) acls: AclTable,
+    pub(super) sessions: BTreeMap<SessionId, i32>,
+    ephemerals: BTreeMap<SessionId, SessionNodes>,
+    containers: BTreeSet<u32>,
+    ttls: BTreeSet<u32>,
+    pub(super) quotas: Quotas,
+    pub(super) zxid: Zxid,
+    /// Time of the last applied txn; `None` if there was none after the snapshot.
+    pub(super) last_txn_ms: Option<i64>,
+    pub(super) apply_state: ApplyState,
+    pub(super) digest: u64,
+    pub(super) history: History,
+    /// The expected digest at a zxid that is not reached yet. Until then the digests in txns are not compared.
+    pub(super) digest_due: Option<(Zxid, u64)>,
+    pub(super) in_doubt: bool,
+    pub(super) mismatch_count: u64,
+    size_bytes: u64,
+    /// A reusable buffer for packing nodes.
+    node_buffer: Vec<u8>,
+}
+
+/// The ephemeral nodes of a session.
+#[derive(Clone, Debug, Default)]
+struct SessionNodes {
+    nodes: BTreeSet<u32>,
+    path_bytes: usize,
+}
+
+/// The position of a node. It is fixed while the node exists, and may be reused afterwards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NodeIndex(pub(super) u32);
+
+/// The result of replacing a node's data.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ReplacedData {
+    /// Size of the old data in bytes; 0 for null.
+    pub data_bytes: usize,
+    /// Number of the node's ACL.
+    pub acl: u32,
+    pub stat: StatPersisted,
+}
+
+/// The path of a new node, and its parent.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct NewChild<'a> {
+    pub path: &'a str,
+    pub parent: u32,
+    /// The last component.
+    pub name: &'a str,
+}
+
+impl Default for Tree {
+    fn default() -> Tree {
+        Tree::new()
+    }
+}
+
+impl Tree {
+    /// Creates the initial tree of a server without data.
+    pub fn new() -> Tree {
+        let mut tree = Tree::empty();
+        let fresh = StatPersisted::default();
+        let open = tree.acls.acquire(&[]);
+        tree.insert_root(open, Some(b""), &fresh);
+        for path in ["/zookeeper", "/zookeeper/quota"] {
+            let open = tree.acls.acquire(&[]);
+            tree.insert_at(path, open, Some(b""), &fresh);
+        }
+        tree.insert_config();
+        tree
+    }
+
+    /// Creates a tree without any node, not even a root, for loading a snapshot.
+    pub(super) fn empty() -> Tree {
+        Tree {
+            nodes: Slots::new(),
+            names: NameIndex::new(),
+            links: ChildLists::default(),
+            acls: AclTable::new(),
+            sessions: BTreeMap::new(),
+            ephemerals: BTreeMap::new(),
+            containers: BTreeSet::new(),
+            ttls: BTreeSet::new(),
+            quotas: Quotas::default(),
+            zxid: Zxid::ZERO,
+            last_txn_ms: None,
+            apply_state: ApplyState::default(),
+            digest: 0,
+            history: History::default(),
+            digest_due: None,
+            in_doubt: false,
+            mismatch_count: 0,
+            size_bytes: 0,
+            node_buffer: Vec::new(),
+        }
+    }
+
+    /// Writes the membership's text to `/zookeeper/config` without a txn. `version` is that of the membership, `time`
+    /// the start of this server in ms since 1970.
+    pub fn set_config(&mut self, text: &str, version: Zxid, time: i64) {
+        if self.find(CONFIG_PATH).is_none() {
+            self.insert_config();
+        }
+        let Some(number) = self.find(CONFIG_PATH) else {
+            return; // a snapshot without even /zookeeper
+        };
+        self.replace_data(CONFIG_PATH, number, NodeContent::of(Some(text.as_bytes())), |stat| {
+            StatPersisted { mzxid: version, mtime: time, version: -1, ..stat }
+        });
+    }
+
+    /// Returns the node at a path; `None` if it does not exist. An empty path also means the root.
+    pub fn node(&self, path: &str) -> Option<NodeRef<'_>> {
+        self.find(path).map(|number| self.node_at(number))
+    }
+
+    /// Returns whether `parent` has a child with the name in `path`. Always true for the root's path, which has no
+    /// name.
+    pub fn has_child(&self, parent: NodeIndex, path: &str) -> bool {
+        split(path).is_none_or(|(_, name)| self.find_child(parent.0, name).is_some())
+    }
+
+    /// Returns the ACL, shared with nodes that have an equal one.
+    pub fn share_acl(&self, acl: &[Acl]) -> Arc<[Acl]> {
+        self.acls.share(acl)
+    }
+
+    /// Returns the last applied txn.
+    pub fn zxid(&self) -> Zxid {
+        self.zxid
+    }
+
+    pub fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    /// Returns the digests of every 128th txn, oldest first, at most 1,024.
+    pub fn digests(&self) -> impl Iterator<Item = (Zxid, u64)> + '_ {
+        self.history.iter()
+    }
+
+    /// Returns the number of txns and snapshots whose digest did not match the tree.
+    pub fn digest_mismatch_count(&self) -> u64 {
+        self.mismatch_count
+    }
+
+    /// Returns the last txn with effects in the fuzzy snapshot that this tree was loaded from. A log that ends before
+    /// it is too short. `None` once it was applied, or if the snapshot was not fuzzy.
+    pub fn fuzzy_until(&self) -> Option<Zxid> {
+        self.digest_due.map(|(zxid, _)| zxid)
+    }
+
+    /// Returns whether the snapshot's digest did not match the tree, and no txn with a digest was applied since. Apache
+    /// ZooKeeper may write a snapshot while it applies the next txn, so that it partly contains that txn. Only after
+    /// applying it can the tree be verified. Until then this counts as a mismatch.
+    pub fn is_digest_unverified(&self) -> bool {
+        self.in_doubt
+    }
+
+    /// Returns the number of ACLs that are missing in the snapshot and were not set by a txn since. If it is not 0
+    /// after the whole log was applied, the snapshot is unusable.
+    pub fn acl_pending_count(&self) -> usize {
+        self.acls.pending_count()
+    }
+
+    /// Returns the number of nodes, including the root.
+    pub fn node_count(&self) -> usize {
+        self.nodes.count()
+    }
+
+    /// Returns the size of all paths and data, in bytes.
+    pub fn size_bytes(&self) -> u64 {
+        self.size_bytes
+    }
+
+    /// Estimates the size of a snapshot, in bytes.
+    pub fn image_bytes(&self) -> u64 {
+        self.size_bytes + self.node_count() as u64 * IMAGE_BYTES_OF_NODE
+    }
+
+    /// Returns the global sessions and their timeouts in ms.
+    pub fn sessions(&self) -> &BTreeMap<SessionId, i32> {
+        &self.sessions
+    }
+
+    /// Returns the paths of a session's ephemeral nodes, ordered by their position in the tree's table.
+    pub fn ephemerals(&self, session: SessionId) -> Vec<String> {
+        self.ephemerals
+            .get(&session)
+            .map_or_else(Vec::new, |owned| owned.nodes.iter().map(|number| self.path_of(*number)).collect())
+    }
+
+    /// Returns the size of the paths of a session's ephemeral nodes, in bytes. They must fit into the txn that closes
+    /// the session.
+    pub fn ephemeral_path_bytes(&self, session: SessionId) -> usize {
+        self.ephemerals.get(&session).map_or(0, |owned| owned.path_bytes)
+    }
+
+    /// Returns the sessions with ephemeral nodes, and the number of these nodes.
+    pub fn ephemeral_owners(&self) -> impl Iterator<Item = (SessionId, usize)> + '_ {
+        self.ephemerals.iter().map(|(session, owned)| (*session, owned.nodes.len()))
+    }
+
+    pub fn containers(&self) -> impl Iterator<Item = NodeRef<'_>> {
+        self.containers.iter().map(|number| self.node_at(*number))
+    }
+
+    pub fn ttls(&self) -> impl Iterator<Item = NodeRef<'_>> {
+        self.ttls.iter().map(|number| self.node_at(*number))
+    }
+
+    pub(super) fn at(&self, number: u32) -> &Node {
+        self.nodes.at(number).expect("numbers in the indexes are in use")
+    }
+
+    pub(super) fn node_at(&self, number: u32) -> NodeRef<'_> {
+        NodeRef::new(self, number)
+    }
+
+    /// Returns the number of the node at a path; `None` if it does not exist.
+    pub(super) fn find(&self, path: &str) -> Option<u32> {
+        if path.is_empty() || path == "/" {
+            return Some(ROOT);
+        }
+        let mut names = path.as_bytes().strip_prefix(b"/")?.split(|byte| *byte == b'/');
+        names.try_fold(ROOT, |parent, name| self.find_named(parent, name))
+    }
+
+    /// Returns the number of a node's child.
+    pub(super) fn find_child(&self, parent: u32, name: &str) -> Option<u32> {
+        self.find_named(parent, name.as_bytes())
+    }
+
+    pub(super) fn find_named(&self, parent: u32, name: &[u8]) -> Option<u32> {
+        self.names.find(ChildKey { parent, name }, |number| key_of(&self.nodes, number))
+    }
+
+    /// Returns the client's view of a node with this stat and data.
+    pub(super) fn stat_of(&self, number: u32, stat: &StatPersisted, data: Option<&[u8]>) -> Stat {
+        let owner = match NodeKind::of_owner(stat.ephemeral_owner) {
+            NodeKind::Ephemeral(session) => session,
+            NodeKind::Persistent | NodeKind::Container | NodeKind::Ttl(_) => SessionId::NONE,
+        };
+        stat.as_stat(DerivedStat {
+            data_length: i32::try_from(data.map_or(0, <[u8]>::len)).unwrap_or(i32::MAX),
+            num_children: i32::try_from(self.links.child_count(number)).unwrap_or(i32::MAX),
+            owner_visible: owner,
+        })
+    }
+
+    /// Returns the path of a node; `/` for the root.
+    pub(super) fn path_of(&self, number: u32) -> String {
+        path_by(number, |number| self.at(number))
+    }
+
+    /// Inserts the root into an empty tree.
+    pub(super) fn insert_root(&mut self, acl: u32, data: Option<&[u8]>, stat: &StatPersisted) {
+        let sums = NodeChecksums::of("", data, stat);
+        let parts = NodeFields { parent: ROOT, acl, name: b"", data, sums: Some(sums) };
+        let number = self.nodes.insert(Node::pack(&parts, stat, &mut self.node_buffer));
+        assert!(number == ROOT, "the root comes first");
+        self.digest = self.digest.wrapping_add(u64::from(sums.part));
+        self.size_bytes += byte_count("", data);
+    }
+
+    /// Inserts a node. The use of the ACL's number must be counted already. Does not change the parent's stat.
+    pub(super) fn insert(
+        &mut self,
+        child: NewChild<'_>,
+        acl: u32,
+        content: NodeContent<'_>,
+        stat: &StatPersisted,
+    ) -> u32 {
+        let NewChild { path, parent, name } = child;
+        let (data, sums) = (content.data, content.sums(path, stat));
+        let parts = NodeFields { parent, acl, name: name.as_bytes(), data, sums: Some(sums) };
+        let node = Node::pack(&parts, stat, &mut self.node_buffer);
+        let number = self.nodes.insert(node);
+        self.names.insert(number, ChildKey { parent, name: parts.name });
+        self.links.add(parent, number);
+        match NodeKind::of_owner(stat.ephemeral_owner) {
+            NodeKind::Persistent => {}
+            NodeKind::Ephemeral(session) => {
+                let owned = self.ephemerals.entry(session).or_default();
+                owned.nodes.insert(number);
+                owned.path_bytes += path.len();
+            }
+            NodeKind::Container => {
+                self.containers.insert(number);
+            }
+            NodeKind::Ttl(_) => {
+                self.ttls.insert(number);
+            }
+        }
+        self.digest = self.digest.wrapping_add(u64::from(sums.part));
+        self.size_bytes += byte_count(path, data);
+        number
+    }
+
+    /// Removes a node and its descendants: a fuzzy snapshot of Apache ZooKeeper may contain children that were created
+    /// after their parent was deleted and created again. Does not change the parent's stat.
+    pub(super) fn remove(&mut self, path: &str, number: u32) {
+        let children: Vec<u32> = self.links.children(number).collect();
+        for child in children {
+            let child_path = format!("{path}/{}", self.at(child).name());
+            self.remove(&child_path, child);
+        }
+        let node = self.at(number).clone();
+        let (parts, stat) = node.unpack();
+        self.digest = self.digest.wrapping_sub(u64::from(parts.checksums(path, &stat).part));
+        let parent = parts.parent;
+        self.names.remove(number, ChildKey { parent, name: parts.name });
+        self.links.remove(parent, number);
+        match NodeKind::of_owner(stat.ephemeral_owner) {
+            NodeKind::Persistent => {}
+            NodeKind::Ephemeral(session) => self.disown(session, number, path.len()),
+            NodeKind::Container => {
+                self.containers.remove(&number);
+            }
+            NodeKind::Ttl(_) => {
+                self.ttls.remove(&number);
+            }
+        }
+        self.acls.release(parts.acl);
+        self.size_bytes -= byte_count(path, parts.data);
+        self.nodes.remove(number);
+    }
+
+    /// Updates a node after a child was created or deleted. `change` gets the old stat, and returns the new pzxid and
+    /// cversion, or `None` for no change. Returns the number of the node's ACL.
+    pub(super) fn change_children(
+        &mut self,
+        path: &str,
+        number: u32,
+        change: impl FnOnce(&StatPersisted) -> Option<(Zxid, i32)>,
+    ) -> u32 {
+        let (parts, stat) = self.at(number).unpack();
+        let acl = parts.acl;
+        let Some((pzxid, cversion)) = change(&stat) else { return acl };
+        let old_sums = parts.checksums(path, &stat);
+        let new = old_sums.with(path, &StatPersisted { pzxid, cversion, ..stat });
+        self.recount(old_sums, new);
+        let node = self.nodes.at_mut(number).expect("the node was read above");
+        node.set_children(pzxid, cversion, new);
+        acl
+    }
+
+    /// Replaces a node's data, and updates its stat.
+    pub(super) fn replace_data(
+        &mut self,
+        path: &str,
+        number: u32,
+        content: NodeContent<'_>,
+        change: impl FnOnce(StatPersisted) -> StatPersisted,
+    ) -> ReplacedData {
+        let node = self.nodes.at_mut(number).expect("numbers in the indexes are in use");
+        let (parts, before) = node.unpack();
+        let old_sums = parts.checksums(path, &before);
+        let (data, stat) = (content.data, change(before));
+        let new = content.sums(path, &stat);
+        let replaced = ReplacedData { data_bytes: parts.data.map_or(0, <[u8]>::len), acl: parts.acl, stat };
+        self.size_bytes = self.size_bytes - replaced.data_bytes as u64 + data.map_or(0, <[u8]>::len) as u64;
+        // In place if the length stays the same and no snapshot shares the node. Otherwise the node is packed again.
+        if !node.set_data(data, &stat, new) {
+            let (parts, _) = node.unpack();
+            pack_into(&NodeFields { data, sums: Some(new), ..parts }, &stat, &mut self.node_buffer);
+            node.replace(&self.node_buffer);
+        }
+        self.recount(old_sums, new);
+        replaced
+    }
+
+    /// Replaces a node's ACL, and sets the ACL version.
+    pub(super) fn replace_acl(&mut self, path: &str, number: u32, acl: &[Acl], aversion: i32) {
+        // Before the old ACL is released, since the new one may be equal.
+        let acl = self.acls.acquire(acl);
+        let (parts, stat) = self.at(number).unpack();
+        let old_sums = parts.checksums(path, &stat);
+        let new_stat = StatPersisted { aversion, ..stat };
+        let new = old_sums.with(path, &new_stat);
+        let old_acl = parts.acl;
+        let node = Node::pack(&NodeFields { acl, sums: Some(new), ..parts }, &new_stat, &mut Vec::new());
+        self.recount(old_sums, new);
+        *self.nodes.at_mut(number).expect("the node was read above") = node;
+        self.acls.release(old_acl);
+    }
+
+    pub(super) fn insert_at(&mut self, path: &str, acl: u32, data: Option<&[u8]>, stat: &StatPersisted) {
+        let (parent_path, name) = split(path).expect("a fixed path");
+        let parent = self.find(parent_path).expect("the parent was inserted before");
+        self.insert(NewChild { path, parent, name }, acl, NodeContent::of(data), stat);
+    }
+
+    fn insert_config(&mut self) {
+        if self.find("/zookeeper").is_none() {
+            return;
+        }
+        let read_only = self.acls.acquire(&Acl::read_only());
+        // Apache ZooKeeper creates this node and sets its ACL without a version check, which leaves the ACL version at
+        // -1.
+        let stat = StatPersisted { aversion: -1, ..StatPersisted::default() };
+        self.insert_at(CONFIG_PATH, read_only, Some(b""), &stat);
+    }
+
+    fn disown(&mut self, session: SessionId, number: u32, path_bytes: usize) {
+        let owned = self.ephemerals.get_mut(&session).expect("an ephemeral node is in its session's index");
+        owned.nodes.remove(&number);
+        owned.path_bytes -= path_bytes;
+        if owned.nodes.is_empty() {
+            self.ephemerals.remove(&session);
+        }
+    }
+
+    /// Updates the digest after a change of a node's checksums.
+    fn recount(&mut self, old: NodeChecksums, new: NodeChecksums) {
+        self.digest = self.digest.wrapping_sub(u64::from(old.part)).wrapping_add(u64::from(new.part));
+    }
+}
+
+fn key_of(nodes: &Slots<Node>, number: u32) -> ChildKey<'_> {
+    let node = nodes.at(number).expect("numbers in the name table are in use");
+    ChildKey { parent: node.parent(), name: node.name_bytes() }
+}
+
+fn byte_count(path: &str, data: Option<&[u8]>) -> u64 {
+    (path.len() + data.map_or(0, <[u8]>::len)) as u64
+}

@@ -1,0 +1,143 @@
+//! The incremental digest of the tree, equal on every server at the same zxid.
+//!
+//! In: a node's path, data and stored stat. Out: its part of the tree's digest, which is the sum of all parts.
+//!
+//! Invariants:
+//! * it is identical to Apache ZooKeeper's digest of version 2;
+//! * nodes below `/zookeeper` are excluded, since their content differs between servers.
+//!
+//! A txn contains the digest of the tree after it, but the leader creates it while earlier txns are not applied yet. So
+//! the leader keeps the [`prefix`] and the stat of each node changed by a txn in flight, and computes the digest as
+//! that of the previous txn (or of the tree), minus the old part of every changed node, plus the new one.
+//!
+//! See also: maintaining the sum (`data_tree`).
+
+use std::collections::VecDeque;
+
+use crc32fast::Hasher;
+
+use crate::proto::StatPersisted;
+use quorate_base::Zxid;
+use quorate_base::wire::FixedRecord;
+
+/// The digest of every 128th txn is stored, as in Apache ZooKeeper, so that servers can be compared.
+const HISTORY_STEP: i64 = 128;
+const HISTORY_COUNT_MAX: usize = 1_024;
+
+/// Returns the checksum of path and data, which stays the same when only the stat changes.
+pub fn prefix(path: &str, data: Option<&[u8]>) -> u32 {
+    let mut hasher = Hasher::new();
+    hasher.update(if path == "/" { b"" } else { path.as_bytes() });
+    hasher.update(data.unwrap_or_default());
+    hasher.finalize()
+}
+
+/// Returns a node's part of the tree's digest. `prefix` is the [`prefix`] of the same path and data.
+fn part(path: &str, prefix: u32, stat: &StatPersisted) -> u32 {
+    if path.starts_with("/zookeeper/") {
+        return 0;
+    }
+    let mut record = FixedRecord::<60>::default();
+    record.i64(stat.czxid.0).i64(stat.mzxid.0).i64(stat.pzxid.0).i64(stat.ctime).i64(stat.mtime);
+    record.i32(stat.version).i32(stat.cversion).i32(stat.aversion).i64(stat.ephemeral_owner);
+    let mut hasher = Hasher::new_with_initial(prefix);
+    hasher.update(record.bytes());
+    hasher.finalize()
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NodeChecksums {
+    /// [`prefix`] of its path and data.
+    pub prefix: u32,
+    /// Its part of the tree's digest.
+    pub part: u32,
+}
+
+impl NodeChecksums {
+    /// Computes the checksums of a node.
+    pub fn of(path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> NodeChecksums {
+        NodeContent::of(data).sums(path, stat)
+    }
+
+    /// Computes the checksums for the same path and data with another stat.
+    pub fn with(self, path: &str, stat: &StatPersisted) -> NodeChecksums {
+        NodeChecksums { part: part(path, self.prefix, stat), ..self }
+    }
+}
+
+/// A node's data, with its checksum if known.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct NodeContent<'a> {
+    pub data: Option<&'a [u8]>,
+    /// [`prefix`] of the node's path and the data; `None` if it was not computed.
+    pub prefix: Option<u32>,
+}
+
+impl<'a> NodeContent<'a> {
+    /// Creates the content for data with an unknown checksum.
+    pub fn of(data: Option<&'a [u8]>) -> NodeContent<'a> {
+        NodeContent { data, prefix: None }
+    }
+
+    /// Returns the checksums of a node with this content.
+    pub fn sums(&self, path: &str, stat: &StatPersisted) -> NodeChecksums {
+        let prefix = self.prefix.unwrap_or_else(|| prefix(path, self.data));
+        NodeChecksums { prefix, part: part(path, prefix, stat) }
+    }
+}
+
+/// Digests of earlier txns, for the four-letter word and admin command `hash`.
+#[derive(Clone, Debug, Default)]
+pub(super) struct History {
+    digests: VecDeque<(Zxid, u64)>,
+}
+
+impl History {
+    /// Records the digest after a txn.
+    pub fn note(&mut self, zxid: Zxid, digest: u64) {
+        if zxid.0 % HISTORY_STEP != 0 {
+            return;
+        }
+        if self.digests.len() == HISTORY_COUNT_MAX {
+            self.digests.pop_front();
+        }
+        self.digests.push_back((zxid, digest));
+    }
+
+    /// Returns the stored digests, oldest first.
+    pub fn iter(&self) -> impl Iterator<Item = (Zxid, u64)> + '_ {
+        self.digests.iter().copied()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_observed_digests_are_computed() {
+        let fresh = StatPersisted::default();
+        let of = |path: &str, data: &[u8], stat| NodeChecksums::of(path, Some(data), stat).part;
+        assert_eq!(of("/", b"", &fresh), 68_323_592);
+        assert_eq!(of("", b"", &fresh), 68_323_592);
+        assert_eq!(of("/zookeeper", b"", &fresh), 1_303_661_912);
+        assert_eq!(of("/zookeeper/quota", b"", &fresh), 0);
+        let zxid = Zxid(0x1_0000_0002);
+        let root = StatPersisted { cversion: 1, pzxid: zxid, ..fresh };
+        assert_eq!(of("", b"", &root), 3_942_836_307);
+        let a = StatPersisted::created(zxid, 0x1a2_04d1_361c, 0);
+        assert_eq!(of("/a", b"d", &a), 501_349_349);
+    }
+
+    #[test]
+    fn history_keeps_the_last_1024_of_every_128th_txn() {
+        let mut history = History::default();
+        for zxid in 1..=128 * 1_030 {
+            history.note(Zxid(zxid), 5);
+        }
+        let kept: Vec<_> = history.iter().collect();
+        assert_eq!(kept.len(), 1_024);
+        assert_eq!(kept.first(), Some(&(Zxid(128 * 7), 5)));
+        assert_eq!(kept.last(), Some(&(Zxid(128 * 1_030), 5)));
+    }
+}

@@ -1,0 +1,181 @@
+//! `Slots`: a table of values by number, with immutable views.
+//!
+//! In: values to store, numbers to change or free. Out: values by number, and a [`Frozen`] view of all of them.
+//!
+//! Invariants:
+//! * creating a view copies one pointer per 16,384 slots; a later change copies a page of 64 slots, at most once per
+//!   page;
+//! * freed numbers are reused before the table grows.
+//!
+//! See also: the values (`node`, `acl_table`).
+
+use std::sync::Arc;
+
+use quorate_base::prefetch::prefetch;
+
+/// Number of slots in a page, which is copied by the first change after a view: 1 KiB of nodes.
+const PAGE_SLOTS: usize = 64;
+/// Number of pages in a block, for which a view stores one pointer.
+const BLOCK_PAGES: usize = 256;
+const BLOCK_SLOTS: usize = PAGE_SLOTS * BLOCK_PAGES;
+
+/// Values by number.
+#[derive(Clone, Debug)]
+pub(super) struct Slots<T> {
+    blocks: Vec<Arc<Block<T>>>,
+    /// One above the highest number ever used.
+    end: u32,
+    free: Vec<u32>,
+}
+
+/// All values at the time of the view's creation.
+#[derive(Debug, Clone)]
+pub(super) struct Frozen<T> {
+    blocks: Vec<Arc<Block<T>>>,
+    end: u32,
+}
+
+#[derive(Debug)]
+struct Block<T> {
+    pages: Vec<Arc<Page<T>>>,
+}
+
+#[derive(Debug, Clone)]
+struct Page<T> {
+    slots: [Option<T>; PAGE_SLOTS],
+}
+
+// A derived `Clone` would require `T: Clone`, although a block only contains pointers.
+impl<T> Clone for Block<T> {
+    fn clone(&self) -> Block<T> {
+        Block { pages: self.pages.clone() }
+    }
+}
+
+impl<T: Clone> Slots<T> {
+    pub fn new() -> Slots<T> {
+        Slots { blocks: Vec::new(), end: 0, free: Vec::new() }
+    }
+
+    pub fn count(&self) -> usize {
+        self.end as usize - self.free.len()
+    }
+
+    /// Returns the value of a number; `None` if it is not in use.
+    pub fn at(&self, number: u32) -> Option<&T> {
+        at(&self.blocks, number)
+    }
+
+    /// Prefetches the slot of a number.
+    pub fn fetch(&self, number: u32) {
+        let (block, page, slot) = place(number);
+        if let Some(page) = self.blocks.get(block).and_then(|block| block.pages.get(page)) {
+            prefetch(&page.slots[slot]);
+        }
+    }
+
+    /// Returns the value of a number for changing it; `None` if it is not in use.
+    pub fn at_mut(&mut self, number: u32) -> Option<&mut T> {
+        if number >= self.end {
+            return None;
+        }
+        self.slot(number).as_mut()
+    }
+
+    /// Stores a value, and returns its number.
+    pub fn insert(&mut self, value: T) -> u32 {
+        let number = self.free.pop().unwrap_or_else(|| self.grow());
+        *self.slot(number) = Some(value);
+        number
+    }
+
+    /// Frees a number and returns its value; `None` if it is not in use.
+    pub fn remove(&mut self, number: u32) -> Option<T> {
+        if number >= self.end {
+            return None;
+        }
+        let value = self.slot(number).take()?;
+        self.free.push(number);
+        Some(value)
+    }
+
+    /// Creates an immutable view of all values.
+    pub fn freeze(&self) -> Frozen<T> {
+        Frozen { blocks: self.blocks.clone(), end: self.end }
+    }
+
+    fn slot(&mut self, number: u32) -> &mut Option<T> {
+        let (block, page, slot) = place(number);
+        // Copies the block's pointers and the page only if a view shares them.
+        let block = Arc::make_mut(&mut self.blocks[block]);
+        let page = Arc::make_mut(&mut block.pages[page]);
+        &mut page.slots[slot]
+    }
+
+    fn grow(&mut self) -> u32 {
+        let number = self.end;
+        // The highest number is reserved: `children` uses `u32::MAX` as a marker.
+        assert!(number < u32::MAX - 1, "memory is too small for four billion nodes");
+        let (block, page, slot) = place(number);
+        if block == self.blocks.len() {
+            self.blocks.push(Arc::new(Block { pages: Vec::with_capacity(BLOCK_PAGES) }));
+        }
+        if slot == 0 {
+            let fresh = Arc::new(Page { slots: [const { None }; PAGE_SLOTS] });
+            let block = Arc::make_mut(&mut self.blocks[block]);
+            assert!(page == block.pages.len(), "pages are filled in order");
+            block.pages.push(fresh);
+        }
+        self.end += 1;
+        number
+    }
+}
+
+impl<T> Frozen<T> {
+    /// Returns the value of a number; `None` if it was not in use.
+    pub fn at(&self, number: u32) -> Option<&T> {
+        at(&self.blocks, number)
+    }
+
+    /// Returns the highest number that was ever used, plus one.
+    pub fn end(&self) -> u32 {
+        self.end
+    }
+
+    /// Returns all numbers that were in use with their values, in ascending order.
+    pub fn iter(&self) -> impl Iterator<Item = (u32, &T)> {
+        (0..self.end).filter_map(|number| self.at(number).map(|value| (number, value)))
+    }
+}
+
+fn at<T>(blocks: &[Arc<Block<T>>], number: u32) -> Option<&T> {
+    let (block, page, slot) = place(number);
+    blocks.get(block)?.pages.get(page)?.slots[slot].as_ref()
+}
+
+fn place(number: u32) -> (usize, usize, usize) {
+    let number = number as usize;
+    (number / BLOCK_SLOTS, number % BLOCK_SLOTS / PAGE_SLOTS, number % PAGE_SLOTS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_view_keeps_what_was_there() {
+        let mut slots = Slots::new();
+        for value in 0..40_000_u32 {
+            assert_eq!(slots.insert(value), value);
+        }
+        let view = slots.freeze();
+        *slots.at_mut(7).expect("in use") = 70;
+        assert_eq!(slots.remove(39_999), Some(39_999));
+        assert_eq!(slots.remove(39_999), None);
+        assert_eq!(slots.insert(1), 39_999);
+        assert_eq!(slots.insert(2), 40_000);
+        assert_eq!((view.at(7), view.at(39_999), view.at(40_000)), (Some(&7), Some(&39_999), None));
+        assert_eq!((slots.at(7), slots.at(39_999), slots.at(40_000)), (Some(&70), Some(&1), Some(&2)));
+        assert_eq!((view.iter().count(), slots.count()), (40_000, 40_001));
+    }
+}

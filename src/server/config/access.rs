@@ -1,0 +1,173 @@
+//! Authentication and access control of clients.
+//!
+//! In: settings as written. Out: validated settings.
+//!
+//! Invariants:
+//! * a setting that requires a scheme that is not enabled, or an unknown hash algorithm, is refused.
+//!
+//! See also: the schemes themselves (`tree`), files with secrets (`server`).
+
+use std::path::PathBuf;
+
+use super::raw::Setting;
+use super::security::{MemberSasl, Sasl};
+use super::settings::AuthSettings;
+use super::validate::ConfigValidator;
+use quorate_base::DigestAlgorithm;
+use quorate_security::Secret;
+use quorate_security::sasl::PrincipalMapping;
+
+const DIGEST_ENABLED: &str = "DigestAuthenticationProvider.enabled";
+/// ZooKeeper's class for the scheme `ensemble`.
+const ENSEMBLE_PROVIDER: &str = "org.apache.zookeeper.server.auth.EnsembleAuthenticationProvider";
+/// ZooKeeper's class for the scheme `sasl`.
+const SASL_PROVIDER: &str = "org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
+/// ZooKeeper's classes for schemes that are enabled by their own settings.
+const BUILT_IN_PROVIDERS: &[&str] = &[
+    "org.apache.zookeeper.server.auth.DigestAuthenticationProvider",
+    "org.apache.zookeeper.server.auth.IPAuthenticationProvider",
+    SASL_PROVIDER,
+    "org.apache.zookeeper.server.auth.X509AuthenticationProvider",
+];
+/// The JAAS file, which Java programs are given as a system property.
+const JAAS_FILE: &str = "java.security.auth.login.config";
+
+/// Returns why a setting of Kerberos or authentication has no effect, or `None` if it has one.
+pub(super) fn why_unsupported(setting: &Setting) -> Option<&'static str> {
+    let class = setting.value.as_str();
+    if !setting.key.starts_with("authProvider.") {
+        return Some("the Kerberos library has its own settings, in krb5.conf");
+    }
+    let is_known = class == ENSEMBLE_PROVIDER || BUILT_IN_PROVIDERS.contains(&class);
+    (!is_known).then_some("Quorate cannot load Java classes")
+}
+
+impl ConfigValidator<'_> {
+    pub(super) fn access(&mut self) -> AuthSettings {
+        let skip_acl = self.is_word("skipACL", "yes", "no");
+        if let Some(setting) = self.raw.setting("skipACL").filter(|_| skip_acl) {
+            self.warn(setting, "no ACL is checked: every client may read and change everything");
+        }
+        AuthSettings {
+            skip_acl,
+            digest_enabled: self.flag(DIGEST_ENABLED).unwrap_or(true),
+            digest_algorithm: self.digest_algorithm(),
+            required_schemes: self.required_schemes(),
+            super_digest: self.raw.value("DigestAuthenticationProvider.superDigest").map(str::to_owned),
+            ensemble_names: self.ensemble_names(),
+            super_password_file: self.raw.value("quorate.superPasswordFile").map(PathBuf::from),
+        }
+    }
+
+    /// Returns whether an `authProvider.N` names this class.
+    fn names_provider(&self, class: &str) -> bool {
+        self.raw.settings().any(|setting| setting.key.starts_with("authProvider.") && setting.value == class)
+    }
+
+    /// Returns the names for the scheme `ensemble`, or `None` if the scheme is disabled. ZooKeeper enables it only if its
+    /// class is named. For Quorate `ensembleAuthName` is enough.
+    fn ensemble_names(&self) -> Option<Vec<String>> {
+        let is_provided = self.names_provider(ENSEMBLE_PROVIDER);
+        let Some(setting) = self.raw.setting("ensembleAuthName") else {
+            return is_provided.then(Vec::new);
+        };
+        let names = setting.value.split(',').map(str::trim).map(str::to_owned);
+        (is_provided || !setting.value.is_empty()).then(|| names.collect())
+    }
+
+    fn digest_algorithm(&mut self) -> DigestAlgorithm {
+        let setting = self.raw.setting("DigestAuthenticationProvider.digestAlg");
+        let algorithm = setting.map(|setting| DigestAlgorithm::parse(&setting.value));
+        if let (Some(setting), Some(None)) = (setting, algorithm) {
+            self.problems.push(setting.problem("a hash algorithm of Java, such as SHA-256"));
+        }
+        algorithm.flatten().unwrap_or_default()
+    }
+
+    /// Reads `enforce.auth.schemes`. ZooKeeper ignores the list unless authentication is enforced, and then does not
+    /// start with a scheme that is not enabled.
+    fn required_schemes(&mut self) -> Vec<String> {
+        if self.is_on("sessionRequireClientSASLAuth") {
+            return vec!["sasl".to_owned()];
+        }
+        let is_enforced = self.flag("enforce.auth.enabled") == Some(true);
+        let Some(setting) = self.raw.setting("enforce.auth.schemes") else {
+            if is_enforced {
+                self.missing("enforce.auth.schemes", "a list of schemes, since enforce.auth.enabled is true");
+            }
+            return Vec::new();
+        };
+        if !is_enforced {
+            return Vec::new();
+        }
+        let has_digest =
+            self.raw.setting(DIGEST_ENABLED).is_none_or(|it| it.value.eq_ignore_ascii_case("true"));
+        let has_tls = self.raw.setting("secureClientPort").is_some() || self.is_on("client.portUnification");
+        let schemes: Vec<&str> = setting.value.trim_end_matches(',').split(',').map(str::trim).collect();
+        for scheme in &schemes {
+            match *scheme {
+                "ip" => {}
+                "digest" if has_digest => {}
+                "sasl" if self.raw.value(JAAS_FILE).is_some() || self.names_provider(SASL_PROVIDER) => {}
+                "x509" if has_tls => {}
+                _ => self.problems.push(setting.problem("enabled schemes, such as digest")),
+            }
+        }
+        schemes.into_iter().map(str::to_owned).collect()
+    }
+
+    pub(super) fn sasl(&mut self) -> Option<Sasl> {
+        let file = PathBuf::from(self.raw.value(JAAS_FILE)?);
+        if let Some(setting) = self.raw.setting("security.auth_to_local").filter(|it| it.value != "DEFAULT") {
+            self.problems.push(setting.problem("DEFAULT, the only supported rule"));
+        }
+        let is_super =
+            |setting: &&Setting| setting.key == "superUser" || setting.key.starts_with("superUser.");
+        Some(Sasl {
+            file,
+            section: self.raw.value("sasl.serverconfig").unwrap_or("Server").to_owned(),
+            super_users: self.raw.settings().filter(is_super).map(|setting| setting.value.clone()).collect(),
+            super_password: self.raw.value("SASLAuthenticationProvider.superPassword").map(Secret::new),
+            super_password_file: self.raw.value("quorate.superPasswordFile").map(PathBuf::from),
+            mapping: PrincipalMapping {
+                removes_host: self.is_on("kerberos.removeHostFromPrincipal"),
+                removes_realm: self.is_on("kerberos.removeRealmFromPrincipal"),
+            },
+            allow_failed_clients: self.is_on("allowSaslFailedClients"),
+        })
+    }
+
+    pub(super) fn member_sasl(&mut self) -> Option<MemberSasl> {
+        let [is_enabled, requires, authenticates] =
+            ["quorum.auth.enableSasl", "quorum.auth.serverRequireSasl", "quorum.auth.learnerRequireSasl"]
+                .map(|key| self.is_on(key));
+        if !is_enabled {
+            for key in ["quorum.auth.serverRequireSasl", "quorum.auth.learnerRequireSasl"] {
+                if let Some(setting) = self.raw.setting(key).filter(|_| requires || authenticates)
+                    && setting.value.eq_ignore_ascii_case("true")
+                {
+                    self.problems.push(setting.problem("quorum.auth.enableSasl to be true too"));
+                }
+            }
+            return None;
+        }
+        if requires
+            && !authenticates
+            && let Some(setting) = self.raw.setting("quorum.auth.serverRequireSasl")
+        {
+            self.problems.push(setting.problem("quorum.auth.learnerRequireSasl to be true too"));
+        }
+        let Some(file) = self.raw.value(JAAS_FILE).map(PathBuf::from) else {
+            self.missing(JAAS_FILE, "a JAAS file, since quorum.auth.enableSasl is true");
+            return None;
+        };
+        let section = |key, default: &str| self.raw.value(key).unwrap_or(default).to_owned();
+        Some(MemberSasl {
+            file,
+            server_section: section("quorum.auth.server.saslLoginContext", "QuorumServer"),
+            learner_section: section("quorum.auth.learner.saslLoginContext", "QuorumLearner"),
+            requires,
+            authenticates,
+        })
+    }
+}

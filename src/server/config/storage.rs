@@ -1,0 +1,103 @@
+//! Settings of data files: txn log, snapshots and purge.
+//!
+//! In: settings as written. Out: validated settings.
+//!
+//! Invariants:
+//! * a setting that may lose acknowledged writes causes a warning.
+//!
+//! See also: directories (`validate`), files themselves (`storage`).
+
+use super::settings::{EmptyDiskVote, IdentityFiles, StorageSettings};
+use super::validate::{ConfigValidator, DAY, FRAME_BYTES_MAX};
+use quorate_base::{Compression, Millis};
+
+impl ConfigValidator<'_> {
+    pub(super) fn storage(
+        &mut self,
+        identity: Option<&IdentityFiles>,
+        frame_bytes_max: u32,
+    ) -> StorageSettings {
+        let preallocate_kib = self.count("preAllocSize", 65_536, 4_194_304);
+        let kept = self.count("autopurge.snapRetainCount", 3, u32::MAX);
+        if let Some(setting) = self.raw.setting("autopurge.snapRetainCount").filter(|_| kept < 3) {
+            self.warn(setting, "expected at least 3; using 3");
+        }
+        let force_sync = !self.is_word("forceSync", "no", "yes");
+        // A guest has only a copy: writes are acknowledged once they are on the disks of the ensemble.
+        let is_guest = self.raw.value("quorate.guestOf").is_some();
+        if let Some(setting) = self.raw.setting("forceSync").filter(|_| !force_sync && !is_guest) {
+            self.warn(setting, "a crash of the machine loses acknowledged writes");
+        }
+        StorageSettings {
+            create_directories: self.flag("datadir.autocreate").unwrap_or(true),
+            empty_disk_vote: match (identity, self.flag("db.autocreate")) {
+                (Some(_), _) | (None, Some(false)) => EmptyDiskVote::Never,
+                (None, None) => EmptyDiskVote::WithEmptyPeers,
+                (None, Some(true)) => EmptyDiskVote::Always,
+            },
+            trust_empty: self.flag("snapshot.trust.empty").unwrap_or(false),
+            snapshot_compression: self.compression(),
+            txn_bytes_max: self.txn_bytes_max(frame_bytes_max),
+            snapshot_every_txns: self.count("snapCount", 100_000, u32::MAX).max(2),
+            snapshot_every_bytes: self.kib("snapSizeLimitInKb", 4_194_304),
+            preallocate_bytes: u64::from(preallocate_kib) * 1024,
+            log_bytes_max: self.kib("txnLogSizeLimitInKb", -1),
+            reserve_bytes: self.number("quorate.diskReserveInKb", 65_536, 0..=u64::MAX / 1024) * 1024,
+            force_sync,
+            sync_warning: Millis(u64::from(self.count("fsync.warningthresholdms", 1000, DAY))),
+            purge_interval: self.purge_interval(),
+            snapshots_kept: kept.max(3),
+        }
+    }
+
+    fn txn_bytes_max(&mut self, frame: u32) -> u32 {
+        let range = 1..=i32::MAX.unsigned_abs();
+        let extra = self.number("jute.maxbuffer.extrasize", frame, range.clone()).max(1_024);
+        frame.saturating_add(extra).clamp(2 * FRAME_BYTES_MAX, *range.end())
+    }
+
+    fn compression(&mut self) -> Compression {
+        let Some(setting) = self.raw.setting("snapshot.compression.method") else { return Compression::None };
+        match setting.value.to_ascii_lowercase().as_str() {
+            "" => Compression::None,
+            "gz" => Compression::Gzip,
+            "snappy" => Compression::Snappy,
+            _ => {
+                self.warn_unless_strict(setting, "gz, snappy or nothing", "snapshots are not compressed");
+                Compression::None
+            }
+        }
+    }
+
+    /// Reads a size in KiB, and returns it in bytes, or `None` for 0 and less.
+    fn kib(&mut self, key: &str, default: i64) -> Option<u64> {
+        let max = i64::MAX / 1024;
+        let range = i64::MIN.into()..=max.into();
+        let kib = self.integer(key, default.into(), &range, &format!("a number up to {max}"));
+        u64::try_from(kib).ok().filter(|kib| *kib > 0).map(|kib| kib * 1024)
+    }
+
+    /// Parses `autopurge.purgeInterval`: whole hours, or a number with the unit `ms`, `s`, `m`, `h` or `d`.
+    fn purge_interval(&mut self) -> Option<Millis> {
+        let setting = self.raw.setting("autopurge.purgeInterval")?;
+        let value = setting.value.as_str();
+        let digits = value.trim_end_matches(|c: char| c.is_ascii_alphabetic());
+        let unit = match &value[digits.len()..] {
+            "ms" => Some(1),
+            "s" => Some(1000),
+            "m" => Some(60_000),
+            "" | "h" => Some(3_600_000),
+            "d" => Some(86_400_000),
+            _ => None,
+        };
+        let number = digits.trim().parse::<i64>().ok().filter(|number| *number <= 1_000_000_000);
+        match (number, unit) {
+            (Some(..=0), Some(_)) => None,
+            (Some(number), Some(unit)) => Some(Millis(number.unsigned_abs() * unit)),
+            _ => {
+                self.problems.push(setting.problem("hours, or a number with ms, s, m, h or d"));
+                None
+            }
+        }
+    }
+}

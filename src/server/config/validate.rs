@@ -1,0 +1,420 @@
+//! Validates a configuration, and reports all problems at once.
+//!
+//! In: a [`RawConfig`] and [`HostInputs`]. Out: a [`Config`] and warnings, or all problems.
+//!
+//! Invariants:
+//! * a problem and a warning name the location, the key, its value and the expected value;
+//! * strict mode refuses every value that ZooKeeper replaces or interprets differently.
+//!
+//! See also: the table of keys (`keys`), how ZooKeeper parses values (`java_parsing`), reading files (`server`).
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+
+use super::java_parsing::{self, JavaParser};
+use super::keys::{self, KeySupport};
+use super::raw::{ConfigError, RawConfig, Setting, one_line};
+use super::settings::{
+    Config, ConnectionSettings, FourLetterWords, IdentityFiles, LogFormat, LogSettings, ServerMode,
+    SessionSettings, WriteSettings,
+};
+use super::{access, ports};
+use quorate_base::Millis;
+
+/// ZooKeeper's default for `jute.maxbuffer`, in bytes.
+pub(super) const FRAME_BYTES_MAX: u32 = 0xf_ffff;
+/// The longest duration that fits ZooKeeper's `int`, in ms.
+const JAVA_INT_MAX: u64 = i32::MAX.unsigned_abs() as u64;
+/// The largest duration that a setting may have, in ms: one day.
+pub(super) const DAY: u32 = 86_400_000;
+/// The highest server id that ZooKeeper allows together with TTL nodes, which mark their owner field with the byte 255.
+const SERVER_ID_MAX_WITH_TTL: i64 = 254;
+/// ZooKeeper's four-letter words.
+const WORDS: &[&str] = &[
+    "conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "isro", "mntr", "ruok", "srst", "srvr",
+    "stat", "stmk", "wchc", "wchp", "wchs",
+];
+/// Values that mean no, besides `false`.
+const NO: [&str; 4] = ["", "no", "off", "0"];
+
+/// The inputs besides the static file and the command line: other files, and the host name.
+#[derive(Clone, Debug, Default)]
+pub struct HostInputs {
+    /// Name and text of the file that `dynamicConfigFile` names; `None` if it names none.
+    pub dynamic: Option<(String, String)>,
+    /// Name and text of `myid` in `dataDir`; `None` if there is none.
+    pub my_id: Option<(String, String)>,
+    /// This machine's host name, for `quorate.myid.offset`.
+    pub host_name: Option<String>,
+}
+
+/// Validates settings and builds a configuration from them.
+pub fn check(raw: &RawConfig, found: &HostInputs) -> Result<(Config, Vec<String>), Vec<ConfigError>> {
+    let (problems, warnings) = (raw.problems.clone(), raw.warnings.clone());
+    let mut checker = ConfigValidator { raw, problems, warnings };
+    raw.doubts.iter().cloned().for_each(|(problem, outcome)| checker.doubt(problem, outcome));
+    checker.check_kinds();
+    let tick = Millis(checker.number("tickTime", 3000, 1..=86_400_000));
+    let (session_timeout_min, session_timeout_max) = checker.session_timeouts(tick);
+    let members = checker.members(found);
+    let id = checker.my_id(found);
+    let own = members.as_ref().zip(id).and_then(|(members, id)| members.members.get(&id)).cloned();
+    let client = checker.client_port(own.as_ref());
+    let (guest, source) = (checker.guest(), checker.source());
+    let mode = match (&guest, &source) {
+        (Some(_), _) => Some(checker.guest_mode(members, tick)),
+        (None, Some(_)) => checker.standby_mode(members, id, tick),
+        (None, None) => checker.mode(members, id, tick),
+    };
+    let mode = mode.unwrap_or(ServerMode::Standalone);
+    let data_dir = checker.directory("dataDir").unwrap_or_default();
+    let identity = checker.identity();
+    let frame_bytes_max = checker.number("jute.maxbuffer", FRAME_BYTES_MAX, 1..=i32::MAX.unsigned_abs());
+    let mut config = Config {
+        file: PathBuf::from(raw.file()),
+        data_log_dir: raw.value("dataLogDir").map_or_else(|| data_dir.clone(), PathBuf::from),
+        data_dir,
+        tick,
+        session_timeout_min,
+        session_timeout_max,
+        client,
+        connections: checker.connections(frame_bytes_max),
+        storage: checker.storage(identity.as_ref(), frame_bytes_max),
+        access: checker.access(),
+        security: checker.security(own.as_ref()),
+        changes: checker.changes(&mode),
+        serving: checker.serving(),
+        words: checker.words(),
+        admin: checker.admin(&mode),
+        metrics: checker.metrics(),
+        identity,
+        log: checker.log(),
+        reload_on_change: checker.is_on("quorate.reloadOnChange"),
+        startup_wait: checker.millis("quorate.startupWaitInMs", 0),
+        guest,
+        source_clients: checker.source_clients(source.as_ref()),
+        source,
+        mode,
+    };
+    ports::unify_metrics(&mut config);
+    checker.ports(&config);
+    let warnings = checker.warnings.iter().map(|warning| one_line(warning)).collect();
+    if checker.problems.is_empty() { Ok((config, warnings)) } else { Err(checker.problems) }
+}
+
+/// The settings under validation, and the problems and warnings so far.
+pub(super) struct ConfigValidator<'a> {
+    /// The settings as written.
+    pub(super) raw: &'a RawConfig,
+    /// Errors: with any of them the configuration is refused.
+    pub(super) problems: Vec<ConfigError>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl ConfigValidator<'_> {
+    /// Reports a value that a normal start replaces or ignores: as a warning, or as a problem in strict mode. `outcome` is
+    /// the value or state that applies after the warning.
+    pub(super) fn warn_unless_strict(&mut self, setting: &Setting, expected: &str, outcome: &str) {
+        self.doubt(setting.problem(expected), outcome);
+    }
+
+    /// Like `warn_unless_strict`, for a problem that may concern several settings, or a missing one.
+    pub(super) fn doubt(&mut self, problem: ConfigError, outcome: &str) {
+        if self.raw.refuses_doubt(&problem.key) {
+            self.problems.push(problem);
+        } else {
+            self.warnings.push(format!("{problem}; {outcome}"));
+        }
+    }
+
+    /// Warns about the consequence of a valid value.
+    pub(super) fn warn(&mut self, setting: &Setting, consequence: &str) {
+        let (place, key, value) = (setting.location(), &setting.key, setting.shown());
+        self.warnings.push(format!("{place}: {key}={value}: {consequence}"));
+    }
+
+    /// Warns about a setting without effect.
+    fn warn_ignored(&mut self, setting: &Setting, reason: &str) {
+        let (place, key, value) = (setting.location(), &setting.key, setting.shown());
+        self.warnings.push(format!("{place}: {key}={value} has no effect: {reason}"));
+    }
+
+    /// Warns about settings without effect, and refuses unsupported settings that would be unsafe to ignore.
+    fn check_kinds(&mut self) {
+        for setting in self.raw.settings() {
+            match keys::find(&setting.key) {
+                None | Some(KeySupport::Used) => {}
+                Some(KeySupport::NoEffect { reason }) => self.warn_ignored(setting, reason),
+                Some(KeySupport::Unsupported) => {
+                    if let Some(reason) = access::why_unsupported(setting) {
+                        self.warn_ignored(setting, reason);
+                    }
+                }
+                Some(KeySupport::Refused { expected }) => {
+                    if !setting.value.is_empty() {
+                        self.problems.push(setting.problem(expected));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns an integer within a range, as ZooKeeper reads this key.
+    pub(super) fn number<T>(&mut self, key: &str, default: T, range: RangeInclusive<T>) -> T
+    where
+        T: Copy + Display + Into<i128> + TryFrom<i128>,
+    {
+        let expected = format!("a number from {} to {}", range.start(), range.end());
+        let range = (*range.start()).into()..=(*range.end()).into();
+        T::try_from(self.integer(key, default.into(), &range, &expected)).unwrap_or(default)
+    }
+
+    /// Returns a count from 0 to `max`. As in ZooKeeper, a negative number counts as 0.
+    pub(super) fn count(&mut self, key: &str, default: u32, max: u32) -> u32 {
+        let range = i128::from(i64::MIN)..=max.into();
+        let count = self.integer(key, default.into(), &range, &format!("a number up to {max}"));
+        u32::try_from(count).unwrap_or(0)
+    }
+
+    pub(super) fn millis(&mut self, key: &str, default: u64) -> Millis {
+        Millis(self.number(key, default, 0..=u64::from(DAY)))
+    }
+
+    /// Returns an integer as ZooKeeper reads this key. `expected` names the range.
+    pub(super) fn integer(
+        &mut self,
+        key: &str,
+        default: i128,
+        range: &RangeInclusive<i128>,
+        expected: &str,
+    ) -> i128 {
+        let Some(setting) = self.raw.setting(key) else { return default };
+        let (reading, with_unit) =
+            (java_parsing::of(key), format!("{expected}{}", java_parsing::unit_of(key)));
+        // A decimal number that overflows Java's type but fits Quorate's is accepted.
+        if let Some(number) = reading.decimal(&setting.value).filter(|number| range.contains(number)) {
+            return number;
+        }
+        match reading.number(&setting.value) {
+            _ if reading == JavaParser::Strict => {
+                self.problems.push(setting.problem(&with_unit));
+                default
+            }
+            Some(number) if range.contains(&number) => {
+                let expected = format!("{expected}, in decimal");
+                self.warn_unless_strict(setting, &expected, &format!("using {number}"));
+                number
+            }
+            Some(number) if number > *range.end() => {
+                let highest = *range.end();
+                self.warn_unless_strict(setting, &with_unit, &format!("using the highest, {highest}"));
+                highest
+            }
+            _ => {
+                self.warn_unless_strict(setting, &with_unit, &format!("using the default, {default}"));
+                default
+            }
+        }
+    }
+
+    /// Returns a boolean as ZooKeeper reads this key, or `None` if it is not set, or refused.
+    pub(super) fn flag(&mut self, key: &str) -> Option<bool> {
+        let setting = self.raw.setting(key)?;
+        let value = setting.value.to_ascii_lowercase();
+        if let Ok(value) = value.parse() {
+            return Some(value);
+        }
+        const EXPECTED: &str = "true or false";
+        match java_parsing::of(key) {
+            JavaParser::Flag => {}
+            JavaParser::SecurityFlag if NO.contains(&value.as_str()) => {}
+            JavaParser::Strict
+            | JavaParser::SecurityFlag
+            | JavaParser::Int
+            | JavaParser::Long
+            | JavaParser::Decimal => {
+                self.problems.push(setting.problem(EXPECTED));
+                return None;
+            }
+        }
+        self.warn_unless_strict(setting, EXPECTED, "using false");
+        Some(false)
+    }
+
+    /// Returns whether the value is the one word that ZooKeeper compares with, such as `yes`; any other value means
+    /// `opposite`, with a warning.
+    pub(super) fn is_word(&mut self, key: &str, word: &str, opposite: &str) -> bool {
+        let Some(setting) = self.raw.setting(key) else { return false };
+        let is_word = setting.value == word;
+        if !is_word && setting.value != opposite {
+            self.warn_unless_strict(setting, &format!("{opposite} or {word}"), &format!("using {opposite}"));
+        }
+        is_word
+    }
+
+    /// Returns the source of the settings: the static file, or the command line if there is none.
+    pub(super) fn file(&self) -> &str {
+        if self.raw.file().is_empty() { "command line" } else { self.raw.file() }
+    }
+
+    pub(super) fn missing(&mut self, key: &str, expected: &str) {
+        self.problems.push(ConfigError::new(self.file(), key, None, expected));
+    }
+
+    fn directory(&mut self, key: &str) -> Option<PathBuf> {
+        let directory = self.raw.value(key).map(PathBuf::from);
+        if directory.is_none() {
+            self.missing(key, "a directory");
+        }
+        directory
+    }
+
+    fn session_timeouts(&mut self, tick: Millis) -> (Millis, Millis) {
+        let read = |this: &mut Self, key, ticks| match this.number(key, -1, -1..=i64::from(i32::MAX)) {
+            -1 => Millis(tick.0 * ticks),
+            timeout => Millis(timeout.unsigned_abs()),
+        };
+        let min = read(self, "minSessionTimeout", 2);
+        let max = read(self, "maxSessionTimeout", 20);
+        if min > max
+            && let Some(setting) =
+                self.raw.setting("minSessionTimeout").or(self.raw.setting("maxSessionTimeout"))
+        {
+            let expected = format!("minSessionTimeout <= maxSessionTimeout, but they are {min} and {max}");
+            self.problems.push(setting.problem(&expected));
+        }
+        (min, max)
+    }
+
+    fn connections(&mut self, frame_bytes_max: u32) -> ConnectionSettings {
+        ConnectionSettings {
+            per_address_max: self.count("maxClientCnxns", 60, u32::MAX),
+            total_max: self.count("maxCnxns", 0, u32::MAX),
+            backlog: Some(self.number("clientPortListenBacklog", -1, i32::MIN..=i32::MAX))
+                .filter(|backlog| *backlog > 0)
+                .unwrap_or(-1),
+            frame_bytes_max,
+            sessionless_timeout: Millis(self.number(
+                "nio.sessionlessCnxnTimeout",
+                10_000,
+                1..=u64::from(DAY),
+            )),
+            client_requests_max: self.number("quorate.clientOutstandingLimit", 1_000, 1..=u32::MAX),
+            client_bytes_enough: self.number("quorate.clientOutstandingInKb", 8_192, 1..=1 << 30) * 1024,
+            requests: self.request_limits(),
+            throttle: self.connection_throttle(),
+            audit: self.flag("audit.enable").unwrap_or(false),
+            keep_alive: self.flag("clientTcpKeepAlive").unwrap_or(false),
+            leader_serves: !self.is_word("leaderServes", "no", "yes"),
+        }
+    }
+
+    fn changes(&mut self, mode: &ServerMode) -> WriteSettings {
+        let ttl_nodes = self.flag("extendedTypesEnabled").unwrap_or(false);
+        if let (true, ServerMode::Ensemble(mode), Some(setting)) =
+            (ttl_nodes, mode, self.raw.setting("extendedTypesEnabled"))
+            && mode.id.0 > SERVER_ID_MAX_WITH_TTL
+        {
+            let expected =
+                format!("a server id up to {SERVER_ID_MAX_WITH_TTL}, but this is server {}", mode.id);
+            self.warn_unless_strict(setting, &expected, "Apache ZooKeeper does not start with a higher one");
+        }
+        let unused_after =
+            self.number("znode.container.maxNeverUsedIntervalMs", 0, 0..=i64::MAX.unsigned_abs());
+        WriteSettings {
+            reconfig_enabled: self.flag("reconfigEnabled").unwrap_or(false),
+            ttl_nodes,
+            enforce_quota: self.flag("enforceQuota").unwrap_or(false),
+            reap_every: Millis(self.number("znode.container.checkIntervalMs", 60_000, 1..=JAVA_INT_MAX)),
+            reap_per_minute_max: self.number("znode.container.maxPerMinute", 10_000, 1..=u32::MAX),
+            reap_unused_after: (unused_after > 0).then_some(Millis(unused_after)),
+        }
+    }
+
+    fn serving(&mut self) -> SessionSettings {
+        let read_only = self.flag("readonlymode.enabled").unwrap_or(false);
+        let local_sessions = self.flag("localSessionsEnabled").unwrap_or(false);
+        if let (true, false, Some(setting)) =
+            (read_only, local_sessions, self.raw.setting("readonlymode.enabled"))
+        {
+            let text = "in read-only mode clients cannot open sessions unless localSessionsEnabled=true";
+            self.warn(setting, text);
+        }
+        SessionSettings {
+            read_only,
+            local_sessions,
+            upgrade_local_sessions: self.flag("localSessionsUpgradingEnabled").unwrap_or(false),
+        }
+    }
+
+    fn identity(&mut self) -> Option<IdentityFiles> {
+        // An empty value switches the protection off, which is probably a mistake.
+        for key in ["quorate.ensembleIdFile", "quorate.retiredFile"] {
+            if let Some(setting) = self.raw.setting(key).filter(|setting| setting.value.is_empty()) {
+                self.warn_unless_strict(setting, "a file", "the line has no effect");
+            }
+        }
+        let Some(file) = self.raw.value("quorate.ensembleIdFile") else {
+            for key in [
+                "quorate.bootstrapTokenFile",
+                "quorate.restore",
+                "quorate.retiredFile",
+                "quorate.temporaryLog",
+            ] {
+                if let Some(setting) = self.raw.setting(key) {
+                    self.problems.push(setting.problem("quorate.ensembleIdFile to be set too"));
+                }
+            }
+            return None;
+        };
+        let has_temporary_log = self.flag("quorate.temporaryLog").unwrap_or(false);
+        let file_of = |key| self.raw.value(key).map(PathBuf::from);
+        Some(IdentityFiles {
+            ensemble_id: PathBuf::from(file),
+            bootstrap_token: file_of("quorate.bootstrapTokenFile"),
+            retired: file_of("quorate.retiredFile"),
+            restore: self.raw.non_empty("quorate.restore").map(|backup| backup.value.clone()),
+            has_temporary_log,
+        })
+    }
+
+    fn log(&mut self) -> LogSettings {
+        let mut choice = |key, choices: &[&'static str], expected| {
+            let setting = self.raw.setting(key)?;
+            let found = choices.iter().find(|choice| **choice == setting.value).copied();
+            if found.is_none() {
+                self.problems.push(setting.problem(expected));
+            }
+            found
+        };
+        let format = choice("quorate.log.format", &["text", "json"], "text or json");
+        let levels = ["error", "warn", "info", "debug", "trace"];
+        let level = choice("quorate.log.level", &levels, "error, warn, info, debug or trace");
+        LogSettings {
+            format: if format == Some("json") { LogFormat::Json } else { LogFormat::Text },
+            level: level.unwrap_or("info"),
+        }
+    }
+
+    fn words(&mut self) -> FourLetterWords {
+        let setting = self.raw.setting("4lw.commands.whitelist");
+        let written = setting.map_or("", |setting| &setting.value).split(',').map(str::trim);
+        let mut words: BTreeSet<String> =
+            written.filter(|word| !word.is_empty()).map(str::to_owned).collect();
+        if words.contains("*") {
+            return FourLetterWords::All;
+        }
+        let unknown: Vec<&str> =
+            words.iter().map(String::as_str).filter(|word| !WORDS.contains(word)).collect();
+        if let (false, Some(setting)) = (unknown.is_empty(), setting) {
+            let outcome = format!("{} has no effect", unknown.join(", "));
+            self.warn_unless_strict(setting, &format!("* or some of {}", WORDS.join(", ")), &outcome);
+        }
+        if self.raw.value("readonlymode.enabled").is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+            words.insert("isro".to_owned());
+        }
+        FourLetterWords::Only(words)
+    }
+}

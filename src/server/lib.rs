@@ -1,0 +1,127 @@
+//! Starts and stops a server: a replica with its disk, ports and clock.
+//!
+//! In: [`ServerArgs`]. Out: a server that runs until a stop signal, and an exit status.
+//!
+//! Invariants:
+//! * clients are accepted only once the data is loaded, and nothing is acknowledged after a disk failure;
+//! * SIGTERM ends the process within 2 s, with status 0 and with everything that was acknowledged on disk.
+//!
+//! See also: handling events (`replica`), sockets (`net`), files (`storage`).
+
+mod check;
+mod clock;
+pub mod config;
+mod crash_loop_guard;
+mod credential_watcher;
+mod credentials;
+mod effect_executor;
+mod event_loop;
+mod exit;
+mod guest;
+mod identity;
+mod initial_restore;
+mod limits;
+mod listeners;
+mod load;
+mod loaded_data;
+mod log_volume;
+mod logs;
+mod membership;
+mod memory;
+pub mod net;
+mod peer_transports;
+pub mod recovery;
+mod reload;
+mod replication_timer;
+mod settings;
+mod signals;
+mod source_monitor;
+mod source_settings;
+mod stage_timer;
+mod start;
+mod stateful_set;
+mod status_report;
+mod write_scheduler;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+pub use clock::random_id;
+pub use exit::{Failure, PortKind};
+pub use limits::raise_open_files;
+
+use crate::config::ConfigError;
+
+/// Arguments of `quorate server`.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct ServerArgs {
+    /// The configuration file, a zoo.cfg; the same as FILE.
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// The configuration file, a zoo.cfg.
+    #[arg(value_name = "FILE")]
+    pub file: Option<PathBuf>,
+    /// Settings that override those of the file.
+    #[arg(value_name = "KEY=VALUE")]
+    pub settings: Vec<String>,
+    /// Number of members: the size of the StatefulSet that this pod belongs to.
+    #[arg(
+        long,
+        value_name = "NUMBER",
+        requires = "service",
+        value_parser = clap::value_parser!(u8).range(1..=9),
+        help_heading = "Kubernetes"
+    )]
+    pub members: Option<u8>,
+    /// The headless service of that StatefulSet.
+    #[arg(long, value_name = "NAME", requires = "members", help_heading = "Kubernetes")]
+    pub service: Option<String>,
+    /// Quorum ports of an ensemble to follow, as HOST:2888,…; the same as quorate.follow=….
+    #[arg(long, value_name = "ADDRESSES")]
+    pub follow: Option<String>,
+    /// Validate the configuration and exit. Warnings of a start, such as unknown keys, are errors.
+    #[arg(long)]
+    pub check: bool,
+    /// Treat warnings about settings as errors: unknown keys, values that cannot be read.
+    #[arg(long)]
+    pub strict: bool,
+    /// Stop when standard input is closed.
+    #[arg(long, hide = true)]
+    pub stop_with_stdin: bool,
+}
+
+impl ServerArgs {
+    /// Returns the arguments with the file in `config` and all settings in `settings`, in whichever order they were given.
+    fn normalized(&self) -> Result<ServerArgs, Failure> {
+        // No key has a slash, but the path of a file may have an equals sign.
+        let is_setting = |argument: &&str| {
+            argument.split_once('=').is_some_and(|(key, _)| !key.is_empty() && !key.contains('/'))
+        };
+        let mut normalized = ServerArgs { file: None, settings: Vec::new(), ..self.clone() };
+        for argument in self.file.iter().cloned().chain(self.settings.iter().map(PathBuf::from)) {
+            if let Some(setting) = argument.to_str().filter(is_setting) {
+                normalized.settings.push(setting.to_owned());
+            } else if let Some(file) = normalized.config.replace(argument.clone()) {
+                let found = format!("{} and {}", file.display(), argument.display());
+                let expected = format!("expected one configuration file and KEY=VALUE, but found {found}");
+                return Err(ConfigError::new("command line", "", None, expected).into());
+            }
+        }
+        Ok(normalized)
+    }
+}
+
+/// Runs one server until a stop signal.
+pub fn run(args: &ServerArgs) -> ExitCode {
+    raise_open_files();
+    let outcome =
+        args.normalized().and_then(|args| if args.check { check::run(&args) } else { start::serve(&args) });
+    match outcome {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => {
+            // Printed in addition to the log line, because logging starts only after the configuration is read.
+            eprintln!("quorate server: {failure}");
+            ExitCode::from(failure.status())
+        }
+    }
+}

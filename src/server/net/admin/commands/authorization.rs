@@ -1,0 +1,274 @@
+//! The commands that need a credential: authorization, rate limit, execution.
+//!
+//! In: requests with `Authorization: SCHEME CREDENTIAL`. Out: 401, 403, 429, 503, or the result.
+//!
+//! Invariants:
+//! * a caller without the token or a member's certificate must hold every permission on `/`, or be super; the token for backups
+//!   is enough for snapshots;
+//! * on loopback, the permissions of `world:anyone` count, as for clients; elsewhere only those of named users;
+//! * a disabled command is refused before it uses up a permit.
+//!
+//! See also: the copy of the tree (`snapshot_transfer`).
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use http_body_util::{BodyExt as _, Limited};
+use hyper::body::{Body as _, Incoming};
+use hyper::header::AUTHORIZATION;
+use hyper::{Request, StatusCode};
+use serde_json::{Value, json};
+use tokio::time::timeout;
+use tracing::{info, warn};
+
+use super::{CommandRequest, Commands, HttpResponse, NOT_SERVING, refused, success};
+use crate::net::admin::access::Access;
+use crate::net::client::port::ClientPort;
+use crate::net::dial::human_duration;
+use quorate_base::{LogThrottle, Millis};
+use quorate_core::proto::{Acl, Id, perms};
+use quorate_core::tree::{AclCheck, acl};
+
+/// Maximum size of the body of `shed_connections`.
+const ORDER_BYTES_MAX: usize = 4096;
+/// Timeout for reading that body.
+const ORDER_WAIT: Duration = Duration::from_secs(10);
+
+/// Which commands are enabled, and their rate limit.
+#[derive(Debug)]
+pub struct CommandLimits {
+    /// The limit of `snapshot`: one in an interval, as for log lines. `None` disables the command
+    /// (`admin.snapshot.enabled`).
+    pub snapshot: Option<LogThrottle>,
+    /// The same for `restore` (`admin.restore.enabled`).
+    pub restore: Option<LogThrottle>,
+    /// `admin.rateLimiterIntervalInMS`: that interval. Default 5 min.
+    pub interval: Millis,
+}
+
+impl Default for CommandLimits {
+    fn default() -> CommandLimits {
+        let interval = Millis(300_000);
+        let limit = || Some(LogThrottle::new(interval));
+        CommandLimits { snapshot: limit(), restore: limit(), interval }
+    }
+}
+
+/// The reason why a credential is not sufficient: status and text.
+type Refusal = (StatusCode, &'static str);
+/// The refusal for callers in pods and on other machines.
+const NO_USER: &str = "in pods and from other machines this command requires the admin token, or the password of super or \
+                       of a user with all permissions in the ACL of /; world:anyone and addresses do not count. Pass it \
+                       to `quorate snapshot` with --auth-file, to curl in the header Authorization";
+
+impl CommandLimits {
+    /// Returns the reply to a request over the rate limit.
+    fn rate_limited(&self, name: &str) -> HttpResponse {
+        let interval = human_duration(self.interval.as_duration());
+        let reason =
+            format!("{name} is allowed once in {interval} (admin.rateLimiterIntervalInMS); try again later");
+        refused(StatusCode::TOO_MANY_REQUESTS, name, &reason)
+    }
+}
+
+/// Returns the reply of a command that the setting `key` disables.
+fn switched_off(name: &str, key: &str) -> HttpResponse {
+    refused(StatusCode::SERVICE_UNAVAILABLE, name, &format!("{name} is disabled: {key} is not true"))
+}
+
+impl Commands {
+    /// Checks the caller's credential, and runs a command that needs one.
+    pub(super) async fn guarded(
+        &self,
+        command: CommandRequest<'_>,
+        clients: Option<Arc<ClientPort>>,
+    ) -> HttpResponse {
+        let name = command.name;
+        let Some(clients) = clients else {
+            return refused(StatusCode::OK, name, NOT_SERVING);
+        };
+        if let Err((status, error)) = authorize(&command, &clients) {
+            return refuse(&command, (status, error), &clients);
+        }
+        let (request, access) = (command.request, command.access);
+        if name == "promote" {
+            return super::promotion::promote(request.uri().query(), &clients).await;
+        }
+        if !clients.is_serving() {
+            return refused(StatusCode::OK, name, NOT_SERVING);
+        }
+        match name {
+            "snapshot" => self.snapshot(request.uri().query(), access, &clients).await,
+            "restore" => self.restore(request.into_body(), &clients).await,
+            _ => shed(request, &clients).await,
+        }
+    }
+
+    async fn snapshot(&self, query: Option<&str>, access: Access, clients: &ClientPort) -> HttpResponse {
+        let stats = &clients.context.stats;
+        let Some(limit) = &self.limits.snapshot else {
+            return switched_off("snapshot", "admin.snapshot.enabled");
+        };
+        // A scheduled backup must neither fail because of another recent one nor prevent one.
+        let is_limited = access != Access::Backup && self.limits.interval > Millis(0);
+        if is_limited && limit.record((clients.context.clock)()).is_none() {
+            stats.snapshots_limited.add(1);
+            return self.limits.rate_limited("snapshot");
+        }
+        match super::snapshot_transfer::snapshot(clients, query).await {
+            Ok(answer) => answer,
+            Err(error) => {
+                warn!(error, "snapshot command failed");
+                stats.snapshot_errors.add(1);
+                refused(StatusCode::INTERNAL_SERVER_ERROR, "snapshot", &error)
+            }
+        }
+    }
+
+    async fn restore(&self, body: Incoming, clients: &ClientPort) -> HttpResponse {
+        let stats = &clients.context.stats;
+        let Some(limit) = &self.limits.restore else {
+            return switched_off("restore", "admin.restore.enabled");
+        };
+        if body.is_end_stream() {
+            let error = "the request body must be a snapshot file"; // the client's fault, but a 500 in ZooKeeper
+            return refused(StatusCode::INTERNAL_SERVER_ERROR, "restore", error);
+        }
+        if limit.record((clients.context.clock)()).is_none() && self.limits.interval > Millis(0) {
+            stats.restores_limited.add(1);
+            return self.limits.rate_limited("restore");
+        }
+        let started = Instant::now();
+        match super::snapshot_transfer::restore(body, clients, self.read_snapshot).await {
+            Ok(last) => {
+                stats.restore_time.observe(Millis::from(started.elapsed()).0);
+                success("restore", json!({"last_zxid": last.0}))
+            }
+            Err(error) => {
+                warn!(error, "restore command failed");
+                stats.restore_errors.add(1);
+                refused(StatusCode::INTERNAL_SERVER_ERROR, "restore", &error)
+            }
+        }
+    }
+}
+
+/// Returns the refusal of a command whose four-letter word is not allowed, or `None` if the word is allowed or the
+/// caller has all permissions.
+pub(super) fn check_word(
+    command: &CommandRequest<'_>,
+    word: &str,
+    clients: &ClientPort,
+) -> Option<HttpResponse> {
+    if matches!(command.access, Access::Full | Access::Local) || clients.context.four_letter.allows(word) {
+        return None;
+    }
+    let (status, error) = authorize(command, clients).err()?;
+    let error = format!("{error}. Or allow {word} in 4lw.commands.whitelist");
+    Some(refuse(command, (status, &error), clients))
+}
+
+fn refuse(
+    command: &CommandRequest<'_>,
+    (status, error): (StatusCode, &str),
+    clients: &ClientPort,
+) -> HttpResponse {
+    if let Some(suppressed) = clients.context.tls.admin.record_rejection() {
+        warn!(from = %command.from, name = command.name, error, suppressed, "admin command refused");
+    }
+    refused(status, command.name, error)
+}
+
+/// Checks that the caller has all permissions on the root. The error is the refusal.
+fn authorize(command: &CommandRequest<'_>, clients: &ClientPort) -> Result<(), Refusal> {
+    let (missing, not_authenticated, not_authorized) = match command.access {
+        Access::Full => return Ok(()),
+        Access::Backup if command.name == "snapshot" => return Ok(()),
+        Access::Local => ("Auth info is missing for the command", "Not authenticated", "Not authorized"),
+        Access::Backup | Access::Remote => (NO_USER, NO_USER, NO_USER),
+    };
+    let service = &clients.context.service;
+    let Some(header) = command.request.headers().get(AUTHORIZATION) else {
+        return Err((StatusCode::UNAUTHORIZED, missing));
+    };
+    let not_authenticated = (StatusCode::UNAUTHORIZED, not_authenticated);
+    let header = header.to_str().map_err(|_| not_authenticated)?;
+    let (scheme, credential) = match header.split_once(' ') {
+        Some((scheme, credential)) => (scheme, Some(credential.as_bytes())),
+        None => (header, None),
+    };
+    let schemes = &service.settings.schemes;
+    let identities = schemes.authenticate(Some(scheme), credential, command.from);
+    let identities = identities.map_err(|_| not_authenticated)?;
+    let holds_all = service.tree.read(|tree| {
+        let root = tree.node("/").expect("the root always exists").acl();
+        match command.access {
+            Access::Full | Access::Local => holds_all(service.settings.acl_check, root, &identities),
+            Access::Backup | Access::Remote => is_named_user(root, &identities),
+        }
+    });
+    if holds_all { Ok(()) } else { Err((StatusCode::FORBIDDEN, not_authorized)) }
+}
+
+fn holds_all(check: AclCheck, root: &[Acl], identities: &[Id]) -> bool {
+    let all_perms = [perms::READ, perms::WRITE, perms::CREATE, perms::DELETE, perms::ADMIN];
+    all_perms.into_iter().all(|perm| acl::allows(check, root, perm, identities))
+}
+
+/// Returns whether the identities include `super`, or a user to whom this ACL grants everything by name.
+fn is_named_user(root: &[Acl], identities: &[Id]) -> bool {
+    // An address is no user: clients behind the same proxy share it.
+    let is_user = |entry: &&Acl| !["world", "ip"].contains(&entry.id.scheme.as_ref());
+    let users: Vec<Acl> = root.iter().filter(is_user).cloned().collect();
+    // An empty ACL allows everything, so it is no proof of a user.
+    identities.iter().any(|id| id.scheme == "super")
+        || !users.is_empty() && holds_all(AclCheck::Enforced, &users, identities)
+}
+
+/// Closes a share of the connections, whose clients then reconnect to this server or another one.
+async fn shed(request: Request<Incoming>, clients: &ClientPort) -> HttpResponse {
+    let name = "shed_connections";
+    let refuse = |error: &str| refused(StatusCode::BAD_REQUEST, name, error);
+    let body = timeout(ORDER_WAIT, Limited::new(request.into_body(), ORDER_BYTES_MAX).collect()).await;
+    let Ok(Ok(body)) = body else {
+        return refuse("Invalid JSON or failed to read request body: too long, or not received in time");
+    };
+    let bytes = body.to_bytes();
+    if bytes.is_empty() {
+        return refuse("Request body is required");
+    }
+    let order: Value = match serde_json::from_slice(&bytes) {
+        Ok(order) => order,
+        Err(error) => return refuse(&format!("Invalid JSON or failed to read request body: {error}")),
+    };
+    let Some(percentage) = order.get("percentage") else {
+        return refuse("Missing required field: percentage");
+    };
+    let Some(percentage) = percentage.as_u64().filter(|percentage| *percentage <= 100) else {
+        return refuse("Percentage must be between 0 and 100");
+    };
+    let closed = clients.shed(percentage);
+    info!(percentage, shed = closed, "connections shed");
+    success(name, json!({"percentage_requested": percentage, "connections_shed": closed}))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_users_whom_the_acl_names_may_do_everything_from_elsewhere() {
+        let entry = |perms, scheme: &str, id: &str| Acl { perms, id: Id::new(scheme, id) };
+        let (world, network) = (entry(31, "world", "anyone"), entry(31, "ip", "10.0.0.0/8"));
+        let bob = [Id::new("digest", "bob:x")];
+        let named = |acl: &[Acl], ids: &[Id]| is_named_user(acl, ids);
+        let address = [Id::new("ip", "10.0.0.1")];
+        for acl in [&[world.clone()][..], &[network.clone(), world.clone()], &[]] {
+            assert!(!named(acl, &bob) && !named(acl, &address) && !named(acl, &[]), "{acl:?}");
+            assert!(named(acl, &[Id::new("digest", "super:x"), Id::new("super", "")]), "{acl:?}");
+        }
+        assert!(named(&[world.clone(), entry(31, "digest", "bob:x")], &bob));
+        assert!(!named(&[world.clone(), entry(31, "digest", "bob:y")], &bob), "another password");
+        assert!(!named(&[world, entry(perms::READ, "digest", "bob:x")], &bob), "a reader");
+    }
+}

@@ -1,0 +1,118 @@
+//! Transfers of a whole tree over HTTP: sends a newly written snapshot, or restores an uploaded one.
+//!
+//! In: a request for a snapshot, or an uploaded file. Out: a reply whose body is the file, or a replaced tree.
+//!
+//! Invariants:
+//! * the sent snapshot is durable, and stays in the data directory;
+//! * a transfer ends if its client reads nothing for a while, and needs the memory of two chunks until then.
+//!
+//! See also: authorization (`authorization`), writing the file (`server::edge`).
+
+use std::fs::File;
+use std::io::Read as _;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use http_body_util::BodyExt as _;
+use hyper::Response;
+use hyper::body::{Bytes, Incoming};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use serde_json::json;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tracing::info;
+
+use super::{HttpBody, HttpResponse, ReadSnapshot, parameter, success};
+use crate::net::client::port::ClientPort;
+use quorate_base::Zxid;
+use quorate_zab::effects::ServerState;
+
+/// Size of the chunks in which a file is read and sent.
+const PIECE_BYTES: usize = 256 << 10;
+/// Timeout for a client that does not read the next chunk, or does not send it.
+const TAKE_WAIT: Duration = Duration::from_secs(30);
+
+/// Maximum size of a restored snapshot, which is in memory in addition to the tree.
+const RESTORED_BYTES_MAX: usize = 4 << 30;
+/// The refusal of `restore` on a member of an ensemble.
+const ON_A_MEMBER: &str = "a single member cannot be restored, since the ensemble would lose acknowledged writes; to \
+                           restore the whole ensemble, stop every member, run `quorate snapshot restore FILE --config zoo.cfg \
+                           --epoch N` on each of them with one N for all, and start them again; `quorate snapshot restore \
+                           FILE --admin HOST:PORT` prints these steps with the members' directories and N";
+
+/// Writes a snapshot and replies with it, or without it if the query has `streaming=false`. The error says why it could
+/// not be written or read.
+pub(super) async fn snapshot(clients: &ClientPort, query: Option<&str>) -> Result<HttpResponse, String> {
+    let written = clients.context.loop_handle.snapshot().await.ok_or("server loop does not respond")??;
+    let open = |error: std::io::Error| format!("open {}: {error}", written.path.display());
+    let file = File::open(&written.path).map_err(open)?;
+    let bytes = file.metadata().map_err(open)?.len();
+    let is_streamed = parameter(query, "streaming").is_none_or(|value| value.eq_ignore_ascii_case("true"));
+    let mut answer = if is_streamed {
+        let (chunks, payload) = HttpBody::streamed(bytes);
+        clients.context.tasks.spawn(send(file, chunks));
+        let mut answer = Response::new(payload);
+        let kind = HeaderValue::from_static("application/octet-stream");
+        answer.headers_mut().insert(CONTENT_TYPE, kind);
+        answer
+    } else {
+        success("snapshot", json!({}))
+    };
+    let header = |text: String| text.parse::<HeaderValue>().expect("digits are a valid header value");
+    answer.headers_mut().insert("last_zxid", header(written.zxid.to_string()));
+    answer.headers_mut().insert("snapshot_size", header(bytes.to_string()));
+    Ok(answer)
+}
+
+/// Replaces the tree of a standalone server by an uploaded snapshot. Replies with the last txn in it once it is
+/// durable. The error says why the snapshot is refused.
+pub(super) async fn restore(
+    body: Incoming,
+    clients: &ClientPort,
+    read: ReadSnapshot,
+) -> Result<Zxid, String> {
+    let report = clients.context.loop_handle.status().await.ok_or("server loop does not respond")?;
+    if report.status() != ServerState::Standalone {
+        return Err(ON_A_MEMBER.to_owned());
+    }
+    let content = receive(body).await?;
+    let read = tokio::task::spawn_blocking(move || read(&content)).await;
+    let (last, body) = read.map_err(|error| error.to_string())??;
+    let zxid =
+        clients.context.loop_handle.restore(last, body).await.ok_or("server loop does not respond")??;
+    info!(%last, %zxid, "snapshot restored by command");
+    Ok(last)
+}
+
+async fn receive(mut body: Incoming) -> Result<Bytes, String> {
+    let mut content = BytesMut::new();
+    loop {
+        let frame = timeout(TAKE_WAIT, body.frame()).await.map_err(|_| "timeout reading the request body")?;
+        let Some(frame) = frame else { return Ok(content.freeze()) };
+        let Ok(chunk) = frame.map_err(|error| error.to_string())?.into_data() else { continue };
+        if content.len() + chunk.len() > RESTORED_BYTES_MAX {
+            return Err(format!("the snapshot is longer than {RESTORED_BYTES_MAX} bytes"));
+        }
+        content.extend_from_slice(&chunk);
+    }
+}
+
+/// Sends a file in chunks. If the file becomes unreadable or the client stops reading, the body ends too early, which
+/// the client notices by the length.
+async fn send(file: File, chunks: mpsc::Sender<Bytes>) {
+    let mut file = Some(file);
+    while let Some(mut source) = file.take() {
+        // Reading blocks, so the file moves to another thread for each chunk, and back.
+        let read = tokio::task::spawn_blocking(move || {
+            let mut chunk = Vec::with_capacity(PIECE_BYTES);
+            let read = (&mut source).take(PIECE_BYTES as u64).read_to_end(&mut chunk);
+            read.map(|_| (source, Bytes::from(chunk)))
+        });
+        let Ok(Ok((source, chunk))) = read.await else { return };
+        if chunk.is_empty() {
+            return;
+        }
+        let Ok(Ok(())) = timeout(TAKE_WAIT, chunks.send(chunk)).await else { return };
+        file = Some(source);
+    }
+}

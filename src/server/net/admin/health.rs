@@ -1,0 +1,193 @@
+//! The health of the server: whether it is alive, has started, and makes progress.
+//!
+//! In: progress of the event loop and of the disk. Out: results for probes.
+//!
+//! Invariants:
+//! * no result depends on another server, on a quorum or on clients;
+//! * a check never waits.
+//!
+//! See also: whether the server serves clients (`status_report`).
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, OnceLock};
+
+use crate::net::client::port::ClientPort;
+use crate::net::environment::word_after;
+use crate::net::lock;
+use quorate_base::{Millis, WriteSeq};
+
+/// The event loop counts as stalled after this time without a tick.
+const LOOP_STALL_MAX: Millis = Millis(10_000);
+/// The disk counts as stalled if a write takes this long to become durable.
+const DISK_STALL_MAX: Millis = Millis(60_000);
+/// Loading the data counts as stalled after this time without progress.
+const LOAD_WAIT: Millis = Millis(30_000);
+
+/// The progress of the event loop, of the disk and of loading the data.
+pub struct Health {
+    clock: fn() -> Millis,
+    started: Millis,
+    clients: OnceLock<Arc<ClientPort>>,
+    /// The time of the event loop's last tick.
+    last_loop_tick: AtomicU64,
+    written: AtomicU64,
+    durable: AtomicU64,
+    /// The last progress of the disk: when a write became durable, or when one was submitted while none was pending.
+    progress: AtomicU64,
+    /// Bytes read and CPU time used while loading, and when that last changed.
+    load: Mutex<(u64, Millis)>,
+    /// How long a guest may delay the start of its application; not set for other servers.
+    guest_wait: OnceLock<Millis>,
+    /// How long a member may delay the start of the application in its pod.
+    member_wait: OnceLock<Millis>,
+}
+
+impl Health {
+    /// Creates the health of a server that starts to load its data.
+    pub fn new(clock: fn() -> Millis) -> Health {
+        let started = clock();
+        Health {
+            clock,
+            started,
+            clients: OnceLock::new(),
+            last_loop_tick: AtomicU64::new(0),
+            written: AtomicU64::new(0),
+            durable: AtomicU64::new(0),
+            progress: AtomicU64::new(0),
+            load: Mutex::new((0, started)),
+            guest_wait: OnceLock::new(),
+            member_wait: OnceLock::new(),
+        }
+    }
+
+    /// Makes the server, a guest, count as started once it serves clients, or after this time.
+    pub fn wait_as_guest(&self, wait: Millis) {
+        let _ = self.guest_wait.set(wait); // set once, before the first probe
+    }
+
+    /// Makes the server, a member, count as started once it serves clients, or after this time.
+    pub fn wait_as_member(&self, wait: Millis) {
+        let _ = self.member_wait.set(wait); // set once, before the first probe
+    }
+
+    /// Records that the data is loaded, and the event loop runs.
+    pub fn on_started(&self, clients: Arc<ClientPort>) {
+        self.on_loop_tick();
+        drop(self.clients.set(clients));
+    }
+
+    /// Records a tick of the event loop.
+    pub fn on_loop_tick(&self) {
+        self.last_loop_tick.store((self.clock)().0, Relaxed);
+    }
+
+    /// Records that a write was submitted to the disk.
+    pub fn on_write(&self, seq: WriteSeq) {
+        // The time of an idle disk does not count as a stall.
+        if self.durable.load(Relaxed) >= self.written.swap(seq.0, Relaxed) {
+            self.progress.store((self.clock)().0, Relaxed);
+        }
+    }
+
+    /// Records that every write up to `seq` is durable.
+    pub fn on_durable(&self, seq: WriteSeq) {
+        self.durable.store(seq.0, Relaxed);
+        self.progress.store((self.clock)().0, Relaxed);
+    }
+
+    /// Returns the client port, or `None` until the server has started.
+    pub fn clients(&self) -> Option<Arc<ClientPort>> {
+        self.clients.get().cloned()
+    }
+
+    /// Returns the time since the process started.
+    pub fn uptime(&self) -> Millis {
+        (self.clock)().since(self.started)
+    }
+
+    /// Checks that the event loop and the disk make progress. Until the data is loaded, this is the same as
+    /// `has_started`.
+    pub fn is_alive(&self) -> Result<(), String> {
+        match (self.clients.get(), self.guest_wait.get()) {
+            (Some(_), _) => self.check_progress(),
+            // A guest may wait for its ensemble without a limit.
+            (None, Some(_)) => Ok(()),
+            (None, None) => self.has_started(),
+        }
+    }
+
+    fn check_progress(&self) -> Result<(), String> {
+        let now = (self.clock)();
+        let is_written = self.durable.load(Relaxed) >= self.written.load(Relaxed);
+        let stall = now.since(Millis(self.progress.load(Relaxed)));
+        if !is_written && stall > DISK_STALL_MAX {
+            return Err(format!("no disk write finished for {stall}"));
+        }
+        // The event loop may be waiting for the disk, so the longer limit applies while a write is pending.
+        let loop_stall = now.since(Millis(self.last_loop_tick.load(Relaxed)));
+        if is_written && loop_stall > LOOP_STALL_MAX {
+            return Err(format!("server loop stalled for {loop_stall}"));
+        }
+        Ok(())
+    }
+
+    /// Checks that the data is loaded, or that loading makes progress. For a server in an application's pod, checks
+    /// whether the application may start.
+    pub fn has_started(&self) -> Result<(), String> {
+        let is_loaded = self.clients.get().is_some();
+        if let Some(wait) = self.guest_wait.get().or(self.member_wait.get().filter(|_| is_loaded)) {
+            let is_serving = self.clients.get().is_some_and(|clients| clients.is_serving());
+            let is_over = is_serving || self.uptime() >= *wait;
+            return if is_over { Ok(()) } else { Err("not in sync with the ensemble".to_owned()) };
+        }
+        if is_loaded {
+            return Ok(());
+        }
+        let (now, progress) = ((self.clock)(), work_done());
+        let mut load = lock(&self.load);
+        if load.0 != progress {
+            *load = (progress, now);
+        }
+        let stall = now.since(load.1);
+        if stall > LOAD_WAIT { Err(format!("no progress loading data for {stall}")) } else { Ok(()) }
+    }
+}
+
+/// Returns bytes read plus processor time of this process, which increase while data is loaded.
+fn work_done() -> u64 {
+    let io = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
+    let read = word_after(&io, "read_bytes:").and_then(|bytes| bytes.parse::<u64>().ok());
+    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    let fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields);
+    let computed = fields.split(' ').nth(11).and_then(|ticks| ticks.parse::<u64>().ok());
+    read.unwrap_or(0).wrapping_add(computed.unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    static NOW: AtomicU64 = AtomicU64::new(1_000);
+
+    fn clock() -> Millis {
+        Millis(NOW.load(Relaxed))
+    }
+
+    #[test]
+    fn a_loop_that_waits_for_the_disk_is_silent_as_long_as_the_disk_may_be() {
+        let health = Health::new(clock);
+        let after = |ms| {
+            NOW.fetch_add(ms, Relaxed);
+            health.check_progress().err()
+        };
+        health.on_loop_tick();
+        health.on_write(WriteSeq(1));
+        assert_eq!(after(11_000), None);
+        assert_eq!(after(49_001).as_deref(), Some("no disk write finished for 60001ms"));
+        health.on_durable(WriteSeq(1));
+        assert_eq!(after(0).as_deref(), Some("server loop stalled for 60001ms"));
+        health.on_loop_tick();
+        assert_eq!(after(10_000), None);
+        assert!(after(1).is_some_and(|reason| reason.starts_with("server loop ")));
+    }
+}

@@ -1,0 +1,566 @@
+//! The admin port and the metrics port: HTTP for probes, for the operator and for Prometheus.
+//!
+//! In: requests. Out: states, reports, metrics; requests to transfer leadership or to drain clients.
+//!
+//! Invariants:
+//! * a probe has no side effect and needs no other server;
+//! * a connection serves one request, within a timeout. If there are too many connections, the newest replaces one that
+//!   has not sent its request, so that a probe gets its reply however slow others are;
+//! * requests that change something need the token or a member's certificate.
+//!
+//! See also: access rights (`access`), ZooKeeper's own commands (`commands`).
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use http_body_util::{BodyExt as _, Limited};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Request, StatusCode};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use serde_json::{Value, json};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::{info, warn};
+
+use super::access::{Access, AdminScope, Caller};
+use super::commands::{CommandRequest, Commands};
+use super::health::Health;
+use super::http_body::{HttpResponse, text_response};
+use super::report::member_report;
+use super::runtime_config::RuntimeConfig;
+use super::token::AdminToken;
+use crate::config::AcceptedTls;
+use crate::net::client::connection_lists;
+use crate::net::client::port::ClientPort;
+use crate::net::dial::human_duration;
+use crate::net::incoming;
+use crate::net::metrics;
+use crate::net::peer_monitor::{Outage, PeerStatus};
+use crate::net::status_report::StatusReport;
+use crate::net::tls::{Accepted, HANDSHAKE_TIMEOUT, PortTls, ServerTls};
+use quorate_base::{DiskSpace, ServerId};
+
+/// Maximum number of connections, not counting file transfers. A further one replaces an older one.
+const CONNECTIONS_MAX: usize = 64;
+const BODY_BYTES_MAX: usize = 4096;
+/// Timeout for a file transfer, in addition to that of a request.
+const STREAM_WAIT: Duration = Duration::from_secs(3600);
+/// Default duration of a drain, during which clients are disconnected one by one.
+const DRAIN_SECONDS: u64 = 5;
+const DRAIN_SECONDS_MAX: u64 = 600;
+
+/// Reply of `/readyz` while the disk is too full for writes.
+const NO_ROOM: &str = "ok for reads: the disk is nearly full, so writes are refused until space is freed\n";
+/// Reply of `/readyz` while the disk is too full for new sessions as well.
+const NO_ROOM_FOR_SESSIONS: &str = "ok for reads in existing sessions: the disk is almost full, so writes and new sessions are \
+                                    refused until space is freed\n";
+
+/// Settings of the admin port, and the parts of the server that it reports and controls.
+#[derive(Clone)]
+pub struct AdminContext {
+    /// Whether the server is alive, has started, and serves.
+    pub health: Arc<Health>,
+    /// The identity of the disk; empty until it is known, and if identities are not configured.
+    pub disk: Arc<OnceLock<DiskInfo>>,
+    /// Which requests are served, and to whom.
+    pub scope: AdminScope,
+    /// The token for requests that change something. `None` refuses them unless they come with a member's certificate.
+    pub token: Option<Arc<AdminToken>>,
+    /// Whether a certificate that names a member replaces the token.
+    pub trusts_members: bool,
+    /// ZooKeeper's commands.
+    pub commands: Arc<Commands>,
+    /// The settings that can change at runtime.
+    pub live: Arc<RuntimeConfig>,
+    pub timeouts: HttpTimeouts,
+    pub tls: ServerTls,
+    /// Cancelled at shutdown.
+    pub stop: CancellationToken,
+    /// The tasks that the shutdown waits for.
+    pub tasks: TaskTracker,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HttpTimeouts {
+    /// For reading a request's head.
+    pub head: Duration,
+    /// For reading a request's body.
+    pub body: Duration,
+    /// For a whole request, including the longest leadership transfer.
+    pub all: Duration,
+}
+
+impl Default for HttpTimeouts {
+    /// Ten seconds for each half of a request, a minute in all.
+    fn default() -> HttpTimeouts {
+        let ten = Duration::from_secs(10);
+        HttpTimeouts { head: ten, body: ten, all: 6 * ten }
+    }
+}
+
+/// The identity of a disk.
+#[derive(Clone, Debug)]
+pub struct DiskInfo {
+    pub ensemble_id: String,
+    /// A random id of the disk.
+    pub incarnation: String,
+    /// `Bootstrap`, `Join` or `Resume`.
+    pub start_mode: &'static str,
+    /// The backup that was restored at this start, and what it holds.
+    pub restored: Option<String>,
+}
+
+/// The kind of port that accepted a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HttpPort {
+    /// For administration and the operator.
+    Admin,
+    Metrics,
+    /// For Prometheus, with TLS.
+    SecureMetrics,
+}
+
+impl HttpPort {
+    fn name(self) -> &'static str {
+        match self {
+            HttpPort::Admin => "admin",
+            HttpPort::Metrics | HttpPort::SecureMetrics => "metrics",
+        }
+    }
+
+    /// Returns the TLS settings of the port, and whether it accepts TLS, plain text or both.
+    fn tls(self, ports: &ServerTls) -> (&Arc<PortTls>, AcceptedTls) {
+        match self {
+            HttpPort::Admin => (&ports.admin, ports.admin.security().accepts),
+            HttpPort::Metrics => (&ports.metrics, AcceptedTls::Plain),
+            HttpPort::SecureMetrics => (&ports.metrics, ports.metrics.security().accepts),
+        }
+    }
+}
+
+/// Serves requests on this listener until shutdown.
+pub fn listen(context: AdminContext, port: HttpPort, listener: TcpListener) {
+    context.tasks.clone().spawn(accept(context, port, listener));
+}
+
+/// The progress of a connection of the admin port.
+#[derive(Debug, Default)]
+struct HttpConnectionState {
+    /// Ends the connection.
+    stop: CancellationToken,
+    /// Whether the request has arrived, and its reply is being prepared.
+    is_answering: AtomicBool,
+    /// Whether a file is being transferred, or written for a transfer.
+    is_streaming: AtomicBool,
+}
+
+/// Closes a connection if the limit is reached: the oldest that still waits for its client, or else the oldest. File
+/// transfers do not count and are not closed, since they need a credential.
+fn evict_connection(connections: &mut Vec<Arc<HttpConnectionState>>) {
+    connections.retain(|connection| !connection.stop.is_cancelled());
+    let evictable =
+        || connections.iter().enumerate().filter(|(_, connection)| !connection.is_streaming.load(Relaxed));
+    if evictable().count() >= CONNECTIONS_MAX {
+        let waiting = evictable().find(|(_, connection)| !connection.is_answering.load(Relaxed));
+        let oldest = waiting.or_else(|| evictable().next()).map_or(0, |(at, _)| at);
+        connections.remove(oldest).stop.cancel();
+    }
+}
+
+async fn accept(context: AdminContext, port: HttpPort, listener: TcpListener) {
+    let mut connections = Vec::new();
+    let log_error = |error| {
+        if context.tls.admin.record_rejection().is_some() {
+            warn!(%error, ?port, "cannot accept a connection");
+        }
+    };
+    while let Some((stream, from)) = incoming::accept(&listener, &context.stop, log_error).await {
+        evict_connection(&mut connections);
+        let state = Arc::new(HttpConnectionState {
+            stop: context.stop.child_token(),
+            ..HttpConnectionState::default()
+        });
+        connections.push(Arc::clone(&state));
+        context.tasks.spawn(serve(context.clone(), port, (stream, from), state));
+    }
+}
+
+/// Serves the one request of a connection.
+async fn serve(
+    context: AdminContext,
+    port: HttpPort,
+    (stream, from): (TcpStream, SocketAddr),
+    state: Arc<HttpConnectionState>,
+) {
+    let (tls, accepts) = port.tls(&context.tls);
+    let accepted = tokio::select! {
+        () = state.stop.cancelled() => return,
+        accepted = timeout(context.timeouts.head, tls.accept(stream, accepts)) => accepted,
+    };
+    let Accepted { stream, certificate } = match accepted {
+        Ok(Ok(accepted)) => accepted,
+        Ok(Err(error)) => return tls.log_rejection(port.name(), from, &error),
+        Err(_) => return tls.log_rejection(port.name(), from, &HANDSHAKE_TIMEOUT),
+    };
+    let names_member = |certificate| context.tls.members.names_member(certificate);
+    let caller = Caller {
+        address: from.ip(),
+        is_member: context.trusts_members && certificate.as_ref().is_some_and(names_member),
+    };
+    let service = service_fn(|request| {
+        let (context, state) = (&context, &state);
+        async move {
+            state.is_answering.store(true, Relaxed);
+            // Set before the reply is prepared, since writing or reading a whole snapshot takes long.
+            state.is_streaming.store(context.commands.is_copy(request.uri().path()), Relaxed);
+            let answer = answer(context, port, request, caller).await;
+            state.is_answering.store(false, Relaxed);
+            state.is_streaming.store(answer.body().is_streamed(), Relaxed);
+            Ok::<_, Infallible>(answer)
+        }
+    });
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new())
+        .header_read_timeout(context.timeouts.head)
+        .max_buf_size(16 << 10)
+        .keep_alive(false);
+    let connection = http.serve_connection(TokioIo::new(stream), service);
+    // Whether more time is needed is known only once the request has arrived.
+    let limit = async {
+        sleep(context.timeouts.all).await;
+        if state.is_streaming.load(Relaxed) {
+            sleep(STREAM_WAIT).await;
+        }
+    };
+    tokio::select! {
+        () = state.stop.cancelled() => {}
+        () = limit => {}
+        served = connection => drop(served), // a broken request concerns only its client
+    }
+    state.stop.cancel();
+}
+
+/// The status and the text of an error.
+type Refusal = (StatusCode, String);
+
+/// Routes a request to its handler.
+async fn answer(
+    context: &AdminContext,
+    port: HttpPort,
+    request: Request<Incoming>,
+    caller: Caller,
+) -> HttpResponse {
+    let path = request.uri().path().to_owned();
+    if port == HttpPort::Admin && !context.scope.serves(&path) {
+        return refusal(StatusCode::NOT_FOUND, "a sidecar serves /livez, /startupz and /readyz only");
+    }
+    if let (HttpPort::Admin, Some(name)) = (port, context.commands.name_in(&path)) {
+        let access = Access::for_caller(caller, context.scope, request.headers(), context.token.as_deref());
+        let request = CommandRequest { name, request, from: caller.address, access };
+        return context.commands.answer(request, context.health.clients()).await;
+    }
+    let is_reading = matches!(*request.method(), Method::GET | Method::HEAD);
+    let outcome = match (port, path.as_str()) {
+        (HttpPort::Metrics | HttpPort::SecureMetrics, "/metrics") if is_reading => Ok(metrics(context).await),
+        (HttpPort::Admin, "/livez") if is_reading => Ok(probe(context.health.is_alive())),
+        (HttpPort::Admin, "/startupz") if is_reading => Ok(probe(context.health.has_started())),
+        (HttpPort::Admin, "/readyz") if is_reading => Ok(ready(context).await),
+        (HttpPort::Admin, "/v1/member") if is_reading => member(context).await,
+        (HttpPort::Admin, "/v1/config") if is_reading => match context.live.values() {
+            Ok(values) => Ok(json_answer(StatusCode::OK, &Value::Object(values))),
+            Err(reason) => Err((StatusCode::INTERNAL_SERVER_ERROR, reason)),
+        },
+        (HttpPort::Admin, "/v1/transfer" | "/v1/drain" | "/v1/config")
+            if request.method() == Method::POST =>
+        {
+            change(context, &path, request, caller).await
+        }
+        (HttpPort::Metrics | HttpPort::SecureMetrics, "/metrics")
+        | (
+            HttpPort::Admin,
+            "/livez" | "/startupz" | "/readyz" | "/v1/member" | "/v1/transfer" | "/v1/drain" | "/v1/config",
+        ) => Err((StatusCode::METHOD_NOT_ALLOWED, "method not allowed".to_owned())),
+        (_, _) => Err((StatusCode::NOT_FOUND, "not found".to_owned())),
+    };
+    outcome.unwrap_or_else(|(status, reason)| refusal(status, &reason))
+}
+
+/// Checks the credentials of a request that changes something, reads its body, and performs it.
+async fn change(
+    context: &AdminContext,
+    path: &str,
+    request: Request<Incoming>,
+    caller: Caller,
+) -> Result<HttpResponse, Refusal> {
+    // A member's certificate replaces the token.
+    if !caller.is_member {
+        let checked = AdminToken::check(context.token.as_deref(), request.headers());
+        checked.map_err(|(status, reason)| (status, reason.to_owned()))?;
+    }
+    let body = Limited::new(request.into_body(), BODY_BYTES_MAX).collect();
+    let body = timeout(context.timeouts.body, body)
+        .await
+        .map_err(|_| (StatusCode::REQUEST_TIMEOUT, "timeout reading the request body".to_owned()))?;
+    let invalid = |reason: &str| (StatusCode::BAD_REQUEST, reason.to_owned());
+    let order = match body.map_err(|_| invalid("invalid request body"))?.to_bytes() {
+        bytes if bytes.is_empty() => json!({}),
+        bytes => serde_json::from_slice(&bytes).map_err(|_| invalid("request body is not valid JSON"))?,
+    };
+    match path {
+        "/v1/drain" => drain(context, &order),
+        "/v1/config" => configure(context, &order).await,
+        _ => transfer(context, &order).await,
+    }
+}
+
+/// Returns the client port, or an error until the server has started.
+fn started(context: &AdminContext) -> Result<Arc<ClientPort>, Refusal> {
+    context.health.clients().ok_or((StatusCode::SERVICE_UNAVAILABLE, "server is starting".to_owned()))
+}
+
+fn loop_stalled() -> Refusal {
+    (StatusCode::SERVICE_UNAVAILABLE, "server loop does not respond".to_owned())
+}
+
+/// Returns whether this member serves its role, and lists the unreachable members.
+async fn ready(context: &AdminContext) -> HttpResponse {
+    let Some(clients) = context.health.clients() else { return probe(Err("server is starting".to_owned())) };
+    let report = clients.context.loop_handle.status().await;
+    let outages: String = report.iter().flat_map(|report| &report.peers).filter_map(unreachable).collect();
+    let (status, first) = match is_ready(&clients, report) {
+        Ok(DiskSpace::Enough) => (StatusCode::OK, "ok\n".to_owned()),
+        // Still ready: a member that is removed from its service would not serve reads either.
+        Ok(DiskSpace::Low) => (StatusCode::OK, NO_ROOM.to_owned()),
+        Ok(DiskSpace::Scarce) => (StatusCode::OK, NO_ROOM_FOR_SESSIONS.to_owned()),
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
+    };
+    text(status, first + &outages)
+}
+
+/// Returns the line of `/readyz` about a member, or `None` if it is reachable.
+fn unreachable(peer: &PeerStatus) -> Option<String> {
+    let Outage { span, reason } = peer.outage.as_ref()?;
+    Some(format!("server {} unreachable for {}: {reason}\n", peer.id, human_duration(span.as_duration())))
+}
+
+fn is_ready(clients: &ClientPort, report: Option<StatusReport>) -> Result<DiskSpace, String> {
+    if clients.is_draining() {
+        return Err("server is draining".to_owned());
+    }
+    let report = report.ok_or("server loop does not respond")?;
+    if report.status().is_serving() {
+        return Ok(report.replica.disk_space);
+    }
+    let zab = &report.replica.zab;
+    if let Some(refusal) = zab.refusal {
+        return Err(format!(
+            "this member stays out: the ensemble serves epoch {} under leader {} without the history on this disk (epoch {}, \
+             last zxid {}). To join with the ensemble's data, stop this server, move the directory version-2 out of \
+             dataDir and dataLogDir, and start it",
+            refusal.epoch, refusal.leader, zab.epochs.current, zab.last_logged
+        ));
+    }
+    if !zab.missing.is_empty() {
+        let missing: Vec<String> = zab.missing.iter().map(|id| format!("server {id}")).collect();
+        return Err(format!(
+            "this disk is empty or incomplete, so it has no vote: waiting for {}, which may have the data",
+            missing.join(", ")
+        ));
+    }
+    Err(format!("not serving: {:?}", report.status()))
+}
+
+fn probe(outcome: Result<(), String>) -> HttpResponse {
+    match outcome {
+        Ok(()) => text(StatusCode::OK, "ok\n".to_owned()),
+        Err(reason) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
+    }
+}
+
+/// Serves `GET /metrics`.
+async fn metrics(context: &AdminContext) -> HttpResponse {
+    let collected = async {
+        let clients = started(context)?;
+        let report = clients.context.loop_handle.status().await.ok_or_else(loop_stalled)?;
+        Ok(metrics::to_prometheus(&metrics::of_server(&report, &connection_lists::figures(&clients))))
+    };
+    let metrics = match collected.await {
+        Ok(metrics) => metrics,
+        Err((status, reason)) => return text(status, format!("{reason}\n")),
+    };
+    let content_type = "text/plain; version=0.0.4; charset=utf-8";
+    text_response(StatusCode::OK, content_type, metrics + &metrics::process::to_prometheus())
+}
+
+/// Serves `GET /v1/member`.
+async fn member(context: &AdminContext) -> Result<HttpResponse, Refusal> {
+    let clients = started(context)?;
+    let report = clients.context.loop_handle.status().await.ok_or_else(loop_stalled)?;
+    Ok(json_answer(StatusCode::OK, &member_report(context, &report, &clients)))
+}
+
+/// Serves `POST /v1/transfer`: transfers leadership, and replies with the new leader.
+async fn transfer(context: &AdminContext, parameters: &Value) -> Result<HttpResponse, Refusal> {
+    let clients = started(context)?;
+    let target = match parameters.get("to") {
+        None | Some(Value::Null) => None,
+        Some(target) => {
+            let id = target.as_i64();
+            Some(ServerId(id.ok_or((StatusCode::BAD_REQUEST, "\"to\" is not a server id".to_owned()))?))
+        }
+    };
+    info!(to = ?target, "leadership transfer requested");
+    let outcome = clients.context.loop_handle.transfer(target).await.ok_or_else(loop_stalled)?;
+    let leader = outcome.map_err(|reason| (StatusCode::CONFLICT, reason))?;
+    Ok(json_answer(StatusCode::OK, &json!({"leaderId": leader.0})))
+}
+
+/// Serves `POST /v1/config`: changes all of the given settings, or none.
+async fn configure(context: &AdminContext, parameters: &Value) -> Result<HttpResponse, Refusal> {
+    let clients = started(context)?;
+    let invalid = |reason| (StatusCode::BAD_REQUEST, reason);
+    let settings = parameters.as_object();
+    let settings = settings.ok_or_else(|| invalid("request body is not a JSON object".to_owned()))?;
+    context.live.set(&clients, settings).await.map_err(invalid)?;
+    Ok(json_answer(StatusCode::OK, parameters))
+}
+
+/// Serves `POST /v1/drain`: starts a drain, and replies without waiting for its end.
+fn drain(context: &AdminContext, parameters: &Value) -> Result<HttpResponse, Refusal> {
+    let clients = started(context)?;
+    let span = |key: &str| match parameters.get(key) {
+        None | Some(Value::Null) => Ok(None),
+        Some(seconds) => match seconds.as_u64().filter(|seconds| *seconds <= DRAIN_SECONDS_MAX) {
+            None => {
+                let reason = format!("{key:?} is not a number from 0 to {DRAIN_SECONDS_MAX}");
+                Err((StatusCode::BAD_REQUEST, reason))
+            }
+            seconds => Ok(seconds),
+        },
+    };
+    let (seconds, return_after) = (span("seconds")?.unwrap_or(DRAIN_SECONDS), span("returnAfterSeconds")?);
+    info!(seconds, "drain requested");
+    clients.drain(Duration::from_secs(seconds), return_after.map(Duration::from_secs));
+    Ok(json_answer(StatusCode::ACCEPTED, &json!({"connections": clients.count(), "seconds": seconds})))
+}
+
+fn refusal(status: StatusCode, reason: &str) -> HttpResponse {
+    json_answer(status, &json!({ "error": reason }))
+}
+
+fn json_answer(status: StatusCode, value: &Value) -> HttpResponse {
+    text_response(status, "application/json", format!("{value}\n"))
+}
+
+fn text(status: StatusCode, text: String) -> HttpResponse {
+    text_response(status, "text/plain; charset=utf-8", text)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpStream;
+
+    use super::*;
+    use crate::config::{HostInputs, RawConfig};
+    use quorate_base::Millis;
+
+    /// Longer than any test takes.
+    const LONG: Duration = Duration::from_secs(3600);
+
+    async fn open(timeouts: HttpTimeouts) -> (AdminContext, std::net::SocketAddr) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+        let address = listener.local_addr().expect("the port is bound");
+        let context = AdminContext {
+            health: Arc::new(Health::new(|| Millis(0))),
+            disk: Arc::default(),
+            scope: AdminScope::Machine,
+            token: Some(Arc::new(AdminToken::of("secret"))),
+            trusts_members: false,
+            commands: Arc::new(Commands {
+                url: "/commands".to_owned(),
+                written: Vec::new(),
+                limits: crate::net::admin::commands::authorization::CommandLimits::default(),
+                read_snapshot: |_| Err("no snapshot is read here".to_owned()),
+                standby_settings: None,
+            }),
+            live: Arc::new(RuntimeConfig::new(|_| {}, RawConfig::default(), HostInputs::default())),
+            timeouts,
+            tls: ServerTls::plain(),
+            stop: CancellationToken::new(),
+            tasks: TaskTracker::new(),
+        };
+        listen(context.clone(), HttpPort::Admin, listener);
+        (context, address)
+    }
+
+    async fn send(address: std::net::SocketAddr, request: &str) -> TcpStream {
+        let mut stream = TcpStream::connect(address).await.expect("the port is open");
+        stream.write_all(request.as_bytes()).await.expect("the server reads");
+        stream
+    }
+
+    /// Reads until the connection ends, which may be by a reset.
+    async fn read(mut stream: TcpStream) -> String {
+        let mut bytes = Vec::new();
+        drop(stream.read_to_end(&mut bytes).await);
+        String::from_utf8(bytes).expect("text")
+    }
+
+    #[tokio::test]
+    async fn a_probe_is_answered_at_once_however_many_others_are_slow() {
+        let (context, address) = open(HttpTimeouts { head: LONG, body: LONG, all: LONG }).await;
+        let mut slow = Vec::new();
+        for _ in 0..2 * CONNECTIONS_MAX {
+            slow.push(send(address, "POST /v1/drain HTTP/1.1\r\nHost: x\r\n").await);
+        }
+        let answer = read(send(address, "GET /livez HTTP/1.1\r\nHost: x\r\n\r\n").await).await;
+        assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
+        assert_eq!(read(slow.remove(0)).await, "", "the oldest was closed for it");
+        context.stop.cancel();
+    }
+
+    #[test]
+    fn a_running_transfer_outlives_any_number_of_other_connections() {
+        let new_connection = || Arc::new(HttpConnectionState::default());
+        let (transfer, answered) = (new_connection(), new_connection());
+        transfer.is_streaming.store(true, Relaxed);
+        answered.is_answering.store(true, Relaxed);
+        let mut connections = vec![Arc::clone(&transfer), Arc::clone(&answered)];
+        for _ in 0..2 * CONNECTIONS_MAX {
+            evict_connection(&mut connections);
+            connections.push(new_connection());
+        }
+        assert!(!transfer.stop.is_cancelled() && !answered.stop.is_cancelled());
+        assert_eq!(connections.len(), CONNECTIONS_MAX + 1);
+        connections.iter().for_each(|new_connection| new_connection.is_answering.store(true, Relaxed));
+        evict_connection(&mut connections);
+        assert!(!transfer.stop.is_cancelled() && answered.stop.is_cancelled(), "the oldest of the others");
+    }
+
+    #[tokio::test]
+    async fn a_connection_is_for_one_request_whose_head_and_body_must_come_in_time() {
+        let short = Duration::from_millis(20);
+        let head = "POST /v1/drain HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer secret\r\n";
+        let body = format!("{head}Content-Length: 9\r\n\r\n{{");
+        let (_context, address) = open(HttpTimeouts { head: short, body: LONG, all: LONG }).await;
+        read(send(address, head).await).await;
+        let (_context, address) = open(HttpTimeouts { head: LONG, body: short, all: LONG }).await;
+        let answer = read(send(address, &body).await).await;
+        assert!(answer.starts_with("HTTP/1.1 408 "), "{answer}");
+        let (_context, address) = open(HttpTimeouts { head: LONG, body: LONG, all: short }).await;
+        assert_eq!(read(send(address, &body).await).await, "");
+
+        let (_context, address) = open(HttpTimeouts { head: LONG, body: LONG, all: LONG }).await;
+        let twice = "GET /livez HTTP/1.1\r\nHost: x\r\n\r\n".repeat(2);
+        let answer = read(send(address, &twice).await).await;
+        assert_eq!(answer.matches("200 OK").count(), 1, "{answer}");
+    }
+}

@@ -1,0 +1,123 @@
+//! Accepts connections on the client port.
+//!
+//! In: a listener. Out: a task for each connection, encrypted if the port has TLS.
+//!
+//! Invariants:
+//! * a connection over a limit is closed without a reply;
+//! * only the listener is awaited: each handshake has its own task, and a timeout.
+//!
+//! See also: the limits (`port`), the task (`connection`), TLS (`net::tls`).
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, warn};
+
+use super::connection;
+use super::port::{ClientPort, ConnectionGuard, LimitReached};
+use crate::config::{AcceptedTls, X509};
+use crate::net::incoming;
+use crate::net::tls::Accepted;
+use quorate_core::proto::Id;
+use quorate_security::HandshakeError;
+use quorate_security::certificate::{Certificate, is_guest};
+
+impl ClientPort {
+    /// Accepts on this listener until the token is cancelled.
+    pub fn listen(self: &Arc<Self>, listener: TcpListener, port: ClientListener, stop: CancellationToken) {
+        let clients = Arc::clone(self);
+        self.context.tasks.spawn(async move {
+            let log_error = |error| clients.context.tls.clients.log_accept_error("client", &error);
+            while let Some((stream, from)) = incoming::accept(&listener, &stop, log_error).await {
+                clients.accept_connection(stream, from, port);
+            }
+        });
+    }
+
+    /// Serves an accepted connection, unless a limit is reached.
+    pub(super) fn accept_connection(
+        self: &Arc<Self>,
+        stream: TcpStream,
+        from: SocketAddr,
+        port: ClientListener,
+    ) {
+        let context = &self.context;
+        let admitted = match self.admit(from) {
+            Ok(admitted) => admitted,
+            Err(LimitReached { key, max }) => {
+                context.stats.connections_rejected.add(1);
+                if let Some(suppressed) = context.tls.clients.record_rejection() {
+                    warn!(%from, suppressed, "connection rejected: limit {key}={max} reached");
+                }
+                return;
+            }
+        };
+        debug!(%from, "connection accepted on the client port");
+        let accepts = match port {
+            ClientListener::Standard => context.tls.clients.security().accepts,
+            ClientListener::Secure => AcceptedTls::Tls,
+        };
+        match accepts {
+            AcceptedTls::Plain => {
+                context.tasks.spawn(connection::run(Box::new(stream), Vec::new(), admitted))
+            }
+            AcceptedTls::Both | AcceptedTls::Tls => context.tasks.spawn(encrypt(stream, accepts, admitted)),
+        };
+    }
+}
+
+/// One of the two ports for clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientListener {
+    /// `clientPort`: plain connections, TLS or both, as configured.
+    Standard,
+    /// `secureClientPort`: accepts only TLS.
+    Secure,
+}
+
+/// Serves a connection after its TLS handshake, if the client starts one.
+async fn encrypt(stream: TcpStream, accepts: AcceptedTls, admitted: ConnectionGuard) {
+    let clients = Arc::clone(&admitted.clients);
+    let context = &clients.context;
+    let limit = context.limits.sessionless_timeout.as_duration();
+    drop(stream.set_nodelay(true)); // a closed socket fails in the handshake
+    // Boxed, since the task of a connection is as large as the largest future that it awaits.
+    let handshake = Box::pin(timeout(limit, context.tls.clients.accept(stream, accepts)));
+    let address = admitted.entry.from;
+    let accepted = tokio::select! {
+        () = admitted.entry.abort.cancelled() => return,
+        accepted = handshake => accepted,
+    };
+    let accepted =
+        accepted.unwrap_or_else(|_| Err(std::io::Error::from(std::io::ErrorKind::TimedOut).into()));
+    match accepted.and_then(|accepted| identified(accepted, &admitted)) {
+        Ok((accepted, identities)) => connection::run(accepted.stream, identities, admitted).await,
+        Err(error) => {
+            context.stats.handshakes_failed.add(1);
+            context.tls.clients.log_rejection("client", address, &error);
+        }
+    }
+}
+
+/// Returns the identities that the client's certificate proves.
+fn identified(accepted: Accepted, admitted: &ConnectionGuard) -> Result<(Accepted, Vec<Id>), HandshakeError> {
+    let Some(certificate) = &accepted.certificate else { return Ok((accepted, Vec::new())) };
+    // The certificate of a guest does not identify the clients that it proxies.
+    let identities = match is_guest(certificate) {
+        true => Vec::new(),
+        false => identities_of(certificate, &admitted.clients.context.x509)?,
+    };
+    admitted.entry.has_certificate.store(true, Relaxed);
+    Ok((accepted, identities))
+}
+
+fn identities_of(certificate: &Certificate, x509: &X509) -> Result<Vec<Id>, HandshakeError> {
+    let name = x509.id.of(certificate).map_err(std::io::Error::other)?;
+    let is_super = x509.super_user.as_ref() == Some(&name);
+    let extra = is_super.then(|| Id::new("super", name.clone()));
+    Ok(std::iter::once(Id::new("x509", name)).chain(extra).collect())
+}

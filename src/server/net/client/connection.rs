@@ -1,0 +1,336 @@
+//! One client's connection: its first four bytes, its frames, its replies, its end.
+//!
+//! In: a socket, and messages of the event loop. Out: events for the event loop, bytes for the client.
+//!
+//! Invariants:
+//! * no request is taken while replies wait to be written, or while the event loop has too many of this client's
+//!   requests; new bytes still count as activity, and keep the session alive;
+//! * a graceful close writes all queued replies and avoids a reset; an immediate one may lose replies.
+//!
+//! See also: decoding requests (`replica::conn`), limits on connections (`port`).
+
+mod accounting;
+mod loop_requests;
+mod read_buffer;
+
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::{sleep, timeout, timeout_at};
+use tracing::debug;
+
+use self::accounting::note_sizes;
+use self::loop_requests::LoopRequests;
+use self::read_buffer::ReadBuffer;
+use super::cork::Cork;
+use super::four_letter::{self, FourLetterWord};
+use super::frames::{FrameError, FrameIter};
+use super::port::{ClientPort, ConnectionGuard};
+use crate::net::stream::{AnyStream, Progress, read_up_to, try_write, write_or_read};
+use crate::net::tls::HANDSHAKE;
+use quorate_base::Millis;
+use quorate_core::proto::Id;
+use quorate_core::replica::conn::ConnectionCore;
+use quorate_core::replica::event::CloseMode;
+
+/// Interval of the idle check, which frees the buffers of idle connections.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Timeout for a client that does not read its replies. It restarts whenever the client reads some.
+const WRITE_WAIT: Duration = Duration::from_secs(60);
+/// Timeout of a graceful close.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of bytes that a graceful close reads and discards.
+const LINGER_BYTES_MAX: usize = 64 << 10;
+
+/// Serves a connection until it ends. `proven` are the identities in the client's certificate.
+pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: ConnectionGuard) {
+    let clients = Arc::clone(&admitted.clients);
+    let abort = admitted.entry.abort.clone();
+    drop(stream.socket().set_nodelay(true)); // a closed socket fails at the next read
+    let mut bytes = BytesMut::new();
+    let sessionless_timeout = clients.context.limits.sessionless_timeout.as_duration();
+    let read = tokio::select! {
+        () = abort.cancelled() => return,
+        read = timeout(sessionless_timeout, read_up_to(&mut stream, &mut bytes, 4)) => read,
+    };
+    let Ok(read) = read else {
+        clients.context.stats.sessionless_expired.add(1);
+        return;
+    };
+    let (Ok(()), Some(&first)) = (read, bytes.first_chunk()) else { return };
+    if first[0] == HANDSHAKE {
+        clients.context.tls.clients.log_rejection(
+            "client",
+            admitted.entry.from,
+            &"the client started a TLS handshake, which this port does not accept",
+        );
+        return;
+    }
+    if let Some(word) = FourLetterWord::find(first) {
+        // Boxed, since the task of a connection is as large as the largest future that it awaits.
+        return Box::pin(answer_word(word, stream, bytes, admitted)).await;
+    }
+    if !clients.is_serving() || clients.is_draining() || clients.is_reading_stopped() {
+        clients.context.stats.closed_not_serving.add(1);
+        return;
+    }
+    let now = (clients.context.clock)();
+    let mut conn =
+        ConnectionCore::new(now, admitted.id, admitted.entry.from.ip(), Arc::clone(&clients.context.service));
+    if let Err(error) = conn.add_auth(proven) {
+        clients.context.tls.clients.log_rejection("client", admitted.entry.from, &error);
+        return;
+    }
+    let mut connection = Connection {
+        conn,
+        stream,
+        admitted,
+        input: ReadBuffer::new(bytes),
+        requests: LoopRequests::default(),
+        cork: Cork::default(),
+    };
+    let end = tokio::select! {
+        () = abort.cancelled() => CloseMode::Immediate,
+        end = connection.serve() => end,
+    };
+    let now = (clients.context.clock)();
+    connection.requests.disconnect(&mut connection.conn, now, &connection.admitted).await;
+    // Only now, since whatever is moved before an `await` makes the task of each connection larger.
+    let Connection { stream, admitted, .. } = connection;
+    drop(admitted); // the limits do not count a connection that is being closed
+    match end {
+        CloseMode::Immediate => {}
+        CloseMode::Graceful => Box::pin(lingering_close(stream, &[])).await,
+    }
+}
+
+/// Waits for the argument of a four-letter word, if it has one, sends the reply and closes the connection.
+async fn answer_word(
+    word: FourLetterWord,
+    mut stream: AnyStream,
+    mut bytes: BytesMut,
+    admitted: ConnectionGuard,
+) {
+    let clients = Arc::clone(&admitted.clients);
+    let abort = admitted.entry.abort.clone();
+    clients.context.stats.packets_received.add(1);
+    clients.context.stats.bytes_received.add(4);
+    admitted.entry.received.fetch_add(1, Relaxed);
+    admitted.entry.connection_stats.on_word();
+    let length = 4 + word.argument_bytes(&clients.context.four_letter);
+    let read = tokio::select! {
+        () = abort.cancelled() => return,
+        read = timeout(LINGER_TIMEOUT, read_up_to(&mut stream, &mut bytes, length)) => read,
+    };
+    let Ok(Ok(())) = read else { return };
+    let answer = four_letter::answer(word, &bytes[4..], &clients).await;
+    drop(admitted);
+    clients.context.stats.packets_sent.add(1);
+    tokio::select! {
+        () = abort.cancelled() => {}
+        () = lingering_close(stream, answer.as_bytes()) => {}
+    }
+}
+
+/// Writes the last bytes and closes the connection. Unread input would make the system send a reset, by which the
+/// client could lose these bytes, so the input is read and discarded first.
+async fn lingering_close(mut stream: AnyStream, last: &[u8]) {
+    let drain = async {
+        stream.write_all(last).await?;
+        stream.shutdown().await?;
+        let mut remaining = LINGER_BYTES_MAX;
+        // On the heap, so that the task of the connection stays small.
+        let mut bytes = vec![0; 4096];
+        loop {
+            let count = stream.read(&mut bytes).await?;
+            remaining = remaining.saturating_sub(count);
+            if count == 0 || remaining == 0 {
+                return io::Result::Ok(());
+            }
+        }
+    };
+    drop(timeout(LINGER_TIMEOUT, drain).await); // errors do not matter: the client is disconnected
+}
+
+/// A connection that speaks the client protocol.
+struct Connection {
+    conn: ConnectionCore,
+    stream: AnyStream,
+    admitted: ConnectionGuard,
+    input: ReadBuffer,
+    requests: LoopRequests,
+    /// Delays replies until the next message of the event loop.
+    cork: Cork,
+}
+
+impl Connection {
+    /// Runs the connection until it closes. Each iteration decodes frames, sends events and replies, and waits only if
+    /// neither a frame nor a read is left to handle. While a limit is reached, the socket is not read: TCP slows the
+    /// client down.
+    async fn serve(&mut self) -> CloseMode {
+        let clients = Arc::clone(&self.admitted.clients);
+        let entry = Arc::clone(&self.admitted.entry);
+        let mut batch = Vec::new();
+        let mut idle_check = pin!(sleep(IDLE_CHECK_INTERVAL));
+        loop {
+            if self.input.may_have_frames
+                && self.wants_frames(&clients)
+                && let Err(error) = self.take_frames(&clients)
+            {
+                clients.log_invalid_request(entry.from, &error);
+                return CloseMode::Immediate;
+            }
+            if let Err(end) = self.flush(&clients).await {
+                return end;
+            }
+            if let Some(closing) = self.conn.closing() {
+                return closing;
+            }
+            let wants_frames = self.wants_frames(&clients);
+            if (self.input.may_have_frames && wants_frames) || self.conn.has_ready_reads() {
+                entry.mailbox.try_recv_all(&mut batch);
+                self.on_loop_messages(&mut batch, &clients);
+                continue;
+            }
+            let pause = self.next_tick(&clients);
+            let is_shrunk = self.input.is_shrunk();
+            // After a wake-up, other messages and bytes that are ready are taken too, so that one write sends all
+            // replies.
+            tokio::select! {
+                biased;
+                () = entry.mailbox.recv_all(&mut batch) => {
+                    if wants_frames && !is_shrunk {
+                        let count = self.input.try_read(&mut self.stream).await;
+                        clients.context.stats.bytes_received.add(count as u64);
+                    }
+                    self.input.on_loop_message();
+                }
+                read = self.input.read(&mut self.stream), if wants_frames => {
+                    let Ok(count @ 1..) = read else { return CloseMode::Immediate };
+                    clients.context.stats.bytes_received.add(count as u64);
+                    entry.mailbox.try_recv_all(&mut batch);
+                }
+                // Inside a block, so that the timer is made only when it is needed.
+                () = async { sleep(pause.unwrap_or_default()).await }, if pause.is_some() => {
+                    self.conn.on_tick((clients.context.clock)());
+                }
+                () = &mut idle_check, if !is_shrunk => {
+                    idle_check.as_mut().reset(tokio::time::Instant::now() + IDLE_CHECK_INTERVAL);
+                    if self.input.release_if_idle() {
+                        batch.shrink_to_fit();
+                        entry.mailbox.shrink();
+                        self.requests.shrink();
+                        self.conn.shrink_buffers();
+                    }
+                }
+            }
+            self.on_loop_messages(&mut batch, &clients);
+        }
+    }
+
+    /// Returns whether more may be read from the socket.
+    fn wants_frames(&self, clients: &ClientPort) -> bool {
+        self.conn.can_read()
+            && !clients.is_reading_stopped()
+            && !self.requests.are_throttled()
+            && !clients.gate.is_full_for(self.requests.in_flight_count())
+    }
+
+    /// Returns how long the connection may wait for the client and for the event loop, or `None` without a limit.
+    fn next_tick(&self, clients: &ClientPort) -> Option<Duration> {
+        // Rounded up to the clock's next millisecond.
+        let until = |at: Millis| (at.since((clients.context.clock)()) + Millis(1)).as_duration();
+        let deadline = self.conn.deadline().map(until);
+        let capacity_check = self.requests.are_throttled().then(|| clients.gate.stall());
+        let corked = self.cork.remaining(Instant::now()).filter(|_| self.conn.may_delay_write());
+        [deadline, capacity_check, corked].into_iter().flatten().min()
+    }
+
+    /// Decodes frames and handles their requests.
+    fn take_frames(&mut self, clients: &ClientPort) -> Result<(), FrameError> {
+        let mut frames = FrameIter::new(&mut self.input.bytes, clients, &mut self.requests.share);
+        self.conn.on_frames((clients.context.clock)(), &mut frames);
+        let (count, end) = (frames.count as u64, frames.end);
+        self.input.may_have_frames = end.is_none();
+        end.unwrap_or(Ok(()))?;
+        if count > 0 {
+            clients.context.stats.packets_received.add(count);
+            self.admitted.entry.received.fetch_add(count, Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Sends events to the event loop, and replies to the client.
+    async fn flush(&mut self, clients: &ClientPort) -> Result<(), CloseMode> {
+        let now = Instant::now();
+        self.requests.send(&mut self.conn, self.stream.socket(), now, &self.admitted).await?;
+        // While every worker is busy, replies wait for the next message of the event loop, and share its write.
+        if self.cork.allows(now) && self.conn.may_delay_write() && clients.workers.are_busy() {
+            self.cork.start_delay(now);
+            self.publish_queue_length();
+            return Ok(());
+        }
+        let bytes = self.conn.take_bytes();
+        self.record_reads((clients.context.clock)(), clients);
+        self.publish_queue_length();
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        clients.context.stats.response_bytes.add(bytes.len() as u64);
+        note_sizes(&bytes, &clients.context.stats.response_sizes);
+        let started = Instant::now();
+        // Usually this writes everything. The slow path is boxed, since a task is as large as the largest future that
+        // it awaits.
+        let mut remaining = &bytes[..];
+        let written = match try_write(&mut self.stream, &mut remaining).await {
+            true => Ok(()),
+            false => Box::pin(self.write(remaining, clients)).await,
+        };
+        clients.context.stats.stage_reply.observe(started.elapsed());
+        written.map_err(|_| {
+            debug!(from = %self.admitted.entry.from, "closing client connection: write failed");
+            CloseMode::Immediate
+        })
+    }
+
+    /// Writes replies, and reads meanwhile: a client may read a large reply slowly, and its pings must keep the session
+    /// alive.
+    async fn write(&mut self, mut bytes: &[u8], clients: &ClientPort) -> io::Result<()> {
+        let mut deadline = tokio::time::Instant::now() + WRITE_WAIT;
+        let mut can_read = true;
+        loop {
+            can_read &= !self.input.is_full();
+            let into = can_read.then_some(&mut self.input.bytes);
+            match timeout_at(deadline, write_or_read(&mut self.stream, bytes, into)).await?? {
+                Progress::Written(_) if bytes.is_empty() => return Ok(()),
+                Progress::Written(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Progress::Written(count) => {
+                    bytes = &bytes[count..];
+                    deadline = tokio::time::Instant::now() + WRITE_WAIT;
+                }
+                Progress::Read(0) => can_read = false,
+                Progress::Read(count) => self.on_early_read(count, clients).await?,
+            }
+        }
+    }
+
+    /// Records bytes that arrived during a write: they keep the session alive, although their requests are handled
+    /// later.
+    async fn on_early_read(&mut self, count: usize, clients: &ClientPort) -> io::Result<()> {
+        self.input.on_read(count);
+        clients.context.stats.bytes_received.add(count as u64);
+        self.conn.on_activity((clients.context.clock)());
+        for event in self.conn.take_events() {
+            clients.context.inbox.send(event).await.map_err(|_| io::ErrorKind::BrokenPipe)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

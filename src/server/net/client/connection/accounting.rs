@@ -1,0 +1,136 @@
+//! Statistics of a connection: replies and their latencies.
+//!
+//! In: messages of the event loop, and replies to reads. Out: latencies, statistics for `cons`.
+//!
+//! Invariants:
+//! * each request is counted once, whether the connection or the event loop replies.
+//!
+//! See also: serving the connection (`connection`), the requests in the event loop (`loop_requests`).
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
+
+use super::Connection;
+use crate::net::client::connection_stats::Latency;
+use crate::net::client::port::ClientPort;
+use quorate_base::Millis;
+use quorate_base::metrics::SizeStats;
+use quorate_core::replica::event::ConnectionMessage;
+
+/// Records the sizes of written frames. The smallest, the largest and the last are enough for the statistics.
+pub(super) fn note_sizes(mut frames: &[u8], sizes: &SizeStats) {
+    let (mut min, mut max, mut last) = (usize::MAX, 0, None);
+    while let Some((len, remaining)) = frames.split_first_chunk() {
+        let size = u32::from_be_bytes(*len) as usize;
+        (min, max, last) = (min.min(size), max.max(size), Some(size));
+        frames = remaining.get(size..).unwrap_or_default();
+    }
+    let Some(last) = last else { return };
+    for size in [min, max].into_iter().filter(|size| *size != last).chain([last]) {
+        sizes.observe(size);
+    }
+}
+
+impl Connection {
+    /// Handles messages of the event loop, and records the latency of each reply. Replies come in the order of the
+    /// requests, so that each one belongs to the oldest request in the event loop.
+    pub(super) fn on_loop_messages(&mut self, batch: &mut Vec<ConnectionMessage>, clients: &ClientPort) {
+        if batch.is_empty() {
+            return;
+        }
+        self.cork.on_loop_message();
+        let (now, at) = ((clients.context.clock)(), Instant::now());
+        let stats = &clients.context.stats;
+        let mut latency = Latency::default();
+        let mut replies = 0;
+        // Consecutive replies of the same kind and latency, which are counted together.
+        let mut alike: Option<(bool, u64, u64)> = None;
+        let count = |(is_update, took, times): (bool, u64, u64)| {
+            stats.latency.observe_many(took, times);
+            let of_kind = if is_update { &stats.update_latency } else { &stats.read_latency };
+            of_kind.observe_many(took, times);
+            Latency::repeated(times, took)
+        };
+        for message in batch.drain(..) {
+            let ConnectionMessage::Replies(sent_replies) = &message else {
+                replies += u64::from(matches!(message, ConnectionMessage::Connected(_)));
+                self.conn.on_message(now, message);
+                continue;
+            };
+            replies += sent_replies.count() as u64;
+            for frame in sent_replies.each() {
+                let Some(request) = self.requests.on_reply(frame) else { continue };
+                let took = Millis::from(at.saturating_duration_since(request.sent_at)).0;
+                match &mut alike {
+                    Some((is_update, same, times)) if *is_update == request.is_update && *same == took => {
+                        *times += 1;
+                    }
+                    other => {
+                        let previous = other.replace((request.is_update, took, 1));
+                        latency.add(previous.map(count).unwrap_or_default());
+                    }
+                }
+            }
+            self.conn.on_message(now, message);
+        }
+        latency.add(alike.map(count).unwrap_or_default());
+        stats.packets_sent.add(replies);
+        self.admitted.entry.sent.fetch_add(replies, Relaxed);
+        self.record_activity(now, latency);
+        self.requests.update_limits(&self.admitted);
+        self.publish_queue_length();
+    }
+
+    pub(super) fn publish_queue_length(&self) {
+        let count = self.requests.in_flight_count() + self.conn.behind_count();
+        self.admitted.entry.queued.store(u32::try_from(count).unwrap_or(u32::MAX), Relaxed);
+    }
+
+    /// Counts watch events and replies to reads, which do not pass through the event loop.
+    pub(super) fn record_reads(&mut self, now: Millis, clients: &ClientPort) {
+        let stats = &clients.context.stats;
+        let events = self.conn.take_event_count();
+        if events > 0 {
+            stats.packets_sent.add(events);
+            self.admitted.entry.sent.fetch_add(events, Relaxed);
+        }
+        let (mut count, mut latency) = (0, Latency::default());
+        for (arrived, answered) in self.conn.take_read_counts() {
+            let took = now.since(arrived).0;
+            stats.latency.observe_many(took, answered);
+            stats.read_latency.observe_many(took, answered);
+            count += answered;
+            latency.add(Latency::repeated(answered, took));
+        }
+        if count > 0 {
+            stats.packets_sent.add(count);
+            self.admitted.entry.sent.fetch_add(count, Relaxed);
+            self.record_activity(now, latency);
+        }
+    }
+
+    /// Updates the activity of the connection.
+    pub(super) fn record_activity(&self, now: Millis, latency: Latency) {
+        self.admitted.entry.connection_stats.on_replies(
+            now,
+            self.conn.granted(),
+            self.conn.last_operation(),
+            latency,
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_reply_of_a_write_has_its_own_size() {
+        let frame = |size: u32| [&size.to_be_bytes()[..], &vec![0; size as usize]].concat();
+        let sizes = SizeStats::default();
+        note_sizes(&frame(16), &sizes);
+        assert_eq!(sizes.all(), [16, 16, 16]);
+        note_sizes(&[frame(20), frame(12), frame(300), frame(40)].concat(), &sizes);
+        assert_eq!(sizes.all(), [40, 12, 300]);
+    }
+}

@@ -1,0 +1,207 @@
+//! The requests of one connection that the event loop has, or gets once the limits of all connections allow it.
+//!
+//! In: events of the connection for the event loop, and frames of replies. Out: the events in the event loop's inbox.
+//!
+//! Invariants:
+//! * requests keep their order, and a request that waited too long gets its error in that order;
+//! * a request whose client has disconnected is dropped, unless the settings keep it;
+//! * the event loop is notified once of a connection's end, and only if the connection was registered.
+//!
+//! See also: the limits (`request_throttler`), the statistics of the replies (`accounting`).
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use tokio::net::TcpStream;
+
+use crate::net::client::audit::AuditRecord;
+use crate::net::client::port::ConnectionGuard;
+use crate::net::client::request_throttler::ThrottlerShare;
+use quorate_base::{Millis, SessionId};
+use quorate_core::proto::{ErrorCode, Request};
+use quorate_core::replica::conn::ConnectionCore;
+use quorate_core::replica::event::{ClientRequest, CloseMode, Event, NegotiatedSession, RequestKind};
+use quorate_core::replica::read::LocalRequest;
+
+#[derive(Default)]
+pub(super) struct LoopRequests {
+    /// Requests that wait because too many of all clients are in progress, each with the time of its arrival.
+    throttled: VecDeque<(Instant, ClientRequest)>,
+    /// Requests in the event loop, oldest first.
+    in_flight: VecDeque<InFlightRequest>,
+    /// Total bytes of the large ones.
+    large_bytes: u64,
+    /// What this connection has taken from the limits of all connections.
+    pub(super) share: ThrottlerShare,
+    /// Whether the event loop knows the connection.
+    is_registered: bool,
+    /// Events that are not sent yet; empty between two calls, so only its allocation is kept.
+    events: Vec<Event>,
+}
+
+/// A request that the event loop has not replied to.
+pub(super) struct InFlightRequest {
+    pub(super) sent_at: Instant,
+    pub(super) is_update: bool,
+    /// The length of a large request, or else 0.
+    large_bytes: u64,
+    /// The audit record, if the audit log is enabled and the request changes something.
+    audit: Option<Box<AuditRecord>>,
+}
+
+impl LoopRequests {
+    /// Returns the number of requests in the event loop.
+    pub(super) fn in_flight_count(&self) -> usize {
+        self.in_flight.len()
+    }
+
+    pub(super) fn are_throttled(&self) -> bool {
+        !self.throttled.is_empty()
+    }
+
+    /// Sends the events of a connection to the event loop, except for requests that must wait. Returns an error if the
+    /// connection must be closed.
+    pub(super) async fn send(
+        &mut self,
+        conn: &mut ConnectionCore,
+        socket: &TcpStream,
+        now: Instant,
+        admitted: &ConnectionGuard,
+    ) -> Result<(), CloseMode> {
+        let clients = &admitted.clients;
+        let stats = &clients.context.stats;
+        conn.move_events(&mut self.events);
+        if clients.gate.throttles() || self.are_throttled() {
+            self.throttle(conn.granted(), socket, now, admitted).await?;
+        }
+        if !self.events.is_empty() {
+            clients.mark_queue();
+        }
+        let mut events = std::mem::take(&mut self.events);
+        for event in events.drain(..) {
+            match &event {
+                Event::ClientConnected(_, request) => {
+                    if !clients.try_admit_session(request.session) {
+                        stats.connections_rejected.add(1);
+                        return Err(CloseMode::Immediate); // without a reply, as in ZooKeeper
+                    }
+                    self.is_registered = true;
+                    stats.sessions_brought.add(u64::from(request.session != SessionId::NONE));
+                    stats.connection_requests.add(1);
+                }
+                Event::Requests(_, requests) => self.record(requests, conn.granted(), now, admitted),
+                _ => {}
+            }
+            if clients.context.inbox.send(event).await.is_err() {
+                return Err(CloseMode::Immediate);
+            }
+        }
+        self.events = events; // keeps the allocation
+        self.update_limits(admitted);
+        Ok(())
+    }
+
+    /// Removes the requests from `events` that must wait, and adds those that may proceed now. Returns an error if one
+    /// is stale.
+    async fn throttle(
+        &mut self,
+        session: Option<NegotiatedSession>,
+        socket: &TcpStream,
+        now: Instant,
+        admitted: &ConnectionGuard,
+    ) -> Result<(), CloseMode> {
+        let (gate, stats) = (&admitted.clients.gate, &admitted.clients.context.stats);
+        let session_timeout = session.map_or(Duration::MAX, |session| session.timeout.as_duration());
+        // Every request joins the queue, so that none overtakes an earlier one.
+        for event in std::mem::take(&mut self.events) {
+            match event {
+                Event::Requests(_, requests) => {
+                    self.throttled.extend(requests.into_iter().map(|request| (now, request)));
+                }
+                other => self.events.push(other),
+            }
+        }
+        let mut ready = Vec::new();
+        while let Some((queued_at, _)) = self.throttled.front() {
+            let waited = queued_at.elapsed();
+            if !gate.has_room(&self.share, self.in_flight.len() + ready.len()) {
+                if gate.is_stale(waited, session_timeout, socket, stats).await {
+                    return Err(CloseMode::Immediate);
+                }
+                break;
+            }
+            let Some((_, mut request)) = self.throttled.pop_front() else { break };
+            // Closing a session is never throttled, as in ZooKeeper.
+            let closes_session =
+                matches!(&request.kind, RequestKind::Write { request: Request::CloseSession, .. });
+            if gate.is_overdue(waited, session_timeout, stats) && !closes_session {
+                request.kind = RequestKind::Local(LocalRequest::Error(ErrorCode::ThrottledOp));
+            }
+            ready.push(request);
+        }
+        if !ready.is_empty() {
+            self.events.push(Event::Requests(admitted.id, ready));
+        }
+        Ok(())
+    }
+
+    /// Records requests that are sent to the event loop now.
+    fn record(
+        &mut self,
+        requests: &[ClientRequest],
+        session: Option<NegotiatedSession>,
+        now: Instant,
+        admitted: &ConnectionGuard,
+    ) {
+        let audited_session = session.filter(|_| admitted.clients.is_audited());
+        for request in requests {
+            let is_update = match &request.kind {
+                RequestKind::Write { .. } | RequestKind::MalformedMulti { .. } => true,
+                RequestKind::Sync(_) | RequestKind::Local(_) => false,
+            };
+            let large_bytes = if is_update { admitted.clients.gate.large_part(request.bytes) } else { 0 };
+            self.large_bytes += large_bytes;
+            let audit = audited_session
+                .and_then(|granted| AuditRecord::new(granted.session, admitted.entry.from.ip(), request))
+                .map(Box::new);
+            self.in_flight.push_back(InFlightRequest { sent_at: now, is_update, large_bytes, audit });
+        }
+    }
+
+    /// Removes the oldest request in the event loop, which has this reply, and logs its outcome if it is audited.
+    pub(super) fn on_reply(&mut self, frame: &[u8]) -> Option<InFlightRequest> {
+        let request = self.in_flight.pop_front()?;
+        self.large_bytes -= request.large_bytes;
+        if let Some(record) = &request.audit {
+            record.log_result(frame);
+        }
+        Some(request)
+    }
+
+    /// Returns what completed requests have taken from the limits of all connections.
+    pub(super) fn update_limits(&mut self, admitted: &ConnectionGuard) {
+        admitted.clients.gate.update(&mut self.share, self.in_flight.len(), self.large_bytes);
+    }
+
+    /// Notifies the event loop of the disconnect, if the connection was registered there.
+    pub(super) async fn disconnect(
+        &mut self,
+        conn: &mut ConnectionCore,
+        now: Millis,
+        admitted: &ConnectionGuard,
+    ) {
+        admitted.clients.gate.update(&mut self.share, 0, 0);
+        conn.on_disconnect(now);
+        for event in conn.take_events() {
+            if self.is_registered {
+                drop(admitted.clients.context.inbox.send(event).await);
+            }
+        }
+    }
+
+    /// Frees memory that an idle connection does not need.
+    pub(super) fn shrink(&mut self) {
+        self.in_flight.shrink_to_fit();
+        self.events.shrink_to_fit();
+    }
+}

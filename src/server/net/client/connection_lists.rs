@@ -1,0 +1,138 @@
+//! Lists of connections, sessions, ephemeral nodes and watches, for four-letter words and the admin port.
+//!
+//! In: the client port. Out: a copy of the current state, taken without the event loop if possible.
+//!
+//! Invariants:
+//! * a list that would exceed its limit is refused, and never cut off;
+//! * nothing is kept between two requests.
+//!
+//! See also: the texts (`four_letter`) and the JSON (`commands`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::connection_stats::{ConnectionActivity, ConnectionKind};
+use super::port::ClientPort;
+use crate::net::metrics::ClientPortMetrics;
+use quorate_base::{Millis, Now, SessionId};
+
+/// Maximum length of a list. ZooKeeper has no limit, and builds the whole text in memory.
+pub const LISTED_MAX: usize = 1_000_000;
+/// Resolution of the expiry of connections: ZooKeeper's `nio.sessionlessCnxnTimeout`.
+const EXPIRY_STEP: u64 = 10_000;
+
+/// The list would have more than [`LISTED_MAX`] entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("more than {LISTED_MAX} entries: too many to list")]
+pub struct ListTooLong;
+
+/// Whether a list of connections has the statistics of their sessions, or counters only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Detail {
+    Brief,
+    Full,
+}
+
+/// A connection at one point in time.
+#[derive(Clone, Copy, Debug)]
+pub struct ConnectionInfo {
+    pub from: std::net::SocketAddr,
+    /// When the connection was accepted.
+    pub since: Now,
+    /// Requests in progress.
+    pub queued: u32,
+    pub received: u64,
+    pub sent: u64,
+    pub activity: ConnectionActivity,
+}
+
+impl ConnectionInfo {
+    /// Returns the interest set of the connection, as Java's bit mask: 1 for readable, 0 for none.
+    pub fn interest(&self) -> u32 {
+        match self.activity.kind {
+            ConnectionKind::Word => 0,
+            ConnectionKind::New | ConnectionKind::Session(_) => 1,
+        }
+    }
+
+    /// Returns when the connection would be closed as idle, by the rules of ZooKeeper's sockets.
+    pub fn expiry(&self) -> Millis {
+        let (from, timeout) = match self.activity.kind {
+            ConnectionKind::Session(granted) => (self.activity.at.max(self.since.mono), granted.timeout.0),
+            ConnectionKind::New | ConnectionKind::Word => (self.since.mono, EXPIRY_STEP),
+        };
+        Millis(((from.0 + timeout) / EXPIRY_STEP + 1) * EXPIRY_STEP)
+    }
+}
+
+/// Returns every connection, in the order of their ids.
+pub fn connections(clients: &ClientPort) -> Vec<ConnectionInfo> {
+    let connection = |entry: &super::port::ConnectionEntry| ConnectionInfo {
+        from: entry.from,
+        since: entry.connection_stats.accepted_at,
+        queued: entry.queued.load(Relaxed),
+        received: entry.received.load(Relaxed),
+        sent: entry.sent.load(Relaxed),
+        activity: entry.connection_stats.activity(),
+    };
+    clients.entries().iter().map(|(_, entry)| connection(entry)).collect()
+}
+
+/// Returns the paths with data watches, by session.
+pub fn watched_by_session(clients: &ClientPort) -> Result<BTreeMap<SessionId, Vec<Arc<str>>>, ListTooLong> {
+    let watches = &clients.context.service.watches;
+    let (mut listed, mut capacity) = (BTreeMap::new(), LISTED_MAX);
+    for (conn, entry) in clients.entries() {
+        let Some(session) = entry.connection_stats.activity().session() else { continue };
+        // One path above the limit is enough to notice that the list is too long.
+        let paths = watches.data_paths(conn, capacity + 1);
+        capacity = capacity.checked_sub(paths.len()).ok_or(ListTooLong)?;
+        if !paths.is_empty() {
+            listed.insert(session, paths);
+        }
+    }
+    Ok(listed)
+}
+
+/// Returns the sessions with data watches, by path.
+pub fn watched_by_path(clients: &ClientPort) -> Result<BTreeMap<Arc<str>, Vec<SessionId>>, ListTooLong> {
+    let mut listed: BTreeMap<Arc<str>, Vec<SessionId>> = BTreeMap::new();
+    for (session, paths) in watched_by_session(clients)? {
+        for path in paths {
+            listed.entry(path).or_default().push(session);
+        }
+    }
+    Ok(listed)
+}
+
+/// Returns the ephemeral nodes of each session.
+pub fn ephemerals(clients: &ClientPort) -> Result<BTreeMap<SessionId, Vec<String>>, ListTooLong> {
+    clients.context.service.tree.read(|tree| {
+        let owners: Vec<(SessionId, usize)> = tree.ephemeral_owners().collect();
+        if owners.iter().map(|(_, count)| count).sum::<usize>() > LISTED_MAX {
+            return Err(ListTooLong);
+        }
+        Ok(owners.into_iter().map(|(session, _)| (session, tree.ephemerals(session))).collect())
+    })
+}
+
+/// Returns how many connections without a client certificate come from other machines, and how many from this one.
+pub fn plain_counts(clients: &ClientPort) -> (usize, usize) {
+    let entries = clients.entries().into_iter().filter(|(_, entry)| !entry.has_certificate.load(Relaxed));
+    let (local, remote): (Vec<_>, Vec<_>) = entries.partition(|(_, entry)| entry.from.ip().is_loopback());
+    (remote.len(), local.len())
+}
+
+/// Returns the inputs of the client port's metrics.
+pub fn figures(clients: &ClientPort) -> ClientPortMetrics<'_> {
+    let (remote, local) = plain_counts(clients);
+    ClientPortMetrics {
+        stats: &clients.context.stats,
+        service: &clients.context.service,
+        remote,
+        local,
+        drop_probability: clients.drop_probability(),
+        tls: &clients.context.tls,
+    }
+}

@@ -1,0 +1,152 @@
+//! The four-letter words that list connections, sessions, ephemeral nodes and watches.
+//!
+//! In: lists of connections, sessions, nodes and watches. Out: texts in ZooKeeper's format.
+//!
+//! Invariants:
+//! * a list that would be too long is replaced by one line that says so.
+//!
+//! See also: the lists themselves (`connection_lists`).
+
+use std::collections::BTreeMap;
+use std::fmt::{Display, Write as _};
+
+use super::date;
+use crate::net::client::connection_lists::{self, ConnectionInfo, Detail, ListTooLong};
+use crate::net::client::port::ClientPort;
+use crate::net::status_report::Expiries;
+use quorate_base::{Millis, Now};
+
+const TAKES: &str = "writing to a string cannot fail";
+
+/// Returns one line for each connection.
+pub fn connections(clients: &ClientPort, detail: Detail) -> String {
+    let mut text = String::new();
+    for connection in connection_lists::connections(clients) {
+        let ConnectionInfo { from, queued, received, sent, activity, .. } = connection;
+        let interest = connection.interest();
+        write!(text, " /{from}[{interest:x}](queued={queued},recved={received},sent={sent}").expect(TAKES);
+        if let (Detail::Full, Some(_)) = (detail, activity.session()) {
+            write_session(&mut text, &connection);
+        }
+        text.push_str(")\n");
+    }
+    text
+}
+
+fn write_session(text: &mut String, connection: &ConnectionInfo) {
+    let activity = &connection.activity;
+    let crate::net::client::connection_stats::ConnectionKind::Session(granted) = activity.kind else {
+        return;
+    };
+    let (session, timeout) = (granted.session.0, granted.timeout.0);
+    let (operation, since) = (activity.operation(), connection.since.wall_ms);
+    write!(text, ",sid=0x{session:x},lop={operation},est={since},to={timeout}").expect(TAKES);
+    if let Some(latest) = activity.latest.filter(|latest| latest.xid >= 0) {
+        write!(text, ",lcxid=0x{:x}", latest.xid).expect(TAKES);
+    }
+    let zxid = activity.latest.map_or(-1, |latest| latest.zxid.0);
+    let latency = &activity.latency;
+    write!(
+        text,
+        ",lzxid=0x{zxid:x},lresp={},llat={},minlat={},avglat={},maxlat={}",
+        activity.at.0,
+        latency.last,
+        latency.min,
+        latency.average(),
+        latency.max
+    )
+    .expect(TAKES);
+}
+
+/// Returns the text of `dump`: sessions, ephemeral nodes, connections. `expiries` is `None` if another server's clock
+/// decides.
+pub fn dump(clients: &ClientPort, expiries: Option<Expiries>, now: Now) -> String {
+    let mut text = "SessionTracker dump:\n".to_owned();
+    match expiries {
+        Some(expiries) => {
+            let sets = expiries.into_iter().map(|(at, sessions)| {
+                (at, sessions.into_iter().map(|session| format!("0x{:x}", session.0)).collect())
+            });
+            text.push_str(&expiry_sets("Session", sets.collect(), now));
+        }
+        None => {
+            let sessions = clients.context.service.tree.read(|tree| tree.sessions().clone());
+            writeln!(text, "Global Sessions({}):", sessions.len()).expect(TAKES);
+            for (session, timeout) in sessions {
+                writeln!(text, "0x{:x}\t{timeout}ms", session.0).expect(TAKES);
+            }
+        }
+    }
+    text.push_str("ephemeral nodes dump:\n");
+    match connection_lists::ephemerals(clients) {
+        Ok(ephemerals) => {
+            writeln!(text, "Sessions with Ephemerals ({}):", ephemerals.len()).expect(TAKES);
+            for (session, paths) in ephemerals {
+                write_list(&mut text, &format!("0x{:x}:", session.0), &paths);
+            }
+        }
+        Err(error @ ListTooLong) => writeln!(text, "{error}").expect(TAKES),
+    }
+    text.push_str("Connections dump:\n");
+    let mut sets: BTreeMap<Millis, Vec<String>> = BTreeMap::new();
+    for connection in connection_lists::connections(clients) {
+        let session = connection.activity.session().map_or(0, |session| session.0);
+        let line = format!("ip: /{} sessionId: 0x{session:x}", connection.from);
+        sets.entry(connection.expiry()).or_default().push(line);
+    }
+    text + &expiry_sets("Connections", sets, now)
+}
+
+/// Formats expiry times, each with the entries that expire then.
+fn expiry_sets(kind: &str, sets: BTreeMap<Millis, Vec<String>>, now: Now) -> String {
+    let count: usize = sets.values().map(Vec::len).sum();
+    let mut text = format!("{kind} Sets ({})/({count}):\n", sets.len());
+    for (at, lines) in sets {
+        let from_now = i64::try_from(at.0).unwrap_or(i64::MAX).saturating_sub_unsigned(now.mono.0);
+        let at = date::text(now.wall_ms.saturating_add(from_now));
+        write_list(&mut text, &format!("{} expire at {at}:", lines.len()), &lines);
+    }
+    text
+}
+
+/// Writes a title and the entries below it.
+fn write_list(text: &mut String, title: &str, entries: &[impl Display]) {
+    writeln!(text, "{title}").expect(TAKES);
+    entries.iter().for_each(|entry| writeln!(text, "\t{entry}").expect(TAKES));
+}
+
+/// Returns the reply to `wchc`: the watched paths of each session.
+pub fn watches_by_session(clients: &ClientPort) -> Result<String, ListTooLong> {
+    let mut text = String::new();
+    for (session, paths) in connection_lists::watched_by_session(clients)? {
+        write_list(&mut text, &format!("0x{:x}", session.0), &paths);
+    }
+    Ok(text)
+}
+
+/// Returns the reply to `wchp`: the sessions that watch each path.
+pub fn watches_by_path(clients: &ClientPort) -> Result<String, ListTooLong> {
+    let mut text = String::new();
+    for (path, sessions) in connection_lists::watched_by_path(clients)? {
+        let sessions: Vec<String> = sessions.iter().map(|session| format!("0x{:x}", session.0)).collect();
+        write_list(&mut text, &path, &sessions);
+    }
+    Ok(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_expires_together_stands_below_its_moment() {
+        let sets = BTreeMap::from([
+            (Millis(4_000), vec!["0x1".to_owned(), "0x2".to_owned()]),
+            (Millis(6_000), vec!["0x3".to_owned()]),
+        ]);
+        let now = Now { mono: Millis(5_000), wall_ms: 1_795_376_382_000 };
+        let expected = "Session Sets (2)/(3):\n2 expire at Sun Nov 22 19:39:41 UTC 2026:\n\t0x1\n\t0x2\n\
+                    1 expire at Sun Nov 22 19:39:43 UTC 2026:\n\t0x3\n";
+        assert_eq!(expiry_sets("Session", sets, now), expected);
+    }
+}

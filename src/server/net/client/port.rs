@@ -1,0 +1,421 @@
+//! The connections of the client port: their list, their limits, their mailboxes.
+//!
+//! In: new and closed connections, and messages of the event loop. Out: a guard for each connection, or the limit that
+//! is reached; each message in its connection's mailbox.
+//!
+//! Invariants:
+//! * a connection counts against the limits until its guard is dropped, however it ends;
+//! * a client that does not read its replies costs bounded memory, and is then disconnected.
+//!
+//! See also: accepting (`accept`), the task of one connection (`connection`).
+
+use std::collections::HashMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::{info, warn};
+
+use super::connection_stats::ConnectionStats;
+use super::four_letter::config::FourLetterConfig;
+use super::mailbox::{Mailbox, MailboxFull};
+use super::request_throttler::RequestThrottler;
+use super::token_bucket::{SessionRequest, TokenBucket};
+use crate::config::{ConnectionSettings, X509};
+use crate::net::lock;
+use crate::net::stats::ServerStats;
+use crate::net::status_report::{LoopHandle, StatusReport};
+use crate::net::tls::ServerTls;
+use crate::net::workers::Workers;
+use quorate_base::{ConnId, Millis, Now, SessionId, Zxid};
+use quorate_core::replica::conn::ServerContext;
+use quorate_core::replica::event::{CloseMode, ConnectionMessage, Event};
+
+/// ZooKeeper's mask at the start: client requests, server packets, sessions, warnings.
+const TRACE_MASK: i64 = 306;
+
+/// Settings, clocks and queues that every connection needs.
+pub struct ClientPortContext {
+    pub limits: ConnectionSettings,
+    /// Maximum number of connections, by the system's limit of open files.
+    pub clients_max: u32,
+    /// Whether new sessions are global or local.
+    pub new_sessions: SessionRequest,
+    /// `fsync.warningthresholdms`, in ms, which can change at runtime.
+    pub slow_sync: Arc<AtomicU64>,
+    /// The tree, the watches and the settings of connections.
+    pub service: Arc<ServerContext>,
+    pub tls: ServerTls,
+    /// How a client's certificate becomes an identity.
+    pub x509: X509,
+    pub inbox: mpsc::Sender<Event>,
+    pub stats: Arc<ServerStats>,
+    /// The allowed four-letter words, and the texts of the configuration.
+    pub four_letter: FourLetterConfig,
+    /// Sends requests to the event loop, for four-letter words and the admin port.
+    pub loop_handle: LoopHandle,
+    /// The monotonic clock.
+    pub clock: fn() -> Millis,
+    /// The monotonic and the wall clock, for times in replies.
+    pub now: fn() -> Now,
+    /// The tasks that the shutdown waits for.
+    pub tasks: TaskTracker,
+    /// Cancelled at shutdown.
+    pub stop: CancellationToken,
+}
+
+/// The client port: its connections and the limits that they share.
+pub struct ClientPort {
+    pub context: ClientPortContext,
+    is_serving: AtomicBool,
+    is_draining: AtomicBool,
+    /// The number of drains: only the latest one may end the drain.
+    drains: AtomicU64,
+    is_reading_stopped: AtomicBool,
+    next: AtomicU64,
+    /// `maxClientCnxns` and `maxCnxns`, which can change at runtime.
+    per_address_max: AtomicU32,
+    total_max: AtomicU32,
+    throttle: Mutex<TokenBucket>,
+    /// Limits on the requests of all connections together.
+    pub(super) gate: RequestThrottler,
+    pub(super) workers: Workers,
+    created: Instant,
+    /// When the first event since the event loop's last iteration was queued, in microseconds since `created`; 0 for
+    /// none.
+    queue_mark: AtomicU64,
+    /// The mask of ZooKeeper's trace log. There is no such log here, but clients can read back the mask that they set.
+    pub trace_mask: AtomicI64,
+    connections: Mutex<HashMap<ConnId, Arc<ConnectionEntry>>>,
+    per_address: Mutex<HashMap<IpAddr, u32>>,
+}
+
+/// A delivery of the event loop to connections.
+#[derive(Debug)]
+pub enum Delivery {
+    One(ConnId, ConnectionMessage),
+    /// Notifies several connections of watch events of txns up to this one.
+    Notify(Zxid, Vec<ConnId>),
+}
+
+/// The shared state of a connection.
+pub struct ConnectionEntry {
+    pub from: SocketAddr,
+    /// Messages of the event loop that the connection has not handled.
+    pub(super) mailbox: Mailbox,
+    /// Ends the connection at once.
+    pub(super) abort: CancellationToken,
+    /// Whether the client has shown a certificate.
+    pub has_certificate: AtomicBool,
+    /// Requests received.
+    pub received: AtomicU64,
+    /// Replies and events sent.
+    pub sent: AtomicU64,
+    /// Requests in progress.
+    pub queued: AtomicU32,
+    pub connection_stats: ConnectionStats,
+}
+
+impl ClientPort {
+    /// Creates a port without a listener.
+    pub fn new(context: ClientPortContext) -> Arc<ClientPort> {
+        context.service.is_audited.store(context.limits.audit, Relaxed); // also set at runtime
+        let now = (context.clock)();
+        Arc::new(ClientPort {
+            per_address_max: AtomicU32::new(context.limits.per_address_max),
+            total_max: AtomicU32::new(context.limits.total_max),
+            throttle: Mutex::new(TokenBucket::new(context.limits.throttle, now, now.0)),
+            gate: RequestThrottler::new(context.limits.requests),
+            workers: Workers::current(),
+            context,
+            is_serving: AtomicBool::new(false),
+            is_draining: AtomicBool::new(false),
+            drains: AtomicU64::new(0),
+            is_reading_stopped: AtomicBool::new(false),
+            next: AtomicU64::new(1),
+            created: Instant::now(),
+            queue_mark: AtomicU64::new(0),
+            trace_mask: AtomicI64::new(TRACE_MASK),
+            connections: Mutex::default(),
+            per_address: Mutex::default(),
+        })
+    }
+
+    /// Delivers the messages of one event loop iteration, in order. Closed connections are skipped. Each of the others
+    /// is woken once, after its last message.
+    pub fn deliver(&self, message: impl IntoIterator<Item = Delivery>) {
+        let mut wakes = Vec::new();
+        let connections = lock(&self.connections);
+        let mut send = |conn: ConnId, message: ConnectionMessage| {
+            if let Some(entry) = connections.get(&conn)
+                && entry.deliver(message, &self.context)
+            {
+                wakes.push(Arc::clone(entry));
+            }
+        };
+        for message in message {
+            match message {
+                Delivery::One(conn, message) => send(conn, message),
+                Delivery::Notify(zxid, conns) => {
+                    conns.into_iter().for_each(|conn| send(conn, ConnectionMessage::Notify(zxid)));
+                }
+            }
+        }
+        drop(connections);
+        wakes.into_iter().for_each(|entry| entry.mailbox.wake());
+    }
+
+    pub fn serve(&self) {
+        self.is_serving.store(true, Relaxed);
+    }
+
+    /// Closes every connection after its last reply. Until `serve` is called, new connections get replies to
+    /// four-letter words only.
+    pub fn close_all(&self) {
+        self.is_serving.store(false, Relaxed);
+        self.close_gracefully();
+    }
+
+    /// Refuses new connections and closes the open ones one by one, spread over `duration`. If the server is not
+    /// restarted, it accepts connections again after `return_after`.
+    pub fn drain(self: &Arc<Self>, duration: Duration, return_after: Option<Duration>) {
+        let number = self.drains.fetch_add(1, Relaxed) + 1;
+        self.is_draining.store(true, Relaxed);
+        if let Some(span) = return_after {
+            let clients = Arc::clone(self);
+            self.context.tasks.spawn(async move {
+                let is_over = clients.context.stop.run_until_cancelled(sleep(span)).await.is_some();
+                if is_over && clients.drains.load(Relaxed) == number {
+                    info!("no restart after the drain; accepting clients again");
+                    clients.is_draining.store(false, Relaxed);
+                }
+            });
+        }
+        let clients = Arc::clone(self);
+        self.context.tasks.spawn(async move {
+            let entries: Vec<Arc<ConnectionEntry>> = lock(&clients.connections).values().cloned().collect();
+            let pause = duration / u32::try_from(entries.len().max(1)).unwrap_or(u32::MAX);
+            for entry in entries {
+                entry.abort.cancel();
+                tokio::select! {
+                    () = clients.context.stop.cancelled() => return,
+                    () = sleep(pause) => {}
+                }
+            }
+        });
+    }
+
+    /// Applies settings that can change at runtime.
+    pub fn update(&self, settings: &ConnectionSettings) {
+        self.per_address_max.store(settings.per_address_max, Relaxed);
+        self.total_max.store(settings.total_max, Relaxed);
+        lock(&self.throttle).set(settings.throttle);
+        self.gate.set(settings.requests);
+        self.context.service.is_audited.store(settings.audit, Relaxed);
+    }
+
+    /// Returns the probability that a connect request is refused, from 0 to 1.
+    pub(super) fn drop_probability(&self) -> f64 {
+        lock(&self.throttle).dropped()
+    }
+
+    /// Returns whether the audit log is enabled.
+    pub fn is_audited(&self) -> bool {
+        self.context.service.is_audited.load(Relaxed)
+    }
+
+    /// Returns whether one more client may open or continue a session.
+    pub(super) fn try_admit_session(&self, session: SessionId) -> bool {
+        let request = match session {
+            SessionId::NONE => self.context.new_sessions,
+            _ => SessionRequest::Renewed,
+        };
+        let mut throttle = lock(&self.throttle);
+        let is_admitted = throttle.take((self.context.clock)(), request);
+        self.context.stats.token_deficit.observe(throttle.deficit());
+        is_admitted
+    }
+
+    /// Records the time at which the first event was queued since the event loop last called `take_queue_mark`.
+    pub(super) fn mark_queue(&self) {
+        if self.queue_mark.load(Relaxed) == 0 {
+            let now = u64::try_from(self.created.elapsed().as_micros()).unwrap_or(u64::MAX);
+            self.queue_mark.store(now.max(1), Relaxed);
+        }
+    }
+
+    /// Returns how long the first event since the last call has waited, or `None` if there was none.
+    pub fn take_queue_mark(&self) -> Option<Duration> {
+        if self.queue_mark.load(Relaxed) == 0 {
+            return None;
+        }
+        let queued_at = Duration::from_micros(self.queue_mark.swap(0, Relaxed));
+        Some(self.created.elapsed().saturating_sub(queued_at))
+    }
+
+    /// Closes `percentage` percent of the connections at once, and returns their number.
+    pub fn shed(&self, percentage: u64) -> usize {
+        let entries = self.entries();
+        let count = usize::try_from(entries.len() as u64 * percentage / 100).unwrap_or(0);
+        for (_, entry) in &entries[..count] {
+            entry.abort.cancel();
+        }
+        count
+    }
+
+    /// Stops reading requests. Those already read still get their replies.
+    pub fn stop_reading(&self) {
+        self.is_reading_stopped.store(true, Relaxed);
+    }
+
+    /// Returns whether reading requests has stopped.
+    pub(super) fn is_reading_stopped(&self) -> bool {
+        self.is_reading_stopped.load(Relaxed)
+    }
+
+    /// Closes every connection after its last reply.
+    pub fn close_gracefully(&self) {
+        for entry in lock(&self.connections).values() {
+            if entry.deliver(ConnectionMessage::Close(CloseMode::Graceful), &self.context) {
+                entry.mailbox.wake();
+            }
+        }
+    }
+
+    /// Logs why a client's connection is closed, unless other rejections were logged shortly before.
+    pub(super) fn log_invalid_request(&self, address: SocketAddr, error: &dyn std::fmt::Display) {
+        if let Some(suppressed) = self.context.tls.clients.record_rejection() {
+            warn!(from = %address, %error, suppressed, "closing client connection: invalid request");
+        }
+    }
+
+    /// Returns whether new connections are refused.
+    pub fn is_draining(&self) -> bool {
+        self.is_draining.load(Relaxed)
+    }
+
+    pub fn is_serving(&self) -> bool {
+        self.is_serving.load(Relaxed)
+    }
+
+    /// Returns every connection, in the order of their ids.
+    pub fn entries(&self) -> Vec<(ConnId, Arc<ConnectionEntry>)> {
+        let mut entries: Vec<_> =
+            lock(&self.connections).iter().map(|(id, entry)| (*id, Arc::clone(entry))).collect();
+        entries.sort_by_key(|(id, _)| *id);
+        entries
+    }
+
+    /// Resets the statistics of the whole server.
+    pub fn reset_stats(&self, report: &StatusReport) {
+        for (_, traffic) in report.learners() {
+            traffic.queue_sizes.reset();
+            traffic.queue_times.reset();
+        }
+        self.context.stats.reset();
+        self.context.service.meters.reset();
+        self.context.service.watches.meters().reset();
+    }
+
+    /// Resets the statistics of every connection.
+    pub fn reset_connections(&self) {
+        for (_, entry) in self.entries() {
+            entry.received.store(0, Relaxed);
+            entry.sent.store(0, Relaxed);
+            entry.connection_stats.reset();
+        }
+    }
+
+    pub fn count(&self) -> usize {
+        lock(&self.connections).len()
+    }
+
+    /// Adds a connection, or returns the limit that is reached.
+    pub(super) fn admit(self: &Arc<Self>, address: SocketAddr) -> Result<ConnectionGuard, LimitReached> {
+        let mut per_address = lock(&self.per_address);
+        // The lock is held until the connection is in both maps, so that two listeners cannot exceed a limit together.
+        let count = per_address.entry(address.ip()).or_default();
+        let limits = [
+            ("maxClientCnxns", self.per_address_max.load(Relaxed), *count as usize),
+            ("maxCnxns", self.total_max.load(Relaxed), self.count()),
+            ("open files for clients", self.context.clients_max, self.count()),
+        ];
+        let is_reached = |max: u32, count: usize| max != 0 && count >= max as usize;
+        if let Some((key, max, _)) = limits.into_iter().find(|(_, max, count)| is_reached(*max, *count)) {
+            if *count == 0 {
+                per_address.remove(&address.ip()); // `or_default` has added it
+            }
+            return Err(LimitReached { key, max });
+        }
+        *count += 1;
+        let id = ConnId(self.next.fetch_add(1, Relaxed));
+        let entry = Arc::new(ConnectionEntry {
+            from: address,
+            mailbox: Mailbox::default(),
+            abort: self.context.stop.child_token(),
+            has_certificate: AtomicBool::new(false),
+            received: AtomicU64::new(0),
+            sent: AtomicU64::new(0),
+            queued: AtomicU32::new(0),
+            connection_stats: ConnectionStats::new((self.context.now)()),
+        });
+        lock(&self.connections).insert(id, Arc::clone(&entry));
+        Ok(ConnectionGuard { id, entry, clients: Arc::clone(self) })
+    }
+}
+
+impl ConnectionEntry {
+    /// Puts a message into the mailbox. Returns whether the connection's task must be woken.
+    fn deliver(&self, message: ConnectionMessage, context: &ClientPortContext) -> bool {
+        let stats = &context.stats;
+        if let ConnectionMessage::Close(CloseMode::Immediate) = message {
+            stats.connections_dropped.add(1);
+            self.abort.cancel();
+            return false;
+        }
+        match self.mailbox.push(message) {
+            Ok(must_wake) => must_wake,
+            Err(MailboxFull { reply_bytes }) => {
+                if !self.abort.is_cancelled() {
+                    if let Some(suppressed) = context.tls.clients.record_rejection() {
+                        warn!(from = %self.from, reply_bytes, suppressed, "closing slow client: reply queue full");
+                    }
+                    stats.connections_dropped.add(1);
+                    self.abort.cancel();
+                }
+                false
+            }
+        }
+    }
+}
+
+/// The limit by which a connection is refused.
+pub(super) struct LimitReached {
+    pub(super) key: &'static str,
+    pub(super) max: u32,
+}
+
+/// Counts a connection against the limits until it is dropped.
+pub(super) struct ConnectionGuard {
+    pub(super) id: ConnId,
+    pub(super) entry: Arc<ConnectionEntry>,
+    pub(super) clients: Arc<ClientPort>,
+}
+
+impl Drop for ConnectionGuard {
+    fn drop(&mut self) {
+        lock(&self.clients.connections).remove(&self.id);
+        let mut per_address = lock(&self.clients.per_address);
+        if let Some(count) = per_address.get_mut(&self.entry.from.ip()) {
+            *count -= 1;
+            if *count == 0 {
+                per_address.remove(&self.entry.from.ip());
+            }
+        }
+    }
+}

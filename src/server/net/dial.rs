@@ -1,0 +1,191 @@
+//! Connects to another server at any of its addresses, within one deadline.
+//!
+//! In: addresses, a deadline. Out: the first established connection, or why there is none.
+//!
+//! Invariants:
+//! * names are resolved at each attempt, so that a pod with a new address is found;
+//! * an address that does not respond delays the next one by at most `ATTEMPT_DELAY`.
+//!
+//! See also: retries (`quorum`, `election`), the state of members (`peer_monitor`).
+
+use std::io;
+use std::time::Duration;
+
+use tokio::net::{TcpStream, lookup_host};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+use super::stream::AnyStream;
+use super::tls::PortTls;
+use quorate_base::Address;
+
+/// How long the next address waits for the previous one: the delay of RFC 8305 ("happy eyeballs").
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+
+/// Connects to the first address that accepts. The error has the reason for each address.
+pub async fn connect(addresses: &[Address], deadline: Duration) -> Result<TcpStream, String> {
+    let mut failures = Vec::new();
+    let outcome = timeout(deadline, connect_any(addresses, &mut failures)).await;
+    if let Ok(Some(stream)) = outcome {
+        return Ok(stream);
+    }
+    if addresses.is_empty() {
+        return Err("no known address".to_owned()); // no membership has one
+    }
+    let timeout_error = format!("no answer for {}", human_duration(deadline));
+    let reason = |address: &Address| {
+        let failure = failures.iter().find(|(failed, _)| failed == address);
+        format!("{address}: {}", failure.map_or(&timeout_error, |(_, reason)| reason))
+    };
+    Err(addresses.iter().map(reason).collect::<Vec<_>>().join("; "))
+}
+
+/// When a connection authenticates by SASL, if that is configured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SaslTiming {
+    /// Before anything else is sent.
+    AtOnce,
+    /// Later, by the caller.
+    Later,
+}
+
+/// Connects to a server, with TLS and SASL if they are configured. The error says why this failed.
+pub async fn connect_with(
+    tls: &PortTls,
+    addresses: &[Address],
+    deadline: Duration,
+    authenticate: SaslTiming,
+) -> Result<AnyStream, String> {
+    let started = Instant::now();
+    let stream = connect(addresses, deadline).await?;
+    let secured = async {
+        let mut stream = tls.dial(stream, addresses).await.map_err(|error| format!("TLS: {error}"))?;
+        if let (SaslTiming::AtOnce, Some(sasl)) = (authenticate, tls.security().sasl) {
+            sasl.authenticate(&mut stream).await.map_err(|error| error.to_string())?;
+        }
+        Ok(stream)
+    };
+    let secured = timeout(deadline.saturating_sub(started.elapsed()), secured).await;
+    secured.unwrap_or_else(|_| Err(format!("no TLS handshake within {}", human_duration(deadline))))
+}
+
+/// Returns the first established connection, or `None` if every address has failed. Errors are added to `failures`,
+/// which stays readable if the caller's timeout ends this function.
+async fn connect_any(addresses: &[Address], failures: &mut Vec<(Address, String)>) -> Option<TcpStream> {
+    let mut attempts = JoinSet::new();
+    let mut remaining = addresses.iter().cloned();
+    loop {
+        let next = remaining.next();
+        let is_last = next.is_none();
+        if let Some(address) = next {
+            attempts.spawn(async move { (connect_to(&address).await, address) });
+        }
+        let head_start = if is_last { Duration::MAX } else { ATTEMPT_DELAY };
+        // The next address is tried as soon as an attempt fails, or after the delay. Earlier attempts continue.
+        match timeout(head_start, attempts.join_next()).await {
+            Ok(Some(Ok((Ok(stream), _)))) => return Some(stream),
+            Ok(Some(Ok((Err(why), address)))) => failures.push((address, why)),
+            Ok(None) if is_last => return None,
+            Ok(None | Some(Err(_))) | Err(_) => {}
+        }
+    }
+}
+
+/// Connects to one of the addresses of a name. The error says why none worked.
+async fn connect_to(server: &Address) -> Result<TcpStream, String> {
+    let found = lookup_host((server.host.as_str(), server.port)).await;
+    let found = found.map_err(|error| {
+        let error = error.to_string(); // the system's message is at its end
+        format!("name does not resolve ({})", error.rsplit(": ").next().unwrap_or_default())
+    })?;
+    let mut attempts = JoinSet::new();
+    for address in found {
+        attempts.spawn(async move {
+            let stream = TcpStream::connect(address).await?;
+            stream.set_nodelay(true)?;
+            io::Result::Ok(stream)
+        });
+    }
+    let mut last = "name does not resolve (no address)".to_owned();
+    while let Some(attempt) = attempts.join_next().await {
+        match attempt.map_err(io::Error::other).and_then(|attempt| attempt) {
+            Ok(stream) => return Ok(stream),
+            Err(error) => last = reason(&error),
+        }
+    }
+    Err(last)
+}
+
+/// Formats a duration in a convenient unit: `4 s`, `250 ms`.
+pub fn human_duration(span: Duration) -> String {
+    match span.as_millis() {
+        millis @ ..1_000 => format!("{millis} ms"),
+        millis => format!("{} s", (millis + 500) / 1_000),
+    }
+}
+
+/// Returns a short text for common connection errors, and the system's message for others.
+pub fn reason(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
+        io::ErrorKind::ConnectionReset => "connection reset".to_owned(),
+        io::ErrorKind::TimedOut => "no answer".to_owned(),
+        io::ErrorKind::HostUnreachable => "no route to the host".to_owned(),
+        io::ErrorKind::NetworkUnreachable => "the network is unreachable".to_owned(),
+        _ => error.to_string(),
+    }
+}
+
+/// Returns whether a host stands for every address of a machine, so that it cannot be dialed.
+pub fn is_wildcard(host: &str) -> bool {
+    matches!(host, "0.0.0.0" | "::" | "0:0:0:0:0:0:0:0")
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::{TcpListener, TcpSocket};
+
+    use super::*;
+
+    const LONG: Duration = Duration::from_secs(60);
+    /// A name with an empty label fails without a request to a resolver.
+    const NAMELESS: &str = "no..name";
+
+    fn at(host: &str, port: u16) -> Address {
+        Address { host: host.to_owned(), port }
+    }
+
+    async fn listener() -> (TcpListener, Address) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        (listener, at("127.0.0.1", port))
+    }
+
+    #[tokio::test]
+    async fn an_address_that_fails_or_hangs_does_not_keep_from_the_next() {
+        let (listener, good) = listener().await;
+        // Nothing takes connections from its queue, which is full after the second.
+        let backlog_full = TcpSocket::new_v4().unwrap();
+        backlog_full.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let backlog_full = backlog_full.listen(1).unwrap();
+        let hangs = at("127.0.0.1", backlog_full.local_addr().unwrap().port());
+        let mut queued = Vec::new();
+        while let Ok(stream) = connect(std::slice::from_ref(&hangs), Duration::from_millis(100)).await {
+            queued.push(stream);
+        }
+        let refuses = at("127.0.0.2", good.port);
+        let addresses = [at(NAMELESS, 1), refuses, hangs, good];
+        let stream = connect(&addresses, LONG).await.unwrap();
+        assert_eq!(stream.peer_addr().unwrap(), listener.local_addr().unwrap());
+    }
+
+    #[tokio::test]
+    async fn each_address_is_named_with_its_reason() {
+        let (_listener, at_good) = listener().await;
+        let addresses = [at(NAMELESS, 1), at("127.0.0.2", at_good.port)];
+        let error = connect(&addresses, LONG).await.unwrap_err();
+        assert!(error.starts_with("no..name:1: name does not resolve ("), "{error}");
+        assert!(error.ends_with(&format!("); 127.0.0.2:{}: connection refused", at_good.port)), "{error}");
+        assert_eq!(connect(&[], LONG).await.unwrap_err(), "no known address");
+    }
+}

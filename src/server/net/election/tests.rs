@@ -1,0 +1,312 @@
+//! Election ports over loopback.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::connections::NOTIFICATION_AGE_MAX;
+use super::link::HANDSHAKES_MAX;
+use super::{ElectionSettings, ElectionTransport};
+use crate::net::peer_monitor::PeerMonitor;
+use crate::net::tls::{PortTls, TransportSecurity};
+use quorate_base::{Address, EnsembleConfig, Millis, ServerId, Zxid};
+use quorate_core::replica::event::Event;
+use quorate_zab::Input;
+use quorate_zab::vote::{InitialMessage, Notification, PeerState, Vote, take_frame};
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+struct Server {
+    id: ServerId,
+    port: u16,
+    election: ElectionTransport,
+    presence: Arc<PeerMonitor>,
+    inbox: mpsc::Receiver<Event>,
+    stop: CancellationToken,
+}
+
+impl Server {
+    async fn start(id: i64) -> Server {
+        Server::start_with(id, |_| {}).await
+    }
+
+    async fn start_with(id: i64, change: impl FnOnce(&mut ElectionSettings)) -> Server {
+        let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let (sender, inbox) = mpsc::channel(16);
+        let stop = CancellationToken::new();
+        let presence = Arc::new(PeerMonitor::new(|| Millis(0)));
+        let mut settings = ElectionSettings {
+            id: ServerId(id),
+            is_guest: false,
+            connect_timeout: TIMEOUT,
+            handshake_timeout: TIMEOUT,
+            tls: PortTls::new(TransportSecurity::plain()),
+            presence: Arc::clone(&presence),
+            tasks: TaskTracker::new(),
+        };
+        change(&mut settings);
+        let election = ElectionTransport::start(settings, sender, stop.clone());
+        election.listen(listener, stop.clone());
+        Server { id: ServerId(id), port, election, presence, inbox, stop }
+    }
+
+    async fn next_vote(&mut self) -> (ServerId, i64) {
+        match timeout(TIMEOUT, self.inbox.recv()).await.expect("in time").expect("the port is open") {
+            Event::Zab(Input::Vote(from, notification)) => (from, notification.vote.round),
+            other => panic!("{other:?} is no vote"),
+        }
+    }
+
+    /// Waits until a member is unreachable for such a reason, or with `None` until it is reachable.
+    async fn expect_peer(&self, id: i64, reason: Option<&str>) {
+        let is_known = || {
+            let peers = self.presence.peers();
+            let peer = peers.iter().find(|peer| peer.id == ServerId(id));
+            match (peer.map(|peer| &peer.outage), reason) {
+                (Some(None), None) => true,
+                (Some(Some(absence)), Some(reason)) => absence.reason.contains(reason),
+                (_, _) => false,
+            }
+        };
+        let known = async {
+            while !is_known() {
+                tokio::task::yield_now().await;
+            }
+        };
+        timeout(TIMEOUT, known).await.expect("in time");
+    }
+
+    async fn connect(&self) -> TcpStream {
+        TcpStream::connect(("127.0.0.1", self.port)).await.unwrap()
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.stop.cancel();
+    }
+}
+
+fn members(servers: &[&Server]) -> Vec<EnsembleConfig> {
+    let line = |server: &&Server| format!("server.{}=127.0.0.1:1:{}\n", server.id, server.port);
+    vec![EnsembleConfig::parse(&servers.iter().map(line).collect::<String>()).unwrap()]
+}
+
+fn notification(round: i64) -> Notification {
+    let vote = Vote { leader: ServerId(1), zxid: Zxid(0), round, epoch: 0 };
+    Notification {
+        state: PeerState::Looking,
+        vote,
+        version: 2,
+        config: Some("version=0".to_owned()),
+        history: None,
+    }
+}
+
+fn hello(id: i64) -> bytes::Bytes {
+    InitialMessage::encode(ServerId(id), &[Address { host: "127.0.0.1".to_owned(), port: 9 }])
+}
+
+async fn next_round(stream: &mut TcpStream) -> i64 {
+    let mut bytes = BytesMut::new();
+    loop {
+        if let Some(payload) = take_frame(&mut bytes).unwrap() {
+            return Notification::decode(payload).unwrap().vote.round;
+        }
+        let count = timeout(TIMEOUT, stream.read_buf(&mut bytes)).await.expect("in time").unwrap();
+        assert!(count > 0, "the port closed the connection");
+    }
+}
+
+async fn is_closed(stream: &mut TcpStream) -> bool {
+    // The connection may also end with a reset, if bytes that were sent are not read.
+    let read = timeout(TIMEOUT, stream.read(&mut [0; 16])).await.expect("in time");
+    matches!(read, Ok(0) | Err(_))
+}
+
+#[tokio::test]
+async fn a_guest_calls_no_member() {
+    let guest = Server::start_with(-5, |settings| settings.is_guest = true).await;
+    let member = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
+    let port = member.local_addr().unwrap().port();
+    let line = format!("server.1=127.0.0.1:1:{port}\n");
+    guest.election.set_members(vec![EnsembleConfig::parse(&line).unwrap()]);
+    guest.expect_peer(1, None).await;
+    // A member dials its peers after a second.
+    assert!(timeout(Duration::from_millis(1_500), member.accept()).await.is_err());
+}
+
+#[tokio::test]
+async fn the_smaller_id_calls_and_the_larger_one_calls_back() {
+    let (mut one, mut two) = (Server::start(1).await, Server::start(2).await);
+    one.election.set_members(members(&[&one, &two]));
+    two.election.set_members(members(&[&one, &two]));
+    one.election.send(ServerId(2), &notification(7));
+    assert_eq!(two.next_vote().await, (ServerId(1), 7));
+    two.election.send(ServerId(1), &notification(8));
+    assert_eq!(one.next_vote().await, (ServerId(2), 8));
+}
+
+#[tokio::test]
+async fn the_last_notification_is_sent_again_on_a_new_connection() {
+    let one = Server::start(1).await;
+    one.election.set_members(vec![EnsembleConfig::parse("server.5=127.0.0.1:1:9").unwrap()]);
+    for round in [1, 2] {
+        one.election.send(ServerId(5), &notification(round));
+    }
+    for _ in 0..2 {
+        let mut stream = one.connect().await;
+        stream.write_all(&hello(5)).await.unwrap();
+        assert_eq!(next_round(&mut stream).await, 2);
+    }
+}
+
+#[tokio::test]
+async fn a_restarted_server_gets_no_vote_of_an_old_election() {
+    let one = Server::start(1).await;
+    one.election.set_members(vec![EnsembleConfig::parse("server.5=127.0.0.1:1:9").unwrap()]);
+    for (round, idle) in [(1, NOTIFICATION_AGE_MAX), (2, Duration::ZERO)] {
+        let mut stream = one.connect().await;
+        stream.write_all(&hello(5)).await.unwrap();
+        assert!(
+            timeout(Duration::from_millis(500), stream.read_u8()).await.is_err(),
+            "an old vote has arrived"
+        );
+        one.election.send(ServerId(5), &notification(round));
+        assert_eq!(next_round(&mut stream).await, round);
+        assert!(timeout(idle, stream.read_u8()).await.is_err());
+    }
+}
+
+#[tokio::test]
+async fn a_newer_connection_of_a_larger_id_takes_the_place_of_the_older_one() {
+    let mut one = Server::start(1).await;
+    let mut old = one.connect().await;
+    old.write_all(&hello(5)).await.unwrap();
+    let mut frame = BytesMut::new();
+    notification(1).encode(&mut frame);
+    old.write_all(&frame).await.unwrap();
+    assert_eq!(one.next_vote().await, (ServerId(5), 1));
+    let mut new = one.connect().await;
+    new.write_all(&hello(5)).await.unwrap();
+    assert!(is_closed(&mut old).await);
+    new.write_all(&frame).await.unwrap();
+    assert_eq!(one.next_vote().await, (ServerId(5), 1));
+}
+
+#[tokio::test]
+async fn a_silent_connection_delays_nobody_and_garbage_closes_one() {
+    let mut one = Server::start(1).await;
+    let _silent = one.connect().await;
+    for garbage in [&[0x80; 64][..], &hello(1), b"GET / HTTP/1.1\r\n\r\n"] {
+        let mut stream = one.connect().await;
+        stream.write_all(garbage).await.unwrap();
+        stream.shutdown().await.unwrap();
+        assert!(is_closed(&mut stream).await);
+    }
+    let mut stream = one.connect().await;
+    stream.write_all(&hello(3)).await.unwrap();
+    let mut frame = BytesMut::new();
+    frame.extend_from_slice(&[0, 0, 0, 4, 9, 9, 9, 9]); // a message that cannot be read is skipped
+    notification(4).encode(&mut frame);
+    stream.write_all(&frame).await.unwrap();
+    assert_eq!(one.next_vote().await, (ServerId(3), 4));
+    stream.write_all(&[0xff; 8]).await.unwrap();
+    assert!(is_closed(&mut stream).await);
+}
+
+#[tokio::test]
+async fn a_member_connects_however_many_idle_connections_there_are() {
+    let mut one = Server::start(1).await;
+    let mut idle = Vec::new();
+    for _ in 0..=HANDSHAKES_MAX {
+        idle.push(one.connect().await);
+    }
+    let mut stream = one.connect().await;
+    stream.write_all(&hello(3)).await.unwrap();
+    let mut frame = BytesMut::new();
+    notification(4).encode(&mut frame);
+    stream.write_all(&frame).await.unwrap();
+    assert_eq!(one.next_vote().await, (ServerId(3), 4));
+    assert!(is_closed(&mut idle[0]).await, "the oldest gave way");
+}
+
+#[tokio::test]
+async fn a_member_is_called_at_any_of_its_addresses_and_again_when_the_connection_breaks() {
+    let seven = Server::start(7).await;
+    let [first, second] = [1, 2].map(|at| TcpListener::bind(format!("127.0.0.{at}:0")));
+    let (first, second) = (first.await.unwrap(), second.await.unwrap());
+    let ports = [&first, &second].map(|listener| listener.local_addr().unwrap().port());
+    let line = format!("server.5=127.0.0.1:1:{}|127.0.0.2:1:{}\nserver.7=a:1:2", ports[0], ports[1]);
+    seven.election.set_members(vec![EnsembleConfig::parse(&line).unwrap()]);
+    seven.election.send(ServerId(5), &notification(1));
+    let (mut stream, _) = timeout(TIMEOUT, first.accept()).await.expect("in time").unwrap();
+    assert_eq!(read_hello(&mut stream).await.id, ServerId(7));
+    seven.expect_peer(5, None).await;
+    drop((first, stream));
+    let (mut stream, _) = timeout(TIMEOUT, second.accept()).await.expect("in time").unwrap();
+    assert_eq!(read_hello(&mut stream).await.id, ServerId(7));
+    seven.expect_peer(5, None).await;
+    drop((second, stream));
+    seven.expect_peer(5, Some(&format!("127.0.0.1:{}: connection refused; 127.0.0.2", ports[0]))).await;
+}
+
+#[tokio::test]
+async fn a_server_that_connected_before_it_became_a_member_is_there() {
+    let mut one = Server::start(1).await;
+    let mut stream = one.connect().await;
+    let mut bytes = BytesMut::from(&hello(5)[..]);
+    notification(1).encode(&mut bytes);
+    stream.write_all(&bytes).await.unwrap();
+    assert_eq!(one.next_vote().await, (ServerId(5), 1));
+    one.election.set_members(vec![EnsembleConfig::parse("server.5=127.0.0.1:1:9").unwrap()]);
+    one.expect_peer(5, None).await;
+}
+
+async fn read_hello(stream: &mut TcpStream) -> InitialMessage {
+    let mut bytes = BytesMut::new();
+    loop {
+        if let Some(hello) = InitialMessage::decode(&mut bytes).unwrap() {
+            return hello;
+        }
+        let count = timeout(TIMEOUT, stream.read_buf(&mut bytes)).await.expect("in time").unwrap();
+        assert!(count > 0, "the port closed the connection");
+    }
+}
+
+#[tokio::test]
+async fn a_larger_id_that_does_not_call_back_is_named() {
+    let one = Server::start(1).await;
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = silent.local_addr().unwrap().port();
+    let lines = format!("server.1=127.0.0.1:1:{}\nserver.5=127.0.0.1:1:{port}", one.port);
+    one.election.set_members(vec![EnsembleConfig::parse(&lines).unwrap()]);
+    one.election.send(ServerId(5), &notification(1));
+    one.expect_peer(5, Some(&format!("does not connect back to 127.0.0.1:{}", one.port))).await;
+}
+
+#[tokio::test]
+async fn an_observer_does_not_miss_other_observers() {
+    let two = Server::start(2).await;
+    let lines = "server.1=127.0.0.1:1:9\nserver.2=a:1:2:observer\nserver.3=127.0.0.1:1:9:observer\nversion=5";
+    let old = "server.4=127.0.0.1:1:9";
+    two.election.set_members([lines, old].map(|text| EnsembleConfig::parse(text).unwrap()).to_vec());
+    let watched = async {
+        loop {
+            let peers: Vec<i64> = two.presence.peers().iter().map(|peer| peer.id.0).collect();
+            if !peers.is_empty() {
+                return peers;
+            }
+            tokio::task::yield_now().await;
+        }
+    };
+    assert_eq!(timeout(TIMEOUT, watched).await.expect("in time"), [1]);
+}

@@ -1,0 +1,320 @@
+//! The tasks of one link of the quorum port: one reads packets, the other writes them.
+//!
+//! In: the two halves of a socket, and the send queue. Out: packets as events, bytes.
+//!
+//! Invariants:
+//! * a link that closes in one direction also closes in the other;
+//! * bytes queued for a link are counted until they are written or the link is closed.
+//!
+//! See also: opening and closing links (`port`).
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use tokio::io::AsyncReadExt;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+use super::link_stats::LinkStats;
+use super::outbox::{EncodedPackets, PacketSummary};
+use super::port::PortState;
+use crate::net::stream::{ReadHalf, WriteHalf};
+use quorate_base::LinkId;
+use quorate_core::replica::event::Event;
+use quorate_core::tree::TreeSnapshot;
+use quorate_security::HandshakeError;
+use quorate_zab::Input;
+use quorate_zab::codec::{Decoder, Side, encode_snapshot_end, encode_snapshot_head};
+use quorate_zab::packet::Packet;
+
+/// The encoded packets are written once they have this size.
+const BATCH_BYTES: usize = 256 << 10;
+/// Size of a read buffer. Packets that arrive one by one share it, and a stored txn keeps the whole buffer alive.
+const READ_BYTES: usize = 64 << 10;
+/// A buffer with less free space than this is replaced before the next read.
+const READ_BYTES_MIN: usize = 8 << 10;
+/// Maximum number of packets that are taken from the queue at once.
+const BATCH_PACKETS: usize = 1024;
+/// Maximum number of queued chunks of a snapshot. The thread that produces them waits while the queue is full.
+const SNAPSHOT_PIECES_MAX: usize = 4;
+/// The interval of `Input::Progress` while a long packet arrives.
+const PROGRESS_EVERY: Duration = Duration::from_millis(100);
+/// Timeout for writing the last packets of a closed link.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The number of bytes that are queued for one link, and for all links.
+pub(super) struct QueuedBytes {
+    link: AtomicUsize,
+    /// The sum of all links.
+    all: Arc<AtomicUsize>,
+}
+
+impl QueuedBytes {
+    /// Creates an empty count, which also adds to `all`.
+    pub(super) fn new(all: Arc<AtomicUsize>) -> QueuedBytes {
+        QueuedBytes { link: AtomicUsize::new(0), all }
+    }
+
+    pub(super) fn add(&self, bytes: usize) {
+        self.link.fetch_add(bytes, Ordering::Relaxed);
+        self.all.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    fn take(&self, bytes: usize) {
+        self.link.fetch_sub(bytes, Ordering::Relaxed);
+        self.all.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn link_bytes(&self) -> usize {
+        self.link.load(Ordering::Relaxed)
+    }
+}
+
+impl Drop for QueuedBytes {
+    fn drop(&mut self) {
+        self.take(self.link_bytes());
+    }
+}
+
+/// An entry of a link's send queue.
+pub(super) enum Outgoing {
+    /// Packets whose bytes several links may share.
+    Encoded(EncodedPackets),
+    Snapshot(TreeSnapshot),
+}
+
+impl Outgoing {
+    /// Returns the rest of packets that are partly written, and already counted.
+    pub(super) fn rest(bytes: Bytes) -> Outgoing {
+        Outgoing::Encoded(EncodedPackets { bytes, packets: PacketSummary::default() })
+    }
+}
+
+/// The writing half of a link's socket. The link's task writes queued packets. While none is queued, the event loop may
+/// write directly, which saves waking the task.
+pub(super) struct LinkWriter {
+    half: WriteHalf,
+    /// Queued packets that are not completely written.
+    unwritten: AtomicUsize,
+}
+
+impl LinkWriter {
+    pub(super) fn new(half: WriteHalf) -> LinkWriter {
+        LinkWriter { half, unwritten: AtomicUsize::new(0) }
+    }
+
+    /// Counts a packet before it is queued. Only the event loop queues packets.
+    pub(super) fn on_queue(&self) {
+        self.unwritten.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns whether everything that was queued is written.
+    pub(super) fn is_idle(&self) -> bool {
+        self.unwritten.load(Ordering::Acquire) == 0
+    }
+
+    /// Writes as many bytes as the socket takes without waiting, and leaves the rest. There must be no other pending
+    /// write.
+    pub(super) fn try_write(&self, bytes: &mut impl Buf) {
+        self.half.try_write(bytes);
+    }
+}
+
+/// The context of a link's tasks.
+pub(super) struct LinkContext {
+    pub(super) id: LinkId,
+    pub(super) state: Arc<PortState>,
+    /// Ends both tasks at once.
+    pub(super) stop: CancellationToken,
+    /// Cancelled once nothing more is queued. It starts the timeout for the remaining packets.
+    pub(super) closing: CancellationToken,
+    /// Whether the peer has a guest's certificate, with which it cannot join as a member.
+    pub(super) is_guest: bool,
+    pub(super) traffic: Arc<LinkStats>,
+}
+
+impl LinkContext {
+    /// Logs why this server closes the link, unless other rejections were logged shortly before: any client of the port
+    /// can cause them.
+    fn log_closing(&self, reason: &dyn std::fmt::Display) {
+        if let Some(suppressed) = self.state.settings.tls.record_rejection() {
+            warn!(peer = %self.traffic.peer_name(), suppressed, "closing link: {reason}");
+        }
+    }
+
+    /// Logs that no packet arrived in time.
+    fn on_silence(&self, idle_time: Duration) {
+        if let Some(suppressed) = self.state.settings.tls.record_rejection() {
+            info!(peer = %self.traffic.peer_name(), silence = ?idle_time, suppressed, "closing link: no packet in time");
+        }
+        self.state.report_silence(&self.traffic);
+    }
+}
+
+/// Sends every packet to the event loop until the link closes. `bytes` was already read.
+pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &LinkContext, side: Side) {
+    let settings = &link.state.settings;
+    let mut decoder = Decoder::new(side, settings.limits);
+    let mut reported_at = Instant::now();
+    loop {
+        let mut packets = Vec::new();
+        let decoded = loop {
+            match decoder.feed(&mut bytes) {
+                Ok(Some(packet)) => packets.push(packet),
+                Ok(None) => break Ok(()),
+                Err(error) => break Err(error),
+            }
+        };
+        let is_complete = !packets.is_empty();
+        if is_complete {
+            packets.iter().for_each(|packet| link.traffic.on_received(packet));
+            let is_member =
+                |packet: &Packet| matches!(packet, Packet::LearnerInfo { .. }) && !packet.is_from_guest();
+            if link.is_guest && packets.iter().any(is_member) {
+                link.log_closing(&"a guest's certificate does not admit a member");
+                return;
+            }
+            // The packets of one read are one event, so that they share a step of the event loop.
+            if link.state.inbox.send(Event::Packets(link.id, packets)).await.is_err() {
+                return;
+            }
+        }
+        if let Err(error) = decoded {
+            link.log_closing(&format_args!("invalid packet: {error}"));
+            return;
+        }
+        // A snapshot may take long, so its progress is reported to the event loop.
+        let is_long = !is_complete && !bytes.is_empty() && reported_at.elapsed() >= PROGRESS_EVERY;
+        if is_complete || is_long {
+            reported_at = Instant::now();
+        }
+        if is_long && link.state.inbox.send(Event::Zab(Input::Progress(link.id))).await.is_err() {
+            return;
+        }
+        let idle_limit = match link.traffic.is_in_sync.load(Ordering::Relaxed) {
+            true => settings.sync_silence,
+            false => settings.init_silence,
+        };
+        if bytes.capacity() - bytes.len() < READ_BYTES_MIN {
+            bytes.reserve(READ_BYTES);
+        }
+        let arrived = tokio::select! {
+            () = link.stop.cancelled() => return,
+            arrived = timeout(idle_limit, half.read_buf(&mut bytes)) => arrived,
+        };
+        match arrived {
+            Ok(Ok(0)) => {
+                debug!(peer = %link.traffic.peer_name(), "link closed by the peer");
+                link.state.on_link_error(&link.traffic, &"closed the connection");
+                return;
+            }
+            Ok(Ok(_)) => link.traffic.on_bytes(),
+            Ok(Err(error)) => {
+                debug!(peer = %link.traffic.peer_name(), %error, "link failed");
+                // With TLS 1.3, the peer refuses a certificate only after the handshake has ended here.
+                link.state.on_link_error(&link.traffic, &HandshakeError::from(error));
+                return;
+            }
+            Err(_) => {
+                link.on_silence(idle_limit);
+                return;
+            }
+        }
+    }
+}
+
+/// Writes queued packets until the queue or the link is closed.
+pub(super) async fn write(writer: Arc<LinkWriter>, link: &LinkContext, mut queue: mpsc::Receiver<Outgoing>) {
+    let mut batch = Vec::new();
+    let mut bytes = BytesMut::new();
+    loop {
+        tokio::select! {
+            () = link.stop.cancelled() => return,
+            count = queue.recv_many(&mut batch, BATCH_PACKETS) => if count == 0 { break },
+        }
+        link.traffic.on_dequeued(&batch, queue.len());
+        let count = batch.len();
+        let written = async {
+            for outgoing in batch.drain(..) {
+                write_one(&writer, &mut bytes, outgoing, link).await?;
+            }
+            writer.half.write_all(&mut bytes).await
+        };
+        // After the event loop has closed the link, a peer that reads nothing must not keep this task alive.
+        let flush_timeout = async {
+            link.closing.cancelled().await;
+            sleep(FLUSH_TIMEOUT).await;
+        };
+        let written: io::Result<()> = tokio::select! {
+            () = link.stop.cancelled() => return,
+            () = flush_timeout => Err(io::ErrorKind::TimedOut.into()),
+            written = written => written,
+        };
+        if let Err(error) = written {
+            debug!(peer = %link.traffic.peer_name(), %error, "link failed");
+            break;
+        }
+        // Only now may the event loop write again (`is_idle`), behind everything that this task has written.
+        writer.unwritten.fetch_sub(count, Ordering::Release);
+    }
+    link.stop.cancel();
+}
+
+async fn write_one(
+    writer: &LinkWriter,
+    bytes: &mut BytesMut,
+    outgoing: Outgoing,
+    link: &LinkContext,
+) -> io::Result<()> {
+    match outgoing {
+        Outgoing::Encoded(EncodedPackets { bytes: encoded, packets }) => {
+            link.traffic.waiting.take(encoded.len());
+            link.traffic.is_in_sync.fetch_or(packets.has_up_to_date, Ordering::Relaxed);
+            bytes.extend_from_slice(&encoded);
+        }
+        Outgoing::Snapshot(image) => {
+            encode_snapshot_head(image.zxid(), bytes);
+            writer.half.write_all(bytes).await?;
+            write_snapshot(writer, image, &link.traffic).await?;
+            encode_snapshot_end(bytes);
+        }
+    }
+    if bytes.len() >= BATCH_BYTES {
+        writer.half.write_all(bytes).await?;
+    }
+    Ok(())
+}
+
+/// Streams a tree, whose chunks are encoded by a separate thread.
+async fn write_snapshot(writer: &LinkWriter, image: TreeSnapshot, stats: &LinkStats) -> io::Result<()> {
+    let (sender, mut chunks) = mpsc::channel::<Bytes>(SNAPSHOT_PIECES_MAX);
+    let producer = tokio::task::spawn_blocking(move || image.write_body(&mut ChannelWriter(sender)));
+    let mut sent_bytes = 0;
+    // If the link fails, `chunks` is dropped, so that the thread's next write fails and the thread ends.
+    while let Some(mut chunk) = chunks.recv().await {
+        sent_bytes += chunk.len();
+        writer.half.write_all(&mut chunk).await?;
+    }
+    info!(peer = %stats.peer_name(), sent_bytes, "snapshot sent");
+    producer.await.map_err(io::Error::other)?
+}
+
+/// Sends everything that is written to it in chunks. Blocks while the channel is full.
+struct ChannelWriter(mpsc::Sender<Bytes>);
+
+impl io::Write for ChannelWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let closed = |_| io::Error::from(io::ErrorKind::BrokenPipe);
+        self.0.blocking_send(Bytes::copy_from_slice(bytes)).map_err(closed)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,86 @@
+//! Packets for other servers, encoded while they are collected.
+//!
+//! In: packets for one or several links, in order. Out: their bytes, once for all links that get the same.
+//!
+//! Invariants:
+//! * the packets of each link keep their order.
+//!
+//! See also: writing them (`port::sending`, `link`).
+
+use bytes::{Bytes, BytesMut};
+
+use quorate_base::{LinkId, Zxid};
+use quorate_zab::codec::encode;
+use quorate_zab::packet::{Packet, Proposal};
+
+/// Packets that were not sent yet.
+#[derive(Default)]
+pub struct Outbox(Vec<PacketRun>);
+
+/// Consecutive packets for the same links.
+struct PacketRun {
+    links: Vec<LinkId>,
+    bytes: BytesMut,
+    packets: PacketSummary,
+}
+
+/// The properties of encoded packets that matter for their link.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct PacketSummary {
+    pub(super) count: u64,
+    /// The last zxid in the packets, if they have one.
+    pub(super) last_zxid: Option<Zxid>,
+    /// Whether one of them is UPTODATE, after which a learner may be silent for `syncLimit` only.
+    pub(super) has_up_to_date: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct EncodedPackets {
+    pub(super) bytes: Bytes,
+    pub(super) packets: PacketSummary,
+}
+
+impl Outbox {
+    /// Adds packets that each of these links gets.
+    pub fn push<'a>(&mut self, links: &[LinkId], packets: impl IntoIterator<Item = &'a Packet>) {
+        if self.0.last().is_none_or(|last| last.links != links) {
+            let (links, bytes) = (links.to_vec(), BytesMut::new());
+            self.0.push(PacketRun { links, bytes, packets: PacketSummary::default() });
+        }
+        let run = self.0.last_mut().expect("there is a run for these links");
+        for packet in packets {
+            encode(packet, &mut run.bytes);
+            run.packets.count += 1;
+            run.packets.last_zxid = zxid_of(packet).or(run.packets.last_zxid);
+            run.packets.has_up_to_date |= matches!(packet, Packet::UpToDate);
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Removes all packets, in order, with the links that get them.
+    pub(super) fn drain(&mut self) -> impl Iterator<Item = (Vec<LinkId>, EncodedPackets)> + '_ {
+        self.0.drain(..).map(|PacketRun { links, bytes, packets }| {
+            (links, EncodedPackets { bytes: bytes.freeze(), packets })
+        })
+    }
+}
+
+/// Returns the zxid of a packet, if it has one.
+fn zxid_of(packet: &Packet) -> Option<Zxid> {
+    let (Packet::Proposal(Proposal { zxid, .. })
+    | Packet::Inform(Proposal { zxid, .. })
+    | Packet::InformAndActivate { proposal: Proposal { zxid, .. }, .. }
+    | Packet::Commit(zxid)
+    | Packet::CommitAndActivate { zxid, .. }
+    | Packet::NewLeader { zxid, .. }
+    | Packet::Diff(zxid, _)
+    | Packet::Trunc(zxid, _)
+    | Packet::Ping(zxid)) = packet
+    else {
+        return None;
+    };
+    Some(*zxid).filter(|zxid| *zxid > Zxid::ZERO)
+}

@@ -1,0 +1,457 @@
+//! Accepts, dials and closes the links of the quorum port.
+//!
+//! In: links to open and close. Out: links as events.
+//!
+//! Invariants:
+//! * the number of accepted links is limited;
+//! * nothing is reported about a link after the event loop has closed it.
+//!
+//! See also: packets and snapshots for links (`sending`), the tasks of one link (`link`).
+
+mod sending;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::TaskTracker;
+use tracing::debug;
+
+use super::link::{LinkContext, LinkWriter, Outgoing, QueuedBytes, read, write};
+use super::link_stats::LinkStats;
+use crate::config::ObserverMaster;
+use crate::net::dial::{self, SaslTiming};
+use crate::net::incoming::{self, Handshakes};
+use crate::net::lock;
+use crate::net::peer_monitor::{PeerMonitor, PeerPort};
+use crate::net::stream::AnyStream;
+use crate::net::tls::{HANDSHAKE_TIMEOUT, PortTls};
+use quorate_base::{Address, EnsembleConfig, LinkId, Member, ServerId};
+use quorate_core::replica::event::Event;
+use quorate_security::HandshakeError;
+use quorate_security::certificate::is_guest;
+use quorate_zab::Input;
+use quorate_zab::codec::{Limits, Side};
+
+/// Maximum number of packets that are queued for one link. A further packet closes it.
+const PACKETS_MAX: usize = 1 << 17;
+/// Maximum number of accepted links. Further ones are refused. Ids end at 255, and a learner that reconnects may have a
+/// second link before the loss of the first is noticed.
+const ACCEPTED_MAX: usize = 512;
+/// Maximum number of connections in their handshake, which are no links yet: idle clients must not keep servers out. A
+/// further one cancels the oldest.
+const HANDSHAKES_MAX: usize = ACCEPTED_MAX;
+/// Maximum number of attempts to connect to one leader, and the pause between them.
+const DIAL_TRIES: u32 = 5;
+const DIAL_PAUSE: Duration = Duration::from_millis(100);
+/// Timeout for a connection to one observer master, since there are others. Long enough for a lost SYN.
+const MASTER_CONNECT_LIMIT: Duration = Duration::from_secs(2);
+/// Time limit for the TLS handshake of an accepted connection.
+const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Debug)]
+pub struct QuorumSettings {
+    /// Maximum idle time of a link until its learner is in sync: `initLimit` ticks.
+    pub init_silence: Duration,
+    /// Maximum idle time of a link after that: one tick more than `syncLimit`, so that the leader or learner closes the
+    /// link first. They tolerate a pause of this process, and log the member.
+    pub sync_silence: Duration,
+    /// Total timeout for connecting to a leader.
+    pub connect_limit: Duration,
+    /// One tick. A healthy link is never idle for this long.
+    pub tick: Duration,
+    /// Limits of the memory for the packets of a peer.
+    pub limits: Limits,
+    /// Limits of the bytes that are queued for slow links.
+    pub waiting: SendQueueLimits,
+    /// The ensemble that this server follows until its promotion; `None` if it follows none.
+    pub source: Option<SourcePorts>,
+    /// The observer master port, and the queue limit of one observer; `None` if followers do not serve observers.
+    pub observer_master: Option<ObserverMaster>,
+    /// TLS between servers.
+    pub tls: Arc<PortTls>,
+    /// Records which members are unreachable.
+    pub presence: Arc<PeerMonitor>,
+    /// The tasks that the shutdown waits for.
+    pub tasks: TaskTracker,
+}
+
+/// The quorum ports of a followed ensemble. Only its leader has to listen.
+#[derive(Clone, Debug)]
+pub struct SourcePorts {
+    pub members: EnsembleConfig,
+    /// TLS and SASL for connections to them.
+    pub tls: Arc<PortTls>,
+}
+
+/// Limits of the bytes in send queues.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SendQueueLimits {
+    /// Maximum for one link, for instance while its learner receives a snapshot. More bytes close the link.
+    pub link_bytes_max: usize,
+    /// Maximum for all links. More bytes close the link with the longest queue.
+    pub all_bytes_max: usize,
+}
+
+impl Default for SendQueueLimits {
+    /// 512 MiB, and 1 GiB for all links: enough for two slow learners.
+    fn default() -> SendQueueLimits {
+        SendQueueLimits { link_bytes_max: 512 << 20, all_bytes_max: 1 << 30 }
+    }
+}
+
+/// The quorum port.
+pub struct QuorumTransport {
+    state: Arc<PortState>,
+    members: watch::Sender<Vec<EnsembleConfig>>,
+}
+
+pub(super) struct PortState {
+    pub(super) settings: QuorumSettings,
+    pub(super) inbox: mpsc::Sender<Event>,
+    stop: CancellationToken,
+    next_link: AtomicU64,
+    links: Mutex<BTreeMap<LinkId, Handle>>,
+    /// Queued bytes of all links.
+    waiting_bytes: Arc<AtomicUsize>,
+    /// One permit for each accepted link that is still allowed.
+    accepted: Arc<Semaphore>,
+    handshakes: Handshakes,
+    /// The number of links that may still have packets to write.
+    writing: AtomicUsize,
+    /// Whether all links are closed, and no new one is opened.
+    is_closing: AtomicBool,
+    /// Why the last connection to each member of a followed ensemble has failed.
+    source_errors: Mutex<BTreeMap<ServerId, String>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LinkOrigin {
+    Dialed(ServerId),
+    /// Accepted on the quorum port.
+    Learner,
+    /// Accepted on the quorum port, from a server with a guest's certificate.
+    Guest,
+    /// Accepted on the observer master port.
+    Observer,
+}
+
+/// The event loop's access to a link.
+struct Handle {
+    writer: Arc<LinkWriter>,
+    queue: mpsc::Sender<Outgoing>,
+    /// Maximum number of queued bytes. More close the link.
+    bytes_max: usize,
+    traffic: Arc<LinkStats>,
+    stop: CancellationToken,
+    /// Cancels the link's `closing` token when the event loop drops the link.
+    _closing: DropGuard,
+}
+
+impl QuorumTransport {
+    /// Creates a port without a listener.
+    pub fn new(
+        settings: QuorumSettings,
+        inbox: mpsc::Sender<Event>,
+        stop: CancellationToken,
+    ) -> QuorumTransport {
+        let state = PortState {
+            settings,
+            inbox,
+            stop,
+            next_link: AtomicU64::new(1),
+            links: Mutex::new(BTreeMap::new()),
+            waiting_bytes: Arc::default(),
+            accepted: Arc::new(Semaphore::new(ACCEPTED_MAX)),
+            handshakes: Handshakes::new(HANDSHAKES_MAX),
+            writing: AtomicUsize::new(0),
+            is_closing: AtomicBool::new(false),
+            source_errors: Mutex::default(),
+        };
+        QuorumTransport { state: Arc::new(state), members: watch::Sender::new(Vec::new()) }
+    }
+
+    /// Sets the memberships, with the current one first. Addresses may have changed.
+    pub fn set_members(&self, members: Vec<EnsembleConfig>) {
+        self.state.settings.tls.set_members(&members);
+        self.members.send_replace(members);
+    }
+
+    /// Accepts on this listener until the token is cancelled.
+    pub fn listen(&self, listener: TcpListener, stop: CancellationToken) {
+        let state = Arc::clone(&self.state);
+        self.state.settings.tasks.spawn(accept(listener, LinkOrigin::Learner, state, stop));
+    }
+
+    /// Accepts observers of a follower on this listener until the token is cancelled.
+    pub fn listen_for_observers(&self, listener: TcpListener, stop: CancellationToken) {
+        let state = Arc::clone(&self.state);
+        self.state.settings.tasks.spawn(accept(listener, LinkOrigin::Observer, state, stop));
+    }
+
+    /// Connects to a server, and reports `Input::LinkUp` or `Input::DialFailed`.
+    pub fn dial(&self, peer: ServerId) {
+        let QuorumSettings { connect_limit, source, tls, presence, .. } = &self.state.settings;
+        let of_source =
+            source.as_ref().and_then(|source| Some((source.members.members.get(&peer)?, &source.tls)));
+        self.spawn_dial(match of_source {
+            Some((member, tls)) => self.single_attempt(peer, member.quorum(), tls),
+            None => Dial {
+                peer,
+                addresses: self.addresses_of(peer, Member::quorum),
+                attempts: DIAL_TRIES,
+                limit: *connect_limit,
+                tls: Arc::clone(tls),
+                presence: Some(Arc::clone(presence)),
+            },
+        });
+    }
+
+    /// Connects to a server's observer master port. The outcome is reported as by `dial`.
+    pub fn dial_master(&self, peer: ServerId) {
+        let Some(ObserverMaster { port, .. }) = self.state.settings.observer_master else { return };
+        let addresses = self.addresses_of(peer, |member| member.at_port(port));
+        self.spawn_dial(self.single_attempt(peer, addresses, &self.state.settings.tls));
+    }
+
+    fn addresses_of(&self, peer: ServerId, port: impl Fn(&Member) -> Vec<Address>) -> Vec<Address> {
+        self.members
+            .borrow()
+            .iter()
+            .find_map(|ensemble| ensemble.members.get(&peer))
+            .map(port)
+            .unwrap_or_default()
+    }
+
+    /// Returns one attempt at a port that may be closed on a healthy server, and for which there are alternatives.
+    fn single_attempt(&self, peer: ServerId, addresses: Vec<Address>, tls: &Arc<PortTls>) -> Dial {
+        let limit = self.state.settings.connect_limit.min(MASTER_CONNECT_LIMIT);
+        Dial { peer, addresses, attempts: 1, limit, tls: Arc::clone(tls), presence: None }
+    }
+
+    fn spawn_dial(&self, dial: Dial) {
+        let state = Arc::clone(&self.state);
+        self.state.settings.tasks.spawn(async move {
+            state.stop.run_until_cancelled(dial_server(dial, &state)).await;
+        });
+    }
+
+    /// Closes a link after everything that is queued for it is written. Nothing more is reported about it.
+    pub fn close(&self, link: LinkId) {
+        let closed = lock(&self.state.links).remove(&link);
+        if let Some(handle) = closed {
+            self.state.report_silence(&handle.traffic);
+        }
+    }
+
+    /// Closes every link after everything that is queued for it is written, and opens no new one.
+    pub fn close_all(&self) {
+        self.state.is_closing.store(true, Ordering::Relaxed);
+        lock(&self.state.links).clear();
+    }
+
+    /// Returns the traffic of a link, or `None` if it is closed.
+    pub fn traffic(&self, link: LinkId) -> Option<Arc<LinkStats>> {
+        lock(&self.state.links).get(&link).map(|handle| Arc::clone(&handle.traffic))
+    }
+
+    /// Returns why the last connection to each member of the followed ensemble has failed.
+    pub fn source_errors(&self) -> Vec<String> {
+        lock(&self.state.source_errors).values().rev().cloned().collect()
+    }
+
+    /// Returns how many links may still have something to write.
+    pub fn writing_count(&self) -> usize {
+        self.state.writing.load(Ordering::Relaxed)
+    }
+}
+
+impl PortState {
+    /// Records why a link has ended, if its peer is a member of the followed ensemble.
+    pub(super) fn on_link_error(&self, link: &LinkStats, error: &dyn std::fmt::Display) {
+        let source = self.settings.source.as_ref().zip(link.peer());
+        if let Some(member) = source.and_then(|(source, peer)| source.members.members.get(&peer)) {
+            lock(&self.source_errors).insert(member.id, format!("{}: {error}", member.quorum()[0]));
+        }
+    }
+
+    /// Reports an outage of a closed link's peer if nothing has arrived from it for a while, on any link.
+    pub(super) fn report_silence(&self, closed: &LinkStats) {
+        let idle_time = closed.silence();
+        let Some(peer) = closed.peer().filter(|_| idle_time >= self.settings.tick) else { return };
+        let is_other = |other: &LinkStats| other.peer() == Some(peer) && other.silence() < idle_time;
+        if !lock(&self.links).values().any(|handle| is_other(&handle.traffic)) {
+            self.settings.presence.on_silent(peer, idle_time);
+        }
+    }
+}
+
+async fn accept(listener: TcpListener, origin: LinkOrigin, state: Arc<PortState>, stop: CancellationToken) {
+    let tls = &state.settings.tls;
+    let log_error = |error| tls.log_accept_error("quorum", &error);
+    while let Some((stream, from)) = incoming::accept(&listener, &stop, log_error).await {
+        debug!(%from, "connection accepted on the quorum port");
+        state.settings.tasks.spawn(admit(stream, from, origin, Arc::clone(&state)));
+    }
+}
+
+/// Opens a link after its TLS handshake and SASL authentication, as far as they are configured.
+async fn admit(stream: TcpStream, from: SocketAddr, origin: LinkOrigin, state: Arc<PortState>) {
+    let tls = Arc::clone(&state.settings.tls);
+    let handshake = async {
+        let security = tls.security();
+        let (accepted, mut bytes) = (tls.accept(stream, security.accepts).await?, BytesMut::new());
+        let is_guest = accepted.certificate.as_ref().is_some_and(|certificate| is_guest(certificate));
+        let (origin, mut stream) = (if is_guest { LinkOrigin::Guest } else { origin }, accepted.stream);
+        if let Some(sasl) = &security.sasl {
+            sasl.admit(&mut stream, &mut bytes).await?;
+        }
+        Ok::<_, HandshakeError>((stream, bytes, origin))
+    };
+    let admitted = tokio::select! {
+        () = state.stop.cancelled() => return,
+        admitted = state.handshakes.run(timeout(HANDSHAKE_LIMIT, handshake)) => admitted,
+    };
+    match admitted {
+        Ok(Ok(Ok((stream, bytes, origin)))) => match Arc::clone(&state.accepted).try_acquire_owned() {
+            Ok(permit) => open(stream, bytes, origin, Some(permit), state).await,
+            Err(_) => tls.log_rejection("quorum", from, &"there are too many links"),
+        },
+        Ok(Ok(Err(error))) => tls.log_rejection("quorum", from, &error),
+        Ok(Err(_)) => tls.log_rejection("quorum", from, &HANDSHAKE_TIMEOUT),
+        Err(error) => tls.log_rejection("quorum", from, &error),
+    }
+}
+
+/// Attempts to connect to a peer.
+struct Dial {
+    peer: ServerId,
+    addresses: Vec<Address>,
+    attempts: u32,
+    /// Timeout for all attempts.
+    limit: Duration,
+    tls: Arc<PortTls>,
+    /// Records the outcome of each attempt; `None` if a failure does not mean that the peer is unreachable.
+    presence: Option<Arc<PeerMonitor>>,
+}
+
+/// Connects to a peer, and opens a link.
+async fn dial_server(dial: Dial, state: &Arc<PortState>) {
+    let Dial { peer, addresses, attempts, limit, tls, presence } = dial;
+    let deadline = Instant::now() + limit;
+    for attempt in 1..=attempts {
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        match dial::connect_with(&tls, &addresses, remaining, SaslTiming::AtOnce).await {
+            Ok(stream) => {
+                if let Some(presence) = presence {
+                    presence.on_reachable(peer, PeerPort::Quorum);
+                }
+                open(stream, BytesMut::new(), LinkOrigin::Dialed(peer), None, Arc::clone(state)).await;
+                return;
+            }
+            Err(error) => match &presence {
+                Some(presence) => presence.on_unreachable(peer, PeerPort::Quorum, error),
+                None => {
+                    debug!(peer = %peer, %error, "cannot connect to this port");
+                    if state
+                        .settings
+                        .source
+                        .as_ref()
+                        .is_some_and(|source| source.members.members.contains_key(&peer))
+                    {
+                        lock(&state.source_errors).insert(peer, error);
+                    }
+                }
+            },
+        }
+        if Instant::now() + DIAL_PAUSE >= deadline {
+            break;
+        }
+        if attempt < attempts {
+            sleep(DIAL_PAUSE).await;
+        }
+    }
+    drop(state.inbox.send(Event::Zab(Input::DialFailed(peer))).await);
+}
+
+/// Registers a link, reports it to the event loop, and then starts its tasks. So the event loop can send packets at
+/// once, and receives `LinkUp` before the first packet. `bytes` was already read from the link. The end of the link is
+/// reported only if the event loop has not closed it. An accepted link has a permit, which it returns at its end.
+async fn open(
+    stream: AnyStream,
+    bytes: BytesMut,
+    origin: LinkOrigin,
+    permit: Option<OwnedSemaphorePermit>,
+    state: Arc<PortState>,
+) {
+    if state.is_closing.load(Ordering::Relaxed) {
+        return;
+    }
+    if let Err(error) = stream.socket().set_nodelay(true) {
+        debug!(%error, "cannot set TCP_NODELAY"); // a closed socket: the next read fails
+    }
+    let id = LinkId(state.next_link.fetch_add(1, Ordering::Relaxed));
+    let limit = state.settings.waiting.link_bytes_max;
+    let dialed = if let LinkOrigin::Dialed(peer) = origin { Some(peer) } else { None };
+    let side = if dialed.is_some() { Side::Learner } else { Side::Leader };
+    let (event, bytes_max) = match origin {
+        LinkOrigin::Dialed(_) | LinkOrigin::Learner | LinkOrigin::Guest => {
+            (Input::LinkUp { link: id, dialed }, limit)
+        }
+        LinkOrigin::Observer => {
+            let master = state.settings.observer_master;
+            (Input::ObserverUp(id), master.map_or(limit, |master| master.bytes_max as usize))
+        }
+    };
+    let (queue, outgoing) = mpsc::channel(PACKETS_MAX);
+    let queued = QueuedBytes::new(Arc::clone(&state.waiting_bytes));
+    let address = stream.socket().peer_addr().ok();
+    let (stop, closing) = (state.stop.child_token(), CancellationToken::new());
+    let link = Arc::new(LinkContext {
+        id,
+        stop: stop.clone(),
+        closing: closing.clone(),
+        is_guest: origin == LinkOrigin::Guest,
+        traffic: Arc::new(LinkStats::new(dialed, address, queue.downgrade(), queued)),
+        state,
+    });
+    let (read_half, write_half) = stream.into_halves();
+    let writer = Arc::new(LinkWriter::new(write_half));
+    let handle = Handle {
+        writer: Arc::clone(&writer),
+        queue,
+        bytes_max,
+        traffic: Arc::clone(&link.traffic),
+        stop,
+        _closing: closing.drop_guard(),
+    };
+    lock(&link.state.links).insert(id, handle);
+    if link.state.inbox.send(Event::Zab(event)).await.is_err() {
+        return;
+    }
+    link.state.writing.fetch_add(1, Ordering::Relaxed);
+    let writing = Arc::clone(&link);
+    let tasks = link.state.settings.tasks.clone();
+    tasks.spawn(async move {
+        write(writer, &writing, outgoing).await;
+        writing.state.writing.fetch_sub(1, Ordering::Relaxed);
+    });
+    tasks.spawn(async move {
+        read((read_half, bytes), &link, side).await;
+        link.stop.cancel();
+        drop(permit);
+        if lock(&link.state.links).remove(&link.id).is_some() {
+            drop(link.state.inbox.send(Event::Zab(Input::LinkDown(link.id))).await);
+        }
+    });
+}
+
+#[cfg(test)]
+mod tests;

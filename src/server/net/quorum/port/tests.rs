@@ -1,0 +1,282 @@
+//! Links over loopback, many with peers that read nothing.
+
+use bytes::{Bytes, BytesMut};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use super::*;
+use crate::net::quorum::Outbox;
+use crate::net::stream::tests::{Scrambled, pair};
+use crate::net::tls::TransportSecurity;
+use quorate_base::{Epoch, MemberRole, Millis, SessionId, Zxid};
+use quorate_zab::Input;
+use quorate_zab::codec::{Decoder, encode};
+use quorate_zab::packet::ForwardedRequest;
+use quorate_zab::packet::Packet;
+
+/// A listening port, and the events for the event loop.
+struct Port {
+    quorum: QuorumTransport,
+    events: mpsc::Receiver<Event>,
+    tasks: TaskTracker,
+    presence: Arc<PeerMonitor>,
+    listening: CancellationToken,
+    address: std::net::SocketAddr,
+}
+
+impl Port {
+    async fn open(waiting: SendQueueLimits) -> Port {
+        let (inbox, events) = mpsc::channel(1024);
+        let tasks = TaskTracker::new();
+        let long = Duration::from_secs(3600);
+        let presence = Arc::new(PeerMonitor::new(|| Millis(0)));
+        let settings = QuorumSettings {
+            init_silence: long,
+            sync_silence: long,
+            connect_limit: long,
+            limits: Limits { buffer_bytes_max: 4 << 20, snapshot_bytes_max: 4 << 20 },
+            tick: Duration::ZERO,
+            waiting,
+            source: None,
+            observer_master: Some(ObserverMaster { port: 1, bytes_max: 8 << 20 }),
+            tls: PortTls::new(TransportSecurity::plain()),
+            presence: Arc::clone(&presence),
+            tasks: tasks.clone(),
+        };
+        let stop = CancellationToken::new();
+        let quorum = QuorumTransport::new(settings, inbox, stop.clone());
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+        let address = listener.local_addr().expect("the port is bound");
+        let listening = stop.child_token();
+        quorum.listen(listener, listening.clone());
+        Port { quorum, events, tasks, presence, listening, address }
+    }
+
+    /// Connects a peer that reads nothing. Returns it and its link.
+    async fn connect(&mut self) -> (TcpStream, LinkId) {
+        let peer = TcpStream::connect(self.address).await.expect("the port is open");
+        let Some(Event::Zab(Input::LinkUp { link, dialed: None })) = self.events.recv().await else {
+            panic!("no link was opened")
+        };
+        (peer, link)
+    }
+
+    fn send_mib(&self, link: LinkId, count: usize) {
+        let config = Some("x".repeat(1 << 20));
+        for _ in 0..count {
+            self.send(link, &[Packet::NewLeader { zxid: Zxid(0), config: config.clone() }]);
+        }
+    }
+
+    fn send(&self, link: LinkId, packets: &[Packet]) {
+        let mut outbox = Outbox::default();
+        outbox.push(&[link], packets);
+        self.quorum.send(&mut outbox);
+    }
+}
+
+/// A follower may serve many observers, so each of them has a lower limit than a learner of a leader.
+#[tokio::test]
+async fn an_observer_for_which_too_much_waits_is_closed_and_a_learner_is_not() {
+    let mut port = Port::open(SendQueueLimits::default()).await;
+    let (_learner, learner) = port.connect().await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+    let address = listener.local_addr().expect("the port is bound");
+    port.quorum.listen_for_observers(listener, port.listening.clone());
+    let _observer = TcpStream::connect(address).await.expect("the port is open");
+    let Some(Event::Zab(Input::ObserverUp(observer))) = port.events.recv().await else {
+        panic!("no link was opened")
+    };
+    port.send_mib(learner, 30);
+    port.send_mib(observer, 30);
+    assert_eq!(port.events.recv().await, Some(Event::Zab(Input::LinkDown(observer))));
+    assert!(port.quorum.traffic(learner).is_some(), "the limit of a learner is higher");
+}
+
+/// A peer that reads nothing and continues to send must not keep a link open that the event loop has closed.
+#[tokio::test]
+async fn a_link_that_is_closed_ends_although_its_peer_takes_nothing() {
+    let mut port = Port::open(SendQueueLimits::default()).await;
+    let (peer, link) = port.connect().await;
+    port.send_mib(link, 64);
+    peer.readable().await.expect("the port writes until the socket is full");
+    port.quorum.close(link);
+    port.listening.cancel();
+    port.tasks.close();
+    port.tasks.wait().await;
+    assert_eq!(port.quorum.writing_count(), 0);
+}
+
+#[tokio::test]
+async fn the_link_that_most_waits_for_is_closed_when_too_much_waits_for_all() {
+    let mut port = Port::open(SendQueueLimits { link_bytes_max: 60 << 20, all_bytes_max: 100 << 20 }).await;
+    let (_slow, slow) = port.connect().await;
+    let (_other, other) = port.connect().await;
+    let (_third, third) = port.connect().await;
+    port.send_mib(slow, 50);
+    for _ in 0..45 {
+        port.send_mib(other, 1);
+        port.send_mib(third, 1);
+    }
+    let down = port.events.recv().await;
+    assert_eq!(down, Some(Event::Zab(Input::LinkDown(slow))), "only the slowest link is closed");
+    port.send_mib(other, 1);
+    let (_more, more) = port.connect().await;
+    assert!(more > third, "no other link was closed meanwhile");
+}
+
+#[tokio::test]
+async fn one_link_may_not_have_more_than_its_share_waiting() {
+    let mut port = Port::open(SendQueueLimits { link_bytes_max: 20 << 20, all_bytes_max: 100 << 20 }).await;
+    let (_slow, slow) = port.connect().await;
+    port.send_mib(slow, 40);
+    assert_eq!(port.events.recv().await, Some(Event::Zab(Input::LinkDown(slow))));
+}
+
+/// The server waits for the first byte, to see whether a TLS handshake begins.
+#[tokio::test]
+async fn a_link_counts_from_the_end_of_its_handshake() {
+    let mut port = Port::open(SendQueueLimits::default()).await;
+    let state = Arc::clone(&port.quorum.state);
+    let (peer, _) = port.connect().await;
+    assert_eq!(state.accepted.available_permits(), ACCEPTED_MAX - 1);
+    drop(peer);
+    while state.accepted.available_permits() != ACCEPTED_MAX {
+        tokio::task::yield_now().await;
+    }
+    let accepts = crate::config::AcceptedTls::Both;
+    let first_byte = Duration::from_secs(3600);
+    state.settings.tls.set(TransportSecurity { accepts, first_byte, ..TransportSecurity::plain() });
+    let _idle = TcpStream::connect(port.address).await.expect("the port is open");
+    while state.handshakes.count() != 1 {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(state.accepted.available_permits(), ACCEPTED_MAX);
+}
+
+/// Txns are kept for long, so a small one must not keep a whole read buffer in memory.
+#[tokio::test]
+async fn what_comes_one_by_one_shares_its_memory() {
+    let mut port = Port::open(SendQueueLimits::default()).await;
+    let (mut peer, link) = port.connect().await;
+    let body = Bytes::from_static(&[7; 100]);
+    let request = ForwardedRequest { session: SessionId(1), cxid: 1, op: 5, body, identities: Vec::new() };
+    let mut bytes = BytesMut::new();
+    encode(&Packet::Request(request), &mut bytes);
+    let mut bodies = Vec::new();
+    for _ in 0..1_000 {
+        peer.write_all(&bytes).await.expect("the server reads");
+        match port.events.recv().await {
+            Some(Event::Packets(from, packets)) if from == link => {
+                let [Packet::Request(request)] = &packets[..] else { panic!("{packets:?}") };
+                bodies.push(request.body.clone());
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+    let are_apart = |pair: &&[Bytes]| pair[0].as_ptr().addr().abs_diff(pair[1].as_ptr().addr()) > 1 << 10;
+    let pieces = 1 + bodies.windows(2).filter(are_apart).count();
+    assert!(pieces < 10, "{pieces} pieces of memory for {} bytes", 1_000 * bytes.len());
+}
+
+/// A follower that is not in sync, or has no observer master port, is still reachable.
+#[tokio::test]
+async fn a_member_that_serves_no_observers_is_not_away() {
+    let mut port = Port::open(SendQueueLimits::default()).await;
+    let members = EnsembleConfig::parse("server.5=127.0.0.1:1:2:participant").expect("a valid membership");
+    port.presence.watch(&BTreeMap::from([(ServerId(5), MemberRole::Participant)]));
+    port.presence.on_reachable(ServerId(5), super::PeerPort::Election);
+    port.quorum.set_members(vec![members]);
+    port.quorum.dial_master(ServerId(5));
+    assert_eq!(port.events.recv().await, Some(Event::Zab(Input::DialFailed(ServerId(5)))));
+    let [peer] = &port.presence.peers()[..] else { panic!("one member") };
+    assert_eq!(peer.outage, None);
+}
+
+#[tokio::test]
+async fn a_learner_that_is_silent_is_named_by_its_id() {
+    let mut port = Port::open(SendQueueLimits::default()).await;
+    port.presence.watch(&BTreeMap::from([(ServerId(5), MemberRole::Participant)]));
+    port.presence.on_reachable(ServerId(5), super::PeerPort::Election);
+    let (mut peer, link) = port.connect().await;
+    let traffic = port.quorum.traffic(link).expect("the connection is open");
+    assert_eq!(traffic.peer_name(), peer.local_addr().unwrap().to_string(), "the peer has not sent its id");
+    let hello = Packet::LearnerInfo {
+        observer: false,
+        accepted: Epoch(0),
+        id: Some(ServerId(5)),
+        config_version: None,
+        mark: None,
+    };
+    let mut bytes = BytesMut::new();
+    encode(&hello, &mut bytes);
+    peer.write_all(&bytes).await.expect("the server reads");
+    assert_eq!(port.events.recv().await, Some(Event::Packets(link, vec![hello])));
+    assert_eq!(traffic.peer_name(), "5");
+    port.quorum.close(link);
+    let [peer] = &port.presence.peers()[..] else { panic!("one member") };
+    let reason = peer.outage.as_ref().map(|absence| absence.reason.as_str());
+    assert!(reason.is_some_and(|reason| reason.starts_with("no answer for ")), "{reason:?}");
+}
+
+#[tokio::test]
+async fn packets_that_the_loop_writes_itself_keep_their_place_among_those_that_are_queued() {
+    const COUNT: i64 = 4_000;
+    let mut port = Port::open(SendQueueLimits::default()).await;
+    let (mut peer, link) = port.connect().await;
+    let proposal = |zxid| {
+        let mut txn = vec![7; if zxid % 7 == 0 { 100_000 } else { 4_000 }];
+        txn[12..20].copy_from_slice(&i64::to_be_bytes(zxid));
+        Packet::Proposal(quorate_zab::Proposal { zxid: Zxid(zxid), txn: txn.into() })
+    };
+    let reading = async {
+        let (mut decoder, mut bytes) = (Decoder::new(Side::Learner, Limits::default()), BytesMut::new());
+        let mut next = 1;
+        while next <= COUNT {
+            peer.read_buf(&mut bytes).await.expect("more packets arrive");
+            while let Some(packet) = decoder.feed(&mut bytes).expect("packets are valid") {
+                assert_eq!(packet, proposal(next));
+                next += 1;
+            }
+        }
+    };
+    let writing = async {
+        for zxid in 1..=COUNT {
+            port.send(link, &[proposal(zxid)]);
+            if zxid % 64 == 0 {
+                tokio::task::yield_now().await;
+            }
+        }
+    };
+    tokio::join!(reading, writing);
+}
+
+/// Over TLS the event loop writes nothing directly, and every write is flushed.
+#[tokio::test]
+async fn packets_go_both_ways_over_a_layer() {
+    let mut port = Port::open(SendQueueLimits::default()).await;
+    let (near, far) = pair().await;
+    let (stream, state) = (Box::new(Scrambled::new(near)), Arc::clone(&port.quorum.state));
+    super::open(stream, BytesMut::new(), LinkOrigin::Learner, None, state).await;
+    let Some(Event::Zab(Input::LinkUp { link, dialed: None })) = port.events.recv().await else {
+        panic!("no link was opened")
+    };
+    let mut far = Scrambled::new(far);
+    let mut bytes = BytesMut::new();
+    encode(&Packet::Ack(Zxid(1)), &mut bytes);
+    far.write_all(&bytes).await.expect("the server reads");
+    far.flush().await.expect("the server reads");
+    assert_eq!(port.events.recv().await, Some(Event::Packets(link, vec![Packet::Ack(Zxid(1))])));
+    port.send(link, &[Packet::Commit(Zxid(2)), Packet::Commit(Zxid(3))]);
+    port.send(link, &[Packet::Commit(Zxid(4)), Packet::Commit(Zxid(5))]);
+    let (mut decoder, mut bytes) = (Decoder::new(Side::Learner, Limits::default()), BytesMut::new());
+    for zxid in 2..=5 {
+        let packet = loop {
+            match decoder.feed(&mut bytes).expect("packets are valid") {
+                Some(packet) => break packet,
+                None => assert_ne!(far.read_buf(&mut bytes).await.expect("more packets arrive"), 0),
+            }
+        };
+        assert_eq!(packet, Packet::Commit(Zxid(zxid)));
+    }
+}

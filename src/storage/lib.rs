@@ -1,0 +1,74 @@
+//! Data files in the formats of Apache ZooKeeper 3.8 and 3.9, with blocking I/O over the `Disk` trait.
+//!
+//! In: ordered writes ([`Write`](quorate_base::Write)) and snapshots. Out: the number of the last durable write; at a
+//! start, [`Recovered`](quorate_base::Recovered) or an error.
+//!
+//! Invariants:
+//! * a write reported as durable survives a crash at any moment, with content, length and file name;
+//! * the disk holds one history: a snapshot, and every txn after it, without a gap inside an epoch;
+//! * after an error nothing more is written or reported.
+//!
+//! See also: decoding txns and snapshots (`tree`), requesting writes and snapshots (`zab`, `replica`).
+//!
+//! | File | Format | Written by |
+//! | --- | --- | --- |
+//! | `version-2/log.<zxid>` | `log_format` | `log` |
+//! | `version-2/snapshot.<zxid>[.gz\|.snappy]` | `snapshot`, `compress`, `snappy` | `snapshot`, `rewrite`, `recover` |
+//! | `version-2/acceptedEpoch`, `currentEpoch` | decimal text | `epochs` |
+//! | `version-2/quorate-refusal` | one line of text | `incomplete` |
+//! | `quorate-source` in `dataDir` | text | `source_record` |
+//! | `<zoo.cfg>.dynamic.<version>`, `.next`, `.bak` | properties | `dynamic_config` |
+//! | `quorate.dynamic.<version>`, `.next` in `dataDir` | properties | `dynamic_config` |
+//! | `version-2/quorate-marker` | one line of text | `rewrite` |
+//! | `version-2/quorate-log.<zxid>`, `quorate-unsynced.<zxid>` | a log being replaced; empty | `log_sync` |
+//! | `damaged-<n>/` | damaged files, unchanged | `damage` |
+//! | `quorate.lock` | empty | `store` |
+
+mod aligned;
+mod batch_writer;
+mod compress;
+pub mod copy;
+mod damage;
+pub mod disk;
+mod dynamic_config;
+mod epochs;
+mod error;
+mod free_space;
+mod group_commit;
+mod incomplete;
+pub mod inspect;
+mod layout;
+mod log;
+mod log_format;
+mod log_reader;
+mod log_sync;
+mod mapped_buffer;
+pub mod offline;
+mod purge;
+mod recover;
+mod replay;
+pub mod restore;
+mod rewrite;
+#[cfg(any(test, feature = "sim"))]
+pub mod sim_disk;
+mod snappy;
+mod snapshot;
+mod source_record;
+mod store;
+mod writer;
+
+pub use batch_writer::DiskReport;
+pub use damage::OnDamage;
+pub use disk::{Disk, FileSystem};
+pub use dynamic_config::{StoredMembership, membership_files, store_membership, stored_membership};
+pub use error::Error;
+pub use free_space::FreeSpaceReport;
+pub use incomplete::mark_incomplete;
+pub use layout::{EnsembleFiles, Layout};
+pub use recover::LoadTimes;
+#[cfg(any(test, feature = "sim"))]
+pub use sim_disk::SimDisk;
+pub use snapshot::Snapshots;
+pub use source_record::source_record;
+pub use store::{Options, Store, lock_dirs};
+pub use writer::{DiskWriter, WriterBusy};
