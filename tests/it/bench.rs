@@ -9,8 +9,10 @@
 
 use std::process::{Child, Command, Stdio};
 
+use nix::sys::signal::Signal;
+
 use crate::server::client::{Client, ask};
-use crate::server::process::{Dir, Member, Said, Server, free_port, spawn_members};
+use crate::server::process::{Dir, Member, Said, Server, free_port, signal, spawn_members};
 
 #[test]
 fn a_lone_writer_on_three_members_is_measured_without_zookeeper() {
@@ -131,8 +133,7 @@ fn an_interrupted_load_shows_what_it_measured_and_removes_its_nodes() {
     let host = format!("127.0.0.1:{port}");
     let mut running = bench(&host, "--mix create --warm-up 0 --duration 600").spawn().unwrap();
     wait_for_load(&mut running, port);
-    let id = running.id().to_string();
-    assert!(Command::new("kill").args(["-s", "INT", &id]).status().unwrap().success());
+    signal(running.id(), Signal::SIGINT);
     let done = running.wait_with_output().unwrap();
     assert_eq!(done.status.code(), Some(130));
     let found: serde_json::Value = serde_json::from_slice(&done.stdout).unwrap();

@@ -1,11 +1,7 @@
 //! A disk that fills up, on a small but real file system.
 //!
-//! In: a mount in memory. Out: replies to clients and probes while it fills, and after space is freed.
-//!
-//! Invariants:
-//! * everything that was acknowledged is there at the end.
-//!
-//! See also: the thresholds (`storage`), the requests that are refused at each (`replica`).
+//! These tests mount the file system, which needs root. So `cargo test` lists them as ignored, and `tests/run full-disk` runs
+//! them.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -18,32 +14,19 @@ use crate::shell::terminal::Terminal;
 const NODE_BYTES: usize = 50_000;
 
 /// A file system of 8 MiB, which is unmounted when its handle is dropped.
-struct Small(PathBuf);
+struct SmallFileSystem(PathBuf);
 
-impl Small {
-    /// Mounts the file system. If this process may not, prints the reason and returns `None`.
-    fn mount(dir: &Dir) -> Option<Small> {
+impl SmallFileSystem {
+    fn mount(dir: &Dir) -> SmallFileSystem {
         let at = dir.path("data");
         let mut mount = Command::new("mount");
-        let done = mount.args(["-t", "tmpfs", "-o", "size=8m", "quorate-test"]).arg(&at).output();
-        match done {
-            Ok(done) if done.status.success() => Some(Small(at)),
-            Ok(done) => {
-                println!(
-                    "skipped: mounting a file system needs root: {}",
-                    String::from_utf8_lossy(&done.stderr)
-                );
-                None
-            }
-            Err(error) => {
-                println!("skipped: cannot run mount: {error}");
-                None
-            }
-        }
+        let output = mount.args(["-t", "tmpfs", "-o", "size=8m", "quorate-test"]).arg(&at).output().unwrap();
+        assert!(output.status.success(), "cannot mount: {}", String::from_utf8_lossy(&output.stderr));
+        SmallFileSystem(at)
     }
 }
 
-impl Drop for Small {
+impl Drop for SmallFileSystem {
     fn drop(&mut self) {
         let _ = Command::new("umount").arg(&self.0).status();
     }
@@ -82,9 +65,10 @@ fn check(client: &mut Client, nodes: usize) {
 }
 
 #[test]
-fn writes_stop_before_the_disk_is_full_and_go_on_when_there_is_room() {
+#[ignore = "needs root: tests/run full-disk"]
+fn writes_are_throttled_on_low_disk_space_and_resume_when_it_is_freed() {
     let dir = Dir::new();
-    let Some(_small) = Small::mount(&dir) else { return };
+    let _mounted = SmallFileSystem::mount(&dir);
     let ports = [free_port(), free_port()];
     let config = config(&dir, ports, "");
     let announced = ["disk nearly full"];
@@ -123,9 +107,10 @@ fn writes_stop_before_the_disk_is_full_and_go_on_when_there_is_room() {
 }
 
 #[test]
-fn a_disk_that_is_full_all_the_same_ends_the_process_and_loses_nothing() {
+#[ignore = "needs root: tests/run full-disk"]
+fn full_disk_stops_the_server_without_data_loss() {
     let dir = Dir::new();
-    let Some(_small) = Small::mount(&dir) else { return };
+    let _mounted = SmallFileSystem::mount(&dir);
     let ports = [free_port(), free_port()];
     let config = config(&dir, ports, "quorate.diskReserveInKb=0\n");
     dir.write("data/other", &"x".repeat(3 << 20));

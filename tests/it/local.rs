@@ -10,8 +10,10 @@
 use std::io::{BufRead as _, BufReader, Lines};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
+use nix::sys::signal::Signal;
+
 use crate::server::client::Client;
-use crate::server::process::{Dir, free_port};
+use crate::server::process::{Dir, free_port, signal};
 
 /// The highest first port that leaves room for the others.
 const BASE_PORT_MAX: u16 = 65_103;
@@ -67,7 +69,7 @@ impl Local {
         // A process that was just started may not have its arguments yet.
         let id = std::iter::repeat_with(children)
             .find_map(|children| children.split_whitespace().find(is_member).map(str::to_owned));
-        assert!(Command::new("kill").args(["-s", "KILL", &id.unwrap()]).status().unwrap().success());
+        signal(id.unwrap().parse().unwrap(), Signal::SIGKILL);
     }
 
     fn client(&self, member: u16) -> Client {
@@ -108,8 +110,8 @@ fn three_members_serve_one_tree_and_end_together() {
     for member in 1..=3 {
         assert_eq!(client.data(&format!("/of-{member}")), Ok(b"x".to_vec()));
     }
-    let kill = Command::new("kill").args(["-s", "TERM", &local.child.id().to_string()]).status().unwrap();
-    assert!(kill.success() && local.child.wait().unwrap().success());
+    signal(local.child.id(), Signal::SIGTERM);
+    assert!(local.child.wait().unwrap().success());
     // Another test may use the ports by now, so this searches for the processes.
     let directory = dir.path("local").display().to_string();
     let is_left = |process: std::fs::DirEntry| {
@@ -138,8 +140,7 @@ fn a_member_that_ended_is_started_again_by_the_command_that_is_printed() {
     let told = local.wait_for("restart it with: ");
     assert!(told[0].starts_with("member 2 exited (signal: 9 (SIGKILL)); its log is "), "{told:?}");
     let (_, command) = told.last().unwrap().split_once("with: ").unwrap();
-    let mut words = command.split(' ');
-    assert!(Command::new(words.next().unwrap()).args(words).status().unwrap().success());
+    assert!(Command::new("sh").args(["-c", command]).status().unwrap().success());
     assert_eq!(local.wait_for("restarted").last().unwrap(), "member 2 restarted");
     // Waits for the log instead of the port: a connection to a port on which nobody listens yet may occupy that port.
     while log_of(&dir, 2).matches("to=Following").count() < starts + 1 {}

@@ -101,6 +101,7 @@ const EXCEPTIONS: &[(&str, &str, &str, &str)] = &[
     ("bool", "src/zab/", "revalidated takes", "it forwards jute's bool"),
     ("bool", "src/cli/shell/terminal.rs", "highlight_prompt takes", "the line editor's trait has it"),
     ("words", "tests/it/tidy.rs", "", "contains the words that it searches for"),
+    ("words", "tests/it/full_disk.rs", "#[ignore", "needs root, and has its own part of `tests/run`"),
     ("phrases", "tests/it/tidy", "", "contains the phrases that it searches for"),
     ("phrases", "docs/contributing.md", "", "the glossary lists them"),
     ("machine", "tests/it/tidy.rs", "", "contains the paths that it searches for"),

@@ -16,6 +16,9 @@ use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
 /// The time limit for each step of a server.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -152,7 +155,7 @@ impl Server {
 
     /// Stops the server with SIGTERM. Fails if its log has an unexpected warning or error.
     pub fn stop(&mut self) -> ExitStatus {
-        signal(&self.child, "TERM");
+        signal(self.child.id(), Signal::SIGTERM);
         let status = self.child.wait().unwrap();
         self.seen.extend(self.log.iter());
         let is_odd = |line: &&String| line.contains(" WARN ") || line.contains(" ERROR ");
@@ -165,7 +168,7 @@ impl Server {
     /// Replaces the configuration, and makes the server reload it.
     pub fn reload(&mut self, dir: &Dir, config: &str) {
         dir.write("zoo.cfg", config);
-        signal(&self.child, "HUP");
+        signal(self.child.id(), Signal::SIGHUP);
         self.wait_for("configuration reload");
     }
 
@@ -193,7 +196,7 @@ impl Server {
 
     /// Suspends the process until `go_on`.
     pub fn pause(&self) {
-        signal(&self.child, "STOP");
+        signal(self.child.id(), Signal::SIGSTOP);
         // The threads stop one after the other.
         let threads = format!("/proc/{}/task", self.child.id());
         let runs = |thread: PathBuf| {
@@ -205,7 +208,7 @@ impl Server {
 
     /// Resumes the process.
     pub fn go_on(&self) {
-        signal(&self.child, "CONT");
+        signal(self.child.id(), Signal::SIGCONT);
     }
 
     /// Waits until the server has ended by itself.
@@ -337,7 +340,6 @@ fn command(dir: &Dir, config: &str) -> Command {
     command
 }
 
-fn signal(child: &Child, name: &str) {
-    let status = Command::new("kill").args(["-s", name, &child.id().to_string()]).status().unwrap();
-    assert!(status.success());
+pub fn signal(process: u32, signal: Signal) {
+    kill(Pid::from_raw(process.try_into().unwrap()), signal).unwrap();
 }

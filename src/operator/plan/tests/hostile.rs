@@ -10,7 +10,7 @@
 use super::edits::{edit, fails, pick, seeds};
 use crate::base::rng::Rng;
 
-/// Seeds of a plain `cargo test`. `tests/run` runs half of them, and the same number of seeds that depend on the commit.
+/// Seeds of a plain `cargo test`. `tests/run --all` adds new ones.
 const SEEDS: std::ops::Range<u64> = 0..12;
 
 /// Returns the lines of a story.
