@@ -16,8 +16,6 @@
 //! first start of a new ensemble. With it, data is lost only if a majority of the disks is lost while the token is still
 //! valid, and every other voter is silent for the whole time.
 //!
-//! In: the servers listed in the token, notifications, time. Out: whether this server votes.
-//!
 //! Invariants:
 //! * this applies only to disks that never took part in an epoch; all others vote normally;
 //! * the decision not to vote is permanent with a token: `server::identity` stores it on disk.
@@ -81,6 +79,9 @@ impl ZabContext {
     /// Evaluates a peer's notification. Returns whether this server votes from now on.
     pub(super) fn on_bootstrap_notification(&mut self, from: ServerId, notification: &Notification) -> bool {
         let BootstrapVote::Deferred { awaited, until } = &mut self.first_vote else { return false };
+
+        // A vote may carry another server's zxid, so a txn in either the vote or the sender's disk proves that data
+        // exists.
         let last =
             notification.history.map_or(notification.vote.zxid, |disk| disk.last.max(notification.vote.zxid));
         if last > Zxid::ZERO {
@@ -91,11 +92,13 @@ impl ZabContext {
             self.first_vote = BootstrapVote::Revoked;
             return false;
         }
+
         if notification.state != PeerState::Looking {
             // The peer has a leader, which this server can join instead of voting. The time limit starts again.
             *until = until.map(|_| self.now.mono + TOKEN_WAIT);
             return false;
         }
+
         if !awaited.remove(&from) {
             return false;
         }

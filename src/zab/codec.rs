@@ -1,7 +1,5 @@
 //! Encodes and decodes the packets of the quorum port.
 //!
-//! In: the byte stream of one link. Out: [`Packet`]s; and the reverse.
-//!
 //! Invariants:
 //! * the protocol has no framing: a record ends with its last field, so the link is closed after a decoding error;
 //! * a length is checked before memory is allocated, or more bytes are awaited;
@@ -99,15 +97,18 @@ impl Decoder {
     /// packets of unknown type are skipped.
     pub fn feed(&mut self, bytes: &mut BytesMut) -> Result<Option<Packet>, DecodeError> {
         loop {
+            // The stream after a SNAP record has no length prefix. Its end is found by scanning its fields.
             if let Some((zxid, scan)) = &mut self.snapshot {
                 let Some(body_bytes) = scan.advance(bytes)? else { return Ok(None) };
                 let packet = Packet::Snap { zxid: *zxid, body: bytes.split_to(body_bytes).freeze() };
                 bytes.advance(4 + SIGNATURE.len());
+
                 // Copies the remaining bytes, which would otherwise keep the snapshot's memory allocated.
                 *bytes = BytesMut::from(&bytes[..]);
                 self.snapshot = None;
                 return Ok(Some(packet));
             }
+
             let Some(len) = self.record_len(bytes)? else { return Ok(None) };
             let record = QuorumPacket::read(bytes.split_to(len).freeze())?;
             if record.kind == SNAP && self.side == Side::Learner {
@@ -122,14 +123,17 @@ impl Decoder {
 
     /// The length of the first record, once all its length fields have arrived; an error if one exceeds its limit.
     fn record_len(&self, bytes: &[u8]) -> Result<Option<usize>, DecodeError> {
+        // A record is: type (4 bytes), zxid (8), data as a buffer, and a vector of identities with two strings each.
         let Some(data) = self.buffer_len(bytes, 12, "packet data")? else { return Ok(None) };
         let mut at = 16 + data;
+
         let Some(count) = int_at(bytes, at) else { return Ok(None) };
         at += 4;
         let count = usize::try_from(count.max(0)).unwrap_or(0);
         if count > IDENTITIES_MAX {
             return Err(DecodeError::Length { field: "authinfo", len: count as i64, max: IDENTITIES_MAX });
         }
+
         let identities = at;
         for _ in 0..2 * count {
             let Some(len) = self.buffer_len(bytes, at, "identity")? else { return Ok(None) };
@@ -139,6 +143,7 @@ impl Decoder {
                 return Err(DecodeError::Length { field: "identities", len: all as i64, max });
             }
         }
+
         Ok(if bytes.len() < at { None } else { Some(at) })
     }
 
@@ -221,6 +226,7 @@ fn from_learner(record: QuorumPacket) -> Result<Option<Packet>, DecodeError> {
         }
         ACK => Packet::Ack(record.zxid),
         PING => {
+            // A report of free space travels as an identity, which leaders that do not know it ignore in a PING.
             if let Some(space) = record.identities.iter().find_map(space_of) {
                 return Ok(Some(Packet::SpaceReport(space)));
             }
@@ -307,6 +313,8 @@ fn learner_info(record: QuorumPacket) -> Result<Packet, DecodeError> {
         return Ok(Packet::LearnerInfo { observer, accepted, id: None, config_version: None, mark: None });
     };
     let mut reader = Reader::new(data);
+
+    // Later releases of ZooKeeper appended fields, so the length of the data tells which ones are present.
     let id = if reader.remaining() >= 8 { Some(ServerId(reader.i64("server id")?)) } else { None };
     if reader.remaining() >= 4 {
         let version = reader.i32("protocol version")?;
@@ -314,6 +322,7 @@ fn learner_info(record: QuorumPacket) -> Result<Packet, DecodeError> {
             return Err(DecodeError::Unknown { field: "protocol version", value: i64::from(version) });
         }
     }
+
     let has_version = reader.remaining() >= 8;
     let config_version = if has_version { Some(Zxid(reader.i64("config version")?)) } else { None };
     Ok(Packet::LearnerInfo { observer, accepted, id, config_version, mark: mark(&mut reader) })

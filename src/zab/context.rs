@@ -1,12 +1,8 @@
 //! State shared by all roles: settings, clock, epochs, history, membership, links, and the collected effects.
 //!
-//! In: calls of the roles. Out: effects.
-//!
 //! Invariants:
 //! * a txn is delivered to the tree only once it is committed and durable on this server;
 //! * the vote that is sent matches the history on disk.
-//!
-//! See also: when to do any of this (the roles).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -425,6 +421,7 @@ impl ZabContext {
             PendingLinkTimeout::Short => Some(UNEXPECTED_MS),
             PendingLinkTimeout::None => None,
         };
+
         let mut waiting = 0;
         let mut expired = Vec::new();
         for (id, link) in &self.links {
@@ -440,6 +437,7 @@ impl ZabContext {
                 }
             }
         }
+
         for link in expired {
             self.drop_link(link);
         }

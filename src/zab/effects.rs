@@ -6,8 +6,6 @@
 //! Invariants:
 //! * a packet sent with [`SendOrder::AfterSync`] leaves only after all earlier writes are synced;
 //! * packets on a link keep their order, except for those sent with [`SendOrder::Unordered`].
-//!
-//! See also: performing effects (`server::edge`).
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -124,10 +124,12 @@ impl Looking {
 
     /// Begins the round once all writes are durable.
     fn begin(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
+        // A vote must describe what a restart would find on the disk, so it waits for the writes of the previous role.
         let is_ready = ctx.effects.is_synced(self.drained) && ctx.now.mono >= self.begin_at;
         if self.campaign.is_some() || !is_ready {
             return None;
         }
+
         if ctx.settings.standing != Standing::Member {
             // No member counts its vote. A guest gets its txns from any member, and a standby finds the leader by connecting.
             return Some(ZabRole::Following(Box::new(Follower::start(ctx, ServerId::NOBODY))));
@@ -136,9 +138,11 @@ impl Looking {
             // A promoted standby without other members.
             return Some(ZabRole::Standalone(Standalone::start(ctx)));
         }
+
         ctx.round += 1;
         let own_vote = ctx.own_vote();
         let hint = ctx.hint.filter(|hint| ctx.now.mono < hint.until).map(|hint| hint.vote);
+
         // A server votes for itself at first. Exceptions: the best disk if too few are complete, and the successor
         // after a transfer of leadership.
         let proposal = ctx.recovery.vote.or(hint).map_or(own_vote, |vote| Vote { round: ctx.round, ..vote });
@@ -151,7 +155,10 @@ impl Looking {
             interval: RESEND_MIN_MS,
             decide_at: None,
         };
+
         debug!(round = ctx.round, zxid = %own_vote.zxid, epoch = own_vote.epoch, "starting leader election");
+
+        // This server's own vote may already be a quorum, and then no notification would arrive to trigger the count.
         campaign.broadcast(ctx);
         let next = campaign.count(ctx);
         self.campaign = Some(campaign);
@@ -163,14 +170,17 @@ impl Looking {
         if ctx.on_bootstrap_tick() {
             *self = Looking::start(ctx);
         }
+
         if let Some(next) = self.vote_for_recovery(ctx) {
             return Some(next);
         }
+
         let Some(campaign) = &mut self.campaign else { return self.begin(ctx) };
         let now = ctx.now.mono;
         if campaign.decide_at.is_some_and(|at| now >= at) {
             return Some(campaign.decide(ctx, campaign.proposal));
         }
+
         if now >= campaign.resend_at {
             campaign.interval = Millis(campaign.interval.0 * 2).min(RESEND_MAX_MS);
             campaign.resend_at = now + campaign.interval;
@@ -193,43 +203,52 @@ impl Looking {
         from: ServerId,
         notification: Notification,
     ) -> Option<ZabRole> {
-        // Each notification may end what keeps this server from a vote: a deferred first vote, an outdated membership,
-        // or missing reports of other disks.
+        // A notification may remove what keeps this server from voting: a deferred first vote, an outdated membership, or
+        // a missing report of another disk.
         if ctx.on_bootstrap_notification(from, &notification) {
             *self = Looking::start(ctx);
             if let Some(next) = self.begin(ctx) {
                 return Some(next);
             }
         }
+
+        // With other members, the votes collected so far were counted against the wrong quorum.
         if self.adopt_membership(ctx, &notification) {
             return Some(ZabRole::Looking(Looking::start(ctx)));
         }
+
         ctx.on_disk_report(from, &notification);
         if let Some(next) = self.vote_for_recovery(ctx) {
             return Some(next);
         }
+
         let campaign = self.campaign.as_mut()?;
         if campaign.has_outdated_candidate(from, &notification) {
             info!(candidate = %from, "the candidate has lost data since: starting a new round");
             return Some(ZabRole::Looking(Looking::start(ctx)));
         }
+
         if notification.vote.round > ROUND_MAX {
             if let Some(suppressed) = ctx.rejections.record(ctx.now.mono) {
                 warn!(%from, round = notification.vote.round, suppressed, "ignoring a vote with an implausible round");
             }
             return None;
         }
+
         if !ctx.membership.is_voter(from) {
             // The sender would reply to a round older than its own, and get this reply again, without end.
             let round = campaign.proposal.round.max(notification.vote.round);
             ctx.notify(from, PeerState::Looking, Vote { round, ..campaign.proposal });
             return None;
         }
+
         if notification.state == PeerState::Looking && campaign.own_vote.zxid == Zxid::NONE {
             // This server has no vote to send, and its notifications always have an older round.
             return None;
         }
+
         let is_behind = notification.vote.round < ctx.round;
+
         // The reply lets a server with an older round join this one at once.
         if notification.state == PeerState::Looking && is_behind {
             ctx.notify(from, PeerState::Looking, campaign.proposal);
@@ -240,6 +259,7 @@ impl Looking {
             let is_ahead = notification.state == PeerState::Looking && notification.vote.round > ctx.round;
             return is_ahead.then(|| campaign.on_round(ctx, notification.vote.round)).flatten();
         }
+
         let ballot = Ballot { vote: notification.vote, state: notification.state };
         match notification.state {
             PeerState::Looking if is_behind => None,
@@ -319,6 +339,8 @@ impl Campaign {
     /// candidate.
     fn on_looking(&mut self, ctx: &mut ZabContext, from: ServerId, ballot: Ballot) -> Option<ZabRole> {
         let vote = ballot.vote;
+
+        // The sender's disk is empty or incomplete, so it must not count towards a quorum.
         if vote.zxid == Zxid::NONE {
             return None;
         }
@@ -327,6 +349,9 @@ impl Campaign {
             ctx.notify(from, PeerState::Looking, self.proposal);
             return None;
         }
+
+        // A later round voids the votes collected so far, including the one that this server adopted. The new vote is
+        // therefore compared with its own.
         if vote.round > ctx.round {
             self.join_round(ctx, vote.round);
             if is_better(ctx, vote, self.own_vote) {
@@ -341,6 +366,7 @@ impl Campaign {
             // that leader. Resend it now instead of after the interval.
             ctx.notify(from, PeerState::Looking, self.proposal);
         }
+
         self.received.insert(from, ballot);
         self.count(ctx)
     }
@@ -353,7 +379,9 @@ impl Campaign {
             self.decide_at = None;
             return None;
         }
+
         let now = ctx.now.mono;
+
         // Only a voter that has not agreed yet can still send a better vote. The leader whose link just broke is
         // probably down, and its vote is not worth the final wait.
         let lost_leader = ctx.lost_leader.filter(|(_, at)| now.since(*at) < LOST_LEADER_MS).map(|(id, _)| id);
@@ -362,6 +390,7 @@ impl Campaign {
         if awaited.is_empty() {
             return Some(self.decide(ctx, self.proposal));
         }
+
         // Further votes for the same proposal do not extend the wait.
         self.decide_at.get_or_insert(now + FINAL_WAIT_MS);
         None
@@ -373,6 +402,7 @@ impl Campaign {
     fn on_established(&mut self, ctx: &mut ZabContext, from: ServerId, ballot: Ballot) -> Option<ZabRole> {
         let vote = ballot.vote;
         let is_me = vote.leader == ctx.id();
+
         // Rounds begin at 1 with every start: votes from before this server's restart may have the same round, but they
         // are for the history that it had then.
         let own_vote = ctx.own_vote();
@@ -384,6 +414,7 @@ impl Campaign {
             }
         }
         self.established.insert(from, ballot);
+
         // Others may still follow this server as it was before its restart.
         if !is_me && is_established(ctx, &self.established, ballot, Compare::LeaderAndEpoch) {
             ctx.round = vote.round;

@@ -1,9 +1,6 @@
 //! The role of a learner, with or without a vote: connects to the leader, accepts its epoch, syncs, and logs its
 //! proposals.
 //!
-//! In: packets from the leader, reports of durable writes, requests of the replica. Out: acknowledgements, deliveries,
-//! and the next role.
-//!
 //! Invariants:
 //! * as the protocol requires, first the history is made durable, then the epoch, and only then is NEWLEADER
 //!   acknowledged;
@@ -111,12 +108,14 @@ impl Follower {
     pub(super) fn start(ctx: &mut ZabContext, leader: ServerId) -> Follower {
         ctx.drop_links(None);
         ctx.stop_serving();
+
         let (observer_master, leader) = sync_source::next_source(ctx, leader);
         ctx.set_status(ServerState::Joining(leader));
         match observer_master {
             Some(master) => ctx.dial_source(master),
             None => ctx.effects.dial(leader),
         }
+
         let now = ctx.now.mono;
         Follower {
             leader,
@@ -168,10 +167,12 @@ impl Follower {
             ctx.drop_link(link);
             return;
         }
+
         self.link = Some(link);
         self.last_received = ctx.now.mono;
         self.phase = FollowerPhase::AwaitingLeaderInfo;
         ctx.source_lag().into_iter().for_each(|lag| lag.start_probe(self.last_received));
+
         let greeting = Packet::LearnerInfo {
             observer: self.observer_master.is_some(),
             accepted: ctx.epochs.accepted,
@@ -237,9 +238,12 @@ impl Follower {
             FollowerPhase::Broadcast { .. } if self.quorate => ctx.settings.leader_silence_max,
             FollowerPhase::Broadcast { .. } => ctx.sync_limit(),
         };
+
+        // This does not count the longest pause of this process, in which the leader's packets could not be read.
         if idle_time > limit {
             return Some(self.leave(ctx, &format!("no message for {idle_time}")));
         }
+
         self.on_observers_tick(ctx);
         if let FollowerPhase::Connecting { attempts, again_at } = &mut self.phase {
             if again_at.is_some_and(|at| now >= at) {
@@ -249,11 +253,15 @@ impl Follower {
             }
             return None;
         }
+
         self.keep_alive(ctx);
+
+        // A standby whose txns have waited too long for the other standbys stops serving before it delivers them.
         let is_live = self.is_in_broadcast();
         if is_live && ctx.release_overdue_txns() && self.is_serving() {
             return Some(ZabRole::Looking(Looking::start(ctx)));
         }
+
         ctx.check_source_lag(
             self.link?,
             if is_live { SourcePhase::Broadcast } else { SourcePhase::Synchronization },
@@ -320,6 +328,7 @@ impl Follower {
         if ctx.source_lag().is_some_and(|lag| lag.on_packet(&packet)) {
             return None;
         }
+
         match &mut self.phase {
             FollowerPhase::Connecting { .. } => None,
             FollowerPhase::AwaitingLeaderInfo => self.on_leader_info(ctx, packet),
@@ -346,6 +355,8 @@ impl Follower {
     /// Processes a packet of the broadcast phase.
     fn on_live_packet(&mut self, ctx: &mut ZabContext, packet: Packet) -> Option<ZabRole> {
         match packet {
+            // This server is about to request the leader's tree, which must contain every txn in this log. See
+            // `request_tree`.
             Packet::Proposal(_) if self.is_tree_due(ctx) => None,
             Packet::Proposal(proposal) => {
                 if proposal.zxid.epoch() != self.epoch || !ctx.history.may_follow(proposal.zxid) {
@@ -358,6 +369,7 @@ impl Follower {
             Packet::Inform(_) | Packet::InformAndActivate { .. } => self.on_inform(ctx, packet),
             Packet::CommitAndActivate { zxid, leader } => {
                 self.activations.push_back((zxid, leader));
+
                 // The packets after it may be for the new membership.
                 self.on_commit(ctx, zxid).or_else(|| self.after_commit(ctx))
             }
@@ -404,29 +416,40 @@ impl Follower {
     /// Delivers committed txns, and applies the consequences.
     fn after_commit(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
         let FollowerPhase::Broadcast { .. } = self.phase else { return None };
+
+        // Observers are fed before the delivery, after which a txn may no longer be in memory.
         self.feed_observers(ctx, FeedTrigger::Commit);
         ctx.report_to_standbys(self.epoch);
+
         // A commit may arrive before this disk has the txn. Then the next durable write delivers it.
         ctx.deliver();
         if let Some(role) = ctx.leave_if_promoted() {
             return Some(role);
         }
+
+        // Serving starts only once the tree has caught up, so that clients do not read the state from before the
+        // synchronization.
         let FollowerPhase::Broadcast { serve_from, is_in_sync, serving } = &mut self.phase else {
             return None;
         };
         let delivered = ctx.history.delivered();
         *serving |= *is_in_sync && delivered >= *serve_from && !ctx.is_ahead_of_standbys();
         let is_serving = *serving;
-        // Applies to both COMMIT and COMMITANDACTIVATE.
+
+        // A proposed membership takes effect once its txn is delivered, whether by COMMIT or by COMMITANDACTIVATE. One
+        // with counter 0 has no txn, and is activated with the epoch.
         let is_committed = |ensemble: &&EnsembleConfig| {
             ensemble.version.counter() != 0 && ensemble.version <= ctx.history.delivered()
         };
         if let Some(ensemble) = ctx.membership.proposed().filter(is_committed).cloned() {
             ctx.activate(ensemble);
         }
+
         if let Some(role) = self.follow_own_role(ctx) {
             return Some(role);
         }
+
+        // A reconfig may designate another leader. All servers learn that from the same commit, so no election is needed.
         while let Some((zxid, leader)) = self.activations.pop_front_if(|(zxid, _)| *zxid <= delivered) {
             if leader != self.leader {
                 info!(%leader, "leadership changes with a reconfig");
@@ -434,6 +457,7 @@ impl Follower {
                 return Some(follow_or_lead(ctx, vote));
             }
         }
+
         if is_serving {
             ctx.set_status(match ctx.member_role() {
                 MemberRole::Participant => ServerState::Following(self.leader, self.epoch),

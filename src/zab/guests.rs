@@ -1,8 +1,6 @@
 //! Guests: servers outside the membership. A member sends them all committed txns, and assigns them ids for their
 //! clients' sessions.
 //!
-//! In: the first packet of a learner. Out: whether it is a guest, and the extension in the reply.
-//!
 //! Invariants:
 //! * a guest never acts as the administrator, nor under a member's id;
 //! * no session id is assigned twice, nor given to a client of this server: ids contain the time, and this server's own

@@ -1,9 +1,6 @@
 //! A member whose history the ensemble does not have, such as one of three that returns with its old data after the
 //! other two were initialised again or restored from an older backup.
 //!
-//! In: a leader with an epoch below the current epoch of this disk. Out: a server without a vote, and a log message
-//! with the reason.
-//!
 //! Invariants:
 //! * a server adopts a current epoch only after a quorum has accepted it, so no quorum of the same history continues in
 //!   an earlier epoch. A leader in an earlier epoch therefore has another history, and writes that it acknowledged

@@ -1,11 +1,4 @@
 //! A copy of the protocol's state for metrics, admin commands and tests.
-//!
-//! In: the state. Out: plain data.
-//!
-//! Invariants:
-//! * reading the state has no effect on it.
-//!
-//! See also: the names of metrics (`net::metrics`).
 
 use super::context::ZabContext;
 use super::effects::ServerState;

@@ -1,8 +1,5 @@
 //! The role of the leader: establishes an epoch, synchronizes learners, commits proposals, gives up leadership.
 //!
-//! In: packets of learners, reports of durable writes, proposals of the replica. Out: packets, deliveries, the next
-//! role.
-//!
 //! Invariants:
 //! * the first proposal is made only after a quorum has the leader's whole history in the new epoch (NEWLEADER is
 //!   acknowledged);
@@ -104,6 +101,7 @@ impl Leader {
         }
         ctx.stop_serving();
         ctx.set_status(ServerState::Discovering);
+
         let now = ctx.now.mono;
         Leader {
             phase: LeaderPhase::Discovery,
@@ -204,6 +202,7 @@ impl Leader {
     ) -> Option<ZabRole> {
         let learner = self.learners.get_mut(&link)?;
         learner.last_received = ctx.now.mono;
+
         match packet {
             // A sign of life without a ping, which may also report traffic of sessions with short timeouts.
             Packet::Pong { zxid: Zxid::NONE, touched } if learner.is_identified() => {
@@ -250,12 +249,15 @@ impl Leader {
                 return Some(self.step_down(ctx, "no quorum within initLimit"));
             }
         }
-        // No more txns are proposed by now. Those in progress are committed first.
+
+        // An exhausted epoch makes no more proposals. Those in progress are committed before the leader steps down.
         let is_exhausted = self.last_proposed.counter() >= ctx.settings.epoch_txns_max;
         if is_exhausted && ctx.history.next_uncommitted().is_none() {
             return Some(self.step_down(ctx, "the epoch's counter is exhausted: a new epoch is needed"));
         }
+
         self.ping_when_due(ctx);
+
         // A closed link may be reopened within a tick, but after a silence no further time is given.
         if has_lost || now.since(self.checked) >= ctx.settings.tick {
             self.checked = now;
@@ -263,6 +265,7 @@ impl Leader {
                 return Some(self.step_down(ctx, reason));
             }
         }
+
         self.on_transfer_tick(ctx)
     }
 
@@ -308,6 +311,7 @@ impl Leader {
             }
             (unacked_time > limit).then(|| format!("no acknowledgement of a proposal for {unacked_time}"))
         };
+
         let unresponsive = self.learners.iter().filter_map(|(link, learner)| Some((*link, fault(learner)?)));
         let unresponsive: Vec<(LinkId, String)> = unresponsive.collect();
         for (link, reason) in &unresponsive {
@@ -373,12 +377,16 @@ impl Leader {
         notification: &Notification,
     ) -> Option<ZabRole> {
         let vote = notification.vote;
+
         // Only a vote for itself has the voter's own history. `on_later_promise` needs it.
         let is_own = vote.leader == from || vote.leader == ServerId::NOBODY;
         if notification.state == PeerState::Looking && is_own && ctx.membership.is_voter(from) {
             let epoch = Epoch(u32::try_from(vote.epoch).unwrap_or(0));
             self.voter_summaries.insert(from, Some((epoch, vote.zxid)).filter(|_| vote.leader == from));
         }
+
+        // Before the epoch is established, waiting for a voter that has moved on to another election would take all of
+        // `initLimit`.
         let is_here = self.learners.values().any(|learner| learner.id == from);
         let has_left = !self.is_early(ctx) && !is_here && notification.state == PeerState::Looking;
         if self.phase == LeaderPhase::Broadcast || !has_left || self.may_find_quorum(ctx) {

@@ -1,7 +1,5 @@
 //! Sends txns to learners, for leaders and for followers that serve observers.
 //!
-//! In: a [`SyncPlan`], the history in memory. Out: DIFF or TRUNC, the missing txns, NEWLEADER, and every later txn.
-//!
 //! Invariants:
 //! * a learner gets each txn once and in order, and its commit after it.
 //!
@@ -72,6 +70,7 @@ pub(super) fn send_history(
     let (mut packets, mut last) = (Vec::new(), sent);
     for proposal in ctx.history.after(sent).take_while(|proposal| proposal.zxid <= sync_point) {
         last = proposal.zxid;
+
         // The commit may be sent before the epoch is established: no learner serves clients before UPTODATE.
         packets.extend([Packet::Proposal(proposal.clone()), Packet::Commit(last)]);
     }

@@ -1,5 +1,4 @@
-//! Zab, ZooKeeper's atomic broadcast protocol: servers agree on one order of transactions, whose payloads are opaque
-//! bytes here.
+//! Zab, ZooKeeper's atomic broadcast protocol: servers agree on one order of transactions.
 //!
 //! In: proposals of the replica, packets and votes of other servers, reports of durable writes. Out: packets, votes,
 //! writes, and the committed txns in order.
@@ -28,7 +27,9 @@
 //!
 //! A standby observes the leader of another ensemble, its source (`standby`).
 //!
-//! See also: sockets (`net`), decoding txns (`tree`, `replica`), files (`storage`). Oracles are not supported.
+//! Txns are mostly opaque bytes here. The protocol reads the zxid and the session in a txn's header, the membership in a
+//! reconfig (`membership`), and the path and data of the txn that promotes standbys (`standby`). Everything else is
+//! decoded by `quorate-core`. ZooKeeper's oracle quorums are not supported.
 
 mod bootstrap_vote;
 pub mod codec;

@@ -1,7 +1,5 @@
 //! The newest txns of this server, and how far they are logged, durable, committed and delivered.
 //!
-//! In: txns in order, commits, reports of durable writes. Out: txns to deliver, and txns that a learner lacks.
-//!
 //! Invariants:
 //! * the txns in memory are the end of the log without gaps: inside an epoch the counter increases by 1, and a new
 //!   epoch begins with 1;
@@ -49,6 +47,7 @@ impl LogTail {
     pub(super) fn new(snapshot: Zxid, txns: Vec<(Zxid, Bytes)>, keep: usize) -> LogTail {
         let mut entries: VecDeque<Proposal> =
             txns.into_iter().map(|(zxid, txn)| Proposal { zxid, txn }).collect();
+
         // A txn is a slice of a larger buffer, which would stay in memory as long as any of its slices.
         let mut copied_bytes = 0;
         for (index, entry) in entries.iter_mut().rev().enumerate() {
@@ -58,6 +57,7 @@ impl LogTail {
             }
             entry.txn = Bytes::copy_from_slice(&entry.txn);
         }
+
         let last = entries.back().map_or(snapshot, |entry| entry.zxid);
         let bytes = entries.iter().map(|entry| entry.txn.len()).sum();
         let (base, committed, delivered) = (snapshot, snapshot, snapshot);
@@ -137,6 +137,7 @@ impl LogTail {
         }
         let seq = fx.write(Write::Truncate(to));
         self.unsynced.retain(|(_, zxid)| *zxid < to);
+
         // The remaining txns are durable at the latest with the truncation.
         self.unsynced.push_back((seq, to));
         self.durable = self.durable.min(to);
@@ -181,6 +182,7 @@ impl LogTail {
             return Vec::new();
         }
         self.delivered = self.entries[end - 1].zxid;
+
         // Without learners the txns are moved out instead of copied.
         if self.keep == 0 && self.delivered_count == 0 && self.pin.is_none() {
             let due: Vec<Proposal> = self.entries.drain(..end).collect();
@@ -188,6 +190,7 @@ impl LogTail {
             self.base = self.delivered;
             return due;
         }
+
         let due = self.entries.range(self.delivered_count..end).cloned().collect();
         self.delivered_count = end;
         self.trim();

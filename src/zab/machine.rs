@@ -1,7 +1,5 @@
 //! `Zab`: the protocol's state machine on one server.
 //!
-//! In: [`Input`]s and the replica's calls. Out: [`Effect`]s, in order.
-//!
 //! Invariants:
 //! * one struct owns the epochs and the positions of log, commit and delivery, so that they change consistently;
 //! * nothing here blocks or reads a clock.
@@ -81,23 +79,28 @@ impl Zab {
     ) -> Zab {
         let txns_kept = settings.commit_log_count;
         let history = LogTail::new(recovered.snapshot_zxid, recovered.txns, txns_kept);
+
         // A proposed membership without its txn in the log was never acknowledged. One with counter 0 has no txn.
         let is_in_log =
             |ensemble: &EnsembleConfig| ensemble.version.counter() == 0 || ensemble.version <= history.last();
         let membership = Membership::new(current, proposed.filter(is_in_log), settings.reconfig);
+
         let mut ctx = ZabContext::new(settings, now, recovered.epochs, history, membership, seed);
         ctx.may_vote = recovered.may_vote && recovered.incomplete.is_none();
         ctx.needs_snapshot = recovered.incomplete.is_some();
         ctx.incomplete = recovered.incomplete;
+
         let pause = ctx.recover_standby(recovered.source);
         if ctx.is_alone() {
             return Zab { role: ZabRole::Standalone(Standalone::start(&mut ctx)), ctx };
         }
+
         // A logged reconfig may be committed or not. Until a leader's history decides that, elections need a quorum of
         // both memberships.
         for ensemble in ctx.history.after(ctx.history.base()).filter_map(membership_of) {
             ctx.membership.propose(ensemble);
         }
+
         let role = ZabRole::Looking(Looking::start_after(&mut ctx, pause));
         Zab { ctx, role }
     }
@@ -131,6 +134,7 @@ impl Zab {
                 None
             }
         };
+
         self.enter(next);
     }
 
@@ -184,6 +188,7 @@ impl Zab {
             (ZabRole::Following(follower), Some(server)) => {
                 follower.on_link_up(&mut self.ctx, link, server);
             }
+
             // This role serves no learners, or the link was opened for an earlier role.
             (ZabRole::Standalone(_), None)
             | (ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Leading(_), Some(_)) => {
@@ -249,13 +254,16 @@ impl Zab {
     /// Processes a notification. A server with a leader replies to those that look for one, since they join it only
     /// with the votes of a quorum.
     fn on_vote(&mut self, from: ServerId, notification: Notification) -> Option<ZabRole> {
+        // Standbys report their disks on the election port. Such a report is not a vote, and must not reach a role.
         self.ctx.on_standby_report(from, &notification);
         if notification.is_standby_report() {
             return None;
         }
+
         if self.ctx.is_following() {
             return self.ctx.on_standby_vote(from, &notification);
         }
+
         match &mut self.role {
             ZabRole::Standalone(_) => None,
             ZabRole::Looking(looking) => looking.on_vote(&mut self.ctx, from, notification),

@@ -1,8 +1,5 @@
 //! The committed and the proposed membership, which determine whose votes and acknowledgements count.
 //!
-//! In: memberships from files, notifications, NEWLEADER and reconfigs. Out: the voters, and whether a set of servers is
-//! a quorum.
-//!
 //! Invariants:
 //! * a proposed membership is newer than the committed one;
 //! * with `reconfigEnabled=false` only the configuration file counts, and memberships from other servers are ignored.

@@ -1,17 +1,13 @@
 //! The packets of the quorum port as values.
 //!
-//! In and out: plain data.
-//!
 //! Invariants:
 //! * Apache ZooKeeper 3.8 and 3.9 servers are only sent packets that they know.
-//!
-//! See also: encoding (`codec`), handling packets (`leader`, `follower`).
 
 use bytes::Bytes;
 
 use quorate_base::{DiskSpace, Epoch, ServerId, SessionId, Zxid};
 
-/// A proposed txn: opaque except for its zxid, and the membership in a reconfig.
+/// A proposed txn. The protocol decodes only its header, reconfigs, and the txn that promotes standbys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposal {
     pub zxid: Zxid,

@@ -1,7 +1,5 @@
 //! Measures the silence of a peer without the time in which this process was paused and could not receive anything.
 //!
-//! In: pauses of this process, and the clock. Out: the silence that counts against a limit.
-//!
 //! Invariants:
 //! * only the longest pause within a silence is subtracted: however often this process is paused, a lost peer is
 //!   detected within the limit plus one pause.

@@ -11,8 +11,6 @@
 //! | all disks, too few of them complete | this server votes for the best history |
 //! | not all disks | this server waits, and names the voters that it waits for |
 //!
-//! In: notifications of voters that look for a leader. Out: the vote of a server that has none of its own.
-//!
 //! Invariants:
 //! * such a vote is for the best history among all voters' disks, or for one that is better still;
 //! * it ends with the election: the next one needs new reports.
@@ -96,6 +94,7 @@ impl ZabContext {
         if self.has_vote() || !self.is_voter() || self.settings.standing != Standing::Member {
             return None;
         }
+
         let now = self.now.mono;
         self.recovery.reports.retain(|_, report| now.since(report.at) <= REPORT_MS);
         let own_report = DiskReport { disk: self.disk_history(), owner: self.id(), at: now };
@@ -103,17 +102,21 @@ impl ZabContext {
         reports.insert(self.id(), own_report);
         let voters = self.membership.voters();
         reports.retain(|id, _| voters.contains(id));
+
+        // With a quorum of complete disks the normal election works, and its leader fills this disk.
         let complete =
             reports.iter().filter(|(_, report)| report.disk.is_complete).map(|(id, _)| *id).collect();
         if self.membership.is_quorum(&complete) {
             self.recovery.missing.clear();
             return None;
         }
+
         let disks: BTreeMap<ServerId, DiskHistory> = reports
             .iter()
             .filter(|(id, report)| report.owner == **id)
             .map(|(id, report)| (*id, report.disk))
             .collect();
+
         // The candidate of another voter may have lost data since. Then that voter may have the best history.
         let is_known = |voter: &ServerId| {
             let report = reports.get(voter);
@@ -121,16 +124,20 @@ impl ZabContext {
                 disks.get(&report.owner).is_some_and(|disk| disk.rank() >= report.disk.rank())
             })
         };
+
         self.recovery.missing = voters.into_iter().filter(|voter| !is_known(voter)).collect();
         if !self.recovery.missing.is_empty() {
             self.log_awaited(now);
             return None;
         }
+
         let best = disks.iter().max_by_key(|(id, disk)| (disk.rank(), **id));
+
         // Empty disks alone may be those of another ensemble: they need a bootstrap token, or an administrator's decision.
         // A disk that has taken part in an epoch belongs to this one, and has lost nothing but its log.
         let has_epoch = self.epochs.current > Epoch(0);
         let (leader, disk) = best.filter(|(_, disk)| disk.last > Zxid::ZERO || has_epoch)?;
+
         let disks: Vec<String> = disks.iter().map(|(id, disk)| format!("server {id}: {disk}")).collect();
         error!(
             best = %leader, disks = disks.join(", "),

@@ -1,7 +1,5 @@
 //! The protocol's initial input: settings, and the state recovered from disk.
 //!
-//! In and out: plain data.
-//!
 //! Invariants:
 //! * only the promotion of a standby changes settings while a server runs.
 //!
@@ -33,7 +31,7 @@ pub struct Settings {
     pub standalone_enabled: bool,
     /// `peerType=observer`. Used only if no membership contains this server.
     pub observer: bool,
-    /// How this server belongs to the ensemble from which it gets its txns.
+    /// This server's relationship to the ensemble that it replicates from.
     pub standing: Standing,
     /// `quorate.follow`: the addresses of an ensemble of which this member is a standby until its promotion.
     pub source: Option<EnsembleConfig>,
@@ -80,7 +78,7 @@ impl Settings {
     }
 }
 
-/// How a server belongs to the ensemble from which it gets its txns.
+/// A server's relationship to the ensemble that it replicates from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
     /// A member, with or without a vote.

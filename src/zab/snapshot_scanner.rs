@@ -1,12 +1,10 @@
 //! Finds the end of a snapshot stream, which is sent on the quorum port without its length.
 //!
-//! In: the received part of a stream, repeatedly. Out: its length, once it has arrived completely.
-//!
 //! Invariants:
 //! * every byte is examined only once, even if the stream arrives in many pieces;
 //! * a length is checked before that many bytes are awaited.
 //!
-//! See also: decoding the fields (`tree::image`).
+//! See also: decoding the fields (`quorate_core::tree::snapshot`).
 
 use super::codec::{Limits, SIGNATURE, checked_len, int_at};
 use quorate_base::wire::DecodeError;
@@ -46,6 +44,7 @@ impl SnapshotScanner {
                 let (len, max) = (self.at as i64, self.limits.snapshot_bytes_max);
                 return Err(DecodeError::Length { field: "snapshot", len, max });
             }
+
             // `at` may be beyond the received bytes, since the previous field has not arrived completely.
             if bytes.len() < self.at {
                 return Ok(None);
@@ -62,12 +61,15 @@ impl SnapshotScanner {
     /// Skips one field; `false` if its length has not arrived yet.
     fn step(&mut self, bytes: &[u8]) -> Result<bool, DecodeError> {
         let max = self.limits.buffer_bytes_max;
+
+        // The length is not always first: an ACL list begins with its id (8 bytes), and an ACL with its permissions (4).
         let at = match self.next {
             SnapshotField::AclList { .. } => self.at + 8,
             SnapshotField::Acl { .. } => self.at + 4,
             _ => self.at,
         };
         let Some(len) = int_at(bytes, at) else { return Ok(false) };
+
         match self.next {
             SnapshotField::Sessions => {
                 self.at += 4 + 12 * self.count(len, 12, "sessions")?;
@@ -94,6 +96,8 @@ impl SnapshotScanner {
             SnapshotField::Path => {
                 let len = checked_len(len, max, "path")?;
                 let Some(path) = bytes.get(self.at + 4..self.at + 4 + len) else { return Ok(false) };
+
+                // The root is stored under the empty path, so "/" is free to mark the end of the nodes.
                 self.next = if path == b"/" { SnapshotField::Signature } else { SnapshotField::Data };
                 self.at += 4 + len;
             }
@@ -103,6 +107,7 @@ impl SnapshotScanner {
             }
             SnapshotField::Signature => unreachable!("the caller handles the signature"),
         }
+
         Ok(true)
     }
 

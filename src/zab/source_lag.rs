@@ -1,15 +1,11 @@
 //! How far a standby is behind its source.
 //!
-//! In: txns and replies from the source, the time. Out: probes, the lag, and whether to leave the source.
-//!
 //! The leader of an Apache ZooKeeper ensemble queues packets for an observer without a limit, so a standby behind a slow link
 //! could fill its heap. Pings do not show that, since they wait in the same queue. A standby therefore sends a probe: it asks
 //! about a session that does not exist. Everything that arrives before the reply was in the queue.
 //!
 //! Invariants:
 //! * a standby closes a link whose queue at the source is longer than [`LAG_MAX`] or larger than [`LAG_BYTES_MAX`].
-//!
-//! See also: following (`standby`).
 
 use tracing::warn;
 
@@ -72,6 +68,7 @@ impl SourceLag {
             (Packet::Ping(zxid), _) if zxid.counter() > 0 => {
                 self.last_proposed = self.last_proposed.max(*zxid)
             }
+            // The synchronization counts as the link's first probe, and UPTODATE as its reply.
             (Packet::UpToDate, Some(probe)) => {
                 self.completed = Some(Probe { sent_at: probe.sent_at, ..Probe::default() });
                 self.probe = None;
@@ -104,6 +101,8 @@ impl ZabContext {
     pub(super) fn check_source_lag(&mut self, link: LinkId, phase: SourcePhase) -> Option<ZabRole> {
         let now = self.now.mono;
         let lag = self.source_lag()?;
+
+        // Only one probe is pending at a time, so that the txns before its reply measure the source's queue.
         let Some(probe) = lag.probe else {
             if lag.age(now).is_none_or(|age| age >= PROBE_INTERVAL) {
                 lag.start_probe(now);
@@ -112,6 +111,7 @@ impl ZabContext {
             }
             return None;
         };
+
         let waited = self.idle_time(probe.sent_at);
         match phase {
             SourcePhase::Synchronization if waited > SYNC_MAX.max(self.init_limit()) => warn!(
@@ -124,6 +124,7 @@ impl ZabContext {
             ),
             SourcePhase::Synchronization | SourcePhase::Broadcast => return None,
         }
+
         let pause = self.ticks(SLOW_PAUSE_TICKS);
         Some(ZabRole::Looking(Looking::start_after(self, pause)))
     }

@@ -1,7 +1,5 @@
 //! The role of a standalone server: without elections and peers, every durable txn is committed.
 //!
-//! In: proposals and reports of durable writes. Out: deliveries.
-//!
 //! Invariants:
 //! * zxids continue after the last one on disk, or after a promotion in its epoch; the epoch files are not changed.
 //!

@@ -1,7 +1,5 @@
 //! Standbys: servers that observe the leader of another ensemble, their source, until they are an ensemble of their own.
 //!
-//! In: the source's addresses, the record on disk, steps of a promotion. Out: a new record, settings and membership.
-//!
 //! A standby stops following in one of these ways:
 //!
 //! | Way | What decides | Epoch |
@@ -107,7 +105,7 @@ pub struct StandbyStatus {
     pub last_proposed: Zxid,
 }
 
-/// What a server needs until it has left its source.
+/// The state of a standby until it has left its source.
 #[derive(Debug)]
 pub(super) struct Standby {
     /// The settings of this server as a member.
@@ -126,12 +124,13 @@ pub(super) struct Standby {
 }
 
 impl Zab {
-    /// Takes a step of a promotion. It lasts once the writes so far are durable.
+    /// Takes a step of a promotion. The step survives a crash once the writes so far are durable.
     pub fn promote(&mut self, now: Now, step: PromotionStep) -> Result<(), PromotionError> {
         let ctx = &mut self.ctx;
         ctx.set_now(now);
         let (is_following, is_serving) = (ctx.is_following(), ctx.status().is_serving());
         let standby = ctx.standby.as_mut().ok_or(PromotionError::NoStandby)?;
+
         match step {
             PromotionStep::Announce(_) if !is_following => return Err(PromotionError::Joined),
             PromotionStep::Announce(id) => {
@@ -170,6 +169,8 @@ impl Zab {
                 ctx.leave_source(ctx.epoch_after_source());
             }
         }
+
+        // The step has changed settings and membership, so the current role and its links no longer apply.
         let looking = Looking::start(&mut self.ctx);
         self.enter(Some(ZabRole::Looking(looking)));
         Ok(())
@@ -226,6 +227,7 @@ impl ZabContext {
                 self.become_standby(Vec::new());
                 self.join_source(current, proposed);
             }
+            // `quorate.follow` was removed from a standby's configuration, which promotes it like `PromotionStep::Force`.
             Some(SourceRecord::Following { promotions }) if !has_source => {
                 self.become_standby(promotions);
                 self.leave_source(self.epoch_after_source());
@@ -383,6 +385,7 @@ impl ZabContext {
         let Some(standby) = self.standby.as_mut().filter(is_due) else { return };
         standby.next_inquiry = now + INQUIRY_INTERVAL;
         standby.quorum.defer_report(now);
+
         // The notification of an empty disk without a vote: this one has no part in the history of that ensemble.
         let history = Some(DiskHistory { is_complete: false, epoch: Epoch(0), last: Zxid::ZERO });
         for voter in standby.own.voters().filter(|voter| voter.id != own_id) {
@@ -400,6 +403,7 @@ impl ZabContext {
         let has_leader = matches!(notification.state, PeerState::Following | PeerState::Leading);
         self.standby.as_ref().filter(|standby| has_leader && standby.own.is_voter(from))?;
         let members = EnsembleConfig::parse(notification.config.as_deref()?).ok()?;
+
         let epoch = match self.epoch_after_source() {
             epoch if notification.vote.epoch > raw_epoch(epoch) => epoch,
             _ if members.version.counter() > 0 && members.members.contains_key(&self.id()) => {
@@ -407,7 +411,9 @@ impl ZabContext {
             }
             _ => return None,
         };
+
         warn!(peer = %from, "the other standbys were promoted without this one: replacing its data by theirs");
+
         // This disk may be a new one of a server that has acknowledged txns there, or have txns that only the source has.
         self.revoke_vote(IncompleteHistory::LOST);
         self.leave_source(epoch);

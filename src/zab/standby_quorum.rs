@@ -1,8 +1,5 @@
 //! The quorum among standbys: their clients learn of a txn only once a majority of the standbys has it on disk.
 //!
-//! In: this server's history, notifications of the other standbys, the time. Out: reports to them, and how far txns may be
-//! delivered.
-//!
 //! The source serves each standby separately, so some may lag. Without this quorum, a write that one standby has acknowledged
 //! would be lost if that standby failed together with the source. The reports are notifications on the election port.
 //!
@@ -10,8 +7,6 @@
 //! * while a standby serves, a quorum of standbys has every txn that it has delivered. So every forced promotion keeps them,
 //!   and a standby that has missed the promotion acknowledges no more writes;
 //! * txns wait for a quorum no longer than `syncLimit`. Then the standby stops serving, but keeps following.
-//!
-//! See also: following (`standby`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -99,13 +94,16 @@ impl ZabContext {
         let Some(standby) = self.standby.as_mut().filter(|standby| standby.own.is_voter(own_id)) else {
             return;
         };
+
         // A snapshot of another standby may have the zxid at which the epoch begins.
         let last = self.history.committed().min(self.history.durable()).max(Zxid::new(epoch, 0));
         if standby.quorum.stored.get(&own_id) >= Some(&last) && now < standby.quorum.next_report {
             return;
         }
+
         standby.quorum.record(&standby.own, own_id, last);
         standby.quorum.defer_report(now);
+
         let history = Some(DiskHistory { is_complete: true, epoch, last });
         for id in standby.own.members.keys().filter(|id| **id != own_id) {
             let state = PeerState::Observing;
@@ -135,6 +133,7 @@ impl ZabContext {
         let (now, last) = (self.now.mono, self.history.committed());
         let pending = quorum.pending.filter(|(zxid, _)| !quorum.has_confirmed(*zxid));
         let is_overdue = pending.is_some_and(|(_, since)| self.idle_time(since) > self.sync_limit());
+
         let Some(standby) = &mut self.standby else { return false };
         standby.quorum.pending = pending.filter(|_| !is_overdue).or(Some((last, now)));
         if is_overdue {

@@ -1,7 +1,5 @@
 //! Chooses how to synchronize a learner: DIFF, TRUNC or SNAP.
 //!
-//! In: the history reported by a learner, and the leader's [`LogTail`]. Out: a [`SyncPlan`].
-//!
 //! Invariants:
 //! * after the synchronization a learner has every txn up to the plan's point, and none that the leader lacks;
 //! * a truncation ends at a txn that the learner's log provably has, at or before the plan's point.
@@ -46,23 +44,32 @@ pub(super) enum SyncPlan {
 /// e, and so does a leader whose current epoch is e or later: therefore both have the last txn before epoch e.
 pub(super) fn plan(history: &LogTail, sync_point: Zxid, current: Epoch, summary: StateSummary) -> SyncPlan {
     let last = summary.last;
+
+    // A learner whose disk is empty or unusable reports a zxid that says nothing about its log.
     let asks_for_snapshot = last == Zxid::ZERO && summary.current.is_none();
     if last < Zxid::ZERO || asks_for_snapshot {
         return SyncPlan::Snap;
     }
+
     if last == sync_point {
         return SyncPlan::Diff { from: last };
     }
+
+    // An empty log needs everything anyway. A log from a later epoch than the leader's has no provable common part.
     if last == Zxid::ZERO || last.epoch() > current {
         return SyncPlan::Snap;
     }
+
     // Even beyond the point: txns proposed by this leader may have been acknowledged, and must not be truncated.
     if last == history.base() || history.position(last).is_some() {
         return SyncPlan::Diff { from: last };
     }
+
+    // The learner's log ends before the txns in memory.
     if last <= history.base() {
         return SyncPlan::Snap;
     }
+
     // The leader does not have the learner's last txn, so go back to the newest one that both have. Not beyond the sync
     // point: the learner delivers what it keeps, and no correct one has txns of this epoch that the leader lacks.
     let last_common = history.before(last).min(sync_point);
@@ -71,6 +78,8 @@ pub(super) fn plan(history: &LogTail, sync_point: Zxid, current: Epoch, summary:
         // too.
         return SyncPlan::Diff { from: last_common };
     }
+
+    // An Apache ZooKeeper learner cannot be truncated across an epoch boundary, so it gets the tree instead.
     if last_common.epoch() == last.epoch() || summary.quorate {
         SyncPlan::Trunc { to: last_common }
     } else {

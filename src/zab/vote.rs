@@ -1,7 +1,5 @@
 //! The notifications on the election port, in the format of Apache ZooKeeper.
 //!
-//! In: the bytes of one connection. Out: its [`InitialMessage`], then one [`Notification`] per frame; and the reverse.
-//!
 //! Invariants:
 //! * encoded notifications have version 2; every older version that Apache ZooKeeper accepts can be decoded.
 //!
@@ -111,6 +109,8 @@ impl InitialMessage {
     pub fn decode(bytes: &mut BytesMut) -> Result<Option<InitialMessage>, DecodeError> {
         let Some(version) = bytes.get(..8) else { return Ok(None) };
         let version = i64::from_be_bytes(version.try_into().expect("eight bytes were taken"));
+
+        // Servers before 3.5 send only their id. Protocol versions are negative, so that the two can be told apart.
         if version >= 0 {
             bytes.advance(8);
             return Ok(Some(InitialMessage { id: ServerId(version), addresses: Vec::new() }));
@@ -118,6 +118,7 @@ impl InitialMessage {
         if version != HELLO_V1 && version != HELLO_V2 {
             return Err(DecodeError::Unknown { field: "election protocol version", value: version });
         }
+
         let Some(len) = bytes.get(16..20) else { return Ok(None) };
         let len = i32::from_be_bytes(len.try_into().expect("four bytes were taken"));
         let max = ADDRESSES_BYTES_MAX;
@@ -127,10 +128,12 @@ impl InitialMessage {
         if bytes.len() < 20 + size {
             return Ok(None);
         }
+
         let mut reader = Reader::new(bytes.split_to(20 + size).freeze());
         reader.i64("election protocol version")?;
         let id = ServerId(reader.i64("server id")?);
         let text = reader.string("election addresses")?.unwrap_or_default();
+
         let addresses: Option<Vec<Address>> = text.split('|').map(address).collect();
         let addresses = addresses.ok_or(DecodeError::Unknown { field: "election address", value: id.0 })?;
         if version == HELLO_V1 && addresses.len() != 1 {
@@ -184,9 +187,11 @@ impl Notification {
         let state = PeerState::from_code(reader.i32("state")?)?;
         let (leader, zxid) = (ServerId(reader.i64("leader")?), Zxid(reader.i64("zxid")?));
         let round = reader.i64("election epoch")?;
+
         // Apache ZooKeeper sends 28 bytes without an epoch before 3.4, and 40 bytes without a membership in 3.4.
         let epoch = if len == 28 { raw_epoch(zxid.epoch()) } else { reader.i64("peer epoch")? };
         let vote = Vote { leader, zxid, round, epoch };
+
         if len == 28 || len == 40 {
             return Ok(Notification { state, vote, version: 0, config: None, history: None });
         }

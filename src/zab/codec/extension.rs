@@ -1,11 +1,7 @@
 //! Quorate's extensions of the packets of Apache ZooKeeper, which ignores them.
 //!
-//! In and out: data after the fields of a packet, and identities where other servers expect none.
-//!
 //! Invariants:
 //! * a server that does not know an extension reads the packet as if it were not there.
-//!
-//! See also: the packets themselves (`codec`).
 
 use crate::packet::{AuthId, QuorateExtension};
 use quorate_base::wire::{Reader, Writer};

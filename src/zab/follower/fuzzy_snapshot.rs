@@ -8,7 +8,8 @@
 //!   txn before it applies it, and NEWLEADER after the whole tree;
 //! * neither this server's disk nor its own tree changes before the received one is complete.
 //!
-//! See also: applying a txn to a tree that partly contains it (`tree`), NEWLEADER and later packets (`sync`).
+//! See also: applying a txn to a tree that partly contains it (`quorate_core::tree`), NEWLEADER and later packets
+//! (`sync`).
 
 use std::collections::VecDeque;
 
@@ -67,6 +68,7 @@ impl Follower {
                 let Some(proposal) = fuzzy.proposed.pop_front_if(|oldest| oldest.zxid == zxid) else {
                     return Some(self.resync(ctx, "commit out of order"));
                 };
+
                 // Earlier txns are in the tree completely.
                 if zxid > fuzzy.included_up_to {
                     (fuzzy.included_up_to, fuzzy.body) = (zxid, None);
@@ -76,6 +78,8 @@ impl Follower {
             }
             Packet::Inform(_) | Packet::InformAndActivate { .. } => self.on_inform(ctx, packet),
             Packet::NewLeader { .. } => {
+                // The tree is complete now. Proposals that are still uncommitted belong in the log after it, so they are
+                // replayed together with NEWLEADER once it is installed.
                 let (zxid, body) = (fuzzy.included_up_to, fuzzy.body.take());
                 let proposed = std::mem::take(&mut fuzzy.proposed).into_iter().map(Packet::Proposal);
                 let queue = proposed.chain([packet]).collect();

@@ -1,7 +1,5 @@
 //! Passes committed txns on to the observers in sync.
 //!
-//! In: commits of the leader. Out: INFORM.
-//!
 //! A packet costs this server much more than the txn in it. With many guests the txns for them are therefore batched:
 //! [`GUESTS_PER_MS`] limits the packets, and with them the number of batches.
 //!
@@ -86,7 +84,7 @@ impl Observers {
 }
 
 impl Observer {
-    /// Sends it the committed txns that it lacks, if it is in sync.
+    /// Sends this observer the committed txns that it lacks, if it is in sync.
     pub(super) fn catch_up(&mut self, ctx: &mut ZabContext, link: LinkId, leader: ServerId) {
         let committed = ctx.history.committed();
         if self.is_live() && self.sent < committed {
@@ -120,20 +118,25 @@ impl Follower {
         if !self.has_observers() || previous == committed && !is_batch_left {
             return;
         }
+
         let commits = NewCommits::after(ctx, previous);
         let is_due = self.observers.guest_batch.is_due(ctx.now.mono, self.observers.links.len(), trigger);
         let is_batched = !is_due && !commits.has_reconfig && self.observers.batches_for_guests();
         let limit = ctx.observer_bytes_max();
+
+        // Observers at the same position are grouped, so that their packets are encoded only once.
         let mut lacking: BTreeMap<FeedPosition, Vec<LinkId>> = BTreeMap::new();
         let (mut slow, mut is_guest_behind) = (Vec::new(), false);
         for (link, observer) in &mut self.observers.links {
             if observer.is_joining() {
                 observer.missed_bytes += commits.bytes;
+
                 // The other half of the limit is for the link's send queue.
                 if observer.missed_bytes > limit / 2 {
                     slow.push(*link);
                 }
             }
+
             // A client of the requester waits for its txn, so that guest gets it at once.
             let is_requester = observer.match_forwarded_requests(&commits.sessions);
             if !observer.is_live() || observer.sent >= committed {
@@ -146,15 +149,20 @@ impl Follower {
             lacking.entry(FeedPosition::of_observer(observer.sent)).or_default().push(*link);
             observer.sent = committed;
         }
+
         if !is_batched && !lacking.is_empty() {
             self.observers.guest_batch.last_flush = ctx.now.mono;
         }
+
         let leader = self.activations.back().map_or(self.leader, |(_, leader)| *leader);
         feed(ctx, lacking, leader);
+
+        // Txns that are withheld from guests must stay in memory until the next batch.
         if self.observers.guest_batch.is_on != is_guest_behind {
             self.observers.guest_batch.is_on = is_guest_behind;
             self.pin(ctx);
         }
+
         for link in slow {
             self.drop_observer(ctx, link, "it is too slow to catch up");
         }

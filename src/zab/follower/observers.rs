@@ -1,8 +1,5 @@
 //! Serves observers and guests while following a leader: this server is their observer master.
 //!
-//! In: links and packets of observers, commits and replies of the leader. Out: synchronization, INFORM, forwarded
-//! requests and replies.
-//!
 //! Invariants:
 //! * an observer only gets committed txns, in order and without a gap;
 //! * requests of observers and of this server's own clients go to the leader in one order, so that each reply can be
@@ -159,22 +156,29 @@ impl Follower {
     /// Handles a packet on an accepted link: from an observer, or from a learner that considers this server its leader.
     pub(crate) fn on_learner_packet(&mut self, ctx: &mut ZabContext, link: LinkId, packet: Packet) {
         let is_serving = self.is_serving();
+
         // Guests connect to the quorum port of any member.
         if packet.is_from_guest() && ctx.serves_as_observer(link) {
             self.observers.add(ctx.now.mono, link);
         }
+
         let Some(observer) = self.observers.links.get_mut(&link) else {
             return ctx.store_first_packet(link, packet);
         };
+
         // An observer that waits for this server to catch up has a time limit, even if it is alive.
         if !matches!(observer.stage, ObserverStage::AwaitingCommits(_)) {
             observer.last_received = ctx.now.mono;
         }
+
         let is_live = observer.is_live();
+
+        // A guest is not a member, so it cannot vouch for the administrator's identity.
         let packet = match packet {
             Packet::Request(request) if observer.is_guest => Packet::Request(request.without_admin_ids()),
             packet => packet,
         };
+
         match (packet, &mut observer.stage) {
             (packet @ Packet::LearnerInfo { .. }, ObserverStage::Connected(None)) if is_serving => {
                 self.send_leader_info(ctx, link, packet);
@@ -218,12 +222,15 @@ impl Follower {
     /// Sends LEADERINFO to an observer, once this server is in sync.
     fn send_leader_info(&mut self, ctx: &mut ZabContext, link: LinkId, packet: Packet) {
         let is_guest = packet.is_from_guest();
+
+        // Most guests need a copy of the tree, so only a few are synchronized at a time.
         if is_guest && !self.observers.can_start_guest_sync(ctx, link) {
             if let Some(observer) = self.observers.links.get_mut(&link) {
                 observer.stage = ObserverStage::Queued(Box::new(packet));
             }
             return;
         }
+
         if ctx.claims_member_id(&packet) {
             return self.drop_observer(ctx, link, "a guest with a server's id");
         }
@@ -231,15 +238,20 @@ impl Follower {
         else {
             return self.drop_observer(ctx, link, "this port accepts only observers");
         };
+
         if ctx.is_other_ensemble(mark.as_ref()) {
             return self.drop_observer(ctx, link, "it belongs to another ensemble");
         }
+
         let version = ctx.membership.current().version;
         let has_later = ctx.membership.reconfig() == Reconfig::Enabled
             && config_version.is_some_and(|observer_version| observer_version > version);
         if accepted > self.epoch || has_later {
             return self.drop_observer(ctx, link, "its epoch or membership is newer than this server's");
         }
+
+        // An observer that reconnects replaces its old link, which may not be known to be broken yet. A guest must not
+        // displace a server in this way.
         let same = self.observers.links.iter().find(|(_, observer)| observer.id == id);
         match same.map(|(previous, observer)| (*previous, observer.is_guest)) {
             Some((_, false)) if is_guest => {
@@ -248,6 +260,7 @@ impl Follower {
             Some((previous, _)) => self.drop_observer(ctx, previous, "it opened a new connection"),
             None => {}
         }
+
         let Some(observer) = self.observers.links.get_mut(&link) else { return };
         (observer.id, observer.quorate, observer.stage) = (id, mark.is_some(), ObserverStage::EpochProposed);
         observer.is_guest = is_guest;
@@ -260,11 +273,13 @@ impl Follower {
         let sync_point = ctx.history.committed();
         let limit = ctx.observer_bytes_max();
         let Some(observer) = self.observers.links.get_mut(&link) else { return };
+
         // The observer may come from a faster master, and txns that it has delivered must not be removed.
         if summary.last > sync_point && summary.last.epoch() == self.epoch {
             observer.stage = ObserverStage::AwaitingCommits(summary);
             return;
         }
+
         // The missing txns may take half of the queue's limit. The other half is for those committed meanwhile.
         let plan = match sync_plan::plan(&ctx.history, sync_point, self.epoch, summary) {
             SyncPlan::Diff { from: start } | SyncPlan::Trunc { to: start }
@@ -274,11 +289,13 @@ impl Follower {
             }
             plan => plan,
         };
+
         info!(observer = %observer.id, last = %summary.last, point = %sync_point, ?plan, "synchronizing an observer");
         if let Some(common) = start_sync(ctx, link, plan, sync_point, summary) {
             observer.sent = common;
             self.send_missing_txns(ctx, link);
         } else {
+            // The replica sends the tree as delivered so far. Later txns are pinned, so that they can follow it.
             observer.stage = ObserverStage::SendingSnapshot;
             observer.sent = ctx.history.delivered();
             self.pin(ctx);
@@ -326,6 +343,7 @@ impl Follower {
             }
             _ => self.observers.revalidations.pop_front(),
         };
+
         match (requester, packet) {
             (Some(Some(link)), packet) => {
                 if let Some(observer) = self.observers.links.get_mut(&link) {
@@ -347,14 +365,17 @@ impl Follower {
         if !self.has_observers() {
             return;
         }
+
         let (now, tick) = (ctx.now.mono, ctx.settings.tick);
         let (sync_limit, init_limit) = (ctx.sync_limit(), ctx.init_limit());
         let is_pinged = now.since(self.observers.pinged) >= Millis(tick.0 / 4);
         if is_pinged {
             self.observers.pinged = now;
         }
+
         let (is_serving, committed) = (self.is_serving(), ctx.history.committed());
         self.feed_observers(ctx, FeedTrigger::Tick);
+
         let links: Vec<LinkId> = self.observers.links.keys().copied().collect();
         for link in links {
             let is_queued = |observer: &Observer| matches!(observer.stage, ObserverStage::Queued(_));
@@ -380,6 +401,8 @@ impl Follower {
                     (tick, "it did not introduce itself")
                 }
                 ObserverStage::Queued(greeting) => {
+                    // The wait is this server's doing, so it does not count as silence. Pings keep the guest from timing
+                    // out.
                     observer.last_received = now;
                     if is_next {
                         let packet = Packet::clone(greeting);
@@ -404,6 +427,7 @@ impl Follower {
                     (init_limit + sync_limit, "no message within the limit")
                 }
             };
+
             if ctx.idle_time(observer.last_received) > limit {
                 self.drop_observer(ctx, link, reason);
             } else if is_pinged && matches!(observer.stage, ObserverStage::Syncing | ObserverStage::InSync) {

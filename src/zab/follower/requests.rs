@@ -1,7 +1,5 @@
 //! Requests of a learner's own clients, signs of life of their sessions, and the learner's free disk space.
 //!
-//! In: calls of the replica. Out: packets to the leader.
-//!
 //! Invariants:
 //! * requests go to the leader only while this server is in sync.
 //!
@@ -65,6 +63,7 @@ impl Follower {
             | FollowerPhase::AwaitingLeaderInfo
             | FollowerPhase::Broadcast { .. } => false,
         };
+
         let is_due = ctx.now.mono.since(self.last_keep_alive) >= Millis(ctx.settings.tick.0 / 2);
         if let Some(link) = self.link.filter(|_| self.quorate && is_joining && is_due) {
             self.last_keep_alive = ctx.now.mono;

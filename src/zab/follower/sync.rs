@@ -6,8 +6,6 @@
 //! * an accepted epoch is durable before ACKEPOCH is sent;
 //! * first the history is made durable, then the epoch, and only then is NEWLEADER acknowledged;
 //! * ACKEPOCH contains a zxid below the log's end only if this server is not counted.
-//!
-//! See also: the broadcast (`follower`).
 
 use std::collections::VecDeque;
 
@@ -45,27 +43,36 @@ impl Follower {
             self.send(ctx, Packet::Pong { zxid: Zxid::NONE, touched: Vec::new() }, SendOrder::Unordered);
             return None;
         }
+
         let Packet::LeaderInfo { epoch, mark } = packet else {
             return Some(self.resync(ctx, "expected LEADERINFO as the first packet"));
         };
         if ctx.is_other_ensemble(mark.as_ref()) {
             return Some(self.resync(ctx, "the leader belongs to another ensemble"));
         }
+
         if ctx.settings.standing == Standing::Guest {
             let Some(sessions) = mark.as_ref().and_then(|mark| mark.sessions) else {
                 return Some(self.resync(ctx, "it does not serve guests"));
             };
             ctx.effects.emit(ZabEvent::SessionIdRange(sessions));
         }
+
         self.quorate = mark.is_some();
         self.epoch = epoch;
+
+        // A leader of this history cannot be in an epoch below one that a quorum has already accepted. See `incomplete`.
         if epoch < ctx.epochs.current && self.observer_master.is_none() {
             return Some(self.refuse_to_join(ctx));
         }
+
+        // Accepting an epoch was a promise to follow no leader of an earlier one.
         if epoch < ctx.epochs.accepted {
             return Some(self.retry_later(ctx));
         }
+
         let mut current = None;
+
         // The reply waits for this write: from then on this server accepts no earlier leader, also after a restart. A
         // server that accepted the epoch before is not counted again.
         if epoch > ctx.epochs.accepted {
@@ -73,6 +80,7 @@ impl Follower {
             ctx.write_epochs();
             current = Some(ctx.epochs.current);
         }
+
         let reply = self.epoch_reply(ctx, current);
         self.send(ctx, reply, SendOrder::AfterSync);
         self.phase = FollowerPhase::AwaitingSync;
@@ -129,6 +137,7 @@ impl Follower {
     /// it.
     pub(super) fn on_sync_start(&mut self, ctx: &mut ZabContext, packet: Packet) -> Option<ZabRole> {
         match packet {
+            // The same zxid names different txns in the two logs, so no common prefix can be trusted.
             Packet::Diff(_, anchor) | Packet::Trunc(_, anchor) if !ctx.history.agrees(anchor) => {
                 warn!(leader = %self.leader, ?anchor, "this log belongs to another history: requesting a snapshot");
                 Some(self.rejoin_for_snapshot(ctx))
@@ -159,6 +168,7 @@ impl Follower {
             }
             Packet::Snap { zxid, body } => {
                 info!(%zxid, bytes = body.len(), "received a snapshot");
+
                 // An Apache ZooKeeper leader applies txns while it sends its tree, which is complete only with the txns
                 // after it.
                 if self.quorate {
@@ -194,6 +204,7 @@ impl Follower {
         if zxid < ctx.history.last() || !ctx.may_vote {
             ctx.on_replacement(self.leader, self.epoch);
         }
+
         ctx.history.replace(&mut ctx.effects, zxid, body, digest);
         ctx.needs_snapshot = false;
         ctx.snapshot_retry = SnapshotRetry::default();
@@ -219,7 +230,11 @@ impl Follower {
                 if ctx.history.after(sync.committed).next().is_none_or(|next| next.zxid != zxid) {
                     return Some(self.resync(ctx, "commit out of order"));
                 }
+
+                // The commit is only recorded here. It takes effect with UPTODATE, once the epoch is known to be
+                // established.
                 sync.committed = zxid;
+                // The ACK of NEWLEADER covers the txns that are committed before it.
                 if !is_acknowledged {
                     sync.acked = sync.acked.max(zxid);
                 }
@@ -242,11 +257,13 @@ impl Follower {
         if zxid != Zxid::new(self.epoch, 0) {
             return Some(self.resync(ctx, "NEWLEADER and LEADERINFO have different epochs"));
         }
+
         let FollowerPhase::Syncing(mut sync) =
             std::mem::replace(&mut self.phase, FollowerPhase::AwaitingSync)
         else {
             return None;
         };
+
         match config.as_deref().map(EnsembleConfig::parse) {
             Some(Ok(source)) if ctx.is_following() => {
                 if let Some(next) = self.on_source_members(ctx, source) {
@@ -266,6 +283,7 @@ impl Follower {
             Some(Err(error)) => warn!(%error, "ignoring the invalid membership in NEWLEADER"),
             None => {}
         }
+
         // Writes become durable in the order of the requests: history, then epoch. The acknowledgement waits for both.
         ctx.epochs.current = self.epoch;
         ctx.write_epochs();
@@ -282,6 +300,7 @@ impl Follower {
         else {
             return None;
         };
+
         // An Apache ZooKeeper leader sends the newest proposed membership. One from this epoch applies only once it is
         // committed, like any txn.
         let is_committed = |ensemble: &EnsembleConfig| {
@@ -292,20 +311,25 @@ impl Follower {
             ctx.activate(ensemble);
         }
         ctx.vote = Vote { leader: self.leader, epoch: raw_epoch(self.epoch), ..ctx.vote };
+
         // Apache ZooKeeper's learners acknowledge the epoch again here, and leaders ignore that. Proposals of the
         // synchronization are acknowledged only from now on: an earlier ACK could overtake that of NEWLEADER, which the
         // leader expects first.
         self.send(ctx, Packet::Ack(Zxid::new(self.epoch, 0)), SendOrder::AfterSync);
         self.acked = sync.acked;
+
+        // The leader did not send the tree that this server asked for, so it asks again later.
         if ctx.needs_snapshot {
             ctx.snapshot_retry.schedule(ctx.now.mono, &mut ctx.rng);
         }
+
         ctx.history.commit(sync.committed);
         self.phase = FollowerPhase::Broadcast {
             serve_from: sync.committed,
             is_in_sync: !self.quorate,
             serving: false,
         };
+
         ctx.search = MasterSearch::default();
         info!(leader = %self.leader, from = %self.source(), epoch = %self.epoch, committed = %sync.committed, "synchronized with the leader");
         self.after_commit(ctx)

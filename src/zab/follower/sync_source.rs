@@ -1,8 +1,6 @@
 //! Syncing from an observer master: a follower that forwards committed txns. To a guest every member is one, and to a standby
 //! every member of its source.
 //!
-//! In: the membership, INFORM. Out: the master to connect to, txns that are logged and committed at once.
-//!
 //! Invariants:
 //! * only servers without a vote sync from an observer master;
 //! * a master that failed this server is tried again only after every other one;
@@ -44,19 +42,24 @@ fn next_master(ctx: &mut ZabContext, leader: ServerId) -> Option<ServerId> {
     if is_member && (ctx.settings.observer_bytes_max.is_none() || ctx.is_voter()) {
         return None;
     }
+
     let voters = ctx.membership.current().voters().map(|voter| voter.id);
     let masters: Vec<ServerId> = voters.filter(|id| *id != leader).collect();
     let since = *ctx.search.since.get_or_insert(ctx.now.mono);
+
+    // A member falls back to the leader. Guests and standbys do not know it, and keep trying.
     if masters.is_empty() || is_member && ctx.now.mono.since(since) > ctx.sync_limit() {
         ctx.search = MasterSearch::default();
         return None;
     }
+
     let untried = masters.iter().filter(|id| !ctx.search.failed.contains(id));
     let mut untried: Vec<ServerId> = untried.copied().collect();
     if untried.is_empty() {
         ctx.search.failed.clear();
         untried = masters;
     }
+
     // At random, so that observers spread over the masters.
     let index = ctx.rng.below(untried.len() as u64);
     Some(untried[index as usize])
@@ -77,6 +80,7 @@ impl Follower {
         } else {
             debug!(from = %master, reason, "looking for another observer master");
         }
+
         ctx.search.failed.insert(master);
         let is_tried = |id: ServerId| id == self.leader || ctx.search.failed.contains(&id);
         let are_tried = ctx.membership.current().voters().all(|voter| is_tried(voter.id));
@@ -86,6 +90,7 @@ impl Follower {
         if are_tried {
             ctx.search.failed.retain(|failed| *failed == master); // the others may be in sync by now
         }
+
         let pause = match ctx.settings.standing {
             Standing::Member => Millis(0),
             // There may be many guests, and no server waits for one.
@@ -108,20 +113,27 @@ impl Follower {
             Packet::InformAndActivate { leader, proposal } => (proposal, Some(leader)),
             _ => return None,
         };
+
         let zxid = proposal.zxid;
+
         if self.observer_master.is_none() {
             return Some(self.resync(ctx, "INFORM from a leader to a follower"));
         }
+
+        // An INFORM is a proposal and its commit in one packet.
         if let FollowerPhase::CompletingSnapshot(_) = self.phase {
             let next = self.on_fuzzy_packet(ctx, Packet::Proposal(proposal));
             return next.or_else(|| self.on_fuzzy_packet(ctx, Packet::Commit(zxid)));
         }
+
+        // A txn that the log already has is only committed.
         if zxid > ctx.history.last() {
             if !ctx.history.may_follow(zxid) {
                 return Some(self.resync(ctx, "gap between two txns"));
             }
             log(ctx, proposal);
         }
+
         match &mut self.phase {
             FollowerPhase::Syncing(sync) | FollowerPhase::AwaitingUpToDate(sync) => {
                 sync.committed = sync.committed.max(zxid);
@@ -137,6 +149,7 @@ impl Follower {
                 let leader = leader.filter(|_| ctx.settings.standing == Standing::Member);
                 self.activations.extend(leader.map(|leader| (zxid, leader)));
                 ctx.history.commit(zxid);
+
                 // The packets after a reconfig may be for the new membership.
                 leader.and_then(|_| self.after_commit(ctx))
             }

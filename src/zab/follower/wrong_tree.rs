@@ -1,7 +1,5 @@
 //! Replacing a tree that differs from the leader's, or that was incomplete at the start.
 //!
-//! In: a digest mismatch, or an incomplete history on disk. Out: a new connection to the leader, which then sends its tree.
-//!
 //! Invariants:
 //! * the leader has every txn in this log before this server drops the log for the leader's tree.
 //!

@@ -1,7 +1,5 @@
 //! The broadcast phase of a leader: proposals, acknowledgements and commits; requests and pings of learners.
 //!
-//! In: proposals of the replica, packets of learners. Out: proposals, commits, deliveries, replies.
-//!
 //! Invariants:
 //! * a txn is committed once all earlier ones are, and a quorum of every relevant membership has it on disk.
 //!
@@ -49,9 +47,13 @@ impl Leader {
         match learner.stage {
             LearnerStage::Syncing if is_new_leader => return self.on_new_leader_ack(ctx, link),
             LearnerStage::Syncing | LearnerStage::NewLeaderAcked => {}
+
             // The start of the epoch is acknowledged twice, and observers acknowledge nothing else.
             LearnerStage::InSync | LearnerStage::CatchingUp(_)
                 if zxid.counter() == 0 || learner.kind == LearnerType::Observer => {}
+
+            // An ACK counts for all earlier txns, so one above what was sent could commit txns that the learner does not
+            // have.
             LearnerStage::InSync | LearnerStage::CatchingUp(_)
                 if (Zxid::ZERO..=learner.sent).contains(&zxid) =>
             {
@@ -77,6 +79,8 @@ impl Leader {
         if self.phase != LeaderPhase::Broadcast {
             return None;
         }
+
+        // One pass stops at a reconfig, since the txns after it are counted by the new membership.
         while let Some(zxid) = self.next_commit(ctx) {
             ctx.history.commit(zxid);
             self.uncommitted.complete(zxid);
@@ -87,6 +91,7 @@ impl Leader {
                 return Some(role);
             }
         }
+
         // Before the delivery, after which a txn may no longer be in memory.
         self.feed(ctx, ctx.id());
         ctx.deliver();
@@ -98,6 +103,7 @@ impl Leader {
     /// acknowledge txns in their order, so an acknowledgement includes all earlier txns.
     fn next_commit(&self, ctx: &ZabContext) -> Option<Zxid> {
         let first = ctx.history.next_uncommitted()?.zxid;
+
         // A reconfig changes who counts, so it is committed alone. It also waits for the leader's own disk, so that it is
         // delivered at the moment it takes effect.
         let reconfig =
@@ -108,6 +114,8 @@ impl Leader {
             Some(version) => ctx.history.before(version),
             None => ctx.history.last(),
         };
+
+        // Collect how far each server has logged, the leader included.
         let followers = self.learners.values().filter(|learner| {
             learner.is_in_sync() && learner.kind == LearnerType::Follower && learner.acked >= first
         });
@@ -116,6 +124,9 @@ impl Leader {
         if ctx.history.durable() >= first {
             logged.push((ctx.history.durable().min(limit), ctx.id()));
         }
+
+        // Going from the longest log down, every server seen so far has the current txn. The first quorum thus gives the
+        // highest txn that can be committed.
         logged.sort_unstable_by(|one, other| other.cmp(one));
         let mut acks = BTreeSet::new();
         logged.into_iter().find_map(|(zxid, id)| {
@@ -126,6 +137,7 @@ impl Leader {
 
     /// Sends each learner in sync what it lacks. `leader` leads after a reconfig among these txns.
     pub(super) fn feed(&mut self, ctx: &mut ZabContext, leader: ServerId) {
+        // The reply to a sync goes between the commits before and after it, so it is sent before the remaining commits.
         self.reply_to_syncs(ctx, leader);
         let (last, committed) = (last_to_send(ctx), ctx.history.committed());
         let mut lacking: BTreeMap<FeedPosition, Vec<LinkId>> = BTreeMap::new();
@@ -136,6 +148,7 @@ impl Leader {
             if !has_proposals && learner.last_commit_sent >= committed {
                 continue;
             }
+
             if has_proposals {
                 learner.on_proposed(last, ctx.now.mono);
             } else if learner.kind == LearnerType::Observer {
@@ -144,10 +157,11 @@ impl Leader {
             learner.last_commit_sent = learner.last_commit_sent.max(committed);
             lacking.entry(position).or_default().push(*link);
         }
+
         feed(ctx, lacking, leader);
     }
 
-    /// The last txn that a learner has acknowledged: the one with the highest is the best successor.
+    /// The last txn that this learner has acknowledged; 0 if it is not connected.
     pub(super) fn acked_of(&self, id: ServerId) -> Zxid {
         self.learners.values().find(|learner| learner.id == id).map_or(Zxid::ZERO, |learner| learner.acked)
     }
@@ -162,6 +176,7 @@ impl Leader {
         let learner = self.learners.get(&link)?;
         let (id, request) =
             (learner.id, if learner.is_guest { request.without_admin_ids() } else { request });
+
         if request.op == SYNC_OP {
             ctx.effects.emit(ZabEvent::LearnerSync(link));
         } else if ForwardedRequest::accepts(request.op) {

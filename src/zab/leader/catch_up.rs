@@ -1,9 +1,6 @@
 //! Lets a learner catch up after it has joined the epoch: from memory, or from the log if memory does not reach back
 //! far enough.
 //!
-//! In: learners that acknowledged NEWLEADER, parts of the log, and their acknowledgements. Out: UPTODATE, then
-//! proposals and commits as for every follower.
-//!
 //! Invariants:
 //! * the memory for txns that joining learners need is limited, and learners get older ones from the log. So a learner
 //!   always catches up if it receives txns faster than new ones are proposed;
@@ -62,10 +59,12 @@ impl Leader {
         {
             bytes += proposal.txn.len();
             part.push(proposal.clone());
+
             if bytes > PART_BYTES {
                 break;
             }
         }
+
         // The rest is short enough to be sent at once, together with the uncommitted proposals.
         if bytes <= PART_BYTES {
             return self.finish_catch_up(ctx, link);
@@ -89,10 +88,14 @@ impl Leader {
     pub(crate) fn on_log_read(&mut self, ctx: &mut ZabContext, link: LinkId, part: Result<TxnBatch, String>) {
         let committed = ctx.history.committed();
         let Some(learner) = self.learners.get_mut(&link) else { return };
+
+        // The read is asynchronous, so its result counts only if the learner still waits for it.
         if learner.stage != LearnerStage::CatchingUp(CatchUpState::ReadingLog) {
             return;
         }
+
         let previous = learner.last_commit_sent;
+
         // The log also has uncommitted txns. The learner gets those once it is in sync.
         let next = part.map(|part| {
             for (zxid, txn) in part.txns.into_iter().take_while(|(zxid, _)| *zxid <= committed) {
@@ -100,6 +103,8 @@ impl Leader {
             }
             part.next
         });
+
+        // The base of the txns in memory may have moved during the read, so it is compared again.
         match next {
             Ok(_) if learner.last_commit_sent >= ctx.history.base() => self.catch_up_from_memory(ctx, link),
             Ok(position) if learner.last_commit_sent > previous => self.expect_ack(ctx, link, position),

@@ -42,9 +42,11 @@ impl Leader {
         if is_guest && self.reject_guest(ctx, link, &packet) {
             return None;
         }
+
         let Packet::LearnerInfo { observer, accepted, id, config_version, mark } = packet else {
             return None;
         };
+
         // With an outdated membership this leader would count the wrong quorum.
         let version = ctx.membership.current().version;
         let reconfig = ctx.membership.reconfig();
@@ -57,10 +59,13 @@ impl Leader {
             self.drop_learner(ctx, link, "its membership is newer");
             return None;
         }
+
         if ctx.is_other_ensemble(mark.as_ref()) {
             self.drop_learner(ctx, link, "it belongs to another ensemble");
             return None;
         }
+
+        // A learner that sends no id gets a negative one, which no member can have.
         let id = id.unwrap_or_else(|| {
             self.next_anonymous_id -= 1;
             ServerId(self.next_anonymous_id + 1)
@@ -69,17 +74,24 @@ impl Leader {
             self.drop_learner(ctx, link, "it has this server's id");
             return None;
         }
+
+        // The old link may be broken without this server knowing. Each id must have only one, since acknowledgements
+        // count by id.
         if let Some(previous) = self.link_of(id) {
             self.drop_learner(ctx, previous, "it opened a new connection");
         }
+
         let learner = self.learners.get_mut(&link).expect("the packet is from a known learner");
         learner.id = id;
         learner.kind = if observer { LearnerType::Observer } else { LearnerType::Follower };
         learner.quorate = mark.is_some();
         learner.is_guest = is_guest;
         learner.stage = LearnerStage::Identified;
+
         match self.phase {
             LeaderPhase::Discovery => {
+                // Only voters count towards the quorum. The epoch of another learner is respected, too, or it could not
+                // follow.
                 if ctx.membership.is_voter(id) {
                     self.promised.insert(id);
                     self.promised_max = self.promised_max.max(accepted);
@@ -106,7 +118,8 @@ impl Leader {
     fn reject_guest(&mut self, ctx: &mut ZabContext, link: LinkId, greeting: &Packet) -> bool {
         let has_same_id =
             |id: ServerId| matches!(greeting, Packet::LearnerInfo { id: Some(same), .. } if *same == id);
-        // Also one that is about to become a member.
+
+        // A connected learner may be about to become a member, so its id is protected, too.
         let is_servers = |learner: &LearnerHandler| {
             learner.is_identified() && !learner.is_guest && has_same_id(learner.id)
         };
@@ -159,6 +172,7 @@ impl Leader {
             MemberRole::Participant => *self.voter_summaries.get(&id)?,
             MemberRole::Observer => None,
         };
+
         let is_in_history = match role {
             // A history of this epoch that this leader did not send belongs to an earlier life of the ensemble.
             MemberRole::Participant => previous_state.is_some_and(|previous_state| {
@@ -167,6 +181,7 @@ impl Leader {
             }),
             MemberRole::Observer => accepted.0.saturating_sub(self.epoch.0) <= NON_VOTER_EPOCHS_MAX, // it cannot win an election
         };
+
         if !is_in_history {
             let member = RefusedMember { id, accepted, reported: previous_state };
             if self.refused.insert(id, member) != Some(member) {
@@ -179,9 +194,12 @@ impl Leader {
             }
             return None;
         }
+
+        // A leader serves for at least a tick, so that such a member cannot force one election after another.
         if ctx.now.mono.since(self.since) < ctx.settings.tick {
             return None;
         }
+
         // The next epoch must be above the accepted one, not just above the current one.
         ctx.epochs.accepted = accepted;
         ctx.write_epochs();
@@ -212,9 +230,12 @@ impl Leader {
         let id = learner.id;
         learner.stage = LearnerStage::EpochAccepted { last, current };
         learner.sent = last;
+
         match self.phase {
             LeaderPhase::Discovery => None,
             LeaderPhase::ProposingEpoch(_) => {
+                // A learner without a current epoch had accepted this epoch before, possibly from another candidate, so
+                // it is not counted.
                 if let Some(epoch) = current {
                     // The txns that this leader lacks may be committed, so the learner must not lose them. If a quorum
                     // can be found without this learner, they are not committed.
@@ -224,6 +245,7 @@ impl Leader {
                         let is_hopeless = !self.may_find_quorum(ctx);
                         return is_hopeless.then(|| self.step_down(ctx, "too many voters have more txns"));
                     }
+
                     // No zxid is sent by a server whose disk may lack acknowledged txns. It has no vote.
                     if last != Zxid::NONE {
                         self.epoch_acks.insert(id);
@@ -240,17 +262,20 @@ impl Leader {
 
     /// Enters the next phase once its condition is met.
     pub(super) fn advance(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
+        // The phases are checked in order without `else`, since one call may pass through several.
         let own_id = ctx.id();
         if self.phase == LeaderPhase::Discovery && ctx.membership.is_quorum(&self.promised) {
             if self.promised_max >= Epoch::MAX {
                 return Some(self.step_down(ctx, "all epochs are used: the ensemble must be created again"));
             }
+
             // Every quorum contains a server that accepted the last epoch of any established leader, so this one is
             // later. Once a quorum has accepted it, no earlier leader can commit anything.
             self.epoch = self.promised_max.next();
             ctx.epochs.accepted = self.epoch;
             let promise = ctx.write_epochs();
             self.enter(ctx, LeaderPhase::ProposingEpoch(promise));
+
             let identified =
                 self.learners.iter().filter(|(_, learner)| learner.stage == LearnerStage::Identified);
             let identified: Vec<LinkId> = identified.map(|(link, _)| *link).collect();
@@ -258,6 +283,7 @@ impl Leader {
                 self.send_leader_info(ctx, link);
             }
         }
+
         if let LeaderPhase::ProposingEpoch(promise) = self.phase {
             // This server's history was written before its acceptance of the epoch, so it is durable, too.
             if ctx.effects.is_synced(promise) && ctx.has_vote() {
@@ -268,6 +294,7 @@ impl Leader {
                 self.on_epoch_accepted(ctx);
             }
         }
+
         // The leader counts itself like any learner: only once its history and the current epoch are durable.
         if let LeaderPhase::Synchronization(adopted) = self.phase {
             if ctx.effects.is_synced(adopted) {
@@ -294,12 +321,16 @@ impl Leader {
             // The initial membership gets a version, so that it can be distinguished from later ones.
             ctx.set_proposed_membership(EnsembleConfig { version: zxid, ..current.clone() });
         }
+
+        // The current epoch is written only now: it tells later elections that this disk has the epoch's initial history.
         ctx.epochs.current = self.epoch;
         ctx.write_epochs();
+
         // The quorum that accepted the epoch has no better history, so this one counts from here on.
         ctx.on_accepted();
         let adopted = ctx.effects.written();
         self.enter(ctx, LeaderPhase::Synchronization(adopted));
+
         let accepted = self
             .learners
             .iter()
@@ -321,14 +352,17 @@ impl Leader {
         let sync_point = self.sync_point(ctx);
         let Some(learner) = self.learners.get_mut(&link) else { return };
         let LearnerStage::EpochAccepted { last, current } = learner.stage else { return };
+
         self.refused.remove(&learner.id);
         let summary = StateSummary { last, current, quorate: learner.quorate };
+
         // No learner drops a txn for a tree that lacks it: the txn may be committed.
         let sends_tree = std::mem::take(&mut learner.needs_snapshot) && ctx.history.delivered() >= last;
         let plan = match sends_tree {
             true => SyncPlan::Snap,
             false => sync_plan::plan(&ctx.history, sync_point, ctx.epochs.current, summary),
         };
+
         info!(learner = %learner.id, %last, point = %sync_point, ?plan, "synchronizing a learner");
         if let Some(common) = start_sync(ctx, link, plan, sync_point, summary) {
             // An Apache ZooKeeper learner has applied everything in its log, so it needs no commits for that.
@@ -337,6 +371,7 @@ impl Leader {
             self.send_missing_txns(ctx, link);
         } else {
             learner.stage = LearnerStage::SendingSnapshot;
+
             // Txns delivered while the tree is being sent are sent after it, so they are pinned from here on.
             let delivered = ctx.history.delivered();
             (learner.sent, learner.last_commit_sent) = (delivered, delivered);
@@ -356,6 +391,7 @@ impl Leader {
     /// Sends the txns that the learner lacks, then NEWLEADER.
     fn send_missing_txns(&mut self, ctx: &mut ZabContext, link: LinkId) {
         let sync_point = self.sync_point(ctx);
+
         // During the broadcast, a proposed membership is uncommitted, and the learner gets it with its own proposal.
         let ensemble = match self.phase {
             LeaderPhase::Broadcast => ctx.membership.current(),
@@ -364,6 +400,7 @@ impl Leader {
             }
         };
         let ensemble = ensemble.to_string();
+
         let Some(learner) = self.learners.get_mut(&link) else { return };
         let last = send_history(ctx, link, (learner.sent, sync_point), self.epoch, ensemble);
         if last > learner.sent {
@@ -397,22 +434,28 @@ impl Leader {
         let zxid = Zxid::new(self.epoch, 0);
         info!(epoch = %self.epoch, history = %self.summary.1, "leading");
         self.last_proposed = zxid;
+
         // A quorum has this leader's whole history in the new epoch, so every later leader will have it, too: it is
         // committed.
         ctx.history.commit(self.summary.1);
         ctx.deliver();
+
+        // The history may end with a reconfig that the previous leader did not commit. It is committed now, too.
         if let Some(proposed) = ctx.membership.proposed().cloned() {
             ctx.activate(proposed);
         }
+
         // Servers that join later compare the votes of leader and followers, which all name the established epoch.
         ctx.vote = Vote { leader: ctx.id(), epoch: raw_epoch(self.epoch), ..ctx.vote };
         self.enter(ctx, LeaderPhase::Broadcast);
+
         let synced =
             self.learners.iter().filter(|(_, learner)| learner.stage == LearnerStage::NewLeaderAcked);
         let synced: Vec<LinkId> = synced.map(|(link, _)| *link).collect();
         for link in synced {
             self.send_up_to_date(ctx, link);
         }
+
         if !ctx.membership.current().is_voter(ctx.id()) {
             return Some(self.step_down(ctx, "the committed membership gives this server no vote"));
         }

@@ -1,7 +1,5 @@
 //! Free disk space of the voters: a leader with space must not fill the disks of a quorum.
 //!
-//! In: reports of followers. Out: the level of free space that a quorum has, and who has enough to lead.
-//!
 //! Invariants:
 //! * a follower that has reported nothing has enough: older servers and Apache ZooKeeper never report.
 //!
@@ -44,6 +42,7 @@ impl Leader {
         if !ctx.membership.is_quorum(&in_sync) {
             return DiskSpace::Enough; // nothing is committed, whatever space there is
         }
+
         let has_quorum = |level: &DiskSpace| {
             let full_voters =
                 self.learners.values().filter(|learner| learner.space > *level).map(|learner| learner.id);

@@ -1,11 +1,7 @@
 //! A learner, as tracked by its leader.
 //!
-//! In: sent and received packets. Out: whether it is in sync, and how long an acknowledgement is overdue.
-//!
 //! Invariants:
 //! * a learner is in sync only after it has acknowledged NEWLEADER and received UPTODATE.
-//!
-//! See also: sending packets (`discovery`, `broadcast`).
 
 use std::collections::VecDeque;
 
@@ -148,7 +144,7 @@ impl LearnerHandler {
         matches!(self.stage, LearnerStage::InSync | LearnerStage::CatchingUp(_))
     }
 
-    /// The txns after this zxid are kept in memory for it; `None` if there are none.
+    /// The zxid after which txns are kept in memory for this learner; `None` if none are kept.
     pub(super) fn pinned_after(&self) -> Option<Zxid> {
         let after = match self.stage {
             LearnerStage::Connected
@@ -173,7 +169,7 @@ impl LearnerHandler {
         }
     }
 
-    /// Whether it can handle pings: Apache ZooKeeper learners do not expect any before NEWLEADER.
+    /// Whether the learner can handle pings: Apache ZooKeeper learners do not expect any before NEWLEADER.
     pub(super) fn accepts_pings(&self) -> bool {
         match self.stage {
             LearnerStage::Syncing
@@ -218,7 +214,7 @@ impl LearnerHandler {
         }
     }
 
-    /// Its state for metrics and tests.
+    /// The learner's progress, for metrics and tests.
     pub(super) fn progress(
         &self,
         link: LinkId,

@@ -1,7 +1,5 @@
 //! Replies to syncs, of this server's clients and of learners.
 //!
-//! In: syncs, replies to pings, commits. Out: pings, and one reply for each sync.
-//!
 //! Invariants:
 //! * a sync gets its reply only after a quorum has confirmed that it still followed this leader when the sync arrived. A
 //!   leader that was replaced without noticing would reply with an old state;

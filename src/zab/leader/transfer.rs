@@ -1,7 +1,5 @@
 //! Transfers of leadership, by a reconfig or on command.
 //!
-//! In: a committed reconfig, or a command. Out: the designated leader, and this server's next role.
-//!
 //! Invariants:
 //! * the new leader has every txn that this leader proposed;
 //! * a leader that lost its vote, or may not commit, steps down.
@@ -136,23 +134,28 @@ impl Leader {
     ) -> Result<EnsembleConfig, ReconfigError> {
         let next = self.next_zxid(ctx).ok_or(ReconfigError::NotLeading)?;
         let current = ctx.membership.current();
+
+        // Only one reconfig may be pending: quorums are counted in at most two memberships.
         if ctx.membership.proposed().is_some() {
             return Err(ReconfigError::InProgress);
         }
         if from_version != Zxid::NONE && from_version != current.version {
             return Err(ReconfigError::BadVersion(current.version));
         }
+
         // The version of a membership is the zxid of its reconfig.
         let ensemble = current.apply_change(change, next).map_err(|error| match error {
             ReconfigChangeError::NotAnId(id) => ReconfigError::NotAnId(id),
             ReconfigChangeError::BadArguments(reason) => ReconfigError::BadArguments(reason),
         })?;
+
         // As in Apache ZooKeeper, an ensemble that may run standalone keeps at least two voters.
         let voters_min = if ctx.settings.standalone_enabled { 2 } else { 1 };
         if ensemble.voters().count() < voters_min {
             let reason = format!("the new membership needs at least {voters_min} voters");
             return Err(ReconfigError::BadArguments(reason));
         }
+
         // Without such a quorum the reconfig could not be committed, and would block every later txn.
         if ensemble.is_quorum(&self.in_sync_voters(ctx)) {
             Ok(ensemble)
@@ -169,13 +172,17 @@ impl Leader {
     ) -> Option<ZabRole> {
         let leader = self.designated(ctx, &ensemble);
         self.drop_learners_without_reconfig(ctx, ensemble.version);
+
+        // The commit is sent and delivered before a change of leader ends this role.
         self.feed(ctx, leader);
         ctx.deliver();
         ctx.activate(ensemble);
+
         if leader == ctx.id() {
             return None;
         }
         info!(%leader, "leadership changes with a reconfig");
+
         // Learners still have to receive the commit.
         ctx.linger_links();
         let round = ctx.vote.round + 1;
@@ -247,6 +254,8 @@ impl Leader {
         if !self.in_sync_voters(ctx).contains(&target) {
             return Err(TransferError::NotInSync(target));
         }
+
+        // From here on `next_zxid` returns `None`, so the end of the log stays where the successor can reach it.
         self.transfer = Some(Transfer { target, deadline: ctx.now.mono + CATCH_UP_TIMEOUT_MS });
         Ok(self.continue_transfer(ctx))
     }
@@ -259,15 +268,18 @@ impl Leader {
         if ctx.history.delivered() < last || self.acked_of(to) < last {
             return None;
         }
+
         info!(%to, "transferring leadership");
         let (leader, zxid) = (to, ctx.history.last());
         let vote = Vote { leader, zxid, round: ctx.vote.round + 1, epoch: raw_epoch(self.epoch) };
         let is_quorate = self.learners.values().any(|learner| learner.id == to && learner.quorate);
+
         // An Apache ZooKeeper successor cannot take over without an election. In that one, this server votes for it.
         if !is_quorate {
             ctx.hint = Some(DesignatedLeader { vote, until: ctx.now.mono + HINT_MS });
             return Some(ZabRole::Looking(Looking::start(ctx)));
         }
+
         // Followers in sync join the successor without an election. The others look for a leader.
         for (link, learner) in
             self.learners.iter().filter(|(_, learner)| learner.quorate && learner.is_in_sync())
@@ -277,6 +289,8 @@ impl Leader {
                 ctx.effects.send(*link, packet, SendOrder::InOrder);
             }
         }
+
+        // The remaining links stay open for a while, so that the packet above arrives.
         self.drop_learners_without_transfer(ctx);
         ctx.linger_links();
         Some(follow_or_lead(ctx, vote))
