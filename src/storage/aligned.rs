@@ -1,14 +1,10 @@
 //! A buffer for direct I/O: aligned to a disk block, and in as few physical pieces of memory as possible.
 //!
-//! In: bytes, piece by piece. Out: all of them as one slice.
-//!
 //! Invariants:
 //! * the slice begins at a multiple of [`BLOCK_BYTES`], however much it has grown.
 //!
 //! A disk gets a descriptor for every physically contiguous piece of memory in a write. Pages of 4 KiB are scattered; a
 //! huge page is one piece, which makes a write of 88 KiB a third faster and saves two fifths of its CPU time.
-//!
-//! See also: the log's content (`log`), writing to the file (`disk`).
 
 use std::ops::Deref;
 

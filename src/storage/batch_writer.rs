@@ -1,7 +1,5 @@
 //! Performs writes on the store and reports their outcome, on the thread that holds the `BatchWriter`.
 //!
-//! In: writes in order. Out: reports of durable writes, free disk space, and the final failure.
-//!
 //! Invariants:
 //! * a failure is reported once, and nothing after it is performed or reported.
 //!
@@ -76,11 +74,13 @@ impl BatchWriter {
     ) -> Result<(), Error> {
         // The disk may hold any part of the failed batch. A later write could leave a gap behind it.
         self.store.failure()?;
+
         let started = Instant::now();
         let mut performed = self.store.perform(batch);
         if after == AfterBatch::RollLog {
             performed = performed.and_then(|seq| self.store.roll().map(|()| seq));
         }
+
         on_written();
         match performed {
             Ok(seq) if !batch.is_empty() => {
@@ -92,6 +92,7 @@ impl BatchWriter {
                 return Err(failure);
             }
         }
+
         batch.iter().for_each(|(_, write)| self.space_check.count(write));
         Ok(())
     }

@@ -1,12 +1,8 @@
 //! Reads and writes compressed files; the suffix of a file's name determines its compression.
 //!
-//! In: how a file is compressed. Out: a writer and a reader of its content.
-//!
 //! Invariants:
 //! * memory is bounded, whatever the file contains;
 //! * a damaged stream and an I/O error are different errors, and damage comes with its offset in the file.
-//!
-//! See also: the content of the files (`snapshot`).
 
 use std::io::{self, BufReader, Read, Write};
 

@@ -1,11 +1,7 @@
 //! Snapshots under arbitrary file names, whose compression is detected from their first bytes.
 //!
-//! In: a snapshot as a server sent it, or a tree. Out: the same uncompressed, or compressed according to a file name.
-//!
 //! Invariants:
 //! * uncompressed content has a size limit, however small the compressed file is.
-//!
-//! See also: validating a snapshot (`inspect`).
 
 use std::io::{self, Read as _};
 use std::path::Path;

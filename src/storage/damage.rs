@@ -1,8 +1,8 @@
 //! Sets damaged files aside, so that a member of an ensemble starts with the usable part of its data, and gets the rest
 //! from a leader.
 //!
-//! In: errors of a recovery that name damaged files. Out: a history that a start can use, and the damaged files,
-//! unchanged, in a directory `damaged-N` beside `version-2`.
+//! Given a recovery error that names damaged files, this leaves a history that the server can start from. The damaged
+//! files move, unchanged, to a directory `damaged-N` beside `version-2`.
 //!
 //! Invariants:
 //! * the history is durably recorded as incomplete before the first file moves;
@@ -22,7 +22,7 @@ use super::log_sync::{publish_replacement, write_replacement};
 use super::recover::SkippedSnapshot;
 use quorate_base::Zxid;
 
-/// What a start does with damage that may have hit acknowledged txns.
+/// How a start handles damage that may have hit acknowledged txns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum OnDamage {
     /// Refuses the data: for a standalone server, whose files may be the only copy.
@@ -104,7 +104,9 @@ impl<'a> DamageControl<'a> {
 
     /// Records the damage, and sets the files aside that `error` concerns.
     fn handle(&mut self, error: &Error) -> Result<(), Error> {
+        // The record comes first: once a file has moved, the next start could take the rest for a complete history.
         self.record(error.to_string())?;
+
         let (snapshots, logs) = (self.layout.snapshots(), self.layout.logs());
         match error {
             Error::Damaged { path, offset, .. } | Error::Gap { path, offset, .. } => {
@@ -129,13 +131,18 @@ impl<'a> DamageControl<'a> {
     /// Sets these log files aside, and keeps the first one's content before `offset` under its old name.
     fn truncate_history(&mut self, logs: &[NamedFile], offset: u64) -> Result<(), Error> {
         let Some((damaged, later_logs)) = logs.split_first() else { return Ok(()) };
+
+        // The later files go first, so that an interruption never leaves a gap in the middle of the log.
         self.move_all(later_logs)?;
+
         let path = &damaged.path;
         if offset <= HEADER.len() as u64 {
             return self.move_file(path);
         }
+
         let mut bytes = self.disk.read(path).map_err(Error::io("read", path))?;
         bytes.truncate(usize::try_from(offset).expect("the offset is in a file that was read"));
+
         // The txns before the damage are durable under a temporary name before the damaged file moves. After a crash in
         // between, the next start publishes them.
         match write_replacement(self.disk, path, &bytes) {
@@ -170,6 +177,7 @@ impl<'a> DamageControl<'a> {
             disk.rename(path, &target).map_err(Error::io("move", path))?;
             self.moved.push(target);
         }
+
         // The new name first: a file with two names can be moved again, one without a name is lost.
         sync_dir(disk, &target_dir)?;
         sync_dir(disk, source_dir)
@@ -180,6 +188,7 @@ impl<'a> DamageControl<'a> {
         if let Some(number) = self.number {
             return Ok(number);
         }
+
         let is_used = |number: u32| -> Result<bool, Error> {
             for dir in [self.layout.snapshots(), self.layout.logs()].map(|dir| damaged_dir(&dir, number)) {
                 if self.disk.dir_exists(&dir)
@@ -190,6 +199,7 @@ impl<'a> DamageControl<'a> {
             }
             Ok(false)
         };
+
         let mut number = 1;
         while is_used(number)? {
             number += 1;

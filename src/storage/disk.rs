@@ -1,13 +1,11 @@
 //! The few file operations that storage uses, and the real file system.
 //!
-//! In: absolute paths and bytes. Out: bytes, or the system's error.
-//!
 //! Invariants:
 //! * bytes written are durable only after [`DiskFile::sync`], a name (created, renamed, removed) only after
 //!   [`Disk::sync_dir`] of its directory;
 //! * no operation retries: an error goes to the caller once.
 //!
-//! See also: file formats; direct I/O (`direct`); the simulated disk (`sim_disk`).
+//! See also: direct I/O (`direct`), the simulated disk (`sim_disk`).
 
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -178,6 +176,7 @@ impl Disk for FileSystem {
         let mut entries = Vec::new();
         for entry in fs::read_dir(dir)? {
             let entry = entry?;
+
             // A purge may remove the file after it was listed.
             let meta = match fs::metadata(entry.path()) {
                 Err(err) if err.kind() == io::ErrorKind::NotFound => continue,

@@ -162,7 +162,9 @@ pub(super) fn load(disk: &dyn Disk, layout: &Layout) -> Result<StoredMembership,
         let base = files.static_file.clone().unwrap_or_else(|| path.clone());
         DynamicFile { base, version: Some(version_of(&path)), path }
     });
+
     let current = named.into_iter().chain(data_files(disk, layout)?).filter(|file| file.version.is_some());
+
     // Of equal versions the file with the current name wins, then the other files in `dataDir`.
     let current = current.max_by_key(|file| (file.version, file.base == own_file));
     let mut found = StoredMembership::default();
@@ -170,6 +172,9 @@ pub(super) fn load(disk: &dyn Disk, layout: &Layout) -> Result<StoredMembership,
         let text = ConfigText { version: *version, ..ConfigText::parse(&read_current(disk, path)?) };
         found.current = Some((text.with_version(), path.clone()));
     }
+
+    // A proposed membership counts only if it is newer than the current one. An older file is left over from a reconfig
+    // that has been committed.
     let version = current.as_ref().and_then(|file| file.version).unwrap_or(0);
     for base in files.static_file.iter().chain(current.as_ref().map(|file| &file.base)) {
         let text = read_text(disk, &next(base))?.map(|text| ConfigText::parse(&text));
@@ -179,6 +184,7 @@ pub(super) fn load(disk: &dyn Disk, layout: &Layout) -> Result<StoredMembership,
             found.proposed = Some(text.with_version());
         }
     }
+
     Ok(found)
 }
 
@@ -227,6 +233,7 @@ fn data_files(disk: &dyn Disk, layout: &Layout) -> Result<Vec<DynamicFile>, Erro
         let named = layout.ensemble.dynamic_file.as_deref();
         named.is_some_and(|named| std::path::absolute(path).is_ok_and(|path| path == named))
     };
+
     let mut files = Vec::new();
     for entry in disk.list(dir).map_err(Error::io("list", dir))? {
         let Some((name, end)) = entry.name.rsplit_once(DYNAMIC) else { continue };
@@ -285,6 +292,7 @@ fn reference_dynamic_file(
     if new == previous {
         return Ok(());
     }
+
     let backup = with_suffix(file, ".bak");
     if !exists(disk, &backup)? {
         write(disk, &backup, &previous)?;
@@ -317,13 +325,17 @@ fn edited(old: &str, dynamic: &Path, replaced: &[&str]) -> String {
         let is_dynamic =
             |dynamic: &&str| key == *dynamic || dynamic.ends_with('.') && key.starts_with(dynamic);
         let is_removed = DYNAMIC_KEYS.iter().any(is_dynamic) || replaced.contains(&key);
+
         let mut at = property.line as usize - 1;
         while is_removed && at < lines.len() {
             kept[at] = false;
+
+            // A line that ends in an odd number of backslashes continues on the next one, which must go, too.
             let slashes = lines[at].bytes().rev().take_while(|byte| *byte == b'\\').count();
             at = if slashes % 2 == 1 { at + 1 } else { lines.len() };
         }
     }
+
     let mut new: String =
         lines.iter().zip(kept).filter(|(_, kept)| *kept).map(|(line, _)| format!("{line}\n")).collect();
     new.push_str(&format!("dynamicConfigFile={}\n", dynamic.display()));

@@ -1,7 +1,5 @@
 //! The files `acceptedEpoch` and `currentEpoch`: read, repaired and replaced.
 //!
-//! In: the last zxid on disk, or new epochs. Out: both epochs, durable.
-//!
 //! Invariants:
 //! * each file holds its old number or its new one after a crash, and `acceptedEpoch` is written first;
 //! * a file that does not contain a number is damage, except for a standalone server: ZooKeeper reads the epochs of
@@ -29,18 +27,24 @@ pub(super) fn load(disk: &dyn Disk, dir: &Path, last: Zxid) -> Result<Epochs, Er
         }
         read => read,
     };
+
     let (stored_current, stored_accepted) = (valid(CURRENT)?, valid(ACCEPTED)?);
+
+    // Restore the order that the protocol relies on: epoch of the last txn <= current <= accepted.
     let of_history = last.epoch();
     let mut current = stored_current.unwrap_or(of_history);
     if current < of_history {
         tracing::warn!(%current, last = %last, "currentEpoch is below the last txn's epoch: raising it to that");
         current = of_history;
     }
+
     let mut accepted = stored_accepted.unwrap_or(current);
     if accepted < current {
         tracing::warn!(%accepted, %current, "acceptedEpoch is below currentEpoch: raising it to that");
         accepted = current;
     }
+
+    // Accepted first, so that a crash in between leaves no current epoch above it.
     write(disk, dir, ACCEPTED, stored_accepted, accepted)?;
     write(disk, dir, CURRENT, stored_current, current)?;
     Ok(Epochs { accepted, current })

@@ -1,11 +1,7 @@
 //! Storage errors. Each names the file and the problem.
 //!
-//! In: I/O errors, and files that no server can have left like this. Out: [`Error`].
-//!
 //! Invariants:
 //! * a server that gets one exits: it uses all of the data on disk or none of it.
-//!
-//! See also: harmless findings, which are logged where they occur.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,5 @@
 //! Free disk space, in levels at which a server stops some of its work.
 //!
-//! In: free space of the file systems, and the configured reserve. Out: a [`DiskSpace`].
-//!
 //! Invariants:
 //! * writes accepted before the space ran low fit into the reserve, so that no write fails that could have been refused
 //!   in time;
@@ -70,8 +68,8 @@ fn reserve_of(space: Space, configured_bytes: u64) -> u64 {
     configured_bytes.min(space.total_bytes / RESERVED_PART_MAX)
 }
 
-/// The level for this much free space. Below a quarter of the reserve the disk counts as full. A level ends only once
-/// the free space is a quarter of the reserve above the threshold at which it began.
+/// The level for this much free space. Below a quarter of the reserve the disk counts as full. Hysteresis: a level clears
+/// at its threshold plus 25% of the reserve.
 fn space_level(previous: DiskSpace, free_bytes: u64, reserve_bytes: u64) -> DiskSpace {
     let hysteresis = reserve_bytes / 4;
     let margin = |is_already: bool| if is_already { hysteresis } else { 0 };

@@ -1,8 +1,5 @@
 //! Group commit: how many writes share one sync, and how long a slow disk waits for them.
 //!
-//! In: size and duration of each sync, and the number of writes that arrived during it. Out: how long to wait for more
-//! writes.
-//!
 //! Invariants:
 //! * the disk thread waits only after a slow sync, and no longer than that sync took;
 //! * it never waits for more writes than were in progress before, so a single client with one write at a time is not
@@ -20,7 +17,7 @@ use std::time::Duration;
 /// At this number of writes a sync begins without further waiting. This bounds the latency of the first one, and lets
 /// durable txns be applied while the next batch is written.
 const ENOUGH_MIN: usize = 256;
-/// Writes per ms of sync time that a slow disk puts in one batch: about as many as arrive during a sync.
+/// Target batch size per millisecond of fsync latency: about as many writes as arrive during a sync.
 const ENOUGH_PER_MS: usize = 500;
 /// Maximum number of writes to wait for: this many are worth a sync of their own.
 const EXPECTED_MAX: usize = 128;

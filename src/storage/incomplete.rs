@@ -1,11 +1,9 @@
 //! The file that records that a disk's history is incomplete.
 //!
-//! In: an [`IncompleteHistory`], or its removal. Out: a small file beside the epochs, read back at a start.
-//!
 //! Invariants:
 //! * the file is removed together with the history when `version-2` is emptied.
 //!
-//! See also: the consequences for votes (`zab`).
+//! See also: the consequences for votes (`quorate-zab`).
 
 use std::path::{Path, PathBuf};
 
@@ -23,7 +21,7 @@ pub fn mark_incomplete(disk: &dyn Disk, layout: &Layout) -> Result<(), Error> {
     create_dirs(disk, &dir)?;
     match load(disk, &dir) {
         Ok(Some(_)) => Ok(()),
-        // An unreadable record is one, too.
+        // An unreadable record is replaced, since it may have stood for an incomplete history.
         Ok(None) | Err(Error::InvalidContent { .. }) => store(disk, &dir, Some(IncompleteHistory::LOST)),
         Err(err) => Err(err),
     }

@@ -90,7 +90,7 @@ pub struct SnapshotSummary {
     pub last_processed: Option<Zxid>,
 }
 
-/// What a start would recover from a server's directories.
+/// The state that a start would recover from a server's directories.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveryPreview<T> {
     /// The snapshot that it would load; `None` if there is none.
@@ -196,19 +196,25 @@ pub fn preview_recovery<T>(
 ) -> Result<RecoveryPreview<T>, Error> {
     refuse_missing(disk, &layout.dirs())?;
     check_dirs(disk, layout, options)?;
+
     // Only a server creates the lock file: directories without one are those of Apache ZooKeeper, and may be read-only.
     let has_lock = layout.locks().any(|path| exists(disk, &path).unwrap_or(false));
     let _locks = match has_lock.then(|| lock_dirs(disk, layout)) {
         Some(Err(Error::Io { source, .. })) if source.kind() == io::ErrorKind::ReadOnlyFilesystem => None,
         locks => locks.transpose()?,
     };
+
+    // Until the marker's operation is complete, the files belong to two histories, and completing it would change the
+    // disk.
     let marker = layout.marker();
     if exists(disk, &marker)? {
         let reason = "an interrupted truncation or replacement of the history is pending; start the server to complete it";
         return Err(Error::refused(&marker, reason));
     }
+
     let replacements = log_sync::unneeded_replacements(disk, &layout.logs())?;
     let history = find_history(disk, layout, options, contents).map_err(Error::with_remedy)?;
+
     // A start reads these files, too.
     let ((current, accepted), invalid_epoch) = match epochs::stored(disk, &layout.snapshots()) {
         Ok(epochs) => (epochs, None),
@@ -218,6 +224,7 @@ pub fn preview_recovery<T>(
         Err(error) => return Err(error),
     };
     dynamic_config::load(disk, layout)?;
+
     let describe = |repair: &LogRepair| match repair {
         LogRepair::Truncate(path, end) => {
             format!("{} is truncated after its last valid txn, at offset {end}", path.display())
@@ -227,6 +234,7 @@ pub fn preview_recovery<T>(
     let unneeded = |path: &PathBuf| format!("{} is removed: its log file is there", path.display());
     let repairs = history.replay.repairs.iter().map(describe).chain(replacements.iter().map(unneeded));
     let skipped = history.skipped.into_iter().map(|snapshot| (snapshot.path, snapshot.reason));
+
     Ok(RecoveryPreview {
         snapshot: history.snapshot,
         skipped_snapshots: skipped.collect(),

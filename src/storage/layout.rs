@@ -1,12 +1,8 @@
 //! Paths and file names in a server's data directories.
 //!
-//! In: directories, and the names found in them. Out: paths, snapshots and logs by zxid.
-//!
 //! Invariants:
 //! * only `log.<hex>` and `snapshot.<hex>[.gz|.snappy]` are used; a file with a similar name is logged as a warning and
 //!   left alone.
-//!
-//! See also: file formats.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,5 @@
 //! The txn log that is being written: append, sync, roll.
 //!
-//! In: txns in order. Out: a file that Apache ZooKeeper reads, durable with its name after `sync`.
-//!
 //! Invariants:
 //! * a txn that does not follow the last one is refused before anything is written;
 //! * appends are only buffered; nothing is durable or may be reported as such before `sync`;
@@ -95,6 +93,7 @@ impl Log {
     /// Buffers a txn for the next sync.
     pub(super) fn append(&mut self, zxid: Zxid, txn: &[u8]) -> Result<(), Error> {
         let contradicts = |history: String| Error::Conflict { write: format!("the txn {zxid}"), history };
+
         if log_format::zxid_of(txn) != Some(zxid) {
             return Err(contradicts("needs the same zxid in the txn's header".to_owned()));
         }
@@ -104,10 +103,12 @@ impl Log {
         if !self.last.may_precede(zxid) {
             return Err(contradicts(format!("ends with {}", self.last)));
         }
+
         let file = match &mut self.file {
             Some(file) => file,
             None => self.file.insert(LogFile::create(&*self.disk, &self.dir, &self.options, zxid)?),
         };
+
         file.buffer.append_with(log_format::bytes_of(txn), |out| log_format::encode(txn, out));
         self.last = zxid;
         if file.buffer.len() >= BUFFER_BYTES_MAX { file.write(self.options.prealloc_bytes) } else { Ok(()) }
@@ -121,6 +122,7 @@ impl Log {
             sync_file(&*self.disk, &file.path, &mut *file.file).map_err(Error::io("sync", &file.path))?;
         }
         file.dirty = false;
+
         // After a crash a durable file without a durable name is lost with all its txns.
         if !file.named {
             let synced = self.disk.sync_dir(&self.dir);
@@ -129,10 +131,12 @@ impl Log {
                 .map_err(Error::io("sync", &self.dir))?;
             file.named = true;
         }
+
         // The next append starts a new file. This one is complete and durable.
         if self.options.log_bytes_max.is_some_and(|max| file.end > max) {
             self.file = None;
         }
+
         Ok(())
     }
 
@@ -152,11 +156,13 @@ impl Log {
 
 impl LogFile {
     fn create(disk: &dyn Disk, dir: &Path, options: &Options, zxid: Zxid) -> Result<LogFile, Error> {
+        // Creating the file would truncate one that has txns of another history.
         let path = log_path(dir, zxid);
         if exists(disk, &path)? {
             let history = format!("already has a file {}", path.display());
             return Err(Error::Conflict { write: format!("the txn {zxid}"), history });
         }
+
         // Without padding the file's length marks the end of the last entry, so it must be exact. Without syncs the
         // page cache is faster.
         let (file, unit_bytes) = if options.prealloc_bytes > 0 && options.force_sync {
@@ -165,6 +171,7 @@ impl LogFile {
             (disk.create(&path), 1)
         };
         let file = file.map_err(Error::io("create", &path))?;
+
         let mut buffer = AlignedBuffer::new();
         buffer.append_with(HEADER.len(), |out| out.put_slice(&HEADER));
         let (start, end, written, padded) = (0, 0, 0, 0);
@@ -192,18 +199,24 @@ impl LogFile {
         if end == self.end {
             return Ok(());
         }
+
+        // The file grows in large steps, so that few syncs have to store a new length.
         if prealloc_bytes > 0 && end + PADDING_LEFT_MIN >= self.padded {
             let header = HEADER.len() as u64;
+
             // A large batch may need several steps.
             while end + PADDING_LEFT_MIN >= self.padded {
                 self.padded = self.padded.max(header) + prealloc_bytes;
             }
             self.file.set_len(self.padded).map_err(Error::io("extend", &self.path))?;
         }
+
         let write_end = self.write_end(end);
         self.buffer.resize((write_end - self.start) as usize);
         self.file.write_at(self.start, &self.buffer).map_err(Error::io("write to", &self.path))?;
         self.written = self.written.max(write_end);
+
+        // The next write must begin at a unit boundary, so the incomplete last unit stays in the buffer.
         self.buffer.resize((end - self.start) as usize);
         let start = end - end % self.unit_bytes;
         self.buffer.drop_front((start - self.start) as usize);

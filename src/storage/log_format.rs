@@ -1,7 +1,5 @@
 //! The format of a txn log file: header, entries, and the end of the valid part.
 //!
-//! In: txns, or the bytes of a file. Out: bytes, or every valid entry and the kind of damage behind the last one.
-//!
 //! Invariants:
 //! * a torn tail is what an interrupted write leaves: the missing part is zeros, and no valid entry follows. Any other
 //!   damage is an error;
@@ -98,6 +96,8 @@ pub(super) fn zxid_of(txn: &[u8]) -> Option<Zxid> {
 /// Scans a file for replay. Damage that an interrupted write cannot have caused is an error.
 pub(super) fn scan(path: &Path, bytes: &[u8]) -> Result<LogScan, Error> {
     let mut scan = LogScan { entries: Vec::new(), end: 0, torn: None };
+
+    // A crash while the file was created leaves a prefix of the header, and zeros. Anything else is damage.
     if bytes.len() < HEADER.len() || bytes[..4] != HEADER[..4] {
         let header = &bytes[..bytes.len().min(HEADER.len())];
         let written = header.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1);
@@ -110,6 +110,7 @@ pub(super) fn scan(path: &Path, bytes: &[u8]) -> Result<LogScan, Error> {
         scan.torn = Some("the header is incomplete".to_owned());
         return Ok(scan);
     }
+
     scan.end = HEADER.len();
     loop {
         let at = scan.end;
@@ -121,6 +122,8 @@ pub(super) fn scan(path: &Path, bytes: &[u8]) -> Result<LogScan, Error> {
             ParsedEntry::Padding => return Ok(scan),
             ParsedEntry::TooShort(what) => return Err(Error::damaged(path, at, what)),
             ParsedEntry::BadChecksum(_, what) | ParsedEntry::Malformed(what) => {
+                // Dropping the rest of the file is safe only if it was never acknowledged. So no valid txn may follow,
+                // and the bytes must look like an interrupted write.
                 let last = scan.entries.last().map_or(Zxid(i64::MIN), |entry| entry.zxid);
                 if has_valid_entry_after(bytes, at + 1, last) {
                     return Err(Error::damaged(path, at, format!("{what}, and valid txns follow")));
@@ -161,6 +164,8 @@ fn entry_at(bytes: &[u8], offset: usize) -> ParsedEntry {
             ParsedEntry::Malformed("the file ends inside an entry".to_owned())
         };
     };
+
+    // An entry is: Adler-32 of the txn (8 bytes), length (4), the txn, and the end byte.
     let checksum = u64::from_be_bytes(prefix[..8].try_into().expect("eight bytes"));
     let length = i32::from_be_bytes(prefix[8..].try_into().expect("four bytes"));
     if checksum == 0 && length == 0 {
@@ -169,6 +174,7 @@ fn entry_at(bytes: &[u8], offset: usize) -> ParsedEntry {
             Some(at) => ParsedEntry::Malformed(format!("the padding is not zero at offset {}", offset + at)),
         };
     }
+
     let Ok(len) = usize::try_from(length) else {
         return ParsedEntry::Malformed(format!("an entry has the length {length}"));
     };
@@ -180,6 +186,7 @@ fn entry_at(bytes: &[u8], offset: usize) -> ParsedEntry {
             "an entry of {len} bytes ends with {end:#04x}, expected 0x42"
         ));
     }
+
     let payload = &payload[..len];
     let actual = u64::from(adler32(&payload));
     let mismatch = || format!("an entry has the checksum {actual:#x}, expected {checksum:#x}");
@@ -191,6 +198,7 @@ fn entry_at(bytes: &[u8], offset: usize) -> ParsedEntry {
             false => ParsedEntry::Malformed(mismatch()),
         };
     };
+
     let is_error = payload[28..32] == TYPE_ERROR.to_be_bytes();
     let start = offset + PREFIX_BYTES;
     let entry = Entry { zxid, is_error, offset, payload: start..start + len };
@@ -222,8 +230,11 @@ fn may_be_torn(bytes: &[u8], at: usize) -> bool {
     if checksum == 0 && length == 0 {
         return true;
     }
+
     let Ok(len) = usize::try_from(length) else { return false };
     let is_missing = |part: Range<usize>| bytes[part].iter().all(|byte| *byte == 0);
+
+    // The byte at which the entry should end tells the cases apart: the end byte, nothing or zero, or any other.
     match payload.get(len) {
         Some(&END) => {
             // The high half of the 64-bit checksum is always zero.
@@ -249,6 +260,7 @@ pub(super) fn scan_lenient(bytes: &[u8]) -> LenientScan {
         scan.broken = Some("the header is not that of a log".to_owned());
         return scan;
     }
+
     scan.end = HEADER.len();
     loop {
         let (entry, mismatch) = match entry_at(bytes, scan.end) {

@@ -1,7 +1,5 @@
 //! Reads txns back from the log while it is being written, to send them to learners.
 //!
-//! In: a position in the log. Out: some of the txns after it, and the position after those.
-//!
 //! Invariants:
 //! * the returned txns follow the position without a gap, and every one is complete;
 //! * memory use is bounded by the size of one part, however long the log is.
@@ -35,6 +33,7 @@ impl Snapshots {
                 Error::io("read", &log_path(&self.log_dir, name))(io::ErrorKind::NotFound.into())
             })?,
         };
+
         let mut part = TxnBatch { txns: Vec::new(), next: position };
         let mut remaining = bytes_enough;
         for log in &logs[first..] {
@@ -61,6 +60,7 @@ fn read_file(
         disk.reader(&log.path, offset)
             .and_then(|reader| reader.take(piece_bytes as u64).read_to_end(&mut chunk))
             .map_err(Error::io("read", &log.path))?;
+
         let entries = log_format::complete_entries(&chunk);
         let Some(last) = entries.last() else {
             // Either the next entry is longer than the piece, or the file ends here, with or without padding.
@@ -70,6 +70,7 @@ fn read_file(
             piece_bytes *= 2;
             continue;
         };
+
         let (chunk, end) = (Bytes::from(chunk), last.payload.end as u64 + 1);
         for entry in entries {
             let previous = part.next.after;
@@ -88,6 +89,7 @@ fn read_file(
                 return Ok(ControlFlow::Break(()));
             }
         }
+
         offset += end;
     }
 }

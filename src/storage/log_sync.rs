@@ -1,7 +1,5 @@
 //! Makes log files durable, also after a sync has failed.
 //!
-//! In: log files whose last writes may be only in the page cache. Out: durable files, or an error and a marker.
-//!
 //! Invariants:
 //! * after a failed sync the content is written again into a new file: the system may consider the lost pages clean, and
 //!   then a later sync of the same file succeeds without writing them;
@@ -41,6 +39,8 @@ pub(super) fn mark_unsynced(disk: &dyn Disk, log: &Path) {
 pub(super) fn make_durable(disk: &dyn Disk, dir: &Path, replayed: &[NamedFile]) -> Result<(), Error> {
     // The names of the files may not be durable, either.
     sync_dir(disk, dir)?;
+
+    // Syncing a marked file again would prove nothing: the system may have marked its unwritten pages as clean.
     for (marker, log) in named(disk, dir, UNSYNCED_PREFIX)? {
         if exists(disk, &log)? {
             tracing::warn!(file = %log.display(), "the last sync of this log file failed: writing it again");
@@ -48,6 +48,7 @@ pub(super) fn make_durable(disk: &dyn Disk, dir: &Path, replayed: &[NamedFile]) 
         }
         disk.remove(&marker).map_err(Error::io("remove", &marker))?;
     }
+
     for NamedFile { path, .. } in replayed {
         let mut file = disk.open(path).map_err(Error::io("open", path))?;
         if let Err(err) = sync_file(disk, path, &mut *file) {

@@ -1,14 +1,10 @@
 //! Memory for files that a start reads and soon drops.
 //!
-//! In: readers, log files. Out: their content, in memory mapped for it alone.
-//!
 //! Invariants:
 //! * the memory returns to the system as soon as the bytes are dropped. An allocator would keep it, and an idle server
 //!   would use several times the memory of its tree;
 //! * long runs of zeros use no memory, and the padding of a log file no time either: a start may read dozens of files
 //!   that have 64 MiB of it.
-//!
-//! See also: parsing the content (`snapshot`, `replay`).
 
 use std::io::{self, Read};
 use std::ops::Range;
@@ -31,6 +27,8 @@ pub(super) fn read_padded(disk: &dyn Disk, path: &Path, bytes: u64) -> io::Resul
     let mut used = 0;
     let mut chunk = vec![0; READ_BYTES];
     let is_inside = |part: &Range<u64>| part.start < bytes;
+
+    // Holes are skipped without reading them. The mapped memory is zero there already.
     while let Some(part) = disk.next_data(path, memory.len as u64)?.filter(is_inside) {
         memory.len = usize::try_from(part.start).expect("the part begins inside the mapped memory");
         let mut source = disk.reader(path, part.start)?.take(part.end.min(bytes) - part.start);
@@ -49,6 +47,7 @@ pub(super) fn read_padded(disk: &dyn Disk, path: &Path, bytes: u64) -> io::Resul
             break; // the file has become shorter
         }
     }
+
     Ok(memory.finish().slice(..used))
 }
 

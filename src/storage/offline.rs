@@ -1,8 +1,6 @@
 //! Administrator's commands on the files of a stopped server: truncating or repairing a log, purging, initializing a
 //! directory.
 //!
-//! In: a command. Out: durably changed files, or a refusal with its reason.
-//!
 //! Invariants:
 //! * a directory is locked while it is changed, so the files of a running server are never touched;
 //! * a copy never overwrites an existing file.
@@ -31,7 +29,7 @@ pub enum TruncateAt {
     Damage,
 }
 
-/// What to do with existing data.
+/// Whether a command may remove existing data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExistingData {
     /// Keep it, and refuse the command.
@@ -78,18 +76,21 @@ pub fn plan_truncation(disk: &dyn Disk, path: &Path, at: TruncateAt) -> Result<T
     if let (0, Some(broken)) = (scan.end, &scan.broken) {
         return Err(Error::damaged(path, 0, broken.clone()));
     }
+
     let is_kept = |zxid: Zxid, is_valid: bool| match at {
         TruncateAt::After(last) => zxid <= last,
         TruncateAt::Damage => is_valid,
     };
     let kept = scan.entries.iter().take_while(|(entry, flaw)| is_kept(entry.zxid, flaw.is_none()));
     let kept: Vec<_> = kept.collect();
+
     if let Some((entry, Some(flaw))) = kept.iter().find(|(_, flaw)| flaw.is_some()) {
         return Err(Error::damaged(path, entry.offset, flaw.clone()));
     }
     if let (TruncateAt::After(_), Some(broken), true) = (at, &scan.broken, kept.len() == scan.entries.len()) {
         return Err(Error::damaged(path, scan.end, broken.clone()));
     }
+
     let last = kept.last().map(|(entry, _)| entry);
     if let TruncateAt::After(requested) = at
         && last.is_none_or(|entry| entry.zxid != requested)
@@ -97,6 +98,7 @@ pub fn plan_truncation(disk: &dyn Disk, path: &Path, at: TruncateAt) -> Result<T
         let zxids: Vec<Zxid> = scan.entries.iter().map(|(entry, _)| entry.zxid).collect();
         return Err(Error::refused(path, not_in(&zxids, requested)));
     }
+
     Ok(Truncation {
         path: path.to_owned(),
         end: last.map_or(HEADER.len(), |entry| entry.payload.end + 1) as u64,
@@ -141,15 +143,19 @@ pub fn copy_repaired(
     if exists(disk, target)? {
         return Err(Error::refused(target, "it already exists"));
     }
+
     let mut bytes = disk.read(path).map_err(Error::io("read", path))?;
     let walked = log_format::scan_lenient(&bytes);
     if let (0, Some(broken)) = (walked.end, &walked.broken) {
         return Err(Error::damaged(path, 0, broken.clone()));
     }
+
     let mut txns = Vec::new();
     for (at, (entry, flaw)) in walked.entries.iter().enumerate() {
         let Some(flaw) = flaw.clone() else { continue };
         let txn = Bytes::copy_from_slice(&bytes[entry.payload.clone()]);
+
+        // A new checksum would also bless a damaged txn. So it must decode, and its zxid must fit between its neighbors.
         let neighbours = &walked.entries[at.saturating_sub(1)..walked.entries.len().min(at + 2)];
         let in_order = |pair: &[(Entry, _)]| pair[1].0.is_error || pair[0].0.zxid.may_precede(pair[1].0.zxid);
         let reason = match check(entry.zxid, &txn) {
@@ -161,14 +167,17 @@ pub fn copy_repaired(
             let what = format!("{flaw}, and the txn is not usable: {reason}");
             return Err(Error::damaged(path, entry.offset, what));
         }
+
         let mut entry_bytes = Vec::with_capacity(log_format::bytes_of(&txn));
         log_format::encode(&txn, &mut entry_bytes);
         bytes[entry.offset..=entry.payload.end].copy_from_slice(&entry_bytes);
         txns.push(RepairedTxn { zxid: entry.zxid, offset: entry.offset as u64, flaw });
     }
+
     // The result is validated as a start would.
     let scan = log_format::scan(path, &bytes)?;
     replace_file(disk, target, &bytes).map_err(Error::io("write", target))?;
+
     Ok(RepairedLog {
         txns,
         txn_count: scan.entries.len(),
@@ -185,6 +194,7 @@ pub fn truncate_in_place(disk: &dyn Disk, order: &Truncation) -> Result<(), Erro
     let logs = list_logs(disk, dir)?;
     let own_log = logs.iter().find(|log| log.path == order.path);
     let end = order.last.or(own_log.map(|log| Zxid(log.zxid.0 - 1))).unwrap_or(Zxid::ZERO);
+
     let is_newer = |log: &&NamedFile| log.path != order.path && log.bytes > 0 && log.zxid > end;
     if let Some(newer) = logs.iter().rfind(is_newer) {
         let reason = format!("{} continues it, and would lack the txns before it", newer.path.display());
@@ -194,6 +204,7 @@ pub fn truncate_in_place(disk: &dyn Disk, order: &Truncation) -> Result<(), Erro
         let reason = format!("{} includes txns after the new end", snapshot.path.display());
         return Err(Error::refused(&order.path, reason));
     }
+
     truncate_file(disk, &order.path, order.end)
 }
 
@@ -226,12 +237,14 @@ pub fn initialize(
     for dir in &dirs {
         create_dirs(disk, parent(dir))?;
     }
+
     let _locks = lock_dirs(disk, layout)?;
     let existing_dir = dirs.iter().find(|dir| disk.dir_exists(dir));
     if let (Some(existing_dir), ExistingData::Keep) = (existing_dir, existing) {
         let reason = "it already exists: this is the data directory of a server";
         return Err(Error::refused(existing_dir, reason));
     }
+
     for dir in &dirs {
         create_dirs(disk, dir)?;
         for entry in disk.list(dir).map_err(Error::io("list", dir))?.iter().rev() {
@@ -240,6 +253,7 @@ pub fn initialize(
         }
         sync_dir(disk, dir)?;
     }
+
     let my_id = layout.data_dir.join("myid");
     replace_file(disk, &my_id, format!("{id}\n").as_bytes()).map_err(Error::io("write", &my_id))?;
     let marker = layout.initialize();

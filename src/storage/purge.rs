@@ -1,7 +1,5 @@
 //! Selects and removes old snapshots and logs.
 //!
-//! In: the existing files, and the number of snapshots to keep. Out: the removed files.
-//!
 //! Invariants:
 //! * all kept snapshots are validated before anything is removed;
 //! * every log needed to replay from the oldest kept snapshot is kept.
@@ -31,6 +29,7 @@ impl Snapshots {
         if *guard != generation {
             return Err(Error::HistoryReplaced { zxid: oldest_kept });
         }
+
         let purged = self.older_than(oldest_kept)?;
         for path in &purged {
             self.disk.remove(path).map_err(Error::io("remove", path))?;

@@ -96,6 +96,7 @@ pub(super) fn recover<T>(
 ) -> Result<(Recovered<T>, RecoveryInfo), Error> {
     let disk = &*snapshots.disk;
     let mut damage = DamageControl::new(disk, layout, options.damage);
+
     // An interrupted truncation or replacement has left files of two histories.
     damage.retry(|| rewrite::complete(disk, layout))?;
     let mut history = damage.retry(|| find_history(disk, layout, options, contents))?;
@@ -104,30 +105,38 @@ pub(super) fn recover<T>(
         damage.retry(|| epochs::stored(disk, &layout.snapshots()))?;
     }
     damage.retry(|| incomplete::load(disk, &layout.snapshots()))?;
+
     let base = history.snapshot.as_ref().map(|snapshot| snapshot.zxid);
     if options.damage == OnDamage::SetAside {
         damage.set_aside_unlogged(&history.skipped)?;
         if let Some(base) = base.filter(|_| history.lacks_log) {
             damage.keep_only_snapshot(base)?;
+
             // The files to repair were set aside.
             history.replay.repairs.clear();
         }
     }
+
     apply_repairs(disk, &history.replay.repairs)?;
     remove_leftovers(disk, layout)?;
+
     // Votes and acknowledgements of this run rely on the txns that were read, which may be in the page cache only.
     if options.force_sync {
         let logs = list_logs(disk, &layout.logs())?;
         make_durable(disk, &layout.logs(), base.map_or(&logs[..], |base| logs_for(&logs, base)))?;
     }
+
     damage.report();
+
     let incomplete = incomplete::load(disk, &layout.snapshots())?;
     let is_empty = history.snapshot.is_none() && history.replay.txns.is_empty();
-    // This disk had data, so the settings for empty disks do not apply.
+
+    // An incomplete history means that this disk had data, so the settings for new, empty disks do not apply.
     history.may_vote &= !(is_empty && incomplete.is_some());
     if is_empty && history.may_vote {
         history.snapshot = Some(first_snapshot(snapshots, contents)?);
     }
+
     // The file confirms an empty disk only once: it must not hide a later loss of the data.
     let initialize = layout.initialize();
     remove_file(disk, &initialize)?;
@@ -142,6 +151,7 @@ pub(super) fn recover<T>(
         incomplete,
         source: source_record(disk, layout)?,
     };
+
     recovered.epochs = epochs::load(disk, &layout.snapshots(), recovered.last_zxid())?;
     let membership = dynamic_config::load(disk, layout)?;
     recovered.ensemble_current = membership.current.as_ref().map(|(text, _)| text.clone());
@@ -167,6 +177,8 @@ pub(super) fn find_history<T>(
     let dir = layout.snapshots();
     let (files, logs) = (list_snapshots(disk, &dir)?, list_logs(disk, &layout.logs())?);
     let mut skipped = Vec::new();
+
+    // The newest usable snapshot wins. An older one only needs more of the log.
     for file in files.iter().rev() {
         match try_snapshot(disk, file, &logs, contents)? {
             Ok((snapshot, replay, times)) => {
@@ -182,10 +194,12 @@ pub(super) fn find_history<T>(
             }
         }
     }
+
     if let Some(SkippedSnapshot { path, reason, .. }) = skipped.into_iter().next() {
         let newest = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         return Err(Error::NoSnapshot { dir, count: files.len(), newest, what: reason });
     }
+
     history_without_snapshot(disk, layout, &logs, options, contents.check)
 }
 
@@ -207,7 +221,7 @@ fn history_without_snapshot<T>(
         }
         may_vote
     } else {
-        // What is missing may be the snapshot.
+        // Txns without a snapshot may mean that the snapshot was lost, and then an empty tree is the wrong base for them.
         let data = layout.snapshots();
         let is_incomplete = incomplete::load(disk, &data)?.is_some();
         if !options.trust_empty || is_incomplete {
@@ -216,6 +230,7 @@ fn history_without_snapshot<T>(
         tracing::warn!("no snapshot: replaying the log on an empty tree, since snapshot.trust.empty is true");
         true
     };
+
     let times = LoadTimes { txns, ..LoadTimes::default() };
     Ok(RecoveredHistory { snapshot: None, replay, may_vote, lacks_log: false, skipped: Vec::new(), times })
 }
@@ -245,13 +260,17 @@ fn try_snapshot<T>(
         };
         (read, replay)
     });
+
     let path = file.path.clone();
     let (snapshot, sections) = match read? {
         Ok(read) => read,
         Err(reason) => return Ok(Err(SkippedSnapshot { path, reason, is_ahead_of_log: false })),
     };
+
+    // An error of the replay counts only now: if the snapshot is unusable, an older one needs other log files.
     let replay = replay?;
     let end = replay.end(file.zxid);
+
     // A fuzzy snapshot may contain parts of later txns, which only the log completes.
     let included = sections.last_included().filter(|zxid| zxid.counter() != 0); // else it only begins an epoch
     if let Some(included) = included.filter(|included| *included > end) {
@@ -266,6 +285,7 @@ fn try_snapshot<T>(
              expected after a restore; if the server had a log, stop it and correct dataLogDir"
         );
     }
+
     Ok(Ok((snapshot, replay, LoadTimes { snapshot: snapshot_took, txns: txns_took })))
 }
 

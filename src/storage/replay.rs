@@ -1,7 +1,5 @@
 //! Reads the txn log at a start: one history out of many files, and the repairs that they need.
 //!
-//! In: the log files and the zxid of a snapshot. Out: every txn after the snapshot, or an error that names the damage.
-//!
 //! Invariants:
 //! * the returned history has no gap inside an epoch, and no file is damaged before its end;
 //! * only a torn tail that no valid txn follows is removed, and that is logged.
@@ -68,6 +66,7 @@ pub(super) fn replay(
     let mut walk = Walk { base, last: base.unwrap_or(Zxid::ZERO), seen: None, torn: None };
     let mut tail = None;
     let mut empty = Vec::new();
+
     for log in logs {
         let bytes = mapped_buffer::read_padded(disk, &log.path, log.bytes);
         let bytes = bytes.map_err(Error::io("read", &log.path))?;
@@ -78,6 +77,7 @@ pub(super) fn replay(
             empty.push(log.path.clone());
             continue;
         }
+
         for entry in &scan.entries {
             if walk.step(log, entry)? {
                 let txn = bytes.slice(entry.payload.clone());
@@ -88,14 +88,21 @@ pub(super) fn replay(
                 replay.txns.push((entry.zxid, txn));
             }
         }
+
+        // A torn tail is repaired only in the last file with txns. In an earlier one, `Walk::step` judges it by the txn
+        // that follows.
         walk.torn.clone_from(&torn);
         tail = torn;
+
         // Only empty files at the end of the log are removed: every reader skips the others.
         empty.clear();
     }
+
     replay.last_read = walk.seen;
+
     // Files that were not read have txns, too.
     replay.is_log_empty = walk.seen.is_none() && logs.len() == all;
+
     if let Some((path, end, what)) = tail {
         tracing::warn!(file = %path.display(), offset = end, %what, last = %walk.last, "incomplete write at the end of the log: truncating the file");
         replay.repairs.push(LogRepair::Truncate(path, end as u64));
@@ -145,14 +152,17 @@ impl Walk {
             tracing::warn!(file = %log.path.display(), zxid = %entry.zxid, "skipping an error txn that repeats the last zxid");
             return Ok(false);
         }
+
         if let Some(seen) = self.seen.filter(|seen| entry.zxid <= *seen) {
             let what = format!("the zxid {} is not above the one before it, {seen}", entry.zxid);
             return Err(Error::damaged(&log.path, entry.offset, what));
         }
+
         self.seen = Some(entry.zxid);
         if self.base.is_some_and(|base| entry.zxid <= base) {
             return Ok(false);
         }
+
         if let Some((path, end, what)) = torn {
             // Apache ZooKeeper never removes a torn tail, and continues in a new file. If the next txn follows
             // directly, the lost part was never acknowledged; across epochs this cannot be determined.
@@ -161,6 +171,7 @@ impl Walk {
             }
             tracing::warn!(file = %path.display(), offset = end, %what, "incomplete write at the end of an older log file: skipping it, no txn is missing");
         }
+
         if !self.last.may_precede(entry.zxid) {
             let (path, offset) = (log.path.clone(), entry.offset as u64);
             return Err(Error::Gap { path, offset, found: entry.zxid, before: self.last });

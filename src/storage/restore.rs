@@ -1,8 +1,5 @@
 //! Restores a backup: replaces the history of a stopped server with a copy of the tree.
 //!
-//! In: sessions, ACL table and nodes of the copy. Out: a history that begins with them, and the renamed files of the
-//! old one.
-//!
 //! Invariants:
 //! * the restore is atomic: before a single rename a start finds the complete old history, after it only the copy;
 //! * the copy begins in an epoch above every epoch known to this server, so that it wins every election against the old
@@ -73,10 +70,14 @@ pub fn restore(
     refuse_missing(disk, &[layout.data_dir.clone(), layout.log_dir.clone()])?;
     prepare_dirs(disk, layout, &Options::default())?;
     let _locks = lock_dirs(disk, layout)?;
+
     // An unfinished truncation would remove the copy at the next start.
     rewrite::complete(disk, layout)?;
+
     let dir = layout.snapshots();
     let (snapshots, logs) = (list_snapshots(disk, &dir)?, list_logs(disk, &layout.logs())?);
+
+    // The copy must begin above every epoch of which this disk or the backup has a trace.
     let newest = snapshots.last().max(logs.last()).map_or(Zxid::ZERO, |file| file.zxid);
     let (current, accepted) = epochs::stored(disk, &dir)?;
     let epoch = [Some(newest.epoch()), Some(copy.last.epoch()), current, accepted];
@@ -85,11 +86,15 @@ pub fn restore(
 
     // The snapshot gets its name at the moment of the restore: from then on the copy has the highest zxid, and a start uses it.
     files.write(zxid, copy.digest, body)?;
+
     // Raises the epochs to that of the new history, as a start does.
     epochs::load(disk, &dir, zxid)?;
+
     // The record concerned the old history.
     incomplete::store(disk, &dir, None)?;
     dynamic_config::remove_proposed(disk, layout)?;
+
+    // The old files go last: until the new snapshot has its name, a start needs them.
     let snapshot = files.path(zxid);
     let old_files: Vec<&NamedFile> =
         logs.iter().chain(&snapshots).filter(|file| file.path != snapshot).collect();
@@ -112,11 +117,13 @@ pub fn accept_epoch(disk: &dyn Disk, layout: &Layout, epoch: Epoch) -> Result<()
 /// The first zxid of a copy, or why there is none.
 fn first_zxid(known: Epoch, newest: Zxid, copy: BackupInfo) -> Result<Zxid, String> {
     let counter = u32::try_from(1 + copy.digest % COUNTERS).expect("the counter is at most COUNTERS");
+
     // The same copy again, and no server ran in between: this continues an interrupted restore.
     let again = Zxid::new(known, counter);
     if newest == again && copy.epoch.is_none_or(|epoch| epoch == known) {
         return Ok(again);
     }
+
     let epoch = match copy.epoch {
         Some(epoch) if epoch > known => Some(epoch).filter(|epoch| *epoch <= Epoch::MAX),
         Some(epoch) => {
@@ -139,9 +146,12 @@ pub(super) fn rename_old_files(
     for dir in &dirs {
         names.extend(disk.list(dir).map_err(Error::io("list", dir))?.into_iter().map(|entry| entry.name));
     }
+
+    // The prefix is new in both directories, so that files of an earlier restore are not overwritten.
     let prefix = |number: u32| format!("replaced-{number}.");
     let is_free = |number: &u32| !names.iter().any(|name| name.starts_with(&prefix(*number)));
     let prefix = prefix((1..).find(is_free).expect("there are fewer files than numbers"));
+
     let mut renamed = Vec::new();
     for file in old.iter().rev() {
         let name = file.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -149,6 +159,7 @@ pub(super) fn rename_old_files(
         disk.rename(&file.path, &target).map_err(Error::io("rename", &file.path))?;
         renamed.push(target);
     }
+
     dirs.iter().try_for_each(|dir| sync_dir(disk, dir))?;
     renamed.sort();
     Ok(renamed)

@@ -1,7 +1,5 @@
 //! Truncates or replaces the history in a way that the next start completes after a crash.
 //!
-//! In: the new end of the history, or a snapshot that replaces it. Out: durable files of one history.
-//!
 //! Invariants:
 //! * a marker is durable before the first file changes, and is removed only after the last one has changed;
 //! * the operation in the marker is idempotent;
@@ -59,12 +57,15 @@ pub(super) fn replace(
     let mut generation = snapshots.lock_generation();
     let dir = layout.snapshots();
     let compression = snapshots.compression;
+
     write_file(disk, &dir.join(REPLACEMENT), SnapshotMeta { zxid, digest, compression }, |out| {
         out.write_all(body)
     })?;
     sync_dir(disk, &dir)?;
+
     // The new snapshot is durable. From the marker on, the next start uses it instead of the old history.
     begin(disk, layout, Marker::Replace(zxid, compression))?;
+    // A snapshot that is being written belongs to the old history. This discards it.
     *generation += 1;
     redo_replace(disk, layout, zxid, compression)?;
     end(disk, layout)
@@ -84,6 +85,7 @@ pub(super) fn complete(disk: &dyn Disk, layout: &Layout) -> Result<(), Error> {
         }
         end(disk, layout)?;
     }
+
     let replacement = layout.snapshots().join(REPLACEMENT);
     remove_file(disk, &replacement)
 }
@@ -166,12 +168,16 @@ fn redo_replace(disk: &dyn Disk, layout: &Layout, zxid: Zxid, compression: Compr
         // Made durable with the removals below; until then the marker stands.
         disk.rename(&replacement, &path).map_err(Error::io("create", &path))?;
     }
+
     // Nothing is removed unless the new snapshot is there.
     disk.reader(&path, 0).map_err(Error::io("read", &path))?;
+
     let (logs, mut snapshots) = (list_logs(disk, &layout.logs())?, list_snapshots(disk, &dir)?);
     snapshots.retain(|file| file.path != path);
     let old: Vec<&NamedFile> = logs.iter().chain(&snapshots).collect();
     let newest = old.iter().map(|file| file.zxid).max().filter(|newest| *newest > Zxid::ZERO);
+
+    // After a recovery or a restore, these files may be the only copy of the last writes, so they are renamed instead.
     if newest.is_some_and(|newest| is_new_beginning(newest.epoch(), zxid.epoch())) {
         let kept = rename_old_files(disk, layout, &old)?;
         tracing::warn!(
@@ -180,6 +186,7 @@ fn redo_replace(disk: &dyn Disk, layout: &Layout, zxid: Zxid, compression: Compr
         );
         return Ok(());
     }
+
     remove_all(disk, &layout.logs(), logs.iter())?;
     remove_all(disk, &dir, snapshots.iter())
 }

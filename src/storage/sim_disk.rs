@@ -1,8 +1,6 @@
 //! A simulated `Disk`, in memory, with the faults that a real disk may have, chosen by a seed. The crash tests of this
 //! folder and the simulator run on it.
 //!
-//! In: the operations of `Disk`; crashes and faults requested by a test. Out: results that a real disk could give.
-//!
 //! Invariants:
 //! * synced changes (of content by its file, of names by their directory) survive a crash, others may be lost;
 //! * of unsynced writes to one file a prefix survives, of which the last one may be torn: cut short, or with zeros for
@@ -13,7 +11,7 @@
 //! * where durable content is overwritten, each sector has its old or its new content after a crash;
 //! * the same seed and the same calls give the same outcome.
 //!
-//! See also: how long an operation takes (the simulator delays the report).
+//! The duration of an operation is not modelled here: the simulator delays the report.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

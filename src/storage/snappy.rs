@@ -1,13 +1,8 @@
 //! Snappy compression in the stream format of xerial's `SnappyOutputStream`, which Apache ZooKeeper uses.
 //!
-//! In: any number of bytes. Out: a header, then blocks of at most 32 KiB of content, each with its compressed length;
-//! and back.
-//!
 //! Invariants:
 //! * one block is in memory at a time, whatever length a block declares;
 //! * invalid input is an error of kind `InvalidData`, truncated input one of kind `UnexpectedEof`.
-//!
-//! See also: the content of the stream (`snapshot`).
 
 use std::io::{self, Read, Write};
 
@@ -114,6 +109,7 @@ impl<R: Read> SnappyReader<R> {
             self.check_header(magic)?;
             self.begun = true;
         }
+
         let Some(mut prefix) = self.prefix()? else { return Ok(false) };
         if prefix == MAGIC[..4] {
             // Streams may follow each other in one file.
@@ -122,19 +118,25 @@ impl<R: Read> SnappyReader<R> {
             self.check_header(magic)?;
             prefix = self.prefix()?.ok_or(io::ErrorKind::UnexpectedEof)?;
         }
+
         let length = u32::from_be_bytes(prefix) as usize;
         if length == 0 || length > BLOCK_BYTES_MAX {
             return Err(invalid(format!("a snappy block has the length {length}")));
         }
+
         self.packed.clear();
         let limit = length as u64;
         if io::copy(&mut (&mut self.input).take(limit), &mut self.packed)? < limit {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         let size = raw::decompress_len(&self.packed).map_err(invalid)?;
+
+        // The declared size is checked before memory is allocated for it.
         if size > BLOCK_BYTES_MAX || size > EXPANSION_MAX * length {
             return Err(invalid(format!("a snappy block declares {size} uncompressed bytes")));
         }
+
         self.block.resize(size, 0);
         Decoder::new().decompress(&self.packed, &mut self.block).map_err(invalid)?;
         self.taken = 0;

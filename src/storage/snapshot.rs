@@ -1,8 +1,5 @@
 //! The format of snapshot files around their body: header, checksums, digest and last zxid.
 //!
-//! In: a function that writes the body, or a file. Out: an atomically created file, or the sections of an existing one.
-//! Seals (a checksum and an end marker) cover the uncompressed content.
-//!
 //! Invariants:
 //! * a snapshot gets its name only once its content is durable, and is reported only once the name is, too;
 //! * the sections of a file are detected from its end, never derived from settings;
@@ -130,12 +127,14 @@ impl Snapshots {
         digest: u64,
         body: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
     ) -> Result<(), Error> {
+        // The content goes to a temporary name, so that a start never finds a partial snapshot under a real one.
         let generation = *self.lock_generation();
         let tmp = self.dir.join(format!("{TMP_PREFIX}{:x}.tmp", zxid.0));
         let head = SnapshotMeta { zxid, digest, compression: self.compression };
         let write_body = |out: &mut dyn io::Write| {
             body(&mut ReserveWriter::new(out, &*self.disk, &self.dir, self.reserve_bytes))
         };
+
         let written = write_file(&*self.disk, &tmp, head, write_body).and_then(|()| {
             // The history may have been truncated or replaced while the tree was written. No such change can begin
             // until the snapshot has its name.
@@ -147,6 +146,7 @@ impl Snapshots {
             self.disk.rename(&tmp, &path).map_err(Error::io("create", &path))?;
             sync_dir(&*self.disk, &self.dir)
         });
+
         if written.is_err() {
             // A leftover only takes space; the next start removes it too.
             let _ = self.disk.remove(&tmp);
@@ -174,9 +174,11 @@ pub(super) fn write_file(
 ) -> Result<(), Error> {
     let file = SyncedWriter::create(disk, path).map_err(Error::io("create", path))?;
     let mut out = Sealer { out: Encoder::new(head.compression, file), adler: Adler32::new() };
+
     let write = || {
         out.write_all(&HEADER)?;
         body(&mut out)?;
+
         // Both sections after the nodes, as Apache ZooKeeper writes them by default.
         out.seal()?;
         out.write_all(&head.zxid.0.to_be_bytes())?;
@@ -314,6 +316,7 @@ fn separate_damage<T>(
 pub(super) fn check(reader: &mut dyn Read) -> io::Result<Result<Sections, SnapshotDamage>> {
     let mut buffer = vec![0; WINDOW_BYTES + PIECE_BYTES];
     let (mut size, mut start, mut adler) = (0, 0, Adler32::new());
+
     loop {
         match reader.read(&mut buffer[size..]) {
             Ok(0) => break,
@@ -321,6 +324,7 @@ pub(super) fn check(reader: &mut dyn Read) -> io::Result<Result<Sections, Snapsh
             Err(err) if err.kind() == io::ErrorKind::Interrupted => continue,
             Err(err) => return Err(err),
         }
+
         // The end of the file is not known yet, and its last bytes have the seals. They stay in the buffer, and the
         // checksum covers only what is before them.
         let Some(checked) = size.checked_sub(WINDOW_BYTES) else { continue };
@@ -332,6 +336,7 @@ pub(super) fn check(reader: &mut dyn Read) -> io::Result<Result<Sections, Snapsh
         start += checked as u64;
         size = WINDOW_BYTES;
     }
+
     let window = &buffer[..size];
     if start == 0 && (size < 8 || window[..8] != HEADER[..8]) {
         let what = "not the header of a snapshot".to_owned();
@@ -340,6 +345,7 @@ pub(super) fn check(reader: &mut dyn Read) -> io::Result<Result<Sections, Snapsh
     if start == 0 && size < HEADER.len() + BODY_BYTES_MIN + SEAL_BYTES {
         return Ok(Err(SnapshotDamage { offset: size as u64, what: "the file ends too early".to_owned() }));
     }
+
     Ok(parse_sections(&FileTail { bytes: window, start, adler }))
 }
 
@@ -362,12 +368,15 @@ struct TrailerLayout {
 
 /// Finds the end of the nodes, and the sections after it.
 fn parse_sections(window: &FileTail<'_>) -> Result<Sections, SnapshotDamage> {
+    // The file does not say which sections it has: that depends on the release and the settings that wrote it.
     let of_text = (1..=TEXT_DIGEST_BYTES_MAX).map(|text| 12 + 4 + text + SEAL_BYTES);
     let digests = [DIGEST_BYTES].into_iter().chain(of_text.filter(|bytes| *bytes != DIGEST_BYTES)).chain([0]);
+
     // The last bytes of a section may look like the end of the nodes, as those of lastProcessedZxid 0x12f do, with a
     // valid seal after them. So shapes with more sections are tried first.
     let shapes = digests
         .flat_map(|digest_bytes| [true, false].map(|has_last| TrailerLayout { digest_bytes, has_last }));
+
     let mut fault = None;
     for shape in shapes {
         let trailer_bytes = shape.digest_bytes + if shape.has_last { LAST_BYTES } else { 0 };
@@ -380,6 +389,7 @@ fn parse_sections(window: &FileTail<'_>) -> Result<Sections, SnapshotDamage> {
             }
         }
     }
+
     let offset = window.start + window.bytes.len() as u64;
     let no_end =
         SnapshotDamage { offset, what: "no end of the nodes with a valid checksum found".to_owned() };
@@ -394,8 +404,12 @@ fn sections(
     let i64_at = |at: usize| i64::from_be_bytes(window.bytes[at..at + 8].try_into().expect("eight bytes"));
     let mut at = body_end + SEAL_BYTES;
     let mut digest = None;
+
     if shape.digest_bytes > 0 {
         let version = &window.bytes[at + 8..at + 12];
+
+        // Only digests of the current version can be compared with the tree's. Zxid 0 with digest 0 means that none was
+        // computed.
         if shape.digest_bytes == DIGEST_BYTES && version == DIGEST_VERSION.to_be_bytes() {
             digest = Some((Zxid(i64_at(at)), i64_at(at + 12) as u64))
                 .filter(|section| *section != (Zxid::ZERO, 0));
@@ -403,11 +417,13 @@ fn sections(
         window.check_seal(at + shape.digest_bytes - SEAL_BYTES)?;
         at += shape.digest_bytes;
     }
+
     let mut last_processed = None;
     if shape.has_last {
         last_processed = Some(Zxid(i64_at(at)));
         window.check_seal(at + 8)?;
     }
+
     Ok(Sections { body_end: window.start + body_end as u64, digest, last_processed })
 }
 

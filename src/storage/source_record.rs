@@ -1,7 +1,5 @@
 //! The file that records that a disk has, or has had, the data of a followed ensemble.
 //!
-//! In: a [`SourceRecord`]. Out: a small file in `dataDir`, read back at a start.
-//!
 //! Invariants:
 //! * the file stays when `version-2` is emptied, so that a promoted server does not follow again.
 //!

@@ -1,7 +1,5 @@
 //! All data files of a server behind one interface: opened once, then written in order.
 //!
-//! In: [`Write`]s with their numbers. Out: the number of the last one that is durable.
-//!
 //! Invariants:
 //! * writes become durable in the order given; the appends of a batch share one sync;
 //! * an error is final: nothing more is written, and every later call returns the same error;
@@ -88,9 +86,11 @@ impl Store {
         prepare_dirs(&*disk, &layout, &options)?;
         restore::warn_misplaced(&*disk, &layout);
         let locks = lock_dirs(&*disk, &layout)?;
+
         let snapshots = Snapshots::new(disk.clone(), layout.snapshots(), layout.logs(), options.compression)
             .with_reserve(options.reserve_bytes);
         let (recovered, info) = recover(&snapshots, &layout, &options, contents)?;
+
         let free_space = FreeSpaceMonitor::new(disk.clone(), layout.dirs(), options.reserve_bytes);
         let log = Log::new(disk, layout.logs(), options, recovered.last_zxid());
         let store = Store {

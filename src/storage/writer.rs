@@ -1,7 +1,5 @@
 //! The disk thread: batches the writes that arrive while the disk is busy, and performs them with one sync.
 //!
-//! In: writes in order, from the event loop. Out: reports of durable writes.
-//!
 //! Invariants:
 //! * if the disk has been idle for longer than a sync takes, a write begins at once;
 //! * writes that arrive during one sync are covered by the next; on a slow disk also those that follow soon after it;
@@ -143,12 +141,14 @@ impl WriterState {
 fn run(state: &WriterState, inbox: &Receiver<DiskRequest>) -> Result<(), Error> {
     let (mut batch, mut group, mut synced) = (Vec::new(), GroupCommit::default(), Instant::now());
     loop {
+        // The wait ends when the next check of the free space is due, so that an idle disk is watched, too.
         let pause = state.batch_writer().check_free_space();
         let first = match inbox.recv_timeout(pause) {
             Ok(first) => first,
             Err(RecvTimeoutError::Timeout) => continue,
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
         };
+
         let mut count = first.len();
         let mut after = add_to_batch(first, &mut batch);
         while after == AfterBatch::Continue && batch.len() < group.target_batch() {
@@ -157,11 +157,14 @@ fn run(state: &WriterState, inbox: &Receiver<DiskRequest>) -> Result<(), Error> 
             count += order.len();
             after = add_to_batch(order, &mut batch);
         }
+
         let (started, mut arrived) = (Instant::now(), 0);
+
         // `queued` falls to 0 before the report: the event loop then finds the disk idle, and may write inline. What
         // remains arrived during the sync.
         let on_written = || arrived = state.queued.fetch_sub(count, Ordering::AcqRel) - count;
         state.batch_writer().perform(&batch, after, on_written)?;
+
         synced = Instant::now();
         group.on_synced(batch.len(), synced - started, arrived);
         batch.clear();

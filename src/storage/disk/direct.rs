@@ -1,11 +1,7 @@
 //! Files written with `O_DIRECT`, bypassing the page cache.
 //!
-//! In: whole blocks. Out: the same file content as through the page cache, for a fraction of the CPU time.
-//!
 //! Invariants:
 //! * on a file system without `O_DIRECT` the writes go through the page cache, without an error.
-//!
-//! See also: the content of the blocks (`log`).
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -54,6 +50,8 @@ impl DiskFile for DirectFile {
         if self.mode == IoMode::Buffered {
             return self.file.write_all_at(bytes, offset);
         }
+
+        // `O_DIRECT` needs the memory to be aligned, too.
         let written = if bytes.as_ptr().align_offset(BLOCK_BYTES) == 0 {
             self.file.write_all_at(bytes, offset)
         } else {
@@ -61,6 +59,8 @@ impl DiskFile for DirectFile {
             aligned.append_with(bytes.len(), |out| out.put_slice(bytes));
             self.file.write_all_at(&aligned, offset)
         };
+
+        // Some file systems accept the flag when the file is opened, and refuse only the write.
         match written {
             Err(err) if is_refusal(&err) => {
                 tracing::debug!(%err, "no direct I/O: the file system refused the write, using the page cache");

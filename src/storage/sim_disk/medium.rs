@@ -1,12 +1,8 @@
 //! The state of a simulated disk: durable content, unsynced changes, and the effect of a crash.
 //!
-//! In: changes of names and content, syncs, a crash. Out: the content that a running process sees.
-//!
 //! Invariants:
 //! * durable content and names change only by a sync or at a crash;
 //! * after a crash each file and each directory keeps the unsynced changes that its [`CrashLoss`] allows.
-//!
-//! See also: the operations of `Disk` (`sim_disk`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -185,18 +181,21 @@ impl DiskState {
                 self.durable.apply(op);
             }
         }
+
         // A directory whose parent was lost is lost, too, with all its files.
         let dirs = &mut self.durable.dirs;
         let complete = dirs.iter().filter(|dir| dir.ancestors().all(|above| dirs.contains(above)));
         *dirs = complete.cloned().collect();
         let dirs = &self.durable.dirs;
         self.durable.files.retain(|path, _| dirs.contains(parent(path)));
+
         self.seen = self.durable.clone();
         let linked: BTreeSet<u64> = self.seen.files.values().copied().collect();
         self.nodes.retain(|node, _| linked.contains(node));
         for node in self.nodes.values_mut() {
             node.crash(loss, &mut self.rng);
         }
+
         self.locks.clear();
         self.boot += 1;
         self.power_off_at = None;
@@ -256,6 +255,7 @@ impl Inode {
             changes = changes.iter().flat_map(|change| change.blocks(block_bytes)).collect();
         }
         let kept = loss.kept(&changes, rng);
+
         // The next change survives in part.
         let is_torn = matches!(loss, CrashLoss::Tail | CrashLoss::LastTorn);
         let torn = changes.get(kept.len()).filter(|_| is_torn).cloned();
