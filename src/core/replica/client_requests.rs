@@ -1,7 +1,5 @@
 //! Serves the clients of this server: their sessions, the order of their requests, and the replies.
 //!
-//! In: connect requests, requests, and results of writes and syncs. Out: messages for the connections.
-//!
 //! Invariants:
 //! * one session has one connection on this server;
 //! * a client whose session ended, or moved to another server, loses its connection.
@@ -22,32 +20,42 @@ use quorate_base::{ConnId, DiskSpace, Millis, Now, SessionId};
 impl Replica {
     /// Opens a session for a client, resumes the one that it presents, or refuses the client.
     pub(super) fn admit(&mut self, now: Now, conn: ConnId, request: &ConnectRequest) {
+        // Serving a client that has seen a later zxid would move its view of the tree back in time.
         if self.is_behind_client(request) {
             return self.refuse_client_ahead(now, conn, request);
         }
         if !self.may_serve(request) {
             return self.send_to_client(conn, ConnectionMessage::Close(CloseMode::Immediate));
         }
+
         let timeout = self.timeout_limits().negotiate(request.timeout_ms);
+
         // Like other new work, a new session is refused if the disk is full.
         if request.session == SessionId::NONE && self.free_space() == DiskSpace::Scarce {
             return self.send_to_client(conn, ConnectionMessage::Close(CloseMode::Immediate));
         }
+
         if request.session == SessionId::NONE {
             return self.open_session(now, conn, timeout, request.read_only);
         }
+
         let session = request.session;
         if !session::is_password(session, Some(&request.password)) {
             let refusal = ConnectResponse::refused(request.read_only.map(|_| self.is_read_only()));
             return self.send_to_client(conn, ConnectionMessage::Connected(refusal));
         }
+
         // The client has given up its previous connection, even if this server has not noticed it yet.
         if let Some(previous) = self.clients.conn_of(session) {
             self.drop_client(previous, CloseMode::Immediate);
         }
+
+        // A local session is known only here. For a global one the leader decides whether it is alive, and records its
+        // new server.
         let is_local = self.locals.touch(now.mono, session, timeout);
         let kind = if is_local { SessionKind::Local } else { SessionKind::Replicated };
         self.clients.insert(conn, Client::new(session, kind, timeout, request.read_only));
+
         match &mut self.role {
             _ if is_local => self.grant(conn),
             ServingRole::Learning(_) => self.revalidate_session(conn, session, timeout),
@@ -96,6 +104,7 @@ impl Replica {
         if let Some(previous) = self.clients.conn_of(client.session).filter(|previous| *previous != conn) {
             self.drop_client(previous, CloseMode::Immediate);
         }
+
         let is_read_only = self.is_read_only();
         let client = self.clients.grant(conn).expect("the client was found above");
         let response = ConnectResponse {
@@ -104,6 +113,7 @@ impl Replica {
             password: session::password(client.session),
             read_only: client.read_only.map(|_| is_read_only),
         };
+
         if let Some(schemes) = self.ensemble_schemes() {
             self.send_to_client(conn, ConnectionMessage::Schemes(schemes));
         }
@@ -136,15 +146,19 @@ impl Replica {
         {
             request.kind = RequestKind::Local(LocalRequest::Error(ErrorCode::MarshallingError));
         }
+
+        // Refusals become local requests, so that their replies keep their place in the client's order.
         if self.is_read_only()
             && !matches!(request.kind, RequestKind::Local(_))
             && !ends_session(&request.kind)
         {
             request.kind = RequestKind::Local(LocalRequest::Error(ErrorCode::NotReadOnly));
         }
+
         if self.is_disk_too_full_for(&request.kind) {
             request.kind = RequestKind::Local(LocalRequest::Error(ErrorCode::ThrottledOp));
         }
+
         if let Some(start) = self.clients.push(conn, request) {
             self.start(now, conn, start);
         }
@@ -217,7 +231,10 @@ impl Replica {
             if local == LocalRequest::CloseSession {
                 self.end_local(conn);
             }
+
+            // The reads run here, on the event loop, so that no later write of the client is applied before them.
             let watches = &self.service.watches;
+
             // `None` if the connection has closed, and the event loop is not notified of that yet.
             let Some(watcher) = watcher.get_or_insert_with(|| watches.watcher(conn)) else { break };
             let Some(client) = self.clients.client(conn) else { break };
@@ -229,6 +246,7 @@ impl Replica {
                 clients.queue_reply(conn, tree.last_processed(), &answer);
             });
         }
+
         if self.clients.is_closing(conn) {
             self.flush_client(conn);
             self.clients.remove(conn);
@@ -242,6 +260,7 @@ impl Replica {
             ReplyTo::Connect(conn) => return self.grant(conn),
             ReplyTo::Nobody => return,
         };
+
         let (err, response) = match applied.to_response(txn) {
             Ok(response) => (0, response),
             Err(_) if origin == ReplyTo::LocalEphemeral(conn) => {
@@ -249,10 +268,12 @@ impl Replica {
             }
             Err(err) => (err, Response::Empty),
         };
+
         // As in ZooKeeper, the client gets no reply with this error, but loses its connection.
         if is_moved(err, &response) {
             return self.drop_client(conn, CloseMode::Graceful);
         }
+
         let after = match txn.body {
             TxnBody::CloseSession { .. } => AfterReply::Close,
             TxnBody::CreateSession { .. }
@@ -264,6 +285,7 @@ impl Replica {
             | TxnBody::Check { .. }
             | TxnBody::Multi(_) => AfterReply::KeepOpen,
         };
+
         let zxid = applied.zxid;
         let has_more = self.clients.complete_write(conn, zxid, |xid| {
             let header = ReplyHeader { xid, zxid, err };

@@ -1,7 +1,5 @@
 //! The clients of this server, and the queue of each client's requests.
 //!
-//! In: requests, and their results. Out: replies, for each client in the order of its requests.
-//!
 //! Invariants:
 //! * a request gets its reply only after every earlier one of its client;
 //! * a read sees every earlier write of its client, and no later one.
@@ -69,7 +67,7 @@ type AuthIds = Arc<Vec<Id>>;
 
 #[derive(Debug)]
 enum RequestState {
-    /// A write or sync behind a pending sync, which must not see it.
+    /// A write or sync that is queued until an earlier sync completes, so that the sync cannot observe it.
     Blocked(Box<RequestKind>, AuthIds),
     Writing,
     /// A pending sync, with its path.
@@ -171,6 +169,8 @@ impl Clients {
             ask if is_blocked => (RequestState::Blocked(Box::new(ask), identities), None),
             ask => client.initial_state(xid, ask, identities),
         };
+
+        // The counters save a scan of the queue for each request and each txn.
         client.blocker_count += usize::from(state.blocks_writes());
         client.reading += usize::from(matches!(state, RequestState::Ready(..)));
         client.pending.push_back(PendingRequest { xid, pending_bytes, state });
@@ -189,6 +189,7 @@ impl Clients {
             return client.replies.then() == AfterReply::Close
                 || client.pending.front().is_some_and(PendingRequest::is_ready);
         }
+
         // An earlier request has no reply yet, so this one must wait.
         let request =
             client.pending.iter_mut().find(|request| matches!(request.state, RequestState::Writing));

@@ -1,7 +1,5 @@
 //! Clients that have seen later txns than this server.
 //!
-//! In: connect requests. Out: the same requests, once the tree has caught up or the wait is over.
-//!
 //! A member closes such a connection and logs both zxids, as in ZooKeeper, and the client tries another server. The
 //! client of a guest has no other server. It may come from the ensemble, which is a little ahead of the guest, so it
 //! waits.

@@ -237,6 +237,7 @@ impl ConnectionCore {
         if let ConnectionPhase::Closed(_) = self.state {
             return;
         }
+
         match message {
             ConnectionMessage::Schemes(schemes) => {
                 self.is_admitted = schemes.has_required_scheme(self.auth_info.list());
@@ -247,8 +248,10 @@ impl ConnectionCore {
                 let in_loop = self.in_loop.checked_sub(replies.count());
                 self.in_loop = in_loop.expect("every reply has a request in the event loop");
                 self.pending_bytes -= replies.pending_bytes;
+
                 let mut remaining = &replies.frames[..];
                 self.output.reserve(remaining.len());
+
                 // The events of a change precede the first reply that includes it.
                 for run in &replies.runs {
                     self.drain(run.state);
@@ -257,10 +260,13 @@ impl ConnectionCore {
                     self.output.raw(frames);
                     remaining = rest;
                 }
+
                 if self.in_loop == 0 {
                     self.largest_bytes = 0;
                 }
                 self.after_reply(replies.then);
+
+                // Reads that waited behind these replies can run once the event loop has no more requests of this client.
                 self.answer_ready_reads();
             }
             ConnectionMessage::Notify(zxid) => self.drain(zxid),
@@ -395,14 +401,17 @@ impl ConnectionCore {
             self.state = ConnectionPhase::Closed(CloseMode::Graceful);
             return;
         }
+
         let timeout = Millis(u64::try_from(response.timeout_ms).unwrap_or(0));
         let open = ConnectionPhase::Open(NegotiatedSession { session: response.session, timeout });
         let ConnectionPhase::AwaitingSession(frames) = std::mem::replace(&mut self.state, open) else {
             panic!("a session is granted only to a connection that has requested one");
         };
+
         self.touch_reported_at = now; // opening or resuming the session has counted as activity
         self.last_operation.op = Op::CreateSession.as_wire();
         self.last_operation.xid = 0;
+
         // These frames were already read from the socket, so all are handled, whatever `can_read` returns.
         let mut frames = frames.into_iter();
         while frames.len() > 0 {

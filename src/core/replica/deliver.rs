@@ -1,7 +1,5 @@
 //! Applies committed txns: to the tree, the watches, and the clients that wait for them.
 //!
-//! In: committed txns that are durable here, in order. Out: the changed tree, events, replies, due snapshots.
-//!
 //! Invariants:
 //! * the events of a txn are in the mailboxes before any client can read its change;
 //! * a read that waits in the event loop for a write is answered before any later txn is applied.
@@ -59,9 +57,11 @@ impl Replica {
             // This server starts to lead. The status for that comes after these txns.
             self.stop_serving(CloseMode::Immediate);
         }
+
         let mut batch = Vec::with_capacity(TXNS_PER_HOLD.min(proposals.len()));
         for proposal in proposals {
             let due = self.due(proposal);
+
             // Reads that wait for this txn must be answered before the next one is applied.
             let has_reads = self.has_reads_behind(due.origin);
             batch.push(due);
@@ -70,6 +70,7 @@ impl Replica {
                 batch.clear();
             }
         }
+
         if !batch.is_empty() {
             self.apply(now, &batch);
         }
@@ -79,6 +80,8 @@ impl Replica {
     fn apply(&mut self, now: Now, batch: &[PendingTxn]) {
         let (watches, conns_to_notify) = (&self.service.watches, &mut self.conns_to_notify);
         let (is_audited, mut deleted) = (self.service.is_audited.load(Relaxed), Vec::new());
+
+        // Watches fire under the write lock, so that no client can read a change before its event is in the mailbox.
         let (applied, image_bytes) = self.service.tree.write(|tree| {
             // Prefetches the nodes of all txns, so that their memory accesses overlap.
             tree.fetch(batch.iter().filter_map(|due| Some((due.found?.place, due.txn.body.path()?))));
@@ -95,27 +98,34 @@ impl Replica {
             let applied: Vec<ApplyResult> = batch.iter().map(&mut apply).collect();
             (applied, tree.image_bytes())
         });
+
         self.restore_config(now, batch);
         if !deleted.is_empty() {
             self.effects.push(Effect::EphemeralsDeleted(deleted));
         }
         self.service.meters.applied.add(batch.len() as u64);
+
         // Not during a synchronization, whose txns are old.
         if let ServingRole::Leading(_) | ServingRole::Learning(_) = self.role {
             let took = batch.iter().map(|due| u64::try_from(now.wall_ms - due.txn.header.time).unwrap_or(0));
             self.service.meters.propagation.observe_all(took);
             batch.iter().for_each(|due| self.written.on_applied(&due.txn.body));
         }
+
         self.zab.set_retained_bytes(self.settings.diff_bytes(image_bytes));
+
+        // The tree has these changes now, so later requests no longer need their outstanding copies.
         if let ServingRole::Leading(leading) = &mut self.role {
             leading.on_applied(&applied);
         }
+
         for (due, applied) in batch.iter().zip(&applied) {
             self.on_applied(now, due, applied);
             if self.snapshots.is_due_after_txn(due.bytes, image_bytes) {
                 self.effects.push(Effect::TakeSnapshot(self.service.tree.read(Tree::image)));
             }
         }
+
         // A snapshot now keeps a later start from finding the overridden reconfig in the log.
         let is_applied = |change| applied.last().is_some_and(|last| last.zxid >= change);
         if self.overridden_reconfig.is_some_and(is_applied) && self.snapshots.begin() {
@@ -145,9 +155,11 @@ impl Replica {
         if let TxnBody::CreateSession { .. } = txn.body {
             self.ids.skip_past(std::iter::once(txn.header.session));
         }
+
         self.complete(*origin, txn, applied);
         self.disconnect_closed_sessions(*origin, applied);
         self.drop_client_if_moved(*origin, txn);
+
         if let Some(DigestMismatch { expected, found }) = applied.mismatch {
             error!(zxid = %applied.zxid, expected, found, "tree digest mismatch");
             if self.resync_limiter.is_due(now.mono) {

@@ -1,12 +1,12 @@
 //! Inputs and outputs of a replica.
 //!
-//! In and out: plain data, so that a run can be printed, recorded and played again.
+//! Both are plain data, so that a run can be printed, recorded and replayed.
 //!
 //! Invariants:
-//! * the edge begins effects in the order given;
+//! * the server begins effects in the order given;
 //! * messages to one link arrive in order and without a gap, or the link is reported down.
 //!
-//! See also: handling events (`machine`), performing effects (`server::edge`).
+//! See also: handling events (`machine`), performing effects (`quorate-server`).
 
 use std::sync::Arc;
 
@@ -98,7 +98,7 @@ impl RequestKind {
     }
 }
 
-/// An output of the replica: work for the edge.
+/// An output of the replica: I/O for the server to perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
     /// Make this durable and report its number.

@@ -1,8 +1,5 @@
 //! Free disk space: limits client requests, and moves leadership away from a server whose disk fills up.
 //!
-//! In: the free space of this server's disk, and reports of learners. Out: the free space that limits clients, and
-//! leadership transfers.
-//!
 //! Invariants:
 //! * a leader accepts no write of a client while its own disk or those of a quorum are nearly full.
 //!

@@ -1,8 +1,5 @@
 //! The rules between an ensemble and its guests, for the sessions of a guest's clients.
 //!
-//! In: packets between a member and its guests. Out: the same packets without requests that a guest may not make, and
-//! the [`ClientPolicy`] by which a guest serves its clients.
-//!
 //! Invariants:
 //! * a guest ends, extends and uses only sessions that its clients opened or resumed there;
 //! * a session of a guest's client has a timeout within the limits of the ensemble;
@@ -60,11 +57,15 @@ impl GuestSessions {
     /// change.
     pub fn restrict(&self, link: LinkId, packet: &mut Packet, timeouts: TimeoutLimits) {
         let Some(range) = self.ranges.get(&link) else { return };
+
         let is_in_range = |session: SessionId| {
             session.0.checked_sub(range.0).is_some_and(|offset| (0..SessionId::GUEST_RANGE).contains(&offset))
         };
+
+        // A guest may use the sessions that it opened from its range, and those that clients have resumed there.
         let is_own = |session: SessionId| is_in_range(session) || self.resumed.get(&session) == Some(&link);
         let limited = |timeout_ms: i32| in_ms(timeouts.negotiate(timeout_ms));
+
         match packet {
             Packet::Request(request) if request.op == Op::Sync.as_wire() => {}
             Packet::Request(request) if request.op == Op::CreateSession.as_wire() => {
@@ -102,7 +103,7 @@ impl GuestSessions {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ClientPolicy {
     timeouts: TimeoutLimits,
-    /// The schemes, with the required ones.
+    /// Enabled authentication schemes, and which of them are mandatory.
     schemes: Arc<Schemes>,
 }
 
@@ -129,6 +130,8 @@ impl ClientPolicy {
         let mut reader = Reader::new(policy.clone());
         let mut limit = || reader.i32("session timeout").map(|ms| Millis(u64::try_from(ms).unwrap_or(0)));
         let timeouts = TimeoutLimits { min: limit()?, max: limit()? };
+
+        // The ensemble can switch `digest` off for a guest, but not on.
         let digest = if reader.bool("digest")? { settings.digest } else { SchemeState::Disabled };
         let count = reader.count("required schemes", 4)?.unwrap_or(0);
         let required = (0..count).map(|_| Ok(reader.string("scheme")?.unwrap_or_default()));
@@ -136,12 +139,14 @@ impl ClientPolicy {
         if required.is_empty() {
             required.clone_from(&settings.required);
         }
+
         let algorithm = reader.string("digest algorithm")?.and_then(|name| DigestAlgorithm::parse(&name));
         let (digest, digest_algorithm) = match algorithm {
             Some(algorithm) => (digest, algorithm),
             // A newer member has an unknown algorithm, so this guest cannot check users.
             None => (SchemeState::Disabled, settings.digest_algorithm),
         };
+
         Ok(ClientPolicy {
             timeouts,
             schemes: Arc::new(Schemes { digest, digest_algorithm, required, ..settings.clone() }),

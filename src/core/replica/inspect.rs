@@ -1,11 +1,6 @@
 //! `ReplicaStatus`: a copy of a replica's state for metrics, the admin port and tests.
 //!
-//! In: the state. Out: copies of its values.
-//!
-//! Invariants:
-//! * inspecting changes nothing.
-//!
-//! See also: names of metrics (`server::metrics`).
+//! See also: the names of the metrics (`quorate-server`).
 
 use std::collections::BTreeMap;
 
@@ -95,6 +90,7 @@ impl Replica {
         };
         let watch_count = self.service.watches.data_count();
         let (zxid, digest) = self.committed_tree(|tree| (tree.zxid(), tree.digest()));
+
         self.service.tree.read(|tree| ReplicaStatus {
             zab: self.zab.inspect(),
             is_read_only: self.is_read_only(),

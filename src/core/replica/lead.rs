@@ -135,10 +135,14 @@ impl Replica {
                 unknown_sessions,
             )
         });
+
         self.role = ServingRole::Leading(Box::new(leading));
+
+        // As in ZooKeeper, replies carry the zxid at which the epoch begins until its first txn is applied.
         if let ServerState::Leading(epoch) = self.status {
             self.service.tree.write(|tree| tree.begin_epoch(epoch));
         }
+
         for session in unknown_sessions {
             self.submit(now, PendingProposal::CloseSession(session));
         }
@@ -149,6 +153,7 @@ impl Replica {
         self.update_quorum_space();
         let space = self.free_space();
         let ServingRole::Leading(leading) = &mut self.role else { return };
+
         // `expire` marks sessions as closing, so their end must be proposed at once.
         if self.zab.next_zxid().is_none() {
             return;
@@ -156,11 +161,13 @@ impl Replica {
         if space == DiskSpace::Scarce {
             return; // sessions expire once there is space for their txns
         }
+
         let expired = leading.tracker.expire(now.mono);
         self.service.meters.sessions_expired.add(expired.len() as u64);
         for session in expired {
             self.submit(now, PendingProposal::CloseSession(session));
         }
+
         if space == DiskSpace::Enough {
             self.reap(now);
         }
@@ -233,7 +240,11 @@ impl Replica {
         let ForwardedRequest { session, cxid, op, body, identities } = forwarded;
         let identities: Vec<Id> =
             identities.into_iter().map(|identity| Id::new(identity.scheme, identity.id)).collect();
+
         let is_of_session = [Op::CreateSession.as_wire(), Op::CloseSession.as_wire()].contains(&op);
+
+        // Every forwarded request must become a txn, even a refused one, since the learner matches txns with its writes
+        // by order.
         let prep = if op == Op::SetData.as_wire() && body == MOVED_BODY {
             // A learner also sends this for a session that it has just seen end.
             let is_alive =
@@ -254,6 +265,7 @@ impl Replica {
                 Err(_) => PrepRequest::Malformed,
             }
         };
+
         let requester = Requester { session, server, identities: &identities };
         self.propose(now, ProposalRequest { requester, cxid, request: prep, origin });
     }
@@ -288,9 +300,13 @@ impl Replica {
         let ServingRole::Leading(leading) = &mut self.role else { return };
         let zxid = self.zab.next_zxid().expect("the caller has checked that this server can propose");
         let ProposalRequest { requester, cxid, request: prep, origin } = proposal;
+
         let zab = &self.zab;
         let check_reconfig =
             |request: &ReconfigRequest| -> Result<String, ErrorCode> { check_reconfig(zab, request) };
+
+        // The request is checked against the tree plus the outstanding changes, so it need not wait for earlier
+        // proposals.
         let decided = self.service.tree.read(|tree| {
             let ground = PrepContext {
                 rules: &self.rules,
@@ -304,18 +320,22 @@ impl Replica {
             };
             prepare(ground, requester, prep)
         });
+
         let header = TxnHeader { session: requester.session, cxid, zxid, time: now.wall_ms };
+
         // The digest that the tree will have after this txn. Each server compares it with its own tree.
         let digest = decided.body.has_digest().then_some(leading.in_flight.digest());
         let mut txn = Txn { header, body: decided.body, digest };
         txn.write(&mut leading.writer);
         let mut bytes = leading.writer.take();
+
         for limit in decided.passed {
             if limit.limit_kind == LimitKind::Hard {
                 *self.quota_refusals.entry(limit.namespace().to_owned()).or_default() += 1;
             }
             self.effects.push(Effect::QuotaExceeded(limit));
         }
+
         // A longer txn could not be read by ZooKeeper servers with the same settings.
         if bytes.len() > self.settings.txn_bytes_max as usize {
             let err = ErrorCode::MarshallingError.as_wire();
@@ -323,8 +343,11 @@ impl Replica {
             bytes = txn.to_bytes();
             leading.in_flight.rollback();
         }
+
+        // The data stays only in the encoded txn until it is applied, so that a pending proposal does not hold it twice.
         let data_bytes = txn.detach_data();
         leading.in_flight.commit();
+
         // Sessions change now and not when the txn is applied, since later requests must already see the change.
         match &txn.body {
             TxnBody::CreateSession { timeout_ms } => {
@@ -340,6 +363,7 @@ impl Replica {
             | TxnBody::Check { .. }
             | TxnBody::Multi(_) => {}
         }
+
         leading.proposed.push_back(PendingTxn {
             txn,
             found: decided.found,

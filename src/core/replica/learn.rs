@@ -80,7 +80,7 @@ impl Learning {
         }
     }
 
-    /// Returns whether it learns from this leader in this epoch.
+    /// Returns whether this is the state for that leader and epoch.
     pub fn is_of(&self, leader: ServerId, epoch: Epoch) -> bool {
         (self.leader, self.epoch) == (leader, epoch)
     }
@@ -99,6 +99,7 @@ impl Learning {
             Some(txn) => PendingTxn::new(txn, proposal.txn.len()),
             None => PendingTxn::read(proposal),
         };
+
         let (session, cxid) = (due.txn.header.session, due.txn.header.cxid);
         match self.forwarded.pop_front_if(|oldest| (oldest.session, oldest.cxid) == (session, cxid)) {
             Some(write) => PendingTxn { origin: write.origin, ..due },
@@ -191,6 +192,7 @@ impl Replica {
         else {
             return;
         };
+
         let presented_to = learning.presented.get(&session);
         let is_latest = presented_to.is_none_or(|presented_to| *presented_to == PresentedTo::Client(conn));
         match valid {

@@ -1,7 +1,5 @@
 //! Local sessions: their upgrade to global sessions, and their expiry.
 //!
-//! In: writes that need a global session, and the clock. Out: requests for global sessions, and disconnected clients.
-//!
 //! Invariants:
 //! * a session is never both local and global: the local one is removed before the global one is requested, so that this
 //!   server's clock cannot expire a session that other servers know;
@@ -64,6 +62,7 @@ impl Replica {
         if !self.locals.has(session) || !creates_ephemerals(request) {
             return ReplyTo::Request(conn);
         }
+
         if self.locals.mode() != SessionMode::LocalUpgrading {
             // In a multi the client gets the leader's error, as from Apache ZooKeeper.
             return match request {
@@ -71,6 +70,8 @@ impl Replica {
                 _ => ReplyTo::LocalEphemeral(conn),
             };
         }
+
+        // The local session goes first, so that this server's clock cannot expire a session that other servers know.
         let timeout = self.locals.remove(session).expect("the session is local");
         self.clients.on_upgraded(conn);
         self.replicate_session(now, ReplyTo::Nobody, session, timeout);

@@ -7,8 +7,7 @@
 //! * a connected client gets replies from the history of one leader: when that leader is lost, its clients are
 //!   disconnected.
 //!
-//! See also: replication (`zab`), the meaning of a request (`prepare`), applying it (`deliver`), reads (`read`),
-//! sockets and files.
+//! See also: replication (`zab`), the meaning of a request (`prepare`), applying it (`deliver`), reads (`read`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -73,7 +72,7 @@ pub struct Replica {
     pub(super) received_snapshot: Option<Tree>,
     pub(super) resync_limiter: ResyncLimiter,
     pub(super) disk_space: DiskSpace,
-    /// The voter that leadership is being given to.
+    /// The target of the leadership transfer in progress.
     pub(super) transfer_target: Option<ServerId>,
     /// Connections for which events of this step's txns wait.
     pub(super) conns_to_notify: BTreeSet<ConnId>,
@@ -128,11 +127,13 @@ impl Replica {
             EffectiveMembership::new(&settings, &recovered)?;
         let overridden = last_overridden_reconfig(source, &settings, &recovered.txns);
         let (mut tree, snapshot_zxid) = tree_of(&mut recovered, source)?;
+
         // Even if the clock went back, new sessions must not reuse the ids of old ones.
         let ids = SessionIds::new(settings.zab.id, now.wall_ms.max(time_of_last(&recovered)), seed);
         let rule =
             if source == MembershipSource::Alone { SessionMode::Global } else { settings.local_sessions };
         let locals = LocalSessions::new(settings.zab.id, settings.zab.tick, rule);
+
         let zab_recovered = ZabRecovered {
             epochs: recovered.epochs,
             may_vote: recovered.may_vote,
@@ -142,13 +143,16 @@ impl Replica {
             source: recovered.source,
         };
         let mut zab = Zab::new(now, settings.zab.clone(), current, proposed, zab_recovered, seed);
+
         let mut written = Namespaces::default();
+
         // On a standby, `/zookeeper/config` shows the membership of the source.
         if !zab.is_following() && !zab.ensemble().members.is_empty() {
             let text = zab.ensemble().to_string();
             tree.set_config(&text, zab.ensemble().version, now.wall_ms);
             written.on_config(&text);
         }
+
         zab.set_retained_bytes(settings.diff_bytes(tree.image_bytes()));
         let service = Arc::new(ServerContext {
             tree: SharedTree::new(tree),
@@ -159,6 +163,7 @@ impl Replica {
             meters: Meters::default(),
             rejections: LogThrottle::default(),
         });
+
         Ok(Replica {
             snapshots: SnapshotScheduler::new(settings.snapshots, seed),
             rules: settings.rules(),
@@ -217,19 +222,24 @@ impl Replica {
         if let ServingRole::Leading(leading) = &mut self.role {
             leading.tracker.on_step(now.mono);
         }
+
         self.on_event(now, event);
         self.process_zab_effects(now);
+
         // The end of a step may end a leadership transfer, which had deferred proposals.
         self.zab.finish_step(now);
         self.process_zab_effects(now);
         self.resume(now);
         self.zab.finish_step(now);
         self.process_zab_effects(now);
+
+        // A received tree that is neither installed nor being completed was rejected by the protocol.
         if !self.zab.is_completing() {
             self.received_snapshot = None;
         }
         self.end_restore(now);
         self.report_transfer();
+
         // Last, so that each client gets all replies of this step in one message.
         self.flush_clients();
         self.effects.drain(..)
@@ -239,24 +249,28 @@ impl Replica {
         match event {
             Event::Tick | Event::Zab(Input::Tick) => {
                 self.zab.step(now, Input::Tick);
+
                 // The other standbys may have been promoted, and then this one never serves before it is, too.
                 if self.zab.standby_status().is_some_and(|standby| standby.is_connected)
                     && !self.status.is_serving()
                 {
                     self.promote_if_in_tree(now);
                 }
+
                 self.process_zab_effects(now);
                 self.on_leading_tick(now);
                 self.expire_locals(now);
                 self.expire_pause(now);
                 self.serve_read_only(now);
                 self.admit_waiting_clients(now);
+
                 // A guest is assigned session ids only when it joins.
                 if self.ids.is_range_low() && matches!(self.role, ServingRole::Learning(_)) {
                     self.zab.rejoin(now);
                 }
             }
             Event::Packets(link, packets) => {
+                // The effects of a packet may change the role, which the next packet must see.
                 for packet in packets {
                     self.on_packet(now, link, packet);
                     self.process_zab_effects(now);
@@ -349,12 +363,17 @@ impl Replica {
         }
     }
 
-    /// Handles a packet. Payloads are checked here, since `zab` does not decode them: an invalid one closes the link.
+    /// Handles a packet. Txns and trees are validated here, since `zab` reads only a few fields of them: an invalid one
+    /// closes the link.
     fn on_packet(&mut self, now: Now, link: LinkId, mut packet: Packet) {
+        // Requests that the sender may not make are rewritten, not dropped, since it waits for a txn for each.
         self.guests.restrict(link, &mut packet, self.settings.timeouts);
         if let (Packet::Request(request), ServingRole::Learning(learning)) = (&mut packet, &self.role) {
             learning.reject_if_moved(link, request);
         }
+
+        // Decoding comes before logging: a txn that cannot be applied must not get into the log, where it would stop
+        // every start.
         let invalid = match &packet {
             Packet::Proposal(proposal)
             | Packet::Inform(proposal)
@@ -398,6 +417,7 @@ impl Replica {
             | Packet::TransferLeadership { .. }
             | Packet::Sync => None,
         };
+
         let reported = if let Packet::SpaceReport(space) = packet { Some(space) } else { None };
         match invalid {
             None => self.zab.step(now, Input::Packet(link, packet)),
@@ -407,6 +427,7 @@ impl Replica {
                 self.zab.step(now, Input::LinkDown(link));
             }
         }
+
         // After `step`, which has recorded the report.
         if let Some(space) = reported {
             self.on_space_report(now, space);

@@ -1,7 +1,5 @@
 //! Chooses the effective membership when a server starts: the configured or the stored one.
 //!
-//! In: settings, and the memberships on disk. Out: [`EffectiveMembership`].
-//!
 //! Invariants:
 //! * a standalone server has no membership, whatever is on its disk;
 //! * with `reconfigEnabled=false` the configuration decides, as in ZooKeeper;
@@ -85,9 +83,11 @@ impl EffectiveMembership {
             MembershipSource::Configuration
         };
         let of_configuration = EffectiveMembership { ensemble: configured.clone(), proposed: None, source };
+
         if source == MembershipSource::Alone || settings.zab.reconfig == Reconfig::Disabled {
             return Ok(of_configuration);
         }
+
         let parse = |text: &Option<String>| text.as_deref().map(EnsembleConfig::parse).transpose();
         let stored = parse(&recovered.ensemble_current)?;
         let proposed = parse(&recovered.ensemble_proposed)?;

@@ -1,11 +1,9 @@
 //! Counters of a replica, for the metrics.
 //!
-//! In: events of connections and of the event loop. Out: numbers that any thread may read.
-//!
 //! Invariants:
 //! * nothing that a replica does depends on them.
 //!
-//! See also: names of metrics (`net::metrics`).
+//! See also: the names of the metrics (`quorate-server`).
 
 use quorate_base::metrics::{Counter, Summary};
 

@@ -1,4 +1,4 @@
-//! One whole server without its edges.
+//! One whole server without its I/O.
 //!
 //! In: [`Event`]s and the time. Out: [`Effect`]s. For each client there is a [`ConnectionCore`]: frames in, bytes out.
 //!

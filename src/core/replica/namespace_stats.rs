@@ -1,11 +1,9 @@
 //! Counts writes by top-level node.
 //!
-//! In: applied txns, and committed memberships. Out: numbers and sizes of writes by top-level node.
-//!
 //! Invariants:
 //! * memory is bounded, however many top-level nodes there are.
 //!
-//! See also: reads, which the connections answer in parallel: counting them would make the connections wait for each
+//! Reads are not counted: the connections answer them in parallel, and shared counters would make them wait for each
 //! other.
 
 use std::collections::BTreeMap;
@@ -63,6 +61,7 @@ impl Namespaces {
         if namespace.is_empty() {
             return;
         }
+
         if self.stats.get(self.latest).is_none_or(|(latest, _)| latest != namespace) {
             match self.indexes.get(namespace) {
                 Some(index) => self.latest = *index,
@@ -75,6 +74,7 @@ impl Namespaces {
                 }
             }
         }
+
         let (_, stats) = &mut self.stats[self.latest];
         let bytes = (path.len() + data.map_or(0, <[u8]>::len)) as u64;
         stats.count += 1;

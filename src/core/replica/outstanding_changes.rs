@@ -1,8 +1,5 @@
 //! Proposed changes that are not applied yet, as later requests must see them.
 //!
-//! In: the tree, and the changes of each proposal. Out: a view of the tree as if all proposals were applied, with its
-//! digest.
-//!
 //! Invariants:
 //! * a failed request leaves no changes, however far it came;
 //! * nothing depends on the order of the records;

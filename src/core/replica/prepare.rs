@@ -134,6 +134,7 @@ pub fn prepare(context: PrepContext<'_>, requester: Requester<'_>, request: Prep
         passed: Vec::new(),
         acl_entries: 0,
     };
+
     let decided = match request {
         PrepRequest::CreateSession(timeout_ms) => Ok(TxnBody::CreateSession { timeout_ms }),
         PrepRequest::CloseSession => Ok(decision.close_session()),
@@ -145,8 +146,10 @@ pub fn prepare(context: PrepContext<'_>, requester: Requester<'_>, request: Prep
             decision.write(request)
         }
     };
+
     let TxnPreparer { found, passed, .. } = decision;
     let body = decided.unwrap_or_else(|err| TxnBody::Error { err: err.as_wire() });
+
     // A failed request may have changed nodes before its last check, and its txn changes none.
     if matches!(body, TxnBody::Error { .. }) || is_failed_multi(&body) {
         in_flight.rollback();
@@ -219,6 +222,7 @@ impl TxnPreparer<'_> {
         if ops.iter().any(|op| path_of(op).is_none()) {
             return Err(ErrorCode::MarshallingError);
         }
+
         let count = ops.len();
         let mut bodies = Vec::with_capacity(count);
         for op in ops {
@@ -231,6 +235,7 @@ impl TxnPreparer<'_> {
                 }
             }
         }
+
         let skipped = TxnBody::Error { err: ErrorCode::RuntimeInconsistency.as_wire() };
         bodies.resize(count, skipped);
         self.found = None; // a location belongs to a txn with one node
@@ -252,21 +257,29 @@ impl TxnPreparer<'_> {
             true => self.check_global_session(create.op)?,
             false => self.check_session()?,
         }
+
         let mut path = create.path.ok_or(ErrorCode::MarshallingError)?;
+
         // A path that passes the full validation also passes the weak one, even with a sequence number appended. Other
         // paths, such as `/a/`, may become valid by the number, and are validated again with it.
         let is_valid = validate(Some(&path)).is_ok();
         let parent_end = if is_valid { parent_of(&path) } else { weak_parent(&path)? }.len();
+
         let acl = self.rules.schemes.fix_up(create.acl, self.requester.identities)?;
         self.acl_entries = check_acl_count(self.acl_entries + acl.len())?;
+
+        // The order of the checks from here on is ZooKeeper's, since it decides which error a client gets.
         let mut parent = self.view.node(&path[..parent_end]).ok_or(ErrorCode::NoNode)?;
         self.check_acl(&parent.acl, perms::CREATE)?;
+
+        // The sequence number is the parent's `cversion`, which includes outstanding creates.
         if mode.is_sequential() {
             write!(path, "{:010}", parent.stat.cversion).expect("writing to a string cannot fail");
         }
         if !is_valid {
             validate(Some(&path))?;
         }
+
         // Pipelined creates may have added the node, or the parent itself, by txns that are not applied yet.
         if self.view.has_child(&parent, &path) {
             return Err(ErrorCode::NodeExists);
@@ -274,8 +287,10 @@ impl TxnPreparer<'_> {
         if matches!(parent.kind(), NodeKind::Ephemeral(_)) {
             return Err(ErrorCode::NoChildrenForEphemerals);
         }
+
         let data_bytes = byte_count(create.data.as_ref());
         self.check_quota(&path, UsageDelta { count: 1, bytes: i64::from(data_bytes) })?;
+
         let ephemeral = mode.is_ephemeral();
         let kind = match create.op {
             Op::CreateContainer => CreateKind::Container,
@@ -287,11 +302,14 @@ impl TxnPreparer<'_> {
         if matches!(owner, NodeKind::Ephemeral(_)) {
             self.check_ephemeral_limit(&path)?;
         }
+
+        // All checks have passed. Later requests see the parent and the node as they will be once this txn is applied.
         let parent_cversion = parent.stat.cversion.wrapping_add(1);
         parent.add_child(parent_cversion, self.zxid);
         let prefix = digest::prefix(&path, create.data.as_deref());
         self.found = parent.found(prefix);
         self.view.put(&path[..parent_end], parent);
+
         let node = NodeState {
             sums: NodeChecksums { prefix, part: 0 },
             acl: self.view.tree().share_acl(&acl),
@@ -328,6 +346,7 @@ impl TxnPreparer<'_> {
         if KEPT.contains(&&*path) {
             return Err(ErrorCode::BadArguments);
         }
+
         let parent = self.view.node(parent_path).ok_or(ErrorCode::NoNode)?;
         self.check_acl(&parent.acl, perms::DELETE)?;
         let node = self.view.node(&path).ok_or(ErrorCode::NoNode)?;
@@ -335,6 +354,7 @@ impl TxnPreparer<'_> {
         if node.children > 0 {
             return Err(ErrorCode::NotEmpty);
         }
+
         self.found = parent.found(0);
         self.remove(&path);
         Ok(TxnBody::Delete { path, reason: DeleteReason::Client })
@@ -356,14 +376,18 @@ impl TxnPreparer<'_> {
 
     fn set_data(&mut self, path: Option<String>, data: Option<Bytes>, version: i32) -> Checked<TxnBody> {
         self.check_session()?;
+
         // The path of a node that was found is valid.
         let path = if self.lookup.is_some() { path.ok_or(ErrorCode::BadArguments)? } else { valid(path)? };
         let mut node = self.view.node_seen(&path, self.lookup).ok_or(ErrorCode::NoNode)?;
         self.check_acl(&node.acl, perms::WRITE)?;
+
         let data_bytes = byte_count(data.as_ref());
         let growth = i64::from(data_bytes) - i64::from(node.data_bytes);
         self.check_quota(&path, UsageDelta { count: 0, bytes: growth })?;
         let version = next_version(version, node.stat.version)?;
+
+        // Later requests see the node as it will be once this txn is applied.
         node.sums.prefix =
             self.lookup.map_or_else(|| digest::prefix(&path, data.as_deref()), |lookup| lookup.prefix);
         node.data_bytes = data_bytes;
@@ -372,6 +396,7 @@ impl TxnPreparer<'_> {
         node.stat.mtime = self.time;
         self.found = node.found(node.sums.prefix);
         self.view.put(&path, node);
+
         let reason = SetDataReason::Client;
         Ok(TxnBody::SetData(SetDataTxn { path, data, version, reason }))
     }
@@ -406,8 +431,10 @@ impl TxnPreparer<'_> {
         }
         self.check_session()?;
         let text = text?;
+
         let mut node = self.view.node(CONFIG_PATH).ok_or(ErrorCode::NoNode)?;
         self.check_acl(&node.acl, perms::WRITE)?;
+
         let data = Some(Bytes::from(text));
         let version = -1; // always, as in ZooKeeper
         node.sums.prefix = digest::prefix(CONFIG_PATH, data.as_deref());
@@ -416,6 +443,7 @@ impl TxnPreparer<'_> {
         node.stat.mzxid = self.zxid;
         node.stat.mtime = self.time;
         self.view.put(CONFIG_PATH, node);
+
         let reason = SetDataReason::Reconfig;
         Ok(TxnBody::SetData(SetDataTxn { path: CONFIG_PATH.to_owned(), data, version, reason }))
     }

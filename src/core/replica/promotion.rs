@@ -1,8 +1,5 @@
 //! The clients of a standby during its promotion: their connections stay open, and their writes wait for the new leader.
 //!
-//! In: steps of a promotion, the end of the source's history, the first status in the new ensemble. Out: writes and syncs that
-//! are submitted again.
-//!
 //! The history of the new ensemble begins with a part of the source's. It has the promotion's txn, and perhaps later ones. So
 //! once this server is in sync, each forwarded write is either applied and has its reply, or can no longer appear.
 //!
@@ -24,7 +21,8 @@ use quorate_base::{Millis, Now, SessionId};
 use quorate_zab::{PROMOTION_PATH, PromotionError, PromotionStep};
 
 impl Replica {
-    /// Takes a step of this standby's promotion. It lasts once the last write of the returned effects is durable.
+    /// Takes a step of this standby's promotion. The step survives a crash once the last write of the returned effects is
+    /// durable.
     pub fn promote(&mut self, now: Now, step: PromotionStep) -> Result<Vec<Effect>, PromotionError> {
         self.zab.promote(now, step)?;
         self.process_zab_effects(now);
@@ -85,8 +83,10 @@ impl Replica {
     pub(super) fn resume_clients(&mut self, now: Now, paused: Learning) {
         info!(paused = %now.mono.since(paused.paused_at.unwrap_or(now.mono)), "serving the clients of the standby again");
         let (writes, revalidating) = paused.into_pending();
+
         // These clients have no session here yet, and connect again.
         revalidating.into_iter().for_each(|conn| self.drop_client(conn, CloseMode::Immediate));
+
         for (request, origin) in writes {
             // The client of a closed connection may have written through another one since.
             if origin.conn().is_some_and(|conn| self.clients.client(conn).is_none()) {
@@ -99,6 +99,8 @@ impl Replica {
                 }
             }
         }
+
+        // A sync changes nothing, so each pending one can simply be requested from the new leader.
         for conn in &self.syncs {
             let session = self.clients.client(*conn).map_or(SessionId::NONE, |client| client.session);
             self.zab.sync(session, 0, "/");

@@ -1,7 +1,5 @@
 //! Executes requests without the leader: reads, watches, pings, and errors that keep their place in the order.
 //!
-//! In: the tree under a read lock, a request and its client. Out: the reply, with the zxid of exactly that tree.
-//!
 //! Invariants:
 //! * a read and the registration of its watch are atomic with respect to txns, because the tree stays locked;
 //! * a read that fails registers no watch, except for `exists` on a missing node.
@@ -112,6 +110,7 @@ pub fn execute(
         };
         Reply { header: ReplyHeader { xid, zxid, err }, response, then: AfterReply::KeepOpen }
     };
+
     match local {
         LocalRequest::Read(Request::Ping) => from_tree(ReplyHeader::PING_XID, Ok(Response::Empty)),
         LocalRequest::Sasl { err, token, then } => Reply {
@@ -142,6 +141,7 @@ pub fn estimate_reply_bytes(tree: &Tree, local: &LocalRequest, written_bytes: us
     let node = |path: &Option<String>| find(tree, path.as_deref()?);
     let data = |path: &Option<String>| node(path).map_or(0, |node| data_bytes(&node)).max(written_bytes);
     let names = |path: &Option<String>| node(path).map_or(0, |node| names_bytes(&node));
+
     match local {
         LocalRequest::Read(Request::GetData(read)) => data(&read.path),
         LocalRequest::Read(Request::GetChildren(read) | Request::GetChildren2(read)) => names(&read.path),
@@ -208,6 +208,7 @@ fn read(
         }
         Request::GetAllChildrenNumber { path } => {
             let node = readable(tree, context, path.as_deref(), None)?;
+
             // As in ZooKeeper, the root counts itself if it is requested by the empty path.
             let root_count = u64::from(path.as_deref() == Some(""));
             Ok(Response::Count(i32::try_from(node.descendant_count() + root_count).unwrap_or(i32::MAX)))
@@ -283,6 +284,7 @@ fn exists(
     if node.as_ref().is_some_and(|node| !context.has_permission(node, perms::READ)) {
         return Err(ErrorCode::NoAuth);
     }
+
     // Even if there is no node: the watch then reports its creation.
     context.register_watch(read, WatchTable::Data);
     Ok(Response::Stat(node.ok_or(ErrorCode::NoNode)?.stat()))
@@ -311,6 +313,7 @@ fn multi_read(tree: &Tree, context: &ReadContext<'_>, reads: &[ReadOp]) -> (i32,
             }
             ReadOp::GetChildren(_) => (names_bytes(&node), (Op::GetChildren, Response::Names(names(&node)))),
         });
+
         match outcome {
             Ok((more, result)) => {
                 bytes += more;
@@ -325,6 +328,7 @@ fn multi_read(tree: &Tree, context: &ReadContext<'_>, reads: &[ReadOp]) -> (i32,
             Err(code) => results.push(Err(code.as_wire())),
         }
     }
+
     (0, Response::MultiRead(results))
 }
 
@@ -341,6 +345,9 @@ fn watcher_request(
 fn set_watches(tree: &Tree, context: &ReadContext<'_>, set: &SetWatchesRequest) -> Result<(), ErrorCode> {
     let notify = |kind, path: &str| context.watcher.queue_missed_event(tree.zxid(), kind, path);
     let register = |table, path: &str, mode| context.watches.register(context.watcher, table, path, mode);
+
+    // `relative_zxid` is the last zxid that the client has seen, so a later `mzxid` or `pzxid` is a change that it
+    // missed.
     for path in require_list(&set.data)? {
         match find(tree, path) {
             None => notify(EventKind::Deleted, path),
@@ -348,12 +355,15 @@ fn set_watches(tree: &Tree, context: &ReadContext<'_>, set: &SetWatchesRequest) 
             Some(_) => register(WatchTable::Data, path, WatcherMode::Standard),
         }
     }
+
+    // The client holds an exist watch only for a node that was missing.
     for path in require_list(&set.exist)? {
         match find(tree, path) {
             None => register(WatchTable::Data, path, WatcherMode::Standard),
             Some(_) => notify(EventKind::Created, path),
         }
     }
+
     for path in require_list(&set.child)? {
         match find(tree, path) {
             None => notify(EventKind::Deleted, path),
@@ -361,6 +371,8 @@ fn set_watches(tree: &Tree, context: &ReadContext<'_>, set: &SetWatchesRequest) 
             Some(_) => register(WatchTable::Child, path, WatcherMode::Standard),
         }
     }
+
+    // As in ZooKeeper, persistent watches get no events for the time without a connection.
     require_list(&set.persistent)?.iter().for_each(|path| context.add_watch(path, AddWatchMode::Persistent));
     require_list(&set.recursive)?
         .iter()

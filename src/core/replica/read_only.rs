@@ -1,7 +1,5 @@
 //! Serves read-only clients while there is no leader.
 //!
-//! In: the time without a leader, and this server's log. Out: a tree for read-only clients.
-//!
 //! Invariants:
 //! * a server that has served since its start shows only committed txns. Another one cannot know which txns of its log
 //!   are committed, and shows all of them, as ZooKeeper does;

@@ -1,7 +1,5 @@
 //! Deletes empty containers, and nodes whose time to live has passed.
 //!
-//! In: the clock, and the tree of a leader or standalone server. Out: deletions of single nodes, spread over time.
-//!
 //! Invariants:
 //! * a node is checked again right before its deletion, since it may have been used after the round began.
 //!
@@ -41,6 +39,7 @@ impl Replica {
         let reaping = self.settings.reaping;
         let ServingRole::Leading(leading) = &mut self.role else { return };
         let reaper = &mut leading.reaper;
+
         if reaper.due.is_empty() && now.mono >= reaper.round_at {
             reaper.round_at = now.mono + reaping.every;
             reaper.next_reap = now.mono;
@@ -50,6 +49,8 @@ impl Replica {
                 due.take(PER_ROUND_MAX).map(|node| node.path()).collect()
             });
         }
+
+        // The node may have been used since the round began, so it is checked again.
         while let Some(path) = self.next_to_reap(now) {
             let is_over = |node: NodeRef<'_>| is_over(&node, reaping, now.wall_ms);
             if self.service.tree.read(|tree| tree.node(&path).is_some_and(is_over)) {

@@ -1,7 +1,5 @@
 //! The snapshot that a learner receives: it is completed by txns, and then replaces the tree.
 //!
-//! In: a decoded tree, txns, the protocol's order to install it. Out: the new tree.
-//!
 //! Invariants:
 //! * clients never see a tree that is not complete.
 //!
@@ -27,6 +25,7 @@ impl Replica {
         let mut tree =
             self.received_snapshot.take().expect("a received snapshot is kept until it is installed");
         assert_eq!(tree.zxid(), zxid, "the installed snapshot is the received one");
+
         // As in ZooKeeper, `/zookeeper/config` shows this server's membership, whatever the snapshot has. On a standby it
         // shows that of the source.
         if !self.zab.is_following() {
@@ -35,7 +34,9 @@ impl Replica {
             tree.set_config(&text, ensemble.version, now.wall_ms);
             self.written.on_config(&text);
         }
+
         let (body, digest) = (body.unwrap_or_else(|| tree.image().to_body()), tree.digest());
+
         // The snapshot does not show which of the pending writes it includes.
         self.abandon_pause();
         self.service.tree.write(|current| *current = tree);

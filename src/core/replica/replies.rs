@@ -1,11 +1,7 @@
 //! The replies that one client gets at the end of a step.
 //!
-//! In: replies, in the order of the requests. Out: their frames, in one buffer.
-//!
 //! Invariants:
 //! * consecutive replies with the same state form one run.
-//!
-//! See also: the order of the replies (`clients`).
 
 use super::event::{AfterReply, Replies, ReplyRun};
 use super::read::Reply;
@@ -56,9 +52,11 @@ impl ReplyBuffer {
             self.runs.reserve_exact(expected);
             self.writer = Writer::with_capacity(expected * REPLY_BYTES + answer.response.data_bytes());
         }
+
         let start = self.writer.bytes.len();
         encode_reply(answer.header, &answer.response, &mut self.writer);
         let bytes = self.writer.bytes.len() - start;
+
         match self.runs.last_mut() {
             Some(run) if run.state == state => {
                 run.count += 1;

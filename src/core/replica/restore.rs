@@ -1,7 +1,5 @@
 //! Replaces the tree of a standalone server by a snapshot, as ZooKeeper's command `restore` does.
 //!
-//! In: a snapshot's body, and its last txn. Out: the new history, to be made durable, and disconnected clients.
-//!
 //! Invariants:
 //! * an invalid snapshot changes nothing;
 //! * no client sees the new tree before it is durable, and new zxids are above every zxid that clients have seen;
@@ -41,19 +39,24 @@ impl Replica {
         if !matches!(self.role, ServingRole::Leading(_)) {
             return Err(RestoreError::Busy);
         }
+
         // A new zxid, since clients must not see a known zxid with other contents.
         let next = self.zab.next_zxid().ok_or(RestoreError::ZxidsExhausted)?;
         let zxid = next.max(last);
         let tree = Tree::from_body(zxid, body.clone(), None)?;
+
+        // The role stays idle until the new history is durable: `end_restore` resumes serving.
         for conn in self.clients.remove_all() {
             self.send_to_client(conn, ConnectionMessage::Close(CloseMode::Immediate));
         }
         self.syncs.clear();
         self.role = ServingRole::Idle;
+
         self.ids.skip_past(tree.sessions().keys().copied());
         let digest = tree.digest();
         self.service.tree.write(|current| *current = tree);
         self.snapshots.on_replaced();
+
         self.zab.restore(now, zxid, body, digest);
         self.process_zab_effects(now);
         self.flush_clients();

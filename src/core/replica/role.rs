@@ -1,7 +1,5 @@
 //! Changes the role towards clients when the status of the protocol changes.
 //!
-//! In: a new status. Out: a new [`ServingRole`], closed connections, and the status for the client port.
-//!
 //! Invariants:
 //! * clients lose their connections with their leader, except during a promotion.
 //!
@@ -17,17 +15,23 @@ use quorate_zab::effects::ServerState;
 
 impl Replica {
     pub(super) fn on_status(&mut self, now: Now, status: ServerState) {
+        // A standby that has received its promotion inside a snapshot is promoted before it serves. That leads to a new
+        // status.
         if status.is_serving() && self.promote_if_in_tree(now) {
             return;
         }
+
         self.status = status;
         let is_deciding = matches!(status, ServerState::Leading(_) | ServerState::Standalone);
         self.service.is_leading.store(is_deciding, Relaxed);
         self.leaderless_since = status.is_leaderless().then(|| self.leaderless_since.unwrap_or(now.mono));
+
+        // During a promotion the clients stay connected through the election, and see no status.
         let is_paused = self.is_paused();
         if is_paused && !status.is_serving() {
             return;
         }
+
         let goes_on = self.is_role_of(status);
         if !goes_on && !is_paused {
             // A leader replies only to committed writes, which every later leader has. So its clients get these replies
@@ -43,18 +47,24 @@ impl Replica {
             };
             self.stop_serving(closing);
         }
+
         self.effects.push(Effect::Status(self.client_status(status)));
+
         // A new leader assumes enough space until it gets a report.
         if self.disk_space != DiskSpace::Enough {
             self.zab.report_free_space(self.disk_space);
         }
+
         if goes_on {
             return;
         }
+
         self.has_served |= status.is_serving();
+
         // The tree may have sessions that this server opened before its last start.
         let ids = &mut self.ids;
         self.service.tree.read(|tree| ids.skip_past(tree.sessions().keys().copied()));
+
         let previous = std::mem::replace(&mut self.role, ServingRole::Idle);
         match status {
             ServerState::Looking | ServerState::Discovering | ServerState::Joining(_) => {}
@@ -65,6 +75,8 @@ impl Replica {
                 self.role = ServingRole::Learning(learning);
             }
         }
+
+        // Only a paused standby still has its role here. Any other has stopped serving above.
         if let ServingRole::Learning(paused) = previous {
             self.resume_clients(now, paused);
         }

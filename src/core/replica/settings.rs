@@ -1,7 +1,5 @@
 //! Settings of a replica, and the errors of its start.
 //!
-//! In: checked settings. Out: the same settings as the core needs them.
-//!
 //! See also: the text of a `zoo.cfg` and its defaults (`config`).
 //!
 //! Invariants:

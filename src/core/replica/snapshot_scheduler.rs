@@ -1,7 +1,5 @@
 //! Decides when a server writes a snapshot of its tree.
 //!
-//! In: applied txns. Out: whether a snapshot is due.
-//!
 //! Invariants:
 //! * one snapshot is written at a time;
 //! * the members of an ensemble do not all write at the same txn;

@@ -1,7 +1,5 @@
 //! Transfers leadership to another voter.
 //!
-//! In: a request for a transfer, the status of this server. Out: `Effect::TransferFinished`.
-//!
 //! Invariants:
 //! * each requested transfer gets one result.
 //!

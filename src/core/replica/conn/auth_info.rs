@@ -1,7 +1,5 @@
 //! The identities of a client: its address, and the ids of its credentials.
 //!
-//! In: identities. Out: the list for the ACL checks of requests and watch events.
-//!
 //! Invariants:
 //! * the list that a request has never changes;
 //! * the order is that of Apache ZooKeeper, which is visible where `auth` is expanded;
@@ -66,17 +64,22 @@ impl AuthInfo {
             }
             at += 1;
         }
+
+        // The limit is checked after the search, so that repeating a known credential never fails.
         let bytes = self.bytes + id.scheme.len() + id.id.len();
         if self.list.len() >= COUNT_MAX || bytes > BYTES_MAX {
             return Err(TooManyIds);
         }
+
         let list = Arc::make_mut(&mut self.list);
         list.insert(at, id);
+
         // The table of a Java server is resized here, which changes the buckets. The sort is stable.
         let bucket_count_after = bucket_count(list.len());
         if bucket_count_after > buckets {
             list.sort_by_cached_key(|id| bucket_of(id, bucket_count_after));
         }
+
         (self.bytes, self.has_news) = (bytes, true);
         Ok(())
     }

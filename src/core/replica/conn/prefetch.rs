@@ -1,7 +1,5 @@
 //! Looks up the nodes of writes in the connection's task, which saves work in the event loop.
 //!
-//! In: decoded writes. Out: the same, with the location of their nodes.
-//!
 //! Invariants:
 //! * a location is only a hint: the event loop sees every later change.
 //!
@@ -20,10 +18,12 @@ impl ConnectionCore {
         if !self.service.is_leading.load(Relaxed) {
             return;
         }
+
         let requests = self.events.iter_mut().filter_map(|event| match event {
             Event::Requests(_, requests) => Some(requests),
             _ => None,
         });
+
         // Only `setData`: the event loop finds the parents of creates in the outstanding changes as fast.
         let mut sets: Vec<_> = requests
             .flatten()
@@ -39,6 +39,8 @@ impl ConnectionCore {
                 | RequestKind::Local(_) => None,
             })
             .collect();
+
+        // The read lock is released between batches, so that the event loop can apply txns.
         for batch in sets.chunks_mut(HINTS_MAX) {
             self.service.tree.read(|tree| {
                 let hints =

@@ -1,7 +1,5 @@
 //! Decodes requests: the event loop must order some, and the connection answers the others.
 //!
-//! In: frames. Out: requests, each with its xid.
-//!
 //! Invariants:
 //! * a credential counts for every request read after it, and for none before;
 //! * bytes that are no valid request end the connection, and are never forwarded.
@@ -29,15 +27,18 @@ impl ConnectionCore {
             self.state = ConnectionPhase::Closed(CloseMode::Immediate);
             return None;
         };
+
         // A leader needs the body as received. A server that decides itself does not. If its role changes before the
         // event loop gets the request, this connection is already closed.
         let is_leading = self.service.is_leading.load(Relaxed);
         let body = if is_leading { Bytes::new() } else { frame.clone() };
         let request = Request::decode(header.op, frame);
+
         // Authentication is no activity of a session, and `cons` does not show it as the last operation.
         let is_of_connection =
             matches!(request, Ok(Request::Auth { .. } | Request::Sasl { .. }) | Err(RequestError::Frame(_)));
         if !is_of_connection {
+            // The client has not satisfied a required scheme. Until it has, it may only authenticate.
             if !self.is_admitted {
                 return Some((
                     header.xid,
@@ -49,6 +50,7 @@ impl ConnectionCore {
             self.last_operation.op = header.op;
             self.last_operation.xid = if header.xid < 0 { self.last_operation.xid } else { header.xid };
         }
+
         let kind = match request {
             Ok(request) => self.on_known(now, request, body)?,
             Err(RequestError::Body { op: Op::Multi, source }) => broken_multi(&source, body),
@@ -114,6 +116,9 @@ impl ConnectionCore {
     fn on_auth(&mut self, now: Millis, scheme: Option<&str>, auth: Option<&[u8]>) -> Option<LocalRequest> {
         let schemes = self.schemes();
         let accepted = LocalRequest::HeaderOnly { zxid: Zxid::ZERO, err: 0, then: AfterReply::KeepOpen };
+
+        // The scheme `ensemble` adds no identity. It only checks that the client has reached the ensemble that it
+        // expects.
         if let Some(is_match) = schemes.match_ensemble(scheme, auth) {
             self.service.meters.ensembles_meant[is_match as usize].add(1);
             if is_match == EnsembleMatch::Mismatch {
@@ -122,6 +127,7 @@ impl ConnectionCore {
             }
             return Some(accepted);
         }
+
         let added = schemes.authenticate(scheme, auth, self.address).and_then(|identities| {
             self.add_auth(identities).map_err(|error| {
                 if let Some(suppressed) = self.service.rejections.record(now) {
@@ -130,6 +136,7 @@ impl ConnectionCore {
                 ErrorCode::AuthFailed
             })
         });
+
         if let Err(code) = added {
             self.service.meters.auth_failures.add(1);
             return Some(self.refuse(code));

@@ -1,7 +1,5 @@
 //! SASL on a connection: a client authenticates by an exchange of tokens.
 //!
-//! In: the client's tokens. Out: the server's tokens, and at last an identity.
-//!
 //! Invariants:
 //! * an identity counts for every request read after the last token, and for none before;
 //! * a client that fails gets an error and is disconnected, unless the settings let it stay without an identity.
@@ -47,8 +45,10 @@ impl ConnectionCore {
             token: token.map(Into::into),
             then: AfterReply::KeepOpen,
         };
+
         // To clients, a reply without a token means that the server has no SASL.
         let Some(sasl) = &service.settings.sasl else { return answer(None) };
+
         let exchange = self.exchange.get_or_insert_with(|| sasl.mechanism.begin());
         let reason = match exchange.step(token) {
             SaslStep::Challenge(token) => return answer(Some(token)),
@@ -65,16 +65,19 @@ impl ConnectionCore {
             }
             SaslStep::Failed(reason) => reason,
         };
+
         self.exchange = None;
         service.meters.auth_failures.add(1);
         if let Some(suppressed) = service.rejections.record(now) {
             let address = self.address;
             warn!(conn = %self.id, from = %address, reason, suppressed, "client failed to authenticate by SASL");
         }
+
         let is_required = self.schemes().required.iter().any(|scheme| scheme == "sasl");
         if sasl.keeps_failed && !is_required {
             return answer(None);
         }
+
         let code = if is_required { ErrorCode::SessionClosedRequireSaslAuth } else { ErrorCode::AuthFailed };
         self.start_draining();
         LocalRequest::Sasl { err: code.as_wire(), token: None, then: AfterReply::Close }

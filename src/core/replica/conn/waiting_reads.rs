@@ -1,7 +1,5 @@
 //! Reads that wait behind requests in the event loop, and are answered by the connection's task, in batches.
 //!
-//! In: decoded requests. Out: replies to reads, and requests for the event loop.
-//!
 //! Invariants:
 //! * a read sees every earlier write of its client, and no later one: when a write arrives while a read waits, the read
 //!   goes to the event loop before it;
@@ -58,6 +56,7 @@ impl ConnectionCore {
                 while self.has_ready_reads() {
                     self.answer_read_batch();
                 }
+
                 // The other reads go to the event loop, too, since they must not see this write.
                 while let Some(WaitingRead { xid, local, identities, bytes, .. }) =
                     self.waiting_reads.pop_front()
@@ -65,6 +64,7 @@ impl ConnectionCore {
                     let kind = RequestKind::Local(local);
                     self.send(ClientRequest { xid, bytes, pending_bytes: bytes, kind, identities });
                 }
+
                 // A learner forwards the identities with each write.
                 let pending_bytes = clamped(bytes + self.auth_info.bytes());
                 self.pending_bytes += pending_bytes as usize;
@@ -103,7 +103,7 @@ impl ConnectionCore {
         is_open && self.in_loop == 0 && !self.waiting_reads.is_empty()
     }
 
-    /// Answers the reads that wait behind nothing, up to the capacity.
+    /// Answers the reads that no earlier request holds up, until the output reaches its high watermark.
     pub(super) fn answer_ready_reads(&mut self) {
         while self.has_ready_reads() && self.output.bytes.len() < OUTPUT_HIGH_WATERMARK {
             self.answer_read_batch();
@@ -113,10 +113,12 @@ impl ConnectionCore {
     /// Answers one read, and others under the same read lock until the replies fill a write.
     fn answer_read_batch(&mut self) {
         let service = Arc::clone(&self.service);
+
         // Reserves the size of the last write to the socket, since a buffer that grows in steps is copied each time.
         if self.waiting_reads.len() > 1 {
             self.output.bytes.reserve(self.written_bytes.saturating_sub(self.output.bytes.len()));
         }
+
         service.tree.read(|tree| {
             if tree.last_processed() < self.last_operation.zxid {
                 // While there was no leader, the client has read txns of the log that were not committed. The event
@@ -124,6 +126,8 @@ impl ConnectionCore {
                 self.state = ConnectionPhase::Closed(CloseMode::Immediate);
                 return;
             }
+
+            // The nodes of the whole batch are prefetched first, so that their cache misses overlap.
             let hints = (self.waiting_reads.len() > 1).then(|| {
                 Hints::new(tree, PrefetchDepth::Node, self.waiting_reads.iter().map(|read| read.local.path()))
             });
@@ -146,6 +150,7 @@ impl ConnectionCore {
             watches: &self.service.watches,
             watcher: &self.watcher,
         };
+
         // Most reads are `getData`, whose data is encoded straight from the tree.
         if let LocalRequest::Read(Request::GetData(request)) = &read.local
             && let Ok(node) = read::data(tree, &context, request, hint)
@@ -158,6 +163,7 @@ impl ConnectionCore {
             });
             return self.after_reply(AfterReply::KeepOpen);
         }
+
         let Reply { header, response, then } = read::execute(tree, &context, read.xid, &read.local, hint);
         self.begin_reply(tree.last_processed(), read.arrived);
         encode_reply(header, &response, &mut self.output);

@@ -1,10 +1,5 @@
 //! Checks of single values of a request.
 //!
-//! In: paths and versions of requests. Out: the values derived from them, or an error code.
-//!
-//! Invariants:
-//! * no check needs the tree.
-//!
 //! See also: the order of the checks (`prepare`).
 
 use bytes::Bytes;
