@@ -1,11 +1,9 @@
 //! Parses addresses of client ports as users write them.
 //!
-//! In: `host:port`, `host`, `[::1]:port`. Out: an [`Address`], or the error.
-//!
 //! Invariants:
 //! * an address without a port has ZooKeeper's, 2181.
 //!
-//! See also: the addresses in a `server.N` line (`ensemble_config`), lists of them (`cli::servers`).
+//! See also: the addresses in a `server.N` line (`ensemble_config`), lists of them (`cli::connect_string`).
 
 use std::net::Ipv6Addr;
 
@@ -27,12 +25,14 @@ impl Address {
             }
             None => text.rsplit_once(':').unwrap_or((text, "")),
         };
+
         if host.is_empty() {
             return Err(format!("{text:?} has no host"));
         }
         if host.contains(':') && host.parse::<Ipv6Addr>().is_err() {
             return Err(format!("{text:?}: IPv6 addresses need brackets, as in [::1]:{CLIENT_PORT}"));
         }
+
         let port = match port {
             "" => CLIENT_PORT,
             port => match port.parse() {

@@ -1,12 +1,8 @@
 //! [`ByteChunks`]: a byte sequence in several buffers, from which records are read.
 //!
-//! In: bytes, in order. Out: records.
-//!
 //! Invariants:
 //! * a piece is dropped once it is read, so that its memory is free for the decoded records;
 //! * only records that span several pieces are copied.
-//!
-//! See also: the format of the records (`tree`).
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -64,10 +60,12 @@ impl ByteChunks {
                 Some(front) if len == front_bytes => Cow::Borrowed(&front[..]),
                 Some(_) | None => Cow::Owned(self.copy_of_first(len)),
             };
+
             let mut reader = Reader::new(&bytes[..]);
             let record = read(&mut reader);
             let used = bytes.len() - reader.remaining();
             drop(bytes);
+
             match record {
                 // Doubling the length keeps the cost of repeated copies linear in the size of the record.
                 Err(error) if ends_early(&error) && len < self.byte_count() => {

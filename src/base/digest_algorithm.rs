@@ -1,11 +1,7 @@
 //! Hash algorithms for ids of the scheme `digest`, by their names in Java.
 //!
-//! In: a name. Out: an algorithm.
-//!
 //! Invariants:
 //! * every hash of Java's own providers is supported, since an ensemble may have used any of them in its ACLs.
-//!
-//! See also: computing hashes (`tree`).
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DigestAlgorithm {

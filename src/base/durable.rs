@@ -19,9 +19,9 @@ pub struct WriteSeq(pub u64);
 /// The persistent epochs of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Epochs {
-    /// The highest epoch promised to a leader (`acceptedEpoch`). Never falls, never below `current`.
+    /// The highest epoch promised to a leader (`acceptedEpoch`). Never decreases, and is never below `current`.
     pub accepted: Epoch,
-    /// The last epoch whose initial history is on this disk (`currentEpoch`). Never falls.
+    /// The last epoch whose initial history is on this disk (`currentEpoch`). Never decreases.
     pub current: Epoch,
 }
 

@@ -1,7 +1,5 @@
 //! The membership of an ensemble, as text and as a value: servers, roles, addresses, groups, weights, version.
 //!
-//! In: the text of a `zoo.cfg`, a dynamic file, a notification or a reconfig. Out: an [`EnsembleConfig`], and back.
-//!
 //! Invariants:
 //! * Apache ZooKeeper 3.8 and 3.9 can parse the formatted text, unless a line has a client address with TLS, which only 3.10
 //!   supports;
@@ -117,6 +115,7 @@ impl EnsembleConfig {
         let number = |text: &str, what: &str| -> Result<i64, String> {
             text.trim().parse().map_err(|_| format!("{what} {text:?} is not a number"))
         };
+
         if let Some(id) = key.strip_prefix("server.") {
             let id = ServerId(number(id, "the server id")?);
             self.members.insert(id, Member::parse(id, value)?);
@@ -132,12 +131,14 @@ impl EnsembleConfig {
         } else {
             return Ok(false);
         }
+
         Ok(true)
     }
 
     /// Checks the lines for contradictions: if there are groups, every voter must be in exactly one of them.
     pub fn check(&self) -> Result<(), EnsembleConfigError> {
         let contradiction = |text| Err(EnsembleConfigError::Contradiction(text));
+
         let mut grouped = BTreeSet::new();
         for id in self.groups.values().flatten() {
             if !self.members.contains_key(id) {
@@ -147,9 +148,11 @@ impl EnsembleConfig {
                 return contradiction(format!("server {id} is in more than one group"));
             }
         }
+
         if !self.is_hierarchical() {
             return Ok(());
         }
+
         let weighed = |id: &ServerId| self.weights.contains_key(id);
         let is_observer = |id: &&ServerId| self.role(**id) == Some(MemberRole::Observer);
         if let Some(id) = grouped.iter().filter(is_observer).find(|id| !weighed(id)) {
@@ -195,6 +198,7 @@ impl EnsembleConfig {
             let voters = self.voters().count();
             return self.voters().filter(|member| present.contains(&member.id)).count() > voters / 2;
         }
+
         let mut groups = 0;
         let mut won = 0;
         for ids in self.groups.values() {
@@ -247,6 +251,7 @@ impl Member {
         if parts.next().is_some() {
             return Err("expected at most two parts after the server's address".to_owned());
         }
+
         let mut addresses = BTreeSet::new();
         let mut role = None;
         for address in server.split('|') {
@@ -257,6 +262,7 @@ impl Member {
             role = role.or(of_address);
             addresses.insert(address);
         }
+
         let (client, secure_client) = (client.transpose()?, secure_client.transpose()?);
         let role = role.unwrap_or(MemberRole::Participant);
         Ok(Member { id, addresses: addresses.into_iter().collect(), role, client, secure_client })
@@ -335,12 +341,14 @@ fn parse_peer(text: &str) -> Result<(PeerAddress, Option<MemberRole>), String> {
     let mut fields = rest.split(':');
     let quorum_port = parse_port(fields.next(), "the quorum port")?;
     let election_port = parse_port(fields.next(), "the election port")?;
+
     let role = match fields.next().map(str::to_ascii_lowercase).as_deref() {
         None => None,
         Some("participant") => Some(MemberRole::Participant),
         Some("observer") => Some(MemberRole::Observer),
         Some(other) => return Err(format!("the role {other:?} is neither participant nor observer")),
     };
+
     if fields.next().is_some() {
         return Err(FORM.to_owned());
     }

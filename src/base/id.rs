@@ -1,7 +1,5 @@
 //! Identifiers of transactions, epochs, servers, sessions, connections and links.
 //!
-//! In: raw integers from the wire. Out: ordered types that print as ZooKeeper's logs print them.
-//!
 //! Invariants:
 //! * identifiers are ordered as signed integers, as in Apache ZooKeeper.
 //!

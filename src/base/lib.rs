@@ -1,11 +1,7 @@
 //! Types shared by all modules: identifiers, time, validated paths, wire primitives, memberships.
 //!
-//! In: plain values and bytes. Out: a separate type for each kind of value.
-//!
 //! Invariants:
 //! * this crate uses no clock, file, socket or entropy.
-//!
-//! See also: requests (`proto`), znodes (`tree`), messages between servers (`zab`).
 
 mod address;
 pub mod byte_chunks;

@@ -1,7 +1,5 @@
 //! Lock-free metrics: counters, gauges, summaries and histograms.
 //!
-//! In: events and values. Out: counts, sums, extremes and quantiles.
-//!
 //! Invariants:
 //! * updates never block, since every number is a separate atomic.
 //!

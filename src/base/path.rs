@@ -1,7 +1,5 @@
 //! Validates paths of znodes.
 //!
-//! In: a string from a client. Out: a [`PathError`] if it is not a path.
-//!
 //! Invariants:
 //! * the rules are those of ZooKeeper's full validation.
 //!
@@ -22,6 +20,7 @@ pub fn validate(path: &str) -> Result<(), PathError> {
     if path == "/" || is_plain(path.as_bytes()) {
         return Ok(());
     }
+
     let Some(rest) = path.strip_prefix('/') else { return invalid("it must start with /") };
     if path.ends_with('/') {
         return invalid("it must not end with /");

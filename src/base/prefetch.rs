@@ -1,14 +1,10 @@
 //! Prefetches memory that will be read soon.
 //!
-//! In: a reference to a value. Out: nothing.
-//!
 //! Invariants:
 //! * prefetching affects only the duration of later reads.
 //!
 //! Without prefetching, a processor waits for one location before it requests the next. With it, the rate of reads
 //! in a tree of a million nodes is 7 % higher (4 to 11 % in 18 pairs of runs), and their CPU time a tenth lower.
-//!
-//! See also: what to prefetch (`tree::hint`).
 
 // A single instruction without a safe wrapper in the standard library. Miri does not support it.
 #![allow(unsafe_code)]

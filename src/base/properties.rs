@@ -1,7 +1,5 @@
 //! A parser for Java properties, the format of `zoo.cfg`, dynamic files and memberships.
 //!
-//! In: text. Out: keys and values in the order written, with the line on which each begins.
-//!
 //! Invariants:
 //! * the result is that of Java's `Properties.load`, except that keys and values are trimmed.
 //!
@@ -62,6 +60,7 @@ pub fn parse(text: &str) -> Result<Vec<Property>, PropertyError> {
         if first.is_empty() || first.starts_with(['#', '!']) {
             continue;
         }
+
         let mut logical = first.to_owned();
         while ends_open(&logical) {
             logical.pop();
@@ -107,6 +106,7 @@ fn unescape(text: &str) -> Option<String> {
             out.push(c);
             continue;
         }
+
         match chars.next() {
             None => {}
             Some('t') => out.push('\t'),

@@ -1,7 +1,5 @@
 //! Computes the membership that results from a reconfig.
 //!
-//! In: the current membership and the strings of a reconfig request. Out: the new membership, or an error.
-//!
 //! Invariants:
 //! * leaving servers are removed before joining ones are added;
 //! * two members never share an address.
@@ -54,10 +52,12 @@ impl EnsembleConfig {
             let reason = "an incremental change requires majority quorums, without groups and weights";
             return Err(ReconfigChangeError::BadArguments(reason.to_owned()));
         }
+
         let mut next = self.clone();
         for leaving in entries(&change.leaving) {
             next.members.remove(&id(leaving)?);
         }
+
         for joining in entries(&change.joining) {
             let joiner = joiner(joining)?;
             for other in next.members.values().filter(|other| other.id != joiner.id) {

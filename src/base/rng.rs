@@ -1,7 +1,5 @@
 //! A seeded random number generator, for jitter, but never for secrets.
 //!
-//! In: a seed. Out: a reproducible sequence of numbers (SplitMix64).
-//!
 //! Invariants:
 //! * the same seed gives the same sequence on every machine.
 //!

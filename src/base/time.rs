@@ -1,7 +1,5 @@
 //! Points and spans of time, measured by the caller's clock.
 //!
-//! In: milliseconds. Out: arithmetic that cannot underflow.
-//!
 //! Invariants:
 //! * `Now::mono` never goes back within a process; `Now::wall_ms` may.
 //!

@@ -1,7 +1,5 @@
 //! [`Reader`] and [`Writer`] for the primitive types of jute, the encoding of all protocols and files.
 //!
-//! In: bytes, or values. Out: values, or bytes; big-endian, -1 for null.
-//!
 //! Invariants:
 //! * a length or count is checked against the remaining bytes before anything is allocated;
 //! * null and empty remain distinct.
@@ -82,6 +80,7 @@ impl Reader {
         let mut rest = Reader::new(&self.bytes[size.unwrap_or(0)..]);
         let value = behind(&mut rest)?;
         let left = rest.remaining();
+
         let buffer = match size {
             Some(size) if left == 0 => {
                 let mut all = std::mem::take(&mut self.bytes);

@@ -296,9 +296,11 @@ impl SessionTracker {
         if self.resumed.is_some() {
             return Vec::new();
         }
+
         let later = self.due.split_off(&Millis(self.clock.time_at(now).0.saturating_add(1)));
         let due = std::mem::replace(&mut self.due, later);
         let expired: Vec<SessionId> = due.into_values().flatten().collect();
+
         for session in &expired {
             let tracked = self.sessions.get_mut(session).expect("every session with an expiry is tracked");
             tracked.phase = SessionPhase::Closing;

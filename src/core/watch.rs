@@ -175,6 +175,8 @@ impl Watches {
     /// Removes a connection with all of its watches and events.
     pub fn close(&self, watcher: &Watcher) {
         lock(&self.watchers).remove(&watcher.conn);
+
+        // The connection's lock is released before the shards are locked.
         let registered = {
             let mut state = watcher.lock();
             state.phase = QueueState::Closed;
@@ -182,6 +184,7 @@ impl Watches {
             state.mailbox_bytes = 0;
             std::mem::take(&mut state.registered)
         };
+
         for (path, modes) in registered {
             for table in [WatchTable::Data, WatchTable::Child] {
                 for mode in [WatcherMode::Standard, WatcherMode::Persistent, WatcherMode::Recursive] {
@@ -198,6 +201,7 @@ impl Watches {
         if self.path_count.load(Ordering::Relaxed) == 0 {
             return;
         }
+
         let no_watchers = TriggeredWatchers::new();
         let mut post = |table, kind, path: &str, acl: &[Acl], excluded: &TriggeredWatchers| {
             let fired = self.collect(table, path);
@@ -214,6 +218,7 @@ impl Watches {
             }
             fired
         };
+
         match change {
             NodeChange::Created { path, acl, .. } => {
                 post(WatchTable::Data, EventKind::Created, path, acl, &no_watchers);
@@ -227,6 +232,8 @@ impl Watches {
                 post(WatchTable::Data, EventKind::DataChanged, path, acl, &no_watchers);
             }
         }
+
+        // The event for the parent comes after that for the node itself.
         if let NodeChange::Created { path, parent_acl, .. } | NodeChange::Deleted { path, parent_acl, .. } =
             change
         {
@@ -255,9 +262,12 @@ impl Watches {
                 }
             });
         }
+
+        // Standard watches are one-shot, so they also leave each connection's own list.
         for watcher in fired.values() {
             watcher.forget(table, path, WatcherMode::Standard);
         }
+
         // As in ZooKeeper, recursive watches get no event for a changed list of children: they get that of the child itself.
         if table == WatchTable::Data && self.recursive_count.load(Ordering::Relaxed) > 0 {
             for ancestor in ancestors(path) {
@@ -266,6 +276,7 @@ impl Watches {
                 }
             }
         }
+
         fired
     }
 
@@ -321,6 +332,7 @@ impl Watcher {
         if self.waiting.load(Ordering::Acquire) == 0 {
             return Ok(0);
         }
+
         let (mut state, mut count) = (self.lock(), 0);
         while let Some((_, frame)) = state.mailbox.pop_front_if(|(of_event, _)| *of_event <= zxid) {
             state.mailbox_bytes -= frame.len();
@@ -338,6 +350,7 @@ impl Watcher {
         if state.phase != QueueState::Open {
             return None;
         }
+
         let key = match state.registered.get_key_value(path) {
             Some((key, places)) if places.table(table).has(mode) => {
                 debug_assert_eq!(&**key, path);
@@ -348,6 +361,7 @@ impl Watcher {
                 let bytes = state.long_paths_bytes + long_bytes(path);
                 if bytes > LONG_PATHS_BYTES_MAX {
                     state.phase = QueueState::Overflowed;
+
                     // Without this `drain` would return early, and not report the overflow.
                     self.waiting.fetch_add(1, Ordering::Release);
                     return None;
@@ -356,6 +370,7 @@ impl Watcher {
                 Arc::from(path)
             }
         };
+
         state.registered.entry(Arc::clone(&key)).or_default().table_mut(table).add(mode);
         Some(key)
     }
@@ -383,11 +398,13 @@ impl Watcher {
         if state.phase != QueueState::Open {
             return false;
         }
+
         if state.mailbox_bytes + frame.len() > MAILBOX_BYTES_MAX {
             state.phase = QueueState::Overflowed;
             self.waiting.fetch_add(1, Ordering::Release);
             return true;
         }
+
         state.mailbox_bytes += frame.len();
         state.mailbox.push_back((zxid, frame.clone()));
         self.waiting.fetch_add(1, Ordering::Release);

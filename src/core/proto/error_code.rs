@@ -1,11 +1,7 @@
 //! Error codes and their meaning.
 //!
-//! In and out: the numbers on the wire.
-//!
 //! Invariants:
 //! * there are only codes that clients know, since the Java client throws an exception on others.
-//!
-//! See also: codes that exist only in client libraries.
 
 use super::wire_enum::wire_enum;
 

@@ -1,11 +1,9 @@
 //! Splits a byte stream into length-prefixed frames.
 //!
-//! In: the bytes received so far. Out: complete frames, without their length.
-//!
 //! Invariants:
 //! * a length outside of the limits is refused before any of the frame's bytes are read.
 //!
-//! See also: four-letter words, which come before the first frame (`net::words`).
+//! See also: four-letter words, which come before the first frame (`net::client`).
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -26,11 +24,13 @@ pub fn next_frame(stream: &mut BytesMut, frame_bytes_max: u32) -> Result<Option<
     if size > max {
         return Err(DecodeError::OverLimit { field: "frame", len: size, max });
     }
+
     if stream.len() - 4 < size {
         // Reserves space for the whole frame at once, so that a large one is not copied while it grows.
         stream.reserve(size + 4 - stream.len());
         return Ok(None);
     }
+
     stream.advance(4);
     Ok(Some(stream.split_to(size).freeze()))
 }

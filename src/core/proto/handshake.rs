@@ -1,7 +1,5 @@
 //! Connect request and response: the first frame in each direction.
 //!
-//! In: the first frame of a client. Out: a [`ConnectRequest`]; and the bytes of a [`ConnectResponse`].
-//!
 //! Invariants:
 //! * the response has the read-only byte exactly if the request had it: old clients read a fixed size;
 //! * a refusal has timeout 0, session 0 and a password of 16 zero bytes, since clients test different fields.

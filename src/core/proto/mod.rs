@@ -1,7 +1,5 @@
 //! Encodes and decodes the client protocol.
 //!
-//! In: frames of a client. Out: a [`ConnectRequest`], then [`Request`]s; and the bytes of every reply.
-//!
 //! Invariants:
 //! * decoding any bytes returns a value or an error, without a panic or an allocation larger than the bytes themselves;
 //! * null and empty stay distinct wherever a client can see the difference.

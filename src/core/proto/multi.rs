@@ -1,7 +1,5 @@
 //! The operations inside multi and multiRead.
 //!
-//! In: the body of a request: elements with a header each, up to a final header. Out: the operations.
-//!
 //! Invariants:
 //! * an invalid element, or one that is not allowed here, fails the whole request;
 //! * a field that is null on the wire is `None`, which differs from an empty value.
@@ -83,6 +81,7 @@ fn decode_elements<T>(
         let code = reader.i32("multi type")?;
         let is_end = reader.bool("multi done")?;
         reader.i32("multi err")?;
+
         if is_end {
             return Ok(elements);
         }
@@ -95,10 +94,12 @@ fn decode_elements<T>(
 /// decoding.
 fn create_op(op: Op, reader: &mut Reader) -> Result<MultiOp, DecodeError> {
     let request = create(op, reader)?;
+
     // Only ZooKeeper's class for op 21 accepts a null list, which then fails as an invalid ACL, whatever the flags are.
     if request.acl.is_none() && op != Op::CreateTtl {
         return Err(DecodeError::Null { field: "acl" });
     }
+
     let unknown = DecodeError::Unknown { field: "create flags", value: i64::from(request.flags) };
     let mode = CreateMode::from_wire(request.flags).ok_or(unknown.clone())?;
     let op = match op {

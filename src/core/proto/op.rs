@@ -1,10 +1,5 @@
 //! Operation codes.
 //!
-//! In and out: the numbers of request headers, txn headers and multi headers.
-//!
-//! Invariants:
-//! * unknown numbers are not an [`Op`].
-//!
 //! See also: which operations a client may request (`request`).
 
 use super::wire_enum::wire_enum;

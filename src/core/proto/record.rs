@@ -1,7 +1,5 @@
 //! Records shared by requests, responses, txns and snapshots: Stat, Acl, Id, WatchedEvent.
 //!
-//! In and out: values and their bytes.
-//!
 //! Invariants:
 //! * the order of the fields is that of the wire format, which differs between `Stat` and `StatPersisted`.
 //!

@@ -1,8 +1,5 @@
 //! `Request`: one variant for each operation.
 //!
-//! In: the operation code and the bytes after a request header. Out: a [`Request`], or an error that determines the
-//! server's reaction.
-//!
 //! Invariants:
 //! * every operation that clients may request is decoded, whether or not this server supports it;
 //! * operations reserved for servers are unknown here, even if Apache ZooKeeper accepts them from clients;

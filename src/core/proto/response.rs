@@ -1,7 +1,5 @@
 //! `Response`: one variant for each reply.
 //!
-//! In: the results of requests. Out: the bytes of complete frames.
-//!
 //! Invariants:
 //! * a reply has a body exactly if its error is 0 and the operation has one, except for multiRead.
 //!

@@ -1,10 +1,5 @@
 //! `wire_enum!` defines an enum whose variants are numbers on the wire.
 //!
-//! In: the variants and their numbers. Out: the enum, with conversions in both directions.
-//!
-//! Invariants:
-//! * a number that is not listed is no value of the enum.
-//!
 //! See also: reading such a number (`Reader::known` in `base::wire`).
 
 macro_rules! wire_enum {

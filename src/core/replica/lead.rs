@@ -344,7 +344,7 @@ impl Replica {
             leading.in_flight.rollback();
         }
 
-        // The data stays only in the encoded txn until it is applied, so that a pending proposal does not hold it twice.
+        // The encoded txn has the data, too. Dropping it here frees the request's receive buffer early.
         let data_bytes = txn.detach_data();
         leading.in_flight.commit();
 

@@ -5,7 +5,7 @@
 //! * no client sees the new tree before it is durable, and new zxids are above every zxid that clients have seen;
 //! * a member of an ensemble accepts only its leader's tree.
 //!
-//! See also: reading a snapshot file (`storage`), authorization (`net::commands`).
+//! See also: reading a snapshot file (`storage`), authorization (`net::admin`).
 
 use bytes::Bytes;
 

@@ -138,13 +138,16 @@ impl Schemes {
     /// Validates the ACL in a request, removes duplicates, and replaces `auth` with the connection's identities.
     pub fn fix_up(&self, list: Option<Vec<Acl>>, identities: &[Id]) -> Result<Vec<Acl>, ErrorCode> {
         let list = list.filter(|list| !list.is_empty()).ok_or(ErrorCode::InvalidAcl)?;
+
         // A single valid entry needs no changes.
         if let [only] = &*list
             && self.is_valid(&only.id)
         {
             return Ok(list);
         }
+
         let mut fixed = Vec::with_capacity(list.len());
+
         // A request can have tens of thousands of entries, for which a linear search would take seconds.
         let mut seen = BTreeSet::new();
         for acl in &list {
@@ -172,6 +175,7 @@ impl Schemes {
                 _ => return Err(ErrorCode::InvalidAcl),
             }
         }
+
         Ok(fixed)
     }
 
@@ -196,11 +200,13 @@ pub fn allows(check: AclCheck, acl: &[Acl], perm: i32, identities: &[Id]) -> boo
     if identities.iter().any(|id| id.scheme == "super") {
         return true;
     }
+
     let is_world = |entry: &Acl| entry.id.scheme == "world" && entry.id.id == "anyone";
     let mut entries = acl.iter().filter(|entry| entry.perms & perm != 0);
     if acl.len().min(identities.len()) <= COMPARED_MAX {
         return entries.any(|entry| is_world(entry) || identities.iter().any(|id| is_match(&entry.id, id)));
     }
+
     // Identities that match only equal entries are looked up in a set. The few others are compared with each entry.
     let is_exact = |id: &&Id| is_proof(&id.scheme) && !(id.scheme == "sasl" && id.id == SASL_SUPER);
     let (proven, others): (Vec<&Id>, Vec<&Id>) = identities.iter().partition(is_exact);

@@ -1,7 +1,5 @@
 //! `AclTable`: stores each distinct ACL once, by number.
 //!
-//! In: ACLs of new nodes, ids of a snapshot's ACL table. Out: a number for each, and the ACL of a number.
-//!
 //! Invariants:
 //! * equal lists have the same number, and an unused list is removed;
 //! * an id used in snapshots is never reused for another list.
@@ -83,6 +81,7 @@ impl AclTable {
         if *uses > 0 {
             return;
         }
+
         let Some(entry) = self.entries.remove(number) else {
             return;
         };

@@ -1,7 +1,5 @@
 //! Applies txns to the tree.
 //!
-//! In: txns in the order of their zxids. Out: the result of each.
-//!
 //! Invariants:
 //! * a multi is applied completely or not at all;
 //! * a tree that already contains effects of later txns, as a fuzzy snapshot of Apache ZooKeeper may, is correct once
@@ -126,6 +124,7 @@ impl Tree {
             TxnBody::Check { .. } => Ok(Outcome::Checked),
             TxnBody::Multi(_) => unreachable!("a multi in a multi cannot be decoded"),
         };
+
         outcome.unwrap_or_else(|error| Outcome::Failed(error.as_wire()))
     }
 
@@ -141,20 +140,26 @@ impl Tree {
             return Err(if path == "/" { ErrorCode::NodeExists } else { ErrorCode::NoNode });
         };
         let parent = self.find_at(found, parent_path).ok_or(ErrorCode::NoNode)?;
+
         let parent_acl = self.change_children(parent_path, parent, |before| {
             let cversion = match create.parent_cversion {
                 PARENT_CVERSION_UNKNOWN => before.cversion.wrapping_add(1),
                 known => known,
             };
+
             // The counter never decreases, since a snapshot may contain later creates.
             (cversion > before.cversion).then(|| (before.pzxid.max(header.zxid), cversion))
         });
+
+        // The node exists already only if the txn is replayed on a fuzzy snapshot. The parent is updated above in either
+        // case.
         if let Some(number) = self.find_child(parent, name) {
-            // The snapshot that contains the node may lack its ACL.
+            // Such a snapshot may contain the node without its ACL.
             let aversion = self.at(number).stat().aversion;
             self.replace_acl(path, number, &create.acl, aversion);
             return Err(ErrorCode::NodeExists);
         }
+
         let stat = StatPersisted::created(
             header.zxid,
             header.time,
@@ -163,8 +168,10 @@ impl Tree {
         let acl = self.acls.acquire(&create.acl);
         let content = NodeContent { data: create.data.as_deref(), prefix: found.map(|found| found.prefix) };
         let number = self.insert(NewChild { path, parent, name }, acl, content, &stat);
+
         let (acl, parent_acl) = (self.acls.list(acl), self.acls.list(parent_acl));
         listener(NodeChange::Created { path, acl, parent_acl });
+
         // The stat in the reply refers to the data that the client sent, even if quota accounting replaces it.
         let stat = self.stat_of(number, &stat, create.data.as_deref());
         self.count_created(path, data_bytes(create.data.as_deref()));
@@ -180,13 +187,18 @@ impl Tree {
     ) -> Result<Outcome, ErrorCode> {
         let (parent_path, name) = split(path).ok_or(ErrorCode::NoNode)?;
         let parent = self.find_at(found, parent_path).ok_or(ErrorCode::NoNode)?;
+
         // Even if the node is gone already: a snapshot may contain the deletion, but not the change of the parent.
         let parent_acl = self.change_children(parent_path, parent, |before| {
             (header.zxid > before.pzxid).then_some((header.zxid, before.cversion))
         });
+
         let number = self.find_child(parent, name).ok_or(ErrorCode::NoNode)?;
+
+        // The listener runs before the removal, while the node's ACL, which filters its events, still exists.
         let node = self.node_at(number);
         listener(NodeChange::Deleted { path, acl: node.acl(), parent_acl: self.acls.list(parent_acl) });
+
         let bytes = data_bytes(node.data());
         self.remove(path, number);
         self.count_deleted(path, bytes);
@@ -209,9 +221,11 @@ impl Tree {
             version: set.version,
             ..stat
         });
+
         // The root may be given as an empty path, but watches use "/".
         let path = if set.path.is_empty() { "/" } else { &set.path };
         listener(NodeChange::DataChanged { path, acl: self.acls.list(replaced.acl) });
+
         let stat = self.stat_of(number, &replaced.stat, data);
         let growth = data_bytes(data) - replaced.data_bytes as i64;
         self.count(path, UsageDelta { count: 0, bytes: growth });
@@ -250,6 +264,9 @@ impl Tree {
     /// Compares the digest after a txn with the one in the txn or the snapshot, and adds it to the history.
     fn compare_digest(&mut self, txn: &Txn) -> Option<DigestMismatch> {
         let zxid = txn.header.zxid;
+
+        // A tree from a fuzzy snapshot is ahead of the txns that are replayed on it, so their digests cannot match.
+        // Comparing begins at the zxid of the snapshot's own digest.
         let expected = match self.digest_due {
             Some((due, expected)) if due <= zxid => {
                 self.digest_due = None;
@@ -264,14 +281,17 @@ impl Tree {
                 txn.digest
             }
         };
+
         // Now the tree can be verified, so the snapshot's mismatch no longer counts.
         if expected.is_some() && mem::take(&mut self.in_doubt) {
             self.mismatch_count -= 1;
         }
+
         let found = self.digest;
         let mismatch = expected
             .filter(|expected| *expected != found && !self.has_known_digest_error(&txn.body, *expected));
         let difference = expected.filter(|_| mismatch.is_none()).map(|expected| expected.wrapping_sub(found));
+
         self.apply_state.digest_off = difference.unwrap_or(0);
         self.mismatch_count += u64::from(mismatch.is_some());
         mismatch.map(|expected| DigestMismatch { expected, found })

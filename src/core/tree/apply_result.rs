@@ -1,8 +1,5 @@
 //! The results of applying a txn, for replies and watches.
 //!
-//! In: an applied txn. Out: one [`Outcome`] for each of its operations, and during the application its [`NodeChange`]s
-//! in order.
-//!
 //! Invariants:
 //! * a change has the ACLs at that moment, by which its events are filtered.
 //!

@@ -1,12 +1,8 @@
 //! `ChildLists`: the list of children of each node.
 //!
-//! In: added and removed nodes with their parents. Out: the children of a node, newest first, and their number.
-//!
 //! Invariants:
 //! * the cost of adding and removing a child does not depend on the number of children;
 //! * the lists are rebuilt from the nodes, and not part of images or snapshots.
-//!
-//! See also: finding a child by its name (`name_index`).
 
 use quorate_base::prefetch::prefetch;
 
@@ -40,11 +36,13 @@ impl ChildLists {
         if self.of.len() < needed {
             self.of.resize(needed, Link::default());
         }
+
         let next = self.of[parent as usize].first_child;
         self.of[child as usize] = Link { next, ..Link::default() };
         if next != NONE {
             self.of[next as usize].previous = child;
         }
+
         let parent = &mut self.of[parent as usize];
         parent.first_child = child;
         parent.child_count += 1;

@@ -1,7 +1,5 @@
 //! `Tree`: read access, and the basic changes from which txns are applied. Only this module writes nodes.
 //!
-//! In: paths and changes. Out: nodes, sessions, the digest.
-//!
 //! Invariants:
 //! * `digest` is always the sum of all nodes' digests;
 //! * the indexes contain exactly the ephemeral, container and TTL nodes in the tree.
@@ -314,9 +312,11 @@ impl Tree {
         let (data, sums) = (content.data, content.sums(path, stat));
         let parts = NodeFields { parent, acl, name: name.as_bytes(), data, sums: Some(sums) };
         let node = Node::pack(&parts, stat, &mut self.node_buffer);
+
         let number = self.nodes.insert(node);
         self.names.insert(number, ChildKey { parent, name: parts.name });
         self.links.add(parent, number);
+
         match NodeKind::of_owner(stat.ephemeral_owner) {
             NodeKind::Persistent => {}
             NodeKind::Ephemeral(session) => {
@@ -331,6 +331,8 @@ impl Tree {
                 self.ttls.insert(number);
             }
         }
+
+        // The digest is a sum over all nodes, so it is updated without visiting any other.
         self.digest = self.digest.wrapping_add(u64::from(sums.part));
         self.size_bytes += byte_count(path, data);
         number
@@ -344,12 +346,14 @@ impl Tree {
             let child_path = format!("{path}/{}", self.at(child).name());
             self.remove(&child_path, child);
         }
+
         let node = self.at(number).clone();
         let (parts, stat) = node.unpack();
         self.digest = self.digest.wrapping_sub(u64::from(parts.checksums(path, &stat).part));
         let parent = parts.parent;
         self.names.remove(number, ChildKey { parent, name: parts.name });
         self.links.remove(parent, number);
+
         match NodeKind::of_owner(stat.ephemeral_owner) {
             NodeKind::Persistent => {}
             NodeKind::Ephemeral(session) => self.disown(session, number, path.len()),
@@ -360,6 +364,7 @@ impl Tree {
                 self.ttls.remove(&number);
             }
         }
+
         self.acls.release(parts.acl);
         self.size_bytes -= byte_count(path, parts.data);
         self.nodes.remove(number);
@@ -397,14 +402,17 @@ impl Tree {
         let old_sums = parts.checksums(path, &before);
         let (data, stat) = (content.data, change(before));
         let new = content.sums(path, &stat);
+
         let replaced = ReplacedData { data_bytes: parts.data.map_or(0, <[u8]>::len), acl: parts.acl, stat };
         self.size_bytes = self.size_bytes - replaced.data_bytes as u64 + data.map_or(0, <[u8]>::len) as u64;
+
         // In place if the length stays the same and no snapshot shares the node. Otherwise the node is packed again.
         if !node.set_data(data, &stat, new) {
             let (parts, _) = node.unpack();
             pack_into(&NodeFields { data, sums: Some(new), ..parts }, &stat, &mut self.node_buffer);
             node.replace(&self.node_buffer);
         }
+
         self.recount(old_sums, new);
         replaced
     }
@@ -419,6 +427,7 @@ impl Tree {
         let new = old_sums.with(path, &new_stat);
         let old_acl = parts.acl;
         let node = Node::pack(&NodeFields { acl, sums: Some(new), ..parts }, &new_stat, &mut Vec::new());
+
         self.recount(old_sums, new);
         *self.nodes.at_mut(number).expect("the node was read above") = node;
         self.acls.release(old_acl);

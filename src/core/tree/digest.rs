@@ -1,7 +1,5 @@
 //! The incremental digest of the tree, equal on every server at the same zxid.
 //!
-//! In: a node's path, data and stored stat. Out: its part of the tree's digest, which is the sum of all parts.
-//!
 //! Invariants:
 //! * it is identical to Apache ZooKeeper's digest of version 2;
 //! * nodes below `/zookeeper` are excluded, since their content differs between servers.

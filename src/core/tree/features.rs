@@ -1,7 +1,5 @@
 //! The features that the nodes of a tree use, and that depend on settings of a server.
 //!
-//! In: an immutable view of the tree. Out: [`TreeFeatures`].
-//!
 //! Invariants:
 //! * the scan takes no lock of the tree.
 //!

@@ -1,7 +1,5 @@
 //! Looks up the nodes of many requests together, so that their memory accesses overlap.
 //!
-//! In: paths. Out: the probable positions of their nodes.
-//!
 //! Invariants:
 //! * a hint only saves a search: the same node is found with and without it;
 //! * a hint cannot outlive a change of the tree.
@@ -60,6 +58,7 @@ impl<'a> Hints<'a> {
             let found = path.and_then(|path| looker.key(path));
             *key = found.map(|found| (found.parent, tree.names.fetch(found)));
         }
+
         for (hint, key) in of.iter_mut().zip(&keys[..count]) {
             let Some((parent, hash)) = *key else { continue };
             *hint = (parent, tree.names.find_by_hash(hash).unwrap_or(ROOT));
@@ -68,12 +67,14 @@ impl<'a> Hints<'a> {
                 tree.links.fetch(hint.1);
             }
         }
+
         for node in of[..count].iter().filter_map(|(_, number)| tree.nodes.at(*number)) {
             match need {
                 PrefetchDepth::Position => node.fetch_head(),
                 PrefetchDepth::Node => node.fetch(),
             }
         }
+
         Hints { tree, of }
     }
 

@@ -1,7 +1,5 @@
 //! The data tree and its transactions.
 //!
-//! In: txns in order. Out: nodes, sessions, digests, and immutable images of them.
-//!
 //! Invariants:
 //! * two trees that applied the same txns have identical nodes and digests, except for the usage counted for quotas;
 //! * the cost of a call does not depend on the size of the tree, except for calls that list or count nodes.

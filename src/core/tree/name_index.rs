@@ -1,7 +1,5 @@
 //! `NameIndex`: a hash table that finds a node's child by name.
 //!
-//! In: a parent's number and a name. Out: the child's number.
-//!
 //! Invariants:
 //! * the cost of finding, adding and removing does not depend on the number of nodes, and a single call moves the
 //!   entries of at most one shard;
@@ -114,6 +112,7 @@ impl NameIndex {
         let level = self.shards[shard].level as usize;
         let table = self.levels[level].table(shard, level);
         let mut at = home(hash, level);
+
         // Linear probing: `slot_count` leaves empty slots in every table, and a search ends at the first one.
         loop {
             let entry = Entry::from_bytes(table[at]);
@@ -154,6 +153,7 @@ impl NameIndex {
         let level = self.shards[shard].level as usize;
         let table = self.levels[level].table_mut(shard, level);
         let mask = table.len() - 1;
+
         let mut at = home(hash, level);
         while Entry::from_bytes(table[at]).number != number {
             if Entry::from_bytes(table[at]) == EMPTY {
@@ -161,6 +161,7 @@ impl NameIndex {
             }
             at = (at + 1) & mask;
         }
+
         // Moves the following entries up, unless that would be before their home slot.
         let mut next = at;
         loop {
@@ -175,6 +176,7 @@ impl NameIndex {
                 at = next;
             }
         }
+
         table[at] = EMPTY.as_bytes();
         self.shards[shard].count -= 1;
     }
@@ -190,6 +192,7 @@ impl NameIndex {
         if above[0].memory.is_none() {
             above[0] = ShardTables::new(next, 0); // no shard has this size yet, or all have grown beyond it
         }
+
         let larger = above[0].table_mut(shard, next);
         for entry in below[level].table(shard, level) {
             let entry = Entry::from_bytes(*entry);
@@ -197,9 +200,12 @@ impl NameIndex {
                 put(larger, next, entry);
             }
         }
+
         self.shards[shard].level += 1;
         above[0].shard_count += 1;
         below[level].shard_count -= 1;
+
+        // The shards of one size share a mapping, which can be freed only when the last of them has grown.
         if below[level].shard_count == 0 {
             below[level].memory = None;
         }

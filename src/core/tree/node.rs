@@ -1,7 +1,5 @@
 //! A znode: parent, name, data and stat, packed into one shared allocation.
 //!
-//! In: the parts of a node. Out: the same parts, and the kind encoded in the owner field.
-//!
 //! Invariants:
 //! * fields that still have their initial value are not stored: a node with 100 bytes of data that was never changed
 //!   takes 160 bytes;
@@ -126,9 +124,11 @@ impl Node {
     pub fn set_data(&mut self, data: Option<&[u8]>, stat: &StatPersisted, sums: NodeChecksums) -> bool {
         let (flags, start) = (self.0[0], self.name_range().end);
         let old_len = (flags & NULL == 0).then_some(self.0.len() - start);
+
         // Without `CHANGED` there is no space for the fields that change.
         let can_replace = flags & CHANGED != 0 && old_len == data.map(<[u8]>::len);
         let (true, Some(bytes)) = (can_replace, Arc::get_mut(&mut self.0)) else { return false };
+
         let mut changed = &mut bytes[FIXED_BYTES + if flags & CHILDREN != 0 { 12 } else { 0 }..];
         changed.put_i64_le(stat.mzxid.0);
         changed.put_i64_le(stat.mtime);
@@ -138,6 +138,7 @@ impl Node {
             stored.put_u32_le(sums.prefix);
             stored.put_u32_le(sums.part);
         }
+
         bytes[start..].copy_from_slice(data.unwrap_or_default());
         true
     }
@@ -195,8 +196,10 @@ impl Node {
             ctime: i64::from_le_bytes(self.field(15)),
             ..StatPersisted::default()
         };
+
         // The initial values of a new node, for the fields that are not stored.
         (stat.mzxid, stat.pzxid, stat.mtime) = (stat.czxid, stat.czxid, stat.ctime);
+
         let mut rest = &self.0[FIXED_BYTES..];
         if flags & CHILDREN != 0 {
             stat.pzxid = Zxid(rest.get_i64_le());
@@ -213,8 +216,10 @@ impl Node {
         if flags & OWNER != 0 {
             stat.ephemeral_owner = rest.get_i64_le();
         }
+
         let has_sums = flags & SUMS != 0;
         let sums = has_sums.then(|| NodeChecksums { prefix: rest.get_u32_le(), part: rest.get_u32_le() });
+
         let (name_len, acl) = match flags & LONG {
             0 => (u32::from(self.0[1]), u32::from(self.0[2])),
             _ => (rest.get_u32_le(), rest.get_u32_le()),
@@ -237,6 +242,7 @@ impl Node {
             (&mut bytes[sums_at + 4..]).put_u32_le(sums.part);
             return;
         }
+
         let (parts, stat) = self.unpack();
         let parts = NodeFields { sums: Some(sums), ..parts };
         *self = Node::pack(&parts, &StatPersisted { pzxid: zxid, cversion, ..stat }, &mut Vec::new());
@@ -258,6 +264,7 @@ fn sums_at(flags: u8) -> usize {
 pub(super) fn pack_into(parts: &NodeFields<'_>, stat: &StatPersisted, bytes: &mut Vec<u8>) {
     let data = parts.data.unwrap_or_default();
     bytes.clear();
+
     // One byte each for the length of the name and the ACL's number. If either is larger, both follow as `LONG` fields.
     let name_len = u32::try_from(parts.name.len()).expect("a path is shorter than a frame");
     let short = u8::try_from(name_len).ok().zip(u8::try_from(parts.acl).ok());
@@ -266,6 +273,8 @@ pub(super) fn pack_into(parts: &NodeFields<'_>, stat: &StatPersisted, bytes: &mu
     bytes.put_u32_le(parts.parent);
     bytes.put_i64_le(stat.czxid.0);
     bytes.put_i64_le(stat.ctime);
+
+    // Optional fields follow only where they differ from those of a new node. `unpack` reads them in the same order.
     let mut flags = 0;
     if stat.pzxid != stat.czxid || stat.cversion != 0 {
         flags |= CHILDREN;
@@ -299,6 +308,7 @@ pub(super) fn pack_into(parts: &NodeFields<'_>, stat: &StatPersisted, bytes: &mu
     if parts.data.is_none() {
         flags |= NULL;
     }
+
     bytes[0] = flags;
     bytes.extend_from_slice(parts.name);
     bytes.extend_from_slice(data);

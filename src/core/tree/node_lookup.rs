@@ -1,7 +1,5 @@
 //! The position of a node, looked up once for a write: when it is received, prepared or applied.
 //!
-//! In: a path, and the tree. Out: the node's position, valid as long as the node exists.
-//!
 //! Invariants:
 //! * a node is distinguished from later ones at the same position by the txn that created it: no two nodes have both in
 //!   common, except one that was deleted within its own txn.

@@ -1,10 +1,5 @@
 //! Read access to one node: stat, data, ACL, children.
 //!
-//! In: a tree and the number of a node. Out: the node's parts.
-//!
-//! Invariants:
-//! * a node is unpacked only once.
-//!
 //! See also: finding a node, and changing it (`data_tree`).
 
 use std::sync::Arc;

@@ -1,7 +1,5 @@
 //! Conversion between paths and nodes.
 //!
-//! In: a path, or a node's number. Out: parent path and name, or the path.
-//!
 //! Invariants:
 //! * a node has exactly one path: for children of the root, the parent's path is empty, not `/`.
 //!
@@ -31,6 +29,7 @@ pub(super) fn path_by<'a>(number: u32, node_at: impl Fn(u32) -> &'a Node) -> Str
     if names.is_empty() {
         return "/".to_owned();
     }
+
     let mut path = String::with_capacity(names.iter().map(|name| name.len() + 1).sum());
     for name in names.iter().rev() {
         path.push('/');

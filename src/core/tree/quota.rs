@@ -64,7 +64,7 @@ pub struct ExceededLimit {
     pub amount: i64,
 }
 
-/// What a quota limits.
+/// The quantity that a quota limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Measure {
     /// Nodes.
@@ -131,6 +131,7 @@ impl StatsTrack {
             if text.starts_with(is_separator) {
                 return None;
             }
+
             // The additional `=` after the bytes makes the parsers of old servers ignore the rest.
             let (name, rest) = pair.trim_end_matches('=').split_once('=')?;
             let number = match rest.split('=').next() {
@@ -234,6 +235,7 @@ impl Tree {
         let mut exceeded = Vec::new();
         let Some(quota) = self.quotas.covering(path) else { return Ok(exceeded) };
         let Some(limits) = self.amounts(quota, LIMITS)? else { return Ok(exceeded) };
+
         // A write that does not change a measure is never refused for it, even if the limit is exceeded already.
         let concerned = [Measure::Count, Measure::Bytes]
             .into_iter()
@@ -242,6 +244,7 @@ impl Tree {
         if concerned.is_empty() {
             return Ok(exceeded);
         }
+
         let Some(used) = self.amounts(quota, STATS)? else { return Ok(exceeded) };
         for measure in concerned {
             let (limit_kind, limit) = limits.limit(measure);
@@ -253,6 +256,7 @@ impl Tree {
                 }
             }
         }
+
         Ok(exceeded)
     }
 

@@ -1,7 +1,5 @@
 //! Shares the tree between one writer and many readers.
 //!
-//! In: closures. Out: what they return.
-//!
 //! Invariants:
 //! * a read sees every txn completely or not at all;
 //! * other actions in a read's closure, such as registering a watch, are atomic with regard to the writer.

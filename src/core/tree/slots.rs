@@ -1,13 +1,9 @@
 //! `Slots`: a table of values by number, with immutable views.
 //!
-//! In: values to store, numbers to change or free. Out: values by number, and a [`Frozen`] view of all of them.
-//!
 //! Invariants:
 //! * creating a view copies one pointer per 16,384 slots; a later change copies a page of 64 slots, at most once per
 //!   page;
 //! * freed numbers are reused before the table grows.
-//!
-//! See also: the values (`node`, `acl_table`).
 
 use std::sync::Arc;
 
@@ -114,8 +110,10 @@ impl<T: Clone> Slots<T> {
 
     fn grow(&mut self) -> u32 {
         let number = self.end;
+
         // The highest number is reserved: `children` uses `u32::MAX` as a marker.
         assert!(number < u32::MAX - 1, "memory is too small for four billion nodes");
+
         let (block, page, slot) = place(number);
         if block == self.blocks.len() {
             self.blocks.push(Arc::new(Block { pages: Vec::with_capacity(BLOCK_PAGES) }));
@@ -126,6 +124,7 @@ impl<T: Clone> Slots<T> {
             assert!(page == block.pages.len(), "pages are filled in order");
             block.pages.push(fresh);
         }
+
         self.end += 1;
         number
     }

@@ -1,8 +1,5 @@
 //! An immutable view of the tree, and its conversion to and from snapshots.
 //!
-//! In: a tree at some zxid. Out: the body of a snapshot (sessions, ACL table and nodes, including the end marker); and
-//! the reverse.
-//!
 //! Invariants:
 //! * creating an image copies one pointer per 16,384 nodes and the list of sessions; later changes of the tree do not
 //!   affect it;
@@ -108,6 +105,7 @@ impl TreeSnapshot {
             let listed = self.view.acls.iter().filter(|(number, _)| *number != OPEN);
             listed.filter_map(|(_, entry)| Some((entry.id, entry.list.as_ref()?)))
         };
+
         writer.count(known().count());
         for (id, list) in known() {
             writer.i64(id);
@@ -215,16 +213,20 @@ impl Tree {
         let mut body = body.into();
         let mut tree = Tree::empty();
         tree.zxid = zxid;
+
         for _ in 0..body.record(|reader| reader.i32("sessions"))? {
             let (session, timeout_ms) =
                 body.record(|reader| Ok((reader.i64("session")?, reader.i32("session timeout")?)))?;
             tree.sessions.insert(SessionId(session), timeout_ms);
         }
+
         let acls = load_acls(&mut tree, &mut body)?;
         load_nodes(&mut tree, body, &acls)?;
+
         // In a fuzzy snapshot the table is older than the nodes, which may no longer use all of its ACLs.
         tree.acls.forget_unused(acls.iter().map(|(_, number)| *number));
         tree.load_quotas();
+
         match digest {
             Some((Zxid::ZERO, 0)) | None => {} // unknown
             Some((at, expected)) if at == zxid => tree.compare_stated(expected),
@@ -286,9 +288,11 @@ fn load_node(
     if path == END {
         return Ok(false);
     }
+
     let data = reader.slice("node data")?;
     let acl_id = reader.i64("node acl")?;
     let stat = StatPersisted::decode(reader)?;
+
     let is_first = tree.node_count() == 0;
     if is_first != path.is_empty() {
         return Err(invalid("the root must be the first node, and occur once"));
@@ -298,7 +302,9 @@ fn load_node(
         tree.insert_root(acl, data, &stat);
         return Ok(true);
     }
+
     let (parent_path, name) = split(&path).ok_or(invalid("its name is missing"))?;
+
     // Siblings often follow each other, which saves a lookup of the parent.
     let parent = match last_parent {
         Some((path, number)) if path == parent_path => *number,
@@ -308,6 +314,7 @@ fn load_node(
             number
         }
     };
+
     if tree.find_child(parent, name).is_some() {
         return Err(invalid("it occurs twice"));
     }

@@ -1,7 +1,5 @@
 //! `Txn`: a transaction, which can be applied without further decisions.
 //!
-//! In and out: values and their bytes, as in proposals and in the log.
-//!
 //! Invariants:
 //! * the encoded bytes are identical to those of Apache ZooKeeper 3.8 and 3.9, including the digest;
 //! * a txn contains every time, version and path that it needs, so that all servers get the same tree.
@@ -168,6 +166,7 @@ impl Txn {
         let zxid = Zxid(reader.i64("zxid")?);
         let time = reader.i64("time")?;
         let body = decode_top(&mut reader)?;
+
         // Java expects a digest if at least 12 more bytes follow. Other digest versions are ignored.
         let digest = if reader.remaining() >= 12 {
             let version = reader.i32("digest version")?;
@@ -412,6 +411,7 @@ fn decode_create(op: Op, reader: &mut Reader) -> Result<CreateTxn, DecodeError> 
     let path = path(reader)?;
     let data = reader.buffer("data")?;
     let acl = Acl::decode_list(reader)?.unwrap_or_default();
+
     let parent = "parentCVersion";
     let (kind, parent_cversion) = match op {
         Op::CreateContainer => (CreateKind::Container, reader.i32(parent)?),
@@ -421,6 +421,7 @@ fn decode_create(op: Op, reader: &mut Reader) -> Result<CreateTxn, DecodeError> 
         }
         _ => {
             let ephemeral = reader.bool("ephemeral")?;
+
             // In version 3.3 the record ends here.
             let has_parent = reader.remaining() >= 4;
             let parent_cversion = if has_parent { reader.i32(parent)? } else { PARENT_CVERSION_UNKNOWN };
@@ -430,6 +431,7 @@ fn decode_create(op: Op, reader: &mut Reader) -> Result<CreateTxn, DecodeError> 
             (kind, parent_cversion)
         }
     };
+
     Ok(CreateTxn { path, data, acl, kind, parent_cversion })
 }
 

@@ -1,9 +1,6 @@
-//! Lists the watches of the data table, for admin commands.
+//! Lists data watches, for admin commands.
 //!
-//! In: every watch of a server. Out: the watched paths of each connection, and totals.
-//!
-//! Invariants:
-//! * listing changes nothing, and holds the lock of one connection at a time.
+//! Listing holds the lock of only one connection at a time.
 //!
 //! See also: the sessions of the connections, and formatting (`net`).
 
@@ -13,7 +10,7 @@ use super::meters::Meters;
 use super::{Watcher, Watches, lock};
 use quorate_base::ConnId;
 
-/// Totals of the data table.
+/// Counts of data watches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct WatchSummary {
     /// Connections with at least one watch.
@@ -25,7 +22,7 @@ pub struct WatchSummary {
 }
 
 impl Watches {
-    /// Returns the totals of the data table.
+    /// Counts the data watches.
     pub fn summary(&self) -> WatchSummary {
         let mut summary = WatchSummary::default();
         for shard in &self.shards {

@@ -1,11 +1,9 @@
 //! Statistics of fired watches.
 //!
-//! In: events of watched paths. Out: counts as ZooKeeper defines them.
-//!
 //! Invariants:
 //! * a change of an unwatched path costs nothing here.
 //!
-//! See also: names of metrics (`net::metrics`).
+//! See also: the names of the metrics (`quorate-server`).
 
 use crate::proto::EventKind;
 use quorate_base::metrics::{Counter, Summary};

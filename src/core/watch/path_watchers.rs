@@ -1,7 +1,5 @@
 //! The watchers of one path, and the watches of one connection.
 //!
-//! In: registrations. Out: the connections to notify of a change.
-//!
 //! Invariants:
 //! * a path or connection without watches uses no memory.
 //!
@@ -132,6 +130,7 @@ impl Watchers {
                         entry.remove();
                     }
                 }
+
                 if many.is_empty() {
                     *self = Watchers::None;
                 }
@@ -156,6 +155,7 @@ impl Watchers {
                     modes.remove(WatcherMode::Standard);
                     !modes.is_empty()
                 });
+
                 if many.is_empty() {
                     *self = Watchers::None;
                 }
