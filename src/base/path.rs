@@ -73,6 +73,8 @@ pub fn is_forbidden(c: char) -> bool {
 mod tests {
     use super::*;
 
+    /// Behaviour 74: a path may have spaces and most of Unicode, but no control characters, private-use
+    /// characters or characters above U+FFFF.
     #[test]
     fn a_path_is_absolute_without_empty_or_relative_components() {
         for path in ["/", "/a", "/a/b", "/...", "/.a", "/a.", "/..a", "/a b", "/é"] {

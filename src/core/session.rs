@@ -455,6 +455,7 @@ mod tests {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
+    /// Behaviour 15: a session's password depends only on its id, so every server computes the same one.
     #[test]
     fn passwords_are_those_of_zookeeper() {
         for (id, expected) in [
@@ -482,6 +483,7 @@ mod tests {
         assert_eq!(negotiated, [4_000, 4_000, 4_000, 4_000, 10_000, 40_000, 40_000]);
     }
 
+    /// Behaviour 25: the top byte of a session id is the id of the server that created the session.
     #[test]
     fn an_id_is_server_clock_and_counter() {
         let mut ids = SessionIds::new(ServerId(3), 0x12_3456_789a, 1);
@@ -521,6 +523,7 @@ mod tests {
         assert_eq!(at_its_zero(128), SessionId(i64::MIN + 1));
     }
 
+    /// Behaviour 18: a session expires no earlier than its timeout, and at most one tick later.
     #[test]
     fn a_silent_session_expires_after_its_timeout_and_within_a_tick() {
         let mut tracker = tracker();

@@ -198,6 +198,7 @@ fn words_are_answered_and_the_connection_is_closed() {
     assert!(server.stop().success());
 }
 
+/// Behaviour 166: a connection above `maxClientCnxns` is accepted and closed without a response.
 #[test]
 fn connections_over_a_limit_are_closed() {
     let (dir, port) = (Dir::new(), free_port());
@@ -213,6 +214,7 @@ fn connections_over_a_limit_are_closed() {
     assert!(server.stop().success());
 }
 
+/// Behaviour 27: a server that is not serving accepts a connection and closes it without a response.
 #[test]
 fn a_server_without_a_quorum_closes_connections_without_a_word() {
     let (dir, own, away) = (Dir::new(), ports::<3>(), ports::<2>());

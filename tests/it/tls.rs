@@ -121,6 +121,7 @@ fn authenticate(client: &mut Client, user: &str, password: &str) -> i32 {
     }
 }
 
+/// Behaviour 160: a client can authenticate by SASL DIGEST-MD5 as a user of the server's JAAS file.
 #[test]
 fn users_with_passwords_prove_who_they_are_before_they_ask() {
     let (dir, port) = (Dir::new(), free_port());

@@ -1,47 +1,90 @@
-//! Checks `tests/traps.txt`, the table of behaviors that clients depend on: each has tests, and they exist.
+//! Checks that each behaviour that ZooKeeper's clients depend on has a test that runs.
 //!
-//! In: `tests/traps.txt`. Out: one line for each number or test that is missing.
-//!
-//! Invariants:
-//! * every number from 1 to 167 occurs once.
-//!
-//! See also: the check that the tests ran (`tests/run traps`).
+//! The behaviours are numbered, and each is stated in the doc comment of a test that shows it.
+//! `git grep '/// Behaviour 42:'` finds one.
 
 use std::fs;
 use std::path::Path;
 
-/// Number of behaviors in the reference.
-const TRAPS: usize = 167;
+/// The highest number of a behaviour.
+const BEHAVIOUR_COUNT: usize = 167;
 
 #[test]
-fn every_behaviour_that_clients_depend_on_has_tests_that_exist() {
+fn every_client_behaviour_has_a_test() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let table = fs::read_to_string(root.join("tests/traps.txt")).unwrap();
-    let lines: Vec<&str> = table.lines().filter(|line| !line.starts_with('#')).collect();
-    let mut missing = Vec::new();
-    for (number, line) in (1..).zip(&lines) {
-        let (found, tests) = line.split_once(' ').unwrap();
-        assert_eq!(found, number.to_string(), "numbers ascend without a gap");
-        missing.extend(tests.split(' ').filter(|test| !exists(root, test)).map(|test| (number, test)));
+    let mut found = Vec::new();
+    for module in ["src/base/lib.rs", "src/core/lib.rs", "tests/it/main.rs"] {
+        collect(&root.join(module), &mut found);
     }
-    assert_eq!(lines.len(), TRAPS);
-    assert!(missing.is_empty(), "no such tests: {missing:?}");
-    assert!(!exists(root, "replica::tests::traps::nothing"), "a missing test is reported");
+
+    let missing: Vec<usize> = (1..=BEHAVIOUR_COUNT).filter(|number| !found.contains(number)).collect();
+    assert!(missing.is_empty(), "behaviours without a test that always runs: {missing:?}");
+    assert_eq!(found.iter().max(), Some(&BEHAVIOUR_COUNT), "a new behaviour must raise the count");
 }
 
-/// Returns whether a test is in the file that its path names.
-fn exists(root: &Path, test: &str) -> bool {
-    let (place, test) = match test.strip_prefix("it::") {
-        Some(test) => ("tests/it", test),
-        None if ["base::", "cli::", "server::"].iter().any(|name| test.starts_with(name)) => ("src", test),
-        None if ["config::", "net::"].iter().any(|name| test.starts_with(name)) => ("src/server", test),
-        None => ("src/core", test),
-    };
-    let (module, name) = test.rsplit_once("::").unwrap();
-    let own = module.strip_suffix("::tests").unwrap_or(module);
-    let files =
-        [format!("{own}.rs"), format!("{own}/mod.rs"), format!("{own}/tests.rs"), format!("{module}.rs")];
-    let files = files.map(|file| root.join(place).join(file.replace("::", "/")));
-    let function = format!("fn {name}()");
-    files.iter().any(|file| fs::read_to_string(file).is_ok_and(|text| text.contains(&function)))
+#[test]
+fn only_unconditional_tests_count() {
+    let count = |item: &str| scan(&format!("/// Behaviour 7: a sentence.\n{item}")).behaviours.len();
+    assert_eq!(count("#[test]\nfn a() {}"), 1);
+    assert_eq!(count("fn a() {}\n#[test]\nfn b() {}"), 0);
+    assert_eq!(count("#[test]\n#[should_panic]\nfn a() {}"), 0);
+    assert_eq!(count("#[cfg(feature = \"x\")]\n#[test]\nfn a() {}"), 0);
+    assert_eq!(scan("#[cfg(feature = \"x\")]\nmod a;\n#[cfg(test)]\nmod b;\npub mod c;").modules, ["b", "c"]);
+
+    let test = "    /// Behaviour 7: a sentence.\n    #[test]\n    fn a() {}\n}\n";
+    let inline = format!("#[cfg(feature = \"x\")]\nmod a {{\n{test}#[cfg(test)]\nmod b {{\n{test}");
+    assert_eq!(scan(&inline).behaviours, [7]);
+}
+
+/// Adds the behaviours of the module in `file` and of its submodules to `found`.
+fn collect(file: &Path, found: &mut Vec<usize>) {
+    let items = scan(&fs::read_to_string(file).unwrap());
+    found.extend(items.behaviours);
+
+    let is_root = ["lib.rs", "main.rs", "mod.rs"].iter().any(|name| file.ends_with(name));
+    let dir = if is_root { file.parent().unwrap().to_owned() } else { file.with_extension("") };
+    for name in items.modules {
+        let files = [dir.join(format!("{name}.rs")), dir.join(name).join("mod.rs")];
+        files.iter().filter(|file| file.exists()).for_each(|file| collect(file, found));
+    }
+}
+
+/// The items of a file that are part of every test run.
+#[derive(Default)]
+struct Items {
+    /// The numbers in the doc comments of tests.
+    behaviours: Vec<usize>,
+    /// The names of submodules that have their own files.
+    modules: Vec<String>,
+}
+
+/// Finds the items in formatted source text, except those that are ignored or compiled conditionally.
+fn scan(text: &str) -> Items {
+    let mut items = Items::default();
+    let mut header = Vec::new();
+    let mut lines = text.lines();
+    while let Some(line) = lines.next() {
+        let code = line.trim_start();
+        if code.starts_with("//") || code.starts_with("#[") {
+            header.push(code);
+            continue;
+        }
+
+        if header.iter().any(|line| line.starts_with("#[cfg") && *line != "#[cfg(test)]") {
+            // Skip the item's body, which ends at a brace with the same indentation.
+            if code.ends_with('{') {
+                let end = line.replace(code, "}");
+                lines.find(|line| line.starts_with(&end));
+            }
+        } else if header.iter().filter(|line| line.starts_with("#[")).eq(&["#[test]"]) {
+            // Any other attribute, such as `ignore`, could keep the test from showing the behaviour.
+            let numbers =
+                header.iter().filter_map(|line| line.strip_prefix("/// Behaviour ")?.split_once(':'));
+            items.behaviours.extend(numbers.map(|(number, _)| number.parse::<usize>().unwrap()));
+        } else if let Some((_, name)) = code.strip_suffix(';').and_then(|code| code.split_once("mod ")) {
+            items.modules.push(name.to_owned());
+        }
+        header.clear();
+    }
+    items
 }

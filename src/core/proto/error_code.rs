@@ -62,6 +62,8 @@ wire_enum! {
 mod tests {
     use super::*;
 
+    /// Behaviour 45: error codes come from a fixed table, because the Java client throws on a number that it
+    /// does not know.
     #[test]
     fn every_code_is_negative_and_found_by_its_number() {
         for code in ErrorCode::ALL {

@@ -51,6 +51,7 @@ mod tests {
         assert_eq!(&stream[..], [0]);
     }
 
+    /// Behaviour 165: a frame may have up to 1,048,575 bytes, not counting its length field.
     #[test]
     fn a_length_over_the_limit_or_below_zero_is_refused() {
         let len = |len: i32| next_frame(&mut BytesMut::from(&len.to_be_bytes()[..]), FRAME_BYTES_MAX);

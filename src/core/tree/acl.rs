@@ -384,6 +384,8 @@ mod tests {
         IpAddr::from([127, 0, 0, 1])
     }
 
+    /// Behaviour 151: a digest id is the user, a colon, and the base64 of the SHA-1 of the whole
+    /// `user:password`.
     #[test]
     fn the_observed_digest_id_is_computed() {
         assert_eq!(digest_id("bob:pw"), "bob:ikIaKsbtGweaHnb/jKn7OHqbunM=");
@@ -414,6 +416,7 @@ mod tests {
         }
     }
 
+    /// Behaviour 154: access is allowed if one matching entry of the ACL has any of the required permissions.
     #[test]
     fn one_entry_with_one_wanted_bit_allows() {
         let bob = [Id::new("digest", "bob:x")];
@@ -456,6 +459,7 @@ mod tests {
         assert!(is_allowed(&list, perms::ADMIN, &identities));
     }
 
+    /// Behaviour 157: an `ip` entry matches an IPv4 or IPv6 address, or a network in CIDR notation.
     #[test]
     fn addresses_are_compared_under_their_mask() {
         let from =
@@ -469,6 +473,8 @@ mod tests {
         assert!(!from("0.0.0.0/0", "0:0:0:0:0:0:0:1"));
     }
 
+    /// Behaviour 156: an ACL is invalid if it has `world` without `anyone`, a malformed `ip` or `digest` id,
+    /// or a scheme that is unknown or not configured.
     #[test]
     fn ids_of_stored_lists_are_checked() {
         let fixed =
@@ -529,6 +535,7 @@ mod tests {
         }
     }
 
+    /// Behaviour 76: duplicate entries of an ACL are dropped, and the others keep their order.
     #[test]
     fn duplicates_go_and_auth_stands_for_what_was_proven() {
         let bob = Id::new("digest", "bob:x");

@@ -81,6 +81,8 @@ fn flags_decide_what_a_create_in_a_multi_is() {
     }
 }
 
+/// Behaviour 116: one operation that cannot be decoded, or a mix of reads and writes, makes the whole multi
+/// undecodable.
 #[test]
 fn mixed_and_unsupported_elements_fail_the_whole_multi() {
     let body_error = |op, text: &str| matches!(decode(op, text), Err(RequestError::Body { .. }));

@@ -75,6 +75,10 @@ fn the_observed_notification_is_written_byte_for_byte() {
     );
 }
 
+/// Behaviour 108: an error result of a multi is a header with type -1 and the code, followed by the code
+/// again.
+///
+/// Behaviour 109: the results of a multi end with a header that has `done` set; type -1 alone is not the end.
 #[test]
 fn the_observed_failed_multi_is_written_byte_for_byte() {
     let results = [0, -101, -2].map(Err).to_vec();

@@ -5,6 +5,8 @@ use super::*;
 use crate::replica::event::RequestKind;
 use quorate_zab::{ForwardedRequest, Packet, ServerState};
 
+/// Behaviour 162: a client of a follower reads its own writes: its reads and pings wait for its earlier
+/// writes.
 #[test]
 fn a_learner_answers_its_clients_as_a_leader_does() {
     let mut together = Together::new();
@@ -54,6 +56,7 @@ fn a_learner_answers_its_clients_as_a_leader_does() {
     assert_eq!(together.replicas[&server].inspect().outstanding_count, 0);
 }
 
+/// Behaviour 163: after a sync, a read on any server sees the writes that another server has acknowledged.
 #[test]
 fn what_one_server_was_told_another_shows_after_a_sync() {
     let mut together = Together::new();
@@ -83,6 +86,8 @@ fn the_membership_counts_as_written() {
     }
 }
 
+/// Behaviour 14: after a session has moved to another server, its old connection still serves reads and
+/// pings, but a write closes it without a reply.
 #[test]
 fn a_session_moves_to_the_server_that_it_is_presented_to() {
     for (from, to) in [(1, 2), (2, 3), (3, 1)] {
@@ -199,6 +204,7 @@ fn a_session_lives_as_long_as_its_server_hears_from_it() {
     together.assert_level();
 }
 
+/// Behaviour 24: sessions and their ephemeral nodes survive a change of leader.
 #[test]
 fn a_lost_leader_costs_connections_and_no_session() {
     let mut together = Together::new();
@@ -386,6 +392,7 @@ fn a_learner_gets_the_reply_to_a_sync_between_the_commits_of_its_writes() {
     }
 }
 
+/// Behaviour 150: a reconfig fires NodeDataChanged on `/zookeeper/config`.
 #[test]
 fn the_super_user_changes_the_membership_and_watchers_of_it_are_told() {
     let mut together = Together::new();

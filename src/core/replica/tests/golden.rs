@@ -12,6 +12,10 @@ fn exchange(alone: &mut Alone, id: ConnId, sent: &str, expected: &str) {
     assert_eq!(got, hex(expected), "\n got {got:02x?}\nwant {:02x?}", hex(expected));
 }
 
+/// Behaviour 1: the connect response has no reply header: only version, timeout, session id, password and
+/// read-only byte.
+///
+/// Behaviour 130: a watch event has the state 3, SyncConnected.
 #[test]
 fn the_observed_session_is_answered_byte_for_byte() {
     let mut alone = Alone::new();

@@ -73,6 +73,7 @@ fn the_end_of_a_local_session_takes_no_zxid_and_its_turn() {
     }
 }
 
+/// Behaviour 26: a local session can be resumed only on the server that created it.
 #[test]
 fn a_local_session_is_presented_again_where_it_was_opened_and_nowhere_else() {
     let mut together = local();
@@ -119,6 +120,8 @@ fn a_frozen_server_keeps_its_local_sessions() {
     }
 }
 
+/// Behaviour 26: with upgrades enabled, the first ephemeral node makes a local session global, with the same
+/// id.
 #[test]
 fn the_first_ephemeral_node_replicates_a_session_and_keeps_its_id() {
     let mut together = upgraded();

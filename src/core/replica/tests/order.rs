@@ -19,6 +19,11 @@ fn watching(paths: &[&str]) -> (Alone, ConnId, ConnId) {
     (alone, id, other)
 }
 
+/// Behaviour 32: a ping does not wait for the writes of other clients; kazoo disconnects if the reply is
+/// late.
+///
+/// Behaviour 48: the reply to an auth packet does not overtake earlier replies; kazoo matches it with its
+/// oldest pending request.
 #[test]
 fn what_comes_behind_a_write_waits_for_it() {
     let mut alone = Alone::new();
@@ -42,6 +47,9 @@ fn what_comes_behind_a_write_waits_for_it() {
     assert_eq!(heads(&alone.replies(id)), expected);
 }
 
+/// Behaviour 38: the reply to a read has the last zxid that the server has applied.
+///
+/// Behaviour 39: the zxid in the reply to a read is exactly that of the state that was read.
 #[test]
 fn a_read_between_two_writes_sees_the_first_and_not_the_second() {
     let mut alone = Alone::new();
@@ -67,6 +75,7 @@ fn a_read_between_two_writes_sees_the_first_and_not_the_second() {
     assert_eq!(heads(&frames), [(2, 2, 0), (3, 3, 0), (4, 3, 0), (5, 4, 0), (6, 4, 0)]);
 }
 
+/// Behaviour 105: sync returns its path without validating it.
 #[test]
 fn a_sync_keeps_its_turn_and_echoes_its_path() {
     let mut alone = Alone::new();
@@ -83,6 +92,11 @@ fn a_sync_keeps_its_turn_and_echoes_its_path() {
     assert_eq!(frames[1].path(), "nonsense");
 }
 
+/// Behaviour 41: a watch event has xid -1, no error, and the zxid of the txn that fired it.
+///
+/// Behaviour 121: a client that changes a node that it watches gets the event before the reply.
+///
+/// Behaviour 122: any other watcher gets the event before a reply that shows the change.
 #[test]
 fn an_event_comes_before_the_reply_of_the_change_and_before_any_read_of_it() {
     let mut alone = Alone::new();
@@ -280,6 +294,9 @@ fn a_reply_that_is_late_takes_only_the_events_of_its_state_along() {
     assert_eq!(event.event(), Some((CREATED, "/n".to_owned())));
 }
 
+/// Behaviour 28: each request gets one reply, in the order of the connection's requests.
+///
+/// Behaviour 50: thousands of pipelined requests all get their replies, in order.
 #[test]
 fn one_segment_of_many_reads_and_writes_is_answered_in_order() {
     let mut alone = Alone::new();

@@ -48,6 +48,25 @@ fn prepared() -> (Alone, ConnId) {
     (alone, id)
 }
 
+/// Behaviour 37: a failed write takes a zxid, too, and its reply has that zxid.
+///
+/// Behaviour 51: create checks, in this order: the path's basic form, the ACL, that the parent exists, the
+/// CREATE permission, the rest of the path, and that the node is new.
+///
+/// Behaviour 52: a create with an invalid ACL and a missing parent gets InvalidACL (-114), not NoNode.
+///
+/// Behaviour 54: a create without permission gets NoAuth (-102), even if the node exists or its name is
+/// invalid.
+///
+/// Behaviour 55: a create below an ephemeral node gets NoChildrenForEphemerals (-108).
+///
+/// Behaviour 56: creating `/a/` gets NoNode (-101) if `/a` is missing, and BadArguments (-8) if it exists.
+///
+/// Behaviour 57: creating `/` gets NodeExists (-110), not BadArguments.
+///
+/// Behaviour 58: a create with unknown flags gets BadArguments (-8) and takes a zxid.
+///
+/// Behaviour 75: an empty ACL gets InvalidACL (-114).
 #[test]
 fn a_create_reports_the_first_of_several_faults() {
     let (mut alone, id) = prepared();
@@ -84,6 +103,7 @@ fn a_create_reports_the_first_of_several_faults() {
     }
 }
 
+/// Behaviour 71: a TTL must be between 1 and 2^40 - 1 ms; any other gets BadArguments (-8).
 #[test]
 fn a_time_to_live_is_checked_before_the_path() {
     let (mut alone, id) = prepared();
@@ -102,6 +122,8 @@ fn a_time_to_live_is_checked_before_the_path() {
     assert_eq!(stat.ephemeral_owner, 0, "the owner of a TTL node is hidden");
 }
 
+/// Behaviour 70: with TTL nodes disabled, creating one gets Unimplemented (-6), and the connection stays
+/// open.
 #[test]
 fn without_extended_types_a_time_to_live_is_not_implemented_and_closes_nothing() {
     let plain = Settings { ttl_nodes: Switch::Off, ..settings() };
@@ -112,6 +134,9 @@ fn without_extended_types_a_time_to_live_is_not_implemented_and_closes_nothing()
     assert_eq!(alone.closed(id), None);
 }
 
+/// Behaviour 69: createContainer creates a container, and create a plain node, even if the flags disagree.
+///
+/// Behaviour 72: a container is deleted after its last child.
 #[test]
 fn the_operation_decides_the_kind_of_node_where_the_flags_say_something_else() {
     let (mut alone, id) = prepared();
@@ -132,6 +157,15 @@ fn the_operation_decides_the_kind_of_node_where_the_flags_say_something_else() {
     }
 }
 
+/// Behaviour 78: delete checks, in this order: the path, that the parent exists, the DELETE permission, that
+/// the node exists, its version, and that it has no children.
+///
+/// Behaviour 79: deleting a missing node without permission gets NoAuth (-102), not NoNode.
+///
+/// Behaviour 80: deleting a node that has children with a wrong version gets BadVersion (-103), not NotEmpty.
+///
+/// Behaviour 82: deleting `/`, `/zookeeper`, `/zookeeper/quota` or `/zookeeper/config` gets BadArguments
+/// (-8).
 #[test]
 fn a_delete_reports_the_first_of_several_faults() {
     let (mut alone, id) = prepared();
@@ -155,6 +189,10 @@ fn a_delete_reports_the_first_of_several_faults() {
     }
 }
 
+/// Behaviour 84: setData checks the path, that the node exists and the WRITE permission before the version.
+///
+/// Behaviour 90: setACL checks, in this order: the path, the new ACL, that the node exists, the ADMIN
+/// permission, and aversion.
 #[test]
 fn set_data_and_set_acl_report_the_first_of_several_faults() {
     let (mut alone, id) = prepared();
@@ -198,6 +236,7 @@ fn reconfig_is_refused_where_it_is_off_and_not_implemented_alone() {
     assert_eq!(alone.closed(id), None);
 }
 
+/// Behaviour 44: an undecodable request body gets MarshallingError (-5), and the connection stays open.
 #[test]
 fn a_body_that_cannot_be_read_takes_no_zxid() {
     let (mut alone, id) = prepared();
@@ -209,6 +248,8 @@ fn a_body_that_cannot_be_read_takes_no_zxid() {
     is(&mut alone, id, request(9, Op::Multi, |_| {}), MARSHALLING);
 }
 
+/// Behaviour 91: check in a multi needs an existing, readable node even with version -1; outside a multi it
+/// gets Unimplemented (-6) and closes the connection.
 #[test]
 fn check_stands_in_a_multi_only_and_needs_a_readable_node() {
     let (mut alone, id) = prepared();
@@ -232,6 +273,14 @@ fn check_stands_in_a_multi_only_and_needs_a_readable_node() {
     assert_eq!(alone.closed(id), Some(CloseMode::Graceful));
 }
 
+/// Behaviour 111: in a multi, the result of create has type 1, and that of create2 type 15.
+///
+/// Behaviour 112: each operation of a multi sees the changes of the earlier ones.
+///
+/// Behaviour 113: all changes of a multi have the same zxid.
+///
+/// Behaviour 120: the result of setData in a multi is the stat after that operation, not after the whole
+/// multi.
 #[test]
 fn the_operations_of_a_multi_see_each_other_and_share_one_zxid() {
     let (mut alone, id) = prepared();
@@ -262,6 +311,15 @@ fn the_operations_of_a_multi_see_each_other_and_share_one_zxid() {
     assert_eq!(reader.remaining(), 0);
 }
 
+/// Behaviour 65: a create that is rolled back does not advance the sequence number.
+///
+/// Behaviour 107: a failed multi has no error in its reply header; all of its results are error results.
+///
+/// Behaviour 110: in a failed multi, the operations before the failing one report 0, and those after it -2.
+///
+/// Behaviour 115: an empty multi succeeds, with no results.
+///
+/// Behaviour 119: a failed multi takes one zxid.
 #[test]
 fn a_multi_that_fails_leaves_nothing_behind() {
     let (mut alone, id) = prepared();
@@ -282,6 +340,14 @@ fn a_multi_that_fails_leaves_nothing_behind() {
     assert_eq!((frame.err, failures(&frame)), (0, vec![]));
 }
 
+/// Behaviour 60: create returns the full path, including the sequence number.
+///
+/// Behaviour 63: the sequence number has ten digits and counts all children ever created, under any name; a
+/// delete does not lower it.
+///
+/// Behaviour 64: children that are not sequential count, too, so the first sequence number need not be 0.
+///
+/// Behaviour 66: a sequential create may have an empty name, such as `/q/`.
 #[test]
 fn sequence_numbers_count_every_child_ever_created() {
     let mut alone = Alone::new();
@@ -299,6 +365,7 @@ fn sequence_numbers_count_every_child_ever_created() {
     assert_eq!(alone.one(id, create(1, "/q/n-", 2)).path(), "/q/n-0000000005");
 }
 
+/// Behaviour 65: pipelined sequential creates get consecutive numbers before any of them is applied.
 #[test]
 fn pipelined_writes_see_those_before_them_though_nothing_is_applied() {
     let mut alone = Alone::new();
@@ -326,6 +393,14 @@ fn pipelined_writes_see_those_before_them_though_nothing_is_applied() {
     assert_eq!(frames[8].path(), "/q/n-0000000003");
 }
 
+/// Behaviour 62: a create increments the parent's cversion and sets its pzxid, but leaves its version, mzxid
+/// and mtime.
+///
+/// Behaviour 83: a delete increments the parent's cversion and sets its pzxid.
+///
+/// Behaviour 88: setData returns the stat after the change.
+///
+/// Behaviour 89: setACL increments aversion and changes nothing else in the stat.
 #[test]
 fn a_parent_changes_only_where_its_children_are_counted() {
     let mut alone = Alone::new();

@@ -35,6 +35,7 @@ fn stats(alone: &mut Alone, id: ConnId) -> String {
     String::from_utf8(data.to_vec()).expect("text")
 }
 
+/// Behaviour 84: setData checks the quota before the version.
 #[test]
 fn a_write_beyond_a_hard_limit_is_refused_and_takes_a_zxid() {
     let (mut alone, id) = limited(settings(), "count=-1,bytes=-1=;byteHardLimit=8;countHardLimit=3");

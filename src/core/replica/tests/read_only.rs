@@ -45,6 +45,8 @@ fn reader(together: &mut Together, server: i64) -> At {
     at
 }
 
+/// Behaviour 164: a read-only server serves reads and pings; writes, sync and even an empty multi get
+/// NotReadOnly (-119).
 #[test]
 fn a_member_that_is_cut_off_answers_reads_and_refuses_writes() {
     let mut together = together();

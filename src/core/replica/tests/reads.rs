@@ -6,6 +6,13 @@ use crate::replica::event::ClientRequest;
 const NO_NODE: i32 = -101;
 const NO_AUTH: i32 = -102;
 
+/// Behaviour 92: exists on a missing node gets NoNode (-101) and still sets the watch.
+///
+/// Behaviour 93: getData and getChildren on a missing node get NoNode (-101) and set no watch.
+///
+/// Behaviour 94: a read that gets NoAuth (-102) sets no watch.
+///
+/// Behaviour 95: exists needs the READ permission if the node exists, and none if it is missing.
 #[test]
 fn a_read_without_permission_or_node_leaves_no_watch_but_exists_on_a_missing_node() {
     let mut alone = Alone::new();
@@ -20,6 +27,8 @@ fn a_read_without_permission_or_node_leaves_no_watch_but_exists_on_a_missing_nod
     assert_eq!(events(&alone.replies(id)), [(1, "/missing".to_owned())]);
 }
 
+/// Behaviour 98: reading a malformed path gets NoNode (-101); only exists with a NUL gets BadArguments (-8),
+/// and a null path MarshallingError (-5).
 #[test]
 fn reads_take_paths_as_they_are() {
     let mut alone = Alone::new();
@@ -39,6 +48,7 @@ fn reads_take_paths_as_they_are() {
     }
 }
 
+/// Behaviour 67: getData returns null data as null, and empty data as empty.
 #[test]
 fn null_and_empty_data_stay_different() {
     let mut alone = Alone::new();
@@ -57,6 +67,8 @@ fn null_and_empty_data_stay_different() {
     }
 }
 
+/// Behaviour 99: in a new tree, `/` has cversion -1, `/zookeeper` cversion -2, and `/zookeeper/config`
+/// aversion -1.
 #[test]
 fn the_fresh_tree_has_the_stats_of_zookeeper() {
     let mut alone = Alone::new();
@@ -68,6 +80,7 @@ fn the_fresh_tree_has_the_stats_of_zookeeper() {
     assert_eq!(stat("/zookeeper/config"), Stat { aversion: -1, ..Stat::default() });
 }
 
+/// Behaviour 101: getACL shows a digest as `user:x` to a client that has READ but not ADMIN.
 #[test]
 fn an_acl_is_shown_without_the_secrets_of_others() {
     let mut alone = Alone::new();
@@ -90,6 +103,8 @@ fn an_acl_is_shown_without_the_secrets_of_others() {
     assert_eq!(get(&mut alone, other), ["bob:x", "anyone"]);
 }
 
+/// Behaviour 147: an auth packet takes effect for the requests pipelined after it, and not for those before
+/// it.
 #[test]
 fn an_identity_counts_for_what_is_read_after_it() {
     let mut alone = Alone::new();
@@ -102,6 +117,9 @@ fn an_identity_counts_for_what_is_read_after_it() {
     assert_eq!(errs, [(1, NO_AUTH), (-4, 0), (2, 0)]);
 }
 
+/// Behaviour 104: whoAmI includes the client's address, and shows only the user of a digest identity.
+///
+/// Behaviour 155: the super user passes ACL checks, and whoAmI lists the scheme `super` with an empty user.
 #[test]
 fn the_super_user_may_do_everything() {
     let mut alone = Alone::new();
@@ -120,6 +138,10 @@ fn the_super_user_may_do_everything() {
     assert_eq!(infos, [pair("super", ""), pair("ip", "127.0.0.1"), pair("digest", "super")]);
 }
 
+/// Behaviour 40: the reply to an auth packet has zxid 0, which clients ignore.
+///
+/// Behaviour 46: a failed auth packet gets AuthFailed (-115) with its own xid, and then the connection is
+/// closed.
 #[test]
 fn a_credential_of_no_scheme_ends_the_connection_after_its_answer() {
     let mut alone = Alone::new();
@@ -134,6 +156,7 @@ fn a_credential_of_no_scheme_ends_the_connection_after_its_answer() {
     assert_eq!(alone.closed(id), Some(CloseMode::Graceful));
 }
 
+/// Behaviour 161: a server without SASL replies to a SASL packet with no error and a null token.
 #[test]
 fn sasl_is_answered_with_a_null_token() {
     let mut alone = Alone::new();
@@ -147,6 +170,9 @@ fn sasl_is_answered_with_a_null_token() {
     assert_eq!((frame.xid, frame.zxid, frame.err, &frame.body[..]), (7, 0, 0, &[255; 4][..]));
 }
 
+/// Behaviour 40: the reply to an unknown operation has zxid -1, which clients ignore.
+///
+/// Behaviour 43: an unknown operation gets Unimplemented (-6), and then the connection is closed.
 #[test]
 fn an_unknown_operation_is_answered_in_its_turn_and_ends_the_connection() {
     let mut alone = Alone::new();
@@ -172,6 +198,7 @@ fn an_unknown_operation_is_answered_in_its_turn_and_ends_the_connection() {
     }
 }
 
+/// Behaviour 44: a frame that is too short for a request header closes the connection.
 #[test]
 fn broken_frames_end_the_connection_at_once() {
     for frame in [Bytes::new(), Bytes::from_static(b"1234567"), request(1, Op::Auth, |_| {})] {
@@ -186,6 +213,8 @@ fn broken_frames_end_the_connection_at_once() {
     assert_eq!((alone.take(id).len(), alone.closed(id)), (0, Some(CloseMode::Immediate)));
 }
 
+/// Behaviour 167: too many reads cause backpressure, not errors: the connection stops reading until the
+/// replies are sent.
 #[test]
 fn a_connection_answers_no_more_reads_at_once_than_fill_a_write() {
     let mut alone = Alone::new();
@@ -218,6 +247,8 @@ fn a_connection_answers_no_more_reads_at_once_than_fill_a_write() {
     assert_eq!(conn.take_bytes().len() / (100 << 10), 9);
 }
 
+/// Behaviour 167: too many writes cause backpressure, not errors: the connection stops reading until one has
+/// its reply.
 #[test]
 fn a_connection_takes_no_more_writes_than_the_loop_may_hold_of_it() {
     let mut alone = Alone::new();

@@ -13,6 +13,9 @@ fn timeout_of(response: &Bytes) -> i32 {
     i32::from_be_bytes(response[8..12].try_into().expect("4 bytes"))
 }
 
+/// Behaviour 8: the connect response has the negotiated timeout, clamped to between 2 and 20 ticks.
+///
+/// Behaviour 9: a requested timeout of zero or less becomes the minimum; it is not an error.
 #[test]
 fn the_timeout_is_negotiated_on_every_connect() {
     let mut alone = Alone::new();
@@ -23,6 +26,7 @@ fn the_timeout_is_negotiated_on_every_connect() {
     }
 }
 
+/// Behaviour 2: the connect response has the read-only byte only if the request had it.
 #[test]
 fn an_old_client_gets_the_response_without_the_read_only_byte() {
     let mut alone = Alone::new();
@@ -32,6 +36,7 @@ fn an_old_client_gets_the_response_without_the_read_only_byte() {
     assert_eq!(alone.take(id).len(), 40);
 }
 
+/// Behaviour 10: requests pipelined after the connect request run in order, once the session exists.
 #[test]
 fn what_comes_behind_the_connect_request_is_answered_after_it() {
     let mut alone = Alone::new();
@@ -46,6 +51,9 @@ fn what_comes_behind_the_connect_request_is_answered_after_it() {
     assert_eq!(xids, [1, -2]);
 }
 
+/// Behaviour 12: creating and closing a session take one zxid each; resuming it takes none.
+///
+/// Behaviour 13: resuming a session on the same server closes its previous connection at once.
 #[test]
 fn opening_and_closing_take_a_zxid_and_attaching_again_takes_none() {
     let mut alone = Alone::new();
@@ -59,6 +67,11 @@ fn opening_and_closing_take_a_zxid_and_attaching_again_takes_none() {
     assert_eq!(alone.one(second, bare(1, Op::CloseSession)).zxid, 2);
 }
 
+/// Behaviour 3: the password in a connect response has 16 bytes even in a refusal, where they are zero.
+///
+/// Behaviour 4: a refused session gets timeout 0 and session id 0, and then the connection is closed.
+///
+/// Behaviour 5: a wrong password and an unknown session get the same refusal, without an error code.
 #[test]
 fn a_session_that_cannot_be_taken_is_refused_with_zeros() {
     let mut alone = Alone::new();
@@ -76,6 +89,8 @@ fn a_session_that_cannot_be_taken_is_refused_with_zeros() {
     assert_eq!(alone.closed(id), None, "a wrong password does not disconnect the session's client");
 }
 
+/// Behaviour 7: a client that has seen a later zxid than the server is disconnected without a response, so
+/// that it does not take its session for expired.
 #[test]
 fn a_client_that_has_seen_more_is_sent_away_without_a_word() {
     let mut alone = Alone::new();
@@ -114,6 +129,13 @@ fn a_client_that_has_seen_more_than_its_guest_waits_for_a_moment() {
     assert_eq!((sessions, alone.session(writer)), (2, session), "the disconnected client gets no session");
 }
 
+/// Behaviour 19: expiry closes the connection without a message; the client learns of it when it tries to
+/// resume the session.
+///
+/// Behaviour 20: expiry deletes all ephemeral nodes of the session in one txn, so their events have the same
+/// zxid.
+///
+/// Behaviour 148: the deletion of an expired session's ephemeral nodes fires watches like any delete.
 #[test]
 fn a_silent_session_expires_within_a_tick_and_takes_its_nodes_along() {
     let mut alone = Alone::new();
@@ -158,6 +180,7 @@ fn a_frozen_server_keeps_the_sessions_whose_pings_it_could_not_read() {
     assert!((10_000..=12_050).contains(&silent.0), "{silent}: the pause counts once");
 }
 
+/// Behaviour 16: any request keeps a session alive, not only a ping.
 #[test]
 fn any_request_keeps_a_session_alive_and_its_last_one_counts_in_full() {
     let mut alone = Alone::new();
@@ -177,6 +200,9 @@ fn any_request_keeps_a_session_alive_and_its_last_one_counts_in_full() {
     assert!(alone.now.mono.since(last).0 >= 4_000);
 }
 
+/// Behaviour 23: a lost connection does not end the session or delete its ephemeral nodes.
+///
+/// Behaviour 68: the ephemeralOwner of an ephemeral node is the id of its session.
 #[test]
 fn a_connection_that_breaks_leaves_its_session() {
     let mut alone = Alone::new();
@@ -191,6 +217,11 @@ fn a_connection_that_breaks_leaves_its_session() {
     assert_eq!(alone.one(again, read(1, Op::Exists, "/e", Watch::No)).stat().ephemeral_owner, session.0);
 }
 
+/// Behaviour 17: a request of a closing session gets no reply, and the connection is closed.
+///
+/// Behaviour 21: closeSession gets its reply before the connection is closed.
+///
+/// Behaviour 22: requests pipelined after closeSession have no effect and leave no ephemeral node.
 #[test]
 fn the_end_is_answered_and_what_comes_behind_it_is_not_done() {
     let mut alone = Alone::new();

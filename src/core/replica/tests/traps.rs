@@ -1,4 +1,4 @@
-//! Details that clients depend on and that the other tests do not cover; `tests/traps.txt` has the complete list.
+//! Details of the protocol that clients depend on and that the other tests do not cover.
 
 use super::*;
 use crate::tree::{SetDataTxn, TxnBody};
@@ -28,7 +28,13 @@ fn stat(alone: &mut Alone, id: ConnId, path: &str) -> Stat {
     alone.one(id, read(1, Op::Exists, path, Watch::No)).stat()
 }
 
-/// The children of `/` and `/zookeeper` in a fresh tree.
+/// Behaviour 73: clients may create nodes below `/zookeeper` and `/zookeeper/quota`, as quota tools do.
+///
+/// Behaviour 96: getChildren of a leaf returns an empty list, never a null one.
+///
+/// Behaviour 97: the names and the stat that getChildren2 returns agree with each other.
+///
+/// Behaviour 100: in a new tree, the only child of `/` is `zookeeper`.
 #[test]
 fn the_root_lists_zookeeper_and_a_leaf_lists_nothing() {
     let mut alone = Alone::new();
@@ -44,6 +50,9 @@ fn the_root_lists_zookeeper_and_a_leaf_lists_nothing() {
     assert_eq!(both.stat().num_children, 3, "names and stat are from the same state");
 }
 
+/// Behaviour 6: the connect response has protocol version 0, whichever version the client sent.
+///
+/// Behaviour 11: a new session needs no password; the field may be null.
 #[test]
 fn a_connect_request_of_any_version_and_without_a_password_opens_a_session() {
     let mut alone = Alone::new();
@@ -55,6 +64,11 @@ fn a_connect_request_of_any_version_and_without_a_password_opens_a_session() {
     assert_eq!((response.len(), &response[4..8]), (41, &[0; 4][..]), "the version in the response is 0");
 }
 
+/// Behaviour 29: a reply has the xid of its request, even if that is zero or negative.
+///
+/// Behaviour 30: the reply to a ping has xid -2, whichever xid the ping had.
+///
+/// Behaviour 31: the reply to a ping has the last applied zxid, no error and no body.
 #[test]
 fn an_xid_is_echoed_whatever_it_is_but_for_a_ping() {
     let mut alone = Alone::new();
@@ -67,6 +81,7 @@ fn an_xid_is_echoed_whatever_it_is_but_for_a_ping() {
     assert_eq!((ping.xid, ping.zxid, ping.err, ping.body.len()), (-2, alone.zxid().0, 0, 0));
 }
 
+/// Behaviour 16: auth packets do not keep a session alive.
 #[test]
 fn credentials_do_not_keep_a_session_alive() {
     let mut alone = Alone::new();
@@ -82,6 +97,10 @@ fn credentials_do_not_keep_a_session_alive() {
     panic!("credentials alone keep the session alive");
 }
 
+/// Behaviour 33: a reply with an error has no body.
+///
+/// Behaviour 35: the replies to delete, setWatches, setWatches2, checkWatches, removeWatches, auth, ping and
+/// closeSession have no body.
 #[test]
 fn an_error_has_no_body_and_some_answers_never_have_one() {
     let mut alone = Alone::new();
@@ -132,6 +151,11 @@ fn an_error_has_no_body_and_some_answers_never_have_one() {
     }
 }
 
+/// Behaviour 36: the reply to a successful write has the zxid of its txn, the same that it wrote into the
+/// node's stat.
+///
+/// Behaviour 61: a new node has all three versions at 0, equal czxid, mzxid and pzxid, and equal ctime and
+/// mtime.
 #[test]
 fn a_new_node_carries_the_zxid_of_its_reply_everywhere() {
     let mut alone = Alone::new();
@@ -146,6 +170,11 @@ fn a_new_node_carries_the_zxid_of_its_reply_everywhere() {
     assert_eq!(set.stat().mzxid, Zxid(set.zxid));
 }
 
+/// Behaviour 59: create returns the path; create2, createContainer and createTTL return the path and the
+/// stat.
+///
+/// Behaviour 69: createContainer and createTTL are supported and reply like create2; Curator's recipes create
+/// containers by default.
 #[test]
 fn each_kind_of_create_answers_as_its_client_expects() {
     let mut alone = Alone::new();
@@ -168,6 +197,10 @@ fn each_kind_of_create_answers_as_its_client_expects() {
     }
 }
 
+/// Behaviour 72: a TTL node is deleted once it has no children and was not modified for its TTL; a container
+/// that never had a child stays.
+///
+/// Behaviour 148: the deletion of an expired TTL node fires watches like any delete.
 #[test]
 fn a_ttl_node_goes_once_it_is_old_and_has_no_children() {
     let mut alone = Alone::new();
@@ -196,6 +229,11 @@ fn a_ttl_node_goes_once_it_is_old_and_has_no_children() {
     }
 }
 
+/// Behaviour 53: a create needs permission on the direct parent only; ACLs are not inherited.
+///
+/// Behaviour 81: a delete needs permission on the parent; the node's own ACL does not matter.
+///
+/// Behaviour 158: permissions are not validated: an ACL may have none, or unknown bits.
 #[test]
 fn only_the_parents_permissions_count_for_its_children() {
     let mut alone = Alone::new();
@@ -216,6 +254,15 @@ fn only_the_parents_permissions_count_for_its_children() {
     );
 }
 
+/// Behaviour 75: a null ACL gets InvalidACL (-114); it does not mean open access.
+///
+/// Behaviour 77: the scheme `auth` in an ACL expands to all authenticated identities, but not to the address;
+/// without any, the request gets InvalidACL (-114).
+///
+/// Behaviour 152: digest authentication accepts any password; a different one only gives a different
+/// identity.
+///
+/// Behaviour 153: the identities of several auth packets add up.
 #[test]
 fn a_list_that_is_null_or_stands_for_nobody_is_refused() {
     let mut alone = Alone::new();
@@ -235,6 +282,8 @@ fn a_list_that_is_null_or_stands_for_nobody_is_refused() {
     assert_eq!(list.len(), 3, "all identities except the address: {list:?}");
 }
 
+/// Behaviour 159: if authentication is required, an unauthenticated client may send auth and SASL packets;
+/// anything else gets error -124 and closes the connection.
 #[test]
 fn a_client_that_has_to_authenticate_is_closed_at_any_other_request() {
     let mut settings = settings();
@@ -278,6 +327,11 @@ fn a_connection_with_thousands_of_identities_costs_no_more_than_a_txn_has_room_f
     assert_eq!(alone.closed(id), Some(CloseMode::Graceful));
 }
 
+/// Behaviour 85: only version -1 matches any version; -2 gets BadVersion (-103).
+///
+/// Behaviour 86: a node's version wraps from 2147483647 to -2147483648.
+///
+/// Behaviour 87: setData with unchanged data still increments the version and fires watches.
 #[test]
 fn a_version_is_compared_as_it_stands_and_wraps_around() {
     let mut alone = Alone::new();
@@ -301,6 +355,10 @@ fn a_version_is_compared_as_it_stands_and_wraps_around() {
     assert_eq!(alone.one(id, set_data(1, "/n", b"d", i32::MAX)).stat().version, i32::MIN);
 }
 
+/// Behaviour 102: getEphemerals returns only the nodes of the client's session, and compares the prefix as a
+/// plain string.
+///
+/// Behaviour 103: getAllChildrenNumber counts all descendants; for `/` these include the three system nodes.
 #[test]
 fn ephemeral_nodes_are_listed_for_their_session_by_prefix() {
     let mut alone = Alone::new();
@@ -320,6 +378,7 @@ fn ephemeral_nodes_are_listed_for_their_session_by_prefix() {
     assert_eq!(number.body[..], 7_i32.to_be_bytes(), "including /zookeeper and its children");
 }
 
+/// Behaviour 118: each read of a multiRead succeeds or fails on its own, and none sets a watch.
 #[test]
 fn the_reads_of_a_multi_stand_each_for_itself() {
     let mut alone = Alone::new();
@@ -368,6 +427,8 @@ fn a_multi_of_reads_that_asks_for_too_much_is_refused() {
     assert_eq!((refused.err, refused.body.len()), (MARSHALLING, 0));
 }
 
+/// Behaviour 117: an invalid path in a multi gets BadArguments (-8) in the operation's result, not in the
+/// reply header.
 #[test]
 fn a_failed_multi_of_a_bad_path_tells_of_it_in_its_result() {
     let mut alone = Alone::new();
@@ -379,6 +440,10 @@ fn a_failed_multi_of_a_bad_path_tells_of_it_in_its_result() {
     assert_eq!((frame.err, failures(&frame)), (0, vec![BAD_ARGUMENTS]));
 }
 
+/// Behaviour 47: after a reconnect, nothing is sent between the connect response and the reply to an auth
+/// packet; kazoo takes the next frame for that reply.
+///
+/// Behaviour 145: several setWatches in a row are accepted, since clients split long lists.
 #[test]
 fn credentials_after_a_reconnect_are_answered_by_the_next_frame() {
     let mut alone = Alone::new();
@@ -400,6 +465,8 @@ fn credentials_after_a_reconnect_are_answered_by_the_next_frame() {
     assert_eq!(xids.collect::<Vec<_>>(), [-4, -1, -8, -1, -8], "several setWatches in a row are accepted");
 }
 
+/// Behaviour 49: a reply above the Java client's limit of 1,048,575 bytes is sent as one frame, neither split
+/// nor refused.
 #[test]
 fn a_list_of_children_over_the_clients_limit_is_one_frame() {
     let mut alone = Alone::new();
@@ -413,6 +480,7 @@ fn a_list_of_children_over_the_clients_limit_is_one_frame() {
     assert_eq!(names(&frame).len(), 1_101);
 }
 
+/// Behaviour 129: a create fires NodeCreated before the parent's NodeChildrenChanged.
 #[test]
 fn events_of_one_create_begin_with_the_node_itself() {
     let mut alone = Alone::new();

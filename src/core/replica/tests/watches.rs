@@ -60,6 +60,20 @@ fn all_changes(register: &dyn Fn(&mut Alone, ConnId)) -> Vec<Vec<(i32, String)>>
     seen
 }
 
+/// Behaviour 125: a child watch fires when the node is deleted or a direct child is created or deleted, but
+/// not for a child's data or for grandchildren.
+///
+/// Behaviour 126: an exists watch on an existing node also fires on setData.
+///
+/// Behaviour 127: creating a child fires NodeChildrenChanged on the parent, but not NodeDataChanged.
+///
+/// Behaviour 130: changes fire only the event types 1 to 4: created, deleted, data changed and children
+/// changed.
+///
+/// Behaviour 136: a recursive watch fires when its node or a descendant is created, deleted or changed, but
+/// never fires NodeChildrenChanged.
+///
+/// Behaviour 149: setACL fires no watch.
 #[test]
 fn every_change_fires_what_zookeeper_fires() {
     let exists = all_changes(&|alone, id| {
@@ -128,6 +142,11 @@ fn every_change_fires_what_zookeeper_fires() {
     assert_eq!(recursive, expected);
 }
 
+/// Behaviour 124: a connection with data, exists and child watches on a node gets one NodeDeleted event.
+///
+/// Behaviour 128: the event for a change of the root's children has the path `/`, not an empty one.
+///
+/// Behaviour 129: a delete fires NodeDeleted before the parent's NodeChildrenChanged.
 #[test]
 fn one_connection_is_told_once_of_a_deletion() {
     let mut alone = Alone::new();
@@ -143,6 +162,11 @@ fn one_connection_is_told_once_of_a_deletion() {
     assert_eq!(new_events(&mut alone, id), [at(DELETED, "/p"), at(CHILDREN_CHANGED, "/")]);
 }
 
+/// Behaviour 34: the reply to addWatch has a body of four zero bytes.
+///
+/// Behaviour 123: a standard watch fires once, even if the connection has set it twice.
+///
+/// Behaviour 135: a persistent watch stays after it has fired, and after its node is deleted.
 #[test]
 fn a_standard_watch_fires_once_and_a_persistent_one_again_and_again() {
     let mut alone = Alone::new();
@@ -161,6 +185,10 @@ fn a_standard_watch_fires_once_and_a_persistent_one_again_and_again() {
     assert_eq!(new_events(&mut alone, id), expected);
 }
 
+/// Behaviour 139: addWatch needs no permission on the node.
+///
+/// Behaviour 140: an event is dropped if the connection may not read the node; a standard watch is used up
+/// anyway.
 #[test]
 fn an_event_that_may_not_be_read_is_dropped_and_its_watch_is_used_up() {
     let mut alone = Alone::new();
@@ -179,6 +207,7 @@ fn an_event_that_may_not_be_read_is_dropped_and_its_watch_is_used_up() {
     assert_eq!(new_events(&mut alone, id), [at(DATA_CHANGED, "/p")]);
 }
 
+/// Behaviour 140: NodeChildrenChanged needs the READ permission on the parent, not on the child.
 #[test]
 fn a_change_of_children_is_filtered_by_the_parent() {
     let mut alone = Alone::new();
@@ -194,6 +223,16 @@ fn a_change_of_children_is_filtered_by_the_parent() {
     assert_eq!(new_events(&mut alone, id), []);
 }
 
+/// Behaviour 131: removeWatches succeeds if a watch matches, and gets NoWatcher (-121) otherwise.
+///
+/// Behaviour 132: checkWatches removes nothing.
+///
+/// Behaviour 133: the watcher types are 1 for children, 2 for data, 3 for any, 4 for persistent and 5 for
+/// recursive.
+///
+/// Behaviour 134: the watcher types for children and data match only standard watches, not persistent ones.
+///
+/// Behaviour 138: standard, persistent and recursive watches on one path coexist, and are removed separately.
 #[test]
 fn watches_are_found_and_removed_by_kind_and_exact_path() {
     const CHECK: Op = Op::CheckWatches;
@@ -251,6 +290,18 @@ fn set_watches(
         .collect()
 }
 
+/// Behaviour 41: an event that setWatches fires has zxid -1.
+///
+/// Behaviour 42: setWatches finds missed changes by the zxid that the client sends, which only replies
+/// advance, not events.
+///
+/// Behaviour 142: setWatches fires at once for nodes that were created, deleted or changed since the client's
+/// zxid, and registers the other watches.
+///
+/// Behaviour 143: setWatches registers a data or child watch without an event if the node has not changed
+/// since the client's zxid.
+///
+/// Behaviour 144: the events that setWatches fires arrive before its reply.
 #[test]
 fn what_a_client_missed_fires_when_it_asks_for_its_watches_again() {
     let mut alone = Alone::new();
@@ -283,6 +334,7 @@ fn what_a_client_missed_fires_when_it_asks_for_its_watches_again() {
     assert_eq!(new_events(&mut alone, id), expected);
 }
 
+/// Behaviour 146: setWatches2 registers persistent and recursive watches without firing them.
 #[test]
 fn persistent_watches_are_registered_again_without_an_event() {
     let mut alone = Alone::new();
@@ -299,6 +351,7 @@ fn persistent_watches_are_registered_again_without_an_event() {
     );
 }
 
+/// Behaviour 141: watches end with their connection, not with the session; clients set them again.
 #[test]
 fn watches_go_with_their_connection() {
     let mut alone = Alone::new();
@@ -315,6 +368,10 @@ fn watches_go_with_their_connection() {
     assert_eq!(new_events(&mut alone, again), []);
 }
 
+/// Behaviour 114: a successful multi fires watches, and a failed one fires none.
+///
+/// Behaviour 137: a connection with a recursive watch still gets NodeChildrenChanged for its standard child
+/// watch.
 #[test]
 fn a_multi_fires_operation_by_operation() {
     let mut alone = Alone::new();

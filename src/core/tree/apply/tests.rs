@@ -152,6 +152,7 @@ fn a_closed_session_takes_its_nodes_and_those_that_its_leader_listed() {
     assert_eq!(tree.node("/").expect("root").stat().pzxid, Zxid(4));
 }
 
+/// Behaviour 68: the ephemeralOwner of a container or TTL node is 0.
 #[test]
 fn owners_of_containers_and_ttl_nodes_are_hidden() {
     let mut tree = Tree::new();

@@ -134,6 +134,7 @@ fn a_node_that_comes_goes_or_changes_is_counted_for_the_deepest_quota() {
     );
 }
 
+/// Behaviour 106: when the data of a quota's statistics node changes, only dataLength changes in its stat.
 #[test]
 fn counting_changes_neither_stat_nor_digest() {
     let mut story = Story::new();
