@@ -149,7 +149,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn records_are_the_same_wherever_the_pieces_end(
+        fn records_decode_the_same_at_any_chunk_boundaries(
             records in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..3_000), 0..9),
             places in prop::collection::vec(any::<usize>(), 0..9),
             tail in prop::collection::vec(any::<u8>(), 0..3),
@@ -170,7 +170,7 @@ mod tests {
         }
 
         #[test]
-        fn a_part_is_that_of_the_whole(
+        fn slice_matches_the_contiguous_slice(
             bytes in prop::collection::vec(any::<u8>(), 0..60),
             places in prop::collection::vec(any::<usize>(), 0..5),
             (start, end) in any::<(usize, usize)>(),
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_piece_is_let_go_once_it_is_read() {
+    fn chunk_is_released_once_read() {
         let (first, second) = (Bytes::from(vec![0, 0, 0]), Bytes::from(vec![1, 7]));
         let mut pieces = ByteChunks::from(vec![first.clone(), second.clone()]);
         assert!(!first.is_unique() && !second.is_unique());

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_algorithm_has_the_names_that_java_knows() {
+    fn algorithms_parse_from_java_names() {
         for (algorithm, name) in NAMES {
             assert_eq!(DigestAlgorithm::parse(name), Some(algorithm));
             assert_eq!(DigestAlgorithm::parse(&algorithm.name().to_lowercase()), Some(algorithm));

@@ -391,7 +391,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_address_without_a_name_opens_no_more_than_in_zookeeper() {
+    fn client_address_without_host_binds_as_in_zookeeper() {
         let client =
             |value: &str| Member::parse(ServerId(1), value).map(|member| member.client.unwrap().to_string());
         assert_eq!(client("h:1:2;2181").as_deref(), Ok("0.0.0.0:2181"));
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn a_membership_is_written_as_apache_writes_it() {
+    fn membership_is_formatted_as_in_zookeeper() {
         let text = "server.1=zk-0.zk:2888:3888:participant;0.0.0.0:2181\n\
                     server.2=[::1]:2888:3888:observer\nversion=100000000";
         let ensemble = EnsembleConfig::parse(text).expect("a good text");
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn short_forms_are_filled_up() {
+    fn short_server_lines_get_defaults() {
         let text = "server.3=h:1:2;2181\nserver.4=h:3:4:OBSERVER;[::]:9;\nserver.5=h:5:6;;2281\nserver.6=h:7:8;1;a:2";
         let ensemble = EnsembleConfig::parse(text).expect("a good text");
         let expected = "server.3=h:1:2:participant;0.0.0.0:2181\nserver.4=h:3:4:observer;[::]:9\n\
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn several_addresses_are_a_set_that_is_written_as_apache_writes_it() {
+    fn multiple_addresses_are_a_set_formatted_as_in_zookeeper() {
         let text = "server.1=b:2888:3888|[::1]:2888:3888|a:2888:3889|a:2888:3889:OBSERVER;2181";
         let ensemble = EnsembleConfig::parse(text).expect("a good text");
         let expected = "server.1=[::1]:2888:3888|a:2888:3889|b:2888:3888:observer;0.0.0.0:2181\nversion=0";
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_hold_every_voter_once() {
+    fn groups_contain_every_voter_once() {
         let members = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n";
         let good = format!("{members}group.1=1:2\ngroup.2=3\nweight.3=2");
         let ensemble = EnsembleConfig::parse(&good).expect("good groups");
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_is_more_than_half_of_the_voters() {
+    fn majority_is_more_than_half_of_the_voters() {
         let ensemble =
             EnsembleConfig::parse("server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2:observer").expect("good");
         assert!(!ensemble.is_quorum(&set(&[1])));
@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_of_groups_is_more_than_half_of_each_of_more_than_half() {
+    fn hierarchical_quorum_is_a_majority_in_a_majority_of_groups() {
         let mut text = String::new();
         for id in 1..=6 {
             text += &format!("server.{id}=h{id}:1:2\n");
@@ -472,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_versions_or_equal_members_are_the_same_membership() {
+    fn memberships_are_equal_by_version_or_by_members() {
         let one = EnsembleConfig::parse("server.1=a:1:2\nversion=5").expect("good");
         let renewed = EnsembleConfig { version: Zxid(9), ..one.clone() };
         let other = EnsembleConfig { version: Zxid(9), ..EnsembleConfig::default() };
@@ -480,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_named() {
+    fn parse_error_names_the_invalid_part() {
         for (line, expected) in [
             ("server.x=a:1:2", "the server id"),
             ("server.1=a:1", "the election port is missing"),
@@ -503,7 +503,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn any_text_is_refused_or_reads_back_equal(text in "((server|group|weight|version)[.]?[0-9]{0,2}=[ -~]{0,30}\n){0,4}") {
+        fn arbitrary_text_is_rejected_or_round_trips(text in "((server|group|weight|version)[.]?[0-9]{0,2}=[ -~]{0,30}\n){0,4}") {
             if let Ok(ensemble) = EnsembleConfig::parse(&text) {
                 proptest::prop_assert_eq!(EnsembleConfig::parse(&ensemble.to_string()), Ok(ensemble));
             }

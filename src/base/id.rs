@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_zxid_is_epoch_then_counter() {
+    fn zxid_is_epoch_then_counter() {
         let zxid = Zxid::new(Epoch(3), 7);
         assert_eq!(zxid.0, 0x3_0000_0007);
         assert_eq!((zxid.epoch(), zxid.counter()), (Epoch(3), 7));

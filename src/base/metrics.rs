@@ -251,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bucket_holds_what_falls_into_it() {
+    fn bucket_bounds_contain_the_value() {
         for value in (0..2000).chain([u64::from(u32::MAX), u64::MAX / 2, u64::MAX]) {
             let bucket = bucket_of(value);
             assert!(least_of(bucket) <= value, "{value}");
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_summary_tells_extremes_average_and_quantiles() {
+    fn summary_reports_min_max_average_and_quantiles() {
         let summary = Summary::default();
         assert_eq!((summary.min(), summary.max(), summary.quantile(990)), (0, 0, 0));
         summary.observe(70);
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_histogram_counts_what_is_not_above_each_bound() {
+    fn histogram_buckets_are_cumulative() {
         let histogram = Histogram::default();
         for micros in [10, 11, 2_000_000] {
             histogram.observe(Duration::from_micros(micros));
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_begin_at_minus_one() {
+    fn size_stats_start_at_minus_one() {
         let sizes = SizeStats::default();
         assert_eq!(sizes.all(), [-1, -1, -1]);
         for bytes in [7, 3, 5] {

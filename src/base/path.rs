@@ -76,7 +76,7 @@ mod tests {
     /// Behaviour 74: a path may have spaces and most of Unicode, but no control characters, private-use
     /// characters or characters above U+FFFF.
     #[test]
-    fn a_path_is_absolute_without_empty_or_relative_components() {
+    fn path_is_absolute_without_empty_or_relative_components() {
         for path in ["/", "/a", "/a/b", "/...", "/.a", "/a.", "/..a", "/a b", "/é"] {
             assert!(validate(path).is_ok(), "{path}");
         }

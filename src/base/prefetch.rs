@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whatever_is_asked_for_stays_as_it_is() {
+    fn prefetch_does_not_change_memory() {
         let bytes: Vec<u8> = (0..200).collect();
         bytes.chunks(LINE_BYTES).for_each(prefetch);
         prefetch::<[u8]>(&[]);

@@ -155,14 +155,14 @@ mod tests {
     }
 
     #[test]
-    fn lines_and_letters_are_those_of_java() {
+    fn line_continuations_and_escapes_follow_java() {
         let pair = |key: &str, value: &str, line| (key.to_owned(), value.to_owned(), line);
         assert_eq!(pairs("a=1\rb=2\r\nc=\\\r3\r"), [pair("a", "1", 1), pair("b", "2", 2), pair("c", "3", 3)]);
         assert_eq!(["é".as_bytes(), b"\xe9"].map(|bytes| decode_text(bytes.to_vec())), ["é", "é"]);
     }
 
     #[test]
-    fn a_text_is_read_in_every_encoding_that_editors_save() {
+    fn common_editor_encodings_are_decoded() {
         let text = "dataDir=/d\r\n# é\nclientPort=1\n";
         let of_units = |turn: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(turn).collect::<Vec<u8>>();
         let (little, big) = (of_units(u16::to_le_bytes), of_units(u16::to_be_bytes));
@@ -181,13 +181,13 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_escape_is_named() {
+    fn invalid_escape_is_reported() {
         assert_eq!(parse("a=1\nb=\\u00z1"), Err(PropertyError { line: 2 }));
     }
 
     proptest::proptest! {
         #[test]
-        fn any_text_is_read_without_panic(text in ".*") {
+        fn arbitrary_text_never_panics(text in ".*") {
             let _ = parse(&text);
         }
     }

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn leavers_go_before_joiners_come() {
+    fn leaving_servers_are_removed_before_joining_ones_are_added() {
         let next =
             one().apply_change(&change("server.3=b:1:2;3, server.1=a:1:2:observer;4", "2, 9"), Zxid(7));
         assert_eq!(
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_membership_replaces_the_old_one() {
+    fn non_incremental_reconfig_replaces_the_membership() {
         let members = Some("server.4=d:1:2:participant;3,server.5=e:1:2;3\nversion=99".to_owned());
         let next = one()
             .apply_change(&ReconfigChange { members, ..ReconfigChange::default() }, Zxid(8))
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_makes_no_sense_is_refused() {
+    fn invalid_reconfig_is_rejected() {
         for (joining, leaving, error) in [
             ("", "x", "invalid server id \"x\""),
             ("server.x=c:1:2;3", "", "invalid server id \"x\""),

@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_happens_often_is_told_now_and_then_with_how_often_it_was_not() {
+    fn frequent_message_is_rate_limited_with_a_suppressed_count() {
         let throttle = LogThrottle::new(Millis(100));
         let counts = [5, 6, 104, 105, 206].map(|now| throttle.record(Millis(now)));
         assert_eq!(counts, [Some(0), None, None, Some(2), Some(0)]);

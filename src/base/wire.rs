@@ -405,7 +405,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn malformed_text_is_what_java_makes_of_it() {
+    fn malformed_utf8_decodes_as_in_java() {
         // Observed: how many U+FFFD stand for these.
         for (bytes, count) in [
             (&b"\xed\xa0\x80"[..], 1),
@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn a_buffer_is_the_same_whether_anything_stands_behind_its_record() {
+    fn buffer_decodes_the_same_with_trailing_bytes() {
         let written = |buffer: Option<&[u8]>, behind: &[u8]| {
             let mut writer = Writer::new();
             writer.buffer(buffer).i32(7).raw(behind);

@@ -457,7 +457,7 @@ mod tests {
 
     /// Behaviour 15: a session's password depends only on its id, so every server computes the same one.
     #[test]
-    fn passwords_are_those_of_zookeeper() {
+    fn session_passwords_match_zookeeper() {
         for (id, expected) in [
             (0x0100_0022_edf3_0000, "4f2646af307bb246455fec4cf9d67a5d"),
             (0x0100_0015_b140_0000, "32099fa4d707a79c604c5e18780de756"),
@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timeout_is_kept_within_the_limits() {
+    fn timeout_is_clamped_to_the_limits() {
         let limits = TimeoutLimits { min: Millis(4_000), max: Millis(40_000) };
         let requested = [-1, 0, 3_999, 4_000, 10_000, 40_001, i32::MAX];
         let negotiated = requested.map(|ms| limits.negotiate(ms).0);
@@ -485,7 +485,7 @@ mod tests {
 
     /// Behaviour 25: the top byte of a session id is the id of the server that created the session.
     #[test]
-    fn an_id_is_server_clock_and_counter() {
+    fn session_id_has_server_id_clock_and_counter() {
         let mut ids = SessionIds::new(ServerId(3), 0x12_3456_789a, 1);
         let first = ids.next_id();
         assert_eq!(first.0 >> 16, 0x0312_3456_789a);
@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_of_the_replicated_table_is_not_given_again() {
+    fn id_of_a_global_session_is_not_reused() {
         let taken = [SessionId(0x0300_0000_0005_0009), SessionId(0x0400_0000_0009_0000)];
         let mut ids = SessionIds::new(ServerId(3), 4, 1);
         ids.skip_past(taken.into_iter());
@@ -514,7 +514,7 @@ mod tests {
     }
 
     #[test]
-    fn neither_nothing_nor_the_mark_of_containers_is_an_id() {
+    fn zero_and_the_container_marker_are_never_session_ids() {
         let at_its_zero = |server: i64| {
             let server_byte = server << SERVER_SHIFT;
             SessionIds { server_byte, counter: 0, rng: Rng::new(1), end: None }.next_id()
@@ -525,7 +525,7 @@ mod tests {
 
     /// Behaviour 18: a session expires no earlier than its timeout, and at most one tick later.
     #[test]
-    fn a_silent_session_expires_after_its_timeout_and_within_a_tick() {
+    fn idle_session_expires_after_its_timeout_and_within_a_tick() {
         let mut tracker = tracker();
         assert!(tracker.touch(Millis(700), SESSION, Millis(4_000)));
         assert_eq!(tracker.expire(Millis(5_999)), []);
@@ -535,7 +535,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_of_this_process_moves_every_expiry_by_its_length() {
+    fn process_pause_postpones_every_expiry() {
         let late = SessionId(8);
         let mut tracker = tracker();
         tracker.open(Millis(0), late, Millis(4_000), HERE);
@@ -573,7 +573,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_whose_steps_are_always_late_expires_silent_sessions() {
+    fn always_late_steps_still_expire_idle_sessions() {
         let expired_at = |step: u64| {
             let mut tracker = tracker();
             let mut steps = (0..).map(|count| Millis(count * step));
@@ -589,14 +589,14 @@ mod tests {
     }
 
     #[test]
-    fn a_session_due_exactly_at_a_tick_gets_the_whole_next_one() {
+    fn session_due_exactly_at_a_tick_gets_the_whole_next_one() {
         let mut tracker = tracker();
         assert_eq!(tracker.expire(Millis(4_000)), []);
         assert_eq!(tracker.expire(Millis(6_000)), [SESSION]);
     }
 
     #[test]
-    fn a_late_report_of_an_early_touch_does_not_shorten_a_life() {
+    fn late_report_of_an_old_touch_does_not_advance_expiry() {
         let mut tracker = tracker();
         assert!(tracker.touch(Millis(5_000), SESSION, Millis(4_000)));
         assert!(tracker.touch(Millis(1_000), SESSION, Millis(4_000)));
@@ -605,7 +605,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_writer_owns_a_session_until_it_is_presented_elsewhere() {
+    fn first_writer_owns_a_session_until_it_moves() {
         let mut tracker = tracker();
         assert_eq!(tracker.check(SESSION, HERE), Ok(()));
         assert_eq!(tracker.check(SESSION, THERE), Err(SessionError::Moved));
@@ -615,7 +615,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closing_session_is_refused_and_never_expires() {
+    fn closing_session_is_refused_and_never_expires() {
         let mut tracker = tracker();
         tracker.close(SESSION);
         assert_eq!(tracker.check(SESSION, HERE), Err(SessionError::Expired));
@@ -626,7 +626,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_lets_local_sessions_write_that_may_be_alive() {
+    fn local_sessions_may_write_unless_known_to_be_expired() {
         let (own, other) = (SessionId(1 << 56 | 7), SessionId(2 << 56 | 7));
         for (rule, allowed) in [(SessionMode::Global, false), (SessionMode::Local, true)] {
             let mut locals = LocalSessions::new(HERE, TICK, rule);
@@ -642,7 +642,7 @@ mod tests {
     }
 
     #[test]
-    fn a_local_session_that_is_upgraded_or_cleared_never_expires_here() {
+    fn upgraded_or_cleared_local_session_does_not_expire_locally() {
         let mut locals = LocalSessions::new(HERE, TICK, SessionMode::LocalUpgrading);
         locals.open(Millis(0), SESSION, Millis(4_000));
         assert!(locals.touch(Millis(1), SESSION, Millis(9_000)));

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stateful_set_under_deletion_keeps_no_pods() {
+    fn deleting_stateful_set_counts_as_zero_replicas() {
         let replicas = |metadata| {
             let set = json!({"metadata": metadata, "spec": {"replicas": 3}});
             stateful_set_summary(&serde_json::from_value(set).expect("it is a StatefulSet"), None).replicas

@@ -313,7 +313,7 @@ mod tests {
     use crate::validate::validate;
 
     #[tokio::test]
-    async fn the_end_of_a_foreign_object_is_noticed_within_seconds() {
+    async fn deletion_of_a_foreign_object_is_noticed_within_seconds() {
         let mock = Mock::start().await;
         let cache = operator(&mock).await.cache;
         let key = |name: &str| ObjectKey { kind: ObjectKind::Service, name: name.to_owned() };
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn looking_at_an_idle_ensemble_costs_no_request() {
+    async fn reconciling_an_idle_ensemble_makes_no_request() {
         let mock = Mock::start().await;
         let operator = operator(&mock).await;
         let resource = ensemble(&mock, json!({"replicas": 3}));

@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_is_replaced_while_every_certificate_stays_trusted() {
+    fn ca_rotation_keeps_every_certificate_trusted() {
         let first = after(&Certificates::default(), CertificateStep::CreateCa);
         let pair = first.pair().expect("it was issued");
         assert_eq!(pair.names, order().names);
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_authority_stays_trusted() {
+    fn lost_ca_stays_trusted() {
         let first = after(&Certificates::default(), CertificateStep::CreateCa);
         let lost = Certificates { authorities: SecretContent::Missing, ..first.clone() };
         let again = after(&lost, CertificateStep::CreateCa);
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_secret_is_named() {
+    fn invalid_secret_error_names_the_problem() {
         let pair =
             after(&Certificates::default(), CertificateStep::CreateCa).pair().expect("it was issued").clone();
         let with = |key: &str, value: &str| {

@@ -50,7 +50,7 @@ mod tests {
     use crate::tests::operator;
 
     #[tokio::test]
-    async fn an_operator_that_acts_is_found_and_a_missing_definition_named() {
+    async fn check_finds_the_active_operator_and_reports_a_missing_crd() {
         let mock = Mock::start().await;
         let operator = operator(&mock).await;
         let check = async || run(&operator.client, "quorate-system").await;

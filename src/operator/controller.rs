@@ -479,7 +479,7 @@ mod tests {
     use crate::tests::{ensemble, operator, operator_within};
 
     #[tokio::test]
-    async fn openshift_is_found_although_the_api_server_is_down_at_the_start() {
+    async fn openshift_is_detected_after_an_api_server_outage_at_startup() {
         let mock = Mock::start().await;
         mock.set_groups(&["apps", "security.openshift.io"]);
         mock.plant("get", "/apis", Fault::Refuse(ApiStatus::new(503, "ServiceUnavailable", "starting")));
@@ -498,7 +498,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_lost_lease_ends_the_operator_in_the_middle_of_a_pass() {
+    async fn lost_lease_stops_the_operator_mid_reconcile() {
         let mock = Mock::start().await;
         let mut context = operator(&mock).await;
         let quick = lease::Times { renew: Duration::from_millis(50), ..lease::TIMES };
@@ -519,7 +519,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_operator_of_some_namespaces_needs_nothing_outside() {
+    async fn namespaced_operator_needs_no_access_outside_its_namespaces() {
         let mock = Mock::start().await;
         let context = Arc::new(operator_within(&mock, &["shop", "mill"]).await);
         let ensemble = ensemble(&mock, json!({}));
@@ -551,7 +551,7 @@ mod tests {
     }
 
     #[test]
-    fn the_definition_is_applied_unless_a_flag_says_no() {
+    fn crd_is_applied_unless_disabled_by_flag() {
         #[derive(clap::Parser)]
         struct Line {
             #[command(flatten)]

@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_older_definition_is_brought_up_to_date_once() {
+    async fn older_crd_is_updated_once() {
         let mock = Mock::start().await;
         mock.put(PATH, older());
         assert_eq!(check(&mock.client(), CrdMode::Apply).await, CrdState::Updated);
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_newer_definition_stays() {
+    async fn newer_crd_is_kept() {
         let mock = Mock::start().await;
         let installed = mock.put(PATH, newer());
         assert_eq!(check(&mock.client(), CrdMode::Apply).await, CrdState::UpToDate);
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_definition_of_an_operator_marked_as_older_is_replaced_whatever_it_holds() {
+    async fn crd_marked_as_older_is_replaced_regardless_of_content() {
         let mock = Mock::start().await;
         let mut marked = newer();
         marked["metadata"]["annotations"][VERSION] = json!("0.0.1");
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_definition_that_may_not_be_changed_is_a_problem_with_a_way_out() {
+    async fn forbidden_crd_update_is_reported_with_a_remedy() {
         let mock = Mock::start().await;
         mock.put(PATH, older());
         let state = check(&mock.client(), CrdMode::CheckOnly).await;
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_missing_definition_is_told_in_readiness_and_an_event_until_it_is_there() {
+    async fn missing_crd_is_reported_in_readiness_and_an_event() {
         let mock = Mock::start().await;
         let (client, health) = (mock.client(), Health::new());
         let recorder = Recorder::new(client.clone(), Reporter { controller: "o".to_owned(), instance: None });

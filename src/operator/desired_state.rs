@@ -351,7 +351,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_even_size_holds_one_back_unless_told_otherwise() {
+    fn even_replicas_keep_one_observer_by_default() {
         let odd: Vec<u32> = (0..=6).map(|size| voters_of(size, EvenReplicas::HoldAsObserver)).collect();
         assert_eq!(odd, [0, 1, 1, 3, 3, 5, 5]);
         assert_eq!(voters_of(4, EvenReplicas::Promote), 4);

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_ensemble_has_its_conditions_quorum_and_rollout() {
+    fn metrics_cover_conditions_quorum_and_rollout() {
         let ensemble = |name: &str, status| -> CoordinationEnsemble {
             let resource = json!({
                 "apiVersion": "quorate.dev/v1alpha1", "kind": "CoordinationEnsemble",

@@ -42,7 +42,7 @@ mod tests {
     use crate::tests::operator;
 
     #[tokio::test]
-    async fn a_long_note_is_cut_between_two_characters() {
+    async fn long_note_is_truncated_at_a_char_boundary() {
         let mock = Mock::start().await;
         let recorder = operator(&mock).await.recorder;
         let about = ObjectReference { namespace: Some("shop".to_owned()), ..ObjectReference::default() };

@@ -243,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pass_that_hangs_fails_the_liveness_probe_until_it_ends() {
+    fn hung_reconcile_fails_the_liveness_probe_until_it_ends() {
         let health = Health::new();
         let pass = health.begin("shop/zk".to_owned());
         let start = Instant::now();
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_problem_fails_the_readiness_probe_until_it_is_solved() {
+    fn problem_fails_the_readiness_probe_until_it_is_solved() {
         let health = Health::new();
         assert_eq!(health.answer("/readyz").status(), StatusCode::OK);
         health.set(ReadinessCheck::Crd, Some("missing".to_owned()));

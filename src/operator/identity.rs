@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_is_read_as_it_was_written() {
+    fn identity_round_trips() {
         let mut identity = identity();
         assert_eq!(identity.ensemble_id, "07070707-0707-4707-8707-070707070707");
         assert_eq!(Identity::parse(&identity.to_data()), Ok(identity.clone()));
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn an_assigned_version_is_above_all_of_its_epoch_and_below_the_next() {
+    fn assigned_version_is_between_its_epoch_and_the_next() {
         for (last, assigned) in
             [(0, 0x1_ffff_ffff), (0x1_0000_0000, 0x1_ffff_ffff), (0x3_0000_0007, 0x3_ffff_ffff)]
         {
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_named() {
+    fn decode_error_names_the_missing_key() {
         let mut data = identity().to_data();
         data.remove("adminToken");
         assert_eq!(Identity::parse(&data), Err("adminToken is missing".to_owned()));

@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ensemble_changes_its_operator_only_when_the_old_one_is_silent() {
+    fn ensemble_changes_operator_only_when_the_old_one_is_inactive() {
         let mut status = OperatorStatus::default();
         assert_eq!(service(&status, "a", 0), Service::Act, "nobody serves it");
         status = claim(&status, "a");

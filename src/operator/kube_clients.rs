@@ -80,7 +80,7 @@ mod tests {
     use crate::tests::mock::{ApiStatus, Fault, Mock};
 
     #[tokio::test]
-    async fn a_call_without_a_reply_ends_by_its_deadline() {
+    async fn call_without_a_reply_times_out() {
         let mock = Mock::start().await;
         mock.plant("get", "configmaps", Fault::Hang);
         let client = client(&mock.config(), Duration::from_millis(50)).unwrap();
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_that_is_refused_for_load_is_not_repeated() {
+    async fn throttled_call_is_not_retried() {
         let mock = Mock::start().await;
         mock.plant("get", "configmaps", Fault::Refuse(ApiStatus::new(429, "TooManyRequests", "later")));
         let mut config = mock.config();

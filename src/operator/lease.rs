@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_operator_stops_once_another_has_its_lease() {
+    async fn operator_stops_once_another_has_its_lease() {
         let mock = Mock::start().await;
         let lease = holder(&mock).await;
         assert!(lease.holds());
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_operator_stops_before_another_takes_over_while_the_api_server_hangs() {
+    async fn operator_stops_before_another_takes_over_while_the_api_server_hangs() {
         let mock = Mock::start().await;
         let lease = holder(&mock).await;
         mock.plant("*", "leases", Fault::Hang);
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_standby_takes_over_although_its_first_call_hangs() {
+    async fn standby_takes_over_although_its_first_call_hangs() {
         let mock = Mock::start().await;
         mock.plant("*", "leases", Fault::Hang);
         let lease = OperatorLease::new("n".to_owned(), "one".to_owned(), QUICK);

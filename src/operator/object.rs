@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_difference_that_the_api_server_made_itself_is_accepted() {
+    fn only_api_server_mutations_are_accepted_as_drift() {
         let spec = json!({"ports": [{"port": 2181}], "trafficDistribution": "PreferClose"});
         let wanted = |spec: &Value| -> ManagedObject {
             let service = json!({"metadata": {"name": "a"}, "spec": spec});
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_that_is_no_longer_sent_is_noticed() {
+    fn field_that_is_no_longer_sent_is_noticed() {
         let with = |labels: Value| {
             let account = json!({"metadata": {"name": "a", "labels": labels}});
             ManagedObject::new::<ServiceAccount>(ObjectKind::ServiceAccount, account)

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_is_own_by_the_uid_of_its_owner_not_by_its_name() {
+    fn ownership_is_decided_by_owner_uid_not_name() {
         assert_eq!(owner(owned_by(RESOURCE, "solr", "new")), None);
         let former = owner(owned_by(RESOURCE, "solr", "old")).expect("it is another's");
         assert!(former.contains("garbage collector"), "{former}");
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_with_the_label_and_no_controller_is_own() {
+    fn labelled_object_without_a_controller_is_owned() {
         let restored = json!({"labels": {"quorate.dev/ensemble": "solr"}});
         assert_eq!(owner(restored.clone()), None);
         let mut controlled = owned_by("Application", "search", "other");
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tool_that_made_an_object_is_named() {
+    fn foreign_object_names_its_managing_tool() {
         let release = json!({"annotations": {"meta.helm.sh/release-name": "search"}});
         assert_eq!(owner(release).as_deref(), Some("Helm release search"));
         let by_hand = json!({"managedFields": [

@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_counts_while_its_pod_is_missing_and_the_event_is_recent() {
+    fn pod_creation_failure_counts_while_the_pod_is_missing_and_the_event_recent() {
         let event = |reason: &str, last: &str| -> Event {
             let event = json!({
                 "type": "Warning", "reason": reason, "eventTime": null, "metadata": {},
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_log_is_kept_without_control_characters() {
+    fn log_tail_is_kept_without_control_characters() {
         assert_eq!(last_characters("a\n\u{1b}[31mtickTime=x\r\n"), "a\n[31mtickTime=x");
         let long = format!("{}end", "é".repeat(2000));
         assert_eq!(last_characters(&long).chars().count(), TEXT_CHARS_MAX);

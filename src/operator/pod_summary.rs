@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clock_of_a_node_does_not_decide_since_when_a_pod_is_ready() {
+    fn ready_since_does_not_depend_on_the_node_clock() {
         let meta = |writes: serde_json::Value| -> ObjectMeta {
             serde_json::from_value(json!({
                 "creationTimestamp": "2026-01-01T00:00:10Z", "managedFields": writes,

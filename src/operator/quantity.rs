@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_amount_has_many_texts() {
+    fn equal_quantities_parse_from_different_notations() {
         for (a, b) in [
             ("0.5", "500m"),
             ("1024Mi", "1Gi"),
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_amount_is_none() {
+    fn invalid_quantity_is_rejected() {
         for text in ["", "Gi", ".", "1.2.3", "1X", "-1", "main", "1 Gi", "1gi", "1GB", "1e", "1e-+3"] {
             assert_eq!(parse(text), None, "{text:?}");
         }
@@ -98,12 +98,12 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn any_text_is_answered(text in ".{0,40}") {
+        fn arbitrary_text_never_panics(text in ".{0,40}") {
             parse(&text);
         }
 
         #[test]
-        fn what_the_api_server_takes_is_an_amount(text in pattern()) {
+        fn quantities_that_the_api_server_accepts_parse(text in pattern()) {
             proptest::prop_assert!(parse(&text).is_some(), "{text:?}");
         }
     }

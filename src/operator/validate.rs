@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ensemble_keeps_its_version_until_the_spec_names_another() {
+    fn ensemble_keeps_its_version_until_the_spec_names_another() {
         let pinned = PinnedStatus { version: "0.0.9".to_owned(), image: "old/quorate:x9".to_owned() };
         let of = |yaml: &str, effective: &EffectiveStatus| {
             let desired = with_status(yaml, effective.clone()).expect("it is valid");
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_version_is_forgotten_with_its_field() {
+    fn rejected_version_is_forgotten_when_its_field_is_removed() {
         let mut resource =
             CoordinationEnsemble::new("main", serde_yaml::from_str("{version: 0.9.0}").expect("well formed"));
         let pinned = PinnedStatus { version: "0.1.0".to_owned(), image: "quorate:x".to_owned() };
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_that_the_cluster_lacks_is_left_out() {
+    fn field_unsupported_by_the_cluster_is_omitted() {
         let spec = "{network: {clientService: {trafficDistribution: PreferClose}}}";
         assert_eq!(of(spec).expect("it is valid").traffic_distribution.as_deref(), Some("PreferClose"));
         let spec: EnsembleSpec = serde_yaml::from_str(spec).expect("the sample is well formed");
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn the_image_follows_digest_tag_version_and_operator_in_this_order() {
+    fn image_precedence_is_digest_tag_version_operator() {
         let image = |yaml: &str| of(yaml).expect("it is valid").image;
         let digest = "0".repeat(64);
         assert_eq!(image("{}"), "quorate:dev");
@@ -419,13 +419,13 @@ mod tests {
     }
 
     #[test]
-    fn servers_of_the_first_release_get_settings_that_they_know() {
+    fn first_release_servers_get_only_settings_that_they_know() {
         let form = |version: &str| of(&format!("version: {version}")).expect("it is valid").settings;
         assert_eq!([form("0.1.0"), form("0.2.0")], [ConfigReload::OnRestart, ConfigReload::Live]);
     }
 
     #[test]
-    fn spans_are_read() {
+    fn durations_parse() {
         assert_eq!(parse_duration("1h30m"), Some(5_400_000));
         assert_eq!(parse_duration("250ms"), Some(250));
         for text in ["", "h", "1", "1d", "99999999999999999999h", "1h 2m"] {
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_says_what_to_write() {
+    fn validation_error_suggests_the_fix() {
         let refusal = of("{storage: {data: {size: '0'}}}").expect_err("no size");
         assert_eq!(
             refusal.to_string(),
@@ -460,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn a_template_of_the_user_merges_by_names_and_the_operators_labels_stay() {
+    fn pod_template_merges_by_name_and_keeps_operator_labels() {
         let overrides = "{metadata: {labels: {quorate.dev/ensemble: other, team: a}}, spec: {\
                          hostNetwork: true, securityContext: {fsGroup: 7}, \
                          containers: [{name: server, livenessProbe: {periodSeconds: 60}}]}}";
@@ -484,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_the_operators_own_are_refused() {
+    fn reserved_names_are_rejected() {
         for (part, field) in [
             ("volumes: [{name: data}]", "spec.pod.volumes"),
             ("initContainers: [{name: server}]", "spec.pod.containers"),
@@ -496,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_goes_with_its_pod_has_to_be_accepted() {
+    fn ephemeral_data_log_needs_an_explicit_opt_in() {
         let spec = |allowed: bool| {
             of(&format!("{{storage: {{dataLog: {{type: Ephemeral}}, allowEphemeralVoters: {allowed}}}}}"))
         };
@@ -505,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_follow_from_ordinals() {
+    fn server_ids_derive_from_ordinals() {
         let desired = of("{replicas: 4, observers: {replicas: 2}}").expect("it is valid");
         let ids = |ids: std::collections::BTreeSet<crate::base::ServerId>| -> Vec<i64> {
             ids.iter().map(|id| id.0).collect()

@@ -127,7 +127,7 @@ mod tests {
     use crate::TlsContext;
 
     #[test]
-    fn a_kept_authority_goes_on_issuing() {
+    fn reloaded_ca_keeps_issuing() {
         let until = SystemTime::now() + Duration::from_secs(3600);
         let first = CertificateAuthority::new("a", until).expect("a new authority");
         let again = CertificateAuthority::from_pem(&first.to_pem()).expect("what was kept is whole");

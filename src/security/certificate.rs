@@ -256,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_common_name_counts_unless_an_alternative_name_is_that_of_a_host() {
+    fn common_name_counts_only_without_a_host_san() {
         let uri = SanType::URI("spiffe://example.org/zk1".try_into().expect("ASCII"));
         let name = SanType::DnsName("zk2".try_into().expect("ASCII"));
         let address = SanType::IpAddress(IpAddr::from([10, 0, 0, 1]));

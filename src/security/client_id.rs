@@ -77,7 +77,7 @@ mod tests {
     use crate::authority::{CertificateAuthority, CertificateRequest};
 
     #[test]
-    fn an_id_is_the_subject_or_a_part_of_the_one_name_that_fits() {
+    fn client_id_is_the_subject_or_part_of_the_matching_san() {
         let until = SystemTime::now() + Duration::from_secs(60);
         let authority = CertificateAuthority::new("authority", until).expect("an authority");
         let hosts = &["alice.clients.example", "other.example", "10.0.0.7"];

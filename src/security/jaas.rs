@@ -185,7 +185,7 @@ mod tests {
     "#;
 
     #[test]
-    fn a_section_has_modules_with_options() {
+    fn section_has_modules_with_options() {
         let modules = section(FILE, "Server").expect("it is there");
         assert_eq!(modules.len(), 1);
         assert_eq!(modules[0].class, DIGEST_MODULE);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_file_is_refused_by_its_line() {
+    fn syntax_error_names_the_line() {
         for (text, line) in [
             ("Server", 1),
             ("Server {\n a.B;\n};", 2),

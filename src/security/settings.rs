@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_do_not_show_and_suites_have_their_iana_names() {
+    fn secrets_are_redacted_and_cipher_suites_use_iana_names() {
         assert_eq!(format!("{:?}", Secret::new("changeit")), "…");
         let names: Vec<String> = cipher_suites().collect();
         for name in ["TLS_AES_256_GCM_SHA384", "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"] {

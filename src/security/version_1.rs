@@ -95,7 +95,7 @@ mod tests {
     use crate::certificate::parse_pem;
 
     #[test]
-    fn only_an_authority_issues_certificates() {
+    fn only_a_ca_can_issue_certificates() {
         let until = SystemTime::now() + Duration::from_secs(3600);
         let request = |name| CertificateRequest { name, hosts: &[], serial: 1, until };
         let authority = CertificateAuthority::new("authority", until).expect("an authority");

@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_third_attempt_is_not_made_until_the_others_are_forgotten() {
+    fn third_attempt_is_blocked_until_reset() {
         let dir = std::env::temp_dir().join(format!("quorate-attempts-{}", std::process::id()));
         let attempts = CrashLoopGuard { file: dir.join(FILE), limit_bytes: 0 };
         assert_eq!(

@@ -459,7 +459,7 @@ mod tests {
     use quorate_base::Epochs;
 
     #[test]
-    fn the_addresses_of_a_proposed_membership_are_known_before_it_is_in_force() {
+    fn addresses_of_a_proposed_membership_are_known_before_it_is_effective() {
         let (one, two) = ("server.1=one:2888:3888:participant", "server.2=two:2888:3888:participant");
         let current = format!("{one}\nversion=1");
         let proposed = Some(format!("{one}\n{two}\nversion=2"));

@@ -228,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_names_the_setting_that_it_is_about() {
+    fn startup_error_names_its_setting() {
         let text = "clientPort=1\ndataDir=/d\ndataLogDir=/d/log\ndynamicConfigFile=/c/dynamic\n";
         let raw = RawConfig::parse("zoo.cfg", text).expect("it is a properties file");
         let port = |kind| Failure::Port {
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_in_use_has_the_status_of_its_kind() {
+    fn port_in_use_has_its_own_exit_status() {
         for (kind, status) in [
             (PortKind::Client, 20),
             (PortKind::Metrics, 20),

@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_many_files_may_be_open_as_are_allowed() {
+    fn open_file_limit_is_raised_to_the_maximum() {
         raise_open_files();
         let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
         assert_eq!(soft, hard);

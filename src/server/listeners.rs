@@ -509,7 +509,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_bound_port_refuses_clients_and_other_servers_until_it_is_listened_on() {
+    async fn bound_port_refuses_connections_and_other_binds_until_it_listens() {
         let options = ListenOptions::default();
         let at = SocketAddr::new(IpAddr::from(Ipv4Addr::LOCALHOST), 0);
         let sockets = bind_all(&[at], 1, options).expect("a free port");
@@ -525,7 +525,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_may_name_its_interface() {
+    async fn address_may_name_its_interface() {
         let addresses = async |host: &str| addresses_of(&Address { host: host.to_owned(), port: 7 }).await;
         let scope = async |host: &str| match addresses(host).await.expect(host)[..] {
             [SocketAddr::V6(address)] => address.scope_id(),

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_audit_log_is_whole_at_every_level() {
+    fn audit_log_is_complete_at_every_log_level() {
         for level in [LevelFilter::ERROR, LevelFilter::WARN, LevelFilter::DEBUG] {
             let lines = lines_at(level);
             assert!(lines.would_enable("audit", &Level::INFO), "{level}");

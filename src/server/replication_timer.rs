@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_times_its_own_disk_and_the_quorum() {
+    fn leader_times_its_own_disk_and_the_quorum() {
         let stats = Arc::new(ServerStats::default());
         let (mut agreement, mut logged) = (ReplicationTimer::new(Arc::clone(&stats)), LoggedTxns::default());
         let leading = ServerState::Leading(Epoch(1));
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_times_proposals_and_commits_but_not_what_brought_it_level() {
+    fn follower_times_proposals_and_commits_but_not_synchronization() {
         let stats = Arc::new(ServerStats::default());
         let mut agreement = ReplicationTimer::new(Arc::clone(&stats));
         let packet = |packet| Event::Packets(LinkId(1), vec![packet]);

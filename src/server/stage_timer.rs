@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_is_timed_until_it_is_durable_and_no_longer() {
+    fn write_is_timed_until_durable() {
         let stats = Arc::new(ServerStats::default());
         let mut stages = StageTimer::new(Arc::clone(&stats));
         let step = |stages: &mut StageTimer, last| {

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_pod_comes_to_the_same_members() {
+    fn every_pod_derives_the_same_membership() {
         let members = |host: &str| {
             let mut raw = RawConfig::parse("", "tickTime=500").expect("it is one line");
             add_members(&mut raw, 3, "shop", host).map(|()| {

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_writes_wait_for_more_only_while_every_worker_is_busy_and_not_for_long() {
+    fn small_batch_is_delayed_briefly_only_while_all_workers_are_busy() {
         let runtime = Builder::new_multi_thread().worker_threads(1).build().unwrap();
         let within = runtime.spawn(async {
             let mut writes = start();

@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_stays_aligned_while_it_grows_and_shrinks() {
+    fn buffer_stays_aligned_while_it_grows_and_shrinks() {
         let mut buffer = AlignedBuffer::new();
         let mut expected = Vec::new();
         for round in 1..2_000usize {
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "3 bytes were announced, and 2 are missing")]
-    fn less_than_was_announced_is_refused() {
+    fn short_append_panics() {
         AlignedBuffer::new().append_with(3, |out| out.put_u8(1));
     }
 }

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn suffixes_tell_the_compression() {
+    fn suffix_determines_the_compression() {
         for compression in ALL {
             let name = format!("snapshot.5{}", suffix(compression));
             assert_eq!(split_suffix(&name), ("snapshot.5", compression));
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_stream_is_damage_with_an_offset() {
+    fn truncated_stream_is_corruption_with_an_offset() {
         let noise: Vec<u8> = (0..40_000u32).map(|it| (it.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
         for compression in [Compression::Gzip, Compression::Snappy] {
             let whole = packed(compression, &noise);
@@ -211,7 +211,7 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_bytes_are_damage(bytes in proptest::collection::vec(any::<u8>(), 0..200), cut in 0usize..40) {
+        fn arbitrary_bytes_are_reported_as_corrupt(bytes in proptest::collection::vec(any::<u8>(), 0..200), cut in 0usize..40) {
             for compression in [Compression::Gzip, Compression::Snappy] {
                 let whole = packed(compression, b"what is in it");
                 let file = [&whole[..cut.min(whole.len())], &bytes].concat();

@@ -67,7 +67,7 @@ mod tests {
     use crate::sim_disk::SimDisk;
 
     #[test]
-    fn a_snapshot_takes_the_form_that_its_name_promises() {
+    fn copy_is_compressed_according_to_its_suffix() {
         let disk = SimDisk::new(1);
         let content = Bytes::from(b"ZKSN".repeat(50_000));
         disk.put(Path::new("/sent"), &content);

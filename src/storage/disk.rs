@@ -283,7 +283,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_real_file_system_keeps_the_contract() {
+    fn real_file_system_meets_the_disk_contract() {
         let dir = std::env::temp_dir().join(format!("quorate-disk-{}", std::process::id()));
         let disk = FileSystem;
         disk.create_dir(&dir).unwrap();

@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_those_of_apache_zookeeper() {
+    fn dynamic_config_files_match_zookeeper() {
         let disk = disk();
         let layout = layout(Some("/conf/zoo.cfg"), None);
         assert_eq!(found(&disk, &layout), (None, None));
@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn a_static_file_is_edited_by_the_lines_that_java_sees() {
+    fn static_file_is_edited_by_java_logical_lines() {
         let disk = disk();
         disk.put(Path::new("/conf/zoo.cfg"), b"# \xe9\rserver.1=a:1:2\rtickTime=2000\r");
         store(&disk, &layout(Some("/conf/zoo.cfg"), None), "server.1=a:1:2\nversion=1", None).unwrap();
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_goes_only_if_its_value_is_in_the_dynamic_file() {
+    fn key_is_removed_only_if_its_value_is_in_the_dynamic_file() {
         const CLIENT: &str = "clientPort=1\nclientPortAddress=c\n";
         const SECURE: &str = "secureClientPort=2\nsecureClientPortAddress=s\n";
         const ROLE: &str = "peerType=observer\n";
@@ -494,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn with_a_read_only_configuration_the_membership_is_found_whatever_its_file_is_called() {
+    fn membership_is_found_under_any_name_with_a_read_only_config() {
         let disk = disk();
         disk.set_read_only(Path::new("/conf"));
         let [a, b, none] = [Some("/conf/a.cfg"), Some("/conf/b.cfg"), None].map(|file| layout(file, None));
@@ -516,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_earlier_release_stored_counts_and_goes_once_a_newer_one_is_durable() {
+    fn legacy_membership_file_is_used_until_a_newer_one_is_durable() {
         let disk = disk();
         disk.set_read_only(Path::new("/conf"));
         for (name, text) in [
@@ -537,7 +537,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_under_another_name_leaves_a_copy_for_an_earlier_release() {
+    fn start_under_another_name_keeps_a_copy_for_older_releases() {
         let disk = disk();
         disk.put(Path::new("/data/zoo-1.cfg.dynamic.7"), member("a").as_bytes());
         let layout = layout(Some("/conf/zoo-2.cfg"), None);
@@ -548,7 +548,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_a_configuration_in_data_dir_and_of_others_are_left_alone() {
+    fn config_files_in_data_dir_and_foreign_files_are_untouched() {
         let disk = disk();
         disk.set_read_only(Path::new("/conf"));
         let others = [
@@ -574,7 +574,7 @@ mod tests {
     }
 
     #[test]
-    fn once_the_configuration_can_be_written_it_alone_holds_the_membership() {
+    fn writable_config_becomes_the_only_membership_store() {
         let disk = disk();
         let elsewhere = layout(Some("/gone/zoo.cfg"), None);
         store(&disk, &elsewhere, MEMBERS, None).unwrap();
@@ -594,7 +594,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retired_membership_is_kept_and_counts_no_more() {
+    fn retired_membership_is_kept_but_ignored() {
         let disk = disk();
         let layout = layout(None, None);
         store(&disk, &layout, MEMBERS, None).unwrap();
@@ -606,7 +606,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_inside_a_dynamic_file_is_refused() {
+    fn version_inside_a_dynamic_file_is_refused() {
         let disk = disk();
         disk.put(Path::new("/conf/d"), b"server.1=a:1:2\nversion=5");
         let error = load(&disk, &layout(Some("/conf/zoo.cfg"), Some("/conf/d"))).unwrap_err();

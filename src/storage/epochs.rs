@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn both_files_are_read_or_made() {
+    fn epoch_files_are_read_or_created() {
         assert_eq!(loaded(Some("5"), Some("4\n"), 4).unwrap(), epochs(5, 4));
         assert_eq!(loaded(None, None, 0).unwrap(), epochs(0, 0));
         assert_eq!(loaded(None, None, 3).unwrap(), epochs(3, 3));
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_epoch_is_damage_which_a_server_without_peers_replaces() {
+    fn invalid_epoch_file_is_corruption_and_replaced_when_standalone() {
         for text in ["", "\n", "x", "-1", "1 2", "2147483647", "99999999999999999999"] {
             let error = stored(&disk(Some(text), None), Path::new("/")).unwrap_err().to_string();
             assert!(error.starts_with("/acceptedEpoch holds"), "{error}");
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn epochs_never_fall() {
+    fn epochs_never_decrease() {
         let disk = disk(None, None);
         store(&disk, Path::new("/"), epochs(3, 2), epochs(4, 4)).unwrap();
         for new in [epochs(2, 2), epochs(3, 1), epochs(3, 4)] {

@@ -134,7 +134,7 @@ mod tests {
     use crate::sim_disk::{DiskFaults, SimDisk};
 
     #[test]
-    fn a_level_ends_above_where_it_begins() {
+    fn space_levels_have_hysteresis() {
         let mut room = DiskSpace::Enough;
         let mut seen = Vec::new();
         for free in [200, 100, 99, 110, 124, 99, 25, 24, 49, 50, 124, 125, 99, 0] {
@@ -149,13 +149,13 @@ mod tests {
     }
 
     #[test]
-    fn a_reserve_never_takes_most_of_a_small_disk() {
+    fn reserve_never_takes_most_of_a_small_disk() {
         assert_eq!(reserve_of(Space { free_bytes: 9, total_bytes: 8_000 }, 100), 100);
         assert_eq!(reserve_of(Space { free_bytes: 9, total_bytes: 400 }, 100), 50);
     }
 
     #[test]
-    fn the_room_of_a_disk_is_seen_to_shrink_and_to_grow() {
+    fn free_space_changes_are_detected() {
         let disk = SimDisk::new(1);
         let set = |capacity| {
             disk.set_faults(DiskFaults { capacity_bytes: Some(capacity), ..DiskFaults::default() });

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_disk_waits_for_as_many_writes_as_were_under_way() {
+    fn slow_disk_waits_for_the_previous_number_of_concurrent_writes() {
         let group = synced(5, 4 * MS, 3);
         assert_eq!(group.wait(5, MS), 3 * MS);
         assert_eq!(group.wait(5, 5 * MS), Duration::ZERO);
@@ -106,14 +106,14 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_does_not_wait_if_it_is_quick_or_has_one_write_at_a_time_or_many() {
+    fn no_wait_for_a_fast_disk_a_single_writer_or_a_large_batch() {
         assert_eq!(synced(100, SLOW / 2, 100).wait(1, Duration::ZERO), Duration::ZERO);
         assert_eq!(synced(1, 4 * MS, 0).wait(1, Duration::ZERO), Duration::ZERO);
         assert_eq!(synced(500, 4 * MS, 500).wait(EXPECTED_MAX, Duration::ZERO), Duration::ZERO);
     }
 
     #[test]
-    fn a_disk_that_waits_in_vain_does_so_less_and_less_often() {
+    fn useless_waits_back_off() {
         let mut group = synced(8, 4 * MS, 0);
         let mut waits_after = |writes| {
             group.on_synced(writes, 4 * MS, 8 - writes);
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn more_writes_go_with_a_sync_that_takes_longer() {
+    fn slower_sync_raises_the_target_batch() {
         assert_eq!(GroupCommit::default().target_batch(), ENOUGH_MIN);
         assert_eq!(synced(1, 4 * MS, 0).target_batch(), 2_000);
         assert_eq!(synced(2_000, 1_000 * MS, 0).target_batch(), 2_500, "after a stall");

@@ -74,7 +74,7 @@ mod tests {
     use crate::sim_disk::SimDisk;
 
     #[test]
-    fn the_note_survives_a_crash_until_it_is_removed() {
+    fn incomplete_marker_survives_a_crash_until_removed() {
         let (disk, dir) = (SimDisk::new(1), Path::new("/"));
         let record = IncompleteHistory { leader: ServerId(3), epoch: Epoch(7) };
         assert_eq!(load(&disk, dir).unwrap(), None);
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_is_durable_and_keeps_an_earlier_record() {
+    fn marking_is_durable_and_keeps_an_earlier_record() {
         let (disk, layout) = (SimDisk::new(1), Layout::in_dir(Path::new("/data"), ServerId(1)));
         let dir = layout.snapshots();
         mark_incomplete(&disk, &layout).unwrap();
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_no_note_is_named() {
+    fn invalid_marker_file_is_reported() {
         let disk = SimDisk::new(1);
         for text in ["\n", "leader 1", "leader x epoch 1", "leader 1 epoch -1"] {
             disk.put(Path::new("/quorate-refusal"), text.as_bytes());

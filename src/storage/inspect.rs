@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_is_judged_as_a_start_does_and_stays_as_it_is() {
+    fn inspection_matches_a_start_and_changes_nothing() {
         let disk = disk();
         let files = disk.files();
         let found = preview_recovery(&disk, &layout(), &Options::default(), &contents()).unwrap();
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupted_replacement_of_a_log_file_is_named() {
+    fn interrupted_log_file_replacement_is_reported() {
         let (disk, log, replacement) = (disk(), path("log.4"), path("quorate-log.4"));
         let preview = || preview_recovery(&disk, &layout(), &Options::default(), &contents());
         disk.put(&replacement, b"a part");
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_in_the_directory_of_the_other_kind_is_refused_as_a_start_does() {
+    fn file_in_the_wrong_directory_is_rejected_as_at_startup() {
         let disk = disk();
         let layout = Layout { log_dir: "/logs".into(), ..layout() };
         disk.put(Path::new("/logs/version-2/log.7"), b"");
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn a_running_servers_directory_is_refused() {
+    fn running_servers_directory_is_refused() {
         let disk = disk();
         let running = Store::open(Arc::new(disk.clone()), layout(), Options::default(), &contents()).unwrap();
         let error = preview_recovery(&disk, &layout(), &Options::default(), &contents()).unwrap_err();
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn log_files_are_judged_one_by_one() {
+    fn log_files_are_checked_individually() {
         let disk = disk();
         let log = path("log.4");
         let whole = check_log(&disk, &log, contents().check).unwrap();
@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn snapshots_are_read_by_their_suffix_whatever_their_name() {
+    fn snapshots_are_decoded_by_suffix_under_any_name() {
         let disk = disk();
         let summary = check_snapshot(&disk, &path("snapshot.3.gz")).unwrap();
         assert_eq!((summary.zxid, summary.compression), (Some(Zxid(3)), Compression::Gzip));

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn directories_are_created_from_above() {
+    fn parent_directories_are_created_first() {
         let disk = SimDisk::new(1);
         create_dirs(&disk, Path::new("/a/b/c")).unwrap();
         create_dirs(&disk, Path::new("/a/b/c")).unwrap();

@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_file_has_the_size_that_apache_zookeeper_gives_it() {
+    fn first_log_file_is_preallocated_as_in_zookeeper() {
         let disk = SimDisk::new(1);
         let mut log = log(&disk, Options { prealloc_bytes: 65_536, ..Options::default() });
         let epoch = |counter| Zxid::new(Epoch(1), counter);
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_padded_file_holds_what_one_without_padding_holds() {
+    fn padding_does_not_change_the_log_content() {
         let (padded, exact) = (SimDisk::new(1), SimDisk::new(1));
         let options = |prealloc_bytes| Options { prealloc_bytes, ..Options::default() };
         let mut logs = [log(&padded, options(300_000)), log(&exact, options(0))];
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn small_writes_go_into_blocks_that_were_written_ahead_and_large_ones_do_not() {
+    fn only_small_writes_use_prewritten_blocks() {
         let disk = SimDisk::new(1);
         let total_bytes = 1 << 30;
         disk.set_faults(DiskFaults { capacity_bytes: Some(total_bytes), ..DiskFaults::default() });
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longer_all_writes_are_small_the_more_is_written_ahead_but_little_of_the_reserve() {
+    fn write_ahead_grows_with_small_writes_and_spares_the_reserve() {
         let ends_with = |reserve_bytes: u64, count: i64| {
             let disk = SimDisk::new(1);
             let total_bytes = 1 << 30;
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_file_begins_after_a_roll_or_the_size_limit() {
+    fn new_file_begins_after_a_roll_or_the_size_limit() {
         let disk = SimDisk::new(1);
         let options = Options { prealloc_bytes: 0, log_bytes_max: Some(100), ..Options::default() };
         let mut log = log(&disk, options);
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_follow_is_refused() {
+    fn non_consecutive_zxid_is_rejected() {
         let disk = SimDisk::new(1);
         let mut log = log(&disk, Options::default());
         let refused =

@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn the_beginning_of_a_log_of_apache_zookeeper_is_read_and_written_alike() {
+    fn captured_zookeeper_log_round_trips() {
         let bytes = from_hex(
             "5a4b4c47 00000002 0000000000000000
              00000000a6220984 00000030 0100001e19a90000 00000000 0000000100000001 000001a204d13601 fffffff6
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_byte_behind_a_long_padding_is_found_at_once() {
+    fn byte_after_long_padding_is_detected_immediately() {
         let mut bytes = file(1..4);
         let end = bytes.len();
         // Scanning from each offset to the end would take 2^45 steps.
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_cut_anywhere_keeps_its_whole_entries() {
+    fn truncated_file_keeps_its_complete_entries() {
         let bytes = file(1..4);
         let entry = (bytes.len() - 16) / 3;
         for len in 0..bytes.len() {
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_is_damage_wherever_it_is() {
+    fn flipped_bit_is_corruption_at_any_offset() {
         let whole = file(1..16);
         let entry = (whole.len() - 16) / 15;
         for at in (0..4).chain(16..whole.len()) {
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn a_walk_goes_on_behind_a_wrong_checksum() {
+    fn walk_continues_after_a_bad_checksum() {
         let mut bytes = file(1..4);
         let second = 16 + (bytes.len() - 16) / 3;
         bytes[second + PREFIX_BYTES + 33] ^= 1;
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn a_right_checksum_over_too_few_bytes_is_damage() {
+    fn valid_checksum_over_a_short_entry_is_corruption() {
         let mut bytes = file(1..2);
         encode(b"short", &mut bytes);
         let error = scan_all(&bytes).unwrap_err();
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_header_is_damage_and_a_missing_one_only_before_txns() {
+    fn foreign_header_is_corruption_and_missing_header_only_before_txns() {
         let mut bytes = file(1..3);
         bytes[..16].fill(0);
         assert!(scan_all(&bytes).is_err());
@@ -460,7 +460,7 @@ mod tests {
         }
 
         #[test]
-        fn what_was_written_is_read(bodies in proptest::collection::vec(
+        fn entries_round_trip(bodies in proptest::collection::vec(
             proptest::collection::vec(any::<u8>(), 0..80), 0..20)
         ) {
             let mut bytes = HEADER.to_vec();

@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn every_txn_is_read_once_whatever_the_size_of_a_part() {
+    fn every_txn_is_read_once_for_any_chunk_size() {
         for prealloc_bytes in [0, 300_000] {
             let snapshots = store(prealloc_bytes).snapshots();
             for (after, bytes_enough) in [(0, 1), (0, 1_000), (399, 5_000), (400, 5_000), (0, usize::MAX)] {
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_is_read_on_as_it_grows() {
+    fn reader_follows_a_growing_log() {
         let mut store = store(300_000);
         let snapshots = store.snapshots();
         let end = snapshots.read_log(LogPosition { after: Zxid(899), at: None }, 1).unwrap().next;
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_purged_is_an_error_and_no_gap() {
+    fn purged_txns_are_an_error_not_a_gap() {
         let snapshots = store(0).snapshots();
         let place = snapshots.read_log(LogPosition { after: Zxid(0), at: None }, 1).unwrap().next;
         snapshots.disk.remove(&log_path(&snapshots.log_dir, Zxid(1))).unwrap();

@@ -131,7 +131,7 @@ mod tests {
     use crate::FileSystem;
 
     #[test]
-    fn what_is_read_is_kept_in_one_piece_or_in_several() {
+    fn content_is_kept_in_one_or_several_chunks() {
         let mut bytes: Vec<u8> = (0..2 * PIECE_BYTES + 5).map(|at| (at / 1_000) as u8).collect();
         bytes[PIECE_BYTES - 9..][..3 * READ_BYTES].fill(0);
         for expected in [0, 1, bytes.len() as u64, u64::MAX] {
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn the_padding_of_a_file_is_neither_read_nor_kept() {
+    fn padding_of_a_file_is_neither_read_nor_kept() {
         let path = std::env::temp_dir().join(format!("quorate-padded-{}", std::process::id()));
         let (txns, len) = (vec![7; READ_BYTES + 5], 64 << 20);
         let mut file = FileSystem.create(&path).unwrap();

@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_servers_directories_are_made_once() {
+    fn directories_of_a_new_server_are_created_once() {
         let disk = SimDisk::new(1);
         initialize(&disk, &layout(), ServerId(7), ExistingData::Keep).unwrap();
         disk.crash();
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_purge_is_shown_before_it_is_done() {
+    fn purge_is_previewed_before_it_runs() {
         let disk = written(layout());
         let order = |old| purge(Arc::new(disk.clone()), &layout(), 3, old);
         let files = disk.files();
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_is_cut_where_it_is_told() {
+    fn log_is_truncated_at_the_requested_point() {
         let layout = Layout::in_dir(Path::new("/d"), ServerId(1));
         let disk = written(layout.clone());
         let log = Path::new("/d/version-2/log.4");
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fixed_copy_keeps_what_reads_and_refuses_what_does_not() {
+    fn repaired_copy_keeps_decodable_txns_and_rejects_others() {
         let disk = written(Layout::in_dir(Path::new("/d"), ServerId(1)));
         let (log, copy) = (Path::new("/d/version-2/log.4"), Path::new("/d/version-2/log.4.fixed"));
         let whole = disk.read(log).unwrap();
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_in_place_never_leaves_a_gap_or_a_snapshot_of_what_went() {
+    fn in_place_truncation_leaves_no_gap_or_later_snapshot() {
         let layout = Layout::in_dir(Path::new("/d"), ServerId(1));
         let disk = written(layout.clone());
         let first =

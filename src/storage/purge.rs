@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_before_the_oldest_kept_snapshot_stays() {
+    fn log_before_the_oldest_kept_snapshot_stays() {
         let (snapshots, logs) = (named("snapshot", &[0, 4, 8, 12]), named("log", &[1, 3, 6, 9]));
         let gone = |kept| {
             let paths = purgeable_files(&snapshots, &logs, Zxid(kept));
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_in_two_forms_counts_once() {
+    fn snapshot_in_two_formats_counts_once() {
         let disk = SimDisk::new(1);
         for compression in [Compression::None, Compression::Gzip, Compression::Snappy] {
             let snapshots =

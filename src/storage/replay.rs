@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_one_history() {
+    fn log_files_replay_as_one_history() {
         let epoch = 0x1_0000_0000;
         let disk = disk(&[(&[1, 2], b""), (&[3], &[0; 99]), (&[epoch + 1, epoch + 2], b"")]);
         assert_eq!(read(&disk, Some(0)), Ok((vec![1, 2, 3, epoch + 1, epoch + 2], vec![])));
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_a_txn_hides_none_of_the_one_before_it() {
+    fn empty_log_file_does_not_hide_the_previous_one() {
         let disk = disk(&[(&[1, 2, 3, 4], b"")]);
         disk.put(Path::new("/log.3"), &HEADER);
         assert_eq!(read(&disk, Some(2)), Ok((vec![3, 4], vec![LogRepair::Remove("/log.3".into())])));
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_txn_that_cannot_be_applied_is_named_unless_a_snapshot_covers_it() {
+    fn inapplicable_txn_is_reported_unless_a_snapshot_covers_it() {
         let disk = disk(&[(&[1, 2], b"")]);
         let mut bytes = disk.read(Path::new("/log.1")).unwrap();
         log_format::encode(&txn(3, 9), &mut bytes);
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_error_is_skipped() {
+    fn duplicate_error_txn_is_skipped() {
         assert_eq!(read(&disk(&[(&[1, 2, -2, 3], b"")]), Some(0)).unwrap().0, [1, 2, 3]);
         assert_eq!(read(&disk(&[(&[1, 2, -2, 3], b"")]), Some(2)).unwrap().0, [3]);
         assert!(read(&disk(&[(&[1, 2, 2, 3], b"")]), Some(0)).is_err());
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_tail_is_cut_in_the_last_file_only() {
+    fn torn_tail_is_truncated_only_in_the_last_file() {
         let last = disk(&[(&[1, 2], b""), (&[3], b"torn")]);
         let cut = vec![LogRepair::Truncate("/log.3".into(), 16 + 45)];
         assert_eq!(read(&last, Some(0)), Ok((vec![1, 2, 3], cut.clone())));

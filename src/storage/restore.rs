@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_becomes_the_history_and_the_old_one_stays_beside_it() {
+    fn restore_replaces_the_history_and_keeps_the_old_one_aside() {
         for layout in layouts() {
             let disk = written(&layout);
             disk.put(Path::new("/data/version-2/quorate-refusal"), b"leader 3 epoch 6\n");
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn power_may_fail_at_any_moment() {
+    fn restore_survives_power_loss_at_any_point() {
         for layout in layouts() {
             let whole = written(&layout);
             let old = open(&whole.copy(1), &layout).unwrap().1;
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn members_choose_one_epoch_and_different_copies_have_different_zxids() {
+    fn members_choose_one_epoch_and_different_backups_get_different_zxids() {
         let [_, layout] = layouts();
         let fresh = SimDisk::new(1);
         fresh.put(Path::new("/data/myid"), b"2\n");
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn a_running_servers_directory_is_left_alone() {
+    fn running_servers_directory_is_untouched() {
         let [_, layout] = layouts();
         let disk = written(&layout);
         let (store, _) = open(&disk, &layout).unwrap();
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn snapshots_that_no_start_reads_are_found() {
+    fn misplaced_snapshots_are_found() {
         let [two, one] = layouts();
         let disk = written(&one);
         assert_eq!(misplaced_snapshots(&disk, &one), Vec::<PathBuf>::new());

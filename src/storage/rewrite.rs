@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn markers_are_read_exactly() {
+    fn markers_are_parsed_strictly() {
         assert_eq!(parse(b"truncate 1f\n"), Some(Marker::Truncate(Zxid(0x1f))));
         assert_eq!(parse(b"replace 0\n"), Some(Marker::Replace(Zxid(0), Compression::None)));
         assert_eq!(parse(b"replace a.gz\n"), Some(Marker::Replace(Zxid(10), Compression::Gzip)));

@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_loses_what_was_not_synced() {
+    fn crash_loses_unsynced_data() {
         let outcomes: BTreeSet<_> = (0..100).map(content_after_crash).collect();
         assert!(outcomes.contains(&None), "the name was not synced");
         assert!(outcomes.contains(&Some(b"synced ".to_vec())));
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_that_is_written_again_is_torn_between_sectors_and_keeps_what_stays_the_same() {
+    fn rewritten_block_tears_at_sector_boundaries() {
         let mut outcomes = BTreeSet::new();
         for seed in 0..300 {
             let found = rewritten_after_crash(seed);
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_loses_what_the_test_orders() {
+    fn crash_loses_what_the_test_selects() {
         let disk = SimDisk::new(1);
         let mut file = disk.create(Path::new(FILE)).unwrap();
         disk.sync_dir(Path::new("/")).unwrap();
@@ -469,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_moves_to_another_directory_has_one_name_after_a_crash() {
+    fn file_that_moves_to_another_directory_has_one_name_after_a_crash() {
         for seed in 0..20 {
             let disk = SimDisk::new(seed);
             disk.put(Path::new("/a/f"), b"x");
@@ -482,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_file_is_old_or_new_wherever_power_fails() {
+    fn replaced_file_is_old_or_new_wherever_power_fails() {
         for ops in 0..6 {
             for seed in 0..20 {
                 let disk = SimDisk::new(seed);
@@ -515,7 +515,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_is_exclusive_and_freed_by_a_crash() {
+    fn lock_is_exclusive_and_freed_by_a_crash() {
         let disk = SimDisk::new(1);
         let lock = disk.lock(Path::new(FILE)).unwrap();
         assert_eq!(disk.lock(Path::new(FILE)).unwrap_err().kind(), io::ErrorKind::WouldBlock);

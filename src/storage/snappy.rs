@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stream_is_xerials() {
+    fn stream_format_matches_xerial() {
         // The output of `SnappyOutputStream` of snappy-java 1.1.10.5 for this text.
         let theirs = [&MAGIC[..], &VERSIONS, &[0, 0, 0, 0x19, 0x17, 0x58], TEXT].concat();
         assert_eq!(unpacked(&theirs).unwrap(), TEXT);
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_such_stream_is_told() {
+    fn invalid_stream_is_reported() {
         let kind = |bytes: &[u8]| unpacked(bytes).unwrap_err().kind();
         let whole = packed(&[7; 70_000]);
         assert_eq!(kind(b""), io::ErrorKind::UnexpectedEof);

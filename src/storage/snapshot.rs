@@ -478,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read() {
+    fn snapshot_file_round_trips() {
         let bytes = file(EMPTY, 9, 77);
         let sections = check_bytes(&bytes).unwrap();
         let digest = Some((Zxid(9), 77));
@@ -487,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn a_zxid_that_looks_like_the_end_of_the_nodes_is_none() {
+    fn zxid_resembling_the_end_marker_is_not_mistaken_for_it() {
         let zxid = Zxid(0x12f);
         assert_eq!(zxid.0.to_be_bytes()[3..], END_MARK);
         let sections = check_bytes(&file(EMPTY, zxid.0, 77)).unwrap();
@@ -496,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn sections_are_told_by_length() {
+    fn sections_are_identified_by_length() {
         let mut bytes = HEADER.to_vec();
         bytes.extend(EMPTY);
         let with = |body_end, digest, last_processed| Sections { body_end, digest, last_processed };
@@ -522,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn any_flipped_bit_and_any_cut_is_found() {
+    fn any_bit_flip_or_truncation_is_detected() {
         let whole = file(&[&[0; 300], EMPTY].concat(), 9, 77);
         for at in (0..whole.len()).filter(|at| !(8..16).contains(at)) {
             let mut bytes = whole.clone();
@@ -537,7 +537,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_that_fails_leaves_nothing() {
+    fn failed_body_write_leaves_no_file() {
         let disk = SimDisk::new(1);
         let snapshots = snapshots(&disk, Compression::None);
         let error = snapshots.write(Zxid(1), 0, |_| Err(io::Error::other("no body"))).unwrap_err();
@@ -549,7 +549,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_is_durable_piece_by_piece_while_it_is_written() {
+    fn snapshot_is_synced_incrementally() {
         let disk = SimDisk::new(1);
         let mut left = Vec::new();
         let body = |out: &mut dyn io::Write| {
@@ -570,7 +570,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_takes_nothing_of_the_reserve() {
+    fn snapshot_does_not_use_the_disk_reserve() {
         let disk = SimDisk::new(1);
         let snapshots = snapshots(&disk, Compression::None).with_reserve(1 << 20);
         let capacity_bytes = Some(12 << 20);
@@ -587,7 +587,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_of_a_replaced_history_is_dropped() {
+    fn snapshot_of_a_replaced_history_is_dropped() {
         let disk = SimDisk::new(1);
         let snapshots = snapshots(&disk, Compression::None);
         let late = snapshots.write(Zxid(1), 0, |out| {
@@ -599,7 +599,7 @@ mod tests {
     }
 
     #[test]
-    fn compressed_files_hold_the_same_and_damage_is_found() {
+    fn compressed_snapshots_round_trip_and_detect_corruption() {
         let body = [&[5; 90_000], EMPTY].concat();
         for compression in [Compression::None, Compression::Gzip, Compression::Snappy] {
             let disk = SimDisk::new(1);

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_record_is_read_back_and_damage_is_refused() {
+    fn records_round_trip_and_corruption_is_rejected() {
         let members = |text| EnsembleConfig::parse(text).expect("a membership");
         let (current, next) = (members("server.1=a:1:2\nversion=5"), members("server.2=b:1:2\nversion=6"));
         for record in [

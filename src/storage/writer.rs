@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_was_ordered_is_durable_after_a_stop() {
+    fn all_queued_writes_are_durable_after_stop() {
         let disk = SimDisk::new(1);
         let (writer, seen) = start(&disk);
         for seq in 1..=3_000 {
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_of_the_caller_keep_their_place_among_those_of_the_thread() {
+    fn inline_writes_keep_their_order_with_queued_writes() {
         let disk = SimDisk::new(1);
         let (reports, seen) = channel();
         let keep = move |report| {
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_of_the_callers_write_ends_the_thread_too() {
+    fn failed_inline_write_stops_the_writer_thread() {
         let disk = SimDisk::new(1);
         let (writer, seen) = start(&disk);
         disk.set_faults(DiskFaults { sync_per_mille: 1_000, ..DiskFaults::default() });
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_reported_once_and_ends_the_thread() {
+    fn failure_is_reported_once_and_ends_the_thread() {
         let disk = SimDisk::new(1);
         let (writer, seen) = start(&disk);
         disk.set_faults(DiskFaults { sync_per_mille: 1_000, ..DiskFaults::default() });
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn room_is_told_before_the_disk_is_full_and_when_there_is_some_again() {
+    fn low_and_recovered_disk_space_are_reported() {
         let disk = SimDisk::new(1);
         let (reports, seen) = channel();
         let layout = Layout::in_dir(Path::new("/d"), ServerId(1));

@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_promise_leaves_after_the_write_it_rests_on_and_nothing_overtakes_it_but_what_is_free() {
+    fn after_sync_packet_waits_for_its_write_and_only_unordered_ones_overtake() {
         let (mut fx, link, other) = (Effects::default(), LinkId(1), LinkId(2));
         let first = fx.write(Write::Truncate(Zxid(1)));
         fx.send(link, ack(1), SendOrder::AfterSync);

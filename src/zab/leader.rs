@@ -461,7 +461,7 @@ mod tests {
     use quorate_base::{EnsembleConfig, Epochs, Now};
 
     #[test]
-    fn an_epoch_whose_counter_is_used_up_ends() {
+    fn counter_overflow_ends_the_epoch() {
         let now = Now { mono: Millis(1_000), wall_ms: 0 };
         let current = EnsembleConfig::parse("server.1=h1:1:2").expect("good text");
         let membership = Membership::new(current, None, Reconfig::Enabled);

@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_committed_is_delivered_once_it_is_durable() {
+    fn committed_txns_are_delivered_once_durable() {
         let (mut fx, mut history) = (Effects::default(), LogTail::new(Zxid::ZERO, vec![], 2));
         for counter in 1..=4 {
             history.append(&mut fx, txn(1, counter));
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn where_nobody_learns_nothing_is_kept_that_was_delivered() {
+    fn delivered_txns_are_dropped_without_learners() {
         let (mut fx, mut history) = (Effects::default(), LogTail::new(Zxid::ZERO, vec![], 0));
         for counter in 1..=3 {
             history.append(&mut fx, txn(1, counter));
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_and_a_skipped_start_of_an_epoch_are_seen() {
+    fn gap_and_skipped_epoch_start_are_detected() {
         let history = LogTail::new(zxid(1, 5), vec![], 2);
         assert!(history.may_follow(zxid(1, 6)) && history.may_follow(zxid(2, 1)));
         for bad in [zxid(1, 5), zxid(1, 7), zxid(2, 2), zxid(2, 0), zxid(0, 1)] {
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_delivered_is_never_cut_off() {
+    fn delivered_txns_are_never_truncated() {
         let txns = (1..=4).map(|counter| (zxid(1, counter), Bytes::new())).collect();
         let (mut fx, mut history) = (Effects::default(), LogTail::new(Zxid::ZERO, txns, 9));
         history.commit(zxid(1, 2));
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn delivered_txns_are_kept_by_number_and_by_bytes() {
+    fn delivered_txns_are_limited_by_count_and_bytes() {
         let held_after_ten = |keep, bytes| {
             let mut history = LogTail::new(Zxid::ZERO, vec![], keep);
             history.set_retained_bytes(bytes);
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pinned_txn_is_kept_for_the_learner_that_needs_it() {
+    fn pinned_txn_is_kept_for_the_learner_that_needs_it() {
         let mut history = LogTail::new(Zxid::ZERO, vec![], 1);
         history.pin(Some(zxid(1, 1)));
         deliver_one_by_one(&mut history, 5);

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn from_a_reconfig_on_both_memberships_must_agree() {
+    fn pending_reconfig_needs_a_quorum_of_both_memberships() {
         let mut membership = Membership::new(ensemble(&[1], 0), None, Reconfig::Enabled);
         assert!(membership.propose(ensemble(&[1, 2, 3], 7)));
         assert_eq!(membership.voters(), set(&[1, 2, 3]));
@@ -176,14 +176,14 @@ mod tests {
     }
 
     #[test]
-    fn without_reconfig_foreign_text_changes_nothing() {
+    fn foreign_membership_is_ignored_without_reconfig() {
         let mut membership = Membership::new(ensemble(&[1], 0), Some(ensemble(&[2], 5)), Reconfig::Disabled);
         assert!(!membership.propose(ensemble(&[2], 7)) && !membership.activate(ensemble(&[2], 7)));
         assert_eq!(membership.last_seen(), &ensemble(&[1], 0));
     }
 
     #[test]
-    fn a_reconfig_txn_is_told_by_its_type() {
+    fn reconfig_txn_is_recognized_by_type() {
         let mut txn = Writer::new();
         txn.i64(1).i32(2).i64(7).i64(0).i32(16).string("/zookeeper/config");
         txn.string(&ensemble(&[4], 7).to_string()).i32(-1);

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_pause_of_a_silence_is_forgiven_and_no_other() {
+    fn only_the_longest_pause_is_discounted() {
         let mut pauses = PauseMonitor::default();
         let steps = [0, 400, 900, 1_600, 1_700, 2_500, 2_600, 3_200].map(Millis);
         steps.windows(2).for_each(|pair| pauses.on_step(pair[0], pair[1]));
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_remembered_is_bounded() {
+    fn pause_history_is_bounded() {
         let (mut pauses, mut now) = (PauseMonitor::default(), Millis(0));
         for span in (600..10_000).rev() {
             pauses.on_step(now, now + Millis(span));

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_inside_the_history_gets_the_rest() {
+    fn learner_within_the_log_gets_a_diff() {
         for from in [zxid(1, 3), zxid(1, 5), zxid(3, 1), zxid(3, 2)] {
             assert_eq!(of(from, Peer::Apache), SyncPlan::Diff { from }, "{from}");
             let claim = StateSummary { last: from, current: None, quorate: false };
@@ -125,14 +125,14 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_before_the_history_gets_the_tree() {
+    fn learner_before_the_log_gets_a_snapshot() {
         for last in [zxid(1, 2), Zxid::ZERO, Zxid::NONE, zxid(1, 0)] {
             assert_eq!(of(last, Peer::Quorate), SyncPlan::Snap, "{last}");
         }
     }
 
     #[test]
-    fn a_tail_that_the_leader_lacks_is_cut_where_both_agree() {
+    fn divergent_tail_is_truncated_to_the_common_zxid() {
         assert_eq!(of(zxid(1, 9), Peer::Apache), SyncPlan::Trunc { to: zxid(1, 5) });
         assert_eq!(of(zxid(3, 4), Peer::Apache), SyncPlan::Trunc { to: zxid(3, 2) });
         assert_eq!(of(zxid(2, 4), Peer::Quorate), SyncPlan::Trunc { to: zxid(1, 5) });
@@ -140,24 +140,24 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_cut_to_a_txn_beyond_the_point() {
+    fn trunc_never_goes_beyond_the_sync_point() {
         let claim = StateSummary { last: zxid(3, 9), current: None, quorate: true };
         assert_eq!(plan(&history(), zxid(3, 1), Epoch(3), claim), SyncPlan::Trunc { to: zxid(3, 1) });
     }
 
     #[test]
-    fn the_start_of_an_epoch_is_no_txn() {
+    fn start_of_an_epoch_is_no_txn() {
         assert_eq!(of(zxid(3, 0), Peer::Apache), SyncPlan::Diff { from: zxid(1, 5) });
         assert_eq!(of(zxid(2, 0), Peer::Apache), SyncPlan::Diff { from: zxid(1, 5) });
     }
 
     #[test]
-    fn a_learner_from_a_later_epoch_gets_the_tree() {
+    fn learner_from_a_later_epoch_gets_a_snapshot() {
         assert_eq!(of(zxid(4, 1), Peer::Quorate), SyncPlan::Snap);
     }
 
     #[test]
-    fn a_learner_that_cannot_be_cut_asks_for_the_tree_with_zxid_0() {
+    fn learner_that_cannot_truncate_requests_a_snapshot_with_zxid_0() {
         let claim = StateSummary { last: Zxid::ZERO, current: None, quorate: true };
         assert_eq!(plan(&LogTail::new(Zxid::ZERO, vec![], 1), Zxid::ZERO, Epoch(1), claim), SyncPlan::Snap);
         let fresh = StateSummary { current: Some(Epoch(0)), ..claim };

@@ -280,7 +280,7 @@ mod tests {
 
     /// Compares with a notification captured from Apache ZooKeeper.
     #[test]
-    fn a_notification_is_the_observed_one() {
+    fn notification_matches_captured_bytes() {
         let bytes = payload(&leading());
         let head = [
             &[0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 0][..],
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn older_layouts_are_read_as_apache_zookeeper_reads_them() {
+    fn older_layouts_decode_as_in_zookeeper() {
         let bytes = payload(&leading());
         let old = Notification { version: 0, config: None, ..leading() };
         assert_eq!(Notification::decode(bytes.slice(..40)), Ok(old.clone()));
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn an_initial_message_names_its_sender() {
+    fn initial_message_names_its_sender() {
         let at = |host: &str| Address { host: host.to_owned(), port: 3888 };
         for (version, addresses) in [(-65_536, vec![at("::1")]), (-65_535, vec![at("::1"), at("b")])] {
             let mut bytes = BytesMut::from(&InitialMessage::encode(ServerId(2), &addresses)[..]);
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_initial_message_is_refused() {
+    fn bad_initial_message_is_refused() {
         let hello = |version: i64, text: &str| {
             let mut out = Writer::new();
             out.i64(version).i64(1).string(text);
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_has_a_length_within_limits() {
+    fn frame_length_is_limited() {
         for len in [0, -1, 524_289] {
             assert!(take_frame(&mut BytesMut::from(&i32::to_be_bytes(len)[..])).is_err(), "{len}");
         }
@@ -358,7 +358,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn notifications_read_back_equal(
+        fn notifications_round_trip(
             leader: i64, zxid: i64, round: i64, epoch: i64, config in ".{1,40}",
             history in proptest::option::of((any::<bool>(), any::<u32>(), any::<i64>())),
         ) {

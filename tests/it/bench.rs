@@ -15,7 +15,7 @@ use crate::server::client::{Client, ask};
 use crate::server::process::{Dir, Member, Said, Server, free_port, signal, spawn_members};
 
 #[test]
-fn a_lone_writer_on_three_members_is_measured_without_zookeeper() {
+fn single_writer_benchmark_runs_without_zookeeper() {
     let dir = Dir::new();
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     command.args([
@@ -78,7 +78,7 @@ fn wait_for_load(load: &mut Child, port: u16) {
 }
 
 #[test]
-fn a_load_goes_on_when_a_member_dies_and_leaves_nothing() {
+fn load_survives_a_member_crash_and_cleans_up() {
     let mut members = spawn_members(3, "4lw.commands.whitelist=srvr\n", &[]);
     members.iter_mut().for_each(|member| member.server.wait_until_it_serves());
     let hosts: Vec<String> = members.iter().map(|member| format!("127.0.0.1:{}", member.port)).collect();
@@ -104,7 +104,7 @@ fn a_load_goes_on_when_a_member_dies_and_leaves_nothing() {
 }
 
 #[test]
-fn a_server_with_default_limits_accepts_the_default_load_and_a_larger_one_names_the_limit() {
+fn default_load_fits_default_limits_and_larger_load_names_the_limit() {
     let (dir, port) = (Dir::new(), free_port());
     let config = format!("dataDir={}\nclientPort={port}\nadmin.enableServer=false\n", dir.data());
     let mut server = Server::start(&dir, &config, &["maxClientCnxns=60 reached"]);
@@ -126,7 +126,7 @@ fn a_server_with_default_limits_accepts_the_default_load_and_a_larger_one_names_
 }
 
 #[test]
-fn an_interrupted_load_shows_what_it_measured_and_removes_its_nodes() {
+fn interrupted_load_prints_results_and_removes_its_nodes() {
     let (dir, port) = (Dir::new(), free_port());
     let config = format!("dataDir={}\nclientPort={port}\nadmin.enableServer=false\n", dir.data());
     let mut server = Server::start(&dir, &config, &[]);

@@ -81,7 +81,7 @@ fn zxid(port: u16) -> i64 {
 }
 
 #[test]
-fn a_server_that_is_alone_is_put_back_to_a_copy_in_any_form() {
+fn standalone_server_is_restored_from_any_backup_format() {
     let place = Place::alone("4lw.commands.whitelist=srvr\nsnapshot.compression.method=snappy\n");
     let mut server = place.spawn();
     server.wait_until_it_serves();
@@ -125,7 +125,7 @@ fn a_server_that_is_alone_is_put_back_to_a_copy_in_any_form() {
 }
 
 #[test]
-fn a_copy_needs_the_right_to_everything() {
+fn backup_requires_all_permissions() {
     let place = Place::alone(&format!("DigestAuthenticationProvider.superDigest={SUPER}\n"));
     let mut server = place.spawn();
     server.wait_until_it_serves();
@@ -172,7 +172,7 @@ fn a_copy_needs_the_right_to_everything() {
 }
 
 #[test]
-fn in_a_pod_nobody_gets_what_the_client_port_refuses_without_a_credential() {
+fn admin_port_in_a_pod_does_not_bypass_client_port_authentication() {
     let mut place = Place::alone(&format!("DigestAuthenticationProvider.superDigest={SUPER}\n"));
     place.dir.write("token", "sesame\n");
     place.config += &format!("quorate.adminTokenFile={}\n", place.dir.path("token").display());
@@ -228,7 +228,7 @@ fn start<'a>(places: impl IntoIterator<Item = &'a Place>) -> Vec<Server> {
 }
 
 #[test]
-fn an_ensemble_is_put_back_to_a_copy_by_the_steps_that_are_printed() {
+fn printed_restore_steps_restore_an_ensemble() {
     let places = members();
     let mut servers = start(&places);
     let mut client = Client::connect(places[0].port);
@@ -288,7 +288,7 @@ fn an_ensemble_is_put_back_to_a_copy_by_the_steps_that_are_printed() {
 }
 
 #[test]
-fn a_snapshot_that_no_start_reads_is_named() {
+fn misplaced_snapshot_is_reported() {
     let place = Place::alone("");
     place.dir.write("data/snapshot.5", "");
     let mut server = Server::start(&place.dir, &place.config, &["misplaced snapshot"]);
@@ -300,7 +300,7 @@ fn a_snapshot_that_no_start_reads_is_named() {
 }
 
 #[test]
-fn copies_in_a_directory_have_names_of_their_own_and_the_newest_is_restored() {
+fn backups_in_a_directory_get_unique_names_and_the_newest_is_restored() {
     let place = Place::alone("");
     let mut server = place.spawn();
     server.wait_until_it_serves();
@@ -327,7 +327,7 @@ fn copies_in_a_directory_have_names_of_their_own_and_the_newest_is_restored() {
 }
 
 #[test]
-fn the_token_for_backups_permits_one_after_the_other_and_nothing_else() {
+fn backup_token_permits_repeated_backups_and_nothing_else() {
     let mut place = Place::alone("");
     let token = backup_token("sesame");
     place.dir.write("token", "sesame\n");
@@ -354,7 +354,7 @@ fn the_token_for_backups_permits_one_after_the_other_and_nothing_else() {
 }
 
 #[test]
-fn a_new_ensemble_begins_with_a_backup_and_a_lost_disk_is_not_restored() {
+fn backup_seeds_a_new_ensemble_but_not_a_lost_disk() {
     let [client, quorum, election]: [u16; 3] = std::array::from_fn(|_| free_port());
     let place = Place::new(
         client,
@@ -397,7 +397,7 @@ fn a_new_ensemble_begins_with_a_backup_and_a_lost_disk_is_not_restored() {
 }
 
 #[test]
-fn a_restore_keeps_the_digest_and_ends_the_sessions_only_on_request() {
+fn restore_keeps_the_digest_and_closes_sessions_only_on_request() {
     let place = Place::alone("");
     let mut server = Server::start(&place.dir, &place.config, &[]);
     let mut client = Client::connect(place.port);
@@ -432,7 +432,7 @@ fn a_restore_keeps_the_digest_and_ends_the_sessions_only_on_request() {
 }
 
 #[test]
-fn the_volume_of_a_stopped_server_is_searched_for_its_data() {
+fn restore_finds_the_data_on_a_stopped_servers_volume() {
     let dir = Dir::new();
     let sample = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/zookeeper-3.9.5");
     let copy = |member: &str, place: &str| {

@@ -94,7 +94,7 @@ fn mode(port: u16) -> String {
 }
 
 #[test]
-fn an_ensemble_of_format_1_opens_whole_and_serves() {
+fn format_1_data_dirs_open_and_serve() {
     let _ports = Ports::take();
     SAMPLES.iter().for_each(open_whole);
 }
@@ -152,7 +152,7 @@ fn open_whole(sample: &Sample) {
 }
 
 #[test]
-fn a_members_disk_serves_alone_and_then_begins_an_ensemble() {
+fn member_disk_serves_standalone_and_then_seeds_an_ensemble() {
     // The log contains the reconfig; the file with the membership is a copy of the first member's.
     let ((dir, _), (first, _)) = (member(&SAMPLES[0], 3), member(&SAMPLES[0], 1));
     let stored = "data/zoo-5f3a.cfg.dynamic.10000002a";
@@ -177,7 +177,7 @@ fn a_members_disk_serves_alone_and_then_begins_an_ensemble() {
 }
 
 #[test]
-fn without_reconfig_the_configured_members_are_in_force_and_stay_so() {
+fn static_membership_stays_effective_without_reconfig() {
     let (dir, _) = member(&SAMPLES[0], 1);
     let [port, quorum, election, admin]: [u16; 4] = std::array::from_fn(|_| free_port());
     let own = format!("server.1=127.0.0.1:{quorum}:{election}:participant;127.0.0.1:{port}");
@@ -206,7 +206,7 @@ fn without_reconfig_the_configured_members_are_in_force_and_stay_so() {
 }
 
 #[test]
-fn a_snapshot_of_a_busy_server_is_restored_without_its_log() {
+fn snapshot_taken_under_load_is_restored_without_its_log() {
     let (dir, port) = (Dir::new(), free_port());
     let sample =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/zookeeper-3.9.5/standalone/version-2");

@@ -10,7 +10,7 @@ use std::path::Path;
 use properties::DECODERS;
 
 #[test]
-fn every_input_of_the_corpus_keeps_the_properties_of_its_decoder() {
+fn fuzz_corpus_satisfies_decoder_properties() {
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/decoders/corpus");
     let names = fs::read_dir(&corpus).unwrap().map(|entry| entry.unwrap().file_name());
     let mut names: Vec<_> = names.map(|name| name.into_string().unwrap()).collect();

@@ -36,7 +36,7 @@ pub fn guest(dir: &Dir, members: &[Member], port: u16) -> String {
 }
 
 #[test]
-fn clients_of_a_guest_read_there_and_write_through_it() {
+fn guest_serves_reads_and_forwards_writes() {
     let mut members = ensemble();
     let (dir, port) = (Dir::new(), free_port());
     let mut server = Server::start(&dir, &guest(&dir, &members, port), &[]);
@@ -75,7 +75,7 @@ fn clients_of_a_guest_read_there_and_write_through_it() {
 }
 
 #[test]
-fn clients_of_a_guest_that_is_not_in_sync_are_served_by_the_ensemble_and_come_back() {
+fn guest_proxies_clients_to_the_ensemble_until_it_is_in_sync() {
     let mut members = ensemble();
     let (dir, port, probe) = (Dir::new(), free_port(), free_port());
     // The guest can reach the quorum port of its member only later, through a proxy.
@@ -116,7 +116,7 @@ fn clients_of_a_guest_that_is_not_in_sync_are_served_by_the_ensemble_and_come_ba
 
 /// The guest itself can still read the membership of such an ensemble.
 #[test]
-fn a_guest_refuses_clients_without_the_user_that_its_ensemble_requires() {
+fn guest_rejects_clients_without_the_required_sasl_user() {
     let required = "enforce.auth.enabled=true\nenforce.auth.schemes=digest\n";
     let mut members =
         spawn_members(3, required, &["no voter to transfer leadership to", "disconnecting an observer"]);
@@ -132,7 +132,7 @@ fn a_guest_refuses_clients_without_the_user_that_its_ensemble_requires() {
 }
 
 #[test]
-fn a_guest_that_hangs_delays_no_write_and_catches_up() {
+fn frozen_guest_delays_no_write_and_catches_up() {
     let mut members = ensemble();
     let (dir, port) = (Dir::new(), free_port());
     let mut server =
@@ -181,7 +181,7 @@ fn open_door(from: u16, to: u16) {
 }
 
 #[test]
-fn a_guest_without_room_for_the_data_passes_its_clients_on() {
+fn guest_without_space_for_the_data_proxies_its_clients() {
     let mut members = ensemble();
     let (dir, port) = (Dir::new(), free_port());
     let config = guest(&dir, &members, port) + "quorate.guestMemoryInMb=64\n";
@@ -203,7 +203,7 @@ fn a_guest_without_room_for_the_data_passes_its_clients_on() {
 }
 
 #[test]
-fn the_printed_patch_starts_a_sidecar() {
+fn printed_patch_starts_a_sidecar() {
     let members = ensemble();
     let (dir, port, probes) = (Dir::new(), free_port(), free_port());
     let (near, far) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", members[0].port));

@@ -99,7 +99,7 @@ fn command(dir: &Dir, members: u16, base_port: u16) -> Command {
 }
 
 #[test]
-fn three_members_serve_one_tree_and_end_together() {
+fn three_local_members_share_a_tree_and_stop_together() {
     let dir = Dir::new();
     let mut local = Local::start(&dir, 3);
     for member in 1..=3 {
@@ -122,7 +122,7 @@ fn three_members_serve_one_tree_and_end_together() {
 }
 
 #[test]
-fn data_of_another_number_of_members_is_left_alone() {
+fn data_of_a_different_member_count_is_untouched() {
     let dir = Dir::new();
     drop(Local::start(&dir, 1));
     let output = command(&dir, 3, 20_000).stderr(Stdio::piped()).output().unwrap();
@@ -131,7 +131,7 @@ fn data_of_another_number_of_members_is_left_alone() {
 }
 
 #[test]
-fn a_member_that_ended_is_started_again_by_the_command_that_is_printed() {
+fn printed_command_restarts_an_exited_member() {
     let dir = Dir::new();
     let mut local = Local::start(&dir, 3);
     assert_eq!(local.client(1).create("/before", b"x"), 0);
@@ -154,7 +154,7 @@ fn log_of(dir: &Dir, member: u16) -> String {
 }
 
 #[test]
-fn a_restart_comes_by_itself_where_it_is_ordered() {
+fn restart_flag_restarts_a_killed_member() {
     let dir = Dir::new();
     let mut local = Local::start_with(&dir, 1, &["--restart"]);
     for _ in 0..2 {
@@ -166,7 +166,7 @@ fn a_restart_comes_by_itself_where_it_is_ordered() {
 }
 
 #[test]
-fn a_directory_in_use_is_left_as_it_is() {
+fn directory_in_use_is_untouched() {
     let dir = Dir::new();
     let _local = Local::start(&dir, 1);
     let config = dir.path("local/member-1/zoo.cfg");

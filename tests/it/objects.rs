@@ -24,7 +24,7 @@ use serde::Deserialize as _;
 use serde_json::Value;
 
 #[test]
-fn every_spec_gives_the_objects_of_its_script() {
+fn rendered_objects_match_golden_files() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts/render");
     let mut scripts = 0;
     for entry in fs::read_dir(folder).expect("the scripts are there") {
@@ -48,7 +48,7 @@ fn every_spec_gives_the_objects_of_its_script() {
 
 /// Every member would log a warning.
 #[test]
-fn servers_accept_the_settings_that_are_written_for_them() {
+fn server_accepts_rendered_config() {
     let every_field = "{
         config: {tickTime: 1000, initLimit: 20, syncLimit: 8, minSessionTimeout: 3000, maxSessionTimeout: 90000,
             maxClientConnections: 0, maxTotalConnections: 500, snapshotEveryTransactions: 5000, snapshotRetainCount: 5,
@@ -75,7 +75,7 @@ fn servers_accept_the_settings_that_are_written_for_them() {
 
 /// A change that the server cannot apply would silently wait for the next restart.
 #[test]
-fn servers_follow_the_settings_that_are_changed_in_place() {
+fn server_reloads_rendered_runtime_settings() {
     let live: Vec<&str> = quorate::net::admin::runtime_config::keys().collect();
     for key in LIVE_SETTINGS {
         assert!(live.contains(key), "{key} needs a restart");

@@ -54,7 +54,7 @@ impl Ensemble {
 }
 
 #[test]
-fn a_session_at_an_observer_outlives_the_follower_that_it_learns_from() {
+fn observer_session_survives_the_loss_of_its_observer_master() {
     let mut ensemble = Ensemble::start();
     let first = ensemble.master();
     assert_eq!(ensemble.told(first, "zk_synced_observers").as_deref(), Some("1"));

@@ -87,7 +87,7 @@ fn send(port: u16, method: &str, path: &str, more: &str, body: &[u8]) -> (String
 }
 
 #[test]
-fn words_tell_of_connections_sessions_and_watches() {
+fn four_letter_words_report_connections_sessions_and_watches() {
     let mut fixture = Fixture::new();
     let session = fixture.client.session;
     let cons = fixture.ask(b"cons");
@@ -112,7 +112,7 @@ fn words_tell_of_connections_sessions_and_watches() {
 }
 
 #[test]
-fn words_that_change_something_do() {
+fn four_letter_words_set_the_trace_mask_and_reset_stats() {
     let mut fixture = Fixture::new();
     assert_eq!(fixture.ask(b"gtmk"), "306");
     let mut set = b"stmk".to_vec();
@@ -130,7 +130,7 @@ fn words_that_change_something_do() {
 }
 
 #[test]
-fn commands_tell_what_the_words_tell() {
+fn admin_commands_match_four_letter_words() {
     let fixture = Fixture::new();
     let session = fixture.client.session;
     let watches = fixture.command(200, "wchc", "");
@@ -173,7 +173,7 @@ fn commands_tell_what_the_words_tell() {
 }
 
 #[test]
-fn what_is_old_goes_when_a_server_starts() {
+fn autopurge_runs_at_startup() {
     let (dir, port) = (Dir::new(), free_port());
     let config =
         |more| format!("dataDir={}\nclientPort={port}\nadmin.enableServer=false\n{more}", dir.data());
@@ -195,7 +195,7 @@ fn what_is_old_goes_when_a_server_starts() {
 }
 
 #[test]
-fn a_copy_of_the_tree_is_for_who_may_do_everything_and_not_at_once_again() {
+fn snapshot_command_needs_all_permissions_and_is_rate_limited() {
     let fixture = Fixture::new();
     let auth = "Authorization: digest super:test\r\n";
     let error = |status, more| fixture.command(status, "snapshot?streaming=false", more)["error"].clone();
@@ -219,7 +219,7 @@ fn a_copy_of_the_tree_is_for_who_may_do_everything_and_not_at_once_again() {
 }
 
 #[test]
-fn a_server_that_is_alone_takes_a_copy_of_its_tree_and_keeps_it_after_a_crash() {
+fn restore_on_a_standalone_server_survives_a_crash() {
     let announced = ["admin command refused", "restore command failed"];
     let mut fixture = Fixture::with("admin.rateLimiterIntervalInMS=0\n", &announced);
     let auth = "Authorization: digest super:test\r\n";
@@ -259,7 +259,7 @@ fn a_server_that_is_alone_takes_a_copy_of_its_tree_and_keeps_it_after_a_crash() 
 }
 
 #[test]
-fn metrics_count_under_zookeepers_names_in_every_form() {
+fn metrics_use_zookeeper_names_in_every_format() {
     let mut fixture = Fixture::new();
     assert_eq!(fixture.client.set("/node", b"y"), 0, "the watch fires");
     let (head, body) = fixture.http(fixture.metrics, "GET", "/metrics", "");
@@ -295,7 +295,7 @@ fn metrics_count_under_zookeepers_names_in_every_form() {
 }
 
 #[test]
-fn a_leader_tells_of_its_links_to_observers() {
+fn leader_reports_its_observer_links() {
     let (dirs, ports) = ([Dir::new(), Dir::new()], [(); 7].map(|()| free_port()));
     let [admin, client, quorum, election, far_client, far_quorum, far_election] = ports;
     let config = |at: usize, more: &str| {

@@ -54,7 +54,7 @@ impl Pair {
 }
 
 #[test]
-fn a_lost_member_is_named_with_its_reason_until_it_is_back() {
+fn unreachable_member_is_reported_with_the_reason_until_it_returns() {
     let pair = Pair::new([&["127.0.0.1"], &["127.0.0.1"]]);
     let admin = pair.ports[0][3];
     let mut one = pair.spawn(0, &["member unreachable peer=2"]);
@@ -90,7 +90,7 @@ fn a_lost_member_is_named_with_its_reason_until_it_is_back() {
 }
 
 #[test]
-fn members_with_several_addresses_use_those_that_there_are() {
+fn multi_address_members_use_the_reachable_addresses() {
     let pair = Pair::new([&["127.0.0.3", "127.0.0.1"], &["127.0.0.2", "127.0.0.1"]]);
     // Another program uses one of the ports at first.
     let taken = TcpListener::bind(("127.0.0.1", pair.ports[1][2])).unwrap();

@@ -79,7 +79,7 @@ fn recover(arguments: &[&str], answer: &str) -> Said {
 }
 
 #[test]
-fn one_disk_of_three_continues_and_a_member_that_returns_keeps_its_files() {
+fn recover_continues_from_one_disk_and_returning_member_keeps_its_files() {
     let places = Places::new(3, DYNAMIC);
     let mut servers = places.start(&[1, 2, 3]);
     places.create("/kept", &[1, 2, 3]);
@@ -123,7 +123,7 @@ fn one_disk_of_three_continues_and_a_member_that_returns_keeps_its_files() {
 }
 
 #[test]
-fn the_latest_of_two_disks_is_kept_whether_its_server_runs_or_not() {
+fn recover_picks_the_newer_disk_whether_or_not_its_server_runs() {
     let places = Places::new(4, DYNAMIC);
     let mut servers = places.start(&[1, 2, 3, 4]);
     places.create("/first", &[1, 2, 3, 4]);
@@ -151,7 +151,7 @@ fn the_latest_of_two_disks_is_kept_whether_its_server_runs_or_not() {
 }
 
 #[test]
-fn a_configuration_without_reconfig_is_refused_with_the_lines_that_it_lacks() {
+fn recover_without_reconfig_names_the_missing_config_lines() {
     let places = Places::new(3, "");
     let servers = places.start(&[1, 2, 3]);
     places.create("/kept", &[1]);
@@ -161,7 +161,7 @@ fn a_configuration_without_reconfig_is_refused_with_the_lines_that_it_lacks() {
 }
 
 #[test]
-fn the_order_of_the_operator_keeps_one_disk_and_sets_the_others_aside() {
+fn operator_recovery_order_keeps_one_disk_and_sets_the_others_aside() {
     let files = Dir::new();
     files.write("id", "old");
     files.write("token", "token 1,2,3");

@@ -46,7 +46,7 @@ fn ports<const N: usize>() -> [u16; N] {
 }
 
 #[test]
-fn a_client_creates_reads_and_closes() {
+fn client_creates_reads_and_closes() {
     let (dir, port) = (Dir::new(), free_port());
     let mut server = Server::start(&dir, &standalone(&dir, port), &[]);
     let mut client = Client::connect(port);
@@ -60,7 +60,7 @@ fn a_client_creates_reads_and_closes() {
 }
 
 #[test]
-fn sigterm_ends_with_status_0_and_what_was_acknowledged_is_there_again() {
+fn sigterm_exits_with_0_and_keeps_acknowledged_writes() {
     let (dir, port) = (Dir::new(), free_port());
     let config = standalone(&dir, port);
     let mut server = Server::start(&dir, &config, &[]);
@@ -80,7 +80,7 @@ fn sigterm_ends_with_status_0_and_what_was_acknowledged_is_there_again() {
 }
 
 #[test]
-fn a_leader_that_is_told_to_stop_answers_what_it_has_done() {
+fn stopping_leader_replies_to_completed_writes() {
     let mut members = spawn_members(3, "", &["no voter to transfer leadership to"]);
     members.iter_mut().for_each(|member| member.server.wait_until_it_serves());
     let leads = |member: &Member| mode(member.port) == "leader";
@@ -103,7 +103,7 @@ fn a_leader_that_is_told_to_stop_answers_what_it_has_done() {
 }
 
 #[test]
-fn what_was_acknowledged_survives_a_kill() {
+fn acknowledged_writes_survive_a_kill() {
     let (dir, port) = (Dir::new(), free_port());
     let config = standalone(&dir, port);
     let mut server = Server::start(&dir, &config, &[]);
@@ -119,7 +119,7 @@ fn what_was_acknowledged_survives_a_kill() {
 }
 
 #[test]
-fn a_session_moves_to_a_new_connection() {
+fn session_moves_to_a_new_connection() {
     let (dir, port) = (Dir::new(), free_port());
     let mut server = Server::start(&dir, &standalone(&dir, port), &[]);
     let mut old = Client::connect(port);
@@ -133,7 +133,7 @@ fn a_session_moves_to_a_new_connection() {
 }
 
 #[test]
-fn a_client_that_pings_keeps_its_session_however_long_it_takes_for_its_replies() {
+fn pings_keep_the_session_of_a_slow_reader_alive() {
     let (dir, port) = (Dir::new(), free_port());
     let mut server = Server::start(&dir, &(standalone(&dir, port) + "tickTime=100\n"), &[]);
     let (mut slow, mut other) = (Client::connect(port), Client::connect(port));
@@ -184,7 +184,7 @@ fn garbage_on_any_port_closes_that_connection_only() {
 }
 
 #[test]
-fn words_are_answered_and_the_connection_is_closed() {
+fn four_letter_word_gets_a_reply_and_closes_the_connection() {
     let (dir, port) = (Dir::new(), free_port());
     let config = format!("{}4lw.commands.whitelist=ruok\n", standalone(&dir, port));
     let mut server = Server::start(&dir, &config, &["frame has the length 2054847098"]);
@@ -200,7 +200,7 @@ fn words_are_answered_and_the_connection_is_closed() {
 
 /// Behaviour 166: a connection above `maxClientCnxns` is accepted and closed without a response.
 #[test]
-fn connections_over_a_limit_are_closed() {
+fn connections_over_max_client_cnxns_are_closed() {
     let (dir, port) = (Dir::new(), free_port());
     let config = format!("{}maxClientCnxns=2\n", standalone(&dir, port));
     let mut server = Server::start(&dir, &config, &["maxClientCnxns=2 reached"]);
@@ -216,7 +216,7 @@ fn connections_over_a_limit_are_closed() {
 
 /// Behaviour 27: a server that is not serving accepts a connection and closes it without a response.
 #[test]
-fn a_server_without_a_quorum_closes_connections_without_a_word() {
+fn server_without_quorum_closes_connections_without_a_response() {
     let (dir, own, away) = (Dir::new(), ports::<3>(), ports::<2>());
     let config = format!("{}server.2=127.0.0.1:{}:{}\n", member(&dir, own), away[0], away[1]);
     let mut server = Server::spawn(&dir, &config, &["member unreachable"]);
@@ -228,7 +228,7 @@ fn a_server_without_a_quorum_closes_connections_without_a_word() {
 }
 
 #[test]
-fn a_configuration_that_contradicts_itself_is_refused_by_name() {
+fn contradictory_config_error_names_the_key() {
     let dir = Dir::new();
     let data = dir.data();
     for (text, want) in [
@@ -254,7 +254,7 @@ fn a_configuration_that_contradicts_itself_is_refused_by_name() {
 }
 
 #[test]
-fn an_id_without_a_line_is_refused() {
+fn id_without_a_server_line_is_rejected() {
     let dir = Dir::new();
     let text = member(&dir, ports());
     dir.write("data/myid", "9\n");
@@ -267,7 +267,7 @@ fn an_id_without_a_line_is_refused() {
 }
 
 #[test]
-fn a_port_in_use_is_named() {
+fn port_in_use_is_reported() {
     let taken = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let port = taken.local_addr().unwrap().port();
     let dir = Dir::new();
@@ -289,7 +289,7 @@ fn a_port_in_use_is_named() {
 }
 
 #[test]
-fn a_file_or_directory_that_cannot_be_used_is_named_with_its_setting() {
+fn unusable_path_error_names_its_setting() {
     let dir = Dir::new();
     dir.write("file", "");
     let [file, missing] = ["file", "missing"].map(|name| dir.path(name).display().to_string());
@@ -305,7 +305,7 @@ fn a_file_or_directory_that_cannot_be_used_is_named_with_its_setting() {
 }
 
 #[test]
-fn a_directory_of_another_process_is_refused() {
+fn directory_locked_by_another_process_is_rejected() {
     let (dir, port) = (Dir::new(), free_port());
     let mut server = Server::start(&dir, &standalone(&dir, port), &[]);
     let other = Dir::new();
@@ -316,7 +316,7 @@ fn a_directory_of_another_process_is_refused() {
 }
 
 #[test]
-fn an_empty_disk_with_an_identity_votes_only_with_the_token() {
+fn empty_disk_with_an_identity_votes_only_with_the_bootstrap_token() {
     let (dir, ports) = (Dir::new(), ports());
     dir.write("id", "blue\n");
     dir.write("token", "secret 1,2,3\n");
@@ -356,7 +356,7 @@ fn an_empty_disk_with_an_identity_votes_only_with_the_token() {
 }
 
 #[test]
-fn a_retired_disk_is_set_aside() {
+fn retired_disk_is_set_aside() {
     let (dir, ports) = (Dir::new(), ports());
     dir.write("id", "blue\n");
     dir.write("token", "secret 1\n");
@@ -374,7 +374,7 @@ fn a_retired_disk_is_set_aside() {
 }
 
 #[test]
-fn a_log_moves_to_its_own_volume_and_is_missed_there() {
+fn log_moves_to_its_own_volume_and_its_loss_is_detected() {
     let (dir, ports) = (Dir::new(), ports());
     dir.write("id", "blue\n");
     dir.write("token", "secret 1\n");
@@ -421,7 +421,7 @@ fn a_log_moves_to_its_own_volume_and_is_missed_there() {
 }
 
 #[test]
-fn the_admin_port_answers_probes_and_asks_for_the_token() {
+fn admin_port_serves_probes_and_requires_the_token() {
     let (dir, client, admin, metrics) = (Dir::new(), free_port(), free_port(), free_port());
     dir.write("token", "sesame\n");
     let config = format!(

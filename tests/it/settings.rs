@@ -15,7 +15,7 @@ use crate::server::client::{Client, ask};
 use crate::server::process::{Dir, Server, free_port, run_with, spawn_members};
 
 #[test]
-fn check_says_what_is_wrong_and_starts_nothing() {
+fn check_flag_reports_errors_without_starting() {
     let dir = Dir::new();
     dir.write("good.cfg", "dataDir=there\nclientPort=1\nnio.numWorkerThreads=2\n");
     let (status, text) = run_with(&dir, &["--check", "--config", "good.cfg"]);
@@ -43,7 +43,7 @@ fn check_says_what_is_wrong_and_starts_nothing() {
 }
 
 #[test]
-fn a_server_that_is_told_nothing_chooses_this_machine_and_the_home_directory() {
+fn empty_config_defaults_to_loopback_and_the_home_directory() {
     let dir = Dir::new();
     let (status, text) = run_with(&dir, &["--check"]);
     assert_eq!(status, Some(0), "{text}");
@@ -101,7 +101,7 @@ fn settings_change_by_sighup_and_by_the_admin_port() {
 }
 
 #[test]
-fn every_key_that_may_change_takes_a_value_and_does_what_it_says() {
+fn every_runtime_setting_takes_effect() {
     let (dir, [port, admin]) = (Dir::new(), std::array::from_fn(|_| free_port()));
     dir.write("token", "secret\n");
     let config = format!(
@@ -146,7 +146,7 @@ fn every_key_that_may_change_takes_a_value_and_does_what_it_says() {
 }
 
 #[test]
-fn settings_change_together_or_not_at_all_and_show_what_is_in_force() {
+fn settings_change_atomically_and_show_effective_values() {
     let (dir, [port, admin]) = (Dir::new(), std::array::from_fn(|_| free_port()));
     dir.write("token", "secret\n");
     let config = |more: &str| {
@@ -193,7 +193,7 @@ fn settings_change_together_or_not_at_all_and_show_what_is_in_force() {
 }
 
 #[test]
-fn the_audit_log_tells_who_changed_what() {
+fn audit_log_records_who_changed_what() {
     let (dir, port) = (Dir::new(), free_port());
     let config =
         format!("dataDir={}\nclientPort={port}\nadmin.enableServer=false\naudit.enable=true\n", dir.data());
@@ -214,7 +214,7 @@ fn the_audit_log_tells_who_changed_what() {
 }
 
 #[test]
-fn sessions_are_asked_for_no_faster_than_the_throttle_allows() {
+fn connection_throttle_limits_new_sessions() {
     let (dir, port) = (Dir::new(), free_port());
     let config = format!(
         "dataDir={}\nclientPort={port}\nadmin.enableServer=false\nconnection_throttle_tokens=1\n\
@@ -235,7 +235,7 @@ fn sessions_are_asked_for_no_faster_than_the_throttle_allows() {
 }
 
 #[test]
-fn what_clients_may_send_decides_neither_what_is_read_back_nor_how_sessions_end() {
+fn jute_maxbuffer_limits_neither_log_replay_nor_session_close() {
     let (dir, port) = (Dir::new(), free_port());
     let config = |frame_bytes_max| {
         let data = dir.data();
@@ -262,7 +262,7 @@ fn what_clients_may_send_decides_neither_what_is_read_back_nor_how_sessions_end(
 }
 
 #[test]
-fn large_requests_share_a_budget_and_others_are_done() {
+fn large_requests_share_a_budget_and_small_ones_pass() {
     let (dir, port) = (Dir::new(), free_port());
     let config = format!(
         "dataDir={}\nclientPort={port}\nadmin.enableServer=false\n4lw.commands.whitelist=mntr\n\
@@ -288,7 +288,7 @@ fn large_requests_share_a_budget_and_others_are_done() {
 }
 
 #[test]
-fn a_large_request_counts_until_it_is_answered() {
+fn large_request_uses_the_budget_until_its_reply() {
     let more = "4lw.commands.whitelist=mntr\nlargeRequestThreshold=1000\nlargeRequestMaxBytes=3000\n";
     let announced =
         ["closing client connection: invalid request", "2 participants tolerate no more failures than 1"];
@@ -308,7 +308,7 @@ fn a_large_request_counts_until_it_is_answered() {
 }
 
 #[test]
-fn clients_prove_who_they_are_and_say_whom_they_mean_by_the_schemes_that_are_there() {
+fn auth_accepts_only_the_configured_schemes() {
     let config = |dir: &Dir, port, more| {
         format!(
             "dataDir={}\nclientPort={port}\nadmin.enableServer=false\n4lw.commands.whitelist=mntr\n{more}",
@@ -340,7 +340,7 @@ fn clients_prove_who_they_are_and_say_whom_they_mean_by_the_schemes_that_are_the
 }
 
 #[test]
-fn requests_wait_for_those_in_progress_and_are_answered_in_order() {
+fn throttled_requests_wait_and_get_replies_in_order() {
     for limit in [
         "request_throttle_max_requests=1\nrequest_throttle_stall_time=1",
         "globalOutstandingLimit=1",

@@ -69,7 +69,7 @@ fn run(mut command: Command, input: &str) -> Said {
 }
 
 #[test]
-fn a_command_tells_what_was_asked_for_and_what_was_done() {
+fn command_prints_its_result_and_confirmation() {
     let fixture = Fixture::start();
     let said = fixture.shell(&["-e", "create /a 'of two'", "-e", "get /a", "-e", "ls /"], "");
     assert_eq!((said.status, said.err.as_str()), (0, "Created /a\n"));
@@ -87,7 +87,7 @@ fn a_command_tells_what_was_asked_for_and_what_was_done() {
 }
 
 #[test]
-fn a_script_on_standard_input_ends_as_its_last_command() {
+fn stdin_script_exits_with_the_status_of_its_last_command() {
     let fixture = Fixture::start();
     let script = "create /s x\nget -w /s\nset /s y\n\nget /nope\nhistory\n";
     let said = fixture.shell(&[], script);
@@ -105,7 +105,7 @@ fn a_script_on_standard_input_ends_as_its_last_command() {
 }
 
 #[test]
-fn json_is_one_object_for_each_command_and_event() {
+fn json_prints_one_object_per_command_and_event() {
     let fixture = Fixture::start();
     let script = "create /j text\nget -w /j\nset -b /j /w==\nget /j\ncreate /null\nget /null\nls /\ngetAcl /j\n\
                   get /nope\nsetquota -N 5 /j\nlistquota /j\nnonsense\n";
@@ -131,7 +131,7 @@ fn json_is_one_object_for_each_command_and_event() {
 }
 
 #[test]
-fn null_and_empty_data_are_told_apart() {
+fn null_and_empty_data_are_distinguished() {
     let fixture = Fixture::start();
     let commands = ["create /p/null", "create -s /p/seq-", "create -c /p/container", "create /p/empty ''"];
     assert_eq!(fixture.shell(&["-e", commands[0]], "").err, "Node does not exist: /p/null\n");
@@ -157,7 +157,7 @@ fn null_and_empty_data_are_told_apart() {
 }
 
 #[test]
-fn an_event_that_several_watches_are_told_is_shown_once_and_in_order() {
+fn event_of_several_watches_is_printed_once_and_in_order() {
     let fixture = Fixture::start();
     let script = "create /w x\ncreate /w/a x\naddWatch /w\naddWatch /w\naddWatch -m PERSISTENT /w/a\nget -w /w/a\n\
                   stat -w /w/a\nls -w /w/a\nset /w/a y\ncreate /w/a/b\ndelete /w/a/b\nremovewatches /w/a\n\
@@ -186,7 +186,7 @@ fn an_event_that_several_watches_are_told_is_shown_once_and_in_order() {
 }
 
 #[test]
-fn a_subtree_goes_in_batches_and_what_zookeeper_keeps_stays() {
+fn deleteall_uses_batches_and_keeps_system_nodes() {
     let fixture = Fixture::start();
     let nodes = (0..50).map(|n| format!("create /d/{n} x\ncreate /d/{n}/below x\n")).collect::<String>();
     let said = fixture
@@ -244,7 +244,7 @@ fn frame(stream: &mut TcpStream) -> std::io::Result<Vec<u8>> {
 }
 
 #[test]
-fn a_subtree_is_listed_without_a_round_trip_for_each_node() {
+fn recursive_ls_is_pipelined() {
     let fixture = Fixture::start();
     let nodes = (0..60).map(|n| format!("create /d/{n} x\n")).collect::<String>();
     assert_eq!(fixture.shell(&[], &format!("create /d x\n{nodes}")).status, 0);
@@ -255,7 +255,7 @@ fn a_subtree_is_listed_without_a_round_trip_for_each_node() {
 }
 
 #[test]
-fn a_terminal_shows_the_progress_of_a_command_on_many_nodes() {
+fn terminal_shows_progress_of_recursive_commands() {
     let fixture = Fixture::start();
     let nodes = (0..1_001).map(|n| format!("create /d/{n} x\n")).collect::<String>();
     assert_eq!(fixture.shell(&[], &format!("create /d x\n{nodes}")).status, 0);
@@ -266,7 +266,7 @@ fn a_terminal_shows_the_progress_of_a_command_on_many_nodes() {
 }
 
 #[test]
-fn what_was_found_before_a_node_that_may_not_be_read_is_listed() {
+fn recursive_ls_prints_nodes_found_before_no_auth() {
     let fixture = Fixture::start();
     let script =
         "create /l\ncreate /l/a\ncreate /l/b\ncreate /l/c\ncreate /l/c/below\nsetAcl /l/b world:anyone:a\n";
@@ -283,7 +283,7 @@ fn what_was_found_before_a_node_that_may_not_be_read_is_listed() {
 }
 
 #[test]
-fn limits_are_set_listed_and_removed() {
+fn quotas_are_set_listed_and_removed() {
     let fixture = Fixture::start();
     let script = "create /q\ncreate /q/below\nsetquota -n 1 /q\nsetquota -B 9 /q\nlistquota /q\nsetquota -n 1 /q/below\n\
                   setquota -n 0 /q\ndelquota -B /q\ndelquota /q\nls -R /zookeeper/quota\nlistquota /q\n";
@@ -305,7 +305,7 @@ fn limits_are_set_listed_and_removed() {
 }
 
 #[test]
-fn an_ephemeral_node_of_a_command_stays_and_that_of_a_script_goes() {
+fn ephemeral_node_outlives_a_single_command_but_not_a_script() {
     let fixture = Fixture::start();
     let said = fixture.shell(&["-e", "create -e /stays x", "-e", "getEphemerals"], "");
     assert_eq!((said.status, said.out.as_str()), (0, "[/stays]\n"));
@@ -314,7 +314,7 @@ fn an_ephemeral_node_of_a_command_stays_and_that_of_a_script_goes() {
 }
 
 #[test]
-fn colours_are_there_when_asked_for() {
+fn colours_are_printed_on_request() {
     let fixture = Fixture::start();
     let said = fixture.shell(&["--color", "always", "-e", "stat /", "-e", "get /nope"], "");
     assert!(said.out.starts_with("\x1b[36mcZxid\x1b[0m = 0x0\n"), "{:?}", said.out);
@@ -323,7 +323,7 @@ fn colours_are_there_when_asked_for() {
 }
 
 #[test]
-fn a_file_with_client_settings_that_is_missing_is_named() {
+fn missing_client_config_file_is_reported() {
     let said = program(&["shell", "-client-configuration", "client.cfg", "ls", "/"]);
     assert_eq!((said.status, said.out.as_str()), (1, ""));
     assert!(said.err.starts_with("quorate: read client.cfg: No such file"), "{}", said.err);
@@ -336,7 +336,7 @@ fn without_a_server_a_command_fails() {
 }
 
 #[test]
-fn a_connect_string_is_cleaned_as_by_zookeepers_client() {
+fn connect_string_is_normalized_like_the_java_client() {
     let fixture = Fixture::start();
     let host = format!("127.0.0.1:{}", fixture.port);
     fixture.shell(&["-e", "create /app", "-e", "create /app/below"], "");
@@ -365,7 +365,7 @@ fn a_connect_string_is_cleaned_as_by_zookeepers_client() {
 }
 
 #[test]
-fn a_server_before_the_command_is_where_it_connects() {
+fn server_before_the_command_is_the_connect_string() {
     let fixture = Fixture::start();
     let server = format!("127.0.0.1:{}", fixture.port);
     let said = program(&["shell", &server, "ls", "/"]);
@@ -373,14 +373,14 @@ fn a_server_before_the_command_is_where_it_connects() {
 }
 
 #[test]
-fn the_hash_of_a_digest_acl_is_made_without_a_server() {
+fn digest_acl_hash_is_computed_offline() {
     let said = program(&["shell", "--server", &format!("127.0.0.1:{}", free_port()), "digest", "bob:secret"]);
     assert_eq!((said.status, said.out.as_str()), (0, "bob:fyVmFCwVbTJYrznoSu1koqYEYF0=\n"));
     assert_eq!(said.err, "");
 }
 
 #[test]
-fn a_terminal_is_told_what_helps() {
+fn terminal_shows_help_and_hints() {
     let fixture = Fixture::start();
     let mut terminal = fixture.terminal(&[]);
     terminal.line("help");
@@ -408,7 +408,7 @@ fn a_terminal_is_told_what_helps() {
 }
 
 #[test]
-fn a_command_of_a_script_is_done_as_ever_with_a_warning_on_a_terminal() {
+fn surplus_arguments_warn_only_on_a_terminal() {
     let fixture = Fixture::start();
     fixture.shell(&["create", "/app", "old"], "");
     let (said, status) = fixture.terminal(&["set", "/app", "{a:", "1}"]).end();
@@ -422,7 +422,7 @@ fn a_command_of_a_script_is_done_as_ever_with_a_warning_on_a_terminal() {
 }
 
 #[test]
-fn the_reason_of_a_failed_connection_is_told_with_the_address() {
+fn connect_error_has_the_address_and_the_reason() {
     // This name fails without a DNS query, since its first label is too long.
     let (port, name) = (free_port(), "x".repeat(64));
     let servers = format!("127.0.0.1:{port},{name}:1");
@@ -444,7 +444,7 @@ fn the_reason_of_a_failed_connection_is_told_with_the_address() {
 }
 
 #[test]
-fn a_refused_reconfig_names_the_credential() {
+fn unauthorized_reconfig_names_the_credential() {
     let (dir, ports) = (Dir::new(), [(); 3].map(|()| free_port()));
     dir.write("data/myid", "1\n");
     let [client, quorum, election] = ports;

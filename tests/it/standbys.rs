@@ -139,7 +139,7 @@ fn write_during(ports: [u16; 3], action: impl FnOnce()) -> Vec<String> {
 }
 
 #[test]
-fn a_standby_serves_the_clients_of_an_ensemble_that_does_not_know_it() {
+fn standby_serves_clients_without_joining_the_source() {
     let (mut members, follow) = source("");
     let before = membership(members[0].port);
     let (dir, port) = (Dir::new(), free_port());
@@ -173,7 +173,7 @@ fn a_standby_serves_the_clients_of_an_ensemble_that_does_not_know_it() {
 }
 
 #[test]
-fn standbys_that_stop_following_are_an_ensemble_whose_epochs_its_source_never_reaches() {
+fn detached_standbys_form_an_ensemble_with_epochs_beyond_the_source() {
     let (members, follow) = source("reconfigEnabled=true\nskipACL=yes\n");
     let places = Places::new();
     let port = places.client_port(0);
@@ -200,7 +200,7 @@ fn standbys_that_stop_following_are_an_ensemble_whose_epochs_its_source_never_re
 }
 
 #[test]
-fn standbys_of_a_source_with_tls_and_passwords_need_neither_among_themselves() {
+fn standbys_use_tls_and_sasl_only_towards_the_source() {
     let dir = Dir::new();
     let (keys, module) = (Keys::new(&dir), "org.apache.zookeeper.server.auth.DigestLoginModule");
     let users = format!("QuorumServer {{ {module} required user_zk=\"one\"; }};\n");
@@ -278,7 +278,7 @@ fn promoted_standbys_keep_their_connections_and_every_write() {
 }
 
 #[test]
-fn one_reconfig_exchanges_the_members_of_a_source_that_allows_it() {
+fn single_reconfig_replaces_the_source_members() {
     let dir = Dir::new();
     dir.write("password", "one\n");
     dir.write("super", "digest super:one\n");
@@ -311,7 +311,7 @@ fn one_reconfig_exchanges_the_members_of_a_source_that_allows_it() {
 
 /// Servers of pravega's operator have `skipACL=yes`, and each adds itself to the membership when its pod starts.
 #[test]
-fn an_old_member_that_restarts_after_an_exchange_cannot_add_itself() {
+fn replaced_member_cannot_rejoin_after_a_restart() {
     let (mut members, follow) = source("reconfigEnabled=true\nskipACL=yes\n");
     let (places, old) = (Places::new(), membership(members[0].port));
     let _standbys = places.start(&format!("{follow}reconfigEnabled=true\n"));
@@ -328,7 +328,7 @@ fn an_old_member_that_restarts_after_an_exchange_cannot_add_itself() {
 }
 
 #[test]
-fn settings_that_differ_from_those_of_the_source_are_named() {
+fn settings_that_differ_from_the_source_are_reported() {
     let (members, follow) = source(
         "4lw.commands.whitelist=*\njute.maxbuffer=4000000\nextendedTypesEnabled=true\nskipACL=yes\nmaxSessionTimeout=90000\n",
     );
@@ -368,7 +368,7 @@ fn settings_that_differ_from_those_of_the_source_are_named() {
 }
 
 #[test]
-fn a_standby_without_members_becomes_a_standalone_server_in_a_later_epoch() {
+fn standby_without_members_becomes_a_standalone_server_in_a_later_epoch() {
     let (members, follow) = source("");
     let (dir, port, admin) = (Dir::new(), free_port(), free_port());
     let config = format!(
@@ -415,7 +415,7 @@ fn standbys_of_a_lost_ensemble_are_promoted_by_force() {
 }
 
 #[test]
-fn a_server_with_data_of_its_own_does_not_follow_another_ensemble() {
+fn server_with_its_own_data_refuses_to_follow_a_source() {
     let (dir, port) = (Dir::new(), free_port());
     let config = format!("{}admin.enableServer=false\n", config(&dir, 100, port));
     let mut server = Server::start(&dir, &config, &[]);

@@ -23,7 +23,7 @@ fn run_with_taken_port(dir: &Dir, arguments: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
-fn a_file_is_named_as_for_zkserver_or_by_a_flag() {
+fn config_file_is_given_as_for_zkserver_or_by_flag() {
     let dir = Dir::new();
     dir.write("zoo.cfg", "dataDir=data\ntickTime=x\n");
     let want = "zoo.cfg:2: tickTime=x: expected a number";
@@ -47,7 +47,7 @@ fn a_file_is_named_as_for_zkserver_or_by_a_flag() {
 }
 
 #[test]
-fn the_admin_port_of_a_server_without_a_file_is_on_loopback() {
+fn admin_port_binds_loopback_without_a_config_file() {
     let dir = Dir::new();
     let (status, text) = run_with_taken_port(&dir, &["dataDir=data", "admin.serverPort=0"]);
     assert_eq!(status, Some(20), "{text}");
@@ -58,7 +58,7 @@ fn the_admin_port_of_a_server_without_a_file_is_on_loopback() {
 }
 
 #[test]
-fn relative_directories_are_created_with_those_above_them() {
+fn relative_directories_are_created_with_their_parents() {
     let dir = Dir::new();
     dir.write("zoo.cfg", "dataDir=zookeeper/data\ndataLogDir=./logs/txns\nadmin.enableServer=false\n");
     let port = format!("clientPort={}", free_port());
@@ -117,7 +117,7 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[test]
-fn a_start_beside_a_running_server_changes_no_file() {
+fn second_start_on_the_same_directory_changes_no_file() {
     let (dir, ports) = (Dir::new(), std::array::from_fn::<u16, 3, _>(|_| free_port()));
     let [client, quorum, election] = ports;
     dir.write("data/myid", "1\n");
@@ -149,7 +149,7 @@ fn a_start_beside_a_running_server_changes_no_file() {
 }
 
 #[test]
-fn a_file_may_be_saved_by_any_editor() {
+fn config_file_may_have_any_editors_encoding() {
     let dir = Dir::new();
     let text = "dataDir=data\r\nclientPort=5\r\ninitLimit=5\r\nsyncLimit=2\r\nstandaloneEnabled=false\r\nserver.7=a:1:2\r\n";
     let utf_16 = |text: &str| -> Vec<u8> {
@@ -194,7 +194,7 @@ fn clients_reach_every_address_of_the_configured_name() {
 }
 
 #[test]
-fn a_member_may_have_a_number_above_255() {
+fn server_id_may_exceed_255() {
     let (dir, [client, quorum, election]) = (Dir::new(), std::array::from_fn(|_| free_port()));
     dir.write("data/myid", "300\n");
     let config = format!(
@@ -207,7 +207,7 @@ fn a_member_may_have_a_number_above_255() {
 }
 
 #[test]
-fn a_taken_admin_port_ends_only_a_server_that_is_alone() {
+fn admin_port_in_use_stops_only_a_standalone_server() {
     let taken = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let admin = taken.local_addr().unwrap().port();
     let (dir, [port, quorum, election]) = (Dir::new(), std::array::from_fn(|_| free_port()));
@@ -231,7 +231,7 @@ fn a_taken_admin_port_ends_only_a_server_that_is_alone() {
 }
 
 #[test]
-fn a_check_finds_what_a_start_would_trip_over() {
+fn check_flag_detects_startup_errors() {
     let dir = Dir::new();
     let members = "initLimit=5\nsyncLimit=2\nserver.1=a:1:2\nserver.2=b:1:2\nserver.3=";
     dir.write("data/myid", "1\n");
@@ -290,7 +290,7 @@ fn voter_with_token(dir: &Dir, shared: &Dir, id: usize, members: &str) -> Server
 }
 
 #[test]
-fn two_lost_disks_get_the_data_of_the_third_although_their_token_is_still_valid() {
+fn two_lost_disks_sync_from_the_third_despite_a_valid_bootstrap_token() {
     let (shared, dirs) = (Dir::new(), [Dir::new(), Dir::new(), Dir::new()]);
     shared.write("id", "blue\n");
     shared.write("token", "secret 1,2,3\n");
@@ -322,7 +322,7 @@ fn two_lost_disks_get_the_data_of_the_third_although_their_token_is_still_valid(
 }
 
 #[test]
-fn copied_disks_serve_as_an_ensemble_of_their_own_at_other_addresses() {
+fn copied_disks_form_a_separate_ensemble_at_new_addresses() {
     let (shared, dirs) = (Dir::new(), [Dir::new(), Dir::new(), Dir::new()]);
     shared.write("id", "blue\n");
     shared.write("token", "secret 1,2,3\n");

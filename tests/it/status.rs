@@ -31,7 +31,7 @@ fn rows(table: &str) -> Vec<Vec<&str>> {
 }
 
 #[test]
-fn every_member_is_found_from_one_and_a_dead_one_is_shown() {
+fn status_discovers_all_members_and_shows_a_dead_one() {
     let mut members = spawn_members(3, "4lw.commands.whitelist=*\n", &[]);
     members.iter_mut().for_each(|member| member.server.wait_until_it_serves());
     let addresses: Vec<String> = members.iter().map(|member| format!("127.0.0.1:{}", member.port)).collect();
@@ -65,7 +65,7 @@ fn every_member_is_found_from_one_and_a_dead_one_is_shown() {
 }
 
 #[test]
-fn the_membership_is_read_by_a_session_where_no_word_tells_it() {
+fn status_reads_the_membership_by_session_without_four_letter_words() {
     let mut members = spawn_members(2, "", &[]);
     members.iter_mut().for_each(|member| member.server.wait_until_it_serves());
     let (table, code) = status(&["--server", &format!("localhost:{}", members[1].port), "--admin", "0"]);
@@ -75,7 +75,7 @@ fn the_membership_is_read_by_a_session_where_no_word_tells_it() {
 }
 
 #[test]
-fn without_a_quorum_the_admin_port_tells_the_members() {
+fn status_reads_members_from_the_admin_port_without_quorum() {
     let (dir, ports, admin) = (Dir::new(), [(); 5].map(|()| free_port()), free_port());
     let more = format!("admin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\n");
     let mut server = lonely_member(&dir, ports, &more);
@@ -93,7 +93,7 @@ fn without_a_quorum_the_admin_port_tells_the_members() {
 }
 
 #[test]
-fn a_classic_zoo_cfg_on_one_host_has_a_row_for_each_member_and_for_a_named_server_outside() {
+fn status_lists_members_of_a_single_host_zoo_cfg_and_an_extra_server() {
     let (dir, ports, admin) = (Dir::new(), [(); 9].map(|()| free_port()), free_port());
     dir.write("data/myid", "1\n");
     let members =
@@ -125,7 +125,7 @@ fn a_classic_zoo_cfg_on_one_host_has_a_row_for_each_member_and_for_a_named_serve
 }
 
 #[test]
-fn a_server_that_is_alone_is_a_table_of_one_and_a_silent_one_is_not_waited_for() {
+fn status_shows_a_standalone_server_and_times_out_on_a_silent_one() {
     let (dir, port) = (Dir::new(), free_port());
     let config = format!("dataDir={}\nclientPort={port}\nadmin.enableServer=false\n", dir.data());
     let mut server = Server::start(&dir, &config, &[]);

@@ -34,7 +34,7 @@ fn is_answered(port: u16) -> bool {
 }
 
 #[test]
-fn the_log_warns_of_a_revocation_list_that_expires_soon() {
+fn expiring_revocation_list_logs_a_warning() {
     let (dir, plain, secure) = (Dir::new(), free_port(), free_port());
     let keys = Keys::new(&dir);
     keys.list_revocations(within(60));
@@ -50,7 +50,7 @@ fn the_log_warns_of_a_revocation_list_that_expires_soon() {
 }
 
 #[test]
-fn a_client_with_a_certificate_is_known_by_it_on_either_port() {
+fn client_certificate_gives_an_identity_on_either_port() {
     let (dir, plain, secure) = (Dir::new(), free_port(), free_port());
     let keys = Keys::new(&dir);
     let config = format!(
@@ -83,7 +83,7 @@ fn a_client_with_a_certificate_is_known_by_it_on_either_port() {
 }
 
 #[test]
-fn one_port_accepts_both_and_a_replaced_certificate_is_used() {
+fn unified_port_accepts_tls_and_plaintext_and_reloads_its_certificate() {
     let (dir, port) = (Dir::new(), free_port());
     let keys = Keys::new(&dir);
     let config = format!(
@@ -123,7 +123,7 @@ fn authenticate(client: &mut Client, user: &str, password: &str) -> i32 {
 
 /// Behaviour 160: a client can authenticate by SASL DIGEST-MD5 as a user of the server's JAAS file.
 #[test]
-fn users_with_passwords_prove_who_they_are_before_they_ask() {
+fn sasl_digest_md5_authenticates_jaas_users() {
     let (dir, port) = (Dir::new(), free_port());
     let users = |password: &str| {
         let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
@@ -160,7 +160,7 @@ fn users_with_passwords_prove_who_they_are_before_they_ask() {
 /// Uses the settings of the test `test_auth_failed` of the crate zookeeper-client, and of
 /// `testServerRequireClientSASL` of ZooKeeper's C client: no user has a password.
 #[test]
-fn a_server_that_requires_sasl_starts_without_users_and_refuses_requests() {
+fn required_sasl_without_users_starts_and_rejects_requests() {
     let (dir, port) = (Dir::new(), free_port());
     let config = format!(
         "dataDir={}\nclientPort={port}\nadmin.enableServer=false\n4lw.commands.whitelist=srvr\n\
@@ -178,7 +178,7 @@ fn a_server_that_requires_sasl_starts_without_users_and_refuses_requests() {
 }
 
 #[test]
-fn a_store_or_user_file_that_cannot_be_used_is_named_before_the_start() {
+fn unusable_key_store_or_jaas_file_fails_the_start() {
     let dir = Dir::new();
     let keys = Keys::new(&dir);
     dir.write("jaas.conf", "Server { com.sun.security.auth.module.Krb5LoginModule required principal=a; };");
@@ -197,7 +197,7 @@ fn a_store_or_user_file_that_cannot_be_used_is_named_before_the_start() {
 }
 
 #[test]
-fn members_move_from_plain_connections_to_tls_by_reloading() {
+fn members_migrate_from_plaintext_to_tls_by_reload() {
     let dir = Dir::new();
     let keys = Keys::new(&dir);
     let stores = keys.lines("ssl.quorum", "member");
@@ -223,7 +223,7 @@ fn members_move_from_plain_connections_to_tls_by_reloading() {
 }
 
 #[test]
-fn a_guests_certificate_is_good_for_guests_only() {
+fn guest_certificate_is_valid_only_for_guests() {
     let (dir, place, port) = (Dir::new(), Dir::new(), free_port());
     let keys = Keys::new(&dir);
     let tls = |name: &str| format!("{}sslQuorum=true\n", keys.lines("ssl.quorum", name));
@@ -264,7 +264,7 @@ fn a_guests_certificate_is_good_for_guests_only() {
 }
 
 #[test]
-fn a_certificate_that_names_a_member_replaces_the_token_on_the_admin_port() {
+fn member_certificate_replaces_the_admin_token() {
     let dir = Dir::new();
     let keys = Keys::new(&dir);
     let [client, quorum, election, admin] = std::array::from_fn(|_| free_port());
@@ -290,7 +290,7 @@ fn a_certificate_that_names_a_member_replaces_the_token_on_the_admin_port() {
 }
 
 #[test]
-fn a_file_that_is_followed_is_read_again_when_it_changes() {
+fn watched_file_is_reloaded_on_change() {
     let (dir, port) = (Dir::new(), free_port());
     let config = format!(
         "dataDir={}\nclientPort={port}\nadmin.enableServer=false\n4lw.commands.whitelist=conf\n\

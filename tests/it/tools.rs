@@ -39,7 +39,7 @@ fn flip(dir: &Dir, name: &str, offset: usize) {
 }
 
 #[test]
-fn a_log_is_dumped_and_checked() {
+fn log_is_dumped_and_checked() {
     let dir = sample("standalone");
     let said = quorate(&dir, &["log", "dump", "version-2/log.97"]);
     assert_eq!((said.status, said.err.as_str()), (0, ""));
@@ -72,7 +72,7 @@ fn a_log_is_dumped_and_checked() {
 }
 
 #[test]
-fn damage_is_named_with_file_and_offset() {
+fn corruption_is_reported_with_file_and_offset() {
     let dir = sample("standalone");
     flip(&dir, "data/version-2/log.97", 87);
     let said = quorate(&dir, &["log", "check", "version-2/log.97"]);
@@ -112,7 +112,7 @@ fn damage_is_named_with_file_and_offset() {
 }
 
 #[test]
-fn a_check_reads_as_the_configuration_lets_a_start_read() {
+fn log_check_uses_the_config_like_a_server_start() {
     let dir = sample("rejoined");
     std::fs::remove_file(dir.path("data/version-2/snapshot.0")).unwrap();
     let check = |settings: &str| {
@@ -131,7 +131,7 @@ fn a_check_reads_as_the_configuration_lets_a_start_read() {
 }
 
 #[test]
-fn a_log_is_cut_only_as_told() {
+fn log_is_truncated_only_as_requested() {
     let dir = sample("standalone");
     let said = quorate(&dir, &["log", "cut", "--after", "0xa0", "version-2/log.97"]);
     assert_eq!(said.status, 0, "{}", said.err);
@@ -156,7 +156,7 @@ fn a_log_is_cut_only_as_told() {
 }
 
 #[test]
-fn a_server_would_start_once_its_log_is_cut_at_the_damage() {
+fn truncating_at_the_corruption_makes_the_log_usable() {
     let dir = sample("standalone");
     flip(&dir, "data/version-2/log.97", 1_000);
     let check = || quorate(&dir, &["log", "check", "--data-dir", "."]);
@@ -171,7 +171,7 @@ fn a_server_would_start_once_its_log_is_cut_at_the_damage() {
 }
 
 #[test]
-fn snapshots_are_dumped_summed_and_compared() {
+fn snapshots_are_dumped_summarized_and_compared() {
     let dir = sample("standalone");
     let said = quorate(&dir, &["snapshot", "dump", "--data", "version-2/snapshot.95"]);
     assert_eq!(said.status, 0, "{}", said.err);
@@ -195,7 +195,7 @@ fn snapshots_are_dumped_summed_and_compared() {
 }
 
 #[test]
-fn output_that_nobody_takes_ends_a_tool_without_a_panic() {
+fn closed_stdout_does_not_panic() {
     let dir = sample("standalone");
     let tools: [&[&str]; 8] = [
         &["snapshot", "diff", "version-2/snapshot.3c", "version-2/snapshot.95"],
@@ -224,7 +224,7 @@ fn output_that_nobody_takes_ends_a_tool_without_a_panic() {
 }
 
 #[test]
-fn a_running_servers_directory_is_left_alone() {
+fn tools_do_not_touch_a_running_servers_directory() {
     let (dir, port) = (Dir::new(), free_port());
     let config = format!(
         "dataDir={}\nclientPort={port}\nadmin.enableServer=false\nsnapshot.compression.method=snappy\n",

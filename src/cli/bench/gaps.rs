@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_operation_has_a_gap_of_its_own() {
+    fn gaps_are_tracked_per_operation() {
         let begun = Instant::now();
         let (gaps, at) = (Gaps::new(begun), |ms| begun + Duration::from_millis(ms));
         let (read, set) = (1 << Operation::Read as u32, 1 << Operation::Set as u32);

@@ -210,7 +210,7 @@ mod tests {
     use crate::bench::gaps::Gaps;
 
     #[test]
-    fn a_measurement_is_a_rate_and_latencies() {
+    fn measurement_has_rate_and_latencies() {
         let mut counts = Counts::default();
         for us in 1..=1_000 {
             counts.answer(Operation::Read, 0, Duration::from_micros(us));

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn operations_are_drawn_by_their_shares() {
+    fn operations_are_sampled_by_weight() {
         let mix: Mix = "read=9, set".parse().unwrap();
         let mut rng = Rng::new(1);
         let sets = (0..10_000).filter(|_| mix.draw(&mut rng) == Operation::Set).count();
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_mix_is_told() {
+    fn invalid_mix_is_reported() {
         let error = |text: &str| text.parse::<Mix>().unwrap_err().to_string();
         assert_eq!(
             error("get=1"),

@@ -139,7 +139,7 @@ mod tests {
     use quorate_base::wire::Reader;
 
     #[test]
-    fn a_request_is_its_template_with_xid_and_numbers() {
+    fn request_template_is_filled_with_xid_and_numbers() {
         let places = ParentPaths { keys: "/b/keys".into(), created: "/b/c".into() };
         let template = Template::of(Operation::Multi, &places, b"data");
         let mut out = BytesMut::new();

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn zkclis_options_are_taken_until_the_command_begins() {
+    fn zkcli_options_are_parsed_up_to_the_command() {
         let ours = "quorate shell --server a:1 --timeout 5 -r --wait-for-connection ls -server";
         assert_eq!(adopted("quorate shell -server a:1 -timeout 5 -r -waitforconnection ls -server"), ours);
         assert_eq!(
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_before_the_command_is_taken_for_one() {
+    fn server_before_the_command_is_recognized() {
         assert_eq!(adopted("quorate shell localhost ls /"), "quorate shell --server localhost ls /");
         assert_eq!(adopted("quorate shell -r zk1 get -s /"), "quorate shell -r --server zk1 get -s /");
         assert_eq!(adopted("quorate shell zk1:2181,zk2:2181"), "quorate shell --server zk1:2181,zk2:2181");
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn the_long_help_has_every_command() {
+    fn long_help_has_every_command() {
         let help = long_help();
         assert!(COMMANDS.iter().all(|form| help.contains(&format!("\n  {}", form.name))), "{help}");
         assert!(help.contains("\n  addWatch [-m mode] path\n"), "{help}");

@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn options_may_stand_anywhere_and_together() {
+    fn options_may_be_anywhere_and_combined() {
         let expected = command("set -v 2 -s /t/a data4").expect("it is a command");
         for line in [
             "set /t/a data4 -s -v 2",
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_command_is_told_in_zookeepers_words() {
+    fn invalid_command_gets_the_zkcli_message() {
         assert_eq!(error("whatever"), "Command not found: Command not found whatever");
         assert_eq!(error("help"), "Command not found: Command not found help");
         let unknown = "org.apache.commons.cli.UnrecognizedOptionException: Unrecognized option: ";
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quota_has_one_limit() {
+    fn quota_has_one_limit() {
         assert!(
             error("setquota /a").contains("Missing required option: [-n num soft quota, "),
             "{}",
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn old_forms_are_taken_with_a_note() {
+    fn deprecated_forms_are_accepted_with_a_warning() {
         let old = command("ls /a watch").expect("it is a command");
         assert!(old.has("w") && old.deprecated.is_some_and(|note| note.starts_with("'ls path [watch]'")));
         let old = command("delete /a 7").expect("it is a command");
@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_path_is_found_before_anything_is_sent() {
+    fn invalid_path_is_rejected_before_sending() {
         let flaw = |line: &str| command(line).expect("it is a command").path_error();
         assert_eq!(flaw("create t bad").as_deref(), Some("Path must start with / character"));
         assert_eq!(flaw("create /t/ x").as_deref(), Some("Path must not end with / character"));

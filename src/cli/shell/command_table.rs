@@ -348,7 +348,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_sorted_and_usage_names_every_option() {
+    fn table_is_sorted_and_usage_names_every_option() {
         assert!(COMMANDS.is_sorted_by_key(|form| form.name));
         for form in COMMANDS.iter().filter(|form| form.verb != Verb::RemoveWatches) {
             for option in form.options {

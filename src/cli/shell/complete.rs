@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_word_is_found_as_lines_are_split() {
+    fn last_word_is_found_with_the_line_tokenizer() {
         let typed = |line| {
             let typed = CompletionInput::of(line);
             (typed.before, typed.start, typed.word)
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_is_a_command_an_option_or_a_path() {
+    fn word_completes_as_command_option_or_path() {
         let place = |line| CompletionInput::of(line).place();
         let WordKind::OneOf(names) = place("ge") else { panic!("a command comes first") };
         assert!(names.contains(&"getAcl"));
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_goes_on_with_children_that_fit() {
+    fn path_completes_with_matching_children() {
         assert_eq!(texts("get /", &["b", "a"]), ["/a", "/b"]);
         assert_eq!(texts("get ", &["a"]), ["/a"]);
         assert_eq!(texts("get /a/x", &["xy", "y", "xz"]), ["/a/xy", "/a/xz"]);
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_with_blanks_is_quoted() {
+    fn path_with_spaces_is_quoted() {
         assert_eq!(texts("get /", &["a b"]), ["\"/a b"]);
         assert_eq!(texts("get /", &["a\" b"]), ["'/a\" b"]);
         assert_eq!(texts("get '/a b/", &["c"]), ["'/a b/c"]);

@@ -398,7 +398,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_acl_is_a_list_of_scheme_id_and_permissions() {
+    fn acl_is_a_list_of_scheme_id_and_permissions() {
         let acl = parse_acl("ip:127.0.0.1:cdrwa,digest:bob:x=:r,auth::r").expect("it is an ACL");
         let ids: Vec<_> = acl.iter().map(|acl| (acl.scheme(), acl.id())).collect();
         assert_eq!(ids, [("ip", "127.0.0.1"), ("digest", "bob:x="), ("auth", "")]);
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_acl_of_a_new_node_is_told_twice() {
+    fn invalid_acl_on_create_prints_both_zkcli_messages() {
         let failure = in_create(zkcli_format::failure(ErrorCode::InvalidAcl, "/a"), "/a");
         assert_eq!(failure.message, "KeeperErrorCode = InvalidACL for /a\nAcl is not valid : /a");
         let other = zkcli_format::failure(ErrorCode::NoNode, "/a");

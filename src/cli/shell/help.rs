@@ -74,7 +74,7 @@ mod tests {
     use crate::shell::hints;
 
     #[test]
-    fn every_example_is_a_command_that_needs_no_advice() {
+    fn help_examples_parse_without_hints() {
         for form in COMMANDS {
             let words = split(example(form.verb));
             let command = ParsedCommand::parse(&words, Input::Terminal).expect("an example is a command");
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_is_described_with_its_options() {
+    fn command_is_described_with_its_options() {
         let form = |name| COMMANDS.iter().find(|form| form.name == name).expect("it is there");
         let text = "delete [-v version] path\n  delete a node\n  -v <arg>  expected version\n\
                     Example: delete -v 3 /app";

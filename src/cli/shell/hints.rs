@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn data_that_was_split_at_its_blanks_is_told() {
+    fn unquoted_data_with_spaces_gets_a_hint() {
         let flaw = |line| likely_mistake(&command(line)).unwrap_or_default();
         assert_eq!(
             flaw("set /app {\"a\": 1}"),
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_in_the_place_of_its_hash_is_told_with_the_hash() {
+    fn password_in_place_of_a_digest_gets_a_hint_with_the_digest() {
         let hash = "bob:fyVmFCwVbTJYrznoSu1koqYEYF0=";
         assert_eq!(digest_id("bob:secret"), hash);
         let hint = |line: &str| likely_mistake(&command(line)).unwrap_or_default();
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_with_a_password_are_known() {
+    fn lines_with_a_password_are_detected() {
         for line in [
             "addauth digest bob:secret",
             "  'addauth' digest bob:secret",
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_none_leads_to_the_one_that_is_meant() {
+    fn unknown_command_suggests_the_closest_name() {
         let hint = |name: &str| after_parsing(name, &ParseError::Unknown(name.to_owned()));
         assert_eq!(hint("getacl"), "did you mean `getAcl`?");
         assert!(hint("rmr").contains("deleteall") && hint("ls2").contains("ls -s"));
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outcome_is_followed_by_what_helps() {
+    fn errors_get_a_hint() {
         let servers = ConnectString::parse("a:1/app").expect("it is a connect string");
         let hint = |line, code: &str| {
             let failure = CommandError { message: String::new(), code: Some(code.to_owned()) };

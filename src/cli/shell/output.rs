@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn data_is_text_where_it_can_be() {
+    fn data_is_printed_as_text_if_possible() {
         assert_eq!(data_json(Some(b"h\xc3\xa9"), Base64::IfNeeded), ("data", "hé".into()));
         assert_eq!(data_json(Some(b""), Base64::IfNeeded), ("data", "".into()));
         assert_eq!(data_json(Some(b"\xff"), Base64::IfNeeded), ("base64", "/w==".into()));
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_names_the_code_of_a_server() {
+    fn failure_includes_the_server_error_code() {
         assert_eq!(CommandError::from("no").json(), json!({"error": "no"}));
         let failure =
             CommandError { message: "Node does not exist: /a".to_owned(), code: Some("NoNode".to_owned()) };
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_beyond_the_numbers_of_javascript_stay_exact() {
+    fn ids_beyond_the_javascript_integer_range_stay_exact() {
         assert_eq!(hex(0x1000_4a2b_3c4d_0007), "0x10004a2b3c4d0007");
         assert_eq!(hex(-1), "0xffffffffffffffff");
     }

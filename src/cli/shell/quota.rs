@@ -221,14 +221,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_limit_that_is_set_leaves_the_others() {
+    fn setting_one_limit_keeps_the_others() {
         let track = |text: &str| StatsTrack::parse_leniently(text.as_bytes());
         let after = merge(track("count=3,bytes=-1=;byteHardLimit=9"), track("count=-1,bytes=100"));
         assert_eq!(after, track("count=3,bytes=100=;byteHardLimit=9"));
     }
 
     #[test]
-    fn a_limit_below_what_is_there_is_told() {
+    fn limit_below_current_usage_warns() {
         let used = StatsTrack::of_usage(UsageDelta { count: 5, bytes: 50 });
         let warned = |limits: &str| {
             warn(CommandOutput::none(), &StatsTrack::parse_leniently(limits.as_bytes()), &used).parts.len()
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quota_is_json_with_null_for_unknown_limits() {
+    fn quota_is_json_with_null_for_unknown_limits() {
         let track = StatsTrack::parse_leniently(b"count=3,bytes=-1=;byteHardLimit=9");
         let expected = json!({"count": 3, "bytes": -1, "countHardLimit": null, "byteHardLimit": 9});
         assert_eq!(json(&track), expected);

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_membership_is_an_object_of_its_lines() {
+    fn membership_json_has_the_server_lines() {
         let text = "server.1=a:1:2:participant;0.0.0.0:3\nversion=100000000";
         let expected = json!({"server.1": "a:1:2:participant;0.0.0.0:3", "version": "100000000"});
         assert_eq!(config_json(text), expected);

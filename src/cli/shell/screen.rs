@@ -307,13 +307,13 @@ mod tests {
     }
 
     #[test]
-    fn each_line_is_coloured_by_itself() {
+    fn each_line_is_coloured_separately() {
         let coloured = ColorMode::Colored.lines(TextStyle::Error, "a\n\nb");
         assert_eq!(coloured, "\x1b[31ma\x1b[0m\n\n\x1b[31mb\x1b[0m");
     }
 
     #[test]
-    fn colours_are_for_terminals() {
+    fn colours_default_to_terminals_only() {
         assert_eq!(ColorMode::new(ColorWhen::Auto, || false), ColorMode::Plain);
         assert_eq!(ColorMode::new(ColorWhen::Always, || false), ColorMode::Colored);
         assert_eq!(ColorMode::new(ColorWhen::Never, || true), ColorMode::Plain);

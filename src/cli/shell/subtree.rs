@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_zookeeper_keeps_is_not_removed() {
+    fn system_nodes_are_not_deleted() {
         for kept in ["/", "/zookeeper", "/zookeeper/quota/a"] {
             assert!(!is_removable(kept), "{kept}");
         }

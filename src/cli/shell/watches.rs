@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_of_several_watches_is_told_once() {
+    fn event_of_several_watches_is_printed_once() {
         let mut shown = ShownEvents::default();
         let changed = event("NodeDataChanged", "/a", 7);
         assert!(shown.is_new(1, &changed));
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn events_of_one_txn_that_are_alike_are_all_told() {
+    fn identical_events_of_one_txn_are_all_printed() {
         let mut shown = ShownEvents::default();
         let changed = event("NodeChildrenChanged", "/a", 7);
         let new = [1, 1, 2, 2, 2].map(|watch| shown.is_new(watch, &changed));
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn events_without_a_txn_are_all_told() {
+    fn events_without_a_zxid_are_all_printed() {
         let mut shown = ShownEvents::default();
         let changed = event("NodeDataChanged", "/a", -1);
         assert!(shown.is_new(1, &changed) && shown.is_new(1, &changed));

@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn permissions_are_letters_in_zookeepers_order() {
+    fn permissions_print_as_letters_in_zkcli_order() {
         assert_eq!(permission("awrdc"), Ok(Permission::ALL));
         assert_eq!(letters(Permission::ALL), "cdrwa");
         assert_eq!(letters(Permission::READ | Permission::ADMIN), "ra");
@@ -248,19 +248,19 @@ mod tests {
     }
 
     #[test]
-    fn an_acl_entry_takes_two_lines() {
+    fn acl_entry_takes_two_lines() {
         let entry = Acl::new(Permission::READ, zookeeper_client::AuthId::new("digest", "bob:x"));
         assert_eq!(acl(&[entry]), "'digest,'bob:x\n: r");
     }
 
     #[test]
-    fn a_connect_string_names_the_client_ports() {
+    fn connect_string_lists_the_client_ports() {
         let config = "server.1=a:2888:3888:participant;0.0.0.0:2181\nserver.2=b:1:2;2182\nversion=100000000";
         assert_eq!(client_config(config), "100000000 0.0.0.0:2181,b:2182");
     }
 
     #[test]
-    fn bytes_are_shown_beside_their_text() {
+    fn hex_dump_shows_bytes_beside_text() {
         let table = hex(b"hello\n");
         let row = format!("|00000000| 68 65 6c 6c 6f 0a{} |hello.          |", " ".repeat(30));
         assert_eq!(table.lines().nth(3), Some(row.as_str()));
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_without_a_node_has_no_path() {
+    fn event_without_a_node_has_no_path() {
         let connected = Event::session(SessionState::SyncConnected);
         assert_eq!(connected.line(), "WatchedEvent state:SyncConnected type:None path:null zxid: -1");
         assert_eq!(
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_of_a_node_tells_its_txn() {
+    fn node_event_shows_its_zxid() {
         let changed = WatchedEvent::new(EventType::NodeDataChanged, "/a").with_zxid(0x1_0000_0002);
         let changed = Event::of(&changed).expect("it is of a node");
         let line = "WatchedEvent state:SyncConnected type:NodeDataChanged path:/a zxid: 4294967298";
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_are_told_in_zookeepers_words() {
+    fn errors_use_zkcli_messages() {
         assert_eq!(error(&Error::NoNode, "/a").message, "Node does not exist: /a");
         assert_eq!(error(&Error::BadArguments(&"server error"), "").message, "Arguments are not valid : ");
         assert_eq!(error(&Error::NoWatcher, "/a").message, "KeeperErrorCode = No such watcher for /a");

@@ -65,7 +65,7 @@ mod tests {
     /// Behaviour 45: error codes come from a fixed table, because the Java client throws on a number that it
     /// does not know.
     #[test]
-    fn every_code_is_negative_and_found_by_its_number() {
+    fn error_codes_are_negative_and_round_trip() {
         for code in ErrorCode::ALL {
             assert!(code.as_wire() < 0);
             assert_eq!(ErrorCode::from_wire(code.as_wire()), Some(*code));

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_come_out_whole_and_in_order() {
+    fn frames_are_split_whole_and_in_order() {
         let mut stream = BytesMut::new();
         stream.extend_from_slice(&[0, 0, 0, 2, 7]);
         assert_eq!(next_frame(&mut stream, 100), Ok(None));
@@ -53,7 +53,7 @@ mod tests {
 
     /// Behaviour 165: a frame may have up to 1,048,575 bytes, not counting its length field.
     #[test]
-    fn a_length_over_the_limit_or_below_zero_is_refused() {
+    fn oversized_or_negative_frame_length_is_rejected() {
         let len = |len: i32| next_frame(&mut BytesMut::from(&len.to_be_bytes()[..]), FRAME_BYTES_MAX);
         assert_eq!(len(1_048_575), Ok(None));
         assert!(matches!(len(1_048_576), Err(DecodeError::OverLimit { len: 1_048_576, .. })));

@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn the_observed_handshake_is_read_and_answered_byte_for_byte() {
+    fn handshake_matches_captured_bytes() {
         let frame = hex("00000000 0000000000000000 00002710 0000000000000000 00000010
             00000000000000000000000000000000 00");
         assert_eq!(frame.len(), 0x2d);
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn without_the_read_only_byte_there_is_none_in_the_answer() {
+    fn response_omits_the_read_only_byte_if_the_request_does() {
         let frame = hex("00000000 0000000000000000 00002710 0000000000000000 ffffffff");
         let request = ConnectRequest::decode(frame).expect("whole");
         assert_eq!((request.read_only, request.password.len()), (None, 0));
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_request_is_refused() {
+    fn short_request_is_refused() {
         assert!(ConnectRequest::decode(Bytes::from_static(&[0; 20])).is_err());
     }
 }

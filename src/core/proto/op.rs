@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_op_is_found_by_its_number_and_no_other_is() {
+    fn op_codes_round_trip_and_unknown_ones_are_rejected() {
         for op in Op::ALL {
             assert_eq!(Op::from_wire(op.as_wire()), Some(*op));
         }

@@ -290,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_visible_cversion_counts_creations_and_deletions() {
+    fn visible_cversion_counts_creations_and_deletions() {
         let stored = StatPersisted { cversion: 3, ..StatPersisted::default() };
         let shape = DerivedStat { data_length: 0, num_children: 1, owner_visible: SessionId::NONE };
         assert_eq!(stored.as_stat(shape).cversion, 5);
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stat_is_68_bytes_and_a_stored_one_60() {
+    fn stat_is_68_bytes_and_a_stored_one_60() {
         let mut writer = Writer::new();
         Stat::default().encode(&mut writer);
         assert_eq!(writer.bytes.len(), 68);

@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_extends_only_its_own_sessions_and_only_within_the_limits() {
+    fn guest_extends_only_its_own_sessions_and_only_within_the_limits() {
         let pong =
             |touched: &[(SessionId, i32)]| Packet::Pong { zxid: Zxid::ZERO, touched: touched.to_vec() };
         let own = SessionId(LENT.0 + SessionId::GUEST_RANGE - 1);
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_reads_the_policy_that_a_member_sends() {
+    fn guest_decodes_the_policy_of_a_member() {
         let own = Schemes { super_digest: Some("super:x".to_owned()), ..Schemes::default() };
         let schemes = Schemes {
             digest_algorithm: DigestAlgorithm::Sha3Bits256,
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_opens_sessions_in_its_range_only() {
+    fn guest_opens_sessions_in_its_range_only() {
         let create = |session: SessionId, timeout_ms: i32| {
             let (op, body) = (Op::CreateSession.as_wire(), Bytes::copy_from_slice(&timeout_ms.to_be_bytes()));
             Packet::Request(ForwardedRequest { session, cxid: 0, op, body, identities: Vec::new() })

@@ -280,7 +280,7 @@ mod tests {
     /// A leader closes the link of a learner that forwards any other operation, so new writes must be added to its
     /// list.
     #[test]
-    fn a_leader_accepts_every_operation_that_learners_forward() {
+    fn leader_accepts_every_operation_that_learners_forward() {
         for op in Op::ALL {
             assert_eq!(ForwardedRequest::accepts(op.as_wire()), is_forwarded(*op), "{op:?} in FORWARDED_OPS");
         }

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newer_membership_is_in_force_and_the_stored_one_of_equal_ones() {
+    fn newer_membership_is_effective_and_stored_one_wins_ties() {
         for (version, source, expected) in [
             (0, MembershipSource::Stored, 5),
             (5, MembershipSource::Stored, 5),
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn the_configuration_decides_for_a_server_that_is_alone_and_without_reconfig() {
+    fn config_decides_membership_when_standalone_or_without_reconfig() {
         let alone = in_force("", Reconfig::Enabled);
         assert_eq!(
             (alone.ensemble, alone.proposed, alone.source),

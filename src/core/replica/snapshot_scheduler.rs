@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_snapshot_is_due_between_half_of_the_count_and_all_of_it() {
+    fn snapshot_is_due_between_half_and_all_of_snap_count() {
         for seed in 0..50 {
             let mut snapshots = SnapshotScheduler::new(SnapshotPolicy { txns: 100, bytes: None }, seed);
             let due = (1..=200).find(|_| snapshots.is_due_after_txn(1, 0)).expect("it is due");
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_tree_is_written_when_the_log_is_as_long() {
+    fn large_tree_is_snapshotted_when_the_log_reaches_its_size() {
         for seed in 0..50 {
             let mut snapshots = SnapshotScheduler::new(SnapshotPolicy { txns: 100, bytes: None }, seed);
             for _ in 0..2 {
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_is_due_by_the_bytes_of_txns_too_and_both_may_change() {
+    fn snapshot_is_also_due_by_log_bytes_and_limits_can_change() {
         for seed in 0..50 {
             let policy = SnapshotPolicy { txns: 1_000, bytes: Some(400) };
             let mut snapshots = SnapshotScheduler::new(policy, seed);

@@ -387,14 +387,14 @@ mod tests {
     /// Behaviour 151: a digest id is the user, a colon, and the base64 of the SHA-1 of the whole
     /// `user:password`.
     #[test]
-    fn the_observed_digest_id_is_computed() {
+    fn digest_id_matches_zookeeper() {
         assert_eq!(digest_id("bob:pw"), "bob:ikIaKsbtGweaHnb/jKn7OHqbunM=");
         assert!(digest_id("").starts_with(':'));
         assert!(digest_id("nobody").starts_with("nobody:"));
     }
 
     #[test]
-    fn an_id_has_the_hash_of_the_configured_algorithm() {
+    fn id_has_the_hash_of_the_configured_algorithm() {
         // The first digits of published hashes of "abc".
         for (digest_algorithm, hash) in [
             (DigestAlgorithm::Md2, "2oU7DT+I2ZswKDpp"),
@@ -418,7 +418,7 @@ mod tests {
 
     /// Behaviour 154: access is allowed if one matching entry of the ACL has any of the required permissions.
     #[test]
-    fn one_entry_with_one_wanted_bit_allows() {
+    fn one_matching_entry_with_any_required_permission_allows() {
         let bob = [Id::new("digest", "bob:x")];
         let list = [acl(perms::READ, "world", "anyone"), acl(perms::WRITE, "digest", "bob:x")];
         assert!(is_allowed(&list, perms::READ, &[]));
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sasl_user_super_passes_every_entry_of_sasl() {
+    fn sasl_super_user_matches_every_sasl_entry() {
         let list = [acl(perms::READ, "sasl", "bob"), acl(perms::WRITE, "digest", "bob:x")];
         let of_sasl = Id::new("sasl", "super");
         assert!(is_allowed(&list, perms::READ, std::slice::from_ref(&of_sasl)));
@@ -444,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn many_identities_find_their_entry_among_many() {
+    fn many_identities_match_a_long_acl() {
         let users = |from: i32| (from..from + 20_000).map(|number| format!("{number}:x"));
         let mut list: Vec<Acl> = users(0).map(|user| acl(perms::READ, "digest", &user)).collect();
         let mut identities: Vec<Id> = users(20_000).map(|user| Id::new("digest", user)).collect();
@@ -461,7 +461,7 @@ mod tests {
 
     /// Behaviour 157: an `ip` entry matches an IPv4 or IPv6 address, or a network in CIDR notation.
     #[test]
-    fn addresses_are_compared_under_their_mask() {
+    fn ip_entries_match_by_netmask() {
         let from =
             |network: &str, address: &str| is_allowed(&[acl(1, "ip", network)], 1, &[Id::new("ip", address)]);
         assert!(from("10.1.2.3", "10.1.2.3"));
@@ -476,7 +476,7 @@ mod tests {
     /// Behaviour 156: an ACL is invalid if it has `world` without `anyone`, a malformed `ip` or `digest` id,
     /// or a scheme that is unknown or not configured.
     #[test]
-    fn ids_of_stored_lists_are_checked() {
+    fn acl_ids_are_validated_by_scheme() {
         let fixed =
             |scheme: &str, id: &str| Schemes::default().fix_up(Some(vec![acl(1, scheme, id)]), &[]).is_ok();
         for (scheme, id) in [
@@ -515,7 +515,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_that_is_null_fails_in_another_way_than_an_empty_one() {
+    fn null_id_and_empty_id_fail_with_different_errors() {
         let fixed = |scheme: &str, id: Option<&[u8]>| {
             let mut writer = Writer::new();
             writer.i32(31).string(scheme).buffer(id);
@@ -537,7 +537,7 @@ mod tests {
 
     /// Behaviour 76: duplicate entries of an ACL are dropped, and the others keep their order.
     #[test]
-    fn duplicates_go_and_auth_stands_for_what_was_proven() {
+    fn fix_up_drops_duplicates_and_expands_auth() {
         let bob = Id::new("digest", "bob:x");
         let identities = [ip_id(localhost()), bob.clone(), Id::new("super", "")];
         let list = vec![acl(1, "world", "anyone"), acl(31, "auth", ""), acl(1, "world", "anyone")];
@@ -546,7 +546,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_of_equal_entries_stays_however_many_there_are() {
+    fn deduplication_keeps_the_first_entry_of_a_long_acl() {
         // More entries than fit into a request. Comparing each with each would take a minute.
         let entry = |number: u32| acl(1, "ip", &IpAddr::from(number.to_be_bytes()).to_string());
         let different: Vec<Acl> = (0..50_000).rev().map(entry).collect();
@@ -577,7 +577,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_of_an_ensemble_tells_whom_a_client_means() {
+    fn ensemble_scheme_matches_configured_names() {
         let named = |names: &[&str]| Some(names.iter().map(ToString::to_string).collect::<Vec<String>>());
         let schemes = Schemes { ensemble_names: named(&["main", "blue"]), ..Schemes::default() };
         let match_of = |name: &str| schemes.match_ensemble(Some("ensemble"), Some(name.as_bytes()));
@@ -593,7 +593,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_written_as_java_writes_them() {
+    fn addresses_are_formatted_as_in_java() {
         let id = |address: &str| ip_id(address.parse().expect("an address")).id;
         assert_eq!(id("::1"), "0:0:0:0:0:0:0:1");
         assert_eq!(id("::ffff:1.2.3.4"), "1.2.3.4");
@@ -601,7 +601,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_of_a_list_are_shown_to_its_admins_only() {
+    fn digests_are_shown_only_to_admins() {
         let list = [acl(31, "digest", "bob:secret"), acl(1, "world", "anyone")];
         let shown = |identities: &[Id]| visible(AclCheck::Enforced, &list, identities)[0].id.id.clone();
         assert_eq!(shown(&[]), "bob:x");

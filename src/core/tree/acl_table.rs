@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_lists_share_a_number_until_nobody_uses_it() {
+    fn equal_acls_share_a_reference_counted_id() {
         let mut acls = AclTable::new();
         let read = acls.acquire(&list(1));
         assert_eq!((acls.acquire(&list(1)), acls.acquire(&[])), (read, OPEN));
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_id_is_closed_until_its_last_node_has_a_list() {
+    fn pending_acl_id_denies_access_until_released() {
         let mut acls = AclTable::new();
         let number = acls.acquire_pending(8);
         assert_eq!((acls.acquire_pending(8), acls.pending_count()), (number, 1));

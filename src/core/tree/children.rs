@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn children_leave_from_either_end_and_from_between() {
+    fn children_are_removed_from_front_back_and_middle() {
         let mut links = ChildLists::default();
         for child in [3, 5, 9, 4] {
             links.add(0, child);

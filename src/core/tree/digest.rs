@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_observed_digests_are_computed() {
+    fn digests_match_zookeeper() {
         let fresh = StatPersisted::default();
         let of = |path: &str, data: &[u8], stat| NodeChecksums::of(path, Some(data), stat).part;
         assert_eq!(of("/", b"", &fresh), 68_323_592);

@@ -128,7 +128,7 @@ mod tests {
     use crate::proto::StatPersisted;
 
     #[test]
-    fn the_same_nodes_are_found_with_hints_and_without() {
+    fn lookup_finds_the_same_nodes_with_and_without_hints() {
         let mut tree = Tree::new();
         let there = ["/a", "/a/a", "/a/b", "/b", "/b/a", "/a/a/a"];
         for path in there {

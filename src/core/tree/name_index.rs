@@ -300,7 +300,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_million_names_are_found_while_they_come_and_go() {
+    fn million_names_are_found_during_inserts_and_removals() {
         let names: Vec<String> = (0..1_000_000_u32).map(|at| format!("{at:010}")).collect();
         let key_of = |number: u32| ChildKey { parent: 7, name: names[number as usize - 1].as_bytes() };
         let missing = ChildKey { parent: 8, name: b"0000000001" };
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn shards_grow_one_after_the_other_however_far_apart() {
+    fn shards_grow_in_sequence_with_sparse_hashes() {
         let mut names = NameIndex::new();
         let hash_of = |number: u32| ((number / 1_000) << 22) | (number % 1_000);
         (1..5_000).for_each(|number| names.add(number, hash_of(number)));
@@ -332,7 +332,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_a_map_whatever_the_hashes(changes in prop::collection::vec((1..60_u32, any::<bool>()), 0..400)) {
+        fn index_behaves_like_a_map_for_any_hashes(changes in prop::collection::vec((1..60_u32, any::<bool>()), 0..400)) {
             // All hashes have their home slots at the end of one small table, so that they collide and wrap around.
             let (level, mut map) = (6, HashMap::new());
             let hashes: Vec<u32> = (0..).filter(|hash| home(*hash, level) > 60).take(7).collect();

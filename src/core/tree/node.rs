@@ -321,7 +321,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn owners_stand_for_kinds() {
+    fn ephemeral_owner_encodes_the_node_kind() {
         let ttl = 0xff00_0000_0000_0005_u64.cast_signed();
         let session = 0xff10_0000_0000_0005_u64.cast_signed();
         for (owner, kind) in [
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fresh_node_of_100_bytes_fits_into_160() {
+    fn node_with_100_data_bytes_fits_in_160_bytes() {
         let parts = NodeFields {
             parent: 7,
             acl: 1,
@@ -373,7 +373,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_packed_is_unpacked(
+        fn packed_node_round_trips(
             stat in any_stat(),
             name in prop_oneof!["[a-zé]{0,9}", "[a-z]{250,300}"],
             data in prop::option::of(prop::collection::vec(any::<u8>(), 0..600)),

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_found_where_it_was_seen_and_no_other_in_its_place() {
+    fn cached_lookup_never_returns_a_node_that_reused_the_slot() {
         let mut tree = Tree::new();
         create(&mut tree, 1, "/a");
         let seen = see(&tree, "/a", 7);
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_are_seen_whatever_their_parents() {
+    fn lookup_finds_nodes_under_any_parent() {
         let mut tree = Tree::new();
         let paths = ["/a", "/a/a", "/a/b", "/b", "/b/a", "/a/a/a"];
         (1..).zip(paths).for_each(|(zxid, path)| create(&mut tree, zxid, path));

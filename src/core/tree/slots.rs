@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_view_keeps_what_was_there() {
+    fn frozen_view_is_unaffected_by_later_changes() {
         let mut slots = Slots::new();
         for value in 0..40_000_u32 {
             assert_eq!(slots.insert(value), value);

@@ -320,7 +320,7 @@ fn fuzzy(states: &[Tree], start: usize, mut steps: impl Iterator<Item = usize>) 
 
 proptest! {
     #[test]
-    fn the_tree_agrees_with_the_model(wishes in any_wishes()) {
+    fn tree_agrees_with_the_model(wishes in any_wishes()) {
         let (txns, models) = history(&wishes);
         let mut tree = Tree::new();
         assert_agrees(&tree, &models[0]);
@@ -335,7 +335,7 @@ proptest! {
     }
 
     #[test]
-    fn an_image_and_the_txns_after_it_give_the_same_tree(wishes in any_wishes(), at in any::<prop::sample::Index>()) {
+    fn image_and_the_txns_after_it_give_the_same_tree(wishes in any_wishes(), at in any::<prop::sample::Index>()) {
         let (txns, models) = history(&wishes);
         let at = at.index(models.len());
         let mut tree = replayed(&txns[..at]);
@@ -357,7 +357,7 @@ proptest! {
     }
 
     #[test]
-    fn a_fuzzy_snapshot_and_the_txns_after_it_give_the_same_tree(
+    fn fuzzy_snapshot_and_the_txns_after_it_give_the_same_tree(
         wishes in any_wishes(),
         start in any::<prop::sample::Index>(),
         steps in prop::collection::vec(0..3_usize, 0..30),
@@ -381,7 +381,7 @@ proptest! {
     }
 
     #[test]
-    fn a_fuzzy_snapshot_without_a_digest_is_completed_by_the_txns_that_it_may_hold(
+    fn fuzzy_snapshot_without_a_digest_is_completed_by_replay(
         wishes in any_wishes(),
         start in any::<prop::sample::Index>(),
         steps in prop::collection::vec(0..3_usize, 0..30),
@@ -400,7 +400,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_a_snapshot_or_an_error(
+    fn arbitrary_bytes_never_panic(
         wishes in any_wishes(),
         at in any::<prop::sample::Index>(),
         byte in any::<u8>(),

@@ -67,7 +67,7 @@ mod tests {
     use crate::tree::AclCheck;
 
     #[test]
-    fn the_data_table_is_counted_and_listed_without_the_children() {
+    fn data_watch_listing_excludes_child_watches() {
         let watches = Watches::new(AclCheck::Skipped);
         let [one, two, idle] = [1, 2, 3].map(|id| watches.open(ConnId(id), Arc::new(Vec::new())));
         watches.register(&one, WatchTable::Data, "/b", WatcherMode::Standard);

@@ -34,7 +34,7 @@ fn events_leave_the_mailbox_up_to_a_zxid() {
 }
 
 #[test]
-fn many_watchers_of_one_path_are_all_told_and_forgotten() {
+fn all_watchers_of_a_path_are_notified_and_removed() {
     let watches = Watches::new(AclCheck::Enforced);
     let watchers: Vec<_> = (0..1_000).map(|conn| watcher(&watches, conn)).collect();
     for watcher in &watchers {
@@ -50,7 +50,7 @@ fn many_watchers_of_one_path_are_all_told_and_forgotten() {
 }
 
 #[test]
-fn nothing_is_left_of_two_hundred_thousand_watches_that_fired_or_closed() {
+fn fired_or_closed_watches_leak_no_memory() {
     let watches = Watches::new(AclCheck::Enforced);
     let watchers: Vec<_> = (0..20).map(|conn| watcher(&watches, conn)).collect();
     for (number, watcher) in watchers.iter().cycle().take(200_000).enumerate() {
@@ -67,7 +67,7 @@ fn nothing_is_left_of_two_hundred_thousand_watches_that_fired_or_closed() {
 }
 
 #[test]
-fn ancestors_are_looked_at_only_while_there_are_recursive_watches() {
+fn ancestors_are_checked_only_while_recursive_watches_exist() {
     let watches = Watches::new(AclCheck::Enforced);
     let one = watcher(&watches, 1);
     watches.register(&one, WatchTable::Data, "/a", WatcherMode::Recursive);
@@ -85,7 +85,7 @@ fn ancestors_are_looked_at_only_while_there_are_recursive_watches() {
 }
 
 #[test]
-fn a_connection_that_never_reads_is_cut_off_instead_of_filling_memory() {
+fn connection_that_never_reads_overflows_its_mailbox() {
     let watches = Watches::new(AclCheck::Enforced);
     let one = watcher(&watches, 1);
     let path = format!("/{}", "x".repeat(100_000));
@@ -118,7 +118,7 @@ fn long_watched_paths_cost_a_connection_bounded_memory() {
 }
 
 #[test]
-fn a_closed_connection_registers_and_gets_nothing() {
+fn closed_connection_registers_and_gets_nothing() {
     let watches = Watches::new(AclCheck::Enforced);
     let one = watcher(&watches, 1);
     assert!(watches.watcher(ConnId(1)).is_some());

@@ -89,7 +89,7 @@ fn crashing_pod(mock: &Mock) {
 }
 
 #[tokio::test]
-async fn foreign_objects_stay_as_they_are() {
+async fn foreign_objects_are_not_modified() {
     let mock = Mock::start().await;
     let operator = operator(&mock).await;
     let resource = ensemble(&mock, json!({"replicas": 3}));
@@ -124,7 +124,7 @@ async fn foreign_objects_stay_as_they_are() {
 
 /// The owner decides whether a volume outlives the ensemble, whatever happens to its size.
 #[tokio::test]
-async fn the_owner_of_a_volume_changes_although_its_expansion_is_refused() {
+async fn owner_of_a_volume_changes_although_its_expansion_is_refused() {
     let mock = Mock::start().await;
     let operator = operator(&mock).await;
     let resource = ensemble(&mock, json!({"replicas": 3}));
@@ -153,7 +153,7 @@ async fn the_owner_of_a_volume_changes_although_its_expansion_is_refused() {
 }
 
 #[tokio::test]
-async fn an_object_that_appears_after_the_plan_is_not_taken_over() {
+async fn object_created_after_the_plan_is_not_adopted() {
     let mock = Mock::start().await;
     let operator = operator(&mock).await;
     let resource = ensemble(&mock, json!({"replicas": 3}));
@@ -174,7 +174,7 @@ async fn an_object_that_appears_after_the_plan_is_not_taken_over() {
 }
 
 #[tokio::test]
-async fn what_the_api_server_changes_itself_is_not_written_each_time() {
+async fn api_server_mutations_do_not_cause_repeated_writes() {
     let mock = Mock::start().await;
     let operator = operator(&mock).await;
     let client_service = json!({"clientService": {"trafficDistribution": "PreferClose"}});
@@ -208,7 +208,7 @@ fn fields_that_an_older_api_server_refuses_are_left_out() {
 }
 
 #[tokio::test]
-async fn a_pod_is_deleted_only_in_the_state_that_the_plan_saw() {
+async fn pod_is_deleted_only_in_the_state_that_the_plan_saw() {
     let (mock, operator, resource) = with_crashing_pod().await;
     let planned = look(&operator, &resource).await;
     let restart = planned.2.actions.iter().find(|action| matches!(action, PlanAction::RestartPod { .. }));
@@ -231,7 +231,7 @@ async fn a_pod_is_deleted_only_in_the_state_that_the_plan_saw() {
 }
 
 #[tokio::test]
-async fn an_eviction_respects_budgets_where_one_can_decide() {
+async fn eviction_respects_an_applicable_disruption_budget() {
     let (mock, operator, resource) = with_crashing_pod().await;
     let (desired, observed, _) = look(&operator, &resource).await;
     let (client, lease) = (&operator.client, &operator.lease);
@@ -260,7 +260,7 @@ async fn an_eviction_respects_budgets_where_one_can_decide() {
 }
 
 #[tokio::test]
-async fn only_a_pod_that_dies_has_its_log_read() {
+async fn logs_are_fetched_only_for_crashing_pods() {
     let (mock, operator, resource) = with_crashing_pod().await;
     let logs = |mock: &Mock| mock.take_requests().iter().filter(|seen| seen.path.ends_with("/log")).count();
     let (_, observed, _) = look(&operator, &resource).await;
@@ -273,7 +273,7 @@ async fn only_a_pod_that_dies_has_its_log_read() {
 }
 
 #[tokio::test]
-async fn a_changed_resource_outdates_a_deletion() {
+async fn spec_change_cancels_a_planned_pod_deletion() {
     let (mock, operator, resource) = with_crashing_pod().await;
     let planned = look(&operator, &resource).await;
     let restart = planned.2.actions.iter().find(|action| matches!(action, PlanAction::RestartPod { .. }));

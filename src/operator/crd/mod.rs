@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_definition_in_crds_is_up_to_date() {
+    fn generated_crd_is_up_to_date() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crds/coordinationensembles.yaml");
         if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
             std::fs::write(path, yaml()).expect("crds/ can be written");
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_spec_has_every_default_that_a_rule_reads() {
+    fn empty_spec_has_every_default_that_a_rule_reads() {
         let spec: EnsembleSpec = serde_json::from_str("{}").expect("every field has a default");
         assert_eq!(spec, EnsembleSpec { replicas: 3, ..EnsembleSpec::default() });
         assert_eq!((spec.membership.myid_offset, spec.observers.myid_offset), (1, 64));
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn every_rule_stands_in_the_definition() {
+    fn crd_contains_every_validation_rule() {
         let text = yaml();
         for rule in RULES {
             assert!(text.contains(rule.message), "{} is missing", rule.id);
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn every_amount_is_checked_by_the_api_server() {
+    fn crd_validates_every_quantity() {
         let mut found = Vec::new();
         let definition: Value = serde_yaml::from_str(&yaml()).expect("the definition is YAML");
         amounts(&definition["spec"]["versions"][0]["schema"], "", &mut found);
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_of_a_new_ensemble_is_one_that_no_operator_has_seen() {
+    fn default_status_has_no_observed_generation() {
         let definition: Value = serde_yaml::from_str(&yaml()).expect("the definition is YAML");
         let status = "/spec/versions/0/schema/openAPIV3Schema/properties/status/default";
         let status = definition.pointer(status).expect("a status has a default").clone();
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_left_out_is_its_default_to_the_api_server() {
+    fn omitted_port_is_validated_as_its_default() {
         let definition: Value = serde_yaml::from_str(&yaml()).expect("the definition is YAML");
         let spec = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/network";
         let network = definition.pointer(spec).expect("a spec has a network");

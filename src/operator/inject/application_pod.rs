@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_starts_behind_the_native_proxy_of_a_mesh_and_before_the_application() {
+    fn server_starts_after_a_native_mesh_proxy_and_before_the_application() {
         let init = |names: &[&str]| names.iter().map(|name| json!({"name": name})).collect::<Vec<_>>();
         for (before, after) in [
             (vec![], vec!["server"]),
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kubelet_reaches_the_probes_past_istios_proxy() {
+    fn probes_bypass_the_istio_proxy() {
         let init = json!({"name": "istio-init", "args": ["istio-iptables", "-b", "*", "-d", "15090,15021", "-x", ""]});
         let native = json!({"spec": {"initContainers": [init, {"name": "istio-proxy"}], "containers": []}});
         let classic = json!({"spec": {"initContainers": [init], "containers": [{"name": "istio-proxy"}]}});
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_runs_as_the_images_user_where_the_pod_runs_as_root() {
+    fn server_runs_as_the_images_user_where_the_pod_runs_as_root() {
         let user = |security: Value, container: Value| {
             let mut pod = json!({"spec": {"securityContext": security}});
             add_container(&mut pod, container);

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pod_wins_over_the_ensemble_and_both_over_the_default() {
+    fn pod_resources_override_ensemble_and_default() {
         assert_eq!(resources(json!({}), &[]), Ok(json!({"requests": {"cpu": "20m", "memory": "64Mi"}})));
         let ensemble = [(REQUESTS, "cpu=50m"), (LIMITS, "cpu=1, memory=512Mi")];
         let wanted = json!({
@@ -94,13 +94,13 @@ mod tests {
     }
 
     #[test]
-    fn a_default_request_gives_way_to_a_lower_limit() {
+    fn default_request_is_capped_by_a_lower_limit() {
         let wanted = json!({"requests": {"cpu": "20m"}, "limits": {"memory": "32Mi"}});
         assert_eq!(resources(json!({LIMITS: "memory=32Mi"}), &[]), Ok(wanted));
     }
 
     #[test]
-    fn what_is_no_amount_is_refused_with_the_annotations_name() {
+    fn invalid_quantity_error_names_the_annotation() {
         for text in ["memory", "memory=", "memory=lots", "memory:1Gi"] {
             let refusal = resources(json!({LIMITS: text}), &[]).expect_err("it is no amount");
             assert!(refusal.contains(LIMITS) && refusal.contains(text), "{refusal}");

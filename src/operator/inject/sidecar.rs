@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sidecar_starts_first_and_every_container_knows_its_address() {
+    fn sidecar_starts_first_and_every_container_knows_its_address() {
         let mut pod = json!({"spec": {
             "initContainers": [{"name": "init"}],
             "containers": [{"name": "app", "ports": [{"containerPort": 2180}], "env": [{"name": "A", "value": "b"}]},
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_is_taken_is_named_with_the_way_out() {
+    fn port_conflict_is_reported_with_a_remedy() {
         let mut pod = json!({"spec": {"containers": [{"name": "zk", "ports": [{"containerPort": 2181}]}]}});
         let before = pod.clone();
         let refusal = inject_sidecar(&mut pod, &sidecar()).expect_err("there is no room");

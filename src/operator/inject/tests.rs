@@ -60,7 +60,7 @@ async fn replied(mock: &Mock, request: Value) -> Result<Value, String> {
 const MEMBER: &str = "quorate.dev/inject-member";
 
 #[tokio::test]
-async fn a_pod_gets_its_member_from_the_template_that_a_pass_wrote() {
+async fn member_is_injected_from_the_reconciled_template() {
     let mock = Mock::start().await;
     let operator = operator(&mock).await;
     let deployment = json!({"mode": "Sidecar", "statefulSet": "shop"});
@@ -102,7 +102,7 @@ async fn a_pod_gets_its_member_from_the_template_that_a_pass_wrote() {
 }
 
 #[tokio::test]
-async fn a_pod_that_can_have_no_member_is_refused_with_the_remedy() {
+async fn pod_that_cannot_be_injected_is_rejected_with_a_remedy() {
     let mock = Mock::start().await;
     ensemble(&mock, json!({"deployment": {"mode": "Sidecar", "statefulSet": "shop"}}));
     application(&mock, "OrderedReady");
@@ -121,7 +121,7 @@ async fn a_pod_that_can_have_no_member_is_refused_with_the_remedy() {
 }
 
 #[tokio::test]
-async fn a_sidecar_fits_into_a_pod_that_runs_as_root_beside_a_quota() {
+async fn sidecar_is_injected_into_a_root_pod_under_a_resource_quota() {
     let mock = Mock::start().await;
     let mut resource = json!({"spec": {"image": {"pullSecrets": ["registry"]}}});
     resource["metadata"]["annotations"] = json!({"quorate.dev/inject-limits": "cpu=1,memory=512Mi"});
@@ -143,7 +143,7 @@ async fn a_sidecar_fits_into_a_pod_that_runs_as_root_beside_a_quota() {
 }
 
 #[tokio::test]
-async fn pods_with_a_vote_are_not_scaled_away() {
+async fn scale_down_of_voting_pods_is_rejected() {
     let mock = Mock::start().await;
     ensemble(&mock, json!({"replicas": 5, "deployment": {"mode": "Sidecar", "statefulSet": "shop"}}));
     let mut resource = mock.object(ENSEMBLE).expect("it was just put there");
@@ -170,7 +170,7 @@ async fn pods_with_a_vote_are_not_scaled_away() {
 }
 
 #[tokio::test]
-async fn a_sidecar_is_refused_where_it_cannot_check_what_clients_must_prove() {
+async fn sidecar_is_rejected_if_it_cannot_enforce_client_authentication() {
     let mock = Mock::start().await;
     for (auth, scheme) in [
         (json!({"clientSasl": "Required"}), "sasl"),

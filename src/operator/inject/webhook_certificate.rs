@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_authority_before_stays_trusted_until_the_next_renewal() {
+    async fn previous_ca_stays_trusted_until_the_next_renewal() {
         let mock = Mock::start().await;
         let path =
             format!("/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations/{CONFIGURATION}");
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_replica_notices_a_new_certificate_at_once() {
+    async fn replica_notices_a_new_certificate_at_once() {
         let mock = Mock::start().await;
         let first = load_or_issue(&mock.client(), "quorate-system").await.expect("it is made");
         let path = "/api/v1/namespaces/quorate-system/secrets/quorate-webhook";

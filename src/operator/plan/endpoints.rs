@@ -88,14 +88,14 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_member_is_withdrawn_while_most_others_answer() {
+    fn unreachable_member_is_withdrawn_while_a_majority_responds() {
         assert_eq!(changes(&[SERVING, LOST, SERVING]), [None, Some(EndpointChange::Exclude), None]);
         let two_of_five = [SERVING, LOST, SERVING, LOST, SERVING];
         assert_eq!(changes(&two_of_five).iter().flatten().count(), 2);
     }
 
     #[test]
-    fn nothing_changes_when_half_of_the_members_are_silent() {
+    fn nothing_is_withdrawn_when_half_the_members_are_unreachable() {
         assert_eq!(changes(&[LOST]), [None]);
         assert_eq!(changes(&[SERVING, LOST]), [None; 2]);
         assert_eq!(changes(&[LOST, LOST, SERVING]), [None; 3]);
@@ -103,14 +103,14 @@ mod tests {
     }
 
     #[test]
-    fn a_second_member_of_three_is_not_withdrawn() {
+    fn second_member_of_three_is_not_withdrawn() {
         assert_eq!(changes(&[withdrawn(SILENT), LOST, SERVING]), [None; 3]);
         let unready = Endpoint { listing: EndpointState::Included, answer: Reachability::NotReady };
         assert_eq!(changes(&[unready, LOST, SERVING]), [None; 3]);
     }
 
     #[test]
-    fn a_member_that_answers_is_restored_however_many_others_do_not() {
+    fn responding_member_is_restored_regardless_of_the_others() {
         assert_eq!(
             changes(&[withdrawn(Reachability::Reachable), LOST, LOST]),
             [Some(EndpointChange::Include), None, None]
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_was_restored_is_not_withdrawn_again_in_the_same_silence() {
+    fn restored_member_is_not_withdrawn_twice_in_one_outage() {
         let span = Duration::from_secs(3);
         let answer = Reachability::Unreachable { span, was_withdrawn: true, is_level: false };
         let restored = Endpoint { listing: EndpointState::Included, answer };
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_is_believed_once_it_would_have_noticed_the_silence() {
+    fn leader_report_is_trusted_once_it_would_have_noticed_the_outage() {
         let silent = |seconds, is_level| {
             let span = Duration::from_secs(seconds);
             withdrawn(Reachability::Unreachable { span, was_withdrawn: true, is_level })
@@ -141,7 +141,7 @@ mod tests {
     proptest::proptest! {
         /// Whatever is excluded, more than half of the members stay included and reachable.
         #[test]
-        fn a_minority_at_most_is_withdrawn(kinds in proptest::collection::vec(0usize..6, 1..12)) {
+        fn minority_at_most_is_withdrawn(kinds in proptest::collection::vec(0usize..6, 1..12)) {
             let kinds: Vec<Endpoint> = kinds.into_iter().map(|kind| {
                 let unready = Endpoint { listing: EndpointState::Included, answer: Reachability::NotReady };
                 [SERVING, SERVING, LOST, unready, withdrawn(SILENT), withdrawn(Reachability::NotReady)][kind]

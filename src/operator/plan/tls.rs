@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn members_get_on_in_every_step() {
+    fn members_can_connect_in_every_tls_migration_step() {
         for (start, goal) in
             [(PeerTlsMode::Disabled, PeerTlsMode::Required), (PeerTlsMode::Required, PeerTlsMode::Disabled)]
         {

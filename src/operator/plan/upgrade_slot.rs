@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn ensembles_move_on_one_after_the_other() {
+    fn ensembles_upgrade_one_at_a_time() {
         use UpgradeState::{Blocked, InProgress, NotNeeded, Pending};
         let mut turn = UpgradeSlot::default();
         assert!(!turn.try_acquire("a", &all(&[("a", Blocked), ("b", Pending)])));
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_resource_is_behind_until_its_pin_is_the_operators() {
+    fn resource_is_outdated_until_pinned_to_the_operator_version() {
         let defaults = Defaults {
             version: "0.2.0".to_owned(),
             upgrades: UpgradePolicy::InTurn,

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_patch_and_one_minor_step_are_taken() {
+    fn patch_and_single_minor_upgrades_are_allowed() {
         for (from, to) in
             [("1.4.2", "1.4.9"), ("1.4.2", "1.5.0"), ("1.4.2", "1.4.0"), ("", "1.0.0"), ("x", "2.0.0")]
         {

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_new_ensemble_has_the_spec_of_the_old_one_and_its_backup() {
+    fn new_ensemble_has_the_spec_of_the_old_one_and_its_backup() {
         let bucket =
             json!({"url": "s3://backups/main", "credentialsSecret": "aws", "endpoint": "http://store"});
         let ensemble = |to: Value| -> CoordinationEnsemble {

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_port_is_read_from_kubectls_first_line() {
+    fn port_is_read_from_kubectls_first_line() {
         assert_eq!(local_port("Forwarding from 127.0.0.1:41234 -> 2181"), Some(41_234));
         assert_eq!(local_port("error: unable to forward port"), None);
     }

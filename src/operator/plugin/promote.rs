@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stateful_set_follows_from_the_names_of_the_servers() {
+    fn stateful_set_is_derived_from_server_names() {
         let set = |namespace: &str| Some(("a-zk".to_owned(), namespace.to_owned()));
         assert_eq!(found(&["a-zk-0.zk:2888", "a-zk-1.zk"]), set("own"));
         assert_eq!(found(&["a-zk-0.zk.old:2888", "a-zk-1.zk.old.svc.cluster.local:2888"]), set("old"));
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_is_not_stopped_if_it_would_return_or_lose_its_volumes() {
+    fn stateful_set_is_not_stopped_if_it_would_return_or_lose_its_pvcs() {
         let source =
             SourceSet { name: "zk".to_owned(), service: "zk".to_owned(), namespace: "old".to_owned() };
         let refusal = |metadata, mut spec: serde_json::Value| {

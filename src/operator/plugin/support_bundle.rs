@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_that_may_be_secret_are_hidden() {
+    fn possibly_secret_values_are_redacted() {
         let mut object = json!({
             "env": [{"name": "ADMIN_TOKEN", "value": "abc"}, {"name": "TZ", "value": "UTC"}],
             "zoo.cfg": "tickTime=2000\nssl.keyStore.password=abc\nquorate.superPasswordFile=/etc/super\n",

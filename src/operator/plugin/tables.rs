@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ensemble_is_shown_with_its_problems_and_members() {
+    fn ensemble_is_shown_with_its_problems_and_members() {
         let wanted = "\
 NAME  DESIRED  READY  QUORUM  CAN LOSE  LEADER  VERSION  PHASE
 main  3        2      AtRisk  0         main-1  0.1.0    Updating
@@ -216,7 +216,7 @@ ID  POD     ROLE  VOTES  READY  IN SYNC  STATE  VERSION  NODE  MESSAGE
     }
 
     #[test]
-    fn a_rollout_names_the_approval_for_which_it_waits() {
+    fn rollout_names_the_approval_for_which_it_waits() {
         assert!(rollout(&sample()).starts_with("WaitingForApproval: 2 of 3 members up to date, member 2: "));
         assert_eq!(approval(&sample()), Some((APPROVED, "leader-3f2a".to_owned())));
         let mut other = sample();

@@ -353,7 +353,7 @@ mod tests {
     use crate::validate::{Defaults, validate};
 
     #[test]
-    fn only_members_with_temporary_volumes_let_the_autoscaler_take_their_node() {
+    fn only_members_with_ephemeral_volumes_are_safe_to_evict() {
         let resource = CoordinationEnsemble::new("zk", serde_json::from_str("{}").expect("an empty spec"));
         let defaults = Defaults::of_image("quorate:0.2.0").expect("it has a tag");
         let desired = validate(&resource, &defaults).expect("an empty spec is valid");

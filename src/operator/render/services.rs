@@ -139,7 +139,7 @@ mod tests {
     use crate::validate::{Defaults, validate};
 
     #[test]
-    fn a_mesh_reads_only_the_metrics_as_http() {
+    fn only_the_metrics_port_is_http_to_a_mesh() {
         let resource = CoordinationEnsemble::new("zk", serde_json::from_str("{}").expect("an empty spec"));
         let defaults = Defaults::of_image("quorate:0.2.0").expect("it has a tag");
         let service = peers(&validate(&resource, &defaults).expect("an empty spec is valid")).json;

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_text_keeps_the_end_that_matters() {
+    fn long_message_keeps_its_relevant_end() {
         let text = format!("first{}last", "ü".repeat(1_000));
         assert!(head(&text).starts_with("first") && head(&text).ends_with("ü…"));
         assert!(tail(&text).starts_with("…ü") && tail(&text).ends_with("last"));
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn control_characters_go() {
+    fn control_characters_are_removed() {
         assert_eq!(one_line("\u{1b}[31ma\r\n\n b\u{0}c \n"), "[31ma | bc");
     }
 }

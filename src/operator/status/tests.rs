@@ -19,7 +19,7 @@ fn pair(status: &str, reason: &str) -> (String, String) {
 }
 
 #[test]
-fn a_settled_ensemble_is_well_in_every_condition() {
+fn settled_ensemble_is_healthy_in_every_condition() {
     let status = StatusFixture::settled().tell();
     let bad_if_true = ["Progressing", "Degraded", "QuorumLost", "SplitBrainSuspected", "Paused", "Stalled"];
     for condition in &status.conditions {
@@ -49,14 +49,14 @@ fn ready_members_behind_a_network_policy_are_unknown_and_not_lost() {
 }
 
 #[test]
-fn a_leader_that_only_its_followers_see_is_no_lost_quorum() {
+fn leader_seen_only_by_its_followers_is_not_quorum_loss() {
     let mut scene = StatusFixture::settled();
     scene.cut_off("main-2");
     assert_eq!(scene.says("QuorumLost"), pair("Unknown", "VotersUnreachable"));
 }
 
 #[test]
-fn members_that_answer_without_a_leader_have_lost_the_quorum() {
+fn reachable_members_without_a_leader_are_quorum_loss() {
     let mut scene = StatusFixture::settled();
     scene.lose_leader();
     assert_eq!(scene.says("QuorumLost"), pair("True", "VotersRestarting"));
@@ -68,7 +68,7 @@ fn members_that_answer_without_a_leader_have_lost_the_quorum() {
 }
 
 #[test]
-fn silent_members_that_are_not_ready_have_lost_the_quorum() {
+fn unreachable_unready_members_are_quorum_loss() {
     let mut scene = StatusFixture::settled();
     scene.lose_leader();
     ["main-0", "main-1", "main-2"].iter().for_each(|pod| scene.cut_off(pod));
@@ -76,7 +76,7 @@ fn silent_members_that_are_not_ready_have_lost_the_quorum() {
 }
 
 #[test]
-fn foreign_objects_are_named_with_owner_and_way_out() {
+fn foreign_objects_are_reported_with_owner_and_remedy() {
     let mut scene = StatusFixture::new("{replicas: 3}");
     // The members do not need this object.
     let key = ObjectKey { kind: ObjectKind::ConfigMap, name: "main-discovery".to_owned() };
@@ -98,7 +98,7 @@ fn foreign_objects_are_named_with_owner_and_way_out() {
 }
 
 #[test]
-fn a_budget_above_the_quorum_is_a_warning_and_no_obstacle() {
+fn disruption_budget_above_the_quorum_only_warns() {
     let mut scene = StatusFixture::settled();
     scene.apply("{replicas: 3, disruption: {maxUnavailable: 2}}");
     let condition = scene.condition("SpecAccepted");
@@ -108,7 +108,7 @@ fn a_budget_above_the_quorum_is_a_warning_and_no_obstacle() {
 }
 
 #[test]
-fn a_node_that_is_gone_gets_no_taint() {
+fn taint_is_not_suggested_for_a_deleted_node() {
     let mut scene = StatusFixture::settled();
     scene.pod(0).ready_since_ms = None;
     let nodes = [NodeReadiness::NotReady(scene.now_ms - 600_000), NodeReadiness::Deleted];
@@ -123,7 +123,7 @@ fn a_node_that_is_gone_gets_no_taint() {
 }
 
 #[test]
-fn a_refusal_stands_in_the_words_of_the_api_server() {
+fn rejection_quotes_the_api_server_message() {
     let mut scene = StatusFixture::settled();
     let words = "pods \"main-3\" is forbidden: exceeded quota: small, requested: pods=1, used: pods=3, limited: pods=3";
     scene.observed.refusals = vec![words.to_owned()];
@@ -135,7 +135,7 @@ fn a_refusal_stands_in_the_words_of_the_api_server() {
 }
 
 #[test]
-fn no_way_out_of_a_foreign_disk_deletes_it() {
+fn foreign_disk_remedy_never_suggests_deletion() {
     let mut scene = StatusFixture::settled();
     let pod = scene.pod(1);
     (pod.ready_since_ms, pod.last_termination) = (None, Some((78, "Error".to_owned())));
@@ -149,7 +149,7 @@ fn no_way_out_of_a_foreign_disk_deletes_it() {
 }
 
 #[test]
-fn a_server_that_cannot_start_is_quoted() {
+fn startup_failure_quotes_the_server_log() {
     let mut scene = StatusFixture::settled();
     let pod = scene.pod(1);
     pod.condition = PodState::Stuck("CrashLoopBackOff".to_owned(), "back-off 40s".to_owned());
@@ -179,7 +179,7 @@ fn pairs(ready: (&str, &str), stalled: (&str, &str)) -> [(String, String); 2] {
 }
 
 #[test]
-fn a_change_takes_ready_back_until_it_is_in_force() {
+fn spec_change_clears_ready_until_applied() {
     for (spec, reason) in [
         ("{replicas: 5}", "WaitingForMembers"),
         ("{replicas: 1}", "WaitingForMembers"),
@@ -196,7 +196,7 @@ fn a_change_takes_ready_back_until_it_is_in_force() {
 }
 
 #[test]
-fn an_object_that_is_put_right_later_does_not_take_ready_back() {
+fn repairing_drift_does_not_clear_ready() {
     let mut scene = StatusFixture::settled();
     scene.apply("{replicas: 3, network: {clientService: {annotations: {team: blue}}}}");
     assert_eq!(scene.says("Ready"), pair("False", "ApplyingObjects"));
@@ -207,7 +207,7 @@ fn an_object_that_is_put_right_later_does_not_take_ready_back() {
 }
 
 #[test]
-fn what_only_a_person_can_mend_is_stalled() {
+fn problems_that_need_manual_action_are_stalled() {
     let mut scene = StatusFixture::settled();
     scene.apply("{replicas: 3, version: 9.9.0}");
     let refused = ("VersionSkipRefused", "False", "True");
@@ -228,7 +228,7 @@ fn what_only_a_person_can_mend_is_stalled() {
 }
 
 #[test]
-fn a_paused_resource_is_ready_only_if_nothing_is_kept_back() {
+fn paused_resource_is_ready_only_without_pending_changes() {
     let mut scene = StatusFixture::settled();
     scene.observed.orders.pause = Some(());
     assert_eq!(scene.says("RolloutComplete"), pair("False", "Paused"));
@@ -242,7 +242,7 @@ fn a_paused_resource_is_ready_only_if_nothing_is_kept_back() {
 }
 
 #[test]
-fn a_hibernated_ensemble_is_ready_and_not_available() {
+fn hibernated_ensemble_is_ready_and_not_available() {
     let mut scene = StatusFixture::settled();
     scene.apply("{replicas: 0}");
     scene.observed.pods.clear();
@@ -254,7 +254,7 @@ fn a_hibernated_ensemble_is_ready_and_not_available() {
 }
 
 #[test]
-fn an_invalid_spec_is_stalled() {
+fn invalid_spec_is_stalled() {
     let mut scene = StatusFixture::settled();
     let status = invalid_status(&scene.tell(), 2, "Invalid", "spec.x: expected a number", scene.now_ms);
     for (kind, wanted) in [("Ready", "False"), ("SpecAccepted", "False"), ("Stalled", "True")] {
@@ -296,14 +296,14 @@ fn nothing_is_down_while_the_first_members_start() {
 }
 
 #[test]
-fn a_first_server_that_fails_is_down_at_once() {
+fn failing_first_server_is_down_immediately() {
     let mut scene = newborn();
     scene.pod(0).condition = PodState::Stuck("CrashLoopBackOff".to_owned(), String::new());
     assert_eq!(scene.says("Degraded"), pair("True", "MemberDown"));
 }
 
 #[test]
-fn a_member_that_died_is_down_also_while_its_new_pod_starts() {
+fn crashed_member_stays_down_while_its_new_pod_starts() {
     let mut scene = StatusFixture::settled();
     scene.now_ms += 60_000;
     scene.make_pod(0);
@@ -314,7 +314,7 @@ fn a_member_that_died_is_down_also_while_its_new_pod_starts() {
 }
 
 #[test]
-fn a_member_that_was_just_added_is_not_down() {
+fn member_that_was_just_added_is_not_down() {
     let mut scene = StatusFixture::settled();
     scene.apply("{replicas: 5}");
     let desired = scene.desired();
@@ -334,7 +334,7 @@ fn a_member_that_was_just_added_is_not_down() {
 }
 
 #[test]
-fn waking_up_is_no_lost_quorum_unless_it_takes_too_long() {
+fn resuming_from_hibernation_is_not_quorum_loss_until_it_times_out() {
     let mut scene = StatusFixture::settled();
     scene.apply("{replicas: 0}");
     scene.observed.pods.clear();
@@ -354,7 +354,7 @@ fn waking_up_is_no_lost_quorum_unless_it_takes_too_long() {
 }
 
 #[test]
-fn members_that_lose_the_followed_ensemble_are_named() {
+fn standbys_that_lose_the_source_are_reported() {
     let mut scene = StatusFixture::new("{replicas: 3, bootstrap: {follow: {servers: ['zk:2888']}}}");
     scene.write_objects();
     (0..3).for_each(|ordinal| scene.make_pod(ordinal));

@@ -26,7 +26,7 @@ async fn condition(mock: &Mock, spec: Value) -> Option<Value> {
 }
 
 #[tokio::test]
-async fn a_schedule_has_a_job_whose_credential_permits_snapshots_only() {
+async fn schedule_has_a_job_whose_credential_permits_snapshots_only() {
     let mock = Mock::start().await;
     let to = json!({"s3": {"url": "s3://backups/zk", "credentialsSecret": "aws", "endpoint": "http://store:8333"}});
     let spec = json!({"replicas": 3, "backup": {"schedule": "0 3 * * *", "to": to}});

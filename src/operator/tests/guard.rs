@@ -57,7 +57,7 @@ fn is(listing: EndpointState) -> impl Fn(Option<&Pod>) -> bool {
 }
 
 #[tokio::test]
-async fn a_member_on_a_silent_node_leaves_the_service_until_it_answers() {
+async fn member_on_an_unreachable_node_leaves_the_service_until_it_responds() {
     let mock = Mock::start().await;
     let members = [narrow(), narrow(), narrow()];
     for (number, member) in members.iter().enumerate() {
@@ -87,7 +87,7 @@ async fn a_member_on_a_silent_node_leaves_the_service_until_it_answers() {
 }
 
 #[tokio::test]
-async fn a_drained_member_returns_to_the_service_after_its_drain() {
+async fn drained_member_returns_to_the_service_after_its_drain() {
     let mock = Mock::start().await;
     let member = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let mut drained = pod(2, &member);

@@ -30,7 +30,7 @@ fn sole_operator(mock: &Mock) -> String {
 }
 
 #[tokio::test]
-async fn an_operator_leaves_the_ensemble_of_another_one_alone_until_that_is_gone() {
+async fn operator_ignores_another_operators_ensemble_until_that_one_is_gone() {
     let mock = Mock::start().await;
     let (first, mut second) = (operator(&mock).await, operator(&mock).await);
     second.defaults.namespace = "team".to_owned();

@@ -53,7 +53,7 @@ pub fn ensemble(mock: &Mock, spec: Value) -> CoordinationEnsemble {
 }
 
 #[tokio::test]
-async fn one_pass_makes_the_objects_of_a_fresh_ensemble() {
+async fn one_reconcile_creates_the_objects_of_a_new_ensemble() {
     let mock = Mock::start().await;
     let operator = operator(&mock).await;
     let resource = ensemble(&mock, json!({"replicas": 3}));
@@ -74,7 +74,7 @@ async fn one_pass_makes_the_objects_of_a_fresh_ensemble() {
 
 /// An object that is created but never observed would be created in every reconcile.
 #[tokio::test]
-async fn every_object_that_a_pass_makes_is_observed_by_the_next() {
+async fn created_objects_are_observed_by_the_next_reconcile() {
     let mock = Mock::start().await;
     let operator = operator(&mock).await;
     let resource = ensemble(&mock, json!({"replicas": 3, "observers": {"replicas": 1}}));
@@ -98,7 +98,7 @@ async fn every_object_that_a_pass_makes_is_observed_by_the_next() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_cert_manager_issues_late_is_seen_by_the_next_look() {
+async fn late_cert_manager_certificate_is_seen_by_the_next_reconcile() {
     let mock = Mock::start().await;
     let operator = operator(&mock).await;
     let issuer = json!({"type": "CertManager", "certManager": {"name": "company"}});
@@ -116,7 +116,7 @@ async fn a_certificate_that_cert_manager_issues_late_is_seen_by_the_next_look() 
 }
 
 #[tokio::test]
-async fn a_status_that_cannot_be_written_stops_no_action() {
+async fn failed_status_write_blocks_no_action() {
     let mock = Mock::start().await;
     let operator = operator(&mock).await;
     let resource = ensemble(&mock, json!({}));
@@ -138,7 +138,7 @@ async fn a_status_that_cannot_be_written_stops_no_action() {
 }
 
 #[tokio::test]
-async fn a_refused_write_is_remembered_until_it_succeeds_and_stops_no_other() {
+async fn rejected_write_is_remembered_until_it_succeeds_and_blocks_no_other() {
     let mock = Mock::start().await;
     let operator = operator(&mock).await;
     let resource = ensemble(&mock, json!({}));
@@ -159,7 +159,7 @@ async fn a_refused_write_is_remembered_until_it_succeeds_and_stops_no_other() {
 }
 
 #[tokio::test]
-async fn no_pods_are_made_without_the_objects_that_they_need() {
+async fn pods_are_not_created_before_their_dependencies() {
     let mock = Mock::start().await;
     let operator = operator(&mock).await;
     let resource = ensemble(&mock, json!({}));
@@ -171,7 +171,7 @@ async fn no_pods_are_made_without_the_objects_that_they_need() {
 }
 
 #[tokio::test]
-async fn a_restart_by_kubectl_is_answered_once_with_the_command_that_works() {
+async fn kubectl_rollout_restart_gets_one_hint_with_the_working_command() {
     let mock = Mock::start().await;
     let operator = operator(&mock).await;
     let resource = ensemble(&mock, json!({}));
@@ -199,7 +199,7 @@ async fn a_restart_by_kubectl_is_answered_once_with_the_command_that_works() {
 }
 
 #[tokio::test]
-async fn the_chart_allows_every_request_of_a_pass() {
+async fn chart_rbac_allows_every_request_of_a_reconcile() {
     let mock = Mock::start().await;
     let operator = operator(&mock).await;
     let resource = ensemble(&mock, json!({}));

@@ -76,7 +76,7 @@ async fn objects_without_a_controller_are_adopted_without_a_restart() {
 }
 
 #[tokio::test]
-async fn what_outlives_the_resource_has_no_label_by_which_argo_cd_deletes_it() {
+async fn retained_objects_have_no_argo_cd_tracking_label() {
     let mock = Mock::start().await;
     let operator = operator(&mock).await;
     ensemble(&mock, json!({"replicas": 3}));
@@ -107,7 +107,7 @@ async fn what_outlives_the_resource_has_no_label_by_which_argo_cd_deletes_it() {
 }
 
 #[tokio::test]
-async fn a_resource_that_is_created_again_keeps_its_version() {
+async fn recreated_resource_keeps_its_version() {
     let mock = Mock::start().await;
     let mut operator = operator(&mock).await;
     ensemble(&mock, json!({"replicas": 3}));

@@ -51,7 +51,7 @@ fn comments_in_a_pem_file_may_have_any_encoding() {
 }
 
 #[test]
-fn trust_stores_of_every_format_have_the_same_authority() {
+fn trust_stores_of_every_format_have_the_same_ca() {
     let expected = store("authority.pem", StoreFormat::Pem, None).trusted().expect("plain PEM");
     assert_eq!(certificate::subject(&expected.certificates[0]).as_deref(), Ok("CN=authority"));
     for (file, format, password) in [
@@ -68,7 +68,7 @@ fn trust_stores_of_every_format_have_the_same_authority() {
 }
 
 #[test]
-fn a_trust_store_with_a_private_key_does_not_trust_the_issuers_of_that_key() {
+fn trust_store_with_a_private_key_does_not_trust_the_issuers_of_that_key() {
     let pem = |file| store(file, StoreFormat::Pem, None).trusted().expect("plain PEM").certificates;
     let (authority, partner) = (pem("authority.pem"), pem("partner.pem"));
     for (file, format, password) in [
@@ -91,7 +91,7 @@ fn a_trust_store_with_a_private_key_does_not_trust_the_issuers_of_that_key() {
 }
 
 #[test]
-fn a_store_that_cannot_be_used_is_named_with_its_format_and_the_reason() {
+fn unusable_store_error_names_format_and_reason() {
     for (file, format, password, reason) in [
         ("none.pem", StoreFormat::Pem, None, "No such file"),
         ("member.jks", StoreFormat::Pem, None, "it is not a PEM file"),
@@ -111,7 +111,7 @@ fn a_store_that_cannot_be_used_is_named_with_its_format_and_the_reason() {
 }
 
 #[test]
-fn a_damaged_java_store_is_refused_wherever_it_is_cut() {
+fn truncated_java_key_store_is_rejected_at_any_length() {
     let bytes = std::fs::read(Path::new(STORES).join("member.jks")).expect("it is there");
     for length in 0..bytes.len() {
         assert!(jks::read(&bytes[..length], Some("changeit")).is_err(), "{length} bytes");

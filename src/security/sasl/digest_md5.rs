@@ -326,7 +326,7 @@ mod tests {
 
     /// The example of RFC 2831, 4.
     #[test]
-    fn the_digests_are_those_of_the_standard() {
+    fn digests_match_the_rfc() {
         let proof = DigestInput {
             user: "chris",
             realm: "elwood.innosoft.com",
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_with_the_password_is_accepted_and_no_other() {
+    fn only_the_correct_password_is_accepted() {
         let server = server();
         let client =
             |user: &str, password: &str| Client::new(SaslService::Clients, user, Secret::new(password));
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn the_users_of_every_login_module_count() {
+    fn users_of_every_login_module_count() {
         let text = "Server {
             org.apache.zookeeper.server.auth.DigestLoginModule required user_bob=old user_eve=e;
             org.apache.kafka.common.security.plain.PlainLoginModule required username=k password=k user_bob=new;
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_serves_once_and_nonsense_fails() {
+    fn replayed_or_malformed_response_fails() {
         let mut end = server().begin();
         let SaslStep::Challenge(challenge) = end.step(b"") else { panic!("a challenge comes first") };
         let mut client = Client::new(SaslService::Clients, "bob", Secret::new("secret"));

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_principal_of_the_default_realm_loses_what_the_settings_remove() {
+    fn default_realm_principal_is_shortened_as_configured() {
         let id = |removes_host, removes_realm, principal| {
             PrincipalMapping { removes_host, removes_realm }.id_of(principal, Some("EXAMPLE.ORG"))
         };
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn a_principal_of_another_realm_keeps_its_whole_name() {
+    fn principal_of_another_realm_keeps_its_whole_name() {
         let mapping = PrincipalMapping { removes_host: true, removes_realm: true };
         // The library escapes an @ in a name: it does not begin the realm.
         for foreign in ["alice@OTHER.ORG", "super/node1@OTHER.ORG", "alice\\@EXAMPLE.ORG@OTHER.ORG", "alice@"]

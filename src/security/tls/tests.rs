@@ -88,7 +88,7 @@ async fn meet(
 }
 
 #[tokio::test]
-async fn both_ends_show_certificates_and_only_trusted_ones_count() {
+async fn mutual_tls_accepts_only_trusted_certificates() {
     let files = Files::new("mutual");
     let authority = CertificateAuthority::new("good", within(DAY)).expect("an authority");
     let other = CertificateAuthority::new("other", within(DAY)).expect("an authority");
@@ -125,7 +125,7 @@ async fn both_ends_show_certificates_and_only_trusted_ones_count() {
 }
 
 #[tokio::test]
-async fn names_are_compared_if_that_is_wanted() {
+async fn hostname_is_verified_if_enabled() {
     let files = Files::new("names");
     let authority = CertificateAuthority::new("good", within(DAY)).expect("an authority");
     let trust = files.write("good.pem", &authority.certificate());
@@ -147,7 +147,7 @@ async fn names_are_compared_if_that_is_wanted() {
 }
 
 #[tokio::test]
-async fn a_guests_certificate_is_good_for_a_client_and_not_for_a_server() {
+async fn guest_certificate_is_valid_for_a_client_but_not_a_server() {
     let files = Files::new("guest");
     let authority = CertificateAuthority::new("good", within(DAY)).expect("an authority");
     let trust = files.write("good.pem", &authority.certificate());
@@ -198,7 +198,7 @@ async fn expired_and_revoked_certificates_are_refused() {
 }
 
 #[tokio::test]
-async fn without_a_trust_store_no_client_gets_in_that_must_show_a_certificate() {
+async fn client_auth_without_a_trust_store_rejects_every_client() {
     let files = Files::new("trustless");
     let authority = CertificateAuthority::new("good", within(DAY)).expect("an authority");
     let trust_store = Some(files.write("good.pem", &authority.certificate()));
@@ -254,7 +254,7 @@ async fn certificates_of_version_1_are_accepted_from_a_trusted_issuer() {
 }
 
 #[tokio::test]
-async fn versions_and_plain_text_are_told_apart() {
+async fn protocol_version_mismatch_and_plaintext_are_distinguished() {
     let files = Files::new("versions");
     let authority = CertificateAuthority::new("good", within(DAY)).expect("an authority");
     let trust = files.write("good.pem", &authority.certificate());
@@ -289,7 +289,7 @@ async fn versions_and_plain_text_are_told_apart() {
 }
 
 #[tokio::test]
-async fn new_stores_are_used_once_they_are_whole() {
+async fn stores_are_reloaded_once_complete() {
     let files = Files::new("reload");
     let authority = CertificateAuthority::new("good", within(DAY)).expect("an authority");
     let trust_store = Some(files.write("good.pem", &authority.certificate()));
@@ -327,7 +327,7 @@ async fn new_stores_are_used_once_they_are_whole() {
 }
 
 #[tokio::test]
-async fn a_client_that_is_trusted_itself_issues_no_certificates() {
+async fn directly_trusted_client_cannot_issue_certificates() {
     let files = Files::new("forged");
     let authority = CertificateAuthority::new("good", within(DAY)).expect("an authority");
     let alice = authority.issue(&request("alice")).expect("a certificate");

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_read_alike_under_both_names() {
+    fn key_is_parsed_alike_under_both_names() {
         assert_eq!([of("connectionMaxTokens"), of("connection_throttle_tokens")], [JavaParser::Int; 2]);
         assert_eq!([of("clientPort"), of("quorate.diskReserveInKb")], [JavaParser::Strict; 2]);
     }

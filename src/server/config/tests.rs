@@ -48,7 +48,7 @@ fn defaults_are_those_of_zookeeper() {
 }
 
 #[test]
-fn a_member_takes_its_client_port_from_its_own_line() {
+fn member_takes_its_client_port_from_its_own_line() {
     let text = format!("{TWO}peerType=participant\n4lw.commands.whitelist= ruok , mntr\n");
     let (config, _) = read(&text, &found(Some("2\n"))).expect("a good file");
     let ServerMode::Ensemble(mode) = &config.mode else { panic!("three servers are an ensemble") };
@@ -60,7 +60,7 @@ fn a_member_takes_its_client_port_from_its_own_line() {
 }
 
 #[test]
-fn a_silent_leader_is_left_early_unless_the_limit_was_raised() {
+fn leader_silence_timeout_is_short_unless_sync_limit_was_raised() {
     let limit = |lines: &str| {
         let (config, _) = read(&TWO.replace("syncLimit=5\n", lines), &found(Some("2")))?;
         let ServerMode::Ensemble(mode) = config.mode else { panic!("three servers are an ensemble") };
@@ -86,7 +86,7 @@ fn a_silent_leader_is_left_early_unless_the_limit_was_raised() {
 }
 
 #[test]
-fn a_learner_gets_txns_up_to_a_share_of_a_snapshot() {
+fn diff_sync_is_limited_to_a_fraction_of_the_snapshot_size() {
     let share = |line: &str| {
         let (config, _) = read(&format!("{TWO}{line}"), &found(Some("2"))).expect("a good file");
         let ServerMode::Ensemble(mode) = config.mode else { panic!("three servers are an ensemble") };
@@ -100,7 +100,7 @@ fn a_learner_gets_txns_up_to_a_share_of_a_snapshot() {
 }
 
 #[test]
-fn observers_learn_from_followers_where_these_have_a_port_for_them() {
+fn observers_use_followers_that_have_an_observer_master_port() {
     let master = |lines: &str| {
         let (config, warnings) = read(&format!("{TWO}{lines}"), &found(Some("2"))).expect("a good file");
         assert!(!warnings.iter().any(|warning| warning.contains("observerMaster")), "{warnings:?}");
@@ -121,7 +121,7 @@ fn observers_learn_from_followers_where_these_have_a_port_for_them() {
 }
 
 #[test]
-fn one_participant_is_an_ensemble_only_without_standalone() {
+fn single_participant_is_an_ensemble_only_with_standalone_disabled() {
     let text = "dataDir=/d\nclientPort=9\ninitLimit=10\nsyncLimit=5\nserver.1=a:1:2\n";
     let (config, warnings) = read(text, &found(Some("1"))).expect("a good file");
     assert_eq!((config.mode, warnings.len()), (ServerMode::Standalone, 1));
@@ -131,7 +131,7 @@ fn one_participant_is_an_ensemble_only_without_standalone() {
 }
 
 #[test]
-fn the_id_may_come_from_the_host_name() {
+fn id_may_come_from_the_host_name() {
     let text = format!("{TWO}quorate.myid.offset=1\n");
     let mut beside = HostInputs { host_name: Some("main-2.main-peers".to_owned()), ..found(None) };
     let (config, _) = read(&text, &beside).expect("a good file");
@@ -145,7 +145,7 @@ fn the_id_may_come_from_the_host_name() {
 }
 
 #[test]
-fn the_dynamic_file_holds_the_members() {
+fn dynamic_file_holds_the_members() {
     let text = "dataDir=/d\ninitLimit=1\nsyncLimit=1\nclientPort=9\ndynamicConfigFile=zoo.cfg.dynamic.1f\n";
     let members = "server.1=a:1:2\nserver.2=b:1:2:observer\nserver.3=c:1:2";
     let dynamic = |text: &str| Some(("zoo.cfg.dynamic.1f".to_owned(), text.to_owned()));
@@ -180,7 +180,7 @@ fn snapshots_may_be_compressed_and_logs_limited() {
 }
 
 #[test]
-fn a_contradiction_is_refused_with_place_key_found_and_expected() {
+fn contradiction_error_has_location_key_found_and_expected() {
     let cases = [
         ("clientPort=9", "zoo.cfg: dataDir is not set: expected a directory"),
         ("dataDir=/d\ntickTime=0", "zoo.cfg:2: tickTime=0: expected a number from 1 to 86400000"),
@@ -240,7 +240,7 @@ fn a_contradiction_is_refused_with_place_key_found_and_expected() {
 }
 
 #[test]
-fn a_limit_of_less_than_nothing_means_what_it_means_to_zookeeper() {
+fn negative_limits_mean_the_same_as_in_zookeeper() {
     let keys = [
         "maxClientCnxns",
         "maxCnxns",
@@ -261,7 +261,7 @@ fn a_limit_of_less_than_nothing_means_what_it_means_to_zookeeper() {
 }
 
 #[test]
-fn a_server_that_is_alone_refuses_what_makes_no_sense_for_a_member() {
+fn standalone_server_rejects_invalid_member_settings() {
     for (line, expected) in [
         ("initLimit=text", "a number from 0 to 1000000"),
         ("syncLimit=", "a number from 0 to 1000000"),
@@ -279,7 +279,7 @@ fn a_server_that_is_alone_refuses_what_makes_no_sense_for_a_member() {
 }
 
 #[test]
-fn nothing_is_taken_for_a_time_as_zookeeper_takes_it() {
+fn zero_timeouts_mean_the_same_as_in_zookeeper() {
     let text = "dataDir=/d\nadmin.idleTimeout=0\nclientPortListenBacklog=0\n";
     let (config, _) = read(text, &found(None)).expect("a good file");
     assert_eq!(config.connections.backlog, -1, "its default");
@@ -292,7 +292,7 @@ fn nothing_is_taken_for_a_time_as_zookeeper_takes_it() {
 }
 
 #[test]
-fn a_wrong_id_or_client_port_is_refused() {
+fn wrong_id_or_client_port_is_refused() {
     for (line, my_id, expected) in [
         ("", None, "zoo.cfg: myid is not set"),
         ("", Some("one"), "/d/myid: myid=one: expected the server's id"),
@@ -310,7 +310,7 @@ fn a_wrong_id_or_client_port_is_refused() {
 }
 
 #[test]
-fn odd_keys_are_warned_about_with_the_nearest_known_one() {
+fn unknown_key_warning_suggests_the_closest_key() {
     let text =
         "dataDir=/d\nticktime=1\nzookeeper.maxCnxns=5\nkinit=/bin/kinit\nmaxResponseCacheSize=1\nfoo=1\n";
     let (config, warnings) = read(text, &found(None)).expect("odd keys are no problem");
@@ -326,7 +326,7 @@ fn odd_keys_are_warned_about_with_the_nearest_known_one() {
 }
 
 #[test]
-fn the_digest_of_ids_may_be_written_as_java_knows_it() {
+fn digest_algorithm_accepts_java_names() {
     for (name, algorithm) in [("SHA1", DigestAlgorithm::Sha1), ("sha3-256", DigestAlgorithm::Sha3Bits256)] {
         let text = format!("dataDir=/d\nDigestAuthenticationProvider.digestAlg={name}");
         let (config, _) = read(&text, &found(None)).expect(name);
@@ -335,7 +335,7 @@ fn the_digest_of_ids_may_be_written_as_java_knows_it() {
 }
 
 #[test]
-fn containers_may_be_looked_at_as_rarely_as_in_zookeeper() {
+fn container_intervals_accept_the_zookeeper_range() {
     let keys =
         "znode.container.checkIntervalMs=2147483647\nznode.container.maxNeverUsedIntervalMs=100000000000";
     let (config, _) = read(&format!("dataDir=/d\n{keys}"), &found(None)).expect("it starts there");
@@ -344,7 +344,7 @@ fn containers_may_be_looked_at_as_rarely_as_in_zookeeper() {
 }
 
 #[test]
-fn schemes_are_demanded_only_where_that_is_enforced() {
+fn auth_schemes_are_required_only_if_enforced() {
     let required = |text: &str| {
         let (config, warnings) = read(&format!("dataDir=/d\n{text}"), &found(None)).expect(text);
         assert_eq!(warnings, [""; 0]);
@@ -367,7 +367,7 @@ fn problems_and_warnings_are_one_line_each() {
 }
 
 #[test]
-fn the_command_line_wins_over_the_file() {
+fn command_line_wins_over_the_file() {
     let mut raw = RawConfig::parse("zoo.cfg", "dataDir=/d\ntickTime=1\n").expect("a good file");
     raw.set("tickTime=7").expect("a setting");
     assert!(raw.set("tickTime").is_err());
@@ -379,7 +379,7 @@ fn the_command_line_wins_over_the_file() {
 }
 
 #[test]
-fn an_identity_forbids_an_empty_disk_to_vote() {
+fn identity_forbids_an_empty_disk_to_vote() {
     let text = "dataDir=/d\nquorate.ensembleIdFile=/id\nquorate.bootstrapTokenFile=/token\n";
     let (config, _) = read(text, &found(None)).expect("a good file");
     assert_eq!(config.storage.empty_disk_vote, EmptyDiskVote::Never);

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_that_fails_or_hangs_does_not_keep_from_the_next() {
+    async fn failing_or_hanging_address_does_not_block_the_next() {
         let (listener, good) = listener().await;
         // Nothing takes connections from its queue, which is full after the second.
         let backlog_full = TcpSocket::new_v4().unwrap();
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_address_is_named_with_its_reason() {
+    async fn dial_error_lists_each_address_with_its_reason() {
         let (_listener, at_good) = listener().await;
         let addresses = [at(NAMELESS, 1), at("127.0.0.2", at_good.port)];
         let error = connect(&addresses, LONG).await.unwrap_err();

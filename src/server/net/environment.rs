@@ -76,14 +76,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_runs_a_server_is_known_without_the_environment() {
+    fn user_is_known_without_environment_variables() {
         let users = "root:x:0:0:root:/root:/bin/sh\nzoo:x:1000:1000::/:/bin/sh\n";
         assert_eq!((name_of(users, "1000"), name_of(users, "7")), (Some("zoo"), None));
         assert_ne!(user_name(), "", "USER may be unset, as in a container");
     }
 
     #[test]
-    fn the_version_begins_as_agents_expect() {
+    fn version_has_the_prefix_that_monitoring_agents_expect() {
         let number = VERSION.split('-').next().unwrap();
         assert_eq!(number.split('.').filter(|part| part.parse::<u32>().is_ok()).count(), 3);
     }

@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_oldest_handshake_gives_way() {
+    async fn oldest_handshake_is_evicted() {
         let handshakes = Handshakes::new(2);
         let idle = || handshakes.run(std::future::pending::<()>());
         let later = async {

@@ -494,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_has_one_line_for_each_key_in_both_texts() {
+    fn set_has_one_line_per_key_in_both_formats() {
         let values = [("a", -1), ("b\"\\c", 7)].map(|(key, value)| (key.to_owned(), Value::Whole(value)));
         let metrics = [Metric::of_keys("quota_x", MetricKind::Gauge, values.into_iter())];
         assert_eq!(to_mntr(&metrics), "zk_a_quota_x\t-1\nzk_b\"\\c_quota_x\t7\n");
@@ -504,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn a_summary_has_its_parts_in_both_texts() {
+    fn summary_has_all_parts_in_both_formats() {
         let summary = Summary::default();
         summary.observe(4);
         let of_two = [("2".to_owned(), Value::Basic(measured(&summary)))];

@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_start_side_by_side_are_not_logged() {
+    fn members_starting_together_are_not_logged_as_unreachable() {
         let mut table = table(0);
         lose(&mut table, 10, "connection refused");
         assert_eq!(away(&mut table, 4_999), []);
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_member_is_logged_once_and_again_only_without_a_leader() {
+    fn lost_member_is_logged_once_and_again_only_without_a_leader() {
         let mut table = table(0);
         [ONE, TWO].into_iter().for_each(|id| assert_eq!(hear(&mut table, 0, id), None));
         follow(&mut table);
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_connection_counts_unless_the_member_has_another() {
+    fn idle_connection_counts_unless_the_member_has_another() {
         let mut table = table(0);
         follow(&mut table);
         [ONE, TWO].into_iter().for_each(|id| assert_eq!(hear(&mut table, 1_000, id), None));
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_never_answers_votes_is_lost_although_its_connection_stands() {
+    fn connected_voter_that_never_replies_to_votes_is_unreachable() {
         let mut table = table(0);
         [ONE, TWO].into_iter().for_each(|id| assert_eq!(hear(&mut table, 0, id), None));
         assert_eq!(away(&mut table, 64_999), []);
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_whose_quorum_port_is_shut_is_lost_although_it_votes() {
+    fn voting_leader_with_a_closed_quorum_port_is_unreachable() {
         let mut table = table(0);
         [ONE, TWO].into_iter().for_each(|id| assert_eq!(hear(&mut table, 0, id), None));
         table.record_outage(ONE, PeerPort::Quorum, (Millis(1_000), "a:2888: connection refused".to_owned()));
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_was_held_up_blames_nobody_for_its_own_silence() {
+    fn own_pause_does_not_mark_peers_unreachable() {
         let mut table = table(0);
         [ONE, TWO].into_iter().for_each(|id| assert_eq!(hear(&mut table, 0, id), None));
         table.on_silent(ONE, Millis(0), Duration::from_secs(9));
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_no_member_any_more_is_forgotten() {
+    fn removed_member_is_forgotten() {
         let mut table = table(0);
         table.watch(Millis(0), &BTreeMap::from([(TWO, MemberRole::Participant)]));
         lose(&mut table, 0, "connection refused");

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_with_the_password_is_admitted_and_its_packets_follow() {
+    async fn member_with_the_password_is_admitted_and_its_packets_follow() {
         for (mut one, mut other) in pairs().await {
             let calls = async {
                 member("secret").authenticate(&mut one).await?;
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_wrong_password_is_refused_and_none_only_where_one_is_required() {
+    async fn wrong_password_is_rejected_and_missing_one_only_if_required() {
         for (mut one, mut other) in pairs().await {
             let (caller, server) = (member("wrong"), member(""));
             let mut bytes = BytesMut::new();
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_peer_that_must_authenticate_may_take_longer_than_one_that_need_not() {
+    async fn authenticating_peer_gets_a_longer_timeout() {
         for is_required in [false, true] {
             let [(_silent, mut other), _] = pairs().await;
             let (server, mut bytes) = (QuorumAuth { is_required, ..member("") }, BytesMut::new());

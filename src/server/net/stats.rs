@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_stands_once_and_a_reset_reaches_every_number() {
+    fn stat_names_are_unique_and_reset_clears_all() {
         let stats = ServerStats::default();
         stats.looking.add(1);
         stats.sync_time.observe(7);

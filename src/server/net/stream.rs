@@ -273,7 +273,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_written_without_waiting_arrives_over_every_kind_of_connection() {
+    async fn try_write_works_over_every_transport() {
         for (mut one, mut other) in pairs().await {
             let mut bytes = BytesMut::new();
             assert!(try_read(&mut other, &mut bytes).await.is_none(), "nothing has arrived");
@@ -288,7 +288,7 @@ pub(super) mod tests {
 
     /// A client that sends many requests before it reads must still be read.
     #[tokio::test]
-    async fn a_client_that_takes_nothing_is_heard_while_replies_are_written() {
+    async fn client_that_does_not_read_is_still_read_from_during_a_write() {
         const SENT: usize = 32 << 20;
         for (mut server, mut client) in pairs().await {
             assert!(try_write(&mut client, &mut &b"ping"[..]).await);

@@ -270,7 +270,7 @@ mod tests {
     use quorate_security::{Revocation, StoreSettings, TlsSettings};
 
     #[test]
-    fn the_end_of_a_revocation_list_is_reported_in_the_last_quarter_of_its_validity() {
+    fn revocation_list_expiry_is_reported_in_the_last_quarter_of_its_validity() {
         let file = std::env::temp_dir().join(format!("quorate-lists-{}.pem", std::process::id()));
         let (now, minute) = (SystemTime::now(), Duration::from_secs(60));
         let authority = CertificateAuthority::new("a", now + 60 * minute).expect("an authority");

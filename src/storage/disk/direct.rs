@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_that_cannot_go_past_the_cache_goes_through_it() {
+    fn direct_write_falls_back_to_buffered_io() {
         let path = std::env::temp_dir().join(format!("quorate-direct-{}", std::process::id()));
         let mut file = create(&path).unwrap();
         let mut blocks = AlignedBuffer::new();

@@ -37,7 +37,7 @@ fn decode_in_pieces(side: Side, bytes: &[u8]) -> Vec<Packet> {
 
 /// Bytes observed on an ensemble of Apache ZooKeeper.
 #[test]
-fn observed_packets_are_read_and_written_bit_for_bit() {
+fn captured_packets_round_trip() {
     let zxid = |raw| Zxid(raw);
     let session = SessionId(0x0100_0020_b48a_0000);
     let learner = [
@@ -116,7 +116,7 @@ fn snapshot_body() -> Bytes {
 }
 
 #[test]
-fn a_snapshot_stream_ends_where_its_structure_ends() {
+fn snapshot_stream_ends_where_its_structure_ends() {
     let snap = Packet::Snap { zxid: Zxid(5), body: snapshot_body() };
     let new_leader = Packet::NewLeader { zxid: Zxid(1 << 32), config: Some("version=0".to_owned()) };
     let bytes = [bytes_of(&snap), bytes_of(&new_leader)].concat();
@@ -129,7 +129,7 @@ fn a_snapshot_stream_ends_where_its_structure_ends() {
 }
 
 #[test]
-fn lengths_over_the_limit_are_refused_before_their_bytes_come() {
+fn oversized_length_is_rejected_before_its_payload_arrives() {
     let mut bytes = hex("00000002 0000000100000001 00200000");
     assert!(decode(Side::Learner, &bytes).is_err());
     bytes = hex("00000002 0000000100000001 fffffffe");
@@ -141,7 +141,7 @@ fn lengths_over_the_limit_are_refused_before_their_bytes_come() {
 }
 
 #[test]
-fn what_must_be_there_is_missed_by_name() {
+fn decode_error_names_the_missing_field() {
     let pong = hex("00000005 0000000000000000 ffffffff ffffffff");
     assert_eq!(decode(Side::Leader, &pong), Err(DecodeError::Null { field: "touched sessions" }));
     let short = hex("00000002 0000000100000001 00000002 0000 ffffffff");
@@ -149,7 +149,7 @@ fn what_must_be_there_is_missed_by_name() {
 }
 
 #[test]
-fn a_kind_that_nobody_knows_is_skipped() {
+fn unknown_packet_type_is_skipped() {
     let bytes = [hex("00000063 0000000000000000 ffffffff ffffffff"), bytes_of(&Packet::Sync)].concat();
     assert_eq!(decode(Side::Learner, &bytes), Ok(Some(Packet::Sync)));
 }
@@ -240,13 +240,13 @@ fn from_leaders() -> impl Strategy<Value = Packet> {
 
 proptest! {
     #[test]
-    fn packets_of_learners_read_back_equal(packets in proptest::collection::vec(from_learners(), 1..4)) {
+    fn learner_packets_round_trip(packets in proptest::collection::vec(from_learners(), 1..4)) {
         let bytes: Vec<u8> = packets.iter().flat_map(bytes_of).collect();
         prop_assert_eq!(decode_in_pieces(Side::Leader, &bytes), packets);
     }
 
     #[test]
-    fn packets_of_leaders_read_back_equal(packets in proptest::collection::vec(from_leaders(), 1..4)) {
+    fn leader_packets_round_trip(packets in proptest::collection::vec(from_leaders(), 1..4)) {
         let bytes: Vec<u8> = packets.iter().flat_map(bytes_of).collect();
         prop_assert_eq!(decode_in_pieces(Side::Learner, &bytes), packets);
     }
@@ -263,7 +263,7 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_snapshot_never_panics(at in 0usize..400, value: u8) {
+    fn damaged_snapshot_never_panics(at in 0usize..400, value: u8) {
         let mut bytes = bytes_of(&Packet::Snap { zxid: Zxid(1), body: snapshot_body() });
         let at = at % bytes.len();
         bytes[at] = value;
@@ -276,7 +276,7 @@ proptest! {
 /// Released versions and Apache ZooKeeper read the fields that they know: a PING is a sign of life without sessions,
 /// and an epoch is an epoch.
 #[test]
-fn older_leaders_ignore_what_a_learner_adds() {
+fn older_leaders_ignore_learner_extensions() {
     let data_of = |packet: &Packet| QuorumPacket::read(bytes_of(packet).into()).expect("a record").data;
     assert_eq!(data_of(&Packet::SpaceReport(DiskSpace::Low)), Some(Bytes::new()));
     let request = Packet::AckEpochForSnapshot { current: Epoch(3), last: Zxid(7) };

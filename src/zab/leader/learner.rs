@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_next_txn_is_watched_once_the_oldest_is_complete() {
+    fn oldest_pending_advances_on_completion() {
         let mut pending = OldestPending::default();
         pending.add(Zxid(1), Millis(0));
         pending.add(Zxid(2), Millis(5));
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_answer_to_a_ping_of_the_round_confirms_it() {
+    fn only_the_pong_of_the_same_round_confirms_it() {
         let mut learner = LearnerHandler::new(Millis(0));
         learner.stage = LearnerStage::InSync;
         learner.on_ping(0);

@@ -79,7 +79,7 @@ fn run(solo: &mut Solo, (apache, voter): (i64, &mut ApacheVoter), ms: u64) -> Op
 }
 
 #[test]
-fn a_member_without_a_vote_asks_a_voter_of_apache_zookeeper_until_all_have_reported() {
+fn member_without_a_vote_polls_apache_voters_until_all_have_reported() {
     let mut solo = damaged(&[1, 2, 3]);
     let mut apache = ApacheVoter::new(vote_for(2, zxid(9)));
     solo.tell(Input::Vote(id(2), looking(apache.own, None)));
@@ -93,7 +93,7 @@ fn a_member_without_a_vote_asks_a_voter_of_apache_zookeeper_until_all_have_repor
 
 /// Servers 4 and 5 run Apache ZooKeeper. 5 votes for 4, whose history was better, and does not report its own.
 #[test]
-fn a_voter_of_apache_zookeeper_does_not_get_the_history_of_its_candidate() {
+fn voter_of_apache_zookeeper_does_not_get_the_history_of_its_candidate() {
     for (last_of_4, elected) in [(zxid(9), Some(id(4))), (zxid(2), None)] {
         let mut solo = damaged(&[1, 2, 3, 4, 5]);
         let mut apache = ApacheVoter::new(vote_for(4, zxid(9)));
@@ -108,7 +108,7 @@ fn a_voter_of_apache_zookeeper_does_not_get_the_history_of_its_candidate() {
 
 /// Two servers that reply to each older round would never stop, and a server without a vote always sends the oldest one.
 #[test]
-fn replies_between_servers_that_look_for_a_leader_end() {
+fn replies_between_looking_servers_terminate() {
     let mut solo = damaged(&[1, 2, 3]);
     solo.votes.clear();
     for round in [0, 1, 7] {

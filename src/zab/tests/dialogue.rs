@@ -12,7 +12,7 @@ use quorate_base::{LogPosition, SessionId};
 
 /// An Apache ZooKeeper leader sends the newest proposed membership in NEWLEADER, committed or not.
 #[test]
-fn a_membership_that_is_only_proposed_is_not_in_force_after_uptodate() {
+fn proposed_membership_is_not_effective_after_uptodate() {
     let mut solo = Solo::new(ensemble(&[1, 2, 3], &[]));
     let (proposed, proposal) = reconfig(zxid(1));
     solo.follow(None);
@@ -28,7 +28,7 @@ fn a_membership_that_is_only_proposed_is_not_in_force_after_uptodate() {
 }
 
 #[test]
-fn a_membership_that_is_committed_before_uptodate_is_in_force_after_it() {
+fn membership_committed_before_uptodate_is_effective_after_it() {
     let mut solo = Solo::new(ensemble(&[1, 2, 3], &[]));
     let (proposed, proposal) = reconfig(zxid(1));
     solo.follow(None);
@@ -42,7 +42,7 @@ fn a_membership_that_is_committed_before_uptodate_is_in_force_after_it() {
 
 /// A learner whose link breaks between a reconfig's proposal and its commit already has the proposal in its log.
 #[test]
-fn a_reconfig_that_was_proposed_on_an_earlier_link_takes_effect() {
+fn reconfig_that_was_proposed_on_an_earlier_link_takes_effect() {
     for commit in [Packet::CommitAndActivate { zxid: zxid(1), leader: id(3) }, Packet::Commit(zxid(1))] {
         let initial = EnsembleConfig { version: zxid(0), ..ensemble(&[1, 2, 3], &[]) };
         let mut solo = Solo::new(ensemble(&[1, 2, 3], &[]));
@@ -83,7 +83,7 @@ fn join(solo: &mut Solo, last: Zxid) {
 }
 
 #[test]
-fn a_guest_with_a_members_id_is_turned_away() {
+fn guest_with_a_member_id_is_rejected() {
     for (claimed, is_refused) in [(4, true), (1, true), (9, false)] {
         let mut solo = Solo::new(ensemble(&[1], &[4]));
         solo.tell(Input::LinkUp { link: LINK, dialed: None });
@@ -96,7 +96,7 @@ fn a_guest_with_a_members_id_is_turned_away() {
 }
 
 #[test]
-fn an_acknowledgement_of_what_was_not_sent_costs_the_link() {
+fn ack_of_an_unsent_proposal_closes_the_link() {
     for bad in [zxid(9), Zxid(i64::MAX), Zxid(i64::MIN + 1), Zxid(-5)] {
         let mut solo = leading();
         solo.hear(Packet::Ack(bad));
@@ -105,7 +105,7 @@ fn an_acknowledgement_of_what_was_not_sent_costs_the_link() {
 }
 
 #[test]
-fn a_stranger_that_only_trickles_bytes_is_dropped() {
+fn unknown_peer_that_trickles_bytes_is_dropped() {
     let mut solo = leading();
     let guest = LinkId(2);
     solo.tell(Input::LinkUp { link: guest, dialed: None });
@@ -120,7 +120,7 @@ fn a_stranger_that_only_trickles_bytes_is_dropped() {
 }
 
 #[test]
-fn a_round_that_is_no_count_is_not_taken_over() {
+fn out_of_range_election_round_is_not_adopted() {
     let mut solo = Solo::new(ensemble(&[1, 2, 3], &[]));
     for round in [i64::MAX, i64::MAX - 1] {
         let vote = Vote { leader: id(3), zxid: Zxid::ZERO, round, epoch: 1 };
@@ -134,7 +134,7 @@ fn a_round_that_is_no_count_is_not_taken_over() {
 /// A reconfig at the end of the leader's history is committed with the epoch, so the epoch needs a quorum of the
 /// proposed membership, too.
 #[test]
-fn an_epoch_needs_a_quorum_of_the_proposed_membership_too() {
+fn epoch_needs_a_quorum_of_the_proposed_membership_too() {
     let (_, proposal) = reconfig(zxid(1)); // of 1, 2 and 3 into 1, 2, 3 and 4
     let mut solo = Solo::holding(ensemble(&[1, 2, 3], &[]), proposal);
     solo.be_elected(&[2, 3, 4]);
@@ -151,7 +151,7 @@ fn an_epoch_needs_a_quorum_of_the_proposed_membership_too() {
 }
 
 #[test]
-fn a_leader_gives_up_at_once_when_those_who_do_not_hold_more_can_be_no_quorum() {
+fn leader_steps_down_when_learners_ahead_of_it_leave_no_quorum() {
     let mut solo = Solo::new(ensemble(&[1, 2, 3], &[]));
     solo.be_elected(&[2, 3]);
     for n in [2, 3] {
@@ -165,7 +165,7 @@ fn a_leader_gives_up_at_once_when_those_who_do_not_hold_more_can_be_no_quorum() 
 }
 
 #[test]
-fn a_leader_gives_up_at_once_when_who_does_not_hold_more_has_been_away_for_a_while() {
+fn leader_steps_down_when_one_learner_is_ahead_and_the_other_unreachable() {
     let mut solo = Solo::new(ensemble(&[1, 2, 3], &[]));
     solo.be_elected(&[2, 3]);
     solo.greeted_by(2);
@@ -176,7 +176,7 @@ fn a_leader_gives_up_at_once_when_who_does_not_hold_more_has_been_away_for_a_whi
 
 /// It may still have followed a leader when the better vote was sent, and the next resend may be far away.
 #[test]
-fn a_voter_with_a_worse_vote_is_told_the_better_one_at_once() {
+fn voter_with_a_worse_vote_gets_the_better_one_immediately() {
     let proposal = Proposal { zxid: zxid(1), txn: txn(zxid(1), 5, b"x") };
     let mut solo = Solo::holding(ensemble(&[1, 2, 3], &[]), proposal);
     solo.votes.clear();
@@ -192,7 +192,7 @@ fn a_voter_with_a_worse_vote_is_told_the_better_one_at_once() {
 /// Servers whose vote is only proposed have no candidate. Their round is later than this one if the server that they
 /// wait for has restarted.
 #[test]
-fn the_round_of_a_voter_that_has_nobody_to_vote_for_is_taken_over() {
+fn round_of_a_voter_without_a_candidate_is_adopted() {
     let (_, proposal) = reconfig(zxid(1)); // of 1 alone into 1, 2, 3 and 4
     let mut solo = Solo::holding(ensemble(&[1], &[]), proposal);
     solo.votes.clear();
@@ -229,7 +229,7 @@ fn cut_off(mut solo: Solo, runs: u64, pause: u64) -> u64 {
 }
 
 #[test]
-fn who_is_held_up_again_and_again_gives_up_after_the_limit_and_one_pause() {
+fn repeated_pauses_extend_the_timeout_by_one_pause_only() {
     let quorate = || Some(QuorateExtension::default());
     for pause in [0, 600, 900] {
         for solo in [leading_two(), following(settings(), None), following(settings(), quorate())] {
@@ -241,7 +241,7 @@ fn who_is_held_up_again_and_again_gives_up_after_the_limit_and_one_pause() {
 }
 
 #[test]
-fn one_pause_of_any_length_costs_nothing() {
+fn single_pause_of_any_length_causes_no_timeout() {
     for mut solo in [leading_two(), following(settings(), None)] {
         let before = solo.zab.status();
         solo.now += 60_000;
@@ -253,14 +253,14 @@ fn one_pause_of_any_length_costs_nothing() {
 }
 
 #[test]
-fn a_silent_leader_that_is_quorate_is_left_after_a_limit_of_its_own() {
+fn silent_quorate_leader_has_its_own_timeout() {
     let settings = || Settings { leader_silence_max: Millis(300), ..settings() };
     assert_eq!(cut_off(following(settings(), Some(QuorateExtension::default())), STEP, 0), 320);
     assert_eq!(cut_off(following(settings(), None), STEP, 0), 1_020);
 }
 
 #[test]
-fn only_the_traffic_of_short_sessions_is_told_before_a_ping_asks() {
+fn only_short_sessions_are_reported_before_the_next_ping() {
     let mut solo = following(settings(), None);
     solo.sent.clear();
     let touch = |solo: &mut Solo, session: i64, timeout_ms: i32| {
@@ -278,7 +278,7 @@ fn only_the_traffic_of_short_sessions_is_told_before_a_ping_asks() {
 
 /// The tree of an Apache ZooKeeper leader changes while it is sent, and proposals are queued before that.
 #[test]
-fn proposals_that_an_apache_leaders_snapshot_covers_are_passed_over() {
+fn proposals_covered_by_an_apache_snapshot_are_skipped() {
     let initial = EnsembleConfig { version: zxid(0), ..ensemble(&[1, 2, 3], &[]) };
     let propose = |counter| {
         let zxid = zxid(counter);
@@ -305,7 +305,7 @@ fn proposals_that_an_apache_leaders_snapshot_covers_are_passed_over() {
 }
 
 #[test]
-fn what_does_not_fit_behind_an_apache_leaders_snapshot_ends_the_link() {
+fn proposal_that_does_not_follow_an_apache_snapshot_closes_the_link() {
     for (first, second) in [(7, 8), (4, 6), (4, 4)] {
         let mut solo = Solo::new(ensemble(&[1, 2, 3], &[]));
         solo.follow(None);
@@ -346,7 +346,7 @@ fn propose(solo: &mut Solo, count: usize) {
 
 /// An Apache ZooKeeper learner serves clients after UPTODATE, even if it is not in sync, so that their syncs must wait.
 #[test]
-fn a_learner_gets_from_the_log_what_memory_does_not_hold_and_is_level_then() {
+fn learner_syncs_from_the_disk_log_beyond_the_memory_tail() {
     for mark in [None, Some(QuorateExtension::default())] {
         let is_quorate = mark.is_some();
         let mut solo = leading_one_far_behind(mark);
@@ -380,7 +380,7 @@ fn a_learner_gets_from_the_log_what_memory_does_not_hold_and_is_level_then() {
 }
 
 #[test]
-fn a_learner_whose_txns_cannot_be_read_has_to_come_again() {
+fn learner_must_reconnect_if_its_txns_cannot_be_read() {
     for part in [
         Err("gone".to_owned()),
         Ok(TxnBatch { txns: vec![], next: LogPosition { after: zxid(5), at: None } }),

@@ -66,7 +66,7 @@ impl Solo {
 
 /// The replies of a guest with a member's id could confirm a leader that has no followers left.
 #[test]
-fn a_guest_whose_id_becomes_a_members_is_disconnected() {
+fn guest_is_disconnected_when_its_id_joins_the_membership() {
     let mut solo = Solo::new(ensemble(&[1], &[]));
     solo.feeds_guest(4, Zxid::ZERO);
     solo.proposes_members(&[1, 5]);
@@ -81,7 +81,7 @@ fn a_guest_whose_id_becomes_a_members_is_disconnected() {
 }
 
 #[test]
-fn a_guest_takes_no_servers_place_that_is_about_to_join() {
+fn guest_does_not_displace_a_joining_server() {
     let mut solo = Solo::new(ensemble(&[1], &[]));
     solo.feeds_server(4);
     solo.guest_greets(4);
@@ -95,7 +95,7 @@ fn a_guest_takes_no_servers_place_that_is_about_to_join() {
 /// A learner delivers the txn that its log is truncated to. The leader synchronizes guests if all its followers run
 /// Apache ZooKeeper.
 #[test]
-fn a_guest_that_claims_too_much_is_not_cut_to_a_txn_that_nobody_committed() {
+fn guest_ahead_of_the_leader_is_not_truncated_to_an_uncommitted_txn() {
     let mut solo = Solo::new(ensemble(&[1, 2, 3], &[]));
     solo.be_elected(&[2, 3]);
     let (accepted, id, config_version) = (Epoch(0), Some(id(2)), Some(Zxid::ZERO));
@@ -120,7 +120,7 @@ fn a_guest_that_claims_too_much_is_not_cut_to_a_txn_that_nobody_committed() {
 
 /// Four guests are synchronized at a time. One that reconnects is queued behind the others.
 #[test]
-fn a_guest_that_waits_is_not_overtaken() {
+fn queued_guest_is_not_overtaken() {
     let mut solo = following(settings(), Some(QuorateExtension::default()));
     let greet = |solo: &mut Solo, link: u64| {
         solo.tell(Input::LinkUp { link: LinkId(link), dialed: None });
@@ -142,7 +142,7 @@ fn a_guest_that_waits_is_not_overtaken() {
 
 /// A member closes a link that is silent for `initLimit`, and the next attempt begins at the end of the queue.
 #[test]
-fn a_guest_that_waits_for_its_turn_answers_pings() {
+fn queued_guest_replies_to_pings() {
     let settings = Settings { standing: Standing::Guest, observer: true, ..settings() };
     let mut solo = Solo::with(settings, ensemble(&[2, 3], &[]), Disk::default());
     for _ in 0..100 {
@@ -160,7 +160,7 @@ fn a_guest_that_waits_for_its_turn_answers_pings() {
 }
 
 #[test]
-fn a_hundred_guests_that_connect_at_once_keep_their_links() {
+fn hundred_guests_that_connect_at_once_keep_their_links() {
     let mut solo = following(settings(), Some(QuorateExtension::default()));
     (10..110).for_each(|link| solo.tell(Input::LinkUp { link: LinkId(link), dialed: None }));
     solo.tell(Input::Tick);
@@ -173,7 +173,7 @@ fn a_hundred_guests_that_connect_at_once_keep_their_links() {
 
 /// Sending trees takes time that members need for other work.
 #[test]
-fn a_guest_waits_until_the_member_may_send_another_large_tree() {
+fn large_snapshots_to_guests_are_rate_limited() {
     let mut solo = following(settings(), Some(QuorateExtension::default()));
     solo.tree_bytes = 100 << 20;
     let greet = |solo: &mut Solo, link: u64| {
@@ -204,7 +204,7 @@ fn proposal(counter: u32, session: SessionId) -> Proposal {
 
 /// A packet costs a member more than the txn in it.
 #[test]
-fn many_guests_get_txns_together_except_the_one_whose_client_waits() {
+fn txns_to_guests_are_batched_unless_a_client_waits() {
     let mut solo = following(settings(), Some(QuorateExtension::default()));
     let guests = 11..=14;
     for link in guests.clone() {

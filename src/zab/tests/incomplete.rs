@@ -38,7 +38,7 @@ fn last_of(world: &World, n: i64) -> Zxid {
 
 /// The disk of 2 was replaced. The leader sends it a snapshot and then the txns after it; power fails in between.
 #[test]
-fn a_disk_that_was_filled_in_part_has_no_vote() {
+fn partially_synced_disk_has_no_vote() {
     let mut cases = 0;
     for seed in 0..200 {
         let (mut world, committed) = stopped_with_one_behind(seed, Some(30));
@@ -75,7 +75,7 @@ fn a_disk_that_was_filled_in_part_has_no_vote() {
 }
 
 #[test]
-fn an_emptied_disk_does_not_vote_while_a_server_with_data_is_known() {
+fn emptied_disk_does_not_vote_while_a_server_with_data_is_known() {
     let (mut world, committed) = stopped_with_one_behind(7, None);
     world.nodes.get_mut(&id(2)).expect("a node").disk = Disk::default();
     world.start(id(1));
@@ -128,7 +128,7 @@ fn find_mismatch(world: &mut World, servers: &[i64]) {
 }
 
 #[test]
-fn followers_that_need_the_leaders_tree_keep_their_votes() {
+fn followers_that_need_a_snapshot_keep_their_votes() {
     for (others, later) in [(vec![1, 2], 0), (vec![1, 2], 3), (vec![1], 0)] {
         let mut world = World::started(41, &ALL, &[]);
         world.settle(&ALL, 5_000);

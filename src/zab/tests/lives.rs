@@ -11,7 +11,7 @@ use crate::packet::{PrevTxn, QuorateExtension};
 use quorate_base::IncompleteHistory;
 
 #[test]
-fn a_log_of_another_history_loses_its_vote_before_the_leaders_tree_has_come() {
+fn divergent_log_loses_its_vote_before_the_snapshot_arrives() {
     let proposal = Proposal { zxid: zxid(1), txn: txn(zxid(1), 5, b"x") };
     let mut solo = Solo::holding(ensemble(&[1, 2, 3], &[]), proposal);
     solo.follow(Some(QuorateExtension::default()));
@@ -46,7 +46,7 @@ fn come_back(solo: &mut Solo, n: i64) {
 }
 
 #[test]
-fn a_leader_steps_down_for_a_later_promise_only_if_it_brought_the_member_its_history() {
+fn leader_steps_down_for_a_later_accepted_epoch_only_of_a_member_it_synced() {
     let mut solo = leading_two();
     come_back(&mut solo, 3);
     assert_eq!(solo.zab.status(), ServerState::Leading(Epoch(2)), "server 3 has epoch 2 from another life");
@@ -60,7 +60,7 @@ fn a_leader_steps_down_for_a_later_promise_only_if_it_brought_the_member_its_his
 
 /// Peers resend their last votes on every new connection, and rounds begin at 1 with every start.
 #[test]
-fn votes_from_before_its_restart_make_no_server_the_leader() {
+fn votes_from_before_a_restart_do_not_elect_a_leader() {
     let proposal = Proposal { zxid: zxid(1), txn: txn(zxid(1), 5, b"x") };
     let mut solo = Solo::holding(ensemble(&[1, 2, 3], &[]), proposal);
     let mut follow = |zxid: Zxid, epoch: i64| {

@@ -67,7 +67,7 @@ fn observers_learn_from_followers_and_spare_the_leader() {
 }
 
 #[test]
-fn an_observer_that_was_away_gets_a_diff_or_the_tree_from_a_follower() {
+fn returning_observer_gets_a_diff_or_snapshot_from_a_follower() {
     for (missed, wants_tree) in [(5, false), (100, true)] {
         let mut world = started(2, &[1, 2, 3], &[4]);
         world.crash(id(4), Crash::Kill);
@@ -90,7 +90,7 @@ fn an_observer_that_was_away_gets_a_diff_or_the_tree_from_a_follower() {
 }
 
 #[test]
-fn an_observer_goes_on_behind_another_member_when_its_own_ends() {
+fn observer_fails_over_to_another_master() {
     let mut world = started(3, &[1, 2, 3, 4, 5], &[6]);
     let first = source(&world, 6).expect("it learns");
     world.crash(id(first), Crash::Kill);
@@ -110,7 +110,7 @@ fn an_observer_goes_on_behind_another_member_when_its_own_ends() {
 }
 
 #[test]
-fn the_leader_is_the_last_resort() {
+fn observer_uses_the_leader_as_last_resort() {
     let mut world = started(4, &[1], &[2, 3]);
     assert_eq!((source(&world, 2), source(&world, 3)), (Some(1), Some(1)));
     world.run(1_000);
@@ -125,7 +125,7 @@ fn the_leader_is_the_last_resort() {
 }
 
 #[test]
-fn an_observer_writes_and_syncs_through_its_master() {
+fn observer_writes_and_syncs_through_its_master() {
     let mut world = started(6, &[1, 2, 3], &[4]);
     let master = source(&world, 4).expect("it learns");
     let before = world.canon.len();
@@ -151,7 +151,7 @@ fn an_observer_writes_and_syncs_through_its_master() {
 }
 
 #[test]
-fn an_observer_that_gets_its_vote_follows_the_leader_and_serves_others() {
+fn promoted_observer_follows_the_leader_and_serves_observers() {
     let mut world = started(7, &[1, 2, 3], &[4]);
     let line = "server.4=h4:2888:3888:participant;h4:2181".to_owned();
     world
@@ -177,7 +177,7 @@ fn an_observer_that_gets_its_vote_follows_the_leader_and_serves_others() {
 }
 
 #[test]
-fn an_observer_that_takes_too_long_to_get_level_is_dropped() {
+fn observer_that_syncs_too_slowly_is_dropped() {
     let mut world = World::new(11, &ensemble(&[1, 2, 3], &[4]));
     world.observer_bytes_max = Some(10_000);
     for n in 1..=4 {
@@ -259,7 +259,7 @@ impl Solo {
 }
 
 #[test]
-fn an_apache_observer_gets_what_it_knows_and_nothing_before_its_commit() {
+fn apache_observer_gets_only_known_packets_and_committed_txns() {
     let mut solo = master(2, zxid(1), greeting(MemberRole::Observer));
     let config = Some(ensemble(&[1, 2, 3], &[4]).to_string());
     let synchronization = vec![
@@ -284,7 +284,7 @@ fn an_apache_observer_gets_what_it_knows_and_nothing_before_its_commit() {
 }
 
 #[test]
-fn questions_of_an_observer_go_to_the_leader_and_their_answers_come_back_in_order() {
+fn observer_requests_are_forwarded_and_replies_keep_their_order() {
     let mut solo = master(1, zxid(1), greeting(MemberRole::Observer));
     solo.observer_says(Packet::Ack(zxid(0)));
     solo.informed();
@@ -321,7 +321,7 @@ fn questions_of_an_observer_go_to_the_leader_and_their_answers_come_back_in_orde
 
 /// The observer synced from a faster member before.
 #[test]
-fn an_observer_that_is_ahead_waits_and_loses_nothing() {
+fn observer_that_is_ahead_waits_and_loses_nothing() {
     let mut solo = master(1, zxid(2), greeting(MemberRole::Observer));
     assert_eq!(solo.informed(), vec![Packet::LeaderInfo { epoch: Epoch(1), mark: None }]);
     solo.hear(Packet::Proposal(proposal(2)));
@@ -333,7 +333,7 @@ fn an_observer_that_is_ahead_waits_and_loses_nothing() {
 }
 
 #[test]
-fn only_observers_are_served_on_their_port_and_only_by_followers() {
+fn observer_master_port_serves_only_observers_and_only_on_followers() {
     assert_eq!(master(1, zxid(1), greeting(MemberRole::Participant)).dropped, vec![OBSERVER]);
     let mut alone = Solo::with(with_masters(), ensemble(&[1], &[4]), Disk::default());
     assert_eq!(alone.zab.status(), ServerState::Leading(Epoch(1)));
@@ -378,7 +378,7 @@ impl Solo {
 
 /// An Apache ZooKeeper master may send txns committed meanwhile before NEWLEADER, and repeat a txn.
 #[test]
-fn an_observer_takes_each_txn_once_whenever_it_is_told() {
+fn observer_applies_repeated_informs_once() {
     let mut solo = observer();
     solo.hear(Packet::Diff(zxid(2), None));
     for counter in [2, 3] {
@@ -399,7 +399,7 @@ fn an_observer_takes_each_txn_once_whenever_it_is_told() {
 }
 
 #[test]
-fn an_observer_leaves_a_master_that_skips_a_txn() {
+fn observer_leaves_a_master_that_skips_a_txn() {
     let mut solo = observer();
     solo.join();
     solo.hear(Packet::Inform(proposal(4)));
@@ -408,7 +408,7 @@ fn an_observer_leaves_a_master_that_skips_a_txn() {
 }
 
 #[test]
-fn what_an_observer_has_delivered_is_not_taken_back_for_a_master_that_lags() {
+fn lagging_master_does_not_roll_back_an_observer() {
     let mut solo = observer();
     solo.join();
     solo.tell(Input::LinkDown(LINK));
@@ -430,7 +430,7 @@ fn what_an_observer_has_delivered_is_not_taken_back_for_a_master_that_lags() {
 
 /// The ensemble id is checked on the observer master port, too.
 #[test]
-fn an_observer_of_another_ensemble_is_refused() {
+fn observer_of_another_ensemble_is_refused() {
     let mark = |name: &str| {
         Some(QuorateExtension { ensemble_id: Some(name.to_owned()), ..QuorateExtension::default() })
     };

@@ -166,7 +166,7 @@ fn with_seed(seed: u64, size: Size, changes: Reconfig) -> World {
 }
 
 #[test]
-fn nothing_agreed_is_lost_by_three() {
+fn three_voters_lose_no_committed_txn() {
     let worlds = (0..SEEDS).map(|seed| with_seed(seed, Size::of(3), Reconfig::Disabled));
     let (elections, committed) =
         worlds.fold((0, 0), |sum, world| (sum.0 + world.elections, sum.1 + world.canon.len()));
@@ -174,14 +174,14 @@ fn nothing_agreed_is_lost_by_three() {
 }
 
 #[test]
-fn nothing_agreed_is_lost_by_five() {
+fn five_voters_lose_no_committed_txn() {
     for seed in 0..SEEDS / 2 {
         with_seed(1_000 + seed, Size::of(5), Reconfig::Disabled);
     }
 }
 
 #[test]
-fn nothing_agreed_is_lost_while_the_membership_changes() {
+fn reconfigs_lose_no_committed_txn() {
     for seed in 0..SEEDS {
         with_seed(2_000 + seed, Size::of(4), Reconfig::Enabled);
     }
@@ -189,7 +189,7 @@ fn nothing_agreed_is_lost_while_the_membership_changes() {
 
 /// Observers must get every committed txn and no other, whichever member they sync from.
 #[test]
-fn nothing_agreed_is_lost_on_the_way_through_followers() {
+fn observer_masters_lose_no_committed_txn() {
     let size = Size { voters: 3, observers: 2 };
     let learned = |world: &World| {
         let sources = [4, 5].map(|n| world.nodes[&id(n)].zab.as_ref().and_then(|zab| zab.inspect().source));
@@ -201,7 +201,7 @@ fn nothing_agreed_is_lost_on_the_way_through_followers() {
 }
 
 #[test]
-fn one_seed_gives_one_run() {
+fn same_seed_gives_the_same_run() {
     for seed in 0..5 {
         let run = || with_seed(seed, Size { voters: 3, observers: 1 }, Reconfig::Enabled).trace;
         assert_eq!(run(), run());

@@ -24,7 +24,7 @@ fn leaving(ids: &[i64]) -> ReconfigChange {
 }
 
 #[test]
-fn a_fresh_ensemble_is_led_by_its_highest_id() {
+fn fresh_ensemble_is_led_by_its_highest_id() {
     for size in [1, 3, 5] {
         let all: Vec<i64> = (1..=size).collect();
         let mut world = World::started(1, &all, &[]);
@@ -35,7 +35,7 @@ fn a_fresh_ensemble_is_led_by_its_highest_id() {
 }
 
 #[test]
-fn a_killed_leader_is_replaced_at_once() {
+fn killed_leader_is_replaced_at_once() {
     let mut world = World::started(2, &[1, 2, 3], &[]);
     world.settle(&[1, 2, 3], 2_000);
     world.crash(id(3), Crash::Kill);
@@ -46,7 +46,7 @@ fn a_killed_leader_is_replaced_at_once() {
 
 /// The first server that notices the failure sends its vote to the other one, which still follows the leader.
 #[test]
-fn a_killed_leader_is_replaced_at_once_by_the_first_member_that_notices() {
+fn killed_leader_is_replaced_at_once_by_the_first_member_that_notices() {
     for (first, second) in [(1, 2), (2, 1)] {
         let mut world = World::started(21, &[1, 2, 3], &[]);
         world.settle(&[1, 2, 3], 2_000);
@@ -63,7 +63,7 @@ fn a_killed_leader_is_replaced_at_once_by_the_first_member_that_notices() {
 }
 
 #[test]
-fn a_leader_that_loses_power_is_missed_after_a_second() {
+fn leader_power_loss_is_detected_after_a_second() {
     let mut world = World::started(3, &[1, 2, 3], &[]);
     world.settle(&[1, 2, 3], 2_000);
     world.crash(id(3), Crash::PowerLoss);
@@ -72,7 +72,7 @@ fn a_leader_that_loses_power_is_missed_after_a_second() {
 }
 
 #[test]
-fn a_leader_without_a_quorum_steps_down_and_comes_back_level() {
+fn leader_without_quorum_steps_down_and_resyncs() {
     let mut world = World::started(4, &[1, 2, 3], &[]);
     world.settle(&[1, 2, 3], 2_000);
     world.split(&[id(3)]);
@@ -90,7 +90,7 @@ fn a_leader_without_a_quorum_steps_down_and_comes_back_level() {
 }
 
 #[test]
-fn a_learner_far_behind_gets_the_tree() {
+fn learner_far_behind_gets_a_snapshot() {
     let mut world = World::started(5, &[1, 2, 3], &[]);
     world.settle(&[1, 2, 3], 2_000);
     world.crash(id(1), Crash::Kill);
@@ -104,7 +104,7 @@ fn a_learner_far_behind_gets_the_tree() {
 }
 
 #[test]
-fn proposals_made_while_a_learner_gets_level_reach_it() {
+fn proposals_during_synchronization_reach_the_learner() {
     let mut world = World::started(6, &[1, 2, 3], &[]);
     world.settle(&[1, 2, 3], 2_000);
     world.crash(id(1), Crash::Kill);
@@ -122,7 +122,7 @@ fn proposals_made_while_a_learner_gets_level_reach_it() {
 
 /// More txns are proposed while its snapshot is installed than fit into the leader's memory.
 #[test]
-fn a_learner_gets_level_under_a_steady_load_with_little_memory() {
+fn learner_syncs_under_steady_load_with_little_memory() {
     for held in [0, 500, 2_000] {
         let mut world = World::new(22, &ensemble(&[1, 2, 3], &[]));
         world.held = held;
@@ -161,7 +161,7 @@ fn a_learner_gets_level_under_a_steady_load_with_little_memory() {
 }
 
 #[test]
-fn an_observer_is_served_and_gets_its_vote_without_a_new_link() {
+fn observer_is_promoted_without_a_new_link() {
     let mut world = World::started(7, &[1], &[2, 3]);
     world.settle(&[1, 2, 3], 3_000);
     assert_eq!(world.nodes[&id(2)].status, ServerState::Observing(id(1), Epoch(1)));
@@ -175,7 +175,7 @@ fn an_observer_is_served_and_gets_its_vote_without_a_new_link() {
 }
 
 #[test]
-fn an_ensemble_of_one_grows_to_three_by_servers_that_nobody_named() {
+fn single_member_grows_to_three_with_unlisted_servers() {
     let mut world = World::started(8, &[1], &[]);
     world.settle(&[1], 2_000);
     world.initial = ensemble(&[1, 2, 3], &[]);
@@ -190,7 +190,7 @@ fn an_ensemble_of_one_grows_to_three_by_servers_that_nobody_named() {
 }
 
 #[test]
-fn a_new_quorum_that_is_not_level_is_refused() {
+fn reconfig_is_rejected_if_the_new_quorum_is_not_in_sync() {
     let mut world = World::started(9, &[1], &[]);
     world.settle(&[1], 2_000);
     assert_eq!(world.reconfigure(&joining(&[2, 3], "participant")), Err(crate::ReconfigError::NoQuorum));
@@ -199,7 +199,7 @@ fn a_new_quorum_that_is_not_level_is_refused() {
 }
 
 #[test]
-fn a_leader_that_leaves_the_membership_hands_over_without_an_election() {
+fn removed_leader_transfers_leadership_without_an_election() {
     let mut world = World::started(10, &[1, 2, 3], &[]);
     world.settle(&[1, 2, 3], 2_000);
     world.trace.clear();
@@ -212,7 +212,7 @@ fn a_leader_that_leaves_the_membership_hands_over_without_an_election() {
 }
 
 #[test]
-fn leadership_is_handed_to_the_chosen_voter_without_an_election() {
+fn leadership_is_transferred_to_the_chosen_voter_without_an_election() {
     for to in [1, 2] {
         let mut world = World::started(11, &[1, 2, 3], &[]);
         world.settle(&[1, 2, 3], 2_000);
@@ -229,7 +229,7 @@ fn leadership_is_handed_to_the_chosen_voter_without_an_election() {
 }
 
 #[test]
-fn leadership_is_not_handed_to_whom_it_cannot_be() {
+fn leadership_transfer_to_an_ineligible_server_is_rejected() {
     use crate::TransferError::{AlreadyLeader, NotAVoter, NotInSync};
     let mut world = World::started(12, &[1, 2, 3], &[4]);
     world.settle(&[1, 2, 3, 4], 3_000);
@@ -241,7 +241,7 @@ fn leadership_is_not_handed_to_whom_it_cannot_be() {
 }
 
 #[test]
-fn a_blank_disk_never_votes_and_is_filled_by_a_leader() {
+fn empty_disk_never_votes_and_is_synced_by_a_leader() {
     let mut world = World::new(13, &ensemble(&[1, 2, 3], &[]));
     world.add(id(1), Disk::default());
     for n in [2, 3] {
@@ -260,7 +260,7 @@ fn a_blank_disk_never_votes_and_is_filled_by_a_leader() {
 }
 
 #[test]
-fn a_sync_is_answered_only_while_a_quorum_follows() {
+fn sync_gets_a_reply_only_while_a_quorum_follows() {
     let mut world = World::started(14, &[1, 2, 3], &[]);
     world.settle(&[1, 2, 3], 2_000);
     for n in [3, 1] {
@@ -276,7 +276,7 @@ fn a_sync_is_answered_only_while_a_quorum_follows() {
 }
 
 #[test]
-fn a_learner_forwards_writes_and_learns_their_result_by_delivery() {
+fn learner_forwards_writes_and_learns_their_result_by_delivery() {
     let mut world = World::started(15, &[1, 2, 3], &[]);
     world.settle(&[1, 2, 3], 2_000);
     let before = world.canon.len();
@@ -294,7 +294,7 @@ fn a_learner_forwards_writes_and_learns_their_result_by_delivery() {
 
 /// Simulates an Apache ZooKeeper observer, which sends no extension.
 #[test]
-fn an_apache_observer_gets_no_byte_that_it_does_not_know() {
+fn apache_observer_gets_no_protocol_extension() {
     let mut world = World::started(16, &[1], &[]);
     world.settle(&[1], 2_000);
     let link = LinkId(1_000);
@@ -341,7 +341,7 @@ fn kind(packet: &Packet) -> &'static str {
 }
 
 #[test]
-fn a_member_of_another_ensemble_is_refused() {
+fn member_of_another_ensemble_is_refused() {
     let mut world = World::new(17, &ensemble(&[1], &[]));
     world.ensemble_id = Some("ours".to_owned());
     world.add(id(1), Disk::default());
@@ -364,7 +364,7 @@ fn a_member_of_another_ensemble_is_refused() {
 }
 
 #[test]
-fn the_end_of_the_counter_ends_the_proposals() {
+fn counter_overflow_stops_proposals() {
     let last = Zxid::new(Epoch(3), Zxid::LAST_COUNTER - 1);
     let mut disk = Disk::default();
     disk.epochs.accepted = Epoch(3);
@@ -397,7 +397,7 @@ fn the_end_of_the_counter_ends_the_proposals() {
 }
 
 #[test]
-fn late_comers_are_told_the_established_epoch() {
+fn late_voters_receive_the_established_epoch() {
     let mut world = World::started(18, &[1, 2, 3], &[]);
     world.settle(&[1, 2, 3], 2_000);
     let now = world.clock();
@@ -421,7 +421,7 @@ fn late_comers_are_told_the_established_epoch() {
 
 /// A snapshot of Apache ZooKeeper may contain txns that were never committed. Such a disk cannot be truncated.
 #[test]
-fn a_disk_that_cannot_be_cut_is_replaced() {
+fn log_that_cannot_be_truncated_is_replaced() {
     let mut world = World::new(19, &ensemble(&[1, 2, 3], &[]));
     let first = Zxid::new(Epoch(1), 1);
     let common = (first, txn(first, 5, b"common"));
@@ -444,7 +444,7 @@ fn a_disk_that_cannot_be_cut_is_replaced() {
 }
 
 #[test]
-fn a_member_that_promised_a_later_epoch_is_let_in_by_a_new_one() {
+fn member_with_a_later_accepted_epoch_joins_in_a_new_epoch() {
     let mut world = World::started(20, &[1, 2, 3], &[]);
     world.settle(&[1, 2, 3], 2_000);
     world.crash(id(1), Crash::Kill);

@@ -102,7 +102,7 @@ fn run(commands: &str) -> String {
 }
 
 #[test]
-fn scripts_say_what_they_said() {
+fn scripts_match_golden_files() {
     let updates = std::env::var_os("UPDATE_GOLDENFILES").is_some();
     let scripts = scripts();
     assert!(scripts.len() >= 5, "{} scripts", scripts.len());

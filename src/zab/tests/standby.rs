@@ -39,7 +39,7 @@ fn synchronize(solo: &mut Solo, source: &EnsembleConfig) {
 }
 
 #[test]
-fn its_source_cannot_take_a_standby_for_a_member() {
+fn source_cannot_mistake_a_standby_for_a_member() {
     for leader in [-2, -3, -4] {
         let mut solo = standby();
         assert!(connect(&mut solo, leader).0 > 1 << 32, "no member has such an id");
@@ -55,7 +55,7 @@ fn its_source_cannot_take_a_standby_for_a_member() {
 }
 
 #[test]
-fn the_membership_of_its_source_is_not_that_of_a_standby() {
+fn standby_does_not_adopt_the_source_membership() {
     let mut solo = standby();
     connect(&mut solo, -3);
     synchronize(&mut solo, &ensemble(&[1, 2, 3], &[]));
@@ -67,7 +67,7 @@ fn the_membership_of_its_source_is_not_that_of_a_standby() {
 
 /// Two servers with one id might create the same session id.
 #[test]
-fn a_standby_with_the_id_of_a_member_does_not_serve() {
+fn standby_with_the_id_of_a_member_does_not_serve() {
     let mut solo = standby();
     connect(&mut solo, -3);
     solo.dropped.clear();

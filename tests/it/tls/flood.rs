@@ -32,7 +32,7 @@ fn client_hello(keys: &Keys) -> Vec<u8> {
 }
 
 #[test]
-fn unfinished_handshakes_disturb_nobody() {
+fn unfinished_tls_handshakes_do_not_affect_other_clients() {
     let (dir, port) = (Dir::new(), free_port());
     let keys = Keys::new(&dir);
     let config = format!(

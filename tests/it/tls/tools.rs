@@ -19,7 +19,7 @@ fn tool(dir: &Dir, line: &str) -> Said {
 }
 
 #[test]
-fn tools_connect_with_a_certificate_or_say_why_they_cannot() {
+fn tools_connect_with_a_certificate_or_report_the_reason() {
     let (dir, other, port) = (Dir::new(), Dir::new(), free_port());
     let keys = Keys::new(&dir);
     let config = format!(
@@ -61,7 +61,7 @@ fn tools_connect_with_a_certificate_or_say_why_they_cannot() {
 
 /// The client library refuses both certificates, and other tools accept them.
 #[test]
-fn a_shell_accepts_the_certificates_that_other_tools_accept() {
+fn shell_accepts_the_certificates_that_other_tools_accept() {
     let (dir, port) = (Dir::new(), free_port());
     let keys = Keys::new(&dir);
     // The server's certificate has a common name only.
@@ -86,7 +86,7 @@ fn a_shell_accepts_the_certificates_that_other_tools_accept() {
 }
 
 #[test]
-fn tools_prove_a_user_with_a_password_from_a_file() {
+fn tools_authenticate_with_a_password_file() {
     let (dir, port) = (Dir::new(), free_port());
     let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
     dir.write("jaas.conf", &format!("Server {{ {module} required user_bob=\"one\"; }};\n"));

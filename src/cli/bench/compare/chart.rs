@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bars_are_to_one_scale() {
+    fn bars_share_one_scale() {
         let svg = draw(&[("reads <64>", 8.0), ("sets", 2.0)]);
         assert!(svg.contains("reads &lt;64&gt;") && svg.contains("width=\"480.0\""), "{svg}");
         assert!(svg.contains("width=\"120.0\"") && svg.ends_with("</svg>\n"), "{svg}");

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_host_kept_is_a_part_of_all_time() {
+    fn steal_time_is_a_fraction_of_total_cpu_time() {
         let begun = CpuTime::parse("cpu  100 0 50 800 10 0 40 0 7 0\ncpu0 1 2 3\n").unwrap();
         let ended = CpuTime::parse("cpu  160 0 60 810 10 0 40 20 9 0\n").unwrap();
         assert_eq!(ended.stolen_since(begun), 0.2);

@@ -27,7 +27,7 @@ fn plain_create(of: &str) -> CreateRequest {
 const OPEN: &str = "00000001 0000001f 00000005 776f726c64 00000006 616e796f6e65";
 
 #[test]
-fn the_observed_requests_are_read() {
+fn captured_requests_decode() {
     let mut frame = hex(&format!("00000001 00000001 00000002 2f74 00000002 6869 {OPEN} 00000000"));
     let header = RequestHeader::decode(&mut frame).expect("whole");
     assert_eq!(header, RequestHeader { xid: 1, op: 1 });
@@ -46,7 +46,7 @@ fn the_observed_requests_are_read() {
 }
 
 #[test]
-fn the_observed_multi_is_read() {
+fn captured_multi_decodes() {
     let text = format!(
         "00000001 00 ffffffff 00000002 2f6d 00000000 {OPEN} 00000000
         00000002 00 ffffffff 00000003 2f6e6f ffffffff
@@ -63,7 +63,7 @@ fn the_observed_multi_is_read() {
 }
 
 #[test]
-fn flags_decide_what_a_create_in_a_multi_is() {
+fn flags_determine_the_create_kind_in_a_multi() {
     let one = |op: &str, flags: &str, ttl: &str| {
         let create = format!("00000002 2f6d 00000000 {OPEN} {flags} {ttl}");
         decode(14, &format!("{op} 00 ffffffff {create} ffffffff 01 ffffffff"))
@@ -95,7 +95,7 @@ fn mixed_and_unsupported_elements_fail_the_whole_multi() {
 }
 
 #[test]
-fn each_kind_of_failure_has_its_own_answer() {
+fn decode_failures_have_distinct_errors() {
     for op in [0, -1, -10, 10, 13, 20, 23, 108, 10_000] {
         assert_eq!(Request::decode(op, Bytes::new()), Err(RequestError::UnknownOp(op)));
     }
@@ -111,7 +111,7 @@ fn each_kind_of_failure_has_its_own_answer() {
 }
 
 #[test]
-fn bytes_after_a_request_are_ignored_and_nulls_are_kept() {
+fn trailing_bytes_are_ignored_and_nulls_are_kept() {
     let get = ReadRequest { path: None, watch: true };
     assert_eq!(decode(4, "ffffffff 07 0102"), Ok(Request::GetData(get)));
     let set = Request::SetData { path: path("/"), data: None, version: -1 };
@@ -120,7 +120,7 @@ fn bytes_after_a_request_are_ignored_and_nulls_are_kept() {
 
 proptest! {
     #[test]
-    fn any_bytes_are_a_request_or_an_error(
+    fn arbitrary_bytes_never_panic(
         op in prop::sample::select(Op::ALL.to_vec()),
         body in prop::collection::vec(any::<u8>(), 0..200),
     ) {
@@ -130,7 +130,7 @@ proptest! {
     }
 
     #[test]
-    fn any_small_numbers_are_a_request_or_an_error(
+    fn arbitrary_small_integers_never_panic(
         op in prop::sample::select(Op::ALL.to_vec()),
         words in prop::collection::vec(-2_i32..24, 0..60),
     ) {

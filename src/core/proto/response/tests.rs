@@ -19,7 +19,7 @@ fn reply(header: (i32, i64, i32), response: &Response) -> Bytes {
 const CTIME: i64 = 0x1a2_04d5_a6b7;
 
 #[test]
-fn the_observed_replies_are_written_byte_for_byte() {
+fn replies_match_captured_bytes() {
     assert_eq!(
         reply((1, 2, 0), &Response::Path(Some("/t".to_owned()))),
         hex("00000016 00000001 0000000000000002 00000000 00000002 2f74")
@@ -65,7 +65,7 @@ fn the_observed_replies_are_written_byte_for_byte() {
 }
 
 #[test]
-fn the_observed_notification_is_written_byte_for_byte() {
+fn notification_matches_captured_bytes() {
     let event = WatchedEvent { kind: EventKind::DataChanged, path: "/t".to_owned(), zxid: Zxid(3) };
     let mut writer = Writer::new();
     encode_notification(&event, &mut writer);
@@ -80,7 +80,7 @@ fn the_observed_notification_is_written_byte_for_byte() {
 ///
 /// Behaviour 109: the results of a multi end with a header that has `done` set; type -1 alone is not the end.
 #[test]
-fn the_observed_failed_multi_is_written_byte_for_byte() {
+fn failed_multi_matches_captured_bytes() {
     let results = [0, -101, -2].map(Err).to_vec();
     assert_eq!(
         reply((7, 5, 0), &Response::Multi(results)),

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn identities_stand_in_the_order_of_a_java_hash_table() {
+    fn identities_are_in_java_hash_table_order() {
         let mut identities = identities();
         let mut all = identities.list().to_vec();
         for number in 0..200 {
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_that_come_together_cost_one_copy_of_the_list() {
+    fn batched_credentials_copy_the_identity_list_once() {
         let mut identities = identities();
         assert_eq!(identities.add(user(0)), Ok(()));
         let shared = identities.take_changed().expect("an identity was added");
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_has_thousands_of_identities_and_no_more() {
+    fn identities_per_connection_are_limited() {
         let mut many = identities();
         for number in 1..COUNT_MAX {
             assert_eq!(many.add(user(number)), Ok(()));

@@ -85,7 +85,7 @@ fn set(path: &str, version: i32) -> TxnBody {
 /// The leader applies txns while it sends its tree. So the tree has txns 1 to 3 and parts of later ones, and is
 /// followed by the proposals from 2 on.
 #[test]
-fn a_tree_that_changed_while_it_was_sent_is_taken_once_and_agrees_with_its_leaders() {
+fn fuzzy_snapshot_from_apache_leader_syncs_once_and_converges() {
     let delete = TxnBody::Delete { path: "/a".to_owned(), reason: DeleteReason::Client };
     let bodies = [
         create("/a", 1),

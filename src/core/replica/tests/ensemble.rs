@@ -8,7 +8,7 @@ use quorate_zab::{ForwardedRequest, Packet, ServerState};
 /// Behaviour 162: a client of a follower reads its own writes: its reads and pings wait for its earlier
 /// writes.
 #[test]
-fn a_learner_answers_its_clients_as_a_leader_does() {
+fn learner_replies_to_clients_like_a_leader() {
     let mut together = Together::new();
     let server = together.learners()[0];
     let at = together.client(server);
@@ -58,7 +58,7 @@ fn a_learner_answers_its_clients_as_a_leader_does() {
 
 /// Behaviour 163: after a sync, a read on any server sees the writes that another server has acknowledged.
 #[test]
-fn what_one_server_was_told_another_shows_after_a_sync() {
+fn read_after_sync_sees_writes_through_other_servers() {
     let mut together = Together::new();
     let clients: Vec<At> = (1..=3).map(|server| together.client(server)).collect();
     for (number, writer) in clients.iter().enumerate() {
@@ -75,7 +75,7 @@ fn what_one_server_was_told_another_shows_after_a_sync() {
 /// Monitoring agents read these counters. As in Apache ZooKeeper, each member counts a write of the membership at its
 /// start.
 #[test]
-fn the_membership_counts_as_written() {
+fn membership_counts_in_the_write_metrics() {
     let mut together = Together::new();
     let client = together.client(1);
     assert_eq!(together.err(client, create(1, "/n", 0)), 0);
@@ -89,7 +89,7 @@ fn the_membership_counts_as_written() {
 /// Behaviour 14: after a session has moved to another server, its old connection still serves reads and
 /// pings, but a write closes it without a reply.
 #[test]
-fn a_session_moves_to_the_server_that_it_is_presented_to() {
+fn session_moves_to_the_server_where_it_is_resumed() {
     for (from, to) in [(1, 2), (2, 3), (3, 1)] {
         let mut together = Together::new();
         let old = together.client(from);
@@ -111,7 +111,7 @@ fn a_session_moves_to_the_server_that_it_is_presented_to() {
 }
 
 #[test]
-fn a_multi_of_a_session_that_moved_gets_no_answer_and_its_end_gets_one() {
+fn moved_session_gets_no_reply_to_a_multi_but_one_to_close() {
     let mut together = Together::new();
     let (one, other) = (together.learners()[0], together.learners()[1]);
     for request in [multi(5, &[(Op::Create, body(&create(1, "/m", 0)))]), create(5, "/m", 0)] {
@@ -150,7 +150,7 @@ fn with_observers() -> Together {
 }
 
 #[test]
-fn a_session_presented_to_another_server_behind_a_follower_is_not_written_by_its_old_connection() {
+fn session_moved_behind_a_follower_rejects_writes_of_its_old_connection() {
     let mut together = with_observers();
     let follower = together.learners()[0];
     for (nth, (from, to)) in [(follower, 3), (3, follower), (3, 4), (4, 3)].into_iter().enumerate() {
@@ -178,7 +178,7 @@ fn a_session_presented_to_another_server_behind_a_follower_is_not_written_by_its
 }
 
 #[test]
-fn a_session_lives_as_long_as_its_server_hears_from_it() {
+fn session_stays_alive_while_its_server_receives_requests() {
     let mut together = Together::new();
     let server = together.learners()[0];
     let (busy, silent) = (together.client(server), together.client(server));
@@ -206,7 +206,7 @@ fn a_session_lives_as_long_as_its_server_hears_from_it() {
 
 /// Behaviour 24: sessions and their ephemeral nodes survive a change of leader.
 #[test]
-fn a_lost_leader_costs_connections_and_no_session() {
+fn leader_loss_closes_connections_but_keeps_sessions() {
     let mut together = Together::new();
     let leader = together.leader();
     let server = together.learners()[0];
@@ -232,7 +232,7 @@ fn a_lost_leader_costs_connections_and_no_session() {
 }
 
 #[test]
-fn a_new_leader_tells_the_start_of_its_epoch_and_its_learners_what_they_applied() {
+fn new_leader_reports_the_epoch_start_and_learners_their_applied_zxid() {
     let mut together = Together::new();
     let old = together.leader();
     let at = together.client(old);
@@ -269,7 +269,7 @@ fn a_new_leader_tells_the_start_of_its_epoch_and_its_learners_what_they_applied(
 }
 
 #[test]
-fn a_server_that_lost_its_disk_gets_the_whole_tree() {
+fn server_with_a_lost_disk_syncs_by_snapshot() {
     let mut together = Together::new();
     let server = together.learners()[0];
     let leader = together.leader();
@@ -288,7 +288,7 @@ fn a_server_that_lost_its_disk_gets_the_whole_tree() {
 }
 
 #[test]
-fn a_server_that_missed_little_beside_the_tree_gets_txns_and_not_the_tree() {
+fn small_lag_relative_to_the_tree_syncs_by_diff() {
     let trees_sent = |change: fn(&mut Settings)| {
         let mut together = Together::with(change);
         let (leader, server) = (together.leader(), together.learners()[0]);
@@ -311,7 +311,7 @@ fn a_server_that_missed_little_beside_the_tree_gets_txns_and_not_the_tree() {
 }
 
 #[test]
-fn a_learner_whose_tree_is_another_stops_serving_and_takes_the_leaders() {
+fn learner_with_a_digest_mismatch_stops_serving_and_resyncs() {
     let mut together = Together::new();
     let (leader, server) = (together.leader(), together.learners()[0]);
     let (at, other) = (together.client(leader), together.client(server));
@@ -335,7 +335,7 @@ fn a_learner_whose_tree_is_another_stops_serving_and_takes_the_leaders() {
 }
 
 #[test]
-fn leadership_is_handed_over_and_writes_go_on() {
+fn writes_continue_after_leadership_transfer() {
     let mut together = Together::new();
     let leader = together.leader();
     let to = together.learners()[0];
@@ -359,7 +359,7 @@ fn leadership_is_handed_over_and_writes_go_on() {
 
 /// Apache ZooKeeper matches commits and the replies to syncs with one queue of its requests.
 #[test]
-fn a_learner_gets_the_reply_to_a_sync_between_the_commits_of_its_writes() {
+fn learner_gets_the_reply_to_a_sync_between_the_commits_of_its_writes() {
     for is_deferred in [false, true] {
         let mut together = Together::new();
         let (leader, learner, successor) =
@@ -394,7 +394,7 @@ fn a_learner_gets_the_reply_to_a_sync_between_the_commits_of_its_writes() {
 
 /// Behaviour 150: a reconfig fires NodeDataChanged on `/zookeeper/config`.
 #[test]
-fn the_super_user_changes_the_membership_and_watchers_of_it_are_told() {
+fn super_user_reconfig_fires_config_watches() {
     let mut together = Together::new();
     let gone = together.learners()[0];
     let server = together.learners()[1];
@@ -426,7 +426,7 @@ fn the_super_user_changes_the_membership_and_watchers_of_it_are_told() {
 }
 
 #[test]
-fn only_connections_of_the_server_that_decides_look_nodes_up() {
+fn only_leader_connections_look_up_nodes_for_writes() {
     let mut together = Together::new();
     let leader = together.leader();
     for server in 1..=3 {
@@ -442,7 +442,7 @@ fn only_connections_of_the_server_that_decides_look_nodes_up() {
 }
 
 #[test]
-fn a_write_tells_how_long_it_came_on_every_server() {
+fn write_carries_its_frame_length_on_every_server() {
     let mut together = Together::new();
     for server in 1..=3 {
         let at = together.client(server);
@@ -459,7 +459,7 @@ fn a_write_tells_how_long_it_came_on_every_server() {
 
 /// A learner reports traffic with its replies to pings, four times per tick.
 #[test]
-fn a_session_far_shorter_than_a_tick_lives_as_long_as_its_client_pings() {
+fn session_far_shorter_than_a_tick_lives_as_long_as_its_client_pings() {
     let mut together = Together::with(|settings| settings.timeouts.min = Millis(1));
     for server in 1..=3 {
         let at = together.connect(server, connect(200, SessionId::NONE, &[]));

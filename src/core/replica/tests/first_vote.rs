@@ -43,7 +43,7 @@ fn three_empty_disks_elect_the_first_leader_at_once() {
 }
 
 #[test]
-fn two_empty_disks_begin_without_the_third_after_the_wait() {
+fn two_empty_disks_bootstrap_without_the_third_after_the_timeout() {
     let (mut together, _) = stopped();
     start_blank(&mut together, 1);
     start_blank(&mut together, 2);
@@ -60,7 +60,7 @@ fn two_empty_disks_begin_without_the_third_after_the_wait() {
 }
 
 #[test]
-fn two_lost_disks_elect_nobody_and_are_filled_once_the_third_is_back() {
+fn two_lost_disks_elect_no_leader_and_sync_once_the_third_returns() {
     let (mut together, logs) = stopped();
     start_blank(&mut together, 1);
     start_blank(&mut together, 2);

@@ -17,7 +17,7 @@ fn exchange(alone: &mut Alone, id: ConnId, sent: &str, expected: &str) {
 ///
 /// Behaviour 130: a watch event has the state 3, SyncConnected.
 #[test]
-fn the_observed_session_is_answered_byte_for_byte() {
+fn session_matches_captured_bytes() {
     let mut alone = Alone::new();
     let id = alone.accept();
     let step = |alone: &mut Alone, sent: &str, expected: &str| exchange(alone, id, sent, expected);

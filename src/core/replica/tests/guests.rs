@@ -30,7 +30,7 @@ fn link_of_guest(together: &Together) -> (i64, LinkId) {
 }
 
 #[test]
-fn a_guest_demands_of_clients_what_its_ensemble_demands() {
+fn guest_enforces_the_auth_policy_of_its_ensemble() {
     let mut together = with_guest(|settings| settings.clients.schemes.required = vec!["digest".to_owned()]);
     let get = || read(1, Op::GetData, "/", Watch::No);
     let unauthenticated = together.client(GUEST);
@@ -41,13 +41,13 @@ fn a_guest_demands_of_clients_what_its_ensemble_demands() {
 }
 
 #[test]
-fn a_guest_that_cannot_check_credentials_leaves_clients_to_its_ensemble() {
+fn guest_that_cannot_check_credentials_proxies_its_clients() {
     let together = with_guest(|settings| settings.clients.schemes.required = vec!["x509".to_owned()]);
     assert!(matches!(together.reported[&GUEST], ServerState::Joining(_)), "{:?}", together.reported);
 }
 
 #[test]
-fn a_session_at_a_guest_has_the_timeout_limits_of_its_ensemble() {
+fn session_at_a_guest_has_the_timeout_limits_of_its_ensemble() {
     let mut together = with_guest(|_| {});
     let at = together.connect(GUEST, connect(i32::MAX, SessionId::NONE, &[]));
     let response = together.take(at);
@@ -55,7 +55,7 @@ fn a_session_at_a_guest_has_the_timeout_limits_of_its_ensemble() {
 }
 
 #[test]
-fn a_guest_ends_no_session_of_another_servers_client() {
+fn guest_cannot_close_sessions_of_other_servers() {
     let mut together = with_guest(|_| {});
     let other = together.learners().into_iter().find(|id| *id != GUEST).expect("a follower");
     let (near, far) = (together.client(GUEST), together.client(other));
@@ -78,7 +78,7 @@ fn a_guest_ends_no_session_of_another_servers_client() {
 }
 
 #[test]
-fn a_guests_write_after_the_end_of_its_session_is_refused_as_expired() {
+fn guest_write_after_session_close_gets_session_expired() {
     let mut together = with_guest(|_| {});
     let near = together.client(GUEST);
     let session = together.session(near);

@@ -43,7 +43,7 @@ fn owner(together: &mut Together, at: At, path: &str) -> SessionId {
 }
 
 #[test]
-fn a_local_session_writes_without_being_known_elsewhere() {
+fn local_session_writes_without_being_replicated() {
     let mut together = local();
     let before = zxid(&together);
     for (nth, server) in both(&together).into_iter().enumerate() {
@@ -59,7 +59,7 @@ fn a_local_session_writes_without_being_known_elsewhere() {
 }
 
 #[test]
-fn the_end_of_a_local_session_takes_no_zxid_and_its_turn() {
+fn closing_a_local_session_keeps_its_order_and_takes_no_zxid() {
     let mut together = local();
     for server in both(&together) {
         let at = together.client(server);
@@ -75,7 +75,7 @@ fn the_end_of_a_local_session_takes_no_zxid_and_its_turn() {
 
 /// Behaviour 26: a local session can be resumed only on the server that created it.
 #[test]
-fn a_local_session_is_presented_again_where_it_was_opened_and_nowhere_else() {
+fn local_session_resumes_only_on_its_own_server() {
     let mut together = local();
     let (leader, learner) = (together.leader(), together.learners()[0]);
     for (home, away) in [(leader, learner), (learner, leader), (learner, together.learners()[1])] {
@@ -91,7 +91,7 @@ fn a_local_session_is_presented_again_where_it_was_opened_and_nowhere_else() {
 }
 
 #[test]
-fn a_silent_local_session_ends_on_its_server() {
+fn idle_local_session_expires_on_its_server() {
     let mut together = local();
     for server in both(&together) {
         let silent = together.client(server);
@@ -109,7 +109,7 @@ fn a_silent_local_session_ends_on_its_server() {
 }
 
 #[test]
-fn a_frozen_server_keeps_its_local_sessions() {
+fn frozen_server_keeps_its_local_sessions() {
     let mut together = local();
     for server in both(&together) {
         let at = together.client(server);
@@ -123,7 +123,7 @@ fn a_frozen_server_keeps_its_local_sessions() {
 /// Behaviour 26: with upgrades enabled, the first ephemeral node makes a local session global, with the same
 /// id.
 #[test]
-fn the_first_ephemeral_node_replicates_a_session_and_keeps_its_id() {
+fn first_ephemeral_node_upgrades_a_local_session_and_keeps_its_id() {
     let mut together = upgraded();
     let (leader, learner) = (together.leader(), together.learners()[0]);
     for (server, away) in [(leader, learner), (learner, leader)] {
@@ -152,7 +152,7 @@ fn the_first_ephemeral_node_replicates_a_session_and_keeps_its_id() {
 }
 
 #[test]
-fn an_upgrade_and_what_stands_behind_it_keep_their_order() {
+fn requests_pipelined_after_an_upgrade_keep_their_order() {
     let mut together = upgraded();
     for server in both(&together) {
         let at = together.client(server);
@@ -196,7 +196,7 @@ fn without_an_upgrade_ephemeral_nodes_are_refused_and_take_a_zxid() {
 }
 
 #[test]
-fn a_server_that_is_alone_has_no_local_sessions() {
+fn standalone_server_has_no_local_sessions() {
     let settings = Settings { local_sessions: SessionMode::Local, ..settings() };
     let mut alone = Alone::with(settings, Recovered { may_vote: true, ..Recovered::default() });
     let id = alone.client();

@@ -25,7 +25,7 @@ fn watching(paths: &[&str]) -> (Alone, ConnId, ConnId) {
 /// Behaviour 48: the reply to an auth packet does not overtake earlier replies; kazoo matches it with its
 /// oldest pending request.
 #[test]
-fn what_comes_behind_a_write_waits_for_it() {
+fn requests_after_a_pending_write_wait_for_it() {
     let mut alone = Alone::new();
     let (id, other) = (alone.client(), alone.client());
     alone.disk = Disk::Held;
@@ -51,7 +51,7 @@ fn what_comes_behind_a_write_waits_for_it() {
 ///
 /// Behaviour 39: the zxid in the reply to a read is exactly that of the state that was read.
 #[test]
-fn a_read_between_two_writes_sees_the_first_and_not_the_second() {
+fn read_between_two_writes_sees_the_first_and_not_the_second() {
     let mut alone = Alone::new();
     let id = alone.client();
     assert_eq!(alone.err(id, create(1, "/n", 0)), 0);
@@ -77,7 +77,7 @@ fn a_read_between_two_writes_sees_the_first_and_not_the_second() {
 
 /// Behaviour 105: sync returns its path without validating it.
 #[test]
-fn a_sync_keeps_its_turn_and_echoes_its_path() {
+fn sync_keeps_its_order_and_echoes_its_path() {
     let mut alone = Alone::new();
     let id = alone.client();
     alone.disk = Disk::Held;
@@ -98,7 +98,7 @@ fn a_sync_keeps_its_turn_and_echoes_its_path() {
 ///
 /// Behaviour 122: any other watcher gets the event before a reply that shows the change.
 #[test]
-fn an_event_comes_before_the_reply_of_the_change_and_before_any_read_of_it() {
+fn watch_event_precedes_the_write_reply_and_later_reads() {
     let mut alone = Alone::new();
     let (id, other) = (alone.client(), alone.client());
     assert_eq!(alone.err(id, create(1, "/n", 0)), 0);
@@ -112,7 +112,7 @@ fn an_event_comes_before_the_reply_of_the_change_and_before_any_read_of_it() {
 }
 
 #[test]
-fn an_event_of_a_later_txn_does_not_overtake_an_earlier_reply() {
+fn event_of_a_later_txn_does_not_overtake_an_earlier_reply() {
     let (mut alone, id, other) = watching(&["/a", "/c"]);
     alone.disk = Disk::Held;
     alone.frames(other, [create(1, "/a", 0)]);
@@ -125,7 +125,7 @@ fn an_event_of_a_later_txn_does_not_overtake_an_earlier_reply() {
 }
 
 #[test]
-fn replies_of_one_step_take_each_the_events_of_its_own_state_along() {
+fn batched_replies_are_interleaved_with_events_by_zxid() {
     let (mut alone, id, other) = watching(&["/a", "/c"]);
     alone.disk = Disk::Held;
     alone.frames(other, [create(1, "/a", 0)]);
@@ -138,7 +138,7 @@ fn replies_of_one_step_take_each_the_events_of_its_own_state_along() {
 }
 
 #[test]
-fn a_read_behind_a_write_goes_to_the_loop_only_if_another_write_follows_it() {
+fn read_after_a_write_goes_to_the_event_loop_only_before_another_write() {
     let mut alone = Alone::new();
     let id = alone.client();
     let conn = alone.conns.get_mut(&id).expect("a connection");
@@ -161,7 +161,7 @@ fn a_read_behind_a_write_goes_to_the_loop_only_if_another_write_follows_it() {
 }
 
 #[test]
-fn reads_behind_a_write_are_answered_as_far_as_a_write_to_the_socket_takes_them() {
+fn reads_after_a_write_are_served_one_socket_write_at_a_time() {
     let mut alone = Alone::new();
     let id = alone.client();
     assert_eq!(alone.err(id, create(1, "/n", 0)), 0);
@@ -181,7 +181,7 @@ fn reads_behind_a_write_are_answered_as_far_as_a_write_to_the_socket_takes_them(
 }
 
 #[test]
-fn a_connection_reads_no_more_once_the_loop_has_large_replies_for_it() {
+fn large_pending_replies_cause_backpressure() {
     let mut alone = Alone::new();
     let id = alone.client();
     assert_eq!(alone.err(id, create(1, "/small", 0)), 0);
@@ -220,7 +220,7 @@ fn a_connection_reads_no_more_once_the_loop_has_large_replies_for_it() {
 }
 
 #[test]
-fn replies_may_wait_for_that_of_a_write_that_is_in_the_loop() {
+fn replies_may_be_corked_while_a_write_is_pending() {
     let mut alone = Alone::new();
     let id = alone.client();
     let conn = alone.conns.get_mut(&id).expect("a connection");
@@ -247,7 +247,7 @@ fn replies_may_wait_for_that_of_a_write_that_is_in_the_loop() {
 }
 
 #[test]
-fn a_reply_that_is_late_takes_only_the_events_of_its_state_along() {
+fn late_reply_flushes_only_events_up_to_its_zxid() {
     // The tree is ahead of the connection's replies: the mailbox has an event of a later txn.
     let mut alone = Alone::new();
     let service = alone.replica.service();
@@ -298,7 +298,7 @@ fn a_reply_that_is_late_takes_only_the_events_of_its_state_along() {
 ///
 /// Behaviour 50: thousands of pipelined requests all get their replies, in order.
 #[test]
-fn one_segment_of_many_reads_and_writes_is_answered_in_order() {
+fn pipelined_reads_and_writes_get_replies_in_order() {
     let mut alone = Alone::new();
     let id = alone.client();
     assert_eq!(alone.err(id, create(1, "/n", 0)), 0);

@@ -68,7 +68,7 @@ fn prepared() -> (Alone, ConnId) {
 ///
 /// Behaviour 75: an empty ACL gets InvalidACL (-114).
 #[test]
-fn a_create_reports_the_first_of_several_faults() {
+fn create_error_precedence() {
     let (mut alone, id) = prepared();
     let none = Vec::new();
     let null_path = request(1, Op::Create, |writer| {
@@ -105,7 +105,7 @@ fn a_create_reports_the_first_of_several_faults() {
 
 /// Behaviour 71: a TTL must be between 1 and 2^40 - 1 ms; any other gets BadArguments (-8).
 #[test]
-fn a_time_to_live_is_checked_before_the_path() {
+fn ttl_is_validated_before_the_path() {
     let (mut alone, id) = prepared();
     for (request, err) in [
         (create(1, "/ttl", 5), BAD_ARGUMENTS),
@@ -125,7 +125,7 @@ fn a_time_to_live_is_checked_before_the_path() {
 /// Behaviour 70: with TTL nodes disabled, creating one gets Unimplemented (-6), and the connection stays
 /// open.
 #[test]
-fn without_extended_types_a_time_to_live_is_not_implemented_and_closes_nothing() {
+fn ttl_without_extended_types_is_unimplemented_and_keeps_the_connection() {
     let plain = Settings { ttl_nodes: Switch::Off, ..settings() };
     let mut alone = Alone::with(plain, Recovered::default());
     let id = alone.client();
@@ -138,7 +138,7 @@ fn without_extended_types_a_time_to_live_is_not_implemented_and_closes_nothing()
 ///
 /// Behaviour 72: a container is deleted after its last child.
 #[test]
-fn the_operation_decides_the_kind_of_node_where_the_flags_say_something_else() {
+fn op_code_overrides_conflicting_create_flags() {
     let (mut alone, id) = prepared();
     let container = |path: &str, flags| create_with(1, Op::CreateContainer, path, flags, &open_acl());
     is(&mut alone, id, container("/c", 4), OK);
@@ -167,7 +167,7 @@ fn the_operation_decides_the_kind_of_node_where_the_flags_say_something_else() {
 /// Behaviour 82: deleting `/`, `/zookeeper`, `/zookeeper/quota` or `/zookeeper/config` gets BadArguments
 /// (-8).
 #[test]
-fn a_delete_reports_the_first_of_several_faults() {
+fn delete_error_precedence() {
     let (mut alone, id) = prepared();
     for (request, err) in [
         (delete(1, "nonsense", -1), BAD_ARGUMENTS),
@@ -194,7 +194,7 @@ fn a_delete_reports_the_first_of_several_faults() {
 /// Behaviour 90: setACL checks, in this order: the path, the new ACL, that the node exists, the ADMIN
 /// permission, and aversion.
 #[test]
-fn set_data_and_set_acl_report_the_first_of_several_faults() {
+fn set_data_and_set_acl_error_precedence() {
     let (mut alone, id) = prepared();
     let none = Vec::new();
     for (request, err) in [
@@ -219,7 +219,7 @@ fn set_data_and_set_acl_report_the_first_of_several_faults() {
 }
 
 #[test]
-fn reconfig_is_refused_where_it_is_off_and_not_implemented_alone() {
+fn reconfig_is_rejected_when_disabled_and_unimplemented_when_standalone() {
     let reconfig = || {
         request(1, Op::Reconfig, |writer| {
             writer.buffer(None).buffer(None).buffer(None).i64(-1);
@@ -238,7 +238,7 @@ fn reconfig_is_refused_where_it_is_off_and_not_implemented_alone() {
 
 /// Behaviour 44: an undecodable request body gets MarshallingError (-5), and the connection stays open.
 #[test]
-fn a_body_that_cannot_be_read_takes_no_zxid() {
+fn undecodable_body_takes_no_zxid() {
     let (mut alone, id) = prepared();
     let before = alone.zxid().0;
     let frame = alone.one(id, request(9, Op::Create, |_| {}));
@@ -251,7 +251,7 @@ fn a_body_that_cannot_be_read_takes_no_zxid() {
 /// Behaviour 91: check in a multi needs an existing, readable node even with version -1; outside a multi it
 /// gets Unimplemented (-6) and closes the connection.
 #[test]
-fn check_stands_in_a_multi_only_and_needs_a_readable_node() {
+fn check_is_valid_only_in_a_multi_and_needs_a_readable_node() {
     let (mut alone, id) = prepared();
     let check = |path: &str, version| {
         request(1, Op::Check, |writer| {
@@ -282,7 +282,7 @@ fn check_stands_in_a_multi_only_and_needs_a_readable_node() {
 /// Behaviour 120: the result of setData in a multi is the stat after that operation, not after the whole
 /// multi.
 #[test]
-fn the_operations_of_a_multi_see_each_other_and_share_one_zxid() {
+fn operations_of_a_multi_see_each_other_and_share_one_zxid() {
     let (mut alone, id) = prepared();
     let zxid = alone.zxid().0 + 1;
     let ops = [
@@ -321,7 +321,7 @@ fn the_operations_of_a_multi_see_each_other_and_share_one_zxid() {
 ///
 /// Behaviour 119: a failed multi takes one zxid.
 #[test]
-fn a_multi_that_fails_leaves_nothing_behind() {
+fn failed_multi_is_rolled_back() {
     let (mut alone, id) = prepared();
     let ops = [
         (Op::Create, body(&create(1, "/open/n-", 2))),
@@ -367,7 +367,7 @@ fn sequence_numbers_count_every_child_ever_created() {
 
 /// Behaviour 65: pipelined sequential creates get consecutive numbers before any of them is applied.
 #[test]
-fn pipelined_writes_see_those_before_them_though_nothing_is_applied() {
+fn pipelined_writes_see_outstanding_changes() {
     let mut alone = Alone::new();
     let id = alone.client();
     alone.disk = Disk::Held;
@@ -402,7 +402,7 @@ fn pipelined_writes_see_those_before_them_though_nothing_is_applied() {
 ///
 /// Behaviour 89: setACL increments aversion and changes nothing else in the stat.
 #[test]
-fn a_parent_changes_only_where_its_children_are_counted() {
+fn each_write_changes_only_its_own_stat_fields() {
     let mut alone = Alone::new();
     let id = alone.client();
     let parent = alone.one(id, create_with(1, Op::Create2, "/p", 0, &open_acl())).stat();
@@ -424,7 +424,7 @@ fn a_parent_changes_only_where_its_children_are_counted() {
 }
 
 #[test]
-fn a_txn_that_would_be_too_large_for_any_reader_is_refused_before_it_is_one() {
+fn oversized_txn_is_rejected_before_proposal() {
     let mut alone = Alone::new();
     let id = alone.client();
     let large = vec![7; 600_000];
@@ -435,7 +435,7 @@ fn a_txn_that_would_be_too_large_for_any_reader_is_refused_before_it_is_one() {
 }
 
 #[test]
-fn ephemeral_nodes_that_no_txn_could_close_are_refused() {
+fn ephemerals_that_would_overflow_the_close_session_txn_are_rejected() {
     let mut alone = Alone::new();
     let id = alone.client();
     let name = "x".repeat(1_000);
@@ -447,7 +447,7 @@ fn ephemeral_nodes_that_no_txn_could_close_are_refused() {
 }
 
 #[test]
-fn a_null_list_in_a_multi_is_read_for_a_node_with_a_time_to_live_only() {
+fn null_acl_in_a_multi_decodes_only_for_create_ttl() {
     let mut alone = Alone::new();
     let id = alone.client();
     let create = |op: Op, flags: i32, ttl: Option<i64>| {
@@ -470,7 +470,7 @@ fn a_null_list_in_a_multi_is_read_for_a_node_with_a_time_to_live_only() {
 
 /// Each create writes the parent, which so has outstanding changes long after its own creation is applied.
 #[test]
-fn a_node_is_not_created_twice_below_a_parent_that_stays_in_flight() {
+fn duplicate_create_fails_while_the_parent_has_outstanding_changes() {
     let mut alone = Alone::new();
     let id = alone.client();
     alone.disk = Disk::Held;

@@ -37,7 +37,7 @@ fn stats(alone: &mut Alone, id: ConnId) -> String {
 
 /// Behaviour 84: setData checks the quota before the version.
 #[test]
-fn a_write_beyond_a_hard_limit_is_refused_and_takes_a_zxid() {
+fn write_beyond_a_hard_limit_is_refused_and_takes_a_zxid() {
     let (mut alone, id) = limited(settings(), "count=-1,bytes=-1=;byteHardLimit=8;countHardLimit=3");
     assert_eq!(alone.err(id, create_of("/a/b", "678")), 0);
     let zxid = alone.zxid().0;
@@ -59,7 +59,7 @@ fn a_write_beyond_a_hard_limit_is_refused_and_takes_a_zxid() {
 }
 
 #[test]
-fn a_soft_limit_is_told_of_and_nothing_more() {
+fn soft_limit_only_warns() {
     let (mut alone, id) = limited(settings(), "count=1,bytes=6");
     assert_eq!(alone.err(id, create_of("/a/b", "67")), 0);
     let kinds: Vec<_> = alone.passed.iter().map(|one| (one.measure, one.limit_kind)).collect();
@@ -68,7 +68,7 @@ fn a_soft_limit_is_told_of_and_nothing_more() {
 }
 
 #[test]
-fn quotas_that_are_not_enforced_are_counted_all_the_same() {
+fn unenforced_quotas_are_still_counted() {
     let (mut alone, id) =
         limited(Settings { quotas: Switch::Off, ..settings() }, "count=-1,bytes=-1=;countHardLimit=1");
     assert_eq!(alone.err(id, create_of("/a/b", "678")), 0);
@@ -76,7 +76,7 @@ fn quotas_that_are_not_enforced_are_counted_all_the_same() {
 }
 
 #[test]
-fn what_is_in_flight_does_not_count_as_in_zookeeper() {
+fn outstanding_changes_do_not_count_against_quotas() {
     let (mut alone, id) = limited(settings(), "count=-1,bytes=-1=;byteHardLimit=8;countHardLimit=2");
     let ops = ["/a/b", "/a/c"].map(|path| (Op::Create, body(&create_of(path, ""))));
     let frame = alone.one(id, multi(1, &ops));
@@ -93,7 +93,7 @@ fn what_is_in_flight_does_not_count_as_in_zookeeper() {
 }
 
 #[test]
-fn limits_that_cannot_be_read_fail_every_write_below() {
+fn unparsable_limits_fail_every_write_in_the_subtree() {
     let (mut alone, id) = limited(settings(), "nonsense");
     assert_eq!(alone.err(id, create_of("/a/b", "")), -5);
     assert_eq!(alone.one(id, multi(1, &[(Op::Create, body(&create_of("/a/b", "")))])).err, -5);

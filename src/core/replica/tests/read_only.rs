@@ -48,7 +48,7 @@ fn reader(together: &mut Together, server: i64) -> At {
 /// Behaviour 164: a read-only server serves reads and pings; writes, sync and even an empty multi get
 /// NotReadOnly (-119).
 #[test]
-fn a_member_that_is_cut_off_answers_reads_and_refuses_writes() {
+fn partitioned_member_serves_reads_and_rejects_writes() {
     let mut together = together();
     let (left, _, _) = cut_off(&mut together);
     together.wait(2_200);
@@ -78,7 +78,7 @@ fn a_member_that_is_cut_off_answers_reads_and_refuses_writes() {
 }
 
 #[test]
-fn only_clients_that_can_do_with_reading_are_served_and_no_replicated_session() {
+fn read_only_server_accepts_only_read_only_clients_and_no_global_session() {
     let mut together = together();
     let (left, _, session) = cut_off(&mut together);
     together.wait(1_800);
@@ -107,7 +107,7 @@ fn only_clients_that_can_do_with_reading_are_served_and_no_replicated_session() 
 }
 
 #[test]
-fn with_a_leader_everything_is_as_before() {
+fn read_only_mode_ends_when_a_leader_is_elected() {
     let mut together = together();
     let (left, leader, session) = cut_off(&mut together);
     together.wait(2_200);
@@ -126,7 +126,7 @@ fn with_a_leader_everything_is_as_before() {
 }
 
 #[test]
-fn a_member_that_may_not_have_local_sessions_serves_nobody_without_a_leader() {
+fn read_only_mode_needs_local_sessions() {
     let mut together = Together::with(|settings| settings.read_only = Switch::On);
     let (left, _, _) = cut_off(&mut together);
     together.wait(2_200);
@@ -135,7 +135,7 @@ fn a_member_that_may_not_have_local_sessions_serves_nobody_without_a_leader() {
 }
 
 #[test]
-fn a_member_that_would_lead_and_finds_no_followers_serves_readers_all_along() {
+fn leader_without_followers_keeps_serving_read_only_clients() {
     let mut together = together();
     let leader = together.leader();
     let [other, left] = together.learners()[..] else { panic!("three members") };
@@ -169,7 +169,7 @@ fn restarted(together: &mut Together, server: i64) {
 }
 
 #[test]
-fn after_a_restart_readers_see_what_the_log_holds_and_the_end_of_it_can_still_be_cut() {
+fn restarted_read_only_server_shows_its_log_and_can_still_truncate_it() {
     let mut together = together();
     let (first, others) = (together.leader(), together.learners());
     let at = together.client(first);
@@ -214,7 +214,7 @@ fn after_a_restart_readers_see_what_the_log_holds_and_the_end_of_it_can_still_be
 }
 
 #[test]
-fn a_server_that_leads_after_all_keeps_what_readers_saw() {
+fn read_only_server_that_becomes_leader_keeps_what_readers_saw() {
     let mut together = together();
     let (left, _, _) = cut_off(&mut together);
     together.stop(left);
@@ -234,7 +234,7 @@ fn a_server_that_leads_after_all_keeps_what_readers_saw() {
 }
 
 #[test]
-fn a_connection_is_closed_before_it_reads_an_older_state() {
+fn connection_is_closed_before_it_reads_an_older_state() {
     let mut together = together();
     let (left, _, _) = cut_off(&mut together);
     together.wait(2_200);

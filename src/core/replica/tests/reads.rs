@@ -14,7 +14,7 @@ const NO_AUTH: i32 = -102;
 ///
 /// Behaviour 95: exists needs the READ permission if the node exists, and none if it is missing.
 #[test]
-fn a_read_without_permission_or_node_leaves_no_watch_but_exists_on_a_missing_node() {
+fn failed_read_sets_no_watch_except_exists_on_a_missing_node() {
     let mut alone = Alone::new();
     let (id, other) = (alone.client(), alone.client());
     assert_eq!(alone.err(other, create_with(1, Op::Create, "/locked", 0, &acl(31, "digest", "a:b"))), 0);
@@ -30,7 +30,7 @@ fn a_read_without_permission_or_node_leaves_no_watch_but_exists_on_a_missing_nod
 /// Behaviour 98: reading a malformed path gets NoNode (-101); only exists with a NUL gets BadArguments (-8),
 /// and a null path MarshallingError (-5).
 #[test]
-fn reads_take_paths_as_they_are() {
+fn reads_do_not_validate_paths() {
     let mut alone = Alone::new();
     let id = alone.client();
     for path in ["nonsense", "/a/", "//", "/..", "/\u{1}"] {
@@ -70,7 +70,7 @@ fn null_and_empty_data_stay_different() {
 /// Behaviour 99: in a new tree, `/` has cversion -1, `/zookeeper` cversion -2, and `/zookeeper/config`
 /// aversion -1.
 #[test]
-fn the_fresh_tree_has_the_stats_of_zookeeper() {
+fn fresh_tree_has_the_stats_of_zookeeper() {
     let mut alone = Alone::new();
     let id = alone.client();
     let mut stat = |path: &str| alone.one(id, read(1, Op::Exists, path, Watch::No)).stat();
@@ -82,7 +82,7 @@ fn the_fresh_tree_has_the_stats_of_zookeeper() {
 
 /// Behaviour 101: getACL shows a digest as `user:x` to a client that has READ but not ADMIN.
 #[test]
-fn an_acl_is_shown_without_the_secrets_of_others() {
+fn get_acl_masks_digests_without_admin_permission() {
     let mut alone = Alone::new();
     let (id, other) = (alone.client(), alone.client());
     assert_eq!(alone.err(id, auth("bob:pw")), 0);
@@ -106,7 +106,7 @@ fn an_acl_is_shown_without_the_secrets_of_others() {
 /// Behaviour 147: an auth packet takes effect for the requests pipelined after it, and not for those before
 /// it.
 #[test]
-fn an_identity_counts_for_what_is_read_after_it() {
+fn auth_applies_to_later_pipelined_requests() {
     let mut alone = Alone::new();
     let id = alone.client();
     let only_bob = acl(31, "digest", "bob:ikIaKsbtGweaHnb/jKn7OHqbunM=");
@@ -121,7 +121,7 @@ fn an_identity_counts_for_what_is_read_after_it() {
 ///
 /// Behaviour 155: the super user passes ACL checks, and whoAmI lists the scheme `super` with an empty user.
 #[test]
-fn the_super_user_may_do_everything() {
+fn super_user_bypasses_acls() {
     let mut alone = Alone::new();
     let (id, other) = (alone.client(), alone.client());
     assert_eq!(alone.err(other, create_with(1, Op::Create, "/n", 0, &acl(0, "world", "anyone"))), 0);
@@ -143,7 +143,7 @@ fn the_super_user_may_do_everything() {
 /// Behaviour 46: a failed auth packet gets AuthFailed (-115) with its own xid, and then the connection is
 /// closed.
 #[test]
-fn a_credential_of_no_scheme_ends_the_connection_after_its_answer() {
+fn unknown_auth_scheme_fails_and_closes_the_connection() {
     let mut alone = Alone::new();
     let id = alone.client();
     let unknown = request(-4, Op::Auth, |writer| {
@@ -158,7 +158,7 @@ fn a_credential_of_no_scheme_ends_the_connection_after_its_answer() {
 
 /// Behaviour 161: a server without SASL replies to a SASL packet with no error and a null token.
 #[test]
-fn sasl_is_answered_with_a_null_token() {
+fn sasl_without_configuration_returns_a_null_token() {
     let mut alone = Alone::new();
     let id = alone.client();
     let frame = alone.one(
@@ -174,7 +174,7 @@ fn sasl_is_answered_with_a_null_token() {
 ///
 /// Behaviour 43: an unknown operation gets Unimplemented (-6), and then the connection is closed.
 #[test]
-fn an_unknown_operation_is_answered_in_its_turn_and_ends_the_connection() {
+fn unknown_op_gets_a_reply_in_order_and_closes_the_connection() {
     let mut alone = Alone::new();
     let id = alone.client();
     alone.disk = Disk::Held;
@@ -200,7 +200,7 @@ fn an_unknown_operation_is_answered_in_its_turn_and_ends_the_connection() {
 
 /// Behaviour 44: a frame that is too short for a request header closes the connection.
 #[test]
-fn broken_frames_end_the_connection_at_once() {
+fn malformed_frames_close_the_connection_immediately() {
     for frame in [Bytes::new(), Bytes::from_static(b"1234567"), request(1, Op::Auth, |_| {})] {
         let mut alone = Alone::new();
         let id = alone.client();
@@ -216,7 +216,7 @@ fn broken_frames_end_the_connection_at_once() {
 /// Behaviour 167: too many reads cause backpressure, not errors: the connection stops reading until the
 /// replies are sent.
 #[test]
-fn a_connection_answers_no_more_reads_at_once_than_fill_a_write() {
+fn large_reads_cause_backpressure() {
     let mut alone = Alone::new();
     let id = alone.client();
     let data = vec![7; 100 << 10];
@@ -250,7 +250,7 @@ fn a_connection_answers_no_more_reads_at_once_than_fill_a_write() {
 /// Behaviour 167: too many writes cause backpressure, not errors: the connection stops reading until one has
 /// its reply.
 #[test]
-fn a_connection_takes_no_more_writes_than_the_loop_may_hold_of_it() {
+fn large_writes_cause_backpressure() {
     let mut alone = Alone::new();
     let id = alone.client();
     let set = |xid| {
@@ -276,7 +276,7 @@ fn a_connection_takes_no_more_writes_than_the_loop_may_hold_of_it() {
 /// Each reply must release exactly the bytes that its request has counted. Otherwise the connection stalls after a
 /// while.
 #[test]
-fn requests_that_are_answered_do_not_count_against_the_limit_of_their_connection() {
+fn replies_release_their_pending_bytes() {
     let mut alone = Alone::new();
     let id = alone.client();
     for xid in (1..=60).step_by(4) {
@@ -292,7 +292,7 @@ fn requests_that_are_answered_do_not_count_against_the_limit_of_their_connection
 }
 
 #[test]
-fn descendants_are_counted_and_the_root_under_its_other_name_counts_itself() {
+fn get_all_children_number_counts_descendants_and_empty_path_counts_root() {
     let mut alone = Alone::new();
     let id = alone.client();
     for path in ["/a", "/a/b", "/a/b/c"] {
@@ -307,7 +307,7 @@ fn descendants_are_counted_and_the_root_under_its_other_name_counts_itself() {
 }
 
 #[test]
-fn nobody_watches_a_path_that_is_null() {
+fn null_path_has_no_watcher() {
     let mut alone = Alone::new();
     let id = alone.client();
     for op in [Op::CheckWatches, Op::RemoveWatches] {

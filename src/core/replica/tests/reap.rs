@@ -33,7 +33,7 @@ fn count(alone: &Alone) -> usize {
 }
 
 #[test]
-fn what_is_due_ends_evenly_over_time() {
+fn reaping_is_rate_limited() {
     let limits = Reaping { every: Millis(10_000), per_minute_max: 30, unused_after: None };
     let (mut alone, id) = reaping(limits);
     for path in ["/a", "/b", "/c"] {
@@ -53,7 +53,7 @@ fn what_is_due_ends_evenly_over_time() {
 }
 
 #[test]
-fn what_was_used_since_the_round_began_stays() {
+fn node_used_during_a_reaper_round_is_kept() {
     let limits = Reaping { every: Millis(10_000), per_minute_max: 30, unused_after: None };
     let (mut alone, id) = reaping(limits);
     for path in ["/a", "/b", "/c"] {
@@ -69,7 +69,7 @@ fn what_was_used_since_the_round_began_stays() {
 }
 
 #[test]
-fn a_container_that_never_had_a_child_ends_where_that_is_asked_for() {
+fn never_used_container_is_reaped_if_configured() {
     for (unused_after, left) in [(None, 1), (Some(Millis(15_000)), 0)] {
         let (mut alone, id) =
             reaping(Reaping { every: Millis(10_000), per_minute_max: 10_000, unused_after });

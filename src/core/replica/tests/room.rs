@@ -7,7 +7,7 @@ use quorate_base::DiskSpace;
 const THROTTLED: i32 = -127;
 
 #[test]
-fn without_room_nothing_is_written_and_everything_is_read() {
+fn full_disk_rejects_writes_and_serves_reads() {
     let mut alone = Alone::new();
     let id = alone.client();
     assert_eq!(alone.err(id, create(1, "/a", 0)), 0);
@@ -31,7 +31,7 @@ fn without_room_nothing_is_written_and_everything_is_read() {
 }
 
 #[test]
-fn with_hardly_any_room_no_session_begins_or_ends() {
+fn scarce_disk_space_blocks_session_create_and_close() {
     let mut alone = Alone::new();
     let (silent, id) = (alone.client(), alone.client());
     let before = alone.zxid();
@@ -56,7 +56,7 @@ fn with_hardly_any_room_no_session_begins_or_ends() {
 }
 
 #[test]
-fn a_session_that_cannot_end_for_want_of_room_loses_its_connection_and_lives() {
+fn session_that_cannot_close_on_a_full_disk_is_disconnected_and_kept() {
     let mut alone = Alone::new();
     let id = alone.client();
     let (session, before) = (alone.session(id), alone.zxid());
@@ -71,7 +71,7 @@ fn a_session_that_cannot_end_for_want_of_room_loses_its_connection_and_lives() {
 }
 
 #[test]
-fn a_leader_without_room_gives_leadership_away_once() {
+fn leader_with_a_full_disk_transfers_leadership_once() {
     let mut together = Together::new();
     let first = together.leader();
     together.queue.push_back((first, Event::DiskSpace(DiskSpace::Low)));
@@ -110,7 +110,7 @@ fn set_space(together: &mut Together, server: i64, space: DiskSpace) {
 }
 
 #[test]
-fn a_leader_refuses_writes_while_no_quorum_has_disk_space() {
+fn leader_refuses_writes_while_no_quorum_has_disk_space() {
     let mut together = Together::new();
     let (first, followers) = (together.leader(), together.learners());
     let (full, second) = (followers[0], followers[1]);

@@ -17,7 +17,7 @@ fn timeout_of(response: &Bytes) -> i32 {
 ///
 /// Behaviour 9: a requested timeout of zero or less becomes the minimum; it is not an error.
 #[test]
-fn the_timeout_is_negotiated_on_every_connect() {
+fn timeout_is_negotiated_on_every_connect() {
     let mut alone = Alone::new();
     for (requested, negotiated) in [(0, 4_000), (-5, 4_000), (10_000, 10_000), (i32::MAX, 40_000)] {
         let id = alone.accept();
@@ -28,7 +28,7 @@ fn the_timeout_is_negotiated_on_every_connect() {
 
 /// Behaviour 2: the connect response has the read-only byte only if the request had it.
 #[test]
-fn an_old_client_gets_the_response_without_the_read_only_byte() {
+fn old_client_gets_the_response_without_the_read_only_byte() {
     let mut alone = Alone::new();
     let id = alone.accept();
     let request = connect(10_000, SessionId::NONE, &[0; 16]);
@@ -38,7 +38,7 @@ fn an_old_client_gets_the_response_without_the_read_only_byte() {
 
 /// Behaviour 10: requests pipelined after the connect request run in order, once the session exists.
 #[test]
-fn what_comes_behind_the_connect_request_is_answered_after_it() {
+fn requests_pipelined_after_connect_wait_for_the_session() {
     let mut alone = Alone::new();
     alone.disk = Disk::Held;
     let id = alone.accept();
@@ -55,7 +55,7 @@ fn what_comes_behind_the_connect_request_is_answered_after_it() {
 ///
 /// Behaviour 13: resuming a session on the same server closes its previous connection at once.
 #[test]
-fn opening_and_closing_take_a_zxid_and_attaching_again_takes_none() {
+fn session_create_and_close_take_a_zxid_and_resume_takes_none() {
     let mut alone = Alone::new();
     let id = alone.client();
     let session = alone.session(id);
@@ -73,7 +73,7 @@ fn opening_and_closing_take_a_zxid_and_attaching_again_takes_none() {
 ///
 /// Behaviour 5: a wrong password and an unknown session get the same refusal, without an error code.
 #[test]
-fn a_session_that_cannot_be_taken_is_refused_with_zeros() {
+fn invalid_session_is_refused_with_a_zeroed_response() {
     let mut alone = Alone::new();
     let id = alone.client();
     let session = alone.session(id);
@@ -92,7 +92,7 @@ fn a_session_that_cannot_be_taken_is_refused_with_zeros() {
 /// Behaviour 7: a client that has seen a later zxid than the server is disconnected without a response, so
 /// that it does not take its session for expired.
 #[test]
-fn a_client_that_has_seen_more_is_sent_away_without_a_word() {
+fn client_with_a_later_zxid_is_closed_without_a_response() {
     let mut alone = Alone::new();
     let id = alone.client();
     let session = alone.session(id);
@@ -106,7 +106,7 @@ fn a_client_that_has_seen_more_is_sent_away_without_a_word() {
 
 /// The client comes from the ensemble, which is slightly ahead of the guest, and has no other server.
 #[test]
-fn a_client_that_has_seen_more_than_its_guest_waits_for_a_moment() {
+fn client_ahead_of_its_guest_waits_briefly() {
     let mut settings = settings();
     settings.zab.standing = Standing::Guest;
     let mut alone = Alone::with(settings, Recovered { may_vote: true, ..Recovered::default() });
@@ -137,7 +137,7 @@ fn a_client_that_has_seen_more_than_its_guest_waits_for_a_moment() {
 ///
 /// Behaviour 148: the deletion of an expired session's ephemeral nodes fires watches like any delete.
 #[test]
-fn a_silent_session_expires_within_a_tick_and_takes_its_nodes_along() {
+fn idle_session_expires_within_a_tick_and_deletes_its_ephemerals() {
     let mut alone = Alone::new();
     let (id, other) = (alone.accept(), alone.client());
     alone.frames(id, [connect(4_000, SessionId::NONE, &[])]);
@@ -164,7 +164,7 @@ fn a_silent_session_expires_within_a_tick_and_takes_its_nodes_along() {
 }
 
 #[test]
-fn a_frozen_server_keeps_the_sessions_whose_pings_it_could_not_read() {
+fn frozen_server_keeps_the_sessions_whose_pings_it_could_not_read() {
     let mut alone = Alone::new();
     let id = alone.client();
     alone.wait(8_000);
@@ -182,7 +182,7 @@ fn a_frozen_server_keeps_the_sessions_whose_pings_it_could_not_read() {
 
 /// Behaviour 16: any request keeps a session alive, not only a ping.
 #[test]
-fn any_request_keeps_a_session_alive_and_its_last_one_counts_in_full() {
+fn any_request_renews_the_full_session_timeout() {
     let mut alone = Alone::new();
     let id = alone.accept();
     alone.frames(id, [connect(4_000, SessionId::NONE, &[])]);
@@ -204,7 +204,7 @@ fn any_request_keeps_a_session_alive_and_its_last_one_counts_in_full() {
 ///
 /// Behaviour 68: the ephemeralOwner of an ephemeral node is the id of its session.
 #[test]
-fn a_connection_that_breaks_leaves_its_session() {
+fn disconnect_keeps_the_session() {
     let mut alone = Alone::new();
     let id = alone.client();
     let session = alone.session(id);
@@ -223,7 +223,7 @@ fn a_connection_that_breaks_leaves_its_session() {
 ///
 /// Behaviour 22: requests pipelined after closeSession have no effect and leave no ephemeral node.
 #[test]
-fn the_end_is_answered_and_what_comes_behind_it_is_not_done() {
+fn close_session_gets_a_reply_and_later_requests_are_dropped() {
     let mut alone = Alone::new();
     let (id, other) = (alone.client(), alone.client());
     assert_eq!(alone.err(id, read(1, Op::Exists, "/e", Watch::Yes)), -101);
@@ -245,7 +245,7 @@ fn the_end_is_answered_and_what_comes_behind_it_is_not_done() {
 }
 
 #[test]
-fn the_txn_that_closes_a_session_lists_its_nodes_also_those_in_flight() {
+fn close_session_txn_lists_outstanding_ephemerals_too() {
     let mut alone = Alone::new();
     let id = alone.client();
     assert_eq!(alone.err(id, create(1, "/a", 1)), 0);
@@ -258,7 +258,7 @@ fn the_txn_that_closes_a_session_lists_its_nodes_also_those_in_flight() {
 }
 
 #[test]
-fn a_connection_without_a_session_is_cut_off_after_a_while() {
+fn connection_without_a_session_times_out() {
     let mut alone = Alone::new();
     let id = alone.accept();
     alone.wait(9_900);
@@ -268,7 +268,7 @@ fn a_connection_without_a_session_is_cut_off_after_a_while() {
 }
 
 #[test]
-fn a_restart_keeps_sessions_nodes_and_zxids() {
+fn restart_keeps_sessions_nodes_and_zxids() {
     let mut alone = Alone::new();
     let id = alone.client();
     let session = alone.session(id);
@@ -287,7 +287,7 @@ fn a_restart_keeps_sessions_nodes_and_zxids() {
 }
 
 #[test]
-fn nodes_whose_session_is_gone_are_ended_by_a_txn() {
+fn orphaned_ephemerals_are_deleted_by_a_close_session_txn() {
     let mut alone = Alone::new();
     let id = alone.client();
     let session = alone.session(id);
@@ -303,7 +303,7 @@ fn nodes_whose_session_is_gone_are_ended_by_a_txn() {
 }
 
 #[test]
-fn a_session_that_is_forgotten_does_not_come_back_though_the_clock_went_back() {
+fn closed_session_id_is_not_reused_after_the_clock_goes_back() {
     let later = Recovered { may_vote: true, ..Recovered::default() };
     let mut alone = Alone::at(WALL_MS + 40 * 86_400_000, settings(), later);
     let (gone, last) = (alone.client(), alone.client());
@@ -327,7 +327,7 @@ fn a_session_that_is_forgotten_does_not_come_back_though_the_clock_went_back() {
 }
 
 #[test]
-fn timeouts_are_negotiated_between_other_bounds_from_when_they_change() {
+fn changed_timeout_limits_apply_to_new_sessions() {
     let mut alone = Alone::new();
     let granted = |alone: &mut Alone, requested: i32| {
         let id = alone.accept();
@@ -341,7 +341,7 @@ fn timeouts_are_negotiated_between_other_bounds_from_when_they_change() {
 }
 
 #[test]
-fn a_restored_snapshot_is_served_once_it_is_durable_and_zxids_go_on() {
+fn restored_snapshot_is_served_once_durable_and_zxids_continue() {
     let mut alone = Alone::new();
     let id = alone.client();
     let session = alone.session(id);

@@ -36,7 +36,7 @@ fn stat(alone: &mut Alone, id: ConnId, path: &str) -> Stat {
 ///
 /// Behaviour 100: in a new tree, the only child of `/` is `zookeeper`.
 #[test]
-fn the_root_lists_zookeeper_and_a_leaf_lists_nothing() {
+fn root_lists_zookeeper_and_a_leaf_lists_nothing() {
     let mut alone = Alone::new();
     let id = alone.client();
     assert_eq!(names(&alone.one(id, read(1, Op::GetChildren, "/", Watch::No))), ["zookeeper"]);
@@ -54,7 +54,7 @@ fn the_root_lists_zookeeper_and_a_leaf_lists_nothing() {
 ///
 /// Behaviour 11: a new session needs no password; the field may be null.
 #[test]
-fn a_connect_request_of_any_version_and_without_a_password_opens_a_session() {
+fn connect_accepts_any_protocol_version_and_a_null_password() {
     let mut alone = Alone::new();
     let id = alone.accept();
     let mut writer = Writer::new();
@@ -70,7 +70,7 @@ fn a_connect_request_of_any_version_and_without_a_password_opens_a_session() {
 ///
 /// Behaviour 31: the reply to a ping has the last applied zxid, no error and no body.
 #[test]
-fn an_xid_is_echoed_whatever_it_is_but_for_a_ping() {
+fn xid_is_echoed_except_for_ping() {
     let mut alone = Alone::new();
     let id = alone.client();
     for xid in [-3, 0, i32::MAX, -8, -100] {
@@ -102,7 +102,7 @@ fn credentials_do_not_keep_a_session_alive() {
 /// Behaviour 35: the replies to delete, setWatches, setWatches2, checkWatches, removeWatches, auth, ping and
 /// closeSession have no body.
 #[test]
-fn an_error_has_no_body_and_some_answers_never_have_one() {
+fn errors_and_header_only_replies_have_no_body() {
     let mut alone = Alone::new();
     let id = alone.client();
     for request in [
@@ -157,7 +157,7 @@ fn an_error_has_no_body_and_some_answers_never_have_one() {
 /// Behaviour 61: a new node has all three versions at 0, equal czxid, mzxid and pzxid, and equal ctime and
 /// mtime.
 #[test]
-fn a_new_node_carries_the_zxid_of_its_reply_everywhere() {
+fn new_node_stat_has_the_zxid_of_the_reply() {
     let mut alone = Alone::new();
     let id = alone.client();
     let frame = alone.one(id, create_with(1, Op::Create2, "/n", 0, &open_acl()));
@@ -176,7 +176,7 @@ fn a_new_node_carries_the_zxid_of_its_reply_everywhere() {
 /// Behaviour 69: createContainer and createTTL are supported and reply like create2; Curator's recipes create
 /// containers by default.
 #[test]
-fn each_kind_of_create_answers_as_its_client_expects() {
+fn create_variants_return_path_or_path_and_stat() {
     let mut alone = Alone::new();
     let id = alone.client();
     let path_bytes = |path: &str| 4 + path.len();
@@ -202,7 +202,7 @@ fn each_kind_of_create_answers_as_its_client_expects() {
 ///
 /// Behaviour 148: the deletion of an expired TTL node fires watches like any delete.
 #[test]
-fn a_ttl_node_goes_once_it_is_old_and_has_no_children() {
+fn expired_ttl_node_without_children_is_deleted() {
     let mut alone = Alone::new();
     let id = alone.client();
     for path in ["/parent", "/old", "/changed"] {
@@ -235,7 +235,7 @@ fn a_ttl_node_goes_once_it_is_old_and_has_no_children() {
 ///
 /// Behaviour 158: permissions are not validated: an ACL may have none, or unknown bits.
 #[test]
-fn only_the_parents_permissions_count_for_its_children() {
+fn create_and_delete_check_only_the_parent_acl() {
     let mut alone = Alone::new();
     let (id, other) = (alone.client(), alone.client());
     let closed = acl(0, "world", "anyone");
@@ -264,7 +264,7 @@ fn only_the_parents_permissions_count_for_its_children() {
 ///
 /// Behaviour 153: the identities of several auth packets add up.
 #[test]
-fn a_list_that_is_null_or_stands_for_nobody_is_refused() {
+fn null_acl_or_auth_scheme_without_identities_is_rejected() {
     let mut alone = Alone::new();
     let id = alone.client();
     let null = request(1, Op::Create, |writer| {
@@ -285,7 +285,7 @@ fn a_list_that_is_null_or_stands_for_nobody_is_refused() {
 /// Behaviour 159: if authentication is required, an unauthenticated client may send auth and SASL packets;
 /// anything else gets error -124 and closes the connection.
 #[test]
-fn a_client_that_has_to_authenticate_is_closed_at_any_other_request() {
+fn required_authentication_closes_unauthenticated_clients() {
     let mut settings = settings();
     settings.clients.schemes.required = vec!["digest".to_owned()];
     let mut alone = Alone::with(settings, Recovered { may_vote: true, ..Recovered::default() });
@@ -312,7 +312,7 @@ fn a_client_that_has_to_authenticate_is_closed_at_any_other_request() {
 }
 
 #[test]
-fn a_connection_with_thousands_of_identities_costs_no_more_than_a_txn_has_room_for() {
+fn auth_acl_expansion_is_bounded_by_the_txn_size() {
     let mut alone = Alone::new();
     let id = alone.client();
     alone.frames(id, (1..4096).map(|user| auth(&format!("{user}:x"))));
@@ -333,7 +333,7 @@ fn a_connection_with_thousands_of_identities_costs_no_more_than_a_txn_has_room_f
 ///
 /// Behaviour 87: setData with unchanged data still increments the version and fires watches.
 #[test]
-fn a_version_is_compared_as_it_stands_and_wraps_around() {
+fn version_is_compared_literally_and_wraps_around() {
     let mut alone = Alone::new();
     let id = alone.client();
     assert_eq!(alone.err(id, create(1, "/n", 0)), 0);
@@ -360,7 +360,7 @@ fn a_version_is_compared_as_it_stands_and_wraps_around() {
 ///
 /// Behaviour 103: getAllChildrenNumber counts all descendants; for `/` these include the three system nodes.
 #[test]
-fn ephemeral_nodes_are_listed_for_their_session_by_prefix() {
+fn get_ephemerals_filters_by_session_and_prefix() {
     let mut alone = Alone::new();
     let (id, other) = (alone.client(), alone.client());
     for (client, path) in [(id, "/a1"), (id, "/a2"), (id, "/b"), (other, "/a3")] {
@@ -380,7 +380,7 @@ fn ephemeral_nodes_are_listed_for_their_session_by_prefix() {
 
 /// Behaviour 118: each read of a multiRead succeeds or fails on its own, and none sets a watch.
 #[test]
-fn the_reads_of_a_multi_stand_each_for_itself() {
+fn multi_read_results_are_independent() {
     let mut alone = Alone::new();
     let id = alone.client();
     assert_eq!(alone.err(id, create(1, "/n", 0)), 0);
@@ -405,7 +405,7 @@ fn the_reads_of_a_multi_stand_each_for_itself() {
 }
 
 #[test]
-fn a_multi_of_reads_that_asks_for_too_much_is_refused() {
+fn oversized_multi_read_is_rejected() {
     let mut alone = Alone::new();
     let id = alone.client();
     let large = request(1, Op::Create, |writer| {
@@ -430,7 +430,7 @@ fn a_multi_of_reads_that_asks_for_too_much_is_refused() {
 /// Behaviour 117: an invalid path in a multi gets BadArguments (-8) in the operation's result, not in the
 /// reply header.
 #[test]
-fn a_failed_multi_of_a_bad_path_tells_of_it_in_its_result() {
+fn invalid_path_in_a_multi_fails_in_its_result() {
     let mut alone = Alone::new();
     let id = alone.client();
     let frame = alone.one(id, multi(1, &[(Op::Create, body(&create(1, "/a//b", 0)))]));
@@ -445,7 +445,7 @@ fn a_failed_multi_of_a_bad_path_tells_of_it_in_its_result() {
 ///
 /// Behaviour 145: several setWatches in a row are accepted, since clients split long lists.
 #[test]
-fn credentials_after_a_reconnect_are_answered_by_the_next_frame() {
+fn auth_reply_is_the_first_frame_after_a_reconnect() {
     let mut alone = Alone::new();
     let id = alone.client();
     let session = alone.session(id);
@@ -468,7 +468,7 @@ fn credentials_after_a_reconnect_are_answered_by_the_next_frame() {
 /// Behaviour 49: a reply above the Java client's limit of 1,048,575 bytes is sent as one frame, neither split
 /// nor refused.
 #[test]
-fn a_list_of_children_over_the_clients_limit_is_one_frame() {
+fn list_of_children_over_the_clients_limit_is_one_frame() {
     let mut alone = Alone::new();
     let id = alone.client();
     let name = "x".repeat(1_000);
@@ -482,7 +482,7 @@ fn a_list_of_children_over_the_clients_limit_is_one_frame() {
 
 /// Behaviour 129: a create fires NodeCreated before the parent's NodeChildrenChanged.
 #[test]
-fn events_of_one_create_begin_with_the_node_itself() {
+fn create_fires_node_event_before_parent_event() {
     let mut alone = Alone::new();
     let (id, other) = (alone.client(), alone.client());
     assert_eq!(alone.err(id, read(1, Op::Exists, "/n", Watch::Yes)), NO_NODE);

@@ -75,7 +75,7 @@ fn all_changes(register: &dyn Fn(&mut Alone, ConnId)) -> Vec<Vec<(i32, String)>>
 ///
 /// Behaviour 149: setACL fires no watch.
 #[test]
-fn every_change_fires_what_zookeeper_fires() {
+fn each_change_fires_the_same_events_as_zookeeper() {
     let exists = all_changes(&|alone, id| {
         alone.ask(id, read(1, Op::Exists, "/p", Watch::Yes));
     });
@@ -148,7 +148,7 @@ fn every_change_fires_what_zookeeper_fires() {
 ///
 /// Behaviour 129: a delete fires NodeDeleted before the parent's NodeChildrenChanged.
 #[test]
-fn one_connection_is_told_once_of_a_deletion() {
+fn delete_sends_one_event_per_connection() {
     let mut alone = Alone::new();
     let (id, other) = (alone.client(), alone.client());
     assert_eq!(alone.err(other, create(1, "/p", 0)), 0);
@@ -168,7 +168,7 @@ fn one_connection_is_told_once_of_a_deletion() {
 ///
 /// Behaviour 135: a persistent watch stays after it has fired, and after its node is deleted.
 #[test]
-fn a_standard_watch_fires_once_and_a_persistent_one_again_and_again() {
+fn standard_watch_fires_once_and_persistent_watch_repeatedly() {
     let mut alone = Alone::new();
     let (id, other) = (alone.client(), alone.client());
     assert_eq!(alone.err(other, create(1, "/p", 0)), 0);
@@ -190,7 +190,7 @@ fn a_standard_watch_fires_once_and_a_persistent_one_again_and_again() {
 /// Behaviour 140: an event is dropped if the connection may not read the node; a standard watch is used up
 /// anyway.
 #[test]
-fn an_event_that_may_not_be_read_is_dropped_and_its_watch_is_used_up() {
+fn event_without_read_permission_is_dropped_and_consumes_the_watch() {
     let mut alone = Alone::new();
     let (id, other) = (alone.client(), alone.client());
     assert_eq!(alone.err(other, auth("a:b")), 0);
@@ -209,7 +209,7 @@ fn an_event_that_may_not_be_read_is_dropped_and_its_watch_is_used_up() {
 
 /// Behaviour 140: NodeChildrenChanged needs the READ permission on the parent, not on the child.
 #[test]
-fn a_change_of_children_is_filtered_by_the_parent() {
+fn children_changed_event_is_filtered_by_the_parent_acl() {
     let mut alone = Alone::new();
     let (id, other) = (alone.client(), alone.client());
     assert_eq!(alone.err(other, auth("a:b")), 0);
@@ -234,7 +234,7 @@ fn a_change_of_children_is_filtered_by_the_parent() {
 ///
 /// Behaviour 138: standard, persistent and recursive watches on one path coexist, and are removed separately.
 #[test]
-fn watches_are_found_and_removed_by_kind_and_exact_path() {
+fn check_and_remove_watches_match_type_and_exact_path() {
     const CHECK: Op = Op::CheckWatches;
     const REMOVE: Op = Op::RemoveWatches;
     const NO_WATCHER: i32 = -121;
@@ -303,7 +303,7 @@ fn set_watches(
 ///
 /// Behaviour 144: the events that setWatches fires arrive before its reply.
 #[test]
-fn what_a_client_missed_fires_when_it_asks_for_its_watches_again() {
+fn set_watches_fires_missed_changes() {
     let mut alone = Alone::new();
     let (id, other) = (alone.client(), alone.client());
     alone.ask(other, create(1, "/same", 0));
@@ -353,7 +353,7 @@ fn persistent_watches_are_registered_again_without_an_event() {
 
 /// Behaviour 141: watches end with their connection, not with the session; clients set them again.
 #[test]
-fn watches_go_with_their_connection() {
+fn watches_are_removed_with_their_connection() {
     let mut alone = Alone::new();
     let (id, other) = (alone.client(), alone.client());
     let session = alone.session(id);
@@ -373,7 +373,7 @@ fn watches_go_with_their_connection() {
 /// Behaviour 137: a connection with a recursive watch still gets NodeChildrenChanged for its standard child
 /// watch.
 #[test]
-fn a_multi_fires_operation_by_operation() {
+fn multi_fires_events_in_operation_order() {
     let mut alone = Alone::new();
     let (id, other) = (alone.client(), alone.client());
     alone.ask(id, add_watch("/", 1));

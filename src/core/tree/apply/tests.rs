@@ -48,7 +48,7 @@ fn response(body: &TxnBody, tree: &mut Tree) -> Result<Response, i32> {
 }
 
 #[test]
-fn a_node_below_the_root_has_one_name() {
+fn malformed_path_does_not_alias_a_child_of_the_root() {
     let mut tree = Tree::new();
     for path in ["//a", "a", "/a/", "//"] {
         assert_eq!(response(&create(path, PLAIN), &mut tree), Err(ErrorCode::NoNode.as_wire()), "{path}");
@@ -59,7 +59,7 @@ fn a_node_below_the_root_has_one_name() {
 }
 
 #[test]
-fn an_apache_leaders_digest_of_a_plain_node_with_a_containers_flags_is_known() {
+fn apache_digest_of_a_plain_node_with_container_flags_is_accepted() {
     let as_container = |path: &str, zxid: i64| {
         let (mut plain, mut other) = (Tree::new(), Tree::new());
         let of = |tree: &mut Tree, kind| {
@@ -90,7 +90,7 @@ fn an_apache_leaders_digest_of_a_plain_node_with_a_containers_flags_is_known() {
 }
 
 #[test]
-fn the_observed_digest_after_a_create_is_reached() {
+fn digest_after_create_matches_zookeeper() {
     let mut tree = Tree::new();
     let header = TxnHeader { zxid: Zxid(0x1_0000_0002), time: 0x1a2_04d1_361c, ..header(1) };
     let applied = tree.apply(&Txn { header, body: create("/a", PLAIN), digest: Some(0x1_5699_3190) });
@@ -131,7 +131,7 @@ fn changes_carry_the_acls_that_filter_their_events() {
 }
 
 #[test]
-fn a_closed_session_takes_its_nodes_and_those_that_its_leader_listed() {
+fn close_session_deletes_owned_and_listed_ephemerals() {
     let mut tree = Tree::new();
     let ephemeral = CreateKind::Create2 { ephemeral: true };
     let open = TxnBody::CreateSession { timeout_ms: 4_000 };
@@ -166,7 +166,7 @@ fn owners_of_containers_and_ttl_nodes_are_hidden() {
 }
 
 #[test]
-fn what_cannot_be_done_fails_and_changes_nothing() {
+fn inapplicable_txn_fails_and_changes_nothing() {
     let mut tree = Tree::new();
     let error = |tree: &mut Tree, body: TxnBody| response(&body, tree).expect_err("the txn fails");
     assert_eq!(error(&mut tree, create("/", PLAIN)), -110);
@@ -182,7 +182,7 @@ fn what_cannot_be_done_fails_and_changes_nothing() {
 }
 
 #[test]
-fn a_failed_multi_answers_with_the_error_of_each_operation() {
+fn failed_multi_returns_an_error_per_operation() {
     let mut tree = Tree::new();
     let error = |err| TxnBody::Error { err };
     let multi = TxnBody::Multi(vec![create("/a", PLAIN), error(-101), error(-2)]);
@@ -192,7 +192,7 @@ fn a_failed_multi_answers_with_the_error_of_each_operation() {
 }
 
 #[test]
-fn every_operation_answers_as_its_client_expects() {
+fn every_txn_produces_its_client_response() {
     let mut tree = Tree::new();
     assert_eq!(response(&create("/a", PLAIN), &mut tree), Ok(Response::Path(Some("/a".to_owned()))));
     let stat_of = |tree: &Tree, path: &str| tree.node(path).expect("there").stat();
@@ -231,7 +231,7 @@ fn every_operation_answers_as_its_client_expects() {
 }
 
 #[test]
-fn a_creation_counter_that_is_used_up_stays() {
+fn creation_counter_saturates() {
     let mut tree = Tree::new();
     let with = |path: &str, parent_cversion| {
         let TxnBody::Create(create) = create(path, PLAIN) else { unreachable!() };
@@ -244,7 +244,7 @@ fn a_creation_counter_that_is_used_up_stays() {
 
 #[test]
 #[should_panic(expected = "is not after")]
-fn a_txn_is_never_applied_twice() {
+fn txn_is_never_applied_twice() {
     let mut tree = Tree::new();
     tree.apply(&txn(3, create("/a", PLAIN)));
     tree.apply(&txn(3, create("/a", PLAIN)));

@@ -63,7 +63,7 @@ impl Story {
 }
 
 #[test]
-fn zkcli_reads_what_it_can() {
+fn lenient_parse_keeps_the_valid_fields() {
     for (text, expected) in [
         ("count=3,bytes=-1", "count=3,bytes=-1"),
         (
@@ -83,7 +83,7 @@ fn zkcli_reads_what_it_can() {
 }
 
 #[test]
-fn amounts_are_read_and_written_as_zookeeper_does() {
+fn quota_text_parses_and_formats_as_in_zookeeper() {
     let again = |text: &str| StatsTrack::parse(text.as_bytes()).map(|amounts| amounts.to_string());
     for (text, expected) in [
         ("", "count=-1,bytes=-1"),
@@ -106,7 +106,7 @@ fn amounts_are_read_and_written_as_zookeeper_does() {
 }
 
 #[test]
-fn a_node_that_comes_goes_or_changes_is_counted_for_the_deepest_quota() {
+fn create_delete_and_set_data_count_for_the_deepest_quota() {
     let mut story = Story::new();
     for (path, data) in [("/a", "1"), ("/a/b", "22"), ("/a/b/c", ""), ("/ab", "x")] {
         story.create(path, data);
@@ -155,7 +155,7 @@ fn counting_changes_neither_stat_nor_digest() {
 }
 
 #[test]
-fn the_stat_of_a_reply_tells_of_the_data_that_was_sent() {
+fn reply_stat_describes_the_data_that_was_sent() {
     let mut story = Story::new();
     story.create("/zookeeper/quota/a", "");
     let zxid = Zxid(story.tree.zxid().0 + 1);
@@ -176,7 +176,7 @@ fn the_stat_of_a_reply_tells_of_the_data_that_was_sent() {
 }
 
 #[test]
-fn a_snapshot_is_recounted_and_its_quotas_stay() {
+fn snapshot_load_recounts_usage_and_keeps_quotas() {
     let mut story = Story::new();
     for path in ["/a", "/a/b", "/a/b/c"] {
         story.create(path, "xx");
@@ -199,7 +199,7 @@ fn a_snapshot_is_recounted_and_its_quotas_stay() {
 }
 
 #[test]
-fn what_would_stop_zookeeper_is_ignored_or_recounted() {
+fn quota_state_that_crashes_zookeeper_is_ignored_or_recounted() {
     let mut story = Story::new();
     story.create("/zookeeper/quota/zookeeper_limits", "count=1,bytes=1");
     story.create("/zookeeper/quota/zookeeper_stats", "count=0,bytes=0");
@@ -218,7 +218,7 @@ fn what_would_stop_zookeeper_is_ignored_or_recounted() {
 }
 
 #[test]
-fn a_path_with_a_blank_component_has_the_quota_of_the_path_without_it() {
+fn path_with_a_blank_component_has_the_quota_of_the_path_without_it() {
     let mut story = Story::new();
     for path in ["/a", "/a/ ", "/a/ /b"] {
         story.create(path, "");
@@ -230,7 +230,7 @@ fn a_path_with_a_blank_component_has_the_quota_of_the_path_without_it() {
 }
 
 #[test]
-fn the_limit_in_force_is_the_hard_one_where_there_is_one() {
+fn hard_limit_takes_precedence_over_soft_limit() {
     let passed = |limits: &str, growth: UsageDelta| -> Vec<(Measure, LimitKind, i64, i64)> {
         let mut story = Story::new();
         story.create("/a", "12345");
@@ -261,7 +261,7 @@ fn the_limit_in_force_is_the_hard_one_where_there_is_one() {
 }
 
 #[test]
-fn limits_that_cannot_be_read_fail_the_write_and_missing_counts_do_not() {
+fn unparsable_limits_fail_the_write_and_missing_stats_do_not() {
     let mut story = Story::new();
     story.create("/a", "");
     story.quota("/a", "nonsense");
@@ -274,7 +274,7 @@ fn limits_that_cannot_be_read_fail_the_write_and_missing_counts_do_not() {
 }
 
 #[test]
-fn the_quotas_of_a_namespace_are_added_up() {
+fn quotas_of_a_namespace_are_added_up() {
     let mut story = Story::new();
     for path in ["/a", "/a/b", "/c"] {
         story.create(path, "xx");

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_fresh_tree_is_what_apache_zookeeper_writes() {
+fn fresh_tree_snapshot_matches_zookeeper() {
     let tree = Tree::new();
     assert_eq!(tree.digest(), 0x51c6_d660);
     // The observed file has 664 bytes: 16 of the header, and the nodes end at 597.
@@ -29,7 +29,7 @@ fn read(acl_id: i64, paths: &[&str]) -> Result<Tree, DecodeError> {
 }
 
 #[test]
-fn a_snapshot_that_is_no_tree_is_refused() {
+fn snapshot_with_an_invalid_tree_is_rejected() {
     assert!(read(-1, &["", "/a", "/a/b"]).is_ok());
     for paths in [&[][..], &["/a"], &["", "/a/b"], &["", "/a", "/a"], &["", ""], &["", "a"], &["", "/a/"]] {
         let error = read(-1, paths).expect_err("no tree");
@@ -49,7 +49,7 @@ fn acl_ids_outside_the_table_are_pending_or_refused() {
 }
 
 #[test]
-fn a_digest_section_is_compared_where_it_belongs() {
+fn digest_section_is_verified_only_at_its_zxid() {
     let with = |digest| Tree::from_body(Zxid(5), body(-1, &[""]), Some(digest)).expect("whole");
     let right = with((Zxid(4), 1)).digest();
     assert_eq!(with((Zxid(5), right)).digest_mismatch_count(), 0);
@@ -60,7 +60,7 @@ fn a_digest_section_is_compared_where_it_belongs() {
 }
 
 #[test]
-fn the_membership_is_put_into_its_node_outside_the_digest() {
+fn membership_is_stored_in_the_config_node_outside_the_digest() {
     let mut tree = Tree::new();
     let before = tree.digest();
     tree.set_config("server.1=a:1:2\nversion=0", Zxid(9), 77);

@@ -21,7 +21,7 @@ fn is_both_ways(text: &str, txn: Txn) {
 }
 
 #[test]
-fn the_observed_create_session_is_read_and_written() {
+fn captured_create_session_round_trips() {
     is_both_ways(
         "0100001e19a90000 00000000 0000000100000001 000001a204d13601 fffffff6
         00000fa0
@@ -35,7 +35,7 @@ fn the_observed_create_session_is_read_and_written() {
 }
 
 #[test]
-fn the_observed_create_is_read_and_written() {
+fn captured_create_round_trips() {
     is_both_ways(
         "0100001e19a90000 00000001 0000000100000002 000001a204d1361c 00000001
         00000002 2f61 00000001 64 00000001 0000001f 00000005 776f726c64 00000006 616e796f6e65 00 00000001
@@ -55,7 +55,7 @@ fn the_observed_create_is_read_and_written() {
 }
 
 #[test]
-fn data_is_the_same_when_it_comes_back_from_where_the_txn_was_written() {
+fn data_read_back_from_the_encoded_txn_is_unchanged() {
     let sent = |data: &'static [u8]| Some(Bytes::from_static(data));
     let create = |data| {
         let (path, acl, kind) = ("/a".to_owned(), Acl::open(), CreateKind::Container);
@@ -77,7 +77,7 @@ fn data_is_the_same_when_it_comes_back_from_where_the_txn_was_written() {
 }
 
 #[test]
-fn the_observed_close_session_and_error_are_read_and_written() {
+fn captured_close_session_and_error_round_trip() {
     let close = TxnBody::CloseSession { paths: Vec::new() };
     is_both_ways(
         "0100001e19a90000 00000000 0000000100000003 000001a204d1361c fffffff5 00000000 00000002 0000000051c6d660",
@@ -94,7 +94,7 @@ fn the_observed_close_session_and_error_are_read_and_written() {
 }
 
 #[test]
-fn a_close_session_without_a_body_is_told_from_one_with_paths() {
+fn close_session_without_a_body_differs_from_one_with_paths() {
     let head = "0100001e19a90000 00000000 0000000100000003 000001a204d1361c fffffff5";
     let close = |rest: &str| Txn::decode(hex(&format!("{head} {rest}"))).expect("readable");
     assert_eq!(close("").body, TxnBody::CloseSession { paths: Vec::new() });
@@ -107,7 +107,7 @@ fn a_close_session_without_a_body_is_told_from_one_with_paths() {
 }
 
 #[test]
-fn a_create_of_release_3_3_has_no_parent_counter() {
+fn create_of_release_3_3_has_no_parent_counter() {
     let head = "0100001e19a90000 00000001 0000000100000002 000001a204d1361c 00000001";
     let txn = Txn::decode(hex(&format!("{head} 00000002 2f61 ffffffff 00000000 01"))).expect("readable");
     let TxnBody::Create(create) = txn.body else { panic!("not a create") };
@@ -116,7 +116,7 @@ fn a_create_of_release_3_3_has_no_parent_counter() {
 }
 
 #[test]
-fn types_that_only_a_multi_may_hold_are_refused_alone() {
+fn multi_only_types_are_rejected_at_top_level() {
     let head = "0100001e19a90000 00000001 0000000100000002 000001a204d1361c";
     for rest in ["0000000d 00000002 2f61 00000000", "0000000b", "00000063"] {
         let error = Txn::decode(hex(&format!("{head} {rest}")));
@@ -157,7 +157,7 @@ pub fn any_op() -> impl Strategy<Value = TxnBody> {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read_again(
+    fn txns_round_trip(
         ops in prop::collection::vec(any_op(), 0..4),
         single in any_op(),
         digest in prop::option::of(any::<u64>()),
@@ -170,7 +170,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_a_txn_or_an_error(
+    fn arbitrary_bytes_never_panic(
         op in prop::sample::select(Op::ALL.to_vec()),
         rest in prop::collection::vec(any::<u8>(), 0..120),
     ) {

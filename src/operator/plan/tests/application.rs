@@ -33,7 +33,7 @@ fn kept(world: &World, observed: &ObservedState) -> Vec<u32> {
 }
 
 #[test]
-fn a_pod_is_replaced_only_while_the_other_members_hold_the_quorum() {
+fn pod_is_replaced_only_while_the_other_members_hold_the_quorum() {
     let (world, mut observed) = settled();
     assert_eq!(kept(&world, &observed), [0; 0]);
     // Server 2 hangs, and the leader still counts it as in sync.
@@ -42,7 +42,7 @@ fn a_pod_is_replaced_only_while_the_other_members_hold_the_quorum() {
 }
 
 #[test]
-fn members_that_run_are_kept_as_long_as_a_lost_quorum_may_return() {
+fn running_members_are_kept_while_a_lost_quorum_may_return() {
     let (world, mut observed) = settled();
     observed.reports.remove("main-1").expect("it has reported");
     for report in observed.reports.values_mut() {

@@ -41,7 +41,7 @@ fn step(world: &World, observed: &mut ObservedState, now_ms: i64) -> Option<(i64
 }
 
 #[test]
-fn clients_are_evened_out_a_few_at_a_time_after_a_rollout() {
+fn clients_are_rebalanced_gradually_after_a_rollout() {
     let mut clients = [0, 400, 800];
     let (world, mut observed) = restarted(clients);
     let mut now_ms = world.now_ms;
@@ -62,7 +62,7 @@ fn clients_are_evened_out_a_few_at_a_time_after_a_rollout() {
 }
 
 #[test]
-fn nobody_is_sent_away_in_trouble_long_after_a_restart_or_for_chance() {
+fn no_rebalance_when_degraded_long_after_a_restart_or_for_small_skew() {
     let (world, observed) = restarted([0, 400, 800]);
     let now_ms = world.now_ms;
     let step_after = |change: &dyn Fn(&mut ObservedState), now_ms: i64| {

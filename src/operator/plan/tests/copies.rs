@@ -61,7 +61,7 @@ fn no_member_starts_on_copied_disks() {
 }
 
 #[test]
-fn a_copy_becomes_an_ensemble_of_its_own_at_its_own_addresses() {
+fn confirmed_copy_becomes_a_separate_ensemble() {
     let (desired, mut observed, original) = restored();
     observed.sets.clear();
     observed.orders.copy_of = Some("coord/main".to_owned());

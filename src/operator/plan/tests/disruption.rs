@@ -32,7 +32,7 @@ fn policy(world: &World, observed: &ObservedState) -> String {
 }
 
 #[test]
-fn a_voter_is_not_evicted_because_a_container_beside_it_is_unready() {
+fn voter_is_not_evicted_for_an_unready_sibling_container() {
     let (world, mut observed) = settled("{replicas: 3}");
     assert_eq!(policy(&world, &observed), "IfHealthyBudget");
     for pod in &mut observed.pods[..2] {
@@ -44,7 +44,7 @@ fn a_voter_is_not_evicted_because_a_container_beside_it_is_unready() {
 }
 
 #[test]
-fn broken_pods_that_have_used_up_the_budget_may_be_evicted() {
+fn broken_pods_may_be_evicted_despite_an_exhausted_budget() {
     let (world, mut observed) = settled("{replicas: 3}");
     for (index, expected) in [(0, "IfHealthyBudget"), (1, "AlwaysAllow")] {
         let pod = &mut observed.pods[index];
@@ -57,7 +57,7 @@ fn broken_pods_that_have_used_up_the_budget_may_be_evicted() {
 }
 
 #[test]
-fn a_restart_waits_for_the_budget_unless_that_would_last_for_ever() {
+fn restart_waits_for_the_disruption_budget_unless_deadlocked() {
     let removal_of_first = |spec: &str, unready: usize| {
         let (world, mut observed) = settled(spec);
         observed.pods[unready].ready_since_ms = None;

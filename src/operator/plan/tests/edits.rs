@@ -93,7 +93,7 @@ fn shortest(mut lines: Vec<String>) -> Vec<String> {
 }
 
 #[test]
-fn any_order_of_edits_ends_at_what_the_last_one_asks_for() {
+fn any_order_of_edits_converges_to_the_last_spec() {
     for seed in seeds("QUORATE_EDIT_SEEDS", SEEDS) {
         if let Some(why) = fails(&story(seed)) {
             if std::env::var_os("QUORATE_EDIT_RAW").is_some() {

@@ -28,7 +28,7 @@ use crate::observed_state::ObservedState;
 use world::{Network, World};
 
 #[test]
-fn every_story_ends_as_its_script_says() {
+fn plan_scripts_match_golden_files() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/scripts/plan");
     let mut stories = 0;
     for entry in fs::read_dir(folder).expect("the scripts are there") {
@@ -47,7 +47,7 @@ fn every_story_ends_as_its_script_says() {
 }
 
 #[test]
-fn an_ensemble_of_an_earlier_operator_is_taken_over_without_a_restart() {
+fn ensemble_of_an_earlier_operator_is_taken_over_without_a_restart() {
     // The operators of these commits wrote these objects in their tests of `tests/scripts/render`.
     let data = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data");
     for name in ["e0d202a/defaults", "e0d202a/everything", "8b9ffc1/defaults", "8b9ffc1/everything"] {
@@ -67,7 +67,7 @@ fn an_ensemble_of_an_earlier_operator_is_taken_over_without_a_restart() {
 }
 
 #[test]
-fn a_member_that_hangs_is_none_of_those_that_hold_the_quorum() {
+fn hung_member_does_not_count_towards_the_quorum() {
     let mut world = World::new();
     world.spec("{replicas: 3}");
     world.settle(120);
@@ -88,7 +88,7 @@ fn a_member_that_hangs_is_none_of_those_that_hold_the_quorum() {
 }
 
 #[test]
-fn members_that_follow_another_ensemble_have_not_elected_a_leader() {
+fn standbys_do_not_count_as_having_elected_a_leader() {
     let has_token = |spec: &str| {
         let mut world = World::new();
         // Without reports, only the pods show that the members have a leader.

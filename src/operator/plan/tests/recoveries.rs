@@ -48,7 +48,7 @@ fn current(desired: &DesiredState, observed: &ObservedState) -> Identity {
 }
 
 #[test]
-fn an_order_makes_one_disk_the_only_voter_under_a_new_id() {
+fn recovery_order_makes_one_disk_the_only_voter_under_a_new_id() {
     let (desired, mut observed) = ordered();
     let order = observed.orders.recover.clone().expect("it was given");
     let next = current(&desired, &observed);
@@ -78,7 +78,7 @@ fn an_order_makes_one_disk_the_only_voter_under_a_new_id() {
 }
 
 #[test]
-fn an_order_is_void_after_a_later_election_or_without_its_disk() {
+fn recovery_order_is_void_after_a_later_election_or_without_its_disk() {
     let changes: [fn(&mut ObservedState); 4] = [
         |observed| observed.status.highest_epoch_seen += 1,
         |observed| observed.reports.values_mut().for_each(|report| report.leader = Some(ServerId(1))),

@@ -29,7 +29,7 @@ fn request(world: &World, observed: &ObservedState) -> String {
 }
 
 #[test]
-fn a_failed_expansion_is_taken_back_to_just_above_the_capacity() {
+fn failed_expansion_is_reverted_to_just_above_the_capacity() {
     let (world, mut observed) = failed_expansion("10Gi");
     assert_eq!(volume_expansion::error(&world.desired, &observed), None, "each volume has its size");
     assert_eq!(request(&world, &observed), "10241Mi");
@@ -41,7 +41,7 @@ fn a_failed_expansion_is_taken_back_to_just_above_the_capacity() {
 }
 
 #[test]
-fn a_cluster_that_takes_no_smaller_request_is_not_asked_for_one() {
+fn pvc_request_is_not_reduced_if_the_cluster_forbids_it() {
     for size in ["10Gi", "15Gi"] {
         let (world, mut observed) = failed_expansion(size);
         observed.claims[0].is_recoverable = false;
@@ -50,7 +50,7 @@ fn a_cluster_that_takes_no_smaller_request_is_not_asked_for_one() {
 }
 
 #[test]
-fn a_volume_that_another_program_expands_goes_on() {
+fn external_volume_expansion_is_not_reverted() {
     let (world, mut observed) = failed_expansion("10Gi");
     observed.claims[0].resize_error.clear();
     assert_eq!(request(&world, &observed), "20Gi");

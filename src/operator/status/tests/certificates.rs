@@ -20,7 +20,7 @@ fn secret(keys: &[(&str, &str)]) -> SecretContent<TlsSecret> {
 }
 
 #[test]
-fn a_missing_or_damaged_secret_of_the_user_is_named_with_its_keys() {
+fn missing_or_invalid_user_secret_is_reported_with_its_keys() {
     let mut scene = StatusFixture::new("{replicas: 3, tls: {issuer: {type: Secret, secretName: own}}}");
     scene.write_objects();
     let (status, reason, message) = told(&mut scene);
@@ -50,7 +50,7 @@ fn a_missing_or_damaged_secret_of_the_user_is_named_with_its_keys() {
 }
 
 #[test]
-fn cert_manager_is_asked_for_a_certificate_and_named_while_there_is_none() {
+fn cert_manager_certificate_is_requested_and_reported_while_pending() {
     let issuer = "{type: CertManager, certManager: {name: company, kind: ClusterIssuer}}";
     let mut scene = StatusFixture::new(&format!("{{replicas: 3, tls: {{issuer: {issuer}}}}}"));
     scene.write_objects();
@@ -65,7 +65,7 @@ fn cert_manager_is_asked_for_a_certificate_and_named_while_there_is_none() {
 }
 
 #[test]
-fn a_certificate_that_nobody_replaces_degrades_the_ensemble_before_it_expires() {
+fn unrenewed_certificate_degrades_the_ensemble_before_it_expires() {
     let mut scene = StatusFixture::settled();
     let pair = scene.observed.certificates.pair().expect("it is made with the ensemble").clone();
     // Certificates use the current time, not the time of the fixture.

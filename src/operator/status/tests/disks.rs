@@ -14,7 +14,7 @@ fn lose_data(scene: &mut StatusFixture, pod: &str, missing_voters: &[i64]) {
 }
 
 #[test]
-fn a_disk_that_a_leader_fills_has_no_vote_and_allows_no_eviction() {
+fn syncing_disk_has_no_vote_and_blocks_eviction() {
     let mut scene = StatusFixture::settled();
     assert_eq!(scene.says("DisksComplete"), pair("True", "AllComplete"));
     lose_data(&mut scene, "main-0", &[]);
@@ -52,7 +52,7 @@ fn empty_disks_wait_for_the_member_that_may_have_the_only_copy() {
 }
 
 #[test]
-fn empty_disks_need_nobody_once_every_voter_answers() {
+fn empty_disks_do_not_stall_once_every_voter_responds() {
     let mut scene = StatusFixture::settled();
     scene.lose_leader();
     ["main-0", "main-1"].iter().for_each(|pod| lose_data(&mut scene, pod, &[]));

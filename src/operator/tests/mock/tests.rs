@@ -29,7 +29,7 @@ fn code(error: kube::Error) -> u16 {
 }
 
 #[tokio::test]
-async fn an_apply_removes_what_its_manager_leaves_out_and_keeps_the_rest() {
+async fn apply_removes_what_its_manager_leaves_out_and_keeps_the_rest() {
     let (mock, api, params) = start().await;
     let first = api.patch("a", &params, &map(json!({"x": "1", "y": "1"}))).await.unwrap();
     let same = api.patch("a", &params, &map(json!({"x": "1", "y": "1"}))).await.unwrap();
@@ -41,7 +41,7 @@ async fn an_apply_removes_what_its_manager_leaves_out_and_keeps_the_rest() {
 }
 
 #[tokio::test]
-async fn a_precondition_that_is_not_met_changes_nothing() {
+async fn failed_precondition_changes_nothing() {
     let (mock, api, params) = start().await;
     let absent = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a", "uid": "u"}});
     assert_eq!(code(api.patch("a", &params, &Patch::Apply(&absent)).await.unwrap_err()), 409);
@@ -54,7 +54,7 @@ async fn a_precondition_that_is_not_met_changes_nothing() {
 }
 
 #[tokio::test]
-async fn planted_faults_last_until_they_are_healed() {
+async fn injected_faults_last_until_healed() {
     let (mock, api, params) = start().await;
     mock.plant("patch", "configmaps", Fault::Refuse(ApiStatus::new(403, "Forbidden", "exceeded quota")));
     let error = api.patch("a", &params, &map(json!({}))).await.unwrap_err();
@@ -69,7 +69,7 @@ async fn planted_faults_last_until_they_are_healed() {
 }
 
 #[tokio::test]
-async fn lists_and_watches_see_what_their_selector_selects() {
+async fn lists_and_watches_apply_their_selector() {
     let (mock, api, _) = start().await;
     mock.set_groups(&["security.openshift.io"]);
     assert_eq!(mock.client().list_api_groups().await.unwrap().groups[0].name, "security.openshift.io");

@@ -73,7 +73,7 @@ fn every_key_is_honoured_or_accepted_with_a_reason_or_refused() {
 }
 
 #[test]
-fn an_unknown_key_is_a_problem_only_where_that_is_asked_for() {
+fn unknown_key_is_an_error_only_in_strict_mode() {
     let mut raw =
         RawConfig::parse("zoo.cfg", "dataDir=/data\nclientPrt=1\n").expect("it is a properties file");
     let (_, warnings) = check(&raw, &HostInputs::default()).expect("a warning only");
@@ -85,7 +85,7 @@ fn an_unknown_key_is_a_problem_only_where_that_is_asked_for() {
 }
 
 #[test]
-fn a_default_never_wins_over_what_was_written() {
+fn default_never_overrides_an_explicit_value() {
     let mut raw = RawConfig::parse("zoo.cfg", "clientPort=7\n").expect("it is a properties file");
     raw.set_default("clientPort", "2181");
     raw.set_default("dataDir", "/data");
@@ -93,7 +93,7 @@ fn a_default_never_wins_over_what_was_written() {
 }
 
 #[test]
-fn a_key_is_known_by_its_older_name_too() {
+fn legacy_key_names_are_accepted() {
     let tokens = |text: &str| {
         let raw =
             RawConfig::parse("zoo.cfg", &format!("dataDir=/data\n{text}")).expect("it is a properties file");

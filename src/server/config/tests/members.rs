@@ -10,7 +10,7 @@ fn warnings_of(members: &str) -> Vec<String> {
 }
 
 #[test]
-fn an_id_may_be_any_number_and_a_shared_lowest_byte_is_warned_about() {
+fn id_may_be_any_number_and_a_shared_lowest_byte_is_warned_about() {
     let members = "server.1=a:1:2\nserver.256=b:1:2\nserver.70000=c:1:2\n";
     let (config, warnings) =
         read(&format!("{LIMITS}{members}"), &found(Some("70000"))).expect("ZooKeeper starts with it");
@@ -25,7 +25,7 @@ fn an_id_may_be_any_number_and_a_shared_lowest_byte_is_warned_about() {
 }
 
 #[test]
-fn an_id_or_an_address_of_two_members_is_named() {
+fn duplicate_member_id_or_address_is_reported() {
     let members = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.03=d:1:2\n";
     let problem = "zoo.cfg:8: server.03=d:1:2: expected each server id once, but another line repeats it";
     assert_eq!(warnings_of(members), [format!("{problem}; using this line")]);
@@ -45,7 +45,7 @@ fn an_id_or_an_address_of_two_members_is_named() {
 }
 
 #[test]
-fn a_line_may_have_the_client_port_with_tls() {
+fn server_line_may_have_a_secure_client_port() {
     let secure = |lines: &str, own: &str| {
         let text = format!(
             "dataDir=/d\ninitLimit=5\nsyncLimit=2\nssl.keyStore.location=/k.pem\nssl.trustStore.location=/k.pem\n{lines}\
@@ -64,7 +64,7 @@ fn a_line_may_have_the_client_port_with_tls() {
 }
 
 #[test]
-fn a_name_and_an_address_may_be_the_same_client_address() {
+fn name_and_an_address_may_be_the_same_client_address() {
     let outcome = |host: &str, own: &str| {
         let text = format!(
             "{LIMITS}clientPortAddress={host}\nserver.1=a:1:2;{own}:9\nserver.2=b:1:2\nserver.3=c:1:2\n"

@@ -9,7 +9,7 @@ fn client_host(lines: &str) -> (Option<String>, Vec<String>) {
 }
 
 #[test]
-fn an_address_may_have_brackets_and_a_scope() {
+fn address_may_have_brackets_and_a_scope() {
     for (written, host) in [
         ("[::1]", "::1"),
         ("::1%lo", "::1%lo"),
@@ -27,7 +27,7 @@ fn an_address_may_have_brackets_and_a_scope() {
 }
 
 #[test]
-fn an_empty_address_is_loopback() {
+fn empty_address_is_loopback() {
     let outcome = "expected a host name or an address; listening on 127.0.0.1 only, as ZooKeeper does";
     let (host, warnings) = client_host("clientPortAddress=\n");
     assert_eq!((host.as_deref(), warnings.len()), (Some("127.0.0.1"), 1));
@@ -41,7 +41,7 @@ fn an_empty_address_is_loopback() {
 }
 
 #[test]
-fn metrics_with_tls_open_no_plain_port_that_is_not_named() {
+fn tls_metrics_open_no_implicit_plaintext_port() {
     let store =
         "metricsProvider.ssl.keyStore.location=/k.pem\nmetricsProvider.ssl.trustStore.location=/t.pem\n";
     let provider = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
@@ -57,7 +57,7 @@ fn metrics_with_tls_open_no_plain_port_that_is_not_named() {
 }
 
 #[test]
-fn an_empty_value_opens_nothing() {
+fn empty_value_opens_no_port() {
     let text = "dataDir=/d\n4lw.commands.whitelist=\nensembleAuthName=\nquorate.adminTokenFile=\n\
                 DigestAuthenticationProvider.superDigest=\n";
     let (config, _) = read(text, &found(None)).expect("ZooKeeper starts with it");
@@ -71,7 +71,7 @@ fn an_empty_value_opens_nothing() {
 }
 
 #[test]
-fn the_scheme_ensemble_takes_any_name_unless_there_is_one() {
+fn ensemble_scheme_accepts_any_name_unless_configured() {
     let names = |lines: &str| {
         let (config, warnings) = read(&format!("dataDir=/d\n{lines}"), &found(None)).expect(lines);
         assert_eq!(warnings, [""; 0]);
@@ -92,7 +92,7 @@ fn the_scheme_ensemble_takes_any_name_unless_there_is_one() {
 }
 
 #[test]
-fn ports_of_one_server_that_are_equal_are_named() {
+fn port_conflicts_within_a_server_are_reported() {
     let text = "dataDir=/d\nclientPort=8080\n";
     let (_, warnings) = read(text, &found(None)).expect("the start says which port it cannot open");
     let problem = "zoo.cfg:2: clientPort=8080: expected another port than the admin port, 8080";
@@ -128,7 +128,7 @@ fn equal_metrics_ports_are_one_port_with_and_without_tls() {
 }
 
 #[test]
-fn the_client_port_of_a_line_is_compared_once() {
+fn client_port_of_a_line_is_compared_once() {
     let members = |client: &str| {
         format!(
             "dataDir=/d\ninitLimit=5\nsyncLimit=2\nserver.1=a:1:2;{client}\nserver.2=b:1:2\nserver.3=c:1:2\n"
@@ -150,7 +150,7 @@ fn the_client_port_of_a_line_is_compared_once() {
 }
 
 #[test]
-fn a_number_that_is_no_port_closes_the_admin_port_of_a_member_only() {
+fn invalid_admin_port_is_disabled_only_on_a_member() {
     let line = "admin.serverPort=70000";
     let error = read(&format!("dataDir=/d\n{line}\n"), &found(None)).expect_err("ZooKeeper ends");
     assert_eq!(error, format!("zoo.cfg:2: {line}: expected a number from 0 to 65535"));

@@ -4,7 +4,7 @@ use super::*;
 use quorate_security::Protocol;
 
 #[test]
-fn what_would_not_protect_is_refused_by_name() {
+fn ineffective_security_settings_are_rejected_by_name() {
     for (text, expected) in [
         (
             "dataDir=/d\nsslQuorum=true",
@@ -44,7 +44,7 @@ fn what_would_not_protect_is_refused_by_name() {
 }
 
 #[test]
-fn a_tls_port_without_a_trust_store_does_not_close_the_plain_one() {
+fn tls_port_without_a_trust_store_does_not_close_the_plain_one() {
     let text = "dataDir=/d\nclientPort=1\nsecureClientPort=2\nssl.keyStore.location=a.pem";
     let (_, warnings) = read(text, &found(None)).expect("only the TLS port is of no use");
     let expected = "ssl.trustStore.location is not set: expected a trust store, since ssl.clientAuth asks for client \
@@ -53,7 +53,7 @@ fn a_tls_port_without_a_trust_store_does_not_close_the_plain_one() {
 }
 
 #[test]
-fn a_protocol_allows_the_one_before_it_only_between_servers() {
+fn tls_protocol_allows_the_previous_version_only_between_servers() {
     let text = "dataDir=/d\nsecureClientPort=1\nssl.keyStore.location=a.pem\nssl.trustStore.location=a.pem\n\
                 ssl.protocol=TLSv1.3\nsslQuorum=true\nssl.quorum.keyStore.location=a.pem\n\
                 ssl.quorum.trustStore.location=a.pem\nssl.quorum.protocol=TLSv1.3";
@@ -64,7 +64,7 @@ fn a_protocol_allows_the_one_before_it_only_between_servers() {
 }
 
 #[test]
-fn a_key_with_zookeepers_prefix_tightens_security_and_never_loosens_it() {
+fn key_with_zookeepers_prefix_tightens_security_and_never_loosens_it() {
     let config = |line: &str| read(&format!("dataDir=/d\n{line}\n"), &found(None)).expect(line);
     let (skipping, warnings) = config("zookeeper.skipACL=yes");
     assert!(!skipping.access.skip_acl);
@@ -93,7 +93,7 @@ fn a_key_with_zookeepers_prefix_tightens_security_and_never_loosens_it() {
 }
 
 #[test]
-fn the_command_line_sets_system_properties_as_java_does() {
+fn command_line_sets_system_properties_as_java_does() {
     let mut raw = RawConfig::parse("zoo.cfg", "dataDir=/d\n").expect("a good file");
     raw.set("zookeeper.skipACL=yes").expect("a setting");
     assert!(check(&raw, &found(None)).expect("a good configuration").0.access.skip_acl);

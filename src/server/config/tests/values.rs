@@ -169,7 +169,7 @@ fn every_system_property_is_read_as_java_reads_it() {
 }
 
 #[test]
-fn what_a_warning_says_is_what_holds() {
+fn warnings_state_the_effective_value() {
     let text = "dataDir=/d\njute.maxbuffer=0x400000\npreAllocSize=64M\nsnapCount=\naudit.enable=yes\n\
                 fsync.warningthresholdms=1s\ncommitLogCount=200000\nadmin.snapshot.enabled=yes\n\
                 datadir.autocreate=no\nelectionPortBindRetry=-1\nsnapshotSizeFactor=1/3\n\
@@ -200,7 +200,7 @@ fn what_a_warning_says_is_what_holds() {
 }
 
 #[test]
-fn a_number_is_expected_with_its_unit() {
+fn invalid_number_error_names_the_unit() {
     for (line, expected) in [
         ("preAllocSize=64M", "a number up to 4194304, in KiB"),
         ("jute.maxbuffer=4M", "a number from 1 to 2147483647, in bytes"),
@@ -216,7 +216,7 @@ fn a_number_is_expected_with_its_unit() {
 }
 
 #[test]
-fn a_word_that_zookeeper_does_not_look_for_means_the_opposite() {
+fn unrecognized_words_fall_back_as_in_zookeeper() {
     for (line, outcome) in [
         ("skipACL=true", "using no"),
         ("skipACL=YES", "using no"),
@@ -236,7 +236,7 @@ fn a_word_that_zookeeper_does_not_look_for_means_the_opposite() {
 }
 
 #[test]
-fn a_guest_may_leave_syncing_to_the_members() {
+fn guest_may_disable_force_sync_without_a_warning() {
     let member = "dataDir=/d\nclientPort=2181\nforceSync=no\n";
     let loss = "zoo.cfg:3: forceSync=no: a crash of the machine loses acknowledged writes";
     assert_eq!(read(member, &found(None)).expect("a good file").1, [loss]);
@@ -246,7 +246,7 @@ fn a_guest_may_leave_syncing_to_the_members() {
 
 /// The port for clients has its own list, which must not affect the other ports.
 #[test]
-fn every_word_that_is_answered_may_be_allowed() {
+fn every_four_letter_word_can_be_whitelisted() {
     let (_, words) =
         include_str!("../../net/client/four_letter.rs").split_once("\nwords! {").expect("a list");
     let words = words.split("\n}").next().expect("it ends").split('"').skip(1).step_by(2);
@@ -257,7 +257,7 @@ fn every_word_that_is_answered_may_be_allowed() {
 }
 
 #[test]
-fn what_zookeeper_does_not_start_with_is_refused() {
+fn values_that_zookeeper_rejects_are_rejected() {
     for line in [
         "connection_throttle_drop_increase=x",
         "connection_throttle_drop_increase=",
@@ -275,7 +275,7 @@ fn what_zookeeper_does_not_start_with_is_refused() {
 }
 
 #[test]
-fn a_value_that_comes_with_a_request_is_taken_exactly_or_refused() {
+fn value_from_a_request_is_parsed_strictly() {
     let mut raw = RawConfig::parse("zoo.cfg", "dataDir=/d\nsnapCount=0x10\n").expect("a good file");
     raw.set_from_request("request", "maxCnxns", "0x10");
     let problems = check(&raw, &found(None)).expect_err("the request is answered");
@@ -288,7 +288,7 @@ fn a_value_that_comes_with_a_request_is_taken_exactly_or_refused() {
 }
 
 #[test]
-fn the_last_of_two_settings_counts_unless_a_check_is_asked_for() {
+fn last_duplicate_setting_wins_except_in_a_check() {
     let text = "dataDir=/d\ntickTime=2000\ntickTime=3000\n";
     let (config, warnings) = read(text, &found(None)).expect("files are appended to");
     assert_eq!((config.tick, warnings), (Millis(3000), Vec::new()));

@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_create_is_told_with_the_path_that_it_got() {
+    fn create_is_audited_with_the_resulting_path() {
         let record = record(Request::Create(create("/a-", 2)));
         let prefix = "session=0x7\tuser=bob,127.0.0.1\tip=127.0.0.1\toperation=create\tznode=";
         let success = format!("{prefix}/a-0000000003\tznode_type=persistent_sequential\tresult=success");
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_multi_is_told_by_its_parts_or_as_one_failure() {
+    fn multi_is_audited_per_operation_or_as_one_failure() {
         let check = MultiOp::Check { path: Some("/c".to_owned()), version: 1 };
         let record = record(Request::Multi(vec![MultiOp::Create(create("/a", 0)), check]));
         let lines_of = |results: &[MultiResult]| {
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_cannot_write_a_line_of_its_own() {
+    fn client_cannot_inject_an_audit_line() {
         let path = "/é\n\toperation=serverStop\u{1b}";
         let lines =
             record(Request::Delete { path: Some(path.to_owned()), version: -1 }).lines(&reply(-8, ""));
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acl_is_told_entry_by_entry() {
+    fn acl_is_audited_entry_by_entry() {
         let acl = vec![
             Acl { perms: 31, id: Id::new("world", "anyone") },
             Acl { perms: 1, id: Id::new("ip", "::1") },

@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replies_wait_until_the_loop_sends_a_message() {
+    fn replies_are_corked_until_the_event_loop_sends_a_message() {
         let (mut cork, now) = (Cork::default(), Instant::now());
         assert!(cork.allows(now));
         assert_eq!(cork.remaining(now), None, "no reply is delayed");
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_wait_in_vain_once() {
+    fn cork_times_out_only_once_per_wait() {
         let (mut cork, started) = (Cork::default(), Instant::now());
         cork.start_delay(started);
         let half = started + WAIT_MAX / 2;

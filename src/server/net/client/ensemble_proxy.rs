@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_is_idle_between_a_reply_and_the_next_request_however_the_bytes_arrive() {
+    fn connection_is_idle_between_reply_and_next_request_for_any_chunking() {
         let requests = [frame(0, 41), frame(1, 0), frame(2, 300)].concat();
         let replies = [frame(0, 33), frame(EVENT, 20), frame(1, 12), frame(2, 16)].concat();
         for piece in [1, 3, 7, 1000] {

@@ -219,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn letters_that_are_no_word_are_a_length() {
+    fn unknown_word_is_a_frame_length() {
         assert_eq!(FourLetterWord::find(*b"ruok"), Some(FourLetterWord::Ruok));
         assert_eq!(FourLetterWord::find([0xff, 0xf4, 0xff, 0xfd]), Some(FourLetterWord::TelnetClose));
         for first in [*b"lead", [0, 0, 0, 44], *b"RUOK"] {

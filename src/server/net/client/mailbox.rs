@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_told_is_taken_in_order_and_at_once() {
+    async fn messages_are_received_in_order_in_one_batch() {
         let mailbox = Mailbox::default();
         let mut batch = Vec::new();
         assert!(!mailbox.try_recv_all(&mut batch));
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn of_notices_one_after_the_other_the_last_is_enough() {
+    fn consecutive_notifications_are_coalesced() {
         let mailbox = Mailbox::default();
         let notice = |zxid| ConnectionMessage::Notify(Zxid(zxid));
         for message in [notice(1), notice(2), reply(0), notice(3), notice(5)] {
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn too_much_is_said() {
+    fn full_mailbox_returns_an_error() {
         let mailbox = Mailbox::default();
         assert_eq!(mailbox.push(reply(BYTES_MAX)), Ok(true));
         assert_eq!(mailbox.push(reply(1)), Err(MailboxFull { reply_bytes: BYTES_MAX + 1 }));

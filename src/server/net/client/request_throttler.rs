@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_waited_for_too_long_is_not_done() {
+    fn request_that_waited_too_long_is_not_executed() {
         let (stats, second) = (ServerStats::default(), Duration::from_secs(1));
         let gate = RequestThrottler::new(RequestLimits {
             throttled_after: Some(Millis(50)),

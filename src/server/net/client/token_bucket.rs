@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bucket_gives_what_it_holds_and_then_what_flows_in() {
+    fn bucket_allows_a_burst_and_then_the_refill_rate() {
         let mut bucket = TokenBucket::new(SETTINGS, Millis(0), 1);
         let taken = [0, 0, 0, 9, 10, 19, 20, 20].map(|now| take(&mut bucket, now));
         assert_eq!(taken, [true, true, false, false, true, false, true, false]);
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_cost_what_their_kind_costs() {
+    fn session_cost_depends_on_its_kind() {
         let weights = Some(SessionWeights { global: 3, renewed: 2, local: 1 });
         let mut bucket =
             TokenBucket::new(ConnectionThrottle { tokens: 6, weights, ..SETTINGS }, Millis(0), 1);
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn chance_refuses_more_while_there_is_no_token_and_less_afterwards() {
+    fn drop_probability_rises_while_empty_and_falls_afterwards() {
         let settings =
             ConnectionThrottle { freeze_time: Some(Millis(5)), fill_time: Millis(100), ..SETTINGS };
         let mut bucket = TokenBucket::new(settings, Millis(0), 1);

@@ -133,7 +133,7 @@ async fn is_closed(stream: &mut TcpStream) -> bool {
 }
 
 #[tokio::test]
-async fn a_guest_calls_no_member() {
+async fn guest_dials_no_member() {
     let guest = Server::start_with(-5, |settings| settings.is_guest = true).await;
     let member = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
     let port = member.local_addr().unwrap().port();
@@ -145,7 +145,7 @@ async fn a_guest_calls_no_member() {
 }
 
 #[tokio::test]
-async fn the_smaller_id_calls_and_the_larger_one_calls_back() {
+async fn smaller_id_dials_and_larger_id_dials_back() {
     let (mut one, mut two) = (Server::start(1).await, Server::start(2).await);
     one.election.set_members(members(&[&one, &two]));
     two.election.set_members(members(&[&one, &two]));
@@ -156,7 +156,7 @@ async fn the_smaller_id_calls_and_the_larger_one_calls_back() {
 }
 
 #[tokio::test]
-async fn the_last_notification_is_sent_again_on_a_new_connection() {
+async fn last_notification_is_sent_again_on_a_new_connection() {
     let one = Server::start(1).await;
     one.election.set_members(vec![EnsembleConfig::parse("server.5=127.0.0.1:1:9").unwrap()]);
     for round in [1, 2] {
@@ -170,7 +170,7 @@ async fn the_last_notification_is_sent_again_on_a_new_connection() {
 }
 
 #[tokio::test]
-async fn a_restarted_server_gets_no_vote_of_an_old_election() {
+async fn restarted_server_gets_no_vote_of_an_old_election() {
     let one = Server::start(1).await;
     one.election.set_members(vec![EnsembleConfig::parse("server.5=127.0.0.1:1:9").unwrap()]);
     for (round, idle) in [(1, NOTIFICATION_AGE_MAX), (2, Duration::ZERO)] {
@@ -187,7 +187,7 @@ async fn a_restarted_server_gets_no_vote_of_an_old_election() {
 }
 
 #[tokio::test]
-async fn a_newer_connection_of_a_larger_id_takes_the_place_of_the_older_one() {
+async fn newer_connection_from_a_larger_id_replaces_the_older() {
     let mut one = Server::start(1).await;
     let mut old = one.connect().await;
     old.write_all(&hello(5)).await.unwrap();
@@ -203,7 +203,7 @@ async fn a_newer_connection_of_a_larger_id_takes_the_place_of_the_older_one() {
 }
 
 #[tokio::test]
-async fn a_silent_connection_delays_nobody_and_garbage_closes_one() {
+async fn idle_connection_blocks_no_other_and_garbage_closes_it() {
     let mut one = Server::start(1).await;
     let _silent = one.connect().await;
     for garbage in [&[0x80; 64][..], &hello(1), b"GET / HTTP/1.1\r\n\r\n"] {
@@ -224,7 +224,7 @@ async fn a_silent_connection_delays_nobody_and_garbage_closes_one() {
 }
 
 #[tokio::test]
-async fn a_member_connects_however_many_idle_connections_there_are() {
+async fn member_connects_despite_many_idle_connections() {
     let mut one = Server::start(1).await;
     let mut idle = Vec::new();
     for _ in 0..=HANDSHAKES_MAX {
@@ -240,7 +240,7 @@ async fn a_member_connects_however_many_idle_connections_there_are() {
 }
 
 #[tokio::test]
-async fn a_member_is_called_at_any_of_its_addresses_and_again_when_the_connection_breaks() {
+async fn member_is_dialed_at_any_address_and_redialed_after_a_disconnect() {
     let seven = Server::start(7).await;
     let [first, second] = [1, 2].map(|at| TcpListener::bind(format!("127.0.0.{at}:0")));
     let (first, second) = (first.await.unwrap(), second.await.unwrap());
@@ -260,7 +260,7 @@ async fn a_member_is_called_at_any_of_its_addresses_and_again_when_the_connectio
 }
 
 #[tokio::test]
-async fn a_server_that_connected_before_it_became_a_member_is_there() {
+async fn peer_that_connected_before_joining_counts_as_reachable() {
     let mut one = Server::start(1).await;
     let mut stream = one.connect().await;
     let mut bytes = BytesMut::from(&hello(5)[..]);
@@ -283,7 +283,7 @@ async fn read_hello(stream: &mut TcpStream) -> InitialMessage {
 }
 
 #[tokio::test]
-async fn a_larger_id_that_does_not_call_back_is_named() {
+async fn larger_id_that_does_not_dial_back_is_reported() {
     let one = Server::start(1).await;
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = silent.local_addr().unwrap().port();
@@ -294,7 +294,7 @@ async fn a_larger_id_that_does_not_call_back_is_named() {
 }
 
 #[tokio::test]
-async fn an_observer_does_not_miss_other_observers() {
+async fn observer_does_not_monitor_other_observers() {
     let two = Server::start(2).await;
     let lines = "server.1=127.0.0.1:1:9\nserver.2=a:1:2:observer\nserver.3=127.0.0.1:1:9:observer\nversion=5";
     let old = "server.4=127.0.0.1:1:9";

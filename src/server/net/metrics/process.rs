@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_told_as_prometheus_knows_processes() {
+    fn process_metrics_follow_prometheus_conventions() {
         let text = to_prometheus();
         let value = |name: &str| {
             let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));

@@ -257,7 +257,7 @@ fn seeds() -> std::ops::Range<u64> {
 }
 
 #[test]
-fn power_fails_after_every_operation() {
+fn power_loss_after_any_operation_is_recovered() {
     for seed in seeds() {
         let script = script(seed);
         let whole = SimDisk::new(seed);
@@ -274,7 +274,7 @@ fn power_fails_after_every_operation() {
 }
 
 #[test]
-fn power_fails_again_during_the_start() {
+fn power_loss_during_recovery_is_recovered() {
     for seed in seeds() {
         let script = script(seed);
         let whole = SimDisk::new(seed);
@@ -297,7 +297,7 @@ fn power_fails_again_during_the_start() {
 }
 
 #[test]
-fn writes_and_syncs_fail() {
+fn failed_writes_and_syncs_are_recovered() {
     for seed in seeds() {
         let script = script(seed);
         for round in 0..20 {
@@ -317,7 +317,7 @@ fn writes_and_syncs_fail() {
 }
 
 #[test]
-fn what_a_start_has_read_after_failed_syncs_survives_a_power_failure() {
+fn txns_read_at_startup_after_failed_syncs_survive_power_loss() {
     let mut failed = 0;
     for seed in seeds() {
         let script = script(seed);
@@ -347,7 +347,7 @@ fn is_history(path: &Path) -> bool {
 }
 
 #[test]
-fn power_fails_while_a_member_sets_damage_aside() {
+fn power_loss_while_setting_corruption_aside_is_recovered() {
     let mut interrupted = 0;
     for seed in seeds() {
         let damaged = SimDisk::new(seed);
@@ -383,7 +383,7 @@ fn without_padding(bytes: &[u8]) -> &[u8] {
 }
 
 #[test]
-fn a_flipped_bit_is_found_or_does_no_harm() {
+fn flipped_bit_is_detected_or_harmless() {
     let (mut used, mut refused) = (0, 0);
     for seed in seeds() {
         let script = script(seed);

@@ -45,7 +45,7 @@ fn found_by_member(disk: &SimDisk) -> (Option<i64>, Vec<i64>, Vec<String>) {
 }
 
 #[test]
-fn a_tail_that_was_never_synced_is_durable_once_a_start_has_read_it() {
+fn unsynced_tail_is_made_durable_at_startup() {
     let at = |epoch: u32, counter: u32| Zxid::new(Epoch(epoch), counter);
     let epochs = |epoch| Write::Epochs(Epochs { accepted: Epoch(epoch), current: Epoch(epoch) });
     for (is_killed, prealloc_bytes) in [(true, 0), (true, 1 << 16), (false, 0), (false, 1 << 16)] {
@@ -83,7 +83,7 @@ fn a_tail_that_was_never_synced_is_durable_once_a_start_has_read_it() {
 }
 
 #[test]
-fn a_start_writes_the_tail_again_if_its_own_sync_fails() {
+fn startup_rewrites_the_tail_if_its_sync_fails() {
     let mut retried = 0;
     for seed in 0..60 {
         let disk = SimDisk::new(seed);
@@ -110,7 +110,7 @@ fn a_start_writes_the_tail_again_if_its_own_sync_fails() {
 }
 
 #[test]
-fn a_member_starts_whichever_block_of_the_last_batch_is_missing() {
+fn member_starts_whichever_block_of_the_last_batch_is_missing() {
     let (mut incomplete, mut whole) = (0, 0);
     for missing in 0..6 {
         let disk = SimDisk::new(1);
@@ -144,7 +144,7 @@ fn a_member_starts_whichever_block_of_the_last_batch_is_missing() {
 }
 
 #[test]
-fn a_member_keeps_the_txns_before_damage_and_sets_later_files_aside() {
+fn member_keeps_the_txns_before_damage_and_sets_later_files_aside() {
     let disk = written();
     disk.flip_bit(Path::new("/log/version-2/log.5"), 16 + 2 * 53 + 20, 0);
     let aside = ["/log/damaged-1/log.5"].map(str::to_owned);
@@ -159,7 +159,7 @@ fn a_member_keeps_the_txns_before_damage_and_sets_later_files_aside() {
 }
 
 #[test]
-fn a_member_whose_log_ends_before_a_snapshot_keeps_that_snapshot() {
+fn member_whose_log_ends_before_a_snapshot_keeps_that_snapshot() {
     for lost in [&["log.1", "log.5"][..], &["log.5"]] {
         let disk = written();
         let log = Path::new("/log/version-2/log.1");
@@ -175,7 +175,7 @@ fn a_member_whose_log_ends_before_a_snapshot_keeps_that_snapshot() {
 }
 
 #[test]
-fn a_member_whose_log_lacks_txns_of_a_fuzzy_snapshot_goes_back_to_an_older_one() {
+fn member_missing_txns_of_a_fuzzy_snapshot_falls_back_to_an_older_one() {
     let disk = written();
     // A fuzzy snapshot of Apache ZooKeeper: begun at txn 6, and complete at txn 12.
     let head = SnapshotMeta { zxid: Zxid(12), digest: 7, compression: Compression::None };
@@ -186,7 +186,7 @@ fn a_member_whose_log_lacks_txns_of_a_fuzzy_snapshot_goes_back_to_an_older_one()
 }
 
 #[test]
-fn a_member_without_a_usable_snapshot_starts_empty_and_without_a_vote() {
+fn member_without_a_usable_snapshot_starts_empty_and_without_a_vote() {
     for missing in ["snapshot.0", "snapshot.4"] {
         let disk = written();
         for snapshot in ["snapshot.0", "snapshot.4"] {
@@ -201,7 +201,7 @@ fn a_member_without_a_usable_snapshot_starts_empty_and_without_a_vote() {
 }
 
 #[test]
-fn a_member_sets_unreadable_epochs_and_markers_aside() {
+fn member_sets_unreadable_epochs_and_markers_aside() {
     let disk = written();
     disk.put(Path::new("/data/version-2/acceptedEpoch"), b"x");
     let aside = vec!["/data/damaged-1/acceptedEpoch".to_owned()];
@@ -220,7 +220,7 @@ fn a_member_sets_unreadable_epochs_and_markers_aside() {
 }
 
 #[test]
-fn a_server_that_is_alone_replaces_unreadable_epochs() {
+fn standalone_server_replaces_unreadable_epochs() {
     let disk = written();
     for text in ["", "x"] {
         disk.put(Path::new("/data/version-2/currentEpoch"), text.as_bytes());
@@ -231,7 +231,7 @@ fn a_server_that_is_alone_replaces_unreadable_epochs() {
 }
 
 #[test]
-fn a_member_on_a_full_disk_starts_with_damage() {
+fn member_on_a_full_disk_starts_with_damage() {
     let disk = written();
     disk.flip_bit(Path::new("/log/version-2/log.5"), 16 + 2 * 53 + 20, 0);
     disk.set_faults(DiskFaults { capacity_bytes: Some(0), ..DiskFaults::default() });
@@ -240,7 +240,7 @@ fn a_member_on_a_full_disk_starts_with_damage() {
 }
 
 #[test]
-fn a_disk_from_a_leader_or_a_crash_is_whole() {
+fn disk_after_snapshot_sync_or_crash_is_complete() {
     let disk = written();
     let (mut store, _) = open_with(&disk, member()).unwrap();
     let body = Bytes::from_static(OTHER);

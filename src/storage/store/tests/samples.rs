@@ -43,7 +43,7 @@ fn file(disk: &SimDisk, name: &str) -> PathBuf {
 }
 
 #[test]
-fn a_standalone_server() {
+fn standalone_sample_opens() {
     let disk = sample("standalone");
     let found = open(&disk);
     let snapshot = found.snapshot.as_ref().unwrap();
@@ -64,7 +64,7 @@ fn a_standalone_server() {
 }
 
 #[test]
-fn the_seals_of_an_empty_trees_snapshot_are_written_alike() {
+fn empty_tree_snapshot_matches_the_sample() {
     let disk = sample("member");
     let bytes = disk.read(&file(&disk, "snapshot.0")).unwrap();
     let path = Path::new("/d/ours");
@@ -75,7 +75,7 @@ fn the_seals_of_an_empty_trees_snapshot_are_written_alike() {
 }
 
 #[test]
-fn a_member_that_led() {
+fn leader_sample_opens() {
     let found = open(&sample("member"));
     assert_eq!(found.snapshot.as_ref().map(|it| it.zxid), Some(Zxid::new(Epoch(1), 0x4c)));
     assert_eq!(found.epochs, Epochs { accepted: Epoch(2), current: Epoch(2) });
@@ -83,7 +83,7 @@ fn a_member_that_led() {
 }
 
 #[test]
-fn a_member_that_was_killed_and_joined_again() {
+fn sample_of_a_killed_and_rejoined_member_opens() {
     let found = open(&sample("rejoined"));
     assert_eq!(found.snapshot.as_ref().map(|it| it.zxid), Some(Zxid::ZERO));
     assert_eq!(found.epochs, Epochs { accepted: Epoch(2), current: Epoch(2) });

@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_reply_of_a_write_has_its_own_size() {
+    fn each_reply_in_a_socket_write_is_sized_separately() {
         let frame = |size: u32| [&size.to_be_bytes()[..], &vec![0; size as usize]].concat();
         let sizes = SizeStats::default();
         note_sizes(&frame(16), &sizes);

@@ -97,7 +97,7 @@ async fn receive(client: &mut AnyStream) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_word_is_answered_over_every_kind_of_connection() {
+async fn four_letter_word_works_over_every_transport() {
     for (server, mut client) in pairs().await {
         let (clients, _events) = port();
         accept(&clients, server);
@@ -113,7 +113,7 @@ async fn a_word_is_answered_over_every_kind_of_connection() {
 }
 
 #[tokio::test]
-async fn a_session_is_served_over_every_kind_of_connection() {
+async fn session_works_over_every_transport() {
     for (server, mut client) in pairs().await {
         let (clients, mut events) = port();
         accept(&clients, server);
@@ -137,7 +137,7 @@ async fn a_session_is_served_over_every_kind_of_connection() {
 }
 
 #[tokio::test]
-async fn two_listeners_do_not_exceed_a_limit_together() {
+async fn listeners_share_the_connection_limit() {
     // The clock is read between the check of the limits and the end of the admission, so a slow one shows the race.
     let slow_clock = || {
         (0..1_000).for_each(|_| std::thread::yield_now());

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moments_are_those_of_java() {
+    fn dates_are_formatted_as_in_java() {
         for (wall_ms, expected) in [
             (0, "Thu Jan 01 00:00:00 UTC 1970"),
             (951_782_400_000, "Tue Feb 29 00:00:00 UTC 2000"),

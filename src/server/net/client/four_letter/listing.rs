@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_expires_together_stands_below_its_moment() {
+    fn sessions_are_grouped_by_expiry_time() {
         let sets = BTreeMap::from([
             (Millis(4_000), vec!["0x1".to_owned(), "0x2".to_owned()]),
             (Millis(6_000), vec!["0x3".to_owned()]),

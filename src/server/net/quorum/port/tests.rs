@@ -77,7 +77,7 @@ impl Port {
 
 /// A follower may serve many observers, so each of them has a lower limit than a learner of a leader.
 #[tokio::test]
-async fn an_observer_for_which_too_much_waits_is_closed_and_a_learner_is_not() {
+async fn full_send_queue_closes_an_observer_but_not_a_learner() {
     let mut port = Port::open(SendQueueLimits::default()).await;
     let (_learner, learner) = port.connect().await;
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
@@ -95,7 +95,7 @@ async fn an_observer_for_which_too_much_waits_is_closed_and_a_learner_is_not() {
 
 /// A peer that reads nothing and continues to send must not keep a link open that the event loop has closed.
 #[tokio::test]
-async fn a_link_that_is_closed_ends_although_its_peer_takes_nothing() {
+async fn closed_link_ends_even_if_its_peer_does_not_read() {
     let mut port = Port::open(SendQueueLimits::default()).await;
     let (peer, link) = port.connect().await;
     port.send_mib(link, 64);
@@ -108,7 +108,7 @@ async fn a_link_that_is_closed_ends_although_its_peer_takes_nothing() {
 }
 
 #[tokio::test]
-async fn the_link_that_most_waits_for_is_closed_when_too_much_waits_for_all() {
+async fn total_queue_limit_closes_the_link_with_the_longest_queue() {
     let mut port = Port::open(SendQueueLimits { link_bytes_max: 60 << 20, all_bytes_max: 100 << 20 }).await;
     let (_slow, slow) = port.connect().await;
     let (_other, other) = port.connect().await;
@@ -126,7 +126,7 @@ async fn the_link_that_most_waits_for_is_closed_when_too_much_waits_for_all() {
 }
 
 #[tokio::test]
-async fn one_link_may_not_have_more_than_its_share_waiting() {
+async fn send_queue_of_one_link_is_limited() {
     let mut port = Port::open(SendQueueLimits { link_bytes_max: 20 << 20, all_bytes_max: 100 << 20 }).await;
     let (_slow, slow) = port.connect().await;
     port.send_mib(slow, 40);
@@ -135,7 +135,7 @@ async fn one_link_may_not_have_more_than_its_share_waiting() {
 
 /// The server waits for the first byte, to see whether a TLS handshake begins.
 #[tokio::test]
-async fn a_link_counts_from_the_end_of_its_handshake() {
+async fn link_counts_from_the_end_of_its_handshake() {
     let mut port = Port::open(SendQueueLimits::default()).await;
     let state = Arc::clone(&port.quorum.state);
     let (peer, _) = port.connect().await;
@@ -156,7 +156,7 @@ async fn a_link_counts_from_the_end_of_its_handshake() {
 
 /// Txns are kept for long, so a small one must not keep a whole read buffer in memory.
 #[tokio::test]
-async fn what_comes_one_by_one_shares_its_memory() {
+async fn small_packets_share_a_read_buffer() {
     let mut port = Port::open(SendQueueLimits::default()).await;
     let (mut peer, link) = port.connect().await;
     let body = Bytes::from_static(&[7; 100]);
@@ -181,7 +181,7 @@ async fn what_comes_one_by_one_shares_its_memory() {
 
 /// A follower that is not in sync, or has no observer master port, is still reachable.
 #[tokio::test]
-async fn a_member_that_serves_no_observers_is_not_away() {
+async fn member_without_observer_master_port_is_not_unreachable() {
     let mut port = Port::open(SendQueueLimits::default()).await;
     let members = EnsembleConfig::parse("server.5=127.0.0.1:1:2:participant").expect("a valid membership");
     port.presence.watch(&BTreeMap::from([(ServerId(5), MemberRole::Participant)]));
@@ -194,7 +194,7 @@ async fn a_member_that_serves_no_observers_is_not_away() {
 }
 
 #[tokio::test]
-async fn a_learner_that_is_silent_is_named_by_its_id() {
+async fn idle_learner_is_reported_by_id() {
     let mut port = Port::open(SendQueueLimits::default()).await;
     port.presence.watch(&BTreeMap::from([(ServerId(5), MemberRole::Participant)]));
     port.presence.on_reachable(ServerId(5), super::PeerPort::Election);
@@ -220,7 +220,7 @@ async fn a_learner_that_is_silent_is_named_by_its_id() {
 }
 
 #[tokio::test]
-async fn packets_that_the_loop_writes_itself_keep_their_place_among_those_that_are_queued() {
+async fn direct_writes_keep_their_order_with_queued_packets() {
     const COUNT: i64 = 4_000;
     let mut port = Port::open(SendQueueLimits::default()).await;
     let (mut peer, link) = port.connect().await;
@@ -253,7 +253,7 @@ async fn packets_that_the_loop_writes_itself_keep_their_place_among_those_that_a
 
 /// Over TLS the event loop writes nothing directly, and every write is flushed.
 #[tokio::test]
-async fn packets_go_both_ways_over_a_layer() {
+async fn packets_pass_both_ways_over_a_wrapped_stream() {
     let mut port = Port::open(SendQueueLimits::default()).await;
     let (near, far) = pair().await;
     let (stream, state) = (Box::new(Scrambled::new(near)), Arc::clone(&port.quorum.state));
