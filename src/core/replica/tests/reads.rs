@@ -82,7 +82,7 @@ fn fresh_tree_has_the_stats_of_zookeeper() {
 
 /// Behaviour 101: getACL shows a digest as `user:x` to a client that has READ but not ADMIN.
 #[test]
-fn get_acl_masks_digests_without_admin_permission() {
+fn acl_digests_are_masked_without_admin_permission() {
     let mut alone = Alone::new();
     let (id, other) = (alone.client(), alone.client());
     assert_eq!(alone.err(id, auth("bob:pw")), 0);
@@ -292,7 +292,7 @@ fn replies_release_their_pending_bytes() {
 }
 
 #[test]
-fn get_all_children_number_counts_descendants_and_empty_path_counts_root() {
+fn all_children_number_counts_descendants_and_empty_path_counts_root() {
     let mut alone = Alone::new();
     let id = alone.client();
     for path in ["/a", "/a/b", "/a/b/c"] {

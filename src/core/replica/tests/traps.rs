@@ -360,7 +360,7 @@ fn version_is_compared_literally_and_wraps_around() {
 ///
 /// Behaviour 103: getAllChildrenNumber counts all descendants; for `/` these include the three system nodes.
 #[test]
-fn get_ephemerals_filters_by_session_and_prefix() {
+fn ephemerals_are_listed_by_session_and_prefix() {
     let mut alone = Alone::new();
     let (id, other) = (alone.client(), alone.client());
     for (client, path) in [(id, "/a1"), (id, "/a2"), (id, "/b"), (other, "/a3")] {
