@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn start_of_an_epoch_is_no_txn() {
+    fn epoch_start_zxid_is_not_a_txn() {
         assert_eq!(of(zxid(3, 0), Peer::Apache), SyncPlan::Diff { from: zxid(1, 5) });
         assert_eq!(of(zxid(2, 0), Peer::Apache), SyncPlan::Diff { from: zxid(1, 5) });
     }

@@ -124,7 +124,7 @@ async fn foreign_objects_are_not_modified() {
 
 /// The owner decides whether a volume outlives the ensemble, whatever happens to its size.
 #[tokio::test]
-async fn owner_of_a_volume_changes_although_its_expansion_is_refused() {
+async fn pvc_owner_is_updated_even_if_expansion_is_rejected() {
     let mock = Mock::start().await;
     let operator = operator(&mock).await;
     let resource = ensemble(&mock, json!({"replicas": 3}));

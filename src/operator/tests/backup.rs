@@ -26,7 +26,7 @@ async fn condition(mock: &Mock, spec: Value) -> Option<Value> {
 }
 
 #[tokio::test]
-async fn schedule_has_a_job_whose_credential_permits_snapshots_only() {
+async fn backup_schedule_creates_a_job_with_a_snapshot_only_credential() {
     let mock = Mock::start().await;
     let to = json!({"s3": {"url": "s3://backups/zk", "credentialsSecret": "aws", "endpoint": "http://store:8333"}});
     let spec = json!({"replicas": 3, "backup": {"schedule": "0 3 * * *", "to": to}});

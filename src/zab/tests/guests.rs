@@ -257,7 +257,7 @@ fn txns_to_guests_are_batched_unless_a_client_waits() {
 
 /// Hundreds of guests connect to every member while there is no leader, and are refused until one serves.
 #[test]
-fn guests_leave_room_for_voters_that_wait_for_the_leader() {
+fn many_guests_do_not_displace_voter_links_during_an_election() {
     let mut solo = Solo::new(ensemble(&[1, 2, 3], &[]));
     for link in 10..110 {
         solo.tell(Input::LinkUp { link: LinkId(link), dialed: None });

@@ -36,7 +36,7 @@ fn stat(alone: &mut Alone, id: ConnId, path: &str) -> Stat {
 ///
 /// Behaviour 100: in a new tree, the only child of `/` is `zookeeper`.
 #[test]
-fn root_lists_zookeeper_and_a_leaf_lists_nothing() {
+fn children_of_a_fresh_root_and_of_a_leaf_are_listed() {
     let mut alone = Alone::new();
     let id = alone.client();
     assert_eq!(names(&alone.one(id, read(1, Op::GetChildren, "/", Watch::No))), ["zookeeper"]);

@@ -136,7 +136,7 @@ fn create_delete_and_set_data_count_for_the_deepest_quota() {
 
 /// Behaviour 106: when the data of a quota's statistics node changes, only dataLength changes in its stat.
 #[test]
-fn counting_changes_neither_stat_nor_digest() {
+fn quota_accounting_changes_neither_stat_nor_digest() {
     let mut story = Story::new();
     story.create("/a", "");
     story.quota("/a", "count=5,bytes=-1");

@@ -57,7 +57,7 @@ fn broken_pods_may_be_evicted_despite_an_exhausted_budget() {
 }
 
 #[test]
-fn restart_waits_for_the_disruption_budget_unless_deadlocked() {
+fn restart_evicts_unless_the_disruption_budget_would_block_forever() {
     let removal_of_first = |spec: &str, unready: usize| {
         let (world, mut observed) = settled(spec);
         observed.pods[unready].ready_since_ms = None;

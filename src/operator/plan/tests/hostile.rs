@@ -51,7 +51,7 @@ fn tls(dice: &mut Rng) -> String {
 }
 
 #[test]
-fn nothing_is_lost_and_a_good_spec_is_reached_whatever_goes_wrong() {
+fn random_faults_lose_no_data_and_a_valid_spec_converges() {
     for seed in seeds("QUORATE_HOSTILE_SEEDS", SEEDS) {
         if let Some(why) = fails(&story(seed)) {
             panic!("seed {seed}:\n{}\n{why}", story(seed).join("\n"));

@@ -117,7 +117,7 @@ fn one_member_restores_a_volume_and_the_others_never_mount_it() {
 }
 
 #[test]
-fn restored_data_begins_in_the_epoch_of_the_clock() {
+fn restored_data_starts_in_an_epoch_derived_from_the_clock() {
     let world = settled("{replicas: 3}");
     let (mut desired, mut observed) = (world.desired.clone(), world.observe());
     observed.generated.epoch = Epoch(31_000_000);
