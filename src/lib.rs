@@ -1,7 +1,7 @@
 //! Quorate: a coordination service that is ZooKeeper to every client and to every server.
 //!
 //! This library has no stable API. Its hidden modules are the crates in `src`, re-exported for the program and its tests;
-//! `docs/architecture.md` describes them.
+//! `docs/internals/architecture.md` describes them.
 
 #[doc(hidden)]
 pub use quorate_base as base;

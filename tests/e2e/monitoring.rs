@@ -70,7 +70,7 @@ async fn monitored(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let folder = std::env::temp_dir().join(format!("quorate-e2e-{}", std::process::id()));
     std::fs::create_dir_all(&folder)?;
     let started = Instant::now();
-    follow_the_manual(namespace, &folder).await.context("the first steps of docs/kubernetes.md")?;
+    follow_the_manual(namespace, &folder).await.context("the first steps of docs/kubernetes/installation.md")?;
     let _prometheus = prometheus(&folder).await?;
     let targets_up =
         format!("count(up{{namespace=\"{namespace}\"}} == 1) == 3 and on() quorate_operator_acting == 1");
@@ -102,7 +102,7 @@ async fn monitored(namespace: &str, report: &Report) -> anyhow::Result<()> {
 /// Runs the commands from the manual, with this cluster's image and namespace, and with its files in `folder`.
 async fn follow_the_manual(namespace: &str, folder: &Path) -> anyhow::Result<()> {
     let root = env!("CARGO_MANIFEST_DIR");
-    let page = std::fs::read_to_string(format!("{root}/docs/kubernetes.md"))?;
+    let page = std::fs::read_to_string(format!("{root}/docs/kubernetes/installation.md"))?;
     let steps = page.split("## First steps").nth(1).and_then(|rest| rest.split("```sh\n").nth(1));
     let steps = steps.and_then(|rest| rest.split("```").next()).context("the manual has no first steps")?;
     let steps = steps.replace("REGISTRY/quorate", "quorate").replace(">ca.pem", ">\"$OUT/ca.pem\"");

@@ -1,16 +1,18 @@
 //! Checks that the manual documents what the product has, and nothing that does not exist.
 //!
 //! In: README.md and docs/, the program's own list of its arguments, the schema of the resource, sources. Out: one line for
-//! each link, command, key, field, condition, exit code, function or figure that is wrong or missing.
+//! each link, command, key, field, condition, exit code, function, test or figure that is wrong or missing.
 //!
 //! Invariants:
 //! * each check finds the mistakes in its own sample, so that a broken check is noticed.
+//!
+//! `docs/kubernetes/reference.md` is generated from the CRD: `UPDATE_GOLDENFILES=1` writes it.
 //!
 //! See also: words and paths that no file may contain (`tidy`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_yaml::Value;
@@ -29,6 +31,17 @@ const OF_KUBERNETES: &[&str] = &[
     "pod.volumes",
     "resources",
 ];
+
+/// The text of the reference before its tables.
+const REFERENCE_INTRODUCTION: &str = "\
+# Fields of a CoordinationEnsemble
+
+<!-- Generated from the CRD by `UPDATE_GOLDENFILES=1 cargo test`. To change a text, edit src/operator/crd. -->
+
+`kubectl explain coordinationensemble.spec` prints the same descriptions. [Change the spec](operation.md#change-the-spec) \
+shows which fields restart the members, and which cannot be changed. [Troubleshooting](troubleshooting.md#conditions) \
+lists the conditions.
+";
 
 /// A page of the manual.
 struct Page {
@@ -79,17 +92,32 @@ impl Page {
     }
 }
 
+fn in_project(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
+}
+
 fn source(path: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
-    fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+    fs::read_to_string(in_project(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
+}
+
+/// Returns the paths of the files in a folder and its subfolders whose names end with `suffix`.
+fn files(folder: &str, suffix: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(in_project(folder)).unwrap().map(Result::unwrap) {
+        let path = format!("{folder}/{}", entry.file_name().to_str().unwrap());
+        if entry.file_type().unwrap().is_dir() {
+            found.extend(files(&path, suffix));
+        } else if path.ends_with(suffix) {
+            found.push(path);
+        }
+    }
+    found.sort();
+    found
 }
 
 fn manual() -> Vec<Page> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
-    let entries = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name());
-    let mut paths: Vec<String> = entries.map(|name| format!("docs/{}", name.to_str().unwrap())).collect();
+    let mut paths = files("docs", ".md");
     paths.push("README.md".to_owned());
-    paths.sort();
     paths.iter().map(|path| Page::read(path)).collect()
 }
 
@@ -108,26 +136,43 @@ fn anchor(heading: &str) -> String {
     heading.trim().to_lowercase().chars().filter(kept).collect::<String>().replace(' ', "-")
 }
 
+/// Returns the links of a page into the project, each with the number of its line.
+fn links(page: &Page) -> Vec<(usize, &str)> {
+    let mut found = Vec::new();
+    for line in page.lines().into_iter().filter(|line| line.block.is_none()) {
+        let links = line.text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+        found.extend(links.filter(|link| !link.starts_with("https://")).map(|link| (line.number, link)));
+    }
+    found
+}
+
+/// Returns the file that a link leads to, as a path from the top level, and the anchor in it.
+fn resolve<'a>(page: &Page, link: &'a str) -> (String, &'a str) {
+    let (file, heading) = link.split_once('#').unwrap_or((link, ""));
+    let mut parts: Vec<&str> = page.path.split('/').collect();
+    if !file.is_empty() {
+        parts.pop();
+        for part in file.split('/') {
+            if part != ".." || parts.pop().is_none() {
+                parts.push(part);
+            }
+        }
+    }
+    (parts.join("/"), heading)
+}
+
 /// Returns links to missing files or headings.
 fn broken_links(pages: &[Page]) -> Vec<String> {
     let mut broken = Vec::new();
     for page in pages {
-        let folder = page.path.rsplit_once('/').map_or("", |(folder, _)| folder);
-        for line in page.lines().into_iter().filter(|line| line.block.is_none()) {
-            let links = line.text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
-            for link in links.filter(|link| !link.starts_with("https://")) {
-                let (file, heading) = link.split_once('#').unwrap_or((link, ""));
-                let target = if file.is_empty() {
-                    page.path.clone()
-                } else {
-                    format!("{folder}/{file}").trim_start_matches('/').to_owned()
-                };
-                let exists = Path::new(env!("CARGO_MANIFEST_DIR")).join(&target).exists();
-                let other = pages.iter().find(|other| other.path == target);
-                let has_heading = || other.is_some_and(|other| other.anchors().contains(heading));
-                if (other.is_none() && !exists) || (!heading.is_empty() && !has_heading()) {
-                    broken.push(format!("{}:{}: {link}", page.path, line.number));
-                }
+        for (number, link) in links(page) {
+            let (target, heading) = resolve(page, link);
+            let is_valid = match pages.iter().find(|other| other.path == target) {
+                Some(other) => heading.is_empty() || other.anchors().contains(heading),
+                None => heading.is_empty() && in_project(&target).exists(),
+            };
+            if !is_valid {
+                broken.push(format!("{}:{number}: {link}", page.path));
             }
         }
     }
@@ -234,28 +279,96 @@ fn unknown_arguments(pages: &[Page]) -> Vec<String> {
     unknown
 }
 
-/// Collects the paths of all fields of a schema, such as `config.tickTime`.
-fn fields(schema: &Value, above: &str, found: &mut Vec<String>) {
-    let inner = if schema["items"].is_mapping() { &schema["items"] } else { schema };
-    let Some(properties) = inner["properties"].as_mapping().filter(|_| !OF_KUBERNETES.contains(&above))
-    else {
-        return found.push(above.to_owned());
-    };
-    for (name, schema) in properties {
-        let name = name.as_str().unwrap();
-        let path = if above.is_empty() { name.to_owned() } else { format!("{above}.{name}") };
-        fields(schema, &path, found);
+/// Returns the schema of the resource's `spec` or `status`.
+fn schema(part: &str) -> Value {
+    let crd: Value = serde_yaml::from_str(&source("crds/coordinationensembles.yaml")).unwrap();
+    crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"][part].clone()
+}
+
+/// Returns all fields below the one at `path`, parents first, each with a path such as `config.tickTime`.
+fn fields<'a>(schema: &'a Value, path: &str) -> Vec<(String, &'a Value)> {
+    let object = schema.get("items").unwrap_or(schema);
+    let properties = object["properties"].as_mapping().filter(|_| !OF_KUBERNETES.contains(&path));
+
+    let mut found = Vec::new();
+    for (name, field) in properties.into_iter().flatten() {
+        let path = format!("{path}.{}", name.as_str().unwrap()).trim_start_matches('.').to_owned();
+        found.push((path.clone(), field));
+        found.extend(fields(field, &path));
+    }
+    found
+}
+
+/// Returns a string, number or boolean as it is written in a resource.
+fn scalar(value: &Value) -> Option<String> {
+    let number = || value.as_f64().map(|number| number.to_string());
+    value.as_str().map(str::to_owned).or_else(number).or_else(|| value.as_bool().map(|flag| flag.to_string()))
+}
+
+/// Describes the values that a field accepts.
+fn values(field: &Value) -> String {
+    if let Some(choices) = field["enum"].as_sequence() {
+        let choices: Vec<String> =
+            choices.iter().filter_map(scalar).map(|name| format!("`{name}`")).collect();
+        return choices.join(", ");
+    }
+    match (field["type"].as_str(), scalar(&field["minimum"]), scalar(&field["maximum"])) {
+        (Some("array"), ..) => format!("list: {}", values(&field["items"])),
+        (Some("object"), ..) if field["additionalProperties"].is_mapping() => "map".to_owned(),
+        (_, Some(min), Some(max)) => format!("{min} to {max}"),
+        (_, Some(min), None) => format!("{min} or more"),
+        (kind, ..) => kind.unwrap_or("integer or string").to_owned(),
     }
 }
 
-/// Returns whether a field has its own row, or is mentioned in that of its parent.
-fn has_field(page: &Page, field: &str) -> bool {
-    let is_in = |row: &str| {
-        field.match_indices('.').any(|(at, _)| {
-            cell(row, 0) == format!("`{}`", &field[..at]) && quoted(row).any(|name| name == &field[at + 1..])
-        })
+/// Returns the description of a field as one line of Markdown, with the default that the API server fills in.
+fn description(field: &Value) -> String {
+    let text = field["description"].as_str().expect("every field has a description");
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ").replace('|', "\\|");
+    match scalar(&field["default"]) {
+        Some(default) => format!("{text} Default: {default}."),
+        None => text,
+    }
+}
+
+/// Returns a table of fields.
+fn field_table(fields: &[(String, &Value)]) -> String {
+    let row = |(path, field): &(String, &Value)| {
+        format!("| `{path}` | {} | {} |\n", values(field), description(field))
     };
-    page.has_row(field) || page.rows().any(is_in)
+    let rows: String = fields.iter().map(row).collect();
+    format!("| Field | Values | Description |\n| --- | --- | --- |\n{rows}")
+}
+
+/// Returns the text of the reference: a table of the spec's simple fields, one for each of its groups, and the status.
+fn reference() -> String {
+    let (spec, status) = (schema("spec"), schema("status"));
+    let top_level = fields(&spec, "").into_iter().filter(|(path, _)| !path.contains('.'));
+    let (simple, groups): (Vec<_>, Vec<_>) =
+        top_level.partition(|(path, field)| fields(field, path).is_empty());
+
+    let mut page = format!("{REFERENCE_INTRODUCTION}\n## Spec\n\n{}", field_table(&simple));
+    for (path, group) in groups {
+        page +=
+            &format!("\n### `{path}`\n\n{}\n\n{}", description(group), field_table(&fields(group, &path)));
+    }
+    page + &format!("\n## Status\n\n{}", field_table(&fields(&status, "")))
+}
+
+/// Returns whether `names` has the field or one of its parents.
+fn is_covered(field: &str, names: &[&str]) -> bool {
+    names
+        .iter()
+        .any(|name| field.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('.')))
+}
+
+/// Returns whether Rust code has a test with this name.
+fn has_test(code: &str, name: &str) -> bool {
+    code.split_once(&format!("fn {name}(")).is_some_and(|(before, _)| {
+        let mut attributes =
+            before.rsplit('\n').skip(1).map(str::trim).take_while(|line| line.starts_with("#["));
+        attributes.any(|line| line == "#[test]" || line.starts_with("#[tokio::test"))
+    })
 }
 
 /// Returns the texts that are the first argument of these calls.
@@ -299,17 +412,58 @@ fn every_own_key_has_its_line() {
 }
 
 #[test]
-fn every_field_of_the_resource_has_its_line() {
-    let definition: Value = serde_yaml::from_str(&quorate::operator::crds()).unwrap();
-    let schema = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"];
-    let page = Page::read("docs/kubernetes.md");
-    for part in ["spec", "status"] {
-        let mut all = Vec::new();
-        fields(&schema[part], "", &mut all);
-        assert!(all.len() > 50, "{all:?}");
-        all.retain(|field| !has_field(&page, field));
-        assert_eq!(all, Vec::<String>::new(), "{part}");
+fn reference_is_generated_from_the_crd() {
+    let (path, expected) = ("docs/kubernetes/reference.md", reference());
+    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+        fs::write(in_project(path), &expected).unwrap();
     }
+    assert!(source(path) == expected, "{path} is out of date: run the tests with UPDATE_GOLDENFILES=1");
+}
+
+#[test]
+fn table_of_changes_covers_every_spec_field() {
+    let page = Page::read("docs/kubernetes/operation.md");
+    let table = page.text.lines().skip_while(|line| !line.starts_with("| A change |"));
+    let names: Vec<&str> = table.take_while(|line| line.starts_with('|')).flat_map(quoted).collect();
+    let spec = schema("spec");
+    let all = fields(&spec, "");
+    assert!(all.len() > 100, "{} fields", all.len());
+
+    let unknown: Vec<_> = names.iter().filter(|name| all.iter().all(|(path, _)| path != *name)).collect();
+    assert!(unknown.is_empty(), "not in the CRD: {unknown:?}");
+
+    let leaves = all.iter().filter(|(path, field)| fields(field, path).is_empty());
+    let missing: Vec<_> = leaves.map(|(path, _)| path).filter(|path| !is_covered(path, &names)).collect();
+    assert!(missing.is_empty(), "not in {}: {missing:?}", page.path);
+}
+
+#[test]
+fn tests_of_the_guarantees_exist() {
+    let page = Page::read("docs/guarantees.md");
+    let names: Vec<&str> =
+        page.rows().flat_map(|row| quoted(cell(row, 1))).filter(|name| name.contains('_')).collect();
+    assert!(names.len() > 15, "{names:?}");
+
+    let paths = ["src", "tests/it", "tests/sim"].into_iter().flat_map(|folder| files(folder, ".rs"));
+    let sources: Vec<String> = paths.map(|path| source(&path)).collect();
+    let missing: Vec<_> =
+        names.iter().filter(|name| !sources.iter().any(|code| has_test(code, name))).collect();
+    assert!(missing.is_empty(), "no such tests: {missing:?}");
+}
+
+#[test]
+fn source_files_in_the_internals_exist() {
+    let pages: Vec<Page> = files("docs/internals", ".md").iter().map(|path| Page::read(path)).collect();
+    let named = pages.iter().flat_map(Page::lines).filter(|line| line.block.is_none());
+    let named: Vec<&str> =
+        named.flat_map(|line| quoted(line.text)).filter(|word| word.ends_with(".rs")).collect();
+    assert!(named.len() > 50, "{named:?}");
+
+    // Each page says from which of these folders its paths start.
+    let exists =
+        |path: &str| ["", "src/", "tests/sim/"].iter().any(|start| in_project(start).join(path).exists());
+    let missing: Vec<_> = named.iter().filter(|path| !exists(path)).collect();
+    assert!(missing.is_empty(), "no such files: {missing:?}");
 }
 
 #[test]
@@ -330,7 +484,7 @@ fn every_condition_has_its_line() {
         &["NewCondition::yes(", "NewCondition::no(", "NewCondition::unknown(", "NewCondition::unless("],
     );
     assert!(types.len() >= 14, "{types:?}");
-    let page = Page::read("docs/kubernetes.md");
+    let page = Page::read("docs/kubernetes/troubleshooting.md");
     // Some reasons have the name of a condition, and rows in which they follow other names.
     let has_own_row = |kind: &String| page.rows().any(|row| cell(row, 0) == format!("`{kind}`"));
     let missing: Vec<_> = types.into_iter().filter(|kind| !has_own_row(kind)).collect();
@@ -355,8 +509,9 @@ fn every_exit_code_has_its_line() {
 
 #[test]
 fn functions_on_the_way_through_the_code_exist() {
-    let page = Page::read("docs/architecture.md");
-    let steps: Vec<&str> = page.rows().filter(|row| cell(row, 0).ends_with(".rs`")).collect();
+    let page = Page::read("docs/internals/architecture.md");
+    let steps: Vec<&str> =
+        page.rows().filter(|row| cell(row, 0).ends_with(".rs`") && !cell(row, 2).is_empty()).collect();
     assert!(steps.len() > 30, "{steps:?}");
     for step in steps {
         let text = source(&format!("src/{}", cell(step, 0).trim_matches('`')));
@@ -381,13 +536,14 @@ fn the_figures_of_the_first_page_are_the_measured_ones() {
 #[test]
 fn each_check_sees_its_mistakes() {
     let text = "# A page\n[a](none.md) [b](#a-page) [c](#gone) [d](wrong.md#a-page)\n```sh\nquorate lag # x\n\
-                sudo -u quorate quorate log cut --at 1 \\\n  --after 1 | quorate --none && helm install quorate --x\n```\n\
-                | `a` | `b` |\n";
+                sudo -u quorate quorate log cut --at 1 \\\n  --after 1 | quorate --none && helm install quorate --x\n```\n";
     let pages = [Page { path: "docs/wrong.md".to_owned(), text: text.to_owned() }];
     assert_eq!(broken_links(&pages), ["docs/wrong.md:2: none.md", "docs/wrong.md:2: #gone"]);
     let unknown = ["4: quorate lag", "5: quorate log cut --at", "5: quorate --none"];
     assert_eq!(unknown_arguments(&pages), unknown.map(|line| format!("docs/wrong.md:{line}")));
-    assert!(has_field(&pages[0], "a") && has_field(&pages[0], "a.b"));
-    assert!(!has_field(&pages[0], "a.c") && !has_field(&pages[0], "b"));
+    assert_eq!(resolve(&pages[0], "../src/../README.md#a"), ("README.md".to_owned(), "a"));
+    assert!(is_covered("a", &["a"]) && is_covered("a.b", &["a"]) && !is_covered("ab", &["a", "ab.c"]));
+    let code = "#[test]\nfn a() {}\nfn b() {}\n    #[tokio::test]\n    async fn d() {}\n";
+    assert!(has_test(code, "a") && has_test(code, "d") && !has_test(code, "b") && !has_test(code, "c"));
     assert_eq!(first_arguments("f(\n  \"x\", 1); f(y)", &["f("]), ["x".to_owned()].into());
 }
