@@ -1,8 +1,5 @@
 //! Checks an application into whose pods members are injected.
 //!
-//! In: the application's StatefulSet, its pods, and the PodDisruptionBudgets of the namespace. Out: a [`StatefulSetSummary`] and
-//! [`ApplicationIssues`].
-//!
 //! Invariants:
 //! * the operator never changes the objects of the application.
 //!
@@ -53,6 +50,7 @@ pub async fn application_issues(
         );
         return Ok(ApplicationIssues { blockers: vec![missing], warnings: Vec::new() });
     };
+
     let spec = set.spec.clone().unwrap_or_default();
     let labels = spec.template.metadata.and_then(|meta| meta.labels).unwrap_or_default();
     let mut hindrances = Vec::new();
@@ -62,10 +60,12 @@ pub async fn application_issues(
         ));
     }
     hindrances.extend(pod_management_error(set));
+
     let mut warnings: Vec<String> = pods.iter().flat_map(|pod| container_errors(pod)).collect();
     if desired.disruption.is_some() {
         warnings.extend(conflicting_budgets(client, desired, &labels).await?);
     }
+
     Ok(ApplicationIssues { blockers: hindrances, warnings })
 }
 
@@ -94,6 +94,7 @@ async fn conflicting_budgets(
         let selector = selector.and_then(|selector| Selector::try_from(selector).ok());
         budget.name_any() != own && selector.is_some_and(|selector| selector.matches(labels))
     };
+
     let rivals = budgets.list(&ListParams::default()).await?.items.into_iter().filter(is_rival);
     let text = |budget: PodDisruptionBudget| {
         format!(

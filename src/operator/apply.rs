@@ -1,7 +1,5 @@
 //! Executes the actions of a plan: all writes of a reconcile, except the status and events.
 //!
-//! In: an action of a [`Plan`](super::plan::Plan). Out: success, or an [`Error`].
-//!
 //! Invariants:
 //! * objects are written by server-side apply with one field manager, and only the fields that the operator manages;
 //! * the API server rejects a write if the observed object was replaced, or created in the meantime;
@@ -110,9 +108,11 @@ pub struct ActionExecutor<'a> {
 
 impl ActionExecutor<'_> {
     pub async fn execute(&self, action: &PlanAction) -> Result<(), Error> {
+        // Checked for every action: the lease may run out in the middle of a plan.
         if !self.lease.holds() {
             return Err(Error::LeaseNotHeld);
         }
+
         match action {
             PlanAction::Create(object) | PlanAction::Apply(object) => self.write(object).await,
             PlanAction::Delete { object, uid, .. } => {
@@ -170,6 +170,7 @@ impl ActionExecutor<'_> {
             ..DeleteParams::default()
         };
         api.delete(&key.name, &params).await.map_err(api_error(&format!("delete {key}")))?;
+
         // The name is free only after the garbage collector has removed the owner from every pod.
         let end = tokio::time::Instant::now() + ORPHAN_TIMEOUT;
         while api.get_opt(&key.name).await.map_err(api_error(&format!("read {key}")))?.is_some() {
@@ -178,6 +179,7 @@ impl ActionExecutor<'_> {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+
         self.apply_object(object, None).await
     }
 
@@ -190,11 +192,13 @@ impl ActionExecutor<'_> {
     /// created in the meantime.
     async fn apply_object(&self, object: &ManagedObject, observed: Option<String>) -> Result<(), Error> {
         let key = object.key();
+        // An apply would otherwise overwrite whatever has this name by now. Either field makes the API server refuse that.
         let mut json = object.json.clone();
         match &observed {
             Some(uid) => json["metadata"]["uid"] = json!(uid),
             None => json["metadata"]["resourceVersion"] = json!(NO_VERSION),
         }
+
         tracing::debug!(%key, "apply");
         let api = self.api(key.kind);
         if key.kind == ObjectKind::PersistentVolumeClaim && observed.is_none() {
@@ -208,6 +212,8 @@ impl ActionExecutor<'_> {
             let written = api.patch(&key.name, &PatchParams::default(), &Patch::Merge(&patch)).await;
             written.map_err(api_error(&format!("set the owners of {key}")))?;
         }
+
+        // An older API server rejects the whole object for one field that it does not know.
         let params = PatchParams::apply(MANAGER).force();
         let mut reply = api.patch(&key.name, &params, &Patch::Apply(&json)).await;
         if let Err(kube::Error::Api(status)) = &reply
@@ -222,6 +228,7 @@ impl ActionExecutor<'_> {
             }
             reply => reply.map_err(api_error(&format!("apply {key}")))?,
         };
+
         let version = reply.metadata.resource_version.clone().unwrap_or_default();
         let owners = json["metadata"].get("ownerReferences").cloned().unwrap_or_default();
         let has_other_owners = json!(reply.metadata.owner_references) != owners;
@@ -234,6 +241,7 @@ impl ActionExecutor<'_> {
             let written = api.patch(&key.name, &PatchParams::default(), &patch).await;
             written.map_err(api_error(&format!("apply {key}")))?;
         }
+
         record_server_diff(&api, object, reply).await;
         if observed.is_some() && self.is_mounted(&key) {
             self.refresh_pods(&version).await;
@@ -360,11 +368,13 @@ async fn record_server_diff(api: &Api<DynamicObject>, object: &ManagedObject, re
     let key = object.key();
     let (uid, version) = (reply.metadata.uid.clone(), reply.metadata.resource_version.clone());
     let reply = serde_json::to_value(reply).expect("objects serialize to JSON");
+
     let is_stamped = !matches!(key.kind, ObjectKind::Secret | ObjectKind::PersistentVolumeClaim);
     let Some(difference) = object.difference_from(&reply).filter(|_| is_stamped && !object.is_met_by(&reply))
     else {
         return;
     };
+
     // Only for the version of the reply, so that a later change by another client is not accepted with it.
     let annotations = json!({ACCEPTED_DIFFERENCE: difference});
     let patch = json!({"metadata": {"uid": uid, "resourceVersion": version, "annotations": annotations}});

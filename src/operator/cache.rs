@@ -1,7 +1,5 @@
 //! Caches the objects of all ensembles by watches, so that the reconcile of an idle ensemble costs no request.
 //!
-//! In: an API server. Out: an [`ObjectReader`].
-//!
 //! Invariants:
 //! * the cache only shows that no action is needed; actions are planned from live objects;
 //! * an object without a watch is read again: a foreign one after 5 s, since an ensemble may wait for its deletion, a Secret or a
@@ -97,6 +95,7 @@ impl Cache {
             );
             (*kind, Stores::fill(objects, &resource, ENSEMBLE, &mut watches))
         });
+
         let stores = stores.collect();
         let pods = [ENSEMBLE, INJECT].map(|label| {
             (label, Stores::fill(clients.watched(Api::all, Api::namespaced), &(), label, &mut watches))
@@ -123,6 +122,7 @@ impl Cache {
         if let Some(object) = store.and_then(|store| store.get(&place)) {
             return Some(Some(DynamicObject::clone(&object)));
         }
+
         // An object that is not in the store may still exist without the label, as a foreign one. Only a read proves its absence.
         let replies = self.replies.lock().expect("no read panics while it holds the lock");
         let (at, reply) = replies.get(&(namespace.to_owned(), key.clone()))?;

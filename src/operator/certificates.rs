@@ -1,8 +1,6 @@
 //! Issues and renews the certificates of an ensemble: the Secret `NAME-ca` with its CAs, and the TLS
 //! Secrets of members and guests.
 //!
-//! In: data of Secrets, and a step. Out: CAs and certificates, before and after the step.
-//!
 //! Invariants:
 //! * a CA issues no certificate before members trust it, and stays trusted for the overlap after it was replaced;
 //! * debug output contains no private key.
@@ -131,6 +129,7 @@ impl Certificates {
     ) -> Result<UpdatedSecrets, String> {
         let ca_secret = || self.authorities.present().cloned().ok_or("there is no CA yet");
         let pair = || self.pair().cloned().ok_or("there is no certificate yet");
+
         let with_new_pair = |authorities: CaSecret| -> Result<UpdatedSecrets, String> {
             let pair = Some(authorities.issue(order, now_ms)?);
             Ok(UpdatedSecrets { authorities: Some(authorities), pair, guests: None })
@@ -140,6 +139,7 @@ impl Certificates {
             let pair = Some(pair()?.with_trusted(authorities.trusted())?);
             Ok(UpdatedSecrets { authorities: Some(authorities), pair, guests: None })
         };
+
         let overlap_ms = order.overlap.0.cast_signed();
         match step {
             CertificateStep::CreateCa => {
@@ -266,10 +266,13 @@ impl TlsSecret {
     fn new(own: IssuedCertificate, trusted: String, issuer: String) -> Result<TlsSecret, String> {
         let own_certificate = first(&own.certificate).map_err(|reason| format!("tls.crt: {reason}"))?;
         let readable = |_| "tls.crt cannot be read".to_owned();
+
+        // 852+ The tags of GeneralName in X.509: 2 is a DNS name, 7 an IP address.
         let validity = certificate::validity(&own_certificate).map_err(readable)?;
         let mut names = certificate::alternative_names(&own_certificate, 2).map_err(readable)?;
         names.extend(certificate::alternative_names(&own_certificate, 7).map_err(readable)?);
         names.sort();
+
         let pair = TlsSecret {
             fingerprint: certificate::fingerprint(&own_certificate),
             from_ms: validity.start() * 1000,

@@ -1,7 +1,5 @@
 //! `quorate operator --check`: checks that the cluster has an active operator and a compatible CRD.
 //!
-//! In: an API server. Out: the state of the operator and of the CRD, or an error.
-//!
 //! Invariants:
 //! * it changes nothing.
 //!
@@ -32,6 +30,7 @@ pub async fn run(client: &Client, namespace: &str) -> Result<String, String> {
             Err(_) => sleep(PAUSE).await,
         }
     };
+
     let definition = match crd_update::check(client, CrdMode::CheckOnly).await {
         CrdState::UpToDate | CrdState::Updated => "up to date".to_owned(),
         CrdState::Unknown(error) => format!("not checked: {error}"),

@@ -1,7 +1,5 @@
 //! Runs the operator: the watches, one reconcile per ensemble at a time, the lease and the health port.
 //!
-//! In: flags. Out: ensembles in their desired state.
-//!
 //! Invariants:
 //! * ensembles do not affect each other: errors back off per ensemble, and a panic ends only one reconcile;
 //! * without the lease only the tasks of every replica run (`endpoint_guard`, `crd_update`, `inject`); once the lease is lost the
@@ -144,6 +142,7 @@ enum ExitReason {
 pub fn run(args: OperatorArgs) -> anyhow::Result<()> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the runtime")?;
+
     if args.check {
         return runtime.block_on(async {
             let config = kube::Config::infer().await.context("find the API server")?;
@@ -154,6 +153,7 @@ pub fn run(args: OperatorArgs) -> anyhow::Result<()> {
             std::io::stdout().write_all(state.as_bytes()).context("write to standard output")
         });
     }
+
     // At debug level the libraries log every request; only their warnings matter here.
     let targets = Targets::new()
         .with_default(tracing::Level::WARN)
@@ -161,6 +161,7 @@ pub fn run(args: OperatorArgs) -> anyhow::Result<()> {
         .with_target("quorate_operator", args.log_level);
     let lines = tracing_subscriber::fmt::layer().json().with_filter(targets);
     tracing_subscriber::registry().with(lines).try_init().context("start logging")?;
+
     match runtime.block_on(run_operator(args))? {
         ExitReason::Shutdown => Ok(()),
         ExitReason::LeaseLost(loss) => {
@@ -175,14 +176,20 @@ async fn run_operator(args: OperatorArgs) -> anyhow::Result<ExitReason> {
     let stop = CancellationToken::new();
     let health = Health::new();
     let mut tasks = tokio::task::JoinSet::new();
+
+    // The probes are served first, since the steps below wait for the API server.
     if args.health_port != 0 {
         let listener = listen(args.health_port).await?;
         tasks.spawn(health.clone().serve(listener, stop.clone()));
     }
+
     let config = kube::Config::infer().await.context("find the API server")?;
     let clients = KubeClients::new(&config).context("prepare the connection to the API server")?;
     let clients = KubeClients { namespaces: args.watch_namespaces.clone(), ..clients };
+    // The guard runs in every replica: the active one may be lost together with a member's node.
     tasks.spawn(endpoint_guard::run(clients.clone()));
+
+    // 1078 The API server sends admission requests to any replica, so the webhook does not wait for the lease either.
     let identity = args.identity.clone().or_else(|| env("POD_NAME")).or_else(|| env("HOSTNAME"));
     let identity = identity.unwrap_or_else(|| format!("operator-{}", std::process::id()));
     let namespace = lease_namespace(&args, &config);
@@ -197,6 +204,7 @@ async fn run_operator(args: OperatorArgs) -> anyhow::Result<ExitReason> {
         tasks
             .spawn(inject::serve(Webhook { clients: clients.clone(), defaults: defaults.clone() }, listener));
     }
+
     let lease = OperatorLease::new(namespace, identity.clone(), lease::TIMES);
     let context = Arc::new(ReconcileContext::new(clients, defaults, lease, reporter, health));
     let mode = if args.apply_crd { crd_update::CrdMode::Apply } else { crd_update::CrdMode::CheckOnly };
@@ -206,12 +214,14 @@ async fn run_operator(args: OperatorArgs) -> anyhow::Result<ExitReason> {
     tasks.spawn(async move {
         crd_update::maintain_crd(&caretaker.client, &caretaker.health, &caretaker.recorder, mode).await;
     });
+
     tracing::info!(%identity, "waiting for the lease");
     tokio::select! {
         () = context.lease.acquire(&context.client) => {}
         () = terminated() => return Ok(ExitReason::Shutdown),
     }
     tracing::info!(%identity, "lease acquired");
+
     let end = run_with_lease(context, stop).await;
     tasks.shutdown().await;
     Ok(end)
@@ -226,18 +236,21 @@ async fn run_with_lease(context: Arc<ReconcileContext>, stop: CancellationToken)
     context.health.set_active();
     let controller = controller(context.clone(), stop.clone());
     let mut controller = std::pin::pin!(controller.fuse());
+
     tokio::select! {
         () = &mut controller => {}
         loss = context.lease.renew_until_lost(&context.client) => return ExitReason::LeaseLost(loss),
         () = terminated() => {}
     };
     stop.cancel();
+
     // Running reconciles may end while the lease is still renewed; no new one starts. Only then may another operator take over.
     tokio::select! {
         () = &mut controller => {}
         loss = context.lease.renew_until_lost(&context.client) => return ExitReason::LeaseLost(loss),
         () = tokio::time::sleep(GRACE) => {}
     }
+
     context.lease.release(&context.client).await;
     ExitReason::Shutdown
 }
@@ -267,6 +280,7 @@ async fn controller(context: Arc<ReconcileContext>, stop: CancellationToken) {
         let resources = Api::<GuardedEnsemble>::namespaced(client.clone(), namespace);
         (resources, sets, Api::<Pod>::namespaced(client, namespace))
     };
+
     let controller = |(_, (resources, sets, pods))| {
         let (passes, stop) = (Controller::new(resources, kube_clients::watches()), stop.clone());
         let passes = passes
@@ -280,6 +294,7 @@ async fn controller(context: Arc<ReconcileContext>, stop: CancellationToken) {
             .graceful_shutdown_on(async move { stop.cancelled().await });
         (passes.store(), passes.run(reconcile, error_policy, context.clone()).boxed())
     };
+
     let (stores, passes): (Vec<_>, Vec<_>) =
         context.clients.watched(of_all, of_one).into_iter().map(controller).unzip();
     context.health.set_ensembles(stores);
@@ -298,9 +313,12 @@ async fn reconcile(
     context: Arc<ReconcileContext>,
 ) -> Result<Action, ReconcileError> {
     let uid = guarded.uid().unwrap_or_default();
+
     if !context.lease.holds() {
         return Ok(Action::await_change());
     }
+
+    // A resource that cannot be parsed stays so until it is edited, which the watch reports.
     let resource = match &guarded.0 {
         Ok(resource) => resource,
         Err(invalid) => {
@@ -309,10 +327,13 @@ async fn reconcile(
             return Ok(Action::await_change());
         }
     };
+    // There is no finalizer: Kubernetes deletes the objects by their owner references.
     if resource.metadata.deletion_timestamp.is_some() {
         context.memos.lock().expect("no reconcile panics while it holds the lock").remove(&uid);
         return Ok(Action::await_change());
     }
+
+    // A panic must end only this reconcile, and not those of other ensembles. The state from before it is kept.
     let memo = context.memo(&uid);
     let name = format!("{}/{}", resource.namespace().unwrap_or_default(), resource.name_any());
     let running = context.health.begin(name);
@@ -328,6 +349,7 @@ async fn reconcile(
             (context.memo(&uid), Err(ReconcileError(text)))
         }
     };
+
     let failures = if result.is_ok() { 0 } else { memo.failures.saturating_add(1) };
     context.keep(&uid, ReconcileState { failures, ..memo });
     if let Err(error) = &result {
@@ -367,6 +389,8 @@ impl ReconcileContext {
         if UpgradeState::of(&resource, &self.defaults) != UpgradeState::Pending {
             return resource;
         }
+
+        // The resource itself comes last, so that it replaces its copy from the store, which may be older.
         let standing = |one: &CoordinationEnsemble| {
             (one.uid().unwrap_or_default(), UpgradeState::of(one, &self.defaults))
         };
@@ -419,6 +443,7 @@ async fn detect_platform(defaults: Defaults, client: &Client, health: &Health, p
             }
             Err(error) => error,
         };
+
         tracing::warn!(%error, "cannot read the version and the API groups of the cluster; retrying");
         health.set(
             ReadinessCheck::Platform,
@@ -440,12 +465,14 @@ fn defaults(args: &OperatorArgs) -> anyhow::Result<Defaults> {
     let image = args.image.clone().or_else(|| env("QUORATE_IMAGE")).unwrap_or_else(own);
     let defaults = Defaults::of_image(&image)
         .with_context(|| format!("the image {image:?} has no tag; use REPOSITORY:TAG"))?;
+
     let policy = args.image_pull_policy.clone().or_else(|| env("QUORATE_IMAGE_PULL_POLICY"));
     let pull_policy = policy.filter(|policy| !policy.is_empty()).map(|policy| {
         PullPolicy::deserialize(json!(policy))
             .map_err(|_| anyhow::anyhow!("invalid pull policy {policy:?}; use Always, IfNotPresent or Never"))
     });
     let pull_policy = pull_policy.transpose()?;
+
     let upgrades = match args.upgrades.clone().or_else(|| env("QUORATE_UPGRADES")).as_deref() {
         None | Some("Pinned") => UpgradePolicy::Pinned,
         Some("InTurn") => UpgradePolicy::InTurn,

@@ -1,8 +1,5 @@
 //! Updates the installed CRD to the operator's version. Helm installs it, and never changes it later.
 //!
-//! In: the CRD in the cluster, and the one of this operator. Out: an updated CRD, or a problem in the log, an event, the
-//! metrics and the readiness probe.
-//!
 //! Invariants:
 //! * a CRD with fields that this operator does not know is a newer one, and stays unchanged, unless its annotation names an older
 //!   operator;
@@ -92,6 +89,7 @@ async fn report_state(state: &CrdState, health: &Health, recorder: &Recorder) {
             (EventType::Warning, "DefinitionUnfit", problem.as_str())
         }
     };
+
     let mut about = CustomResourceDefinition::default().object_ref(&());
     about.name = Some(NAME.to_owned());
     event::publish(recorder, &about, kind, reason, note).await;
@@ -110,6 +108,7 @@ pub(super) async fn check(client: &Client, mode: CrdMode) -> CrdState {
         }
         Err(error) => return CrdState::Unknown(error.to_string()),
     };
+
     let own = bundled_crd();
     let refusal = match (compare(&installed, &own), mode) {
         (Ordering::Equal, _) => return CrdState::UpToDate,
@@ -121,6 +120,8 @@ pub(super) async fn check(client: &Client, mode: CrdMode) -> CrdState {
         },
         (Ordering::Less, CrdMode::CheckOnly) | (Ordering::Greater, _) => String::new(),
     };
+
+    // A CRD that was not updated is still usable if it has every field. The API server would drop the missing ones silently.
     let lacks: Vec<String> = fields(&own).difference(&fields(&installed)).cloned().collect();
     if lacks.is_empty() {
         return CrdState::UpToDate;

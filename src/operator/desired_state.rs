@@ -1,7 +1,5 @@
 //! The desired state of an ensemble: a validated spec with all defaults.
 //!
-//! In: a spec, which `validate` converts. Out: plain values for `render` and `plan`.
-//!
 //! Invariants:
 //! * no value is missing, negative or out of range.
 //!

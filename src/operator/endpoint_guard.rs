@@ -1,7 +1,5 @@
 //! Excludes members on lost nodes from the client Services.
 //!
-//! In: the pods of every ensemble, and members that are drained. Out: a label that is added to or removed from a pod.
-//!
 //! Kubernetes detects the loss of a node after 40 s. Until then a Service sends new connections to its pods, and a client that
 //! waits for one of them as long as its session timeout loses its session.
 //!
@@ -54,6 +52,7 @@ pub async fn run(clients: KubeClients) {
     let (stores, watches): (Vec<_>, Vec<_>) =
         clients.watched(Api::all, Api::namespaced).into_iter().map(watch).unzip();
     let watch = select_all(watches).for_each(|_| std::future::ready(()));
+
     let look = async {
         let mut guard = EndpointGuard { client: clients.calls, turn: 0, silences: HashMap::new() };
         let mut looks = interval(LOOK);
@@ -64,6 +63,7 @@ pub async fn run(clients: KubeClients) {
             guard.check_nodes(&pods).await;
         }
     };
+
     tokio::select! {
         () = watch => {}
         () = look => {}
@@ -124,11 +124,14 @@ impl EndpointGuard {
     /// Checks one member on every node. If a node is unreachable or a member is excluded, checks all members of those ensembles.
     async fn check_nodes(&mut self, pods: &[Arc<Pod>]) {
         self.turn = self.turn.wrapping_add(1);
+
         let mut ensembles = BTreeMap::<_, Vec<MemberPod>>::new();
         for pod in pods {
             let ensemble = (pod.namespace(), pod.labels().get(ENSEMBLE).cloned());
             ensembles.entry(ensemble).or_default().push(MemberPod::of(pod));
         }
+
+        // In the normal case this costs one connection per node, however many members run there.
         let silent = self.unreachable_nodes(ensembles.values().flatten()).await;
         let is_concerned = |member: &MemberPod| {
             member.address.is_some()
@@ -140,6 +143,8 @@ impl EndpointGuard {
             self.silences.clear();
             return;
         }
+
+        // A second probe, of every member: the decision needs to know how much of each ensemble is reachable.
         let answers =
             join_all(concerned.iter().map(|members| join_all(members.iter().map(is_reachable)))).await;
         let draining =
@@ -174,6 +179,7 @@ impl EndpointGuard {
                 self.silences.entry(member.uid()).or_insert(silence);
             }
         }
+
         // By now the leader has noticed a real outage itself. A member that it still counts as in sync is unreachable only from
         // here, and is included again.
         let is_old = |member: &MemberPod| {
@@ -182,6 +188,7 @@ impl EndpointGuard {
         };
         let level =
             if members.iter().any(is_old) { in_sync_hosts(members, answers).await } else { HashSet::new() };
+
         let endpoint = |(member, draining): (&MemberPod, &bool)| Endpoint {
             listing: member.listing,
             answer: match (&member.address, self.silences.get(&member.uid())) {
@@ -196,6 +203,7 @@ impl EndpointGuard {
             },
         };
         let endpoints: Vec<Endpoint> = members.iter().zip(draining).map(endpoint).collect();
+
         for (member, change) in members.iter().zip(endpoints::changes(&endpoints)) {
             let Some(change) = change else { continue };
             if let (EndpointChange::Exclude, Some(silence)) = (change, self.silences.get_mut(&member.uid())) {
@@ -259,6 +267,7 @@ async fn in_sync_hosts(members: &[MemberPod], answers: &[bool]) -> HashSet<Strin
     let reports =
         join_all(addresses.map(|address| admin_client::report(AdminClient::plain(address, "")))).await;
     let serves = |report: &MemberReport| report.service == ServingState::Serving;
+
     let mut level = HashSet::new();
     for report in reports.into_iter().flatten().filter(serves) {
         for id in report.synced.keys().chain(&report.leader) {

@@ -1,7 +1,5 @@
 //! Exports the state of every ensemble as metrics, for dashboards and alerts.
 //!
-//! In: the resources that the operator watches. Out: metrics, computed for each scrape.
-//!
 //! Invariants:
 //! * a deleted ensemble has no metrics;
 //! * only the active operator exports them.
@@ -21,6 +19,7 @@ pub fn gather<'a>(ensembles: impl Iterator<Item = &'a CoordinationEnsemble>) -> 
         let labels = [&["namespace", "ensemble"], more].concat();
         register_int_gauge_vec_with_registry!(name, help, &labels, registry).expect("metric names are unique")
     };
+
     let condition = gauge(
         "quorate_ensemble_condition",
         "Conditions of an ensemble: 1 for True, 0 for False, -1 for Unknown.",
@@ -37,11 +36,13 @@ pub fn gather<'a>(ensembles: impl Iterator<Item = &'a CoordinationEnsemble>) -> 
         "Time at which the last successful backup was complete, in seconds since 1970; 0 if there is none.",
         &[],
     );
+
     for ensemble in ensembles {
         let (namespace, name) = (ensemble.namespace().unwrap_or_default(), ensemble.name_any());
         let one = [namespace.as_str(), name.as_str()];
         let of = |more: &str| [one[0].to_owned(), one[1].to_owned(), more.to_owned()];
         desired.with_label_values(&one).set(ensemble.spec.replicas.into());
+
         let Some(status) = &ensemble.status else { continue };
         ready.with_label_values(&one).set(status.ready_replicas.into());
         can_lose.with_label_values(&one).set(status.quorum.can_lose.into());
@@ -51,6 +52,7 @@ pub fn gather<'a>(ensembles: impl Iterator<Item = &'a CoordinationEnsemble>) -> 
         }
         quorum.with_label_values(&of(&status.quorum.state)).set(1);
         stage.with_label_values(&of(&status.rollout.stage)).set(1);
+
         for entry in &status.conditions {
             let value = match entry.status.as_str() {
                 "True" => 1,

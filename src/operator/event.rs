@@ -1,7 +1,5 @@
 //! Publishes events, which `kubectl describe` shows.
 //!
-//! In: an object, a reason and a note. Out: nothing.
-//!
 //! Invariants:
 //! * an event that cannot be published is logged, and is no error.
 //!

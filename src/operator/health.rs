@@ -1,7 +1,5 @@
 //! The operator's health port: `/livez`, `/readyz` and `/metrics`.
 //!
-//! In: start, end and result of reconciles. Out: replies over HTTP.
-//!
 //! Invariants:
 //! * a standby that waits for the lease is as healthy as the active operator;
 //! * an unreachable API server does not fail the liveness probe, since a restart would not help.

@@ -1,7 +1,5 @@
 //! Serves HTTP on the operator's ports.
 //!
-//! In: a listener, and a function that replies to requests. Out: replies.
-//!
 //! Invariants:
 //! * the number of connections is limited, and so is the time for the head of a request.
 //!

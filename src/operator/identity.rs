@@ -1,7 +1,5 @@
 //! The Secret `NAME-identity`, which makes servers one ensemble and outlives every pod.
 //!
-//! In: the data of the Secret, or new random values. Out: an [`Identity`], and back.
-//!
 //! Invariants:
 //! * the ensemble's id is generated once;
 //! * the bootstrap token names the servers that may use it, and is deleted forever after the first commit.
@@ -120,6 +118,7 @@ impl Identity {
         let members = text("members")?.unwrap_or_default();
         let ids = required("ensembleId")?;
         let mut ids = ids.lines().map(str::to_owned);
+
         Ok(Identity {
             ensemble_id: ids.next().unwrap_or_default(),
             former_ids: ids.collect(),
@@ -138,6 +137,7 @@ impl Identity {
     pub fn to_data(&self) -> SecretData {
         let ids: Vec<&str> =
             std::iter::once(&self.ensemble_id).chain(&self.former_ids).map(String::as_str).collect();
+
         let bootstrap = self.bootstrap.as_ref().map(|bootstrap| {
             let ids: Vec<String> = bootstrap.ids.iter().map(ServerId::to_string).collect();
             format!("{} {}", bootstrap.token, ids.join(","))
@@ -155,6 +155,7 @@ impl Identity {
             ("superPassword", self.super_password.clone()),
             ("members", self.members.to_string()),
         ];
+
         let optional = optional.into_iter().filter_map(|(key, text)| Some((key, text?)));
         secret::data(required.into_iter().chain(optional))
     }

@@ -1,8 +1,6 @@
 //! The warning about `kubectl rollout restart` of an ensemble's StatefulSet, which has no effect: only the operator replaces
 //! members, one at a time.
 //!
-//! In: the objects of an ensemble. Out: the StatefulSet, and a note with the command that restarts the members.
-//!
 //! Invariants:
 //! * an operator that starts later does not warn about an old command.
 //!
@@ -39,6 +37,7 @@ pub fn ignored_restart(desired: &DesiredState, objects: &Objects, now_ms: i64) -
         (now_ms - time_ms < OLD_MS).then_some((time_ms, restarted_at, key, set))
     });
     let (_, restarted_at, key, set) = given.max_by_key(|(time_ms, ..)| *time_ms)?;
+
     let name = &desired.name;
     Some(IgnoredRestart {
         restarted_at: restarted_at.to_owned(),

@@ -34,9 +34,11 @@ pub fn service(claim: &OperatorStatus, own: &str, now_ms: i64) -> Service {
     if claim.namespace.is_empty() || claim.namespace == own {
         return Service::Act;
     }
+
     // The present operator sent this query itself, to its predecessor.
     let is_settled = claim.rival == claim.namespace;
     let Some(asked) = claim.asked.as_ref().filter(|_| !is_settled) else { return Service::Ask };
+
     // The clock of another operator may be ahead.
     let age_ms = (now_ms - asked.0.as_millisecond()).max(0);
     let is_own_question = claim.rival == own && claim.answered.as_ref() != Some(asked);

@@ -1,7 +1,5 @@
 //! Clients of the API server: every call has a timeout, and none is retried silently.
 //!
-//! In: the configuration of the cluster. Out: one client for calls, one for watches.
-//!
 //! Invariants:
 //! * a call without a reply fails after its timeout, so that an action follows the check before it within a limited time;
 //! * a call is sent once, and its caller decides about a retry.

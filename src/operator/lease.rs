@@ -1,7 +1,5 @@
 //! Leader election between the replicas of the operator by the lease `quorate-operator`.
 //!
-//! In: the lease. Out: an [`OperatorLease`] that reports whether this operator is active.
-//!
 //! Invariants:
 //! * this operator stops, by its own clock, before another one takes over by its clock;
 //! * every call has its own timeout, which ends before the lease does;
@@ -75,9 +73,11 @@ pub enum Loss {
 pub async fn holder(client: &Client, namespace: &str) -> Result<String, String> {
     let lease = Api::<Lease>::namespaced(client.clone(), namespace).get_opt(NAME).await;
     let lease = lease.map_err(|error| format!("cannot read the lease {namespace}/{NAME}: {error}"))?;
+
     let spec = lease.and_then(|lease| lease.spec).unwrap_or_default();
     let holder = spec.holder_identity.filter(|holder| !holder.is_empty());
     let holder = holder.ok_or_else(|| format!("the lease {namespace}/{NAME} has no holder"))?;
+
     let renewed = spec.renew_time.map(|time| time.0).unwrap_or_default();
     // Twice the duration, since the holder's clock may differ from this one.
     if Timestamp::now().duration_since(renewed).unsigned_abs() > TIMES.duration * 2 {
@@ -111,6 +111,7 @@ impl OperatorLease {
         // The lease of another holder has expired once its version stayed the same for the whole duration, by this clock. The
         // time in the lease is not used, since clocks differ.
         let mut last_version: Option<(Option<String>, Instant)> = None;
+
         loop {
             let begun = Instant::now();
             match timeout(self.times.call, self.try_take(client, &mut last_version)).await {
@@ -129,13 +130,16 @@ impl OperatorLease {
     pub async fn renew_until_lost(&self, client: &Client) -> Loss {
         let mut pause = self.times.renew;
         let loss = loop {
+            // The sleep ends at the deadline at the latest, so that the loss is reported on time.
             sleep(pause.min(self.time_left().unwrap_or_default())).await;
             let left = self.time_left().unwrap_or_default();
             if left.is_zero() {
                 break Loss::Expired(self.times.deadline);
             }
+
             // The deadline counts from before the call, since others count from the write, which comes later.
             let begun = Instant::now();
+            // After a failure the next attempt comes sooner, so that several fit before the deadline.
             pause = self.times.renew / 4;
             match timeout(self.times.call.min(left), self.renew(client)).await {
                 Ok(Ok(None)) => {
@@ -147,6 +151,7 @@ impl OperatorLease {
                 Err(_) => tracing::warn!("cannot renew the lease: no reply; retrying"),
             }
         };
+
         self.set_renewed(None);
         loss
     }
@@ -190,6 +195,7 @@ impl OperatorLease {
         last_version: &mut Option<(Option<String>, Instant)>,
     ) -> Result<bool, kube::Error> {
         let api = self.api(client);
+        // If two operators create the lease at once, the API server accepts only one.
         let Some(lease) = api.get_opt(NAME).await? else {
             return match api.create(&PostParams::default(), &self.lease(None)).await {
                 Ok(_) => Ok(true),
@@ -197,6 +203,7 @@ impl OperatorLease {
                 Err(error) => Err(error),
             };
         };
+
         let holder = lease.spec.as_ref().and_then(|spec| spec.holder_identity.clone()).unwrap_or_default();
         let version = lease.metadata.resource_version.clone();
         // After a restart in the same pod the lease still has this operator's name.
@@ -208,6 +215,8 @@ impl OperatorLease {
                 false
             }
         };
+
+        // The write carries the version that was read, so only one of several standbys succeeds.
         if is_free || is_over { self.write(&api, lease).await } else { Ok(false) }
     }
 
@@ -240,6 +249,7 @@ impl OperatorLease {
             || ObjectMeta { name: Some(NAME.to_owned()), ..ObjectMeta::default() },
             |lease| lease.metadata,
         );
+
         Lease {
             metadata,
             spec: Some(LeaseSpec {

@@ -1,7 +1,5 @@
 //! The kinds of managed objects, and the comparison of desired with existing objects.
 //!
-//! In: desired objects, and objects from the API server. Out: whether an object is up to date.
-//!
 //! Invariants:
 //! * defaults that the API server adds to an object are no difference;
 //! * changes that the API server makes on every write (admission, unknown fields) are accepted by a hash of the difference in an
@@ -136,6 +134,7 @@ impl ManagedObject {
                 && is_owned(wanted) == is_owned(existing)
                 && has_instance(wanted) == has_instance(existing)
         };
+
         let accepted = existing.pointer("/metadata/annotations").and_then(|all| all.get(ACCEPTED_DIFFERENCE));
         let is_accepted = |difference| accepted.is_some_and(|accepted| *accepted == hash(&difference));
         same_data && difference(existing, wanted).is_none_or(is_accepted)

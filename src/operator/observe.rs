@@ -1,7 +1,5 @@
 //! Collects the observed state: objects from the API server, and a report from each member.
 //!
-//! In: a resource. Out: [`ObservedState`].
-//!
 //! Invariants:
 //! * the members' reports are always current; objects are as current as the [`ObjectReader`];
 //! * a foreign object under one of the ensemble's names is listed separately, and is not part of the ensemble;
@@ -50,8 +48,10 @@ pub async fn observe(
     let (client, namespace, name) = (reader.client(), &desired.namespace, &desired.name);
     let mut collector =
         ObjectCollector { reader, desired, objects: Objects::new(), foreign: BTreeMap::new() };
+
     let identity = collector.read::<Secret>(ObjectKind::Secret, render::identity_name(desired)).await?;
     collector.read_supporting_objects().await?;
+
     let mut sets = BTreeMap::new();
     for pool in Pool::ALL {
         // Injected members run in the pods of the application's StatefulSet, which is read below.
@@ -61,14 +61,17 @@ pub async fn observe(
         let set = collector.read::<StatefulSet>(ObjectKind::StatefulSet, desired.pool_name(pool)).await?;
         sets.extend(set.map(|set| (pool, stateful_set_summary(&set))));
     }
+
     let application = collector.application().await?;
     sets.extend(application.iter().map(|set| (Pool::Voters, collector.members_of(set))));
+
     let pods = reader.pods(namespace, ENSEMBLE, name).await?;
     let application =
         application_issues::application_issues(client, desired, application.as_ref(), &pods).await?;
     let mut pods: Vec<PodSummary> =
         pods.iter().filter_map(|pod| pod_summary::summary(desired, pod)).collect();
     pod_diagnostics::attach_crash_logs(client, desired, &mut pods).await;
+
     let mut claims = Vec::new();
     for claim in reader.labelled(ObjectKind::PersistentVolumeClaim, namespace, name).await? {
         claims.extend(pvc_summary(desired, &typed::<PersistentVolumeClaim>(&claim)?));
@@ -76,11 +79,15 @@ pub async fn observe(
         let json = serde_json::to_value(&*claim).expect("objects serialize to JSON");
         collector.objects.insert(ObjectKey { kind: ObjectKind::PersistentVolumeClaim, name }, json);
     }
+
     let sidecars = reader.pods(namespace, INJECT, name).await?;
     let sidecars = sidecars.iter().filter_map(|pod| inject::sidecar_version(pod)).collect();
+
+    // The members are read after the objects: that needs the addresses of the pods, and the certificates.
     let identity = SecretContent::read(identity, Identity::parse);
     let certificates = collector.certificates().await?;
     let (reports, unreachable) = reports(desired, &pods, &identity, &certificates).await;
+
     Ok(ObservedState {
         nodes: nodes(client, &pods).await?,
         missing_classes: missing_classes(client, desired, &claims, sets.get(&Pool::Voters)).await?,
@@ -121,12 +128,14 @@ impl ObjectCollector<'_> {
     ) -> Result<Option<K>, kube::Error> {
         let key = ObjectKey { kind, name };
         let Some(mut object) = self.reader.get(&self.desired.namespace, &key).await? else { return Ok(None) };
+
         if let Some(owner) = ownership::foreign_owner(self.desired, &object.metadata) {
             // The ensemble may be waiting for its deletion, which no watch reports.
             self.reader.forget(&self.desired.namespace, &key);
             self.foreign.insert(key, owner);
             return Ok(None);
         }
+
         // Objects that come from a list have no `apiVersion` and `kind`.
         let ApiResource { api_version, kind, .. } = kind.resource();
         object.types = Some(TypeMeta { api_version, kind });
@@ -150,6 +159,7 @@ impl ObjectCollector<'_> {
         ] {
             self.read::<DynamicObject>(kind, name).await?;
         }
+
         let job = match self.read::<DynamicObject>(ObjectKind::CronJob, render::backup_name(desired)).await {
             // Roles of an earlier chart do not allow it, which must not affect ensembles without backups.
             Err(kube::Error::Api(status)) if status.is_forbidden() && desired.spec.backup.is_none() => None,
@@ -158,12 +168,14 @@ impl ObjectCollector<'_> {
         if job.is_some() {
             self.read::<Secret>(ObjectKind::Secret, render::backup_name(desired)).await?;
         }
+
         for service in reader.labelled(ObjectKind::Service, namespace, name).await? {
             let mut labels = service.metadata.labels.iter().flatten();
             if labels.any(|(label, _)| [EXTERNAL, MEMBER].contains(&label.as_str())) {
                 self.read::<DynamicObject>(ObjectKind::Service, service.name_any()).await?;
             }
         }
+
         if render::has_sasl(&desired.spec.auth) && desired.spec.auth.credentials_secret.is_none() {
             self.read::<Secret>(ObjectKind::Secret, render::users_name(desired)).await?;
         }
@@ -200,6 +212,7 @@ impl ObjectCollector<'_> {
                 guests: SecretContent::read(guests, TlsSecret::parse),
             });
         }
+
         if self.desired.spec.tls.issuer.cert_manager.is_some() {
             self.read::<DynamicObject>(ObjectKind::Certificate, pair.clone()).await?;
         }
@@ -253,15 +266,18 @@ fn pvc_summary(desired: &DesiredState, claim: &PersistentVolumeClaim) -> Option<
     let name = claim.metadata.name.clone()?;
     let pod = name.strip_prefix("data-").or_else(|| name.strip_prefix("datalog-"))?;
     let ordinal = pod.strip_prefix(&desired.pvc_base_name(Pool::Voters))?.strip_prefix('-')?.parse().ok()?;
+
     let labels = claim.metadata.labels.clone().unwrap_or_default();
     let status = claim.status.clone().unwrap_or_default();
     // Only clusters that can recover from a failed expansion write this field.
     let allocated = status.allocated_resources.as_ref();
     let is_recoverable = allocated.is_some_and(|sizes| sizes.contains_key("storage"));
+
     let phase = status.phase.as_deref();
     let size = |amounts: Option<BTreeMap<String, Quantity>>| {
         amounts.and_then(|mut amounts| amounts.remove("storage")).map(|size| size.0).unwrap_or_default()
     };
+
     // The conditions `ControllerResizeError` and `NodeResizeError`.
     let errors = status
         .conditions
@@ -269,6 +285,7 @@ fn pvc_summary(desired: &DesiredState, claim: &PersistentVolumeClaim) -> Option<
         .flatten()
         .filter(|condition| condition.type_.ends_with("ResizeError") && condition.status == "True");
     let resources = claim.spec.as_ref().and_then(|spec| spec.resources.clone()).unwrap_or_default();
+
     Some(PvcSummary {
         is_recoverable,
         requested: size(resources.requests),
@@ -301,6 +318,7 @@ async fn reports(
         SecretContent::Missing => "",
         SecretContent::Invalid(_) => return (reports, unreachable),
     };
+
     let requests = pods.iter().filter(|pod| !pod.address.is_empty()).map(|pod| async {
         let reply = match AdminClient::to_pod(desired, pod, token, certificates) {
             Ok(access) => admin_client::report(access).await,
@@ -308,6 +326,7 @@ async fn reports(
         };
         (pod.name.clone(), reply)
     });
+
     for (pod, reply) in join_all(requests).await {
         match reply {
             Ok(report) => drop(reports.insert(pod, report)),
@@ -364,6 +383,7 @@ async fn unexpandable_pvcs(
         let size = desired.requested_volume(claim.volume()).and_then(|volume| quantity::parse(&volume.size));
         claim.binding == PvcPhase::Bound && size > quantity::parse(&claim.requested)
     };
+
     let mut unexpandable = Vec::new();
     for claim in claims.iter().filter(is_short) {
         let key = ObjectKey { kind: ObjectKind::PersistentVolumeClaim, name: claim.name.clone() };
@@ -385,6 +405,7 @@ async fn missing_classes(
     claims: &[PvcSummary],
     voters: Option<&StatefulSetSummary>,
 ) -> Result<Vec<String>, kube::Error> {
+    // The list is not cached, so it is requested only while a class is in question.
     let is_asked = |(name, _, class): &(String, String, Option<String>)| {
         desired.requested_class(name).is_some_and(|wanted| Some(wanted) != class.as_ref())
     };
@@ -395,15 +416,18 @@ async fn missing_classes(
     if !is_changed && claims.iter().all(|claim| claim.binding != PvcPhase::Pending) {
         return Ok(Vec::new());
     }
+
     let classes = Api::<StorageClass>::all(client.clone()).list(&ListParams::default()).await;
     // Without the right to list StorageClasses none counts as missing.
     let Some(classes) = if_allowed(classes)? else { return Ok(Vec::new()) };
+
     let is_default = |class: &StorageClass| {
         let annotations = class.metadata.annotations.iter().flatten();
         annotations
             .into_iter()
             .any(|(key, value)| key == "storageclass.kubernetes.io/is-default-class" && value == "true")
     };
+
     let wanted = desired.volumes().filter(|(_, volume)| volume.kind == VolumeType::Persistent);
     let missing = wanted.filter_map(|(name, volume)| {
         match desired.requested_class(name).or(volume.storage_class_name.as_ref()) {
@@ -414,6 +438,7 @@ async fn missing_classes(
             None => (!classes.iter().any(is_default)).then(|| "default".to_owned()),
         }
     });
+    // Both volumes may name the same class.
     let mut missing: Vec<String> = missing.collect();
     missing.dedup();
     Ok(missing)

@@ -1,7 +1,5 @@
 //! The observed state of an ensemble: objects, pods, PVCs, nodes, and the members' reports.
 //!
-//! In: summaries, which `observe` makes of API objects and reports. Out: plain values for `plan` and `status`.
-//!
 //! Invariants:
 //! * a read that failed is part of the state, never an error.
 //!

@@ -1,7 +1,5 @@
 //! Distinguishes the objects of an ensemble from foreign objects with the same names.
 //!
-//! In: the metadata of an existing object. Out: `None` for an object of the ensemble, the owner as text for a foreign one.
-//!
 //! Invariants:
 //! * an object belongs to the ensemble if an owner reference has the uid of the resource; the name alone is not enough;
 //! * an object with the ensemble's label and no controller belongs to it, too, and is adopted, as a StatefulSet adopts pods. The
@@ -27,6 +25,9 @@ pub fn foreign_owner(desired: &DesiredState, meta: &ObjectMeta) -> Option<String
     if owners.iter().any(|owner| owner.uid == desired.uid) {
         return None;
     }
+
+    // 249+ A resource that was deleted and created again has another uid. Objects of the old one must not be adopted, since
+    // the garbage collector is about to delete them.
     let controller = owners.iter().find(|owner| owner.controller == Some(true));
     if controller.is_none() && label(meta, ENSEMBLE) == Some(desired.name.as_str()) {
         return None;

@@ -1,7 +1,5 @@
 //! Collects the causes of missing and crashing pods, as the API server and the servers describe them.
 //!
-//! In: events of StatefulSets, logs of terminated containers. Out: texts for the status.
-//!
 //! Invariants:
 //! * nothing is read while all pods of an ensemble exist and run;
 //! * a text that cannot be read is omitted, and does not stop the reconcile;
@@ -47,6 +45,7 @@ pub async fn pod_create_errors(
         if missing.is_empty() {
             continue;
         }
+
         let selected = format!("regarding.kind=StatefulSet,regarding.name={}", desired.pool_name(*pool));
         let api = Api::<Event>::namespaced(client.clone(), &desired.namespace);
         let now_ms = Timestamp::now().as_millisecond();
@@ -74,6 +73,7 @@ pub async fn attach_crash_logs(client: &Client, desired: &DesiredState, pods: &m
             limit_bytes: Some(LOG_BYTES_MAX),
             ..LogParams::default()
         };
+
         let log = match api.logs(&pod.name, &params).await {
             // Right after a crash the kubelet still counts that container as the current one, and has removed the one before.
             Ok(log) if log.starts_with("unable to retrieve container logs") => {
@@ -81,6 +81,7 @@ pub async fn attach_crash_logs(client: &Client, desired: &DesiredState, pods: &m
             }
             log => log,
         };
+
         match log {
             Ok(log) => pod.last_lines = last_characters(&log),
             Err(error) => tracing::info!(pod = %pod.name, %error, "cannot read the log of a crashed server"),

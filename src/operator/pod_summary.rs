@@ -1,7 +1,5 @@
 //! Converts pods to summaries.
 //!
-//! In: a pod from the API server. Out: a [`PodSummary`].
-//!
 //! Invariants:
 //! * a pod that does not belong to the ensemble has no summary.
 //!
@@ -38,12 +36,14 @@ pub fn summary(desired: &DesiredState, pod: &Pod) -> Option<PodSummary> {
     let pool = Pool::ALL.into_iter().find(|pool| pool.label() == label)?;
     let set = desired.pool_name(pool);
     let ordinal = name.strip_prefix(&set)?.strip_prefix('-')?.parse().ok()?;
+
     let mut controllers =
         meta.owner_references.iter().flatten().filter(|owner| owner.controller == Some(true));
     // A pod without a controller is an orphan, which the StatefulSet will adopt.
     if !controllers.all(|owner| owner.kind == "StatefulSet" && owner.name == set) {
         return None;
     }
+
     let status = pod.status.clone().unwrap_or_default();
     let beside = status.init_container_statuses.iter().flatten().find(|it| it.name == member::NAME);
     let container =
@@ -51,6 +51,7 @@ pub fn summary(desired: &DesiredState, pod: &Pod) -> Option<PodSummary> {
     let template = member::template_of(pod);
     let annotation =
         |key| meta.annotations.as_ref().and_then(|all| all.get(key)).cloned().unwrap_or_default();
+
     // A member in an application's pod is ready independently of the pod's other containers.
     let ready_since = match beside {
         Some(member) => member
@@ -60,6 +61,7 @@ pub fn summary(desired: &DesiredState, pod: &Pod) -> Option<PodSummary> {
             .filter(|_| member.ready),
         None => condition(pod, "Ready", "True").and_then(|ready| ready.last_transition_time.as_ref()),
     };
+
     Some(PodSummary {
         uid: meta.uid.clone().unwrap_or_default(),
         pool,
@@ -129,11 +131,13 @@ fn state(pod: &Pod, container: Option<&ContainerStatus>) -> PodState {
     if pod.metadata.deletion_timestamp.is_some() {
         return PodState::Terminating;
     }
+
     let unscheduled = condition(pod, "PodScheduled", "False");
     let unscheduled = unscheduled.filter(|condition| condition.reason.as_deref() == Some("Unschedulable"));
     if let Some(unscheduled) = unscheduled {
         return PodState::Unschedulable(unscheduled.message.clone().unwrap_or_default());
     }
+
     let Some(state) = container.and_then(|container| container.state.as_ref()) else {
         return PodState::Starting;
     };

@@ -1,7 +1,5 @@
 //! Parses Kubernetes quantities, such as `500m`, `1Gi`, `10G` and `1e3`.
 //!
-//! In: text. Out: a number that can be compared, in billionths.
-//!
 //! Invariants:
 //! * texts of the same amount give the same number, since the API server may store another text than was sent;
 //! * a text is valid exactly if it matches [`PATTERN`].
@@ -19,11 +17,14 @@ pub fn parse(text: &str) -> Option<i128> {
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (digits, suffix) = text.split_at(end);
     let unit = unit(suffix)?;
+
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
     let is_number = |part: &str| part.chars().all(|c| c.is_ascii_digit());
     if (whole.is_empty() && fraction.is_empty()) || !is_number(whole) || !is_number(fraction) {
         return None;
     }
+
+    // Digits beyond the ninth of a fraction are dropped, which keeps the power of ten in range.
     let number = |part: &str| if part.is_empty() { 0 } else { part.parse::<i128>().unwrap_or(i128::MAX) };
     let fraction = &fraction[..fraction.len().min(9)];
     let below = number(fraction).saturating_mul(unit) / 10i128.pow(fraction.len() as u32);

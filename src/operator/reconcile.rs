@@ -1,7 +1,5 @@
 //! Reconciles one ensemble: observe, validate, plan, apply, status.
 //!
-//! In: a resource. Out: the time until the next reconcile.
-//!
 //! Invariants:
 //! * the status is written even if an action fails, and a status that cannot be written blocks no action;
 //! * an action that depends on a failed one is skipped; an object that the API server rejects blocks no other object.
@@ -105,6 +103,7 @@ async fn reconcile(
             ControlFlow::Continue(_) => {}
         }
     }
+
     let api = resources(context, &cached.metadata);
     let live = api.get_opt(&cached.name_any()).await.map_err(ReconcileError::new)?;
     // Deleted, and perhaps recreated under the same name: the watch delivers the new resource.
@@ -112,6 +111,7 @@ async fn reconcile(
         live.uid() == cached.uid() && live.metadata.deletion_timestamp.is_none()
     };
     let Some(live) = live.filter(is_same) else { return Ok(UNMANAGED_PAUSE) };
+
     match evaluate(context, context.cache.live_reader(), &live, memo).await? {
         ControlFlow::Break(pause) => Ok(pause),
         ControlFlow::Continue(evaluated) => act(context, &evaluated, memo).await,
@@ -185,6 +185,7 @@ async fn evaluate(
     if let Some(pause) = leave_to_other(context, resource).await {
         return Ok(ControlFlow::Break(pause));
     }
+
     let resource = context.unpin_if_due(&restore_pin(context.cache.live_reader(), resource).await?);
     let desired = match validate(&resource, &context.defaults) {
         Ok(desired) => desired,
@@ -196,10 +197,13 @@ async fn evaluate(
             return Ok(ControlFlow::Break(UNMANAGED_PAUSE));
         }
     };
+
+    // Planning is pure, so it gets its random values from here, whether it needs a new identity or not.
     let generated = generate_secrets().map_err(ReconcileError::new)?;
     let observed = observe(reader, &resource, &desired, memo.memory.clone(), generated).await;
     let mut observed = observed.map_err(ReconcileError::new)?;
     observed.refusals.extend(memo.refusals.values().cloned());
+
     let (desired, storage) = plan::effective_state(&desired, &observed);
     let plan = plan::plan(&desired, &storage, &observed, now_ms());
     let status = status::status(&desired, &observed, &plan, now_ms());
@@ -213,12 +217,16 @@ async fn act(
     memo: &mut ReconcileState,
 ) -> Result<Duration, ReconcileError> {
     let EvaluatedState { resource, observed, desired, plan, status } = evaluated;
+    // The planner's state is saved before the actions run, since their outcomes change it.
     memo.memory = plan.memory.clone();
     if plan.actions.is_empty() {
         memo.refusals.clear();
     }
+
+    // The status is written first: it explains the plan even if an action fails or takes long.
     update_status(context, resource, status, memo).await;
     warn_of_ignored_restart(context, evaluated, memo).await;
+
     let executor = ActionExecutor { client: &context.client, desired, observed, lease: &context.lease };
     let requeue_after = perform(context, resource, &executor, plan, memo).await?;
     tracing::debug!(
@@ -247,6 +255,7 @@ async fn perform(
         if refused.iter().any(|refused| plan::rests_on(executor.desired, action, refused)) {
             continue;
         }
+
         let outcome = executor.execute(action).await;
         // After a few refused transfers the planner restarts the leader without one, so count them until one succeeds.
         match (&outcome, action) {
@@ -256,10 +265,13 @@ async fn perform(
             (Ok(()) | Err(_), _) => {}
         }
         record_api_error(memo, action, &outcome);
+
+        // The rest of the plan rests on the same outdated view. This is no failure, so the ensemble does not back off.
         if let Err(apply::Error::StaleState(why)) = &outcome {
             tracing::info!(namespace = %resource.namespace().unwrap_or_default(), name = %resource.name_any(), %why, "deletion postponed: the cluster has changed");
             return Ok(requeue_after);
         }
+
         if let Some(reason) = action.reason() {
             let (kind, note) = match &outcome {
                 Ok(()) => (EventType::Normal, reason.text.clone()),
@@ -268,6 +280,9 @@ async fn perform(
             tracing::info!(namespace = %resource.namespace().unwrap_or_default(), name = %resource.name_any(), code = reason.code, %note, "action");
             publish(context, resource, kind, reason.code, &note).await;
         }
+
+        // A rejection by the API server concerns one object, and the others continue. After any other error the state of the
+        // ensemble is unknown, and the reconcile ends.
         context.health.count_action();
         match outcome {
             Err(error) if error.is_refusal() => {
@@ -277,6 +292,7 @@ async fn perform(
             outcome => outcome.map_err(ReconcileError::new)?,
         }
     }
+
     Ok(requeue_after)
 }
 
@@ -296,9 +312,11 @@ fn record_api_error(memo: &mut ReconcileState, action: &PlanAction, outcome: &Re
             return;
         }
     };
+
     match outcome {
         Ok(()) => drop(memo.refusals.remove(&object)),
         Err(apply::Error::Api { what, error }) => {
+            // A conflict only shows that the object changed after it was read. The next plan resolves it without the user.
             if let kube::Error::Api(status) = &**error
                 && !status.is_conflict()
             {
@@ -326,15 +344,19 @@ async fn update_status(
         operator: installation::claim(&old.operator, &context.defaults.namespace),
         ..new.clone()
     };
+
+    // Under load the zxids differ in every reconcile. They alone cause a write only once per interval.
     let is_due = now_ms() - memo.status_written_ms > REFRESH_MS && old != *new;
     if status::is_same(&old, new) && !is_due {
         return;
     }
+
     match write_status(context, resource, new).await {
         Ok(written) => {
             memo.status_written_ms = now_ms();
             memo.status_version = version(&written.metadata);
             memo.status_error.clear();
+            // Events follow a successful write, since the old status is what keeps them from being repeated.
             publish_warnings(context, resource, &old, new).await;
         }
         Err(error) => {

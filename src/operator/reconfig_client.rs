@@ -1,8 +1,5 @@
 //! Changes the membership of an ensemble by ZooKeeper's reconfig, like any client with the right to do so.
 //!
-//! In: the members to add and remove, and the version of the ensemble config that the change is based on. Out:
-//! success, or an error.
-//!
 //! Invariants:
 //! * the servers compare the version, so that a change planned on an old config has no effect.
 //!
@@ -41,11 +38,13 @@ pub async fn reconfigure(
     let joinings: Vec<String> = join.iter().map(|member| format!("server.{}={member}", member.id)).collect();
     let leavings: Vec<String> = leave.iter().map(ServerId::to_string).collect();
     let ReconfigTarget { address, pair, has_sasl } = server;
+
     let tls = pair.map(|pair| {
         let options = TlsOptions::new().with_pem_ca(&pair.trusted)?;
         options.with_pem_identity(&pair.own.certificate, &pair.own.key)
     });
     let tls = tls.transpose().map_err(|error: zookeeper_client::Error| format!("certificate: {error}"))?;
+
     let step = async {
         let connector = Client::connector()
             .with_session_timeout(SESSION)
@@ -56,11 +55,13 @@ pub async fn reconfigure(
         } else {
             connector
         };
+
         let client = match tls {
             Some(tls) => connector.with_tls(tls).secure_connect(address).await,
             None => connector.connect(address).await,
         };
         let client = client.map_err(|error| format!("connect to {address}: {error}"))?;
+
         let update = EnsembleUpdate::Incremental {
             joinings: joinings.iter().map(String::as_str),
             leavings: leavings.iter().map(String::as_str),
@@ -68,6 +69,7 @@ pub async fn reconfigure(
         let answer = client.update_ensemble(update, Some(from.0)).await;
         answer.map(drop).map_err(|error| format!("reconfig from version {:x}: {error}", from.0))
     };
+
     tokio::time::timeout(TIMEOUT, step)
         .await
         .map_err(|_| format!("reconfig at {address}: no reply in time"))?

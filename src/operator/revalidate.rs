@@ -1,7 +1,5 @@
 //! Confirms a deletion by a new plan from the live state, immediately before it.
 //!
-//! In: an action that deletes a pod or an object. Out: the new observed state, or the reason against the action.
-//!
 //! Invariants:
 //! * an action is confirmed only if the new plan contains it too, so that every rule of the planner is checked again;
 //! * a confirmation that took longer than [`VALID_FOR`] is invalid.
@@ -30,10 +28,13 @@ pub async fn revalidate(performer: &ActionExecutor<'_>, action: &PlanAction) -> 
     let (lease, observed) = tokio::join!(lease, observe_again(performer));
     lease.map_err(|_| Error::LeaseNotHeld)?;
     let observed = observed?;
+
+    // Planning again checks every rule against the live state, without a second copy of the rules here.
     let plan = plan::plan(performer.desired, "", &observed, Timestamp::now().as_millisecond());
     if !plan.actions.iter().any(|other| deletes_the_same(action, other)) {
         return Err(Error::StaleState("the ensemble has changed since the plan was made".to_owned()));
     }
+
     if started.elapsed() > VALID_FOR {
         return Err(Error::StaleState(format!("confirming the action took over {} s", VALID_FOR.as_secs())));
     }
@@ -46,12 +47,15 @@ async fn observe_again(performer: &ActionExecutor<'_>) -> Result<ObservedState, 
     let failed =
         |error| Error::Api { what: "read the ensemble before a deletion".to_owned(), error: Box::new(error) };
     let resource = api.get(&desired.name).await.map_err(failed)?;
+
+    // The plan's desired state is used again, so it must still belong to the same resource and the same spec.
     let meta = &resource.metadata;
     let is_same =
         meta.uid.as_ref() == Some(&desired.uid) && meta.generation.unwrap_or(0) == desired.generation;
     if !is_same || meta.deletion_timestamp.is_some() {
         return Err(Error::StaleState("the resource has changed since the plan was made".to_owned()));
     }
+
     let earlier = performer.observed;
     observe(client, &resource, desired, earlier.memory.clone(), earlier.generated.clone())
         .await

@@ -1,7 +1,5 @@
 //! Reads and builds the data of Secrets.
 //!
-//! In: a Secret, or texts by their keys. Out: the parsed content, or the data of a Secret.
-//!
 //! Invariants:
 //! * an error names the key.
 //!

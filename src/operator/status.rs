@@ -1,12 +1,10 @@
 //! The status of an ensemble: phase, members and conditions.
 //!
-//! In: desired and observed state, and the plan. Out: the status of the resource.
-//!
 //! Invariants:
 //! * the transition time of a condition changes only with its status;
 //! * the message of a condition that reports a problem has the cause and the remedy.
 //!
-//! See also: writing the status (`controller`).
+//! See also: writing the status (`reconcile`).
 
 mod backup;
 mod certificates;
@@ -48,13 +46,16 @@ pub fn status(desired: &DesiredState, observed: &ObservedState, plan: &Plan, now
         );
         return invalid_status(old, desired.generation, "SecretMissing", &text, now_ms);
     }
+
     let view = EnsembleView::new(desired, observed, now_ms).expect("the identity can be used");
     let quorum = conditions::quorum(&view);
+    // `since` survives in the status, so that the duration of an outage outlasts a restart of the operator.
     let since = if old.quorum.state == quorum.name() { old.quorum.since.clone() } else { None };
     let members = members(&view);
     let of = |pool: Pool| observed.pods.iter().filter(move |pod| pod.pool == pool);
     let is_ready = |pod: &&PodSummary| pod.ready_since_ms.is_some();
     let count = |pods: usize| i32::try_from(pods).expect("fewer than 2^31 pods");
+
     let mut status = EnsembleStatus {
         observed_generation: Some(desired.generation),
         phase: phase(&view, plan, quorum).to_owned(),
@@ -96,6 +97,7 @@ pub fn status(desired: &DesiredState, observed: &ObservedState, plan: &Plan, now
         effective: effective(&view),
         conditions: Vec::new(),
     };
+
     let unpaused_plan = plan_without_pause(desired, observed, plan, now_ms);
     status.conditions = conditions::all(&view, unpaused_plan.as_ref().unwrap_or(plan), quorum)
         .into_iter()
@@ -164,9 +166,12 @@ pub fn invalid_status(
 ) -> EnsembleStatus {
     let mut status = old.clone();
     status.observed_generation = Some(generation);
+
+    // A running ensemble keeps its phase: its members still serve with the last valid spec.
     if status.phase.is_empty() || status.phase == "Pending" {
         status.phase = "Failed".to_owned();
     }
+
     let ready = if reason == "Invalid" { "SpecInvalid" } else { "Unknown" };
     let changed = [
         NewCondition::no("SpecAccepted", reason, text),
@@ -253,11 +258,14 @@ fn member(view: &EnsembleView<'_>, id: ServerId) -> MemberStatus {
     let desired_voting = view.desired.voter_ids().contains(&id);
     let synced = view.is_in_sync(id);
     let is_member = view.members.members.contains_key(&id);
+
     let role = match (pod, report) {
         (_, Some(report)) => format!("{:?}", report.role),
         (None, None) => "Down".to_owned(),
         (Some(_), None) => "Unknown".to_owned(),
     };
+
+    // The first match wins: a failure explains more than the membership, and the membership more than the progress.
     let failure = pod.and_then(|pod| messages::fault(view, pod));
     let (state, message) = match (&failure, report) {
         (Some(why), _) => ("Failed", why.clone()),
@@ -274,6 +282,7 @@ fn member(view: &EnsembleView<'_>, id: ServerId) -> MemberStatus {
             ("Joining", pod.map_or_else(|| "no pod".to_owned(), |pod| state_of(&pod.condition).to_owned()))
         }
     };
+
     MemberStatus {
         id: id.0,
         pod: pod.map(|pod| pod.name.clone()).unwrap_or_default(),

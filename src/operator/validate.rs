@@ -86,11 +86,14 @@ pub fn validate(
     let text = |value: &Option<String>| value.clone().unwrap_or_default();
     let size = count("spec.replicas", spec.replicas, MEMBERS_MAX)?;
     let even_replicas = spec.membership.even_replicas.unwrap_or(EvenReplicas::HoldAsObserver);
+
     check_log(&spec)?;
     check_names(&spec.pod)?;
     check_auth(&spec)?;
+
     let pin = pinned(resource, defaults);
     let settings = if supports_tls(&pin.version) { ConfigReload::Live } else { ConfigReload::OnRestart };
+
     Ok(DesiredState {
         name: text(&meta.name),
         namespace: text(&meta.namespace),
@@ -244,6 +247,7 @@ fn known_pin(resource: &CoordinationEnsemble, defaults: &Defaults) -> Option<Pin
     if effective.version.is_empty() {
         return None;
     }
+
     let (used, named) = (split(&effective.image), &resource.spec.image);
     let repository = used.map(|(repository, _)| repository).filter(|_| named.repository.is_none());
     let tag = used.map(|(_, tag)| tag).filter(|_| named.tag.is_none());
@@ -322,6 +326,7 @@ fn parse_duration(text: &str) -> Option<u64> {
         let digits = rest.find(|c: char| !c.is_ascii_digit())?;
         let number: u64 = rest[..digits].parse().ok()?;
         rest = &rest[digits..];
+
         let unit = rest.find(|c: char| c.is_ascii_digit()).unwrap_or(rest.len());
         let milliseconds = match &rest[..unit] {
             "ms" => 1,
@@ -330,9 +335,11 @@ fn parse_duration(text: &str) -> Option<u64> {
             "h" => 3_600_000,
             _ => return None,
         };
+
         rest = &rest[unit..];
         total = total.checked_add(number.checked_mul(milliseconds)?)?;
     }
+
     (!text.is_empty()).then_some(total)
 }
 

@@ -1,7 +1,5 @@
 //! Restarts pods: drains their clients, and evicts or deletes them.
 //!
-//! In: a planned restart. Out: a deleted pod, or an [`Error`].
-//!
 //! Invariants:
 //! * a pod is removed only if a new plan confirms it and its state has not changed since;
 //! * clients are not drained for an eviction that the PodDisruptionBudget rejects.
@@ -52,6 +50,9 @@ impl ActionExecutor<'_> {
             PodRemoval::Delete => self.drain_and_wait(server).await,
             PodRemoval::DeleteNow => {}
         }
+
+        // The drain takes seconds, in which another member may fail. So the plan is confirmed after it, just before the
+        // removal.
         let observed = revalidate::revalidate(self, action).await?;
         self.remove_pod(pod, uid, removal, &observed).await
     }
@@ -70,13 +71,16 @@ impl ActionExecutor<'_> {
         let api = Api::<Pod>::namespaced(self.client.clone(), &self.desired.namespace);
         let pod = api.get_opt(name).await.map_err(api_error(&format!("read pod {name}")))?;
         let Some(pod) = pod.filter(|pod| pod.metadata.uid.as_deref() == Some(uid)) else {
+            // The pod is gone already. A pod with another uid is its replacement, and must stay.
             return Ok(());
         };
+
         let state = |pod: &PodSummary| (pod.condition.clone(), pod.ready_since_ms);
         let planned_on = observed.pods.iter().find(|pod| pod.uid == uid).map(state);
         if pod_summary::summary(self.desired, &pod).as_ref().map(state) != planned_on {
             return Err(Error::StaleState(format!("the state of pod {name} has changed")));
         }
+
         let resource_version = pod.metadata.resource_version;
         let preconditions = Preconditions { uid: Some(uid.to_owned()), resource_version };
         match removal {
@@ -116,6 +120,7 @@ impl ActionExecutor<'_> {
     pub(super) async fn drain(&self, server: ServerId) -> Result<(), admin_client::Error> {
         let order =
             json!({"seconds": DRAIN_TIMEOUT.as_secs(), "returnAfterSeconds": UNDRAIN_AFTER.as_secs()});
+        // The label is removed only from a server that drains. The endpoint guard restores it once the drain is over.
         self.command(server, "/v1/drain", order).await?;
         let Ok(PodSummary { name, uid, .. }) = self.pod(server) else { return Ok(()) };
         let api = Api::<Pod>::namespaced(self.client.clone(), &self.desired.namespace);
@@ -133,6 +138,7 @@ impl ActionExecutor<'_> {
             tracing::info!(%server, %error, "cannot drain clients; restarting the server anyway");
             return;
         }
+
         let Ok(access) = self.access(server) else { return };
         let end = tokio::time::Instant::now() + DRAIN_TIMEOUT;
         while tokio::time::Instant::now() < end {

@@ -1,7 +1,5 @@
 //! The part of the spec for the authentication of clients.
 //!
-//! In: the resource's JSON. Out: typed fields and their schema.
-//!
 //! Invariants:
 //! * passwords are in Secrets, never in the resource.
 //!

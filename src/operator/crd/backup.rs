@@ -1,7 +1,5 @@
 //! The part of the spec about scheduled backups.
 //!
-//! In: the resource's JSON. Out: typed fields and their schema.
-//!
 //! Invariants:
 //! * credentials are only in Secrets.
 //!

@@ -1,7 +1,5 @@
 //! The part of the spec about the first data of an ensemble.
 //!
-//! In: the resource's JSON. Out: typed fields and their schema.
-//!
 //! Invariants:
 //! * once the ensemble has elected a leader of its own, a change of these fields may restart members, and has no other effect.
 //!

@@ -1,7 +1,5 @@
 //! The part of the spec for members in the pods of an application.
 //!
-//! In: the resource's JSON. Out: typed fields and their schema.
-//!
 //! Invariants:
 //! * an existing ensemble cannot be moved.
 //!

@@ -1,7 +1,5 @@
 //! The custom resource `CoordinationEnsemble`: spec, status, schema, validation rules, printed columns.
 //!
-//! In: nothing. Out: the types, and the CustomResourceDefinition as YAML.
-//!
 //! Invariants:
 //! * the YAML is byte-identical in every run, and stored in `crds/`;
 //! * the schema contains every rule of `rules`.
@@ -57,6 +55,7 @@ pub fn yaml() -> String {
         .pointer_mut("/spec/versions/0/schema/openAPIV3Schema")
         .expect("a CRD with one version has a schema");
     rules::add_to(schema);
+
     change_all(schema, &|schema| {
         let description = schema.get("description").and_then(Value::as_str).unwrap_or_default();
         if description.starts_with("Quantity is a fixed-point representation") {
@@ -71,6 +70,7 @@ pub fn yaml() -> String {
             remove(schema, "format");
         }
     });
+
     // The operator always writes the complete status. Defaults would appear in objects without one.
     let status = schema.pointer_mut("/properties/status").expect("the resource has a status");
     change_all(status, &|schema| remove(schema, "default"));
@@ -79,6 +79,7 @@ pub fn yaml() -> String {
     status["default"] = json!({"observedGeneration": -1});
     // The key of a list of type `map` is required.
     status["properties"]["members"]["items"]["required"] = json!(["id"]);
+
     format!(
         "# Written by `quorate crds`. Do not edit.\n{}",
         serde_yaml::to_string(&crd).expect("the CRD serializes to JSON")

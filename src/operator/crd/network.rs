@@ -1,7 +1,5 @@
 //! The part of the spec for networking.
 //!
-//! In: the resource's JSON. Out: typed fields and their schema.
-//!
 //! Invariants:
 //! * no setting can disconnect the members from each other.
 //!

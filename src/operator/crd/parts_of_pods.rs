@@ -1,7 +1,5 @@
 //! Schemas for parts of pods that the API server validates completely only when the pods are created.
 //!
-//! In: nothing. Out: schemas that check only quantities.
-//!
 //! Invariants:
 //! * other fields are not checked: the whole schema would make the CRD several times as large;
 //! * an invalid quantity is rejected with the ensemble, since a StatefulSet with it could never create its pods.

@@ -1,7 +1,5 @@
 //! The part of the spec for pods and their scheduling.
 //!
-//! In: the resource's JSON. Out: typed fields and their schema.
-//!
 //! Invariants:
 //! * fields that are copied into a pod have the schema of Kubernetes, or a part of it (`parts_of_pods`).
 //!

@@ -1,7 +1,5 @@
 //! Validation rules that involve several fields, enforced by the API server.
 //!
-//! In: the generated schema. Out: the schema with `x-kubernetes-validations`.
-//!
 //! Invariants:
 //! * a rule is attached to the smallest object that contains all fields it reads;
 //! * a message names a valid value.

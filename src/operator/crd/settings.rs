@@ -1,7 +1,5 @@
 //! The parts of the spec for the servers' settings and logs.
 //!
-//! In: the resource's JSON. Out: typed fields and their schema.
-//!
 //! Invariants:
 //! * a setting of ZooKeeper has the unit from ZooKeeper's documentation.
 //!

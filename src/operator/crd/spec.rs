@@ -1,7 +1,5 @@
 //! The spec of a `CoordinationEnsemble`.
 //!
-//! In: the resource's JSON. Out: typed fields and their schema.
-//!
 //! Invariants:
 //! * only fields read by a validation rule or by the scale subresource have a default in the schema; all others are
 //!   computed (`validate`), so that they can change with the operator's version;

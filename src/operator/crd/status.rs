@@ -1,9 +1,7 @@
 //! The status of a `CoordinationEnsemble`.
 //!
-//! In: the values computed by `status`. Out: the resource's JSON and its schema.
-//!
 //! Invariants:
-//! * losing the status does no harm: the operator's decisions depend only on other objects and on the servers.
+//! * the operator can rebuild a lost status from other objects and from the servers' reports.
 //!
 //! See also: computing the status (`crate::status`).
 

@@ -1,7 +1,5 @@
 //! The part of the spec for volumes.
 //!
-//! In: the resource's JSON. Out: typed fields and their schema.
-//!
 //! Invariants:
 //! * a size is a Kubernetes quantity that the validation rules can compare.
 //!

@@ -1,7 +1,5 @@
 //! The part of the spec for TLS, and its part of the status.
 //!
-//! In: the resource's JSON. Out: typed fields and their schema.
-//!
 //! Invariants:
 //! * private keys are in Secrets, never in the resource.
 //!

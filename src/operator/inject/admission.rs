@@ -1,7 +1,5 @@
 //! Replies to admission requests of the API server.
 //!
-//! In: an `AdmissionReview` of a pod or a StatefulSet. Out: an `AdmissionReview` with the reply.
-//!
 //! Invariants:
 //! * a rejection names the remedy, and is shown to the creator of the pod.
 //!
@@ -46,6 +44,7 @@ pub async fn review(review: &Value, client: &Client, defaults: &Defaults) -> Val
     let request = &review["request"];
     let mut response = json!({"uid": request["uid"], "allowed": true});
     let label = |key: &str| request["object"]["metadata"]["labels"][key].as_str();
+
     let (subject, outcome) = if request["resource"]["resource"] == "statefulsets" {
         ("quorate", member_admission::scale(request, client).await.map(|()| None))
     } else if request["operation"] == "DELETE" {
@@ -57,6 +56,7 @@ pub async fn review(review: &Value, client: &Client, defaults: &Defaults) -> Val
     } else {
         (INJECT, Ok(None))
     };
+
     match outcome {
         Ok(None) => {}
         Ok(Some(patch)) => {
@@ -69,6 +69,7 @@ pub async fn review(review: &Value, client: &Client, defaults: &Defaults) -> Val
             response["status"] = json!({"code": 422, "message": format!("{subject}: {reason}")});
         }
     }
+
     json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response})
 }
 
@@ -123,6 +124,8 @@ async fn sidecar_patch(
     if has_sidecar(&pod) {
         return Ok(None);
     }
+
+    // 254+ Unless TLS between members is disabled, the sidecar needs the guests' certificate.
     check_version(client, name).await?;
     let (ensemble, desired) = ensemble(request, name, client, defaults).await?;
     let has_certificate =
@@ -130,6 +133,7 @@ async fn sidecar_patch(
     let certificate = if has_certificate { render::guests_name(&desired) } else { String::new() };
     let resources = SidecarResources::read(&pod, ensemble.annotations())?;
     let sidecar = Sidecar { port: port(&pod)?, certificate, resources, ..sidecar(&desired)? };
+
     inject_sidecar(&mut pod, &sidecar)?;
     pod["metadata"]["annotations"][INJECTED] = json!(desired.version);
     Ok(Some(replaced(&pod)))
@@ -170,6 +174,7 @@ fn sidecar(desired: &DesiredState) -> Result<Sidecar, String> {
             desired.version
         ));
     }
+
     let required = required_schemes(&render::settings_text(desired));
     if !required.is_empty() && !required.iter().any(|scheme| CHECKED_SCHEMES.contains(&scheme.as_str())) {
         return Err(format!(
@@ -179,12 +184,14 @@ fn sidecar(desired: &DesiredState) -> Result<Sidecar, String> {
             render::client_name(desired)
         ));
     }
+
     let ports = &desired.spec.network.ports;
     let client = format!("{}.{}.svc", render::client_name(desired), desired.namespace);
     let ensemble = match desired.spec.tls.client {
         Some(ClientTls::Required) => format!("tls://{client}:{}", ports.secure_client),
         Some(ClientTls::Both | ClientTls::Disabled) | None => format!("{client}:{}", ports.client),
     };
+
     let voters =
         (0..desired.voters).map(|ordinal| desired.member(Pool::Voters, ordinal, MemberRole::Participant));
     Ok(Sidecar {

@@ -1,7 +1,5 @@
 //! Adds the parts of a server to the pod of an application.
 //!
-//! In: a pod, as JSON. Out: the pod with a server's container, its volumes, and credentials for its image.
-//!
 //! Invariants:
 //! * lists of the pod are extended, never replaced.
 //!

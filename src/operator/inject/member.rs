@@ -1,7 +1,5 @@
 //! Injects members into the pods of an application, and extracts their template again.
 //!
-//! In: a pod, and the template of members with their own pods. Out: the pod with a member, or an error.
-//!
 //! Invariants:
 //! * the member satisfies the pod security standard `restricted`, starts before all containers of the application,
 //!   and stops after them;
@@ -44,17 +42,20 @@ pub fn inject_member(
 ) -> Result<(), String> {
     let spec = template.spec.as_ref().ok_or("the template of the members is empty")?;
     let container = spec.containers.first().ok_or("the template of the members has no container")?;
+    // The containers of a pod share one network namespace, and so their ports.
     for port in container.ports.iter().flatten() {
         check_port(pod, port.container_port, || {
             "the member needs it; give the container another port, or recreate the ensemble with other network.ports".to_owned()
         })?;
     }
+
     connect_to(pod, desired.spec.network.ports.client)?;
     let volumes = volumes(desired, spec, container, ordinal);
     let member = member(container.clone());
     add_container(pod, member);
     add_volumes(pod, volumes.iter().map(|volume| json!(volume)));
     add_pull_secrets(pod, spec.image_pull_secrets.iter().flatten().map(|secret| secret.name.as_str()));
+
     if pod["spec"]["securityContext"]["fsGroup"].is_null()
         && let Some(group) = image_group(desired)
     {
@@ -62,6 +63,8 @@ pub fn inject_member(
         pod["spec"]["securityContext"]["fsGroup"] = json!(group);
         pod["spec"]["securityContext"]["fsGroupChangePolicy"] = json!("OnRootMismatch");
     }
+
+    // The operator finds the pod by these labels, and compares its template by these annotations.
     let labels = [(ENSEMBLE, desired.name.as_str()), (POOL, Pool::Voters.label()), LISTED_MEMBER];
     for (key, value) in labels {
         pod["metadata"]["labels"][key] = json!(value);

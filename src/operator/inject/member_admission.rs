@@ -1,7 +1,5 @@
 //! Admission of an application with injected members: new pods, replaced pods, and a lower number of pods.
 //!
-//! In: an admission request. Out: the patch of a pod, or a rejection.
-//!
 //! Invariants:
 //! * a pod starts with its member or not at all. The StatefulSet retries, so that no vote is lost silently;
 //! * the StatefulSet controller replaces a pod only while the other members have a quorum: by itself it waits only for pods
@@ -46,6 +44,7 @@ pub async fn create(
     if member::has_member(&pod) {
         return Ok(None);
     }
+
     check_version(client, name).await?;
     let desired = ensemble(request, name, client, defaults).await?.1;
     let Some(application) = &desired.application else {
@@ -54,6 +53,7 @@ pub async fn create(
              an ensemble with spec.deployment"
         ));
     };
+
     let ordinal = member::ordinal(&pod, &desired)?;
     if ordinal >= MEMBERS_MAX {
         return Err(format!(
@@ -61,6 +61,9 @@ pub async fn create(
              in a Deployment with the label quorate.dev/inject"
         ));
     }
+
+    // The template comes from the ConfigMap, not from the spec: the plan decides there whether new pods get the target or
+    // the stable one.
     let failed = |error: kube::Error| format!("read the objects of {name}: {error}");
     let sets = Api::<StatefulSet>::namespaced(client.clone(), &desired.namespace);
     let set = sets.get(application).await.map_err(failed)?;
@@ -71,6 +74,7 @@ pub async fn create(
     let template = template.ok_or_else(|| {
         format!("the operator has not created the template of {name} yet; the StatefulSet retries by itself")
     })?;
+
     member::inject_member(&mut pod, &desired, &template, ordinal)?;
     Ok(Some(replaced(&pod)))
 }
@@ -82,12 +86,15 @@ pub async fn replace(request: &Value, client: &Client, defaults: &Defaults) -> R
     let (user, name) = (&request["userInfo"]["username"], &pod["metadata"]["labels"][INJECT_MEMBER]);
     let is_controller = user.as_str().is_some_and(|user| CONTROLLERS.contains(&user));
     let (Some(name), true) = (name.as_str(), is_controller) else { return Ok(()) };
+
     // If the ensemble cannot be read, the deletion is allowed.
     let Ok((resource, desired)) = ensemble(request, name, client, defaults).await else { return Ok(()) };
     let Ok(ordinal) = member::ordinal(pod, &desired) else { return Ok(()) };
     let observed =
         observe(client, &resource, &desired, PlanState::default(), GeneratedSecrets::default()).await;
     let Ok(observed) = observed else { return Ok(()) };
+
+    // A pod that is scaled away is not replaced. `scale` has already checked that it has no vote.
     let stays = observed.sets.get(&Pool::Voters).is_some_and(|set| ordinal < set.replicas);
     let now_ms = Timestamp::now().as_millisecond();
     match plan::injected_members::replace_blocker(&desired, &observed, ordinal, now_ms).filter(|_| stays) {
@@ -107,6 +114,7 @@ pub async fn scale(request: &Value, client: &Client) -> Result<(), String> {
     if new >= old || new == 0 {
         return Ok(());
     }
+
     let namespace = request["namespace"].as_str().unwrap_or("default");
     let ensembles = Api::<CoordinationEnsemble>::namespaced(client.clone(), namespace);
     // If the ensembles cannot be read, the change is allowed.

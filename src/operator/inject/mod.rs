@@ -1,8 +1,6 @@
 //! Injects servers into the pods of applications: a sidecar without a vote for the label `quorate.dev/inject: NAME`, and a
 //! member of the ensemble for `quorate.dev/inject-member: NAME`.
 //!
-//! In: admission requests of the API server. Out: pods with a server, or a rejection.
-//!
 //! Invariants:
 //! * only labelled pods are changed, and only by adding the server, its volumes and metadata, and `ZOOKEEPER_CONNECT`;
 //! * an unavailable operator does not prevent the start of pods with a sidecar.

@@ -1,7 +1,5 @@
 //! The requests and limits of a sidecar.
 //!
-//! In: annotations of the pod, and of the ensemble as the default of all its sidecars. Out: the resources of a container.
-//!
 //! Invariants:
 //! * a default request never exceeds the limit, since the API server would reject the pod.
 //!

@@ -1,7 +1,5 @@
 //! Adds a sidecar to a pod.
 //!
-//! In: a pod and a [`Sidecar`]. Out: the pod with the sidecar, or an error.
-//!
 //! Invariants:
 //! * the sidecar satisfies the pod security standard `restricted`;
 //! * it starts before all containers of the application, and stops after them;
@@ -63,6 +61,7 @@ impl Sidecar {
             "admin.serverAddress=::".to_owned(),
         ];
         args.extend(self.members.iter().cloned());
+
         let mut mounts = vec![json!({"name": NAME, "mountPath": DATA_PATH})];
         if !self.certificate.is_empty() {
             args.extend([
@@ -72,6 +71,7 @@ impl Sidecar {
             ]);
             mounts.push(json!({"name": CERTIFICATE, "mountPath": CERTIFICATE_PATH, "readOnly": true}));
         }
+
         let probe = |path: &str| json!({"path": path, "port": probe_port});
         let mut container = json!({
             "name": NAME,
@@ -94,6 +94,7 @@ impl Sidecar {
             },
             "volumeMounts": mounts,
         });
+
         if let Some(policy) = self.pull_policy {
             container["imagePullPolicy"] = json!(policy);
         }
@@ -118,10 +119,12 @@ pub fn inject_sidecar(pod: &mut Value, sidecar: &Sidecar) -> Result<(), String> 
     check_port(pod, i32::from(sidecar.port), || {
         "the sidecar needs it; annotate the pod with quorate.dev/inject-port and another port".to_owned()
     })?;
+
     let is_free = |probe: &i32| {
         *probe != i32::from(sidecar.port) && ports(pod).all(|(_, taken)| taken != i64::from(*probe))
     };
     let probe_port = (PROBE_PORT..PROBE_PORT + 100).find(is_free).ok_or("the pod has too many ports")?;
+
     connect_to(pod, i32::from(sidecar.port))?;
     add_container(pod, sidecar.container(probe_port));
     add_volumes(pod, sidecar.volumes());

@@ -1,7 +1,5 @@
 //! The webhook that the API server calls before it creates a pod with the label.
 //!
-//! In: connections with TLS. Out: replies.
-//!
 //! Invariants:
 //! * every replica of the operator serves requests, with and without the lease;
 //! * a certificate is used only after the webhook configuration has its CA;
@@ -50,6 +48,7 @@ pub async fn serve(webhook: Webhook, listener: TcpListener) {
     // The last certificate stays in use while the next one cannot be loaded.
     let mut last: Option<(IssuedCertificate, Arc<TlsContext>)> = None;
     loop {
+        // A lasting error is logged once, not on every retry.
         let loaded = webhook.load_certificate().await;
         let (is_loaded, interval) = if loaded.is_ok() { (true, CHECK) } else { (false, RETRY) };
         match loaded {
@@ -63,10 +62,12 @@ pub async fn serve(webhook: Webhook, listener: TcpListener) {
             }
             Err(_) => {}
         }
+
         let Some((issued, tls)) = &last else {
             tokio::time::sleep(interval).await;
             continue;
         };
+
         let namespace = &webhook.defaults.namespace;
         let serve = |stream| {
             let (webhook, tls) = (webhook.clone(), Arc::clone(tls));

@@ -1,7 +1,5 @@
 //! The certificate of the webhook, which all replicas of the operator share.
 //!
-//! In: the operator's namespace. Out: a certificate, and its CA in the webhook configuration.
-//!
 //! Invariants:
 //! * a certificate is replaced 60 days before it expires;
 //! * if two replicas create a certificate at the same time, both use the first;
@@ -47,12 +45,15 @@ pub async fn load_or_issue(client: &Client, namespace: &str) -> Result<IssuedCer
     if let Some(issued) = known.as_ref().and_then(valid_certificate) {
         return Ok(issued);
     }
+
+    // A Secret without the operator's label was provided by the user, and is never overwritten.
     let (key, value) = SERVICE_LABEL;
     if known.as_ref().is_some_and(|secret| secret.labels().get(key).is_none_or(|label| label != value)) {
         return Err(format!(
             "Secret {namespace}/{SECRET} has no valid certificate and is not managed by the operator; delete or replace it"
         ));
     }
+
     let issued = make(namespace).map_err(|error| format!("issue a certificate: {error}"))?;
     let secret = json!({
         "metadata": {
@@ -65,6 +66,7 @@ pub async fn load_or_issue(client: &Client, namespace: &str) -> Result<IssuedCer
         "data": secret::data([("tls.crt", issued.certificate.clone()), ("tls.key", issued.key.clone())]),
     });
     let secret: Secret = typed(secret);
+
     let written = match known {
         Some(_) => api.patch(SECRET, &PatchParams::default(), &Patch::Merge(&secret)).await,
         None => api.create(&PostParams::default(), &secret).await,
@@ -91,14 +93,18 @@ pub async fn publish_ca_bundle(client: &Client, issued: &IssuedCertificate) -> R
         let bundle = webhook.client_config.ca_bundle.as_ref();
         bundle.and_then(|bundle| String::from_utf8(bundle.0.clone()).ok()).unwrap_or_default()
     };
+
     // This also holds for a replica with the previous certificate, which must not remove the new one.
     if webhooks.clone().all(|webhook| trusted(webhook).contains(&issued.certificate)) {
         return Ok(());
     }
+
     let before = webhooks.clone().map(trusted).find(|bundle| !bundle.contains(&issued.certificate));
     let bundle = ByteString(with_previous(issued, &before.unwrap_or_default()).into_bytes());
     let trusting = |name: &str| json!({"name": name, "clientConfig": {"caBundle": bundle}});
     let webhooks: Vec<_> = webhooks.map(|webhook| trusting(&webhook.name)).collect();
+
+    // The apply has only the CA bundles, so the rest of the configuration stays with its own field manager.
     let patch = json!({
         "apiVersion": "admissionregistration.k8s.io/v1",
         "kind": "MutatingWebhookConfiguration",
@@ -117,6 +123,8 @@ pub async fn replaced(client: &Client, namespace: &str, issued: &IssuedCertifica
     let mut is_there = false;
     while let Some(event) = events.next().await {
         match event {
+            // The watcher lists again after it lost its place. A deletion in between shows only as a list without the
+            // Secret.
             Ok(Event::Init) => is_there = false,
             Ok(Event::InitApply(secret) | Event::Apply(secret)) => {
                 is_there = true;

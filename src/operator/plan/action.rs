@@ -1,7 +1,5 @@
 //! The parts of a plan.
 //!
-//! In and out: plain data.
-//!
 //! Invariants:
 //! * every action can be interrupted at any point and planned again;
 //! * every action except plain writes of objects carries its reason, which is published as an event.

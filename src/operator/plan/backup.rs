@@ -1,7 +1,5 @@
 //! Plans the CronJob for backups, and the Secret with its credential.
 //!
-//! In: an [`EnsembleView`]. Out: actions.
-//!
 //! Invariants:
 //! * both objects are deleted when the spec has no backups any more, and the backups themselves never.
 //!

@@ -1,7 +1,5 @@
 //! Plans the disruption budget of the voters' pool, and whether the operator's own restarts respect it.
 //!
-//! In: an [`EnsembleView`]. Out: the budget, and how a pod is removed.
-//!
 //! Invariants:
 //! * the evictions that the budget allows leave a quorum, for whatever reason other pods are not ready;
 //! * failed pods never prevent the drain of each other's nodes.
@@ -44,10 +42,13 @@ pub fn max_unavailable(view: &EnsembleView<'_>) -> Option<u32> {
         // Two voters have no quorum without each other. A budget of 0 would not help that, and block node drains forever.
         _ => (voters.saturating_sub(1) / 2).max(1),
     };
+
     // Kubernetes itself subtracts pods that are not ready. A ready pod whose disk is being filled has no vote either.
     let is_ready = |id| view.pod_of(id).is_some_and(|pod| pod.ready_since_ms.is_some());
     let without_vote = view.members.voters().filter(|it| view.has_incomplete_disk(it.id) && is_ready(it.id));
     let without_vote = u32::try_from(without_vote.count()).expect("at most 255 servers");
+
+    // The spec can lower the budget, but never raise it above the safe number.
     let chosen = view.desired.disruption.and_then(|disruption| disruption.max_unavailable);
     (committed > 1).then(|| chosen.unwrap_or(safe).min(safe).saturating_sub(without_vote))
 }
@@ -90,6 +91,8 @@ pub fn removal(view: &EnsembleView<'_>, pod: &PodSummary) -> PodRemoval {
     let Some(max_unavailable) = max_unavailable(view).filter(|_| pod.pool == Pool::Voters) else {
         return PodRemoval::Evict;
     };
+
+    // Pods that are unready while their servers vote, or that find no node, use up the budget indefinitely.
     let is_lasting =
         |other: &&PodSummary| view.is_in_sync(view.id_of(other)) || is_long_unschedulable(view, other);
     let lasting = unready_voters(view).filter(|other| other.uid != pod.uid).filter(is_lasting).count();

@@ -1,7 +1,5 @@
 //! Decides which members the client Service includes.
 //!
-//! In: the members of one ensemble, and whether they are reachable. Out: members to exclude or to include again.
-//!
 //! Invariants:
 //! * more than half of all members stay included and reachable, so that only a minority is ever excluded;
 //! * if half of the members or more are unreachable, the operator cannot judge them, and excludes none;
@@ -56,9 +54,11 @@ pub enum EndpointChange {
 
 /// Returns the change for each endpoint, in their order; `None` for endpoints that stay as they are.
 pub fn changes(endpoints: &[Endpoint]) -> Vec<Option<EndpointChange>> {
+    // If half of the members or more seem unreachable, the fault may be in the operator's own network.
     let serves =
         |at: &&Endpoint| at.listing == EndpointState::Included && at.answer == Reachability::Reachable;
     let can_tell = endpoints.iter().filter(serves).count() * 2 > endpoints.len();
+
     let change = |endpoint: &Endpoint| match (endpoint.listing, endpoint.answer) {
         (EndpointState::Included, Reachability::Unreachable { was_withdrawn: false, .. }) => {
             can_tell.then_some(EndpointChange::Exclude)

@@ -1,7 +1,5 @@
 //! Plans the identity of an ensemble, and the changes of its Secret.
 //!
-//! In: the observed state. Out: an [`Identity`], and at most one write of the Secret.
-//!
 //! Invariants:
 //! * disks outlive their Secret: a lost Secret is rebuilt with the id on the disks, since members reject disks with another id;
 //! * the bootstrap token is deleted after the first election and never returns;
@@ -99,12 +97,14 @@ fn other_ensemble(desired: &DesiredState, identity: &Identity) -> Option<String>
         let (pod, _) = member.addresses.first()?.host.split_once(".svc.")?;
         Some(pod.rsplit_once('.')?.1.to_owned())
     };
+
     let members = identity.members.members.values().filter(|member| desired.locate(member.id).is_some());
     let namespaces: BTreeSet<String> = members.filter_map(namespace).collect();
     let by_address = || {
         let namespace = namespaces.first().filter(|_| !namespaces.contains(&desired.namespace))?;
         Some(format!("{namespace}/{}", desired.name))
     };
+
     identity.ensemble.clone().or_else(by_address).filter(|ensemble| *ensemble != full_name(desired))
 }
 
@@ -154,16 +154,21 @@ pub fn decide(view: &EnsembleView<'_>) -> Option<PlanAction> {
 fn next(view: &EnsembleView<'_>) -> Identity {
     let mut next = Identity { ensemble: Some(full_name(view.desired)), ..view.identity.clone() };
     let has_ready_pod = view.observed.pods.iter().any(|pod| pod.ready_since_ms.is_some());
+
     if view.leader.is_some() || has_ready_pod && !view.follows() {
         // A pod is ready only while its server follows a leader, so this works even if the operator cannot read the reports. But
         // that leader may be one of another ensemble.
         next.bootstrap = None;
     }
+
+    // A leader may still report a config older than the one that the operator assigned after a copy or a recovery.
     if let Some(leader) = view.leader
         && leader.members.version >= next.members.version
     {
         next.members = leader.members.clone();
     }
+
+    // Disks are retired in this write; `membership::pods` keeps their pods until a later plan has read it back.
     next.retire(membership::disks_to_retire(view, Pool::Voters));
     // After a server has joined with a new disk, its entry `id=N` is removed, as it would retire the new disk, too.
     let is_back = |id: &ServerId| {
@@ -173,6 +178,7 @@ fn next(view: &EnsembleView<'_>) -> Identity {
     let back: Vec<String> =
         view.members.members.keys().filter(|id| is_back(id)).map(|id| any_disk_of(*id)).collect();
     next.retired.retain(|entry| !back.contains(entry));
+
     next
 }
 
@@ -202,19 +208,27 @@ fn rebuilt(desired: &DesiredState, observed: &ObservedState) -> Option<Identity>
     let of_ensemble = |report: &&MemberReport| report.ensemble_id.as_ref() == Some(&ensemble_id);
     let reports: Vec<&MemberReport> = observed.reports.values().filter(of_ensemble).collect();
     let reported = reports.iter().map(|report| &report.members).filter(|members| !members.members.is_empty());
+
+    // The newest reported config is the best source. The status and the spec stand in if no member reports one.
     let members = reported
         .max_by_key(|members| members.version)
         .cloned()
         .or_else(|| members_of_status(desired, observed))
         .unwrap_or_else(|| first_members(desired));
+
     // After the first election no bootstrap token may exist: empty disks could elect a leader without the data.
     let has_led = observed.status.highest_epoch_seen > 0 || reports.iter().any(|report| report.epoch > 0);
+
     // The list of retired disks is lost, too. Disks of removed members must not be used again.
     let of_claims = observed.claims.iter().map(|claim| desired.id(Pool::Voters, claim.ordinal));
     let left: BTreeSet<ServerId> = of_claims.filter(|id| !members.members.contains_key(id)).collect();
+
+    // Losing the Secret must not change the default of TLS, so any trace of certificates keeps it on.
     let has_certificates = observed.certificates.pair().is_some()
         || observed.pods.iter().any(|pod| pod.has_certificates)
         || observed.status.tls.phase != "Disabled";
+
+    // The passwords are lost for good. `rebuilt` marks the new ones, and makes the members restart with them.
     let voters = members.voters().map(|voter| voter.id).collect();
     let token = observed.generated.token.clone();
     Some(Identity {
@@ -235,6 +249,8 @@ fn ensemble_id(observed: &ObservedState) -> Option<String> {
         *reports.entry(id).or_default() += 1;
     }
     let reported = reports.into_iter().max_by_key(|(_, members)| *members);
+
+    // The disks overrule the status only with a majority of the voters.
     let of_status = &observed.status.ensemble_id;
     let voters = usize::try_from(observed.status.voting_members).unwrap_or(0);
     match reported {

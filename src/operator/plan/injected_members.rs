@@ -1,12 +1,10 @@
 //! Plans members that run in the pods of an application: their number, their PVCs, and the template for new pods.
 //!
-//! In: an [`EnsembleView`]. Out: actions, and the rollout's progress.
-//!
 //! Invariants:
 //! * the application's StatefulSet and its pods are never changed, restarted or deleted;
 //! * pods above `replicas` run observers, so that they can be removed at any time.
 //!
-//! See also: adding a member to a pod (`inject::member`), requests of the owner that are rejected (`inject::application`).
+//! See also: adding a member to a pod (`inject::member`), rejected requests of the owner (`inject::member_admission`).
 
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 
@@ -26,10 +24,12 @@ pub fn effective_state(desired: &DesiredState, observed: &ObservedState) -> Desi
     let has_data = observed.identity.present().is_some_and(|it| it.bootstrap.is_none());
     let pods = match observed.sets.get(&Pool::Voters) {
         Some(set) => set.replicas.min(MEMBERS_MAX),
+        // The StatefulSet of a running ensemble was deleted, which counts as hibernation.
         None if has_data => 0,
         // The first pods need objects that must exist before them.
         None => desired.size,
     };
+
     let wanted = u32::try_from(desired.spec.replicas).unwrap_or(0);
     let voters = voters_of(pods.min(wanted), desired.even_replicas);
     let tls = tls::effective_tls(desired, observed);
@@ -46,9 +46,11 @@ pub fn replace_blocker(
     let desired = effective_state(desired, observed);
     let view = EnsembleView::new(&desired, observed, now_ms)?;
     let id = desired.id(Pool::Voters, ordinal);
+
     let quorum = &observed.status.quorum;
     let since = quorum.since.as_ref().filter(|_| quorum.state == "Lost");
     let is_lost = since.is_some_and(|since| now_ms - since.0.as_millisecond() > QUORUM_RETURNS_MS);
+
     // Without a leader, every running member may be needed to restore the quorum, unless that takes too long. A member that is
     // not in sync, or not running, may need the new pod to recover.
     let is_needed = match view.leader {

@@ -1,7 +1,5 @@
 //! Adds a separate volume for the transaction log to members with data, one at a time.
 //!
-//! In: an [`EnsembleView`]. Out: the next member, and the template and PVC templates that the StatefulSet has meanwhile.
-//!
 //! Invariants:
 //! * it starts after every member is healthy on the rest of the spec;
 //! * members follow in ascending order. While a pod lacks a volume of its StatefulSet, Kubernetes' controller fails to update

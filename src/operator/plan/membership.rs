@@ -1,7 +1,5 @@
 //! Plans the membership: new members join as observers and are promoted together, leaving members are removed in one reconfig.
 //!
-//! In: an [`EnsembleView`]. Out: at most one step, and the number of pods of each pool.
-//!
 //! Invariants:
 //! * a new member gets its vote only once it is in sync, and all new members get theirs in one reconfig;
 //! * a member is removed from the committed config before its pod is deleted;
@@ -73,6 +71,8 @@ pub fn disks_to_retire(view: &EnsembleView<'_>, pool: Pool) -> Vec<String> {
     if !has_disks || view.is_bootstrapping() || view.desired.size == 0 {
         return Vec::new();
     }
+
+    // 1022 Without a known incarnation, any disk of that server is retired.
     let left: Vec<u32> = if view.desired.application.is_some() {
         // The application has fewer pods already, while the config still has their members.
         view.ordinals(pool).filter(|ordinal| *ordinal >= view.desired.size).collect()
@@ -87,9 +87,12 @@ pub fn disks_to_retire(view: &EnsembleView<'_>, pool: Pool) -> Vec<String> {
 
 /// Plans the next step of the membership.
 pub fn decide(view: &EnsembleView<'_>) -> MembershipPlan {
+    // Hibernation removes the pods but keeps the config, so that the same members resume.
     if view.desired.size == 0 {
         return MembershipPlan::default();
     }
+
+    // The first members are those of the bootstrap token. A change of the spec waits for their leader.
     if view.is_bootstrapping() {
         let text = "waiting for the first members to elect a leader";
         let operation = OperationStatus {
@@ -101,6 +104,7 @@ pub fn decide(view: &EnsembleView<'_>) -> MembershipPlan {
         let scale_blocker = Some(Reason::new("NoQuorum", text));
         return MembershipPlan { scale_blocker, ..MembershipPlan::in_progress(operation, text) };
     }
+
     let change = MembershipDiff::of(view);
     if change.is_nothing() {
         return match volume_migration::member(view) {
@@ -108,6 +112,8 @@ pub fn decide(view: &EnsembleView<'_>) -> MembershipPlan {
             None => MembershipPlan { difference: drift(view), ..MembershipPlan::default() },
         };
     }
+
+    // Every step below needs a leader, and a config that is not about to change: ZooKeeper runs one reconfig at a time.
     let Some(leader) = view.leader else {
         return change.wait(view, "NoQuorum", "no leader with a quorum is known");
     };
@@ -120,14 +126,18 @@ pub fn decide(view: &EnsembleView<'_>) -> MembershipPlan {
         let text = "waiting for the members to restart with the passwords of the rebuilt identity Secret";
         return change.wait(view, "RolloutInProgress", text);
     }
+
     if change.is_leave() {
         // A rollout does not delay this: it may be waiting for one of the members that leave.
         return leave(view, leader, &change);
     }
+
     // A rollout delays only a change that has not begun: candidates have joined already, and wait for their votes.
     if change.candidates.is_empty() && rollout_is_half_done(view) {
         return change.wait(view, "RolloutInProgress", "waiting for the rollout to finish");
     }
+
+    // All new servers join before any is promoted, so that one reconfig takes the voters from 3 to 5, and never to 4.
     if change.new.is_empty() { promote(view, &change) } else { join(view, &change) }
 }
 
@@ -151,11 +161,14 @@ impl MembershipDiff {
             voters.remove(&id);
             observers.insert(id);
         }
+
+        // Servers outside the id ranges of both pools were added by someone else, and stay in the config.
         let is_ours = |id: &ServerId| view.desired.locate(*id).is_some();
         let current: Vec<ServerId> = view.members.members.keys().copied().filter(is_ours).collect();
         let votes = |id: &ServerId| view.members.is_voter(*id);
         let pick =
             |wanted: &dyn Fn(&ServerId) -> bool| current.iter().copied().filter(|id| wanted(id)).collect();
+
         MembershipDiff {
             leaving: pick(&|id| !voters.contains(id) && !observers.contains(id)),
             demoted: pick(&|id| votes(id) && observers.contains(id)),
@@ -248,6 +261,7 @@ fn rollout_is_half_done(view: &EnsembleView<'_>) -> bool {
 fn leave(view: &EnsembleView<'_>, leader: &MemberReport, change: &MembershipDiff) -> MembershipPlan {
     let gone = |id: &ServerId| change.leaving.contains(id) || change.demoted.contains(id);
     let staying: BTreeSet<ServerId> = view.in_sync_voters().into_iter().filter(|id| !gone(id)).collect();
+
     // A reconfig is committed only with a quorum of the new config, too.
     let mut rest: EnsembleConfig = view.members.clone();
     rest.members.retain(|id, _| !gone(id));
@@ -259,6 +273,8 @@ fn leave(view: &EnsembleView<'_>, leader: &MemberReport, change: &MembershipDiff
         let text = "the remaining members would have no quorum: too few of them are in sync";
         return change.wait(view, "RemainingWithoutQuorum", text);
     }
+
+    // Removing the leader would force an election. The reconfig follows in a later plan, under the new leader.
     if gone(&leader.id) {
         let Some(to) = successor(view, &staying) else {
             let text = "waiting for a healthy member that can take over leadership";
@@ -270,6 +286,8 @@ fn leave(view: &EnsembleView<'_>, leader: &MemberReport, change: &MembershipDiff
         let action = PlanAction::TransferLeadership { from, epoch: leader.epoch, to, reason };
         return change.act(view, "HandOver", vec![action]);
     }
+
+    // Clients move while their server still serves. An unreachable member is removed without a drain.
     let mut actions = Vec::new();
     let is_reachable = |id: &ServerId| view.reports.contains_key(id);
     let reachable: Vec<ServerId> = change.leaving.iter().copied().filter(is_reachable).collect();
@@ -277,6 +295,8 @@ fn leave(view: &EnsembleView<'_>, leader: &MemberReport, change: &MembershipDiff
         let text = format!("draining the clients of servers {} before their removal", list(&reachable));
         actions.push(PlanAction::Drain { servers: reachable, reason: Reason::new("Draining", text) });
     }
+
+    // One reconfig for all: removing members one by one would pass through an even number of voters.
     let text = match &change.leaving[..] {
         [] => format!("demoting servers {} to observers", list(&change.demoted)),
         leaving => format!("removing servers {} from the ensemble", list(leaving)),
@@ -291,6 +311,8 @@ fn join(view: &EnsembleView<'_>, change: &MembershipDiff) -> MembershipPlan {
     if !view.members.is_quorum(&view.in_sync_voters()) {
         return change.wait(view, "NoQuorum", "too few voters are in sync");
     }
+
+    // Observers do not count for the quorum, so this is harmless even if their pods never start. The pods follow the config.
     let text = format!("adding servers {} as observers", list(&change.new));
     let reason = Reason::new("AddingMembers", text);
     change.act(view, "Join", vec![reconfigure(view, &change.new, MemberRole::Observer, &[], reason)])
@@ -298,11 +320,14 @@ fn join(view: &EnsembleView<'_>, change: &MembershipDiff) -> MembershipPlan {
 
 /// Promotes all new members that are in sync in one reconfig, once the others have caught up or are too late.
 fn promote(view: &EnsembleView<'_>, change: &MembershipDiff) -> MembershipPlan {
+    // A voter that lacks the data would raise the quorum without helping to reach it.
     let is_ready = |id: &ServerId| view.is_healthy_for(*id, view.desired.catch_up.settle);
     let is_late = |id: &ServerId| {
         let age = view.pod_of(*id).map(|pod| pod.age_ms(view.now_ms));
         age.is_some_and(|age| age > view.desired.catch_up.timeout.0)
     };
+
+    // Candidates are promoted together, so those that are ready wait for the others, up to the catch-up timeout.
     let (ready, waiting): (Vec<ServerId>, Vec<ServerId>) =
         change.candidates.iter().copied().partition(is_ready);
     let awaited: Vec<ServerId> = waiting.iter().copied().filter(|id| !is_late(id)).collect();
@@ -313,6 +338,9 @@ fn promote(view: &EnsembleView<'_>, change: &MembershipDiff) -> MembershipPlan {
         let waiting = change.wait(view, "WaitingForCatchUp", text);
         return MembershipPlan { blocks_restarts: !is_stranded, ..waiting };
     }
+
+    // Late candidates are left out. Of the rest, only as many are promoted as keep the number of voters odd, if the spec
+    // asks for that.
     let votes = u32::try_from(view.members.voters().count()).expect("at most 255 servers");
     let sum = votes + u32::try_from(ready.len()).expect("at most nine");
     let voters = voters_of(sum, view.desired.even_replicas);
@@ -327,6 +355,7 @@ fn promote(view: &EnsembleView<'_>, change: &MembershipDiff) -> MembershipPlan {
         let text = format!("servers {ids} have not caught up in time; continuing without them");
         return change.wait(view, "CatchUpStalled", text);
     }
+
     let text = format!("promoting servers {} to voters: they are in sync", list(&chosen));
     let reason = Reason::new("Promoting", text);
     change.act(view, "Promote", vec![reconfigure(view, &chosen, MemberRole::Participant, &[], reason)])

@@ -1,7 +1,5 @@
 //! Plans the next actions for an ensemble, as a function of its desired state, its observed state and the time.
 //!
-//! In: [`DesiredState`] and [`ObservedState`]. Out: a [`Plan`].
-//!
 //! Invariants:
 //! * the same inputs give the same plan, and the plan for a settled ensemble has no actions;
 //! * at most one action disrupts healthy members, and only while the others keep a quorum;
@@ -61,6 +59,9 @@ pub fn effective_state(desired: &DesiredState, observed: &ObservedState) -> (Des
     if desired.application.is_some() {
         return (injected_members::effective_state(desired, observed), String::new());
     }
+
+    // Volumes and certificates limit the spec in turn. The log volume comes last: it waits until the members run the
+    // template that all the other steps produce.
     let desired = &restore::effective_restore(desired.clone(), observed);
     let (desired, storage) = volumes::effective_volumes(desired, observed);
     let tls = tls::effective_tls(&desired, observed);
@@ -78,30 +79,52 @@ fn restarted_pods(desired: &DesiredState, actions: &[PlanAction]) -> Vec<(Pool, 
 
 /// Plans the next actions. `desired` and `storage` come from [`effective_state`].
 ///
-/// A repair or a step of the membership postpones the rollout, so that one thing at a time disrupts members. StatefulSets are
-/// written before pods are restarted, since the new pods are created from the current template.
+/// The order of this function is the operator's safety argument:
+///
+/// 1. Nothing is planned while the operator may not act, or cannot trust what it sees.
+/// 2. Repairs, the membership and the rollout decide from the same view, and each assumes that the others change nothing.
+///    So the rollout, which alone restarts healthy voters for a template, yields to the other two.
+/// 3. Actions run in the order of the list, and the operator may die between any two. So every prefix of the list must be
+///    safe: first the objects that pods mount, then the StatefulSets that create pods, and only then the disruptions.
+///    If the API server rejects a write, `rests_on` names the later actions that must be skipped.
+/// 4. Clients are balanced only when nothing else is left to do.
 pub fn plan(desired: &DesiredState, storage: &str, observed: &ObservedState, now_ms: i64) -> Plan {
+    // An idle plan closes the restart gate: a restart must be safe without interruption, and an idle plan checks nothing.
     let idle = Plan {
         actions: Vec::new(),
         requeue_after: REQUEUE_IDLE,
         progress: Progress { storage: storage.to_owned(), ..Progress::default() },
         memory: PlanState { gate: None, ..observed.memory.clone() },
     };
+
+    // An ensemble that starts hibernated gets no identity yet, as that would fix an empty list of first members. With a name
+    // conflict, pods would mount or join the objects of another owner.
     let never_lived = desired.size == 0 && identity::is_unknown(observed);
     if observed.orders.pause.is_some() || never_lived || objects::has_name_conflict(desired, observed) {
         return idle;
     }
+
+    // Copied disks and their Secret have the addresses of the original ensemble, where a member could take a seat. This
+    // comes before every step that starts a pod.
     if identity::original(desired, observed).is_some() {
         return Plan { actions: identity::stop_copy(desired, observed, now_ms), ..idle };
     }
+
+    // There is no view if the identity Secret is invalid. Only the user can restore or delete it.
     let Some(view) = EnsembleView::new(desired, observed, now_ms) else { return idle };
     if view.split.is_some() {
         // Two leaders in one epoch: whatever the cause, a change could make it worse.
         return idle;
     }
+
+    // Repairs need neither a leader nor the gate, so that a corrected spec also reaches an ensemble without a quorum. The
+    // pods of an application are left to its owner.
     let repairs = if desired.application.is_some() { Vec::new() } else { repair::decide(&view) };
     let membership = membership::decide(&view);
     let mut rollout = rollout::decide(&view, &membership);
+
+    // The gate judged the restart by the present pods and the present config. A repair changes the pods, and a step of the
+    // membership the config or the leader, so the rollout decides again in the next plan.
     if !repairs.is_empty() {
         rollout.progress.stage = RolloutStage::Repair;
         rollout.action = None;
@@ -109,8 +132,13 @@ pub fn plan(desired: &DesiredState, storage: &str, observed: &ObservedState, now
     if !membership.actions.is_empty() {
         rollout.action = None;
     }
+
+    // The StatefulSets need the restarts in advance: they have the target template only while a pod is replaced.
     let restarts: Vec<PlanAction> = repairs.into_iter().chain(rollout.action.clone()).collect();
     let replaced = restarted_pods(desired, &restarts);
+
+    // First, what pods mount: the identity, the certificates, and the ConfigMap with the settings file that a template
+    // names. A pod that is restarted for a recovery must find the new ensemble id.
     let mut actions: Vec<PlanAction> = identity::decide(&view).into_iter().collect();
     let certificates = tls::decide(&view);
     let (first, last) = match &certificates {
@@ -120,23 +148,34 @@ pub fn plan(desired: &DesiredState, storage: &str, observed: &ObservedState, now
     };
     actions.extend(first);
     actions.extend(objects::supporting_objects(&view));
+
+    // Then the StatefulSets. Kubernetes recreates a deleted pod at once, from the template that its StatefulSet has at that
+    // moment: a restart before this write would bring the old pod back.
     actions.extend(objects::stateful_sets(&view, &replaced, &rollout));
     actions.extend(backup::decide(&view));
     actions.extend(objects::claims(&view));
     actions.extend(injected_members::claims(&view));
+
+    // Disruptions follow once everything that they rely on is written. No action relies on a reconfig of the same plan: pods
+    // and volumes are given up only after a later view shows the reconfig as committed.
     actions.extend(restarts);
     actions.extend(membership.actions);
     actions.extend(volume_migration::decide(&view));
     actions.extend(last);
+
+    // A plan without actions may still wait for members, whose reports no watch delivers. Such waits are polled quickly.
     let waits = membership.blocks_restarts
         || rollout.progress.stage != RolloutStage::Done
         || tls::transition(&view).is_some()
         || tls::is_ca_rotating(&view);
     let is_quiet = actions.is_empty() && !waits && view.leader.is_some() && !rollout.is_target_proven;
     let hibernates = actions.is_empty() && desired.size == 0;
+
+    // Balancing disconnects clients. During a change, they might move to the member that is restarted next.
     let balance = if is_quiet { balance::decide(&view) } else { None };
     let shed_ms = if balance.is_some() { Some(now_ms) } else { observed.memory.shed_ms };
     actions.extend(balance);
+
     Plan {
         actions,
         requeue_after: if is_quiet || hibernates { REQUEUE_IDLE } else { REQUEUE_ACTIVE },

@@ -1,7 +1,5 @@
 //! Plans which objects are created, changed or deleted.
 //!
-//! In: an [`EnsembleView`], and the decisions about membership and template. Out: actions.
-//!
 //! Invariants:
 //! * an object that matches the desired state is not written;
 //! * a foreign object is never changed or deleted;
@@ -39,6 +37,7 @@ pub fn supporting_objects(view: &EnsembleView<'_>) -> Vec<PlanAction> {
     let external = (0..desired.size).filter_map(|ordinal| render::external(desired, ordinal));
     let objects = account.into_iter().chain(objects).chain(external);
     let mut actions: Vec<PlanAction> = objects.filter_map(|object| apply_if_changed(view, object)).collect();
+
     actions.extend(disruption::budget(view));
     actions.extend(network_policy(view));
     actions.extend(injected_members::services(view));
@@ -110,6 +109,7 @@ fn config_map(view: &EnsembleView<'_>) -> ManagedObject {
         let member = view.desired.member_of(id, MemberRole::Observer).expect("desired ids belong to a pool");
         members.members.entry(id).or_insert(member);
     }
+
     let existing = settings_files(view.desired, view.observed);
     let stable: Vec<String> =
         view.templates.values().map(|templates| render::settings_of(&templates.stable)).collect();
@@ -117,6 +117,7 @@ fn config_map(view: &EnsembleView<'_>) -> ManagedObject {
     let in_use = |key: &str| {
         view.observed.pods.iter().any(|pod| pod.settings == key) || stable.iter().any(|used| used == key)
     };
+
     // A member that is added later gets its data from the leader. It must not follow another ensemble.
     let bootstrap = Some(&view.desired.spec.bootstrap).filter(|_| view.is_bootstrapping());
     render::config_map(view.desired, &members, bootstrap, &existing, in_use, injected_members::template(view))
@@ -141,20 +142,26 @@ pub fn stateful_sets(
     let mut actions = Vec::new();
     let is_own = |pool: &Pool| *pool == Pool::Observers || view.desired.application.is_none();
     for pool in Pool::ALL.into_iter().filter(is_own) {
+        // A StatefulSet that is deleted for other volumes is created again by a later plan.
         let replacements = volumes::recreate_unbound(view, pool);
         if !replacements.is_empty() {
             actions.extend(replacements);
             continue;
         }
+
         let replicas = membership::pods(view, pool);
         let set = view.observed.sets.get(&pool);
         if set.is_none() && replicas == 0 {
             continue;
         }
+
+        // The target becomes the stable template once it has proved itself, or if the pool is scaled to zero and no pod runs
+        // on the old one.
         let templates = view.templates(pool);
         let has_no_pods =
             set.is_some_and(|set| set.replicas == 0) && view.observed.pods.iter().all(|pod| pod.pool != pool);
         let is_good = rollout.is_target_proven || has_no_pods;
+
         let replaced = replaced.iter().filter(|(at, _)| *at == pool).map(|(_, ordinal)| *ordinal);
         // The target template stays in place until the pods that were deleted for it have been created.
         let gone = rollout::missing_ordinals(view, pool).into_iter();
@@ -162,12 +169,15 @@ pub fn stateful_sets(
         let stable = if is_good { &templates.target } else { &templates.stable };
         let template =
             next.filter(|_| !is_good).map_or(stable, |next| log_volume::template(view, pool, next));
+
+        // The API server rejects changes of PVC templates, so new sizes and classes need a new StatefulSet.
         if pool == Pool::Voters
             && let Some(recreate) = volumes::recreate(view, replicas)
         {
             actions.push(recreate);
             continue;
         }
+
         let moving = match pool {
             Pool::Voters => volume_migration::migrating_volumes(view.observed),
             Pool::Observers => BTreeSet::new(),
@@ -189,8 +199,12 @@ fn claim_action(view: &EnsembleView<'_>, claim: &PvcSummary) -> Option<PlanActio
     if claim.binding == PvcPhase::Terminating {
         return None;
     }
+
     // Without a current leader the last known config may be outdated, so that no PVC is deleted.
     let is_member_known = view.leader.is_some() && !view.is_bootstrapping() && view.desired.size > 0;
+
+    // A member has left only if config, StatefulSet and pods all agree; the spec alone proves nothing. A missing StatefulSet
+    // may be in the middle of being recreated, and counts as having every pod.
     let members = membership::in_configuration(view, Pool::Voters);
     let replicas = view.observed.sets.get(&Pool::Voters).map_or(u32::MAX, |set| set.replicas);
     let has_left =
@@ -207,6 +221,7 @@ fn claim_action(view: &EnsembleView<'_>, claim: &PvcSummary) -> Option<PlanActio
         (true, false) if claim.ordinal < members => PvcUsage::InUse,
         (true | false, _) => claim.attachment,
     };
+
     let size = volume_expansion::request(view, claim);
     let existing = view.observed.objects.get(&claim_key(claim));
     let is_met = attachment == claim.attachment
@@ -263,6 +278,7 @@ pub fn rests_on(desired: &DesiredState, action: &PlanAction, refused: &PlanActio
     if let PlanAction::Delete { object, .. } = refused {
         return matches!(action, PlanAction::RestartPod { pod, .. } if object.name.ends_with(&format!("-{pod}")));
     }
+
     let is_step_of_certificates =
         |action: &PlanAction| matches!(action, PlanAction::UpdateCertificates { .. });
     let is_missing = match refused.object() {

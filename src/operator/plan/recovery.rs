@@ -1,7 +1,5 @@
 //! Applies the annotation `quorate.dev/recover`: the ensemble continues with one disk, under a new id.
 //!
-//! In: the observed state. Out: a new [`Identity`], and the pods that must be restarted for it.
-//!
 //! Invariants:
 //! * an order is void once a member has had a leader in a later epoch than the order was given in;
 //! * servers that still run under the old id cannot reach the others, and are restarted.
@@ -24,6 +22,7 @@ pub fn highest_epoch<'a>(seen: i64, reports: impl Iterator<Item = &'a MemberRepo
 /// Returns the identity after the user's order; `None` without an order that is valid now.
 pub(super) fn ordered(observed: &ObservedState, identity: &Identity) -> Option<Identity> {
     let order = observed.orders.recover.as_ref().filter(|order| order.ensemble_id == identity.ensemble_id)?;
+    // The annotation stays on the resource. It must not discard data later, after the ensemble has recovered by itself.
     let reports = || observed.reports.values();
     let is_current = order.epoch >= next_epoch(highest_epoch(observed.status.highest_epoch_seen, reports()));
     let has_leader = reports().any(|report| report.leader.is_some());
@@ -31,6 +30,9 @@ pub(super) fn ordered(observed: &ObservedState, identity: &Identity) -> Option<I
     if !is_current || has_leader || !identity.members.members.contains_key(&kept) {
         return None;
     }
+
+    // The new id locks out servers that return with their old disks. The members read the order from the list of retired
+    // disks.
     let mut next = Identity {
         ensemble_id: observed.generated.ensemble_id.clone(),
         bootstrap: None,
@@ -54,6 +56,7 @@ pub(super) fn outdated_pods<'a>(view: &EnsembleView<'a>) -> Vec<(&'a PodSummary,
     let is_old = |report: &MemberReport| {
         orders.iter().any(|order| report.ensemble_id.as_ref() == Some(&order.ensemble_id))
     };
+
     // Servers on lost nodes may return together, and elect a leader. Their Service has no place for deleted pods.
     let is_under_way = applied(view).is_some() && view.leader.is_none();
     let is_outdated = |pod: &&PodSummary| match view.observed.reports.get(&pod.name) {
@@ -62,6 +65,7 @@ pub(super) fn outdated_pods<'a>(view: &EnsembleView<'a>) -> Vec<(&'a PodSummary,
             is_under_way && matches!(view.observed.nodes.get(&pod.node), Some(NodeReadiness::NotReady(_)))
         }
     };
+
     let pods =
         view.observed.pods.iter().filter(|pod| pod.condition != PodState::Terminating).filter(is_outdated);
     pods.map(|pod| (pod, "its server started before the recovery".to_owned())).collect()

@@ -1,7 +1,5 @@
 //! Replaces failed pods at once, whatever the state of the ensemble, since it loses nothing by that.
 //!
-//! In: an [`EnsembleView`]. Out: restarts of pods.
-//!
 //! Invariants:
 //! * a pod is replaced only if it has an old template, if it started before a recovery, or if the scheduler no longer retries
 //!   it. Otherwise the new pod would fail, too;
@@ -31,6 +29,8 @@ const STARTUP_MS: u64 = 1_200_000;
 ///
 /// Without a failed pod, one pod may be replaced to help an ensemble that has lost its quorum.
 pub fn decide(view: &EnsembleView<'_>) -> Vec<PlanAction> {
+    // Each kind of repair is tried only if those before it found no pod. The last two take down a running server, and so
+    // return one pod at most.
     let failed = |pod| Some((pod, failure_reason(view, pod)?));
     let mut pods = recovery::outdated_pods(view);
     if pods.is_empty() {
@@ -39,6 +39,7 @@ pub fn decide(view: &EnsembleView<'_>) -> Vec<PlanAction> {
     if pods.is_empty() {
         pods.extend(failed_pod_without_quorum(view).or_else(|| pod_blocking_scheduling(view)));
     }
+
     let restart = |(pod, why): (&PodSummary, String)| {
         let text = format!("replacing pod {} by one from the latest template: {why}", pod.name);
         disruption::restart(view, pod, PodRemoval::DeleteNow, Reason::new("ReplacingPod", text))
@@ -53,6 +54,7 @@ pub fn failure_reason(view: &EnsembleView<'_>, pod: &PodSummary) -> Option<Strin
         // The kubelet cannot stop the pod, so a deletion would only hide it.
         return None;
     }
+
     let age = pod.age_ms(view.now_ms);
     match &pod.condition {
         PodState::Terminating => None,
@@ -82,11 +84,14 @@ pub fn is_long_unschedulable(view: &EnsembleView<'_>, pod: &PodSummary) -> bool 
 /// were excluded by the anti-affinity of the ended pod: that takes up to 5 minutes, while a new pod is scheduled at once.
 fn unretried_pods<'a>(view: &EnsembleView<'a>) -> Vec<(&'a PodSummary, String)> {
     let pods = &view.observed.pods;
+    // The newest pod with a node shows when the last replacement happened. The scheduler gets some time after it.
     let has_node = |pod: &&PodSummary| !pod.node.is_empty() && pod.condition != PodState::Terminating;
     let newest_ms = pods.iter().filter(has_node).map(|pod| pod.created_ms).max().unwrap_or(i64::MAX);
     if view.now_ms.saturating_sub(newest_ms) < UNSCHEDULABLE_MS as i64 {
         return Vec::new();
     }
+
+    // 97 114+ A restart empties an ephemeral disk, which may have the only copy of the data.
     let was_repelled =
         |pod: &PodSummary| matches!(&pod.condition, PodState::Unschedulable(why) if why.contains(REPELLED));
     let is_forgotten =
@@ -131,6 +136,7 @@ fn pod_blocking_scheduling<'a>(view: &EnsembleView<'a>) -> Option<(&'a PodSummar
     if view.leader.is_some() || !is_lost || !keeps_disk || is_moving {
         return None;
     }
+
     let waiting = view.observed.pods.iter().find(|pod| is_unschedulable(pod))?;
     let is_idle = |pod: &&PodSummary| pod.condition == PodState::Running && pod.ready_since_ms.is_none();
     let why = format!("there is no quorum, and it may keep pod {} from being scheduled", waiting.name);

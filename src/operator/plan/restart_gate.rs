@@ -1,7 +1,5 @@
 //! Checks whether a member can be restarted without harm to the ensemble.
 //!
-//! In: an [`EnsembleView`] and a member. Out: the reason that blocks the restart.
-//!
 //! Invariants:
 //! * the voters in sync are a quorum of the committed config without the member. Exceptions are ensembles of one or two voters,
 //!   and a member on the old template that keeps a voter from every node, since nothing else would ever help;
@@ -19,6 +17,7 @@ use crate::observed_state::PodState;
 
 /// Returns why the member must not be restarted now; `None` if it may be.
 pub fn restart_blocker(view: &EnsembleView<'_>, member: ServerId) -> Option<String> {
+    // The ensemble must be at rest: one leader, no reconfig, and no other pod on its way out, as in the drain of a node.
     let Some(leader) = view.leader else {
         return Some("no leader with a quorum is known".to_owned());
     };
@@ -31,6 +30,7 @@ pub fn restart_blocker(view: &EnsembleView<'_>, member: ServerId) -> Option<Stri
     if let Some(pod) = view.observed.pods.iter().find(|pod| pod.condition == PodState::Terminating) {
         return Some(format!("pod {} is terminating", pod.name));
     }
+
     // A voter with another leader, epoch or config has not finished the last election or reconfig.
     let disagrees = |id: &ServerId| {
         view.reports.get(id).is_some_and(|report| {
@@ -45,10 +45,13 @@ pub fn restart_blocker(view: &EnsembleView<'_>, member: ServerId) -> Option<Stri
     if !disagreeing.is_empty() {
         return Some(format!("servers {} report another leader or config", list(&disagreeing)));
     }
+
+    // A recent election may be the first of several, and a restart could cause another.
     let settle = view.desired.rollout.settle.0;
     if leader.leader_since_seconds.unwrap_or(0) * 1000 < settle {
         return Some(format!("server {} has only just become the leader", leader.id));
     }
+
     // The leader needs up to `syncLimit` to notice that a follower hangs. Until then only a missing report shows it.
     let answers = |id: &ServerId| *id != member && view.reports.contains_key(id);
     let rest: BTreeSet<ServerId> = view.in_sync_voters().into_iter().filter(answers).collect();
@@ -58,6 +61,7 @@ pub fn restart_blocker(view: &EnsembleView<'_>, member: ServerId) -> Option<Stri
             voters.iter().copied().filter(|id| *id != member && !rest.contains(id)).collect();
         return (!others.is_empty()).then(|| format!("server {} is not in sync", list(&others)));
     }
+
     if !view.members.is_quorum(&rest) && !blocks_scheduling(view, member) {
         return Some(format!("without server {member}, too few voters would be in sync"));
     }

@@ -1,7 +1,5 @@
 //! Plans the first steps of an ensemble that begins with the data on a volume.
 //!
-//! In: desired and observed state. Out: the desired state of the current step.
-//!
 //! Invariants:
 //! * only one pod mounts the volume, which may be attached to one node at a time;
 //! * the other members are added once no template has the volume, so that the user may delete it.
@@ -20,9 +18,13 @@ pub(super) fn effective_restore(mut desired: DesiredState, observed: &ObservedSt
         SecretContent::Missing => observed.status.highest_epoch_seen == 0,
         SecretContent::Invalid(_) => false,
     };
+
+    // The volume is needed only until the first commit.
     let bootstrap = &mut desired.spec.bootstrap;
     bootstrap.restore.take_if(|restore| restore.from.volume.is_some() && !is_new);
     let is_wanted = bootstrap.restore.as_ref().is_some_and(|restore| restore.from.volume.is_some());
+
+    // The stable template counts, too: a pod that is created from it would mount the volume.
     let set = observed.sets.get(&Pool::Voters);
     let mut templates = set.into_iter().flat_map(|set| set.stable.iter().chain([&set.template]));
     if is_wanted || templates.any(render::has_restore_volume) {

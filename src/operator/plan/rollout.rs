@@ -1,8 +1,6 @@
 //! Rolls out a new pod template, one member at a time: observers, then followers, then the leader. Members that get another
 //! volume follow in the order of their ordinals.
 //!
-//! In: an [`EnsembleView`]. Out: at most one restart or leadership transfer, and whether the template is stable.
-//!
 //! Invariants:
 //! * a member is restarted only after all members restarted before are back and have stayed healthy for a while;
 //! * the StatefulSet has the stable template, except while a pod is being replaced.
@@ -45,26 +43,35 @@ pub fn decide(view: &EnsembleView<'_>, membership: &MembershipPlan) -> RolloutPl
         let (stage, message) = injected_members::rollout(view, application);
         return no_action(stage, None, message);
     }
+
+    // All pods may have the target template before it has proved itself. It soaks until then.
     let outdated: Vec<&PodSummary> = view.outdated().collect();
     if outdated.is_empty() {
         let is_proven = view.templates.values().all(|templates| !templates.is_target_new());
         return if is_proven { no_action(RolloutStage::Done, None, "") } else { soak(view) };
     }
+
+    // These checks come after the soak, so that they hold back only restarts that are still to come.
     if let Some((stage, message)) = version::refusal(view) {
         return no_action(stage, None, message);
     }
     if view.desired.rollout.mode == RolloutMode::Paused {
         return no_action(RolloutStage::Paused, None, "rollout.mode is Paused");
     }
+
+    // The gate alone would let a broken template spread through a large ensemble, as far as the quorum allows. Waiting for
+    // the last restarted member stops it at the first.
     if let Some(waiting) = restarting_member(view) {
         return waiting;
     }
+
     let Some(leader) = view.leader.filter(|_| !view.is_bootstrapping()) else {
         return no_action(RolloutStage::Followers, None, "no leader with a quorum is known");
     };
     if membership.blocks_restarts {
         return no_action(RolloutStage::Followers, None, "waiting for the membership change to finish");
     }
+
     match candidate(view, leader, &outdated) {
         (RolloutStage::Leader, pod) => restart_leader(view, leader, pod),
         (stage, pod) => restart_if_safe(view, stage, pod),
@@ -100,6 +107,7 @@ fn restart_leader(view: &EnsembleView<'_>, leader: &MemberReport, pod: &PodSumma
         );
         return no_action(RolloutStage::WaitingForApproval, Some(id), text);
     }
+
     let voters: BTreeSet<ServerId> = view.members.voters().map(|member| member.id).collect();
     let hands_over = view.desired.rollout.transfers_leadership
         && voters.len() > 1
@@ -107,6 +115,9 @@ fn restart_leader(view: &EnsembleView<'_>, leader: &MemberReport, pod: &PodSumma
     if !hands_over {
         return restart_if_safe(view, RolloutStage::Leader, pod);
     }
+
+    // The transfer prepares the restart, so it passes the same gate. Afterwards the server is an outdated follower, and a
+    // later plan restarts it as one.
     if let Some(why) = restart_gate::restart_blocker(view, id) {
         return no_action(RolloutStage::HandOver, Some(id), why);
     }
@@ -114,6 +125,7 @@ fn restart_leader(view: &EnsembleView<'_>, leader: &MemberReport, pod: &PodSumma
         let text = "waiting for a healthy voter that can take over leadership";
         return no_action(RolloutStage::HandOver, Some(id), text);
     };
+
     let text =
         format!("transferring leadership from server {id} to server {to} before the restart of server {id}");
     let reason = Reason::new("HandOver", text.clone());
@@ -127,6 +139,9 @@ fn restart_if_safe(view: &EnsembleView<'_>, stage: RolloutStage, pod: &PodSummar
     if let Some(why) = restart_gate::restart_blocker(view, id) {
         return no_action(stage, Some(id), why);
     }
+
+    // One set of reports may predate a failure, so the gate must stay open across plans. A plan that finds it closed returns
+    // no `gate`, and the time starts again.
     let since = match view.observed.memory.gate {
         Some((member, since)) if member == id => since,
         Some(_) | None => view.now_ms,
@@ -135,6 +150,7 @@ fn restart_if_safe(view: &EnsembleView<'_>, stage: RolloutStage, pod: &PodSummar
         let waiting = no_action(stage, Some(id), format!("about to restart server {id}"));
         return RolloutPlan { gate: Some((id, since)), ..waiting };
     }
+
     let rest = view.in_sync_voters().into_iter().filter(|other| *other != id).collect();
     let is_needed = view.members.is_voter(id) && !view.members.is_quorum(&rest);
     let meanwhile = if is_needed {
@@ -145,6 +161,7 @@ fn restart_if_safe(view: &EnsembleView<'_>, stage: RolloutStage, pod: &PodSummar
     let text = format!("restarting pod {} with the new template; {meanwhile}", pod.name);
     let reason = Reason::new("RollingUpdate", text.clone());
     let action = disruption::restart(view, pod, disruption::removal(view, pod), reason);
+
     // If the eviction is refused, it is repeated at once. After another wait the StatefulSet would have been recreated, and the
     // disruption budget allows no eviction until its controller has counted the pods of a new StatefulSet.
     RolloutPlan { action: Some(action), gate: Some((id, since)), ..no_action(stage, Some(id), text) }
@@ -156,6 +173,7 @@ fn restarting_member(view: &EnsembleView<'_>) -> Option<RolloutPlan> {
         let text = format!("waiting for pod {name} to be created");
         return Some(no_action(RolloutStage::Followers, None, text));
     }
+
     // A pod without a node is awaited only if its server votes, and not for long: pods on the old template may block every node.
     let is_awaited = |pod: &&PodSummary| {
         let is_needed = view.members.is_voter(view.id_of(pod)) && !is_long_unschedulable(view, pod);
@@ -163,6 +181,8 @@ fn restarting_member(view: &EnsembleView<'_>) -> Option<RolloutPlan> {
     };
     let is_restarted = |pod: &&PodSummary| !view.is_outdated(pod) && view.templates(pod.pool).is_target_new();
     let pod = view.observed.pods.iter().filter(is_restarted).find(is_awaited)?;
+
+    // A member that fails or is late stalls the rollout. The remaining members keep the template that works.
     if let Some(failed) = failed(view, pod) {
         return Some(failed);
     }
@@ -187,6 +207,7 @@ fn soak(view: &EnsembleView<'_>) -> RolloutPlan {
         let failed = pods.iter().find_map(|pod| failed(view, pod));
         return failed.unwrap_or_else(|| no_action(RolloutStage::Soak, None, text));
     }
+
     if let Some(annotation) = missing_approval(view, "final") {
         let text = format!(
             "all members have the new template; to complete the rollout, annotate the resource with {annotation}"

@@ -1,7 +1,5 @@
 //! Plans TLS of an ensemble: its certificates, and the TLS mode between running members.
 //!
-//! In: desired and observed state. Out: TLS of the next pod template, and at most one step of the certificates.
-//!
 //! Invariants:
 //! * the TLS mode advances only after every member has reached the previous one, so that any two can connect;
 //! * a CA issues certificates only after every member trusts it; an unreachable member delays this, and nothing else;
@@ -58,12 +56,16 @@ pub fn effective_tls(desired: &DesiredState, observed: &ObservedState) -> Option
     if !supports_tls(&desired.version) {
         return None;
     }
+
+    // Without pods there are no connections to keep, and new members start in the desired mode.
     let wanted = desired_tls(desired, observed);
     let Some((has_certificates, settings)) = existing_pods(desired, observed) else { return wanted };
     // Members keep running without TLS until there is a certificate.
     if !has_certificates && observed.certificates.pair().is_none() {
         return None;
     }
+
+    // The current mode is read from the settings that the pods use, so that a restarted operator resumes at the same step.
     let mut current = TlsModes { members: PeerTlsMode::Disabled, clients: ClientTls::Disabled };
     if has_certificates {
         let text = settings_files(desired, observed).remove(&settings).unwrap_or_default();
@@ -73,9 +75,11 @@ pub fn effective_tls(desired: &DesiredState, observed: &ObservedState) -> Option
             current.clients = ClientTls::Both;
         }
     }
+
     let goal = wanted.map_or(PeerTlsMode::Disabled, |wanted| wanted.members);
     let is_everywhere = |link: PeerTlsMode| every_report(observed, |report| report.peer_tls_mode() == link);
     let members = next(current.members, goal, is_everywhere);
+
     // Certificates are removed only after no member uses them.
     let modes = wanted.or_else(|| (members != PeerTlsMode::Disabled).then_some(current));
     modes.map(|modes| TlsModes { members, ..modes })
@@ -114,12 +118,14 @@ pub fn transition(view: &EnsembleView<'_>) -> Option<String> {
     if desired.size == 0 || observed.pods.is_empty() {
         return None;
     }
+
     let goal = desired_tls(desired, observed).map_or(PeerTlsMode::Disabled, |wanted| wanted.members);
     let link = desired.tls.map_or(PeerTlsMode::Disabled, |tls| tls.members);
     let has_other = |pod: &&PodSummary| {
         observed.reports.get(&pod.name).is_some_and(|report| report.peer_tls_mode() != link)
     };
     let others: Vec<&str> = observed.pods.iter().filter(has_other).map(|pod| pod.name.as_str()).collect();
+
     if link == goal && others.is_empty() {
         return None;
     }
@@ -160,15 +166,19 @@ fn next_ca_step(view: &EnsembleView<'_>) -> Option<(CertificateStep, &'static st
         SecretContent::Invalid(_) => return None,
         SecretContent::Valid(authorities) => authorities,
     };
+
     let Some(pair) = certificates.pair() else {
         let text = "issuing the members' certificate: it is missing or damaged";
         return Some((CertificateStep::RenewCertificate, text));
     };
+
     let order = render::certificate_spec(view.desired);
     let renewal_ms = pair.until_ms - view.desired.certificates.renew_before.0.cast_signed();
     let is_trusted =
         |ca: &CaCertificate| every_certificate(view, |one| one.trusted.contains(&ca.fingerprint));
+
     // A step that members are not ready for postpones those below it.
+    // Members get the trusted CAs before a certificate that needs them, and one rotation ends before the next begins.
     let (is_due, step, text) = if pair.trusted != authorities.trusted() {
         let text = "updating the certificate authorities that members trust";
         (true, CertificateStep::UpdateTrust, text)
@@ -200,11 +210,13 @@ fn next_ca_step(view: &EnsembleView<'_>) -> Option<(CertificateStep, &'static st
 fn guest_certificate_step(view: &EnsembleView<'_>) -> Option<(CertificateStep, &'static str)> {
     let (certificates, desired) = (&view.observed.certificates, view.desired);
     let authorities = certificates.authorities.present()?;
+
     let key = ObjectKey { kind: ObjectKind::Secret, name: render::guests_name(desired) };
     let is_needed = desired.tls.is_some_and(|tls| tls.members != PeerTlsMode::Disabled);
     if !is_needed || view.observed.foreign.contains_key(&key) {
         return None;
     }
+
     let renew_before_ms = desired.certificates.renew_before.0.cast_signed();
     let is_good = certificates.guests.present().is_some_and(|pair| {
         let is_trusted =

@@ -1,7 +1,5 @@
 //! Decides which ensemble may be upgraded to the operator's version, for ensembles that follow it.
 //!
-//! In: the upgrade states of all ensembles in the cluster. Out: whether one of them may be upgraded.
-//!
 //! Invariants:
 //! * at most one ensemble is upgraded at a time, even after a restart of the operator, which forgets the slot;
 //! * an ensemble whose upgrade fails blocks all others, since the version may be the cause.
@@ -55,6 +53,7 @@ impl UpgradeState {
         if defaults.upgrades == UpgradePolicy::Pinned || resource.spec.version.is_some() {
             return UpgradeState::NotNeeded;
         }
+
         let status = resource.status.clone().unwrap_or_default();
         let is_ready = status
             .conditions
@@ -62,6 +61,7 @@ impl UpgradeState {
             .any(|condition| condition.type_ == "Ready" && condition.status == "True");
         let is_paused = resource.spec.rollout.mode == Some(RolloutMode::Paused) || status.phase == "Paused";
         let is_rolling = status.rollout.target_hash != status.rollout.stable_hash;
+
         // A resource needs an upgrade if it would be validated with another version once its status pins none.
         let mut forgetful = resource.clone();
         unpin_version(&mut forgetful);

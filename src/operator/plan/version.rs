@@ -1,7 +1,5 @@
 //! Decides which upgrades are allowed.
 //!
-//! In: an [`EnsembleView`]. Out: the reason why an upgrade is refused.
-//!
 //! Invariants:
 //! * only versions that the spec sets are checked; otherwise the operator chooses the version itself.
 //!

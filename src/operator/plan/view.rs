@@ -1,7 +1,5 @@
 //! Derives the leader, the members in sync and each pool's templates from the observed state.
 //!
-//! In: desired and observed state. Out: an [`EnsembleView`].
-//!
 //! Invariants:
 //! * a leader counts only if a quorum of its config reports the same leader and epoch;
 //! * a report counts only if it comes from this ensemble, and from the server that its pod should run.
@@ -77,8 +75,11 @@ impl<'a> EnsembleView<'a> {
         let identity = identity::current(desired, observed)?;
         let reports = valid_reports(desired, observed, &identity.ensemble_id);
         let leader = leader(&reports);
+
+        // Members that the operator assigned after a copy or a recovery have a higher version than a leader's old config.
         let committed = leader.map(|leader| &leader.members);
         let committed = committed.filter(|members| members.version >= identity.members.version);
+
         Some(EnsembleView {
             desired,
             observed,
@@ -194,6 +195,7 @@ fn valid_reports<'a>(
 fn leader<'a>(reports: &BTreeMap<ServerId, &'a MemberReport>) -> Option<&'a MemberReport> {
     let leads = |report: &&MemberReport| report.role == Role::Leader && report.leader == Some(report.id);
     let leader = reports.values().copied().filter(leads).max_by_key(|report| report.epoch)?;
+
     let agrees = |other: &&&MemberReport| other.leader == Some(leader.id) && other.epoch == leader.epoch;
     let agreeing: BTreeSet<ServerId> = reports.values().filter(agrees).map(|report| report.id).collect();
     leader.members.is_quorum(&agreeing).then_some(leader)
@@ -212,6 +214,7 @@ fn split_brain(reports: &BTreeMap<ServerId, &MemberReport>) -> Option<(ServerId,
 fn templates(desired: &DesiredState, observed: &ObservedState, pool: Pool) -> PoolTemplates {
     let set = observed.sets.get(&pool);
     let stable = set.and_then(|set| set.stable.clone());
+
     // Another version of the operator may render a different template. While the spec is the same, the stable template remains
     // the target, so that an upgrade of the operator restarts no member.
     let wanted = render::template(desired, pool);
@@ -221,6 +224,7 @@ fn templates(desired: &DesiredState, observed: &ObservedState, pool: Pool) -> Po
     let wanted = stable.clone().filter(is_answer).unwrap_or(wanted);
     let wanted_hash = template_hash(&wanted);
     let stable = stable.unwrap_or_else(|| wanted.clone());
+
     let gets_log = render::has_log_claim(&wanted) && !render::has_log_claim(&stable);
     let without_log = || render::template(&DesiredState { data_log: None, ..desired.clone() }, pool);
     PoolTemplates {

@@ -1,7 +1,5 @@
 //! Expands the volumes of running members.
 //!
-//! In: the sizes in the spec, and the PVCs. Out: the size that each PVC should request.
-//!
 //! Invariants:
 //! * one PVC is expanded at a time, the leader's last, so that a driver that cannot expand volumes affects one member only.
 //!
@@ -48,19 +46,24 @@ pub fn request(view: &EnsembleView<'_>, claim: &PvcSummary) -> String {
     let Some(VolumeSpec { size: wanted, .. }) = view.desired.requested_volume(claim.volume()) else {
         return keep();
     };
+
     let is_bound = claim.binding == PvcPhase::Bound && claim.attachment == PvcUsage::InUse;
     let is_same = quantity::parse(&claim.requested) == quantity::parse(wanted);
     if !is_bound || is_same || is_unexpandable(view.observed, claim.volume()) {
         return keep();
     }
+
     // The volume is large enough. A failed expansion to an even larger size may still be pending.
     if has(claim, wanted) {
         return smallest_request(claim).unwrap_or_else(keep);
     }
+
     // Clusters before Kubernetes 1.32 reject a smaller request.
     if quantity::parse(&claim.requested) > quantity::parse(wanted) && !claim.is_recoverable {
         return keep();
     }
+
+    // Followers go first, by ordinal, and the leader last.
     let leader = view.leader.and_then(|leader| view.desired.locate(leader.id));
     let turn = |claim: &PvcSummary| (leader == Some((Pool::Voters, claim.ordinal)), claim.ordinal);
     let is_growing =

@@ -1,7 +1,5 @@
 //! Migrates members to volumes of another storage class, one at a time.
 //!
-//! In: an [`EnsembleView`]. Out: the member whose volumes are replaced, and the actions.
-//!
 //! Invariants:
 //! * a member is demoted before its volumes are deleted, and promoted once it is in sync on the new ones;
 //! * a migration starts only while all voters, at least three, are healthy; the leader is the last;
@@ -64,15 +62,21 @@ pub fn member(view: &EnsembleView<'_>) -> Option<ServerId> {
     if view.is_bootstrapping() || view.desired.size == 0 {
         return None;
     }
+
     let left = pvcs_to_migrate(view.observed).map(|claim| view.desired.id(Pool::Voters, claim.ordinal));
     // A member that is about to be removed needs no new volumes.
     let stays =
         |id: &ServerId| view.desired.voter_ids().contains(id) || view.desired.observer_ids().contains(id);
     let left: BTreeSet<ServerId> =
         left.filter(|id| view.members.members.contains_key(id) && stays(id)).collect();
+
+    // A member that is already demoted is finished first. The config is the only record of the migration, so this also
+    // resumes it after a restart of the operator.
     if let Some(begun) = left.iter().rfind(|id| !view.members.is_voter(**id)) {
         return Some(*begun);
     }
+
+    // The next voter is demoted only after the previous one votes again.
     let mut wanted = view.desired.voter_ids().into_iter();
     let is_whole = wanted.all(|id| view.members.is_voter(id) && view.is_healthy(id));
     let next = left.iter().copied().max_by_key(|id| (*id != leader, *id));
@@ -81,11 +85,13 @@ pub fn member(view: &EnsembleView<'_>) -> Option<ServerId> {
 
 /// Deletes the PVCs of a member without a vote, and its pod, as Kubernetes keeps a PVC while a pod uses it.
 pub fn decide(view: &EnsembleView<'_>) -> Vec<PlanAction> {
+    // Volumes are deleted only after the demotion is committed, and while the voters can supply the data again.
     let Some(id) = member(view).filter(|id| !view.members.is_voter(*id)) else { return Vec::new() };
     let is_pending = view.leader.is_some_and(|leader| leader.pending.is_some());
     if is_pending || !view.members.is_quorum(&view.in_sync_voters()) {
         return Vec::new();
     }
+
     let delete = |claim: &PvcSummary| {
         let text = format!("replacing PVC {} by one of another storage class", claim.name);
         objects::delete_claim(claim, Reason::new("MovingVolumes", text))
@@ -93,12 +99,15 @@ pub fn decide(view: &EnsembleView<'_>) -> Vec<PlanAction> {
     let is_due = |claim: &&PvcSummary| {
         view.desired.id(Pool::Voters, claim.ordinal) == id && claim.binding != PvcPhase::Terminating
     };
+
     let pod = view.pod_of(id).filter(|pod| pod.condition != PodState::Terminating);
     let restart = pod.map(|pod| {
         let text = format!("restarting pod {} on new volumes; it gets its data from the others", pod.name);
         // The disruption budget allows no eviction until the member is promoted again.
         disruption::restart(view, pod, PodRemoval::Delete, Reason::new("MovingVolumes", text))
     });
+
+    // The PVCs go first. A pod that was recreated before their deletion would mount the old volumes again.
     pvcs_to_migrate(view.observed).filter(is_due).map(delete).chain(restart).collect()
 }
 

@@ -1,7 +1,5 @@
 //! Compares the volumes in the spec with the existing ones.
 //!
-//! In: the desired state, the PVCs and their templates. Out: the desired state for the existing volumes.
-//!
 //! Invariants:
 //! * the PVC templates of a StatefulSet never change, since the API server would reject the whole object;
 //! * while no PVC is bound, a change of the volumes deletes the StatefulSet and its PVCs, and creates them again;
@@ -24,13 +22,16 @@ use crate::render::{self, StatefulSetParams};
 pub fn effective_volumes(desired: &DesiredState, observed: &ObservedState) -> (DesiredState, String) {
     let (given, mut desired) = (desired, desired.clone());
     let mut problems = Vec::new();
+    // Until a volume is bound there is no data to keep, and the spec applies as it is.
     let Some(set) = observed.sets.get(&Pool::Voters).filter(|_| !is_unbound(observed)) else {
         return (desired, String::new());
     };
+
     if let Some(problem) = log_volume::log_volume_blocker(&desired, observed) {
         desired.data_log = None;
         problems.push(problem);
     }
+
     for (name, volume) in desired.volumes_mut() {
         let Some((_, size, class)) = set.claims.iter().find(|claim| claim.0 == name) else { continue };
         let is_larger = quantity::parse(&volume.size) > quantity::parse(size);
@@ -47,10 +48,12 @@ pub fn effective_volumes(desired: &DesiredState, observed: &ObservedState) -> (D
         if *class != volume.storage_class_name {
             problems.extend(volume_migration::migration_blocker(given, observed, name, class.as_deref()));
         }
+
         // PVC templates cannot be changed, so the desired state keeps their size and class.
         volume.size.clone_from(size);
         volume.storage_class_name.clone_from(class);
     }
+
     (desired, problems.join("; "))
 }
 
@@ -61,10 +64,13 @@ pub fn recreate_unbound(view: &EnsembleView<'_>, pool: Pool) -> Vec<PlanAction> 
     if pool != Pool::Voters || !is_unbound(view.observed) {
         return Vec::new();
     }
+
     let reason = |name: &str| {
         let text = format!("recreating {name} for the volumes in the spec: none is bound yet");
         Reason::new("ReplacingVolumes", text)
     };
+
+    // PVCs are deleted only once the StatefulSet is gone, which would create them again from its old templates.
     if !view.observed.sets.contains_key(&pool) {
         let claims = view.observed.claims.iter();
         return claims.map(|claim| objects::delete_claim(claim, reason(&claim.name))).collect();
@@ -85,12 +91,14 @@ pub fn recreate(view: &EnsembleView<'_>, replicas: u32) -> Option<PlanAction> {
     if !is_calm || is_unbound(view.observed) {
         return None;
     }
+
     let mut desired = view.desired.clone();
     let mut moving = volume_migration::migrating_volumes(view.observed);
     let mut is_due = false;
     for (name, volume) in desired.volumes_mut() {
         let Some((_, size, class)) = set.claims.iter().find(|claim| claim.0 == name) else { continue };
         let Some(requested) = view.desired.requested_volume(name) else { continue };
+
         // The PVC template gets a new size only after every PVC has been expanded to it.
         if quantity::parse(size) < quantity::parse(&requested.size)
             && volume_expansion::is_expanded(view.observed, name, &requested.size)
@@ -98,6 +106,8 @@ pub fn recreate(view: &EnsembleView<'_>, replicas: u32) -> Option<PlanAction> {
             volume.size.clone_from(&requested.size);
             is_due = true;
         }
+
+        // The class changes first in the PVC template, so that the PVCs that the migration deletes return with the new one.
         if requested.storage_class_name.is_some()
             && requested.storage_class_name != *class
             && volume_migration::migration_blocker(view.desired, view.observed, name, class.as_deref())
@@ -111,6 +121,7 @@ pub fn recreate(view: &EnsembleView<'_>, replicas: u32) -> Option<PlanAction> {
     if !is_due {
         return None;
     }
+
     let stable = &templates.stable;
     let inputs = StatefulSetParams { replicas, template: stable, stable, moving };
     recreate_set(view, render::stateful_set(&desired, Pool::Voters, inputs), "for other volumes")

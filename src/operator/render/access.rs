@@ -1,7 +1,5 @@
 //! Builds the objects for access and limits: ServiceAccount, Secrets, NetworkPolicy, PodDisruptionBudget, and metadata of PVCs.
 //!
-//! In: the desired state, and values chosen by the plan. Out: objects.
-//!
 //! Invariants:
 //! * the ServiceAccount of the pods has no rights, and its token is not mounted;
 //! * the identity has no owner if it outlives the ensemble.
@@ -78,6 +76,7 @@ pub fn network_policy(desired: &DesiredState) -> ManagedObject {
         "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": desired.operator_namespace}},
         "podSelector": {"matchLabels": {"app.kubernetes.io/name": "quorate-operator"}},
     });
+
     let policy = json!({
         "metadata": names::owned(desired, names::budget_name(desired)),
         "spec": {

@@ -1,7 +1,5 @@
 //! Builds the CronJob that takes backups, and the Secret with its credential.
 //!
-//! In: the desired state. Out: objects.
-//!
 //! Invariants:
 //! * the pods of the job can take snapshots of the members, and have no other right on them;
 //! * they have no label by which Services, budgets or the operator select members.
@@ -74,6 +72,7 @@ fn template(desired: &DesiredState, backup: &BackupSpec) -> PodTemplateSpec {
     let mount = |(volume, path): &(Value, &str)| json!({"name": volume["name"], "mountPath": path});
     let volumes = volumes(desired, backup);
     let mounts: Vec<Value> = volumes.iter().map(mount).collect();
+
     let mut template: PodTemplateSpec = typed(json!({
         "metadata": {"labels": {BACKUP_OF: desired.name, "app.kubernetes.io/name": "quorate-backup"}},
         "spec": {
@@ -109,6 +108,7 @@ fn template(desired: &DesiredState, backup: &BackupSpec) -> PodTemplateSpec {
             "volumes": volumes.into_iter().map(|(volume, _)| volume).collect::<Vec<_>>(),
         },
     }));
+
     pod::add_requests(&mut template);
     template
 }
@@ -120,6 +120,7 @@ fn arguments(desired: &DesiredState, backup: &BackupSpec) -> Vec<String> {
     };
     let port = desired.spec.network.ports.admin;
     let members = (0..desired.size).map(|ordinal| format!("{}:{port}", desired.host(Pool::Voters, ordinal)));
+
     let mut arguments = vec![
         "snapshot".to_owned(),
         "save".to_owned(),

@@ -1,7 +1,5 @@
 //! What members need for their first data: that of a followed ensemble, or of a backup.
 //!
-//! In: the part `bootstrap` of the spec. Out: settings, and parts of the pod template.
-//!
 //! Invariants:
 //! * members also start without the Secrets, which are not needed any more once the ensemble has data of its own.
 //!
@@ -29,6 +27,7 @@ pub(super) fn settings(bootstrap: &BootstrapSpec) -> Vec<(&'static str, String)>
         let on_volume = format!("{RESTORE_PATH}/{}", path.unwrap_or_default().trim_matches('/'));
         lines.push(("quorate.restore", bucket(bootstrap).map_or(on_volume, |s3| s3.url.clone())));
     }
+
     let Some(source) = &bootstrap.follow else { return lines };
     lines.push(("quorate.follow", source.servers.join(",")));
     lines.push(("quorate.follow.sslQuorum", source.tls.is_some().to_string()));
@@ -62,10 +61,12 @@ pub(super) fn volumes(bootstrap: &BootstrapSpec) -> Vec<(Value, &'static str)> {
         let item = json!({"key": sasl.password_secret.key, "path": "password"});
         json!({"secret": {"name": sasl.password_secret.name, "items": [item], "optional": true}})
     });
+
     let sources: Vec<Value> = tls.into_iter().chain(sasl).collect();
     let source = (!sources.is_empty())
         .then(|| json!({"name": VOLUMES[0], "projected": {"defaultMode": 0o444, "sources": sources}}));
     let store = bucket(bootstrap).and_then(|s3| backup::store_volume(VOLUMES[1], s3));
+
     // Read-only, so that Kubernetes does not give its files to the group of the pod.
     let data = bootstrap.restore.as_ref().and_then(|restore| restore.from.volume.as_ref()).map(|volume| {
         let claim = json!({"claimName": volume.claim_name, "readOnly": true});

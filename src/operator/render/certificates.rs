@@ -1,7 +1,5 @@
 //! Builds the objects for certificates: Secrets of the operator's CAs and key pairs, or a Certificate of cert-manager.
 //!
-//! In: the desired state, and certificates. Out: objects.
-//!
 //! Invariants:
 //! * all members share one certificate, whose names cover present and future pods, and the client Service.
 //!
@@ -41,10 +39,12 @@ pub fn certificate_spec(desired: &DesiredState) -> CertificateSpec {
         // For ports forwarded by kubectl.
         "localhost".to_owned(),
     ];
+
     // Addresses in the certificate have their canonical form, with which these names are compared.
     let usual =
         |name: &String| name.parse::<IpAddr>().map_or_else(|_| name.clone(), |address| address.to_string());
     names.extend(desired.spec.tls.extra_sans.iter().map(usual));
+
     // Injected members have a Service each, which the wildcard of the peers does not match. All get a name now, so that scaling
     // needs no new certificate.
     if desired.application.is_some() {
@@ -53,8 +53,10 @@ pub fn certificate_spec(desired: &DesiredState) -> CertificateSpec {
     if let Some(template) = &desired.spec.network.external.host_template {
         names.extend((0..desired.size).map(|ordinal| template.replace("{member}", &ordinal.to_string())));
     }
+
     names.sort();
     names.dedup();
+
     CertificateSpec {
         name: desired.name.clone(),
         names,

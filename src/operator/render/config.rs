@@ -1,7 +1,5 @@
 //! Builds the `zoo.cfg` of the servers and its ConfigMap.
 //!
-//! In: the desired state, and the members for the first start. Out: text.
-//!
 //! Invariants:
 //! * the name of a file has the hash of its settings, so that a pod keeps the settings of its template;
 //! * the hash does not include settings that running servers reload: live settings, and the TLS mode between members;
@@ -67,6 +65,7 @@ pub fn settings_text(desired: &DesiredState) -> String {
     let log = if desired.data_log.is_some() { LOG_PATH } else { DATA_PATH };
     let logging = &desired.spec.logging;
     let hours = spec.purge_interval.as_deref().unwrap_or("1h").trim_end_matches('h');
+
     let mut lines: Vec<(&str, String)> = vec![
         ("tickTime", spec.tick_time.to_string()),
         ("initLimit", spec.init_limit.to_string()),
@@ -100,6 +99,7 @@ pub fn settings_text(desired: &DesiredState) -> String {
         ("quorate.log.level", name_in_spec(logging.level.unwrap_or(LogLevel::Info))),
         ("quorate.log.format", name_in_spec(logging.format.unwrap_or(LogFormat::Json))),
     ];
+
     if desired.settings == ConfigReload::Live {
         lines.push(("quorate.reloadOnChange", "true".to_owned()));
         if desired.data_log.as_ref().is_some_and(|log| log.kind == VolumeType::Ephemeral) {
@@ -111,6 +111,7 @@ pub fn settings_text(desired: &DesiredState) -> String {
     }
     lines.extend(auth_lines(&desired.spec.auth));
     lines.extend(spec.additional.iter().map(|(key, value)| (key.as_str(), value.clone())));
+
     let mut text = String::new();
     for (key, value) in lines {
         writeln!(text, "{key}={value}").expect("writing to a String never fails");
@@ -156,6 +157,7 @@ fn tls_lines(desired: &DesiredState, tls: &TlsModes) -> Vec<(&'static str, Strin
         ("admin.portUnification", is_on()),
         ("quorate.adminTrustsMembers", is_on()),
     ];
+
     if tls.clients != ClientTls::Disabled {
         let auth = name_in_spec(desired.spec.tls.client_auth.unwrap_or(ClientAuth::None));
         lines.extend([
@@ -171,6 +173,7 @@ fn tls_lines(desired: &DesiredState, tls: &TlsModes) -> Vec<(&'static str, Strin
 /// Returns the key of the settings in the ConfigMap, which is also the name of their file.
 pub(super) fn settings_key(desired: &DesiredState) -> String {
     let text = settings_text(desired);
+
     let is_fixed = |line: &&str| {
         let (key, _) = line.split_once('=').expect("every line is a setting");
         !LIVE_SETTINGS.contains(&key)
@@ -225,12 +228,15 @@ pub fn config_map(
     let link = desired.tls.map(|tls| tls.members);
     let mut start = bootstrap.map(bootstrap::settings).unwrap_or_default();
     start.extend(bootstrap::source_clients(&desired.spec.bootstrap));
+
+    // Files of older templates keep their settings, but get the current members and TLS mode, which all pods must share.
     let mut data = BTreeMap::new();
     for (key, text) in existing.iter().filter(|(key, _)| in_use(key)) {
         let old = text.split(MEMBERS_LINE).next().unwrap_or_default();
         data.insert(key.clone(), with_members(old, members, &start, link));
     }
     data.insert(settings_key(desired), with_members(&settings_text(desired), members, &start, link));
+
     let mut metadata = names::owned(desired, names::config_name(desired));
     if let Some(template) = members_template {
         let text = serde_json::to_string(template).expect("templates serialize to JSON");
@@ -249,11 +255,13 @@ fn with_members(
     for (key, value) in start {
         writeln!(text, "{key}={value}").expect("writing to a String never fails");
     }
+
     if let Some(link) = link.filter(|_| settings.contains(TLS_PATH)) {
         let (connects, accepts_both) = link.ssl_flags();
         writeln!(text, "sslQuorum={connects}\nportUnification={accepts_both}")
             .expect("writing to a String never fails");
     }
+
     for line in members.lines() {
         writeln!(text, "{line}").expect("writing to a String never fails");
     }

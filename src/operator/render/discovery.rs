@@ -1,7 +1,5 @@
 //! Builds the addresses for clients, for the status and for the ConfigMap that applications read.
 //!
-//! In: the desired state, and the members. Out: addresses.
-//!
 //! Invariants:
 //! * the address of the client Service never changes, even if all members do.
 //!
@@ -31,6 +29,7 @@ pub fn endpoints(desired: &DesiredState, members: &EnsembleConfig) -> EndpointsS
         let hosts = members.members.values().flat_map(Member::hosts).filter(|_| is_open);
         hosts.map(|host| format!("{host}:{port}")).collect::<Vec<_>>().join(",")
     };
+
     EndpointsStatus {
         client: service(has_plain, ports.client),
         connect_string: every(has_plain, ports.client),
@@ -51,6 +50,7 @@ pub fn external_addresses<'a>(
     let address = |(ordinal, service): (u32, &Value)| {
         let ingress = service.pointer("/status/loadBalancer/ingress/0");
         let balancer = ingress.and_then(|ingress| ingress["hostname"].as_str().or(ingress["ip"].as_str()));
+
         let is_balanced = service["spec"]["type"] == "LoadBalancer";
         let host = match (template, balancer) {
             (Some(template), _) => template.replace("{member}", &ordinal.to_string()),
@@ -58,6 +58,7 @@ pub fn external_addresses<'a>(
             (None, None) if is_balanced || node.is_empty() => return None,
             (None, None) => node.to_owned(),
         };
+
         // If there is a port with TLS, it is the last one.
         let port = service["spec"]["ports"].as_array()?.last()?;
         let port = if is_balanced { &port["port"] } else { &port["nodePort"] };

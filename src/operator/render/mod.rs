@@ -1,7 +1,5 @@
 //! Builds every object of an ensemble.
 //!
-//! In: the desired state, and values chosen by the plan. Out: objects.
-//!
 //! Invariants:
 //! * each kind of object has one function, and equal inputs give equal bytes;
 //! * the labels in selectors never change.

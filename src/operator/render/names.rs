@@ -1,7 +1,5 @@
 //! Names, labels and annotations of an ensemble's objects.
 //!
-//! In: the desired state. Out: names and metadata.
-//!
 //! Invariants:
 //! * every name starts with the ensemble's name;
 //! * selectors use only the labels of the ensemble and the pool.

@@ -1,7 +1,5 @@
 //! Builds the pod template of the servers.
 //!
-//! In: the desired state, and the pool. Out: a pod template with an annotation that has its hash.
-//!
 //! Invariants:
 //! * the pods satisfy the pod security standard `restricted`, with a read-only root filesystem and without a fixed user;
 //! * the same spec gives the same hash in every version of the operator, so that an upgrade of the operator restarts no member.
@@ -84,12 +82,14 @@ pub fn template(desired: &DesiredState, pool: Pool) -> PodTemplateSpec {
     let metadata =
         ObjectMeta { labels: Some(labels), annotations: Some(annotations), ..ObjectMeta::default() };
     let mut template = PodTemplateSpec { metadata: Some(metadata), spec: Some(spec(desired, pool)) };
+
     if pod.overrides != PodTemplateSpec::default() {
         template.merge_from(pod.overrides.clone());
         // The user cannot override these labels, since Services and the operator select pods by them.
         let labels = template.metadata.get_or_insert_default().labels.get_or_insert_default();
         labels.extend(names::pool_labels(desired, pool));
     }
+
     // The hash does not include the fields added below, so that an operator with other defaults for them restarts no member.
     let hash = object::hash(&json!(template));
     let annotations = template.metadata.as_mut().and_then(|meta| meta.annotations.as_mut());
@@ -132,12 +132,14 @@ pub fn matches_spec(existing: &PodTemplateSpec, desired: &DesiredState, pool: Po
     let policy = spec.containers.first().and_then(|container| container.image_pull_policy.as_ref());
     let policy = policy.and_then(|policy| PullPolicy::deserialize(json!(policy)).ok());
     let group = spec.security_context.as_ref().and_then(|context| context.fs_group);
+
     let as_then = DesiredState {
         pull_policy: if desired.spec.image.pull_policy.is_some() { desired.pull_policy } else { policy },
         volume_group: if group.is_some() { FsGroup::FromImage } else { FsGroup::Platform },
         settings: reload_mode(&settings_of(existing)),
         ..desired.clone()
     };
+
     let hash = |template: &PodTemplateSpec| {
         template.metadata.as_ref()?.annotations.as_ref()?.get(TEMPLATE_HASH).cloned()
     };
@@ -187,9 +189,11 @@ fn container(desired: &DesiredState, pool: Pool) -> Value {
             "failureThreshold": failures,
         })
     };
+
     let pod_name = json!({"name": POD_NAME, "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}});
     let (variables, credentials) = bootstrap::variables(&desired.spec.bootstrap);
     let variables = [vec![pod_name], variables].concat();
+
     json!({
         "name": SERVER,
         "image": desired.image,
@@ -238,6 +242,7 @@ fn mounts(desired: &DesiredState) -> Vec<Value> {
         read_only(IDENTITY, IDENTITY_PATH),
         json!({"name": DATA, "mountPath": DATA_PATH}),
     ];
+
     if desired.data_log.is_some() {
         mounts.push(json!({"name": DATA_LOG, "mountPath": LOG_PATH}));
     }
@@ -260,6 +265,7 @@ fn volumes(desired: &DesiredState, pool: Pool) -> Vec<Value> {
         json!({"name": CONFIG, "configMap": {"name": names::config_name(desired)}}),
         secret(IDENTITY, names::identity_name(desired)),
     ];
+
     let ephemeral = desired.volumes().filter(|(_, volume)| is_ephemeral(pool, volume));
     volumes.extend(
         ephemeral.map(|(name, volume)| json!({"name": name, "emptyDir": {"sizeLimit": volume.size}})),

@@ -1,7 +1,5 @@
 //! Builds the Services of an ensemble.
 //!
-//! In: the desired state. Out: Services.
-//!
 //! Invariants:
 //! * Services for peers include pods that are not ready, those for clients only ready ones.
 //!
@@ -47,6 +45,7 @@ pub fn client(desired: &DesiredState) -> ManagedObject {
         "trafficDistribution": desired.traffic_distribution,
         "loadBalancerSourceRanges": names::non_empty(&wanted.load_balancer_source_ranges),
     });
+
     let mut metadata = names::owned(desired, names::client_name(desired));
     for (key, value) in &wanted.labels {
         // The operator's labels take precedence over those of the spec.

@@ -1,7 +1,5 @@
 //! Builds the StatefulSet of a pool.
 //!
-//! In: the desired state, the number of pods, and their template. Out: the StatefulSet.
-//!
 //! Invariants:
 //! * pods start in parallel, and are replaced only when the operator deletes them;
 //! * neither scaling nor deleting the StatefulSet deletes a PVC: the ensemble owns those that are deleted with it (`access`);
@@ -42,6 +40,7 @@ pub fn stateful_set(desired: &DesiredState, pool: Pool, inputs: StatefulSetParam
         let names: Vec<String> = inputs.moving.into_iter().collect();
         metadata["annotations"][MOVING_VOLUMES] = json!(names.join(","));
     }
+
     let set = json!({
         "metadata": metadata,
         "spec": {

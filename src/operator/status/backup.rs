@@ -1,7 +1,5 @@
 //! The status of scheduled backups: the condition `BackupHealthy`, and `status.backup`.
 //!
-//! In: a view of the ensemble. Out: the condition and the times.
-//!
 //! Invariants:
 //! * an ensemble without scheduled backups has neither.
 //!
@@ -36,6 +34,8 @@ pub(super) fn status(view: &EnsembleView<'_>) -> BackupStatus {
 pub(super) fn condition(view: &EnsembleView<'_>) -> Option<NewCondition> {
     let job = job_status(view)?;
     let name = render::backup_name(view.desired);
+
+    // 1041+ A CronJob records no failures. A run that was scheduled after the last success, and is over, has failed.
     let is_running = job.active.is_some_and(|active| !active.is_empty());
     let (scheduled, succeeded) = (job.last_schedule_time, job.last_successful_time);
     if !is_running && scheduled > succeeded {
@@ -50,6 +50,7 @@ pub(super) fn condition(view: &EnsembleView<'_>) -> Option<NewCondition> {
         );
         return Some(NewCondition::no("BackupHealthy", "BackupFailed", text));
     }
+
     let text = match succeeded {
         Some(_) => "the last backup succeeded".to_owned(),
         None => format!("CronJob {name} has not taken a backup yet"),

@@ -1,7 +1,5 @@
 //! The status of certificates: the condition `CertificatesReady`, and `status.tls`.
 //!
-//! In: a view of the ensemble. Out: the condition, `status.tls`, and messages for other conditions.
-//!
 //! Invariants:
 //! * a message about a missing, invalid or expiring certificate names who has to replace it.
 //!
@@ -25,6 +23,7 @@ pub(super) fn problem(view: &EnsembleView<'_>) -> Option<Reason> {
             format!("servers of version {} do not support TLS: set spec.version", view.desired.version);
         return Some(Reason::new("UnsupportedVersion", text));
     }
+
     let certificates = &view.observed.certificates;
     let issuer_not_ready = |text: String| Some(Reason::new("IssuerNotReady", text));
     if let SecretContent::Invalid(problem) = &certificates.authorities {
@@ -32,6 +31,7 @@ pub(super) fn problem(view: &EnsembleView<'_>) -> Option<Reason> {
         let remedy = "restore it from a backup, or delete it: members get a new certificate authority without a restart";
         return issuer_not_ready(format!("Secret {secret}: {problem}; {remedy}"));
     }
+
     let (secret, remedy) = (render::tls_secret_name(view.desired), remedy(view));
     let pair = match &certificates.pair {
         SecretContent::Valid(pair) => pair,
@@ -42,11 +42,14 @@ pub(super) fn problem(view: &EnsembleView<'_>) -> Option<Reason> {
             return issuer_not_ready(format!("Secret {secret}: {problem}; {remedy}"));
         }
     };
+
     if pair.until_ms <= view.now_ms {
         let end = now(pair.until_ms).0;
         let text = format!("the certificate in Secret {secret} expired at {end}: {remedy}");
         return Some(Reason::new("Expired", text));
     }
+
+    // The Secret is valid, but a server may still have refused the files.
     let refusal = view.reports.iter().find_map(|(id, report)| {
         let refused = report.certificates.iter().find_map(|one| one.refused_files.as_ref())?;
         let text =

@@ -1,7 +1,5 @@
 //! The conditions of an ensemble.
 //!
-//! In: a view of the ensemble, and the plan. Out: each condition with its reason and message.
-//!
 //! Invariants:
 //! * every reason is documented, since programs may depend on it.
 //!
@@ -124,6 +122,7 @@ pub(super) fn quorum(view: &EnsembleView<'_>) -> QuorumState {
     if view.desired.size == 0 || is_copy(view) {
         return QuorumState::Hibernated;
     }
+    // A missing leader is an outage only if the operator can see the members, and they had a leader to lose.
     if view.leader.is_none() {
         return if may_serve_unreachable(view) {
             QuorumState::Unknown
@@ -132,6 +131,8 @@ pub(super) fn quorum(view: &EnsembleView<'_>) -> QuorumState {
         } else {
             QuorumState::Lost
         };
+
+        // 1270 1344 1371 1380+ Servers that someone else added stay for good, so that difference is no progress.
     }
     let level = view.in_sync_voters();
     if !view.members.is_quorum(&level) {
@@ -260,6 +261,7 @@ fn progressing(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> New
     {
         return NewCondition::yes("Progressing", "Scaling", difference.text.clone());
     }
+
     let RolloutProgress { stage, message, .. } = &plan.progress.rollout;
     let text = if *stage == RolloutStage::Done { "no change is in progress" } else { message };
     match stage_reasons(*stage) {
@@ -329,10 +331,12 @@ fn rollout_complete(view: &EnsembleView<'_>, plan: &Plan) -> NewCondition {
     if view.observed.orders.pause.is_some() {
         return NewCondition::no("RolloutComplete", "Paused", PAUSED);
     }
+
     if view.split.is_some() {
         let text = "stopped while two servers lead in the same epoch";
         return NewCondition::no("RolloutComplete", "Stalled", text);
     }
+
     let RolloutProgress { stage, message, .. } = &plan.progress.rollout;
     let (.., reason) = stage_reasons(*stage);
     if *stage == RolloutStage::Done {
@@ -361,6 +365,7 @@ pub(super) fn storage_problem(view: &EnsembleView<'_>, plan: &Plan) -> Option<Re
         );
         return Some(Reason::new("StorageForeign", messages::with_last_lines(text, pod)));
     }
+
     if let Some(error) = volume_expansion::error(view.desired, view.observed) {
         return Some(Reason::new("ExpansionInfeasible", error));
     }
@@ -425,6 +430,7 @@ fn spec_accepted(view: &EnsembleView<'_>) -> NewCondition {
             "{voters} of {size} replicas vote, to keep the number of voters odd; the others observe"
         ));
     }
+
     let chosen = desired.disruption.and_then(|disruption| disruption.max_unavailable);
     let spare = (desired.voters.saturating_sub(1) / 2).max(1);
     if let Some(chosen) = chosen.filter(|chosen| *chosen > spare && desired.voters > 1) {
@@ -433,12 +439,14 @@ fn spec_accepted(view: &EnsembleView<'_>) -> NewCondition {
             desired.voters
         ));
     }
+
     if desired.voters == 2 {
         warnings.push("with two voters, the failure of either loses the quorum".to_owned());
     }
     if desired.spec.rollout.mode == Some(RolloutMode::Paused) {
         warnings.push("rollout.mode is Paused: members keep their current template".to_owned());
     }
+
     let (code, text) = if warnings.is_empty() {
         ("Accepted", "the spec can be applied".to_owned())
     } else {

@@ -1,7 +1,5 @@
 //! The condition `Degraded`, which is True if a member needs attention.
 //!
-//! In: a view, and the plan. Out: the condition.
-//!
 //! Invariants:
 //! * members that start for the first time do not set it, unless their servers fail.
 //!
@@ -31,6 +29,7 @@ pub(super) fn degraded(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState
 
 /// Returns a known problem.
 fn fault(view: &EnsembleView<'_>, plan: &Plan) -> Option<Reason> {
+    // Causes come before their effects: a lost node also stalls a rollout and takes a member down.
     let is_on_lost_node = |pod: &&PodSummary| match view.observed.nodes.get(&pod.node) {
         Some(NodeReadiness::NotReady(since)) => view.now_ms - since > NODE_LOST_MS,
         Some(NodeReadiness::Ready | NodeReadiness::Deleted) | None => false,
@@ -42,6 +41,7 @@ fn fault(view: &EnsembleView<'_>, plan: &Plan) -> Option<Reason> {
         );
         return Some(Reason::new("MemberNodeLost", text));
     }
+
     let is_on_deleted_node =
         |pod: &&PodSummary| view.observed.nodes.get(&pod.node) == Some(&NodeReadiness::Deleted);
     if let Some(PodSummary { name, node, .. }) = view.observed.pods.iter().find(is_on_deleted_node) {
@@ -51,6 +51,7 @@ fn fault(view: &EnsembleView<'_>, plan: &Plan) -> Option<Reason> {
         );
         return Some(Reason::new("MemberNodeLost", text));
     }
+
     let progress = &plan.progress;
     if progress.rollout.stage == RolloutStage::Stalled {
         let text = progress.rollout.message.clone();
@@ -61,6 +62,7 @@ fn fault(view: &EnsembleView<'_>, plan: &Plan) -> Option<Reason> {
     if let Some(late) = progress.scale_blocker.as_ref().filter(|reason| reason.code == "CatchUpStalled") {
         return Some(late.clone());
     }
+
     let failure = |pod: &PodSummary| {
         let is_being_placed = matches!(pod.condition, PodState::Unschedulable(_))
             && pod.age_ms(view.now_ms) < PLACING_MS

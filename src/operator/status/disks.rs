@@ -1,7 +1,5 @@
 //! The condition `DisksComplete`, about voters with empty or incomplete disks, and the causes of a lost quorum.
 //!
-//! In: a view. Out: the condition, and messages for other conditions.
-//!
 //! Invariants:
 //! * no message recommends to delete a disk: while one disk is incomplete, another may have the only copy of the data.
 //!
@@ -22,6 +20,7 @@ pub(super) fn condition(view: &EnsembleView<'_>) -> NewCondition {
     if incomplete.is_empty() || view.is_bootstrapping() {
         return NewCondition::yes("DisksComplete", "AllComplete", "no voter's disk is known to lack data");
     }
+
     let (code, outlook) = match view.leader {
         Some(leader) => ("FillingDisks", format!(" until leader {} has filled their disks", leader.id)),
         None if awaited_voters(view).is_empty() => {
@@ -30,6 +29,7 @@ pub(super) fn condition(view: &EnsembleView<'_>) -> NewCondition {
         }
         None => ("WaitingForVoters", format!("; {}", way_out(view))),
     };
+
     let ids = list(&incomplete);
     let text =
         format!("the disks of servers {ids} are empty or incomplete, so these servers have no vote{outlook}");
@@ -82,6 +82,7 @@ pub(super) fn quorum_lost_message(view: &EnsembleView<'_>) -> String {
     if !missing.is_empty() {
         text = format!("{text}: {missing}");
     }
+
     let incomplete = list(&incomplete_disks(view));
     if !incomplete.is_empty() && !awaited_voters(view).is_empty() {
         let way_out = way_out(view);

@@ -1,7 +1,5 @@
 //! Messages that quote other programs: errors of the API server, owners of foreign objects, the last log lines of a server.
 //!
-//! In: the observed state. Out: texts of limited length.
-//!
 //! Invariants:
 //! * a quoted text is one line without control characters;
 //! * a list that is cut off ends with the number of omitted entries.

@@ -1,7 +1,5 @@
 //! The conditions `Ready` and `Stalled`, for programs that wait until a change is applied.
 //!
-//! In: a view, the pending actions, and whether writes are served. Out: both conditions.
-//!
 //! `kubectl wait`, Flux and Argo CD compare `observedGeneration` and read `Ready`. Flux (kstatus) gives up at once on
 //! `Stalled=True`, and waits until its timeout on `Ready=False` alone: only what needs a manual correction is stalled.
 //! `Available` shows whether clients are served.
@@ -65,6 +63,9 @@ fn ready(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState, stalled: Opt
             .or(Some(first_leader(view))),
         QuorumState::Hibernated | QuorumState::Healthy | QuorumState::AtRisk => None,
     };
+
+    // The condition has room for one reason, so the most urgent one wins. Unwritten objects come last, as any other change
+    // has some.
     let missing = served
         .or(stalled)
         .or_else(|| conditions::spec_blocker(view))
@@ -73,10 +74,12 @@ fn ready(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState, stalled: Opt
         .or_else(|| certificates::problem(view))
         .or_else(|| conditions::changing(view))
         .or_else(|| objects(view, plan));
+
     let missing = missing.map(|missing| match view.observed.orders.pause {
         Some(()) => Reason::new("Paused", format!("{}; pending: {}", conditions::PAUSED, missing.text)),
         None => missing,
     });
+
     let (code, text) = if quorum == QuorumState::Hibernated {
         ("Hibernated", "replicas is 0: the ensemble is hibernated".to_owned())
     } else {
@@ -93,6 +96,7 @@ fn stalled(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> Option<
     if quorum == QuorumState::Lost && !disks::can_return(view) {
         return Some(Reason::new("VotersUnrecoverable", disks::quorum_lost_message(view)));
     }
+
     // A rejection by the API server may be due to its load or a quota, and pass without a change of the spec. An application
     // that cannot run members may be created or corrected after the ensemble.
     let may_pass = [conditions::REFUSED, conditions::UNFIT];
@@ -103,6 +107,7 @@ fn stalled(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> Option<
         stage,
         RolloutStage::Stalled | RolloutStage::VersionSkipRefused | RolloutStage::DowngradeRefused
     );
+
     conditions::spec_blocker(view)
         .filter(|blocker| !may_pass.contains(&blocker.code))
         .or_else(|| conditions::storage_problem(view, plan))

@@ -1,7 +1,5 @@
 //! Conditions and messages about data that an ensemble got from a backup, from copied disks or by a recovery.
 //!
-//! In: a view. Out: the condition `DataLossPossible`, and reasons for other conditions.
-//!
 //! Invariants:
 //! * what was restored stays in the status after the pod that reported it is gone.
 //!

@@ -36,6 +36,7 @@ fn connected(view: &EnsembleView<'_>, sources: &[&SourceReport]) -> NewCondition
             "no member has connected to the followed ensemble yet",
         );
     }
+
     let closed = view.reports.values().filter(|report| report.service == ServingState::Closed);
     let (waiting, lost): (Vec<&MemberReport>, Vec<&MemberReport>) =
         closed.partition(|report| report.source.as_ref().is_some_and(|source| source.is_connected));
@@ -44,6 +45,7 @@ fn connected(view: &EnsembleView<'_>, sources: &[&SourceReport]) -> NewCondition
     };
     let lag = sources.iter().map(|source| source.lag).max().unwrap_or(0);
     let age = sources.iter().filter_map(|source| source.age_seconds).max();
+
     if !lost.is_empty() {
         let mut text = format!(
             "servers {} have no connection to the followed ensemble, and serve no clients",
@@ -61,6 +63,7 @@ fn connected(view: &EnsembleView<'_>, sources: &[&SourceReport]) -> NewCondition
         );
         return NewCondition::no("SourceConnected", "SourceLost", text);
     }
+
     if !waiting.is_empty() {
         let text = format!(
             "servers {} follow, but serve no clients until they reach a majority of members that follow, too",
@@ -68,6 +71,7 @@ fn connected(view: &EnsembleView<'_>, sources: &[&SourceReport]) -> NewCondition
         );
         return NewCondition::no("SourceConnected", "TooFewMembers", text);
     }
+
     match age.filter(|age| *age > AGE_SECONDS_MAX) {
         Some(age) => {
             let text =
