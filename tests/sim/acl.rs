@@ -90,19 +90,19 @@ impl Identities {
         USERS.into_iter().filter(move |user| self.has(*user))
     }
 
-    /// Returns the reply to `whoAmI`: scheme and user, without the address.
-    pub fn told(self) -> Vec<(String, String)> {
+    /// Returns the expected reply to `whoAmI`: scheme and user, without the address.
+    pub fn who_am_i(self) -> Vec<(String, String)> {
         let name = |user: User| user.credential().split(':').next().unwrap_or_default().to_owned();
-        let mut told: Vec<_> = self.users().map(|user| ("digest".to_owned(), name(user))).collect();
+        let mut who_am_i: Vec<_> = self.users().map(|user| ("digest".to_owned(), name(user))).collect();
         if self.is_super() {
-            told.push(("super".to_owned(), String::new()));
+            who_am_i.push(("super".to_owned(), String::new()));
         }
-        told.sort();
-        told
+        who_am_i.sort();
+        who_am_i
     }
 
     /// Returns whether an ACL gives one of these permissions.
-    pub fn may(self, acl: &[AclEntry], wanted: i32) -> bool {
+    pub fn is_allowed(self, acl: &[AclEntry], wanted: i32) -> bool {
         self.is_super()
             || acl.iter().filter(|entry| entry.perms & wanted != 0).any(|entry| match entry.scheme.as_str() {
                 "world" | "ip" => true,
@@ -113,7 +113,7 @@ impl Identities {
 
 /// The ACLs that clients use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum List {
+pub enum AclKind {
     /// All permissions for everybody.
     Open,
     /// All permissions for Ann, READ for all others.
@@ -121,7 +121,7 @@ pub enum List {
     /// All permissions for Ann, READ and WRITE for Bob.
     Users,
     /// All permissions for the client that sets the ACL; none for others.
-    Asker,
+    Creator,
     /// All permissions except ADMIN for every client's address, given twice, and ADMIN for Bob.
     Network,
     /// No entries, which is refused.
@@ -130,39 +130,40 @@ pub enum List {
     Unknown,
 }
 
-impl List {
+impl AclKind {
     /// Returns the entries in a request.
     pub fn entries(self) -> Vec<AclEntry> {
         let entry = |perms, scheme: &str, id: &str| AclEntry { perms, scheme: scheme.into(), id: id.into() };
         let user = |perms, user: User| entry(perms, "digest", user.id());
         match self {
-            List::Open => vec![entry(perms::ALL, "world", "anyone")],
-            List::ReadByAll => vec![user(perms::ALL, User::Ann), entry(perms::READ, "world", "anyone")],
-            List::Users => vec![user(perms::ALL, User::Ann), user(perms::READ | perms::WRITE, User::Bob)],
-            List::Asker => vec![entry(perms::ALL, "auth", "")],
-            List::Network => {
+            AclKind::Open => vec![entry(perms::ALL, "world", "anyone")],
+            AclKind::ReadByAll => vec![user(perms::ALL, User::Ann), entry(perms::READ, "world", "anyone")],
+            AclKind::Users => vec![user(perms::ALL, User::Ann), user(perms::READ | perms::WRITE, User::Bob)],
+            AclKind::Creator => vec![entry(perms::ALL, "auth", "")],
+            AclKind::Network => {
                 let network = entry(perms::ALL & !perms::ADMIN, "ip", "10.0.0.0/24");
                 vec![network.clone(), user(perms::ADMIN, User::Bob), network]
             }
-            List::Empty => Vec::new(),
-            List::Unknown => vec![entry(perms::ALL, "host", "example.org")],
+            AclKind::Empty => Vec::new(),
+            AclKind::Unknown => vec![entry(perms::ALL, "host", "example.org")],
         }
     }
 
     /// Returns the stored entries, in any order; `None` if the ACL is refused.
-    pub fn stored(self, asker: Identities) -> Option<Vec<AclEntry>> {
+    pub fn stored(self, requester: Identities) -> Option<Vec<AclEntry>> {
         let mut stored = match self {
-            List::Asker => {
+            AclKind::Creator => {
                 let entry = |user: User| AclEntry {
                     perms: perms::ALL,
                     scheme: "digest".into(),
                     id: user.id().into(),
                 };
-                asker.users().map(entry).collect()
+                requester.users().map(entry).collect()
             }
-            List::Unknown => Vec::new(),
+            AclKind::Unknown => Vec::new(),
             _ => self.entries(),
         };
+
         stored.sort();
         stored.dedup();
         (!stored.is_empty()).then_some(stored)
@@ -170,13 +171,13 @@ impl List {
 }
 
 /// Returns the entries in a reply to getACL: clients without ADMIN do not see the hashes of passwords.
-pub fn shown(acl: &[AclEntry], asker: Identities) -> Vec<AclEntry> {
-    let mut shown = acl.to_vec();
-    if !asker.may(acl, perms::ADMIN) {
-        for entry in shown.iter_mut().filter(|entry| entry.scheme == "digest") {
+pub fn visible(acl: &[AclEntry], requester: Identities) -> Vec<AclEntry> {
+    let mut visible = acl.to_vec();
+    if !requester.is_allowed(acl, perms::ADMIN) {
+        for entry in visible.iter_mut().filter(|entry| entry.scheme == "digest") {
             let user = entry.id.split(':').next().unwrap_or_default();
             entry.id = format!("{user}:x");
         }
     }
-    shown
+    visible
 }

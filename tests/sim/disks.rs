@@ -20,7 +20,7 @@ use crate::files::RESERVE_BYTES;
 use crate::nemesis::Crash;
 use crate::network::{Process, Slot};
 use crate::queue::Micros;
-use crate::world::{Happening, Mend, World};
+use crate::world::{Repair, SimEvent, World};
 
 /// Time after which a process restarts that ended for a damaged file.
 const RESTART_AFTER: Micros = Micros::of_ms(100);
@@ -37,8 +37,8 @@ const BALLAST_BYTES: usize = 8 * RESERVE_BYTES as usize;
 impl World {
     /// Adds a write of a process.
     pub fn write(&mut self, process: Process, seq: WriteSeq, write: Write) {
-        let running = self.servers[process.slot.0].running.as_mut().expect("it is stepping");
-        running.waiting.push_back((seq, write));
+        let running = self.servers[process.slot.0].running.as_mut().expect("a stepping process runs");
+        running.queued.push_back((seq, write));
         if running.batch.is_empty() {
             self.begin_batch(process);
         }
@@ -47,10 +47,10 @@ impl World {
     /// Begins a batch with all pending writes.
     fn begin_batch(&mut self, process: Process) {
         let server = &mut self.servers[process.slot.0];
-        let running = server.running.as_mut().expect("it runs");
-        running.batch = running.waiting.drain(..).collect();
+        let running = server.running.as_mut().expect("the process runs");
+        running.batch = running.queued.drain(..).collect();
         let span = Micros(50 + self.rng.below(self.setup.sync_max.0)) + server.sync_extra;
-        self.queue.after(span, Happening::DiskDone(process));
+        self.queue.after(span, SimEvent::DiskDone(process));
     }
 
     /// Completes a batch.
@@ -61,59 +61,65 @@ impl World {
         let running = self.servers[process.slot.0].running.as_mut().expect("a current process runs");
         let batch = std::mem::take(&mut running.batch);
         let Some((last, _)) = batch.last() else { return };
+
         let last = *last;
         if let Err(err) = running.files.write(&batch) {
             return self.on_disk_error(process.slot, &err);
         }
-        if !running.waiting.is_empty() {
+        if !running.queued.is_empty() {
             self.begin_batch(process);
         }
         self.step(process, Event::Zab(Input::Synced(last)));
-        self.look_for_room(process);
+        self.check_free_space(process);
     }
 
     /// Checks the free space on a process's disk. If its level has changed, purges old files and notifies the
     /// process.
-    pub fn look_for_room(&mut self, process: Process) {
+    pub fn check_free_space(&mut self, process: Process) {
         let slot = process.slot;
         let server = &mut self.servers[slot.0];
-        let is_concerned = server.full_at.is_some() || self.facts.server(slot).room != DiskSpace::Enough;
-        let Some(running) = server.running.as_mut().filter(|_| is_concerned && server.life == process.life)
+        let may_be_full =
+            server.full_at.is_some() || self.observed.server(slot).free_space != DiskSpace::Enough;
+        let Some(running) =
+            server.running.as_mut().filter(|_| may_be_full && server.incarnation == process.incarnation)
         else {
             return;
         };
-        let room = running
+
+        let free_space = running
             .files
-            .room()
+            .free_space()
             .unwrap_or_else(|err| panic!("{slot:?} cannot read its free disk space: {err}"));
-        if room == self.facts.server(slot).room {
+        if free_space == self.observed.server(slot).free_space {
             return;
         }
-        if room != DiskSpace::Enough {
+
+        if free_space != DiskSpace::Enough {
             drop(running.files.purge()); // if this fails, the disk is as full as before
         }
-        self.trace.line(|| format!("   {slot:?} has room: {room:?}"));
-        self.facts.servers[slot.0].room = room;
-        self.oracle.had_no_room = true;
-        self.step(process, Event::DiskSpace(room));
+
+        self.trace.line(|| format!("   {slot:?} has free space: {free_space:?}"));
+        self.observed.servers[slot.0].free_space = free_space;
+        self.oracle.had_full_disk = true;
+        self.step(process, Event::DiskSpace(free_space));
     }
 
     /// Reads a part of a process's log for a learner.
-    pub fn read_log(&mut self, process: Process, link: LinkId, place: LogPosition) {
-        let running = self.servers[process.slot.0].running.as_ref().expect("it is stepping");
-        let part = running.files.read_log(place).map_err(|err| err.to_string());
+    pub fn read_log(&mut self, process: Process, link: LinkId, position: LogPosition) {
+        let running = self.servers[process.slot.0].running.as_ref().expect("a stepping process runs");
+        let part = running.files.read_log(position).map_err(|err| err.to_string());
         self.syncs.parts += u64::from(part.is_ok());
         let span = Micros(20 + self.rng.below(1_000));
-        self.queue.after(span, Happening::Tell(process, Box::new(Event::Zab(Input::LogRead(link, part)))));
+        self.queue.after(span, SimEvent::Deliver(process, Box::new(Event::Zab(Input::LogRead(link, part)))));
     }
 
     /// Begins a snapshot of a process.
     pub fn take_snapshot(&mut self, process: Process, image: TreeSnapshot) {
-        let running = self.servers[process.slot.0].running.as_mut().expect("it is stepping");
+        let running = self.servers[process.slot.0].running.as_mut().expect("a stepping process runs");
         assert!(running.snapshot.is_none(), "one snapshot at a time");
         running.snapshot = Some(image);
         let span = Micros(1_000 + self.rng.below(SNAPSHOT_MAX.0));
-        self.queue.after(span, Happening::SnapshotDone(process));
+        self.queue.after(span, SimEvent::SnapshotDone(process));
     }
 
     /// Completes a snapshot.
@@ -144,7 +150,7 @@ impl World {
         let failing = server.failing;
         assert!(failing.is_some() || is_full || !server.flipped.is_empty(), "{slot:?} cannot write: {err}");
         if !is_full && failing != Some(Crash::Power) {
-            self.queue.after(RESTART_AFTER, Happening::Mend(Mend::Start(slot)));
+            self.queue.after(RESTART_AFTER, SimEvent::Repair(Repair::Start(slot)));
         }
         self.crash(slot, failing.unwrap_or(Crash::Power));
     }
@@ -152,16 +158,17 @@ impl World {
     /// Records that a start found missing data: only then may it recover less than was durable.
     pub fn on_incomplete(&mut self, slot: Slot) {
         let server = &mut self.servers[slot.0];
-        self.incomplete_starts += u64::from(!server.is_blank);
-        server.is_blank = true;
+        self.incomplete_starts += u64::from(!server.lacks_data);
+        server.lacks_data = true;
         server.flipped.clear();
-        self.invariants.on_disk_replaced(&mut self.facts, slot);
+        self.invariants.on_disk_replaced(&mut self.observed, slot);
     }
 
     /// Ends a server, and replaces its disk by an empty one. Only one server at a time may lack data, and it
     /// may lose its disk again.
     pub fn lose_disk(&mut self, span: Micros) -> bool {
-        let incomplete = self.servers.iter().position(|server| server.is_blank || !server.flipped.is_empty());
+        let incomplete =
+            self.servers.iter().position(|server| server.lacks_data || !server.flipped.is_empty());
         let slot = incomplete.map_or_else(|| self.some_slot(), Slot);
         if self.process(slot).is_none() || !self.may_lose_disk(slot) {
             return false;
@@ -169,8 +176,8 @@ impl World {
         self.crash(slot, Crash::Power);
         let seed = self.rng.next_u64();
         self.servers[slot.0].replace_disk(seed, self.setup.lost_disk);
-        self.invariants.on_disk_replaced(&mut self.facts, slot);
-        self.queue.after(span, Happening::Mend(Mend::Start(slot)));
+        self.invariants.on_disk_replaced(&mut self.observed, slot);
+        self.queue.after(span, SimEvent::Repair(Repair::Start(slot)));
         true
     }
 
@@ -185,11 +192,11 @@ impl World {
     }
 
     /// Frees the space on a disk. A process that ended for lack of it starts.
-    pub fn empty_disk(&mut self, slot: Slot) {
+    pub fn free_disk(&mut self, slot: Slot) {
         let server = &mut self.servers[slot.0];
         server.full_at = None;
         server.set_faults();
-        self.on_mend(Mend::Start(slot));
+        self.on_repair(Repair::Start(slot));
     }
 
     /// Cuts the power of a server after `ops` further disk operations.
@@ -205,7 +212,7 @@ impl World {
         let server = &mut self.servers[slot.0];
         let Some(running) = server.running.as_mut() else { return };
         let mut batch = std::mem::take(&mut running.batch);
-        batch.extend(running.waiting.drain(..));
+        batch.extend(running.queued.drain(..));
         server.disk.power_off_after(ops);
         let written = running.files.write(&batch);
         let written = written.and_then(|()| match running.snapshot.take() {

@@ -14,8 +14,8 @@ use crate::queue::Micros;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
-    /// Packets of one way are delayed.
+pub enum FaultKind {
+    /// Packets in one direction between two servers are delayed.
     Delay,
     /// Every packet has its own delay, so that peers get packets in different orders.
     Reorder,
@@ -25,7 +25,7 @@ pub enum Kind {
     Break,
     /// The next link on which NEWLEADER arrives breaks at once, while the learner's disk is busy with it.
     BreakInSync,
-    /// Packets of one way are lost.
+    /// Packets in one direction between two servers are lost.
     OneWay,
     /// Servers are split in two.
     Partition,
@@ -50,7 +50,7 @@ pub enum Kind {
     /// The membership changes.
     Reconfig,
     /// Leadership is transferred on command.
-    HandOver,
+    TransferLeadership,
     /// A client goes silent for longer than its session lasts.
     Expiry,
     /// A client's connection breaks.
@@ -74,54 +74,54 @@ pub enum Kind {
 }
 
 /// Every kind.
-pub const KINDS: [Kind; 28] = [
-    Kind::Delay,
-    Kind::Reorder,
-    Kind::Stall,
-    Kind::Break,
-    Kind::BreakInSync,
-    Kind::OneWay,
-    Kind::Partition,
-    Kind::Kill,
-    Kind::PowerCut,
-    Kind::PowerCutInWrite,
-    Kind::Restart,
-    Kind::SlowDisk,
-    Kind::DiskError,
-    Kind::BitFlip,
-    Kind::ClockJump,
-    Kind::ClockDrift,
-    Kind::Reconfig,
-    Kind::HandOver,
-    Kind::Expiry,
-    Kind::ClientBreak,
-    Kind::FullDisk,
-    Kind::KillInWrite,
-    Kind::Freeze,
-    Kind::LostDisk,
-    Kind::FullMinority,
-    Kind::WrongTree,
-    Kind::LateBytes,
-    Kind::FullEpoch,
+pub const FAULT_KINDS: [FaultKind; 28] = [
+    FaultKind::Delay,
+    FaultKind::Reorder,
+    FaultKind::Stall,
+    FaultKind::Break,
+    FaultKind::BreakInSync,
+    FaultKind::OneWay,
+    FaultKind::Partition,
+    FaultKind::Kill,
+    FaultKind::PowerCut,
+    FaultKind::PowerCutInWrite,
+    FaultKind::Restart,
+    FaultKind::SlowDisk,
+    FaultKind::DiskError,
+    FaultKind::BitFlip,
+    FaultKind::ClockJump,
+    FaultKind::ClockDrift,
+    FaultKind::Reconfig,
+    FaultKind::TransferLeadership,
+    FaultKind::Expiry,
+    FaultKind::ClientBreak,
+    FaultKind::FullDisk,
+    FaultKind::KillInWrite,
+    FaultKind::Freeze,
+    FaultKind::LostDisk,
+    FaultKind::FullMinority,
+    FaultKind::WrongTree,
+    FaultKind::LateBytes,
+    FaultKind::FullEpoch,
 ];
 
 /// Number of faults of each kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Counts([u64; KINDS.len()]);
+pub struct FaultCounts([u64; FAULT_KINDS.len()]);
 
-impl Counts {
+impl FaultCounts {
     /// Counts a fault.
-    pub fn add(&mut self, kind: Kind) {
+    pub fn add(&mut self, kind: FaultKind) {
         self.0[kind as usize] += 1;
     }
 
     /// Returns the number of faults of one kind.
-    pub fn of(&self, kind: Kind) -> u64 {
+    pub fn of(&self, kind: FaultKind) -> u64 {
         self.0[kind as usize]
     }
 
     /// Adds the counts of another run.
-    pub fn merge(&mut self, other: &Counts) {
+    pub fn merge(&mut self, other: &FaultCounts) {
         self.0.iter_mut().zip(other.0).for_each(|(sum, count)| *sum += count);
     }
 }
@@ -142,44 +142,55 @@ pub enum FrozenLeader {
     Alone,
     /// Any other fault.
     AmongFaults,
-    /// Nothing, and `syncLimit` is raised: the leader keeps its followers, and stands still for longer than its sessions
-    /// last.
+    /// None, and `syncLimit` is raised: the leader keeps its followers, and is frozen for longer than the session timeout.
     KeepsFollowers,
 }
 
 /// The sequence of faults of a run.
-pub struct Plan {
+pub struct FaultPlan {
     rng: Rng,
     /// Mean time between two faults.
     pause: Micros,
     /// The kinds of this run, some more than once.
-    kinds: Vec<Kind>,
+    kinds: Vec<FaultKind>,
 }
 
-impl Plan {
+impl FaultPlan {
     /// Creates the plan of a seed: most runs have all kinds of faults, some only a few, which are frequent then. An
     /// ensemble that has to grow changes its membership more often.
-    pub fn new(seed: u64, tick: Micros, growth: Growth, frozen_leader: FrozenLeader) -> Plan {
+    pub fn new(seed: u64, tick: Micros, growth: Growth, frozen_leader: FrozenLeader) -> FaultPlan {
         let mut rng = Rng::new(seed);
         // These follow from other events.
-        let all = KINDS.iter().copied().filter(|kind| !matches!(kind, Kind::Restart | Kind::FullEpoch));
+        let all = FAULT_KINDS
+            .iter()
+            .copied()
+            .filter(|kind| !matches!(kind, FaultKind::Restart | FaultKind::FullEpoch));
         // These have many conditions, and are often not possible.
-        let rare = [Kind::BitFlip, Kind::LostDisk, Kind::LostDisk, Kind::FullMinority, Kind::WrongTree];
-        let mut kinds: Vec<Kind> = all.chain(rare).collect();
+        let rare = [
+            FaultKind::BitFlip,
+            FaultKind::LostDisk,
+            FaultKind::LostDisk,
+            FaultKind::FullMinority,
+            FaultKind::WrongTree,
+        ];
+        let mut kinds: Vec<FaultKind> = all.chain(rare).collect();
+
         if rng.below(3) == 0 {
             let keep = 3 + rng.below(4) as usize;
             while kinds.len() > keep {
                 kinds.remove(rng.below(kinds.len() as u64) as usize);
             }
         }
+
         if growth == Growth::Wanted {
-            kinds.extend([Kind::Reconfig; 4]);
+            kinds.extend([FaultKind::Reconfig; 4]);
         }
         if frozen_leader == FrozenLeader::KeepsFollowers {
-            kinds.extend([Kind::Freeze; 4]);
+            kinds.extend([FaultKind::Freeze; 4]);
         }
+
         let pause = Micros(tick.0 + rng.below(tick.0 * 4)).min(Micros::of_ms(1_500));
-        Plan { rng, pause, kinds }
+        FaultPlan { rng, pause, kinds }
     }
 
     /// Returns the time until the next fault.
@@ -187,7 +198,7 @@ impl Plan {
         Micros(1_000 + self.rng.below(self.pause.0 * 2))
     }
 
-    pub fn next(&mut self) -> Kind {
+    pub fn next(&mut self) -> FaultKind {
         self.kinds[self.rng.below(self.kinds.len() as u64) as usize]
     }
 
@@ -206,9 +217,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_is_listed_at_its_place() {
-        for (place, kind) in KINDS.iter().enumerate() {
-            assert_eq!(*kind as usize, place);
+    fn fault_kinds_are_listed_in_discriminant_order() {
+        for (index, kind) in FAULT_KINDS.iter().enumerate() {
+            assert_eq!(*kind as usize, index);
         }
     }
 }

@@ -87,7 +87,7 @@ impl Files {
     }
 
     /// Returns the level of free disk space.
-    pub fn room(&mut self) -> Result<DiskSpace, Error> {
+    pub fn free_space(&mut self) -> Result<DiskSpace, Error> {
         self.store.free_space().map(|report| report.room)
     }
 
@@ -97,8 +97,8 @@ impl Files {
     }
 
     /// Reads a part of the log.
-    pub fn read_log(&self, place: LogPosition) -> Result<TxnBatch, Error> {
-        self.snapshots.read_log(place, LOG_PART_BYTES)
+    pub fn read_log(&self, position: LogPosition) -> Result<TxnBatch, Error> {
+        self.snapshots.read_log(position, LOG_PART_BYTES)
     }
 
     /// Writes a snapshot, begins a new log, and removes files that no start needs.

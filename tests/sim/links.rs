@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! * a packet that was sent before a link ended may arrive or not, one sent later never does;
-//! * behind a cut there is silence, until the cut ends or a server gives up.
+//! * packets on a cut route are blocked until the cut ends or a server closes the link.
 //!
 //! See also: delays and cuts (`network`), their causes (`nemesis`).
 
@@ -16,11 +16,11 @@ use quorate_zab::Input;
 use quorate_zab::packet::Packet;
 use quorate_zab::vote::Notification;
 
-use crate::faults::Kind;
-use crate::invariants::Seen;
+use crate::faults::FaultKind;
+use crate::invariants::ServerEvent;
 use crate::network::{End, Item, Link, Port, Process, Side, Slot};
 use crate::queue::Micros;
-use crate::world::{Happening, World};
+use crate::world::{SimEvent, World};
 
 /// Timeout of an attempt to connect.
 const DIAL_TIMEOUT: Micros = Micros::of_ms(400);
@@ -32,14 +32,14 @@ impl World {
     pub fn dial(&mut self, process: Process, to: ServerId, port: Port) {
         let Some(slot) = self.slot_of(to) else {
             self.queue
-                .after(Micros(500), Happening::Tell(process, Box::new(Event::Zab(Input::DialFailed(to)))));
+                .after(Micros(500), SimEvent::Deliver(process, Box::new(Event::Zab(Input::DialFailed(to)))));
             return;
         };
         let now = self.queue.now();
-        let there = self.network.arrival(now, process.slot, slot);
-        let is_reachable = self.is_both_ways_open(process.slot, slot) && !self.servers[slot.0].is_dark;
-        let at = if is_reachable { there } else { now + DIAL_TIMEOUT };
-        self.queue.at(at, Happening::Dialed(process, slot, port));
+        let arrival = self.network.arrival(now, process.slot, slot);
+        let is_reachable = self.can_connect(process.slot, slot) && !self.servers[slot.0].is_powered_off;
+        let at = if is_reachable { arrival } else { now + DIAL_TIMEOUT };
+        self.queue.at(at, SimEvent::Dialed(process, slot, port));
     }
 
     /// Completes an attempt to connect: opens a link, or notifies the dialer of the failure.
@@ -48,11 +48,12 @@ impl World {
             return;
         }
         let id = self.servers[to.0].id;
-        let acceptor = self.process(to).filter(|_| self.is_both_ways_open(process.slot, to));
+        let acceptor = self.process(to).filter(|_| self.can_connect(process.slot, to));
         let (Some(acceptor), true) = (acceptor, process.slot != to) else {
             self.step(process, Event::Zab(Input::DialFailed(id)));
             return;
         };
+
         let number = self.links.len();
         let mut end = |at: Process, side: Side| {
             let running = self.servers[at.slot.0].running.as_mut().expect("both processes run");
@@ -62,6 +63,7 @@ impl World {
         };
         let (dialing, accepting) = (end(process, Side::Dialer), end(acceptor, Side::Acceptor));
         self.links.push(Some(Link::new(dialing, accepting)));
+
         let accepted = match port {
             Port::Quorum => Event::Zab(Input::LinkUp { link: accepting.link, dialed: None }),
             Port::ObserverMaster => Event::Zab(Input::ObserverUp(accepting.link)),
@@ -79,26 +81,26 @@ impl World {
     pub fn send_snapshot(&mut self, process: Process, link: LinkId, image: &TreeSnapshot) {
         let packet = Packet::Snap { zxid: image.zxid(), body: image.to_body() };
         self.syncs.count(&packet, None);
-        self.invariants.check(&self.facts, process.slot, &Seen::Sent(link, &packet));
+        self.invariants.check(&self.observed, process.slot, &ServerEvent::Sent(link, &packet));
         self.put(process, link, Item::Packet(packet));
     }
 
     /// Closes a link. The other end sees it after everything that was sent.
     pub fn drop_link(&mut self, process: Process, link: LinkId) {
         self.put(process, link, Item::End);
-        let running = self.servers[process.slot.0].running.as_mut().expect("it is stepping");
+        let running = self.servers[process.slot.0].running.as_mut().expect("a stepping process runs");
         if let Some((number, side)) = running.links.remove(&link) {
             self.close_end(number, side);
         }
     }
 
     fn put(&mut self, process: Process, link: LinkId, item: Item) {
-        let running = self.servers[process.slot.0].running.as_ref().expect("it is stepping");
+        let running = self.servers[process.slot.0].running.as_ref().expect("a stepping process runs");
         let Some((number, side)) = running.links.get(&link).copied() else { return };
         self.put_on(number, side, item);
     }
 
-    /// Puts an item on its way from one end of a link to the other.
+    /// Sends an item from one end of a link to the other.
     pub fn put_on(&mut self, number: usize, from: Side, item: Item) {
         let now = self.queue.now();
         let Some(link) = self.links[number].as_mut() else { return };
@@ -107,7 +109,7 @@ impl World {
         // A busy server reads several packets at once.
         let due = Micros(due.0.next_multiple_of(self.setup.read_interval.0));
         let at = link.pipe_to(from.other()).send(due, item);
-        self.queue.at(at, Happening::Arrive(number, from.other()));
+        self.queue.at(at, SimEvent::Arrive(number, from.other()));
     }
 
     /// Delivers the next packet at one end of a link, if it is due and not blocked.
@@ -116,27 +118,31 @@ impl World {
         let Some(link) = self.links[number].as_mut() else { return };
         let (sender, receiver) = (link.end(side.other()).process.slot, link.end(side).process.slot);
         if !self.network.is_open(sender, receiver) {
-            return; // `flush_links` delivers it once the way is open
+            return; // `flush_links` delivers it once the route is open
         }
+
         let end = *link.end(side);
         let pipe = link.pipe_to(side);
         if pipe.stalled_until > now {
             let until = pipe.stalled_until;
-            self.queue.at(until, Happening::Arrive(number, side));
+            self.queue.at(until, SimEvent::Arrive(number, side));
             return;
         }
+
         let Some((_, item)) = pipe.items.pop_front_if(|(at, _)| *at <= now) else { return };
         if let Some(liar) = self.liar_at(receiver) {
-            return self.tell_liar(liar, number, item);
+            return self.deliver_to_liar(liar, number, item);
         }
+
         if !end.open || !self.is_current(end.process) {
-            if !self.servers[receiver.0].is_dark && matches!(item, Item::Packet(_)) {
+            if !self.servers[receiver.0].is_powered_off && matches!(item, Item::Packet(_)) {
                 self.put_on(number, side, Item::End); // the machine does not know this link
             }
             return;
         }
         let Item::Packet(first) = item else { return self.end_link(number, side) };
-        // What has arrived by now is read together.
+
+        // Like a real server, the receiver reads all packets that have arrived in one batch.
         let link = self.links[number].as_mut().expect("a packet has arrived on it");
         let mut packets = vec![first];
         while let Some((_, Item::Packet(packet))) =
@@ -144,15 +150,17 @@ impl World {
         {
             packets.push(packet);
         }
+
         for packet in &packets {
-            self.invariants.check(&self.facts, receiver, &Seen::Got(end.link, packet));
+            self.invariants.check(&self.observed, receiver, &ServerEvent::Received(end.link, packet));
             if matches!(packet, Packet::NewLeader { .. }) && self.breaks_in_sync > 0 {
                 self.breaks_in_sync -= 1;
-                self.counts.add(Kind::BreakInSync);
+                self.counts.add(FaultKind::BreakInSync);
                 let span = Micros(self.rng.below(self.setup.sync_max.0));
-                self.queue.after(span, Happening::Break(number));
+                self.queue.after(span, SimEvent::Break(number));
             }
         }
+
         self.step(end.process, Event::Packets(end.link, packets));
     }
 
@@ -190,9 +198,9 @@ impl World {
     }
 
     /// Ends the links of a process: at once if the machine keeps running, and silently if it lost power.
-    pub fn leave_links(&mut self, links: Vec<(usize, Side)>, told: bool) {
+    pub fn close_links(&mut self, links: Vec<(usize, Side)>, is_notified: bool) {
         for (number, side) in links {
-            if told {
+            if is_notified {
                 self.put_on(number, side, Item::End);
             }
             if let Some(link) = self.links[number].as_mut() {
@@ -207,7 +215,7 @@ impl World {
             for side in [Side::Dialer, Side::Acceptor] {
                 let Some(link) = self.links[number].as_mut() else { continue };
                 for _ in 0..link.pipe_to(side).items.len() {
-                    self.queue.after(Micros(100), Happening::Arrive(number, side));
+                    self.queue.after(Micros(100), SimEvent::Arrive(number, side));
                 }
             }
         }
@@ -218,36 +226,37 @@ impl World {
         let Some(slot) = self.slot_of(to) else { return };
         if slot == process.slot {
             let event = Event::Zab(Input::Vote(to, notification));
-            self.queue.after(Micros(1), Happening::Tell(process, Box::new(event)));
+            self.queue.after(Micros(1), SimEvent::Deliver(process, Box::new(event)));
             return;
         }
-        let ballots = self.network.ballots(process.slot, slot);
-        ballots.waiting = Some(notification);
-        if !ballots.leaving {
-            ballots.leaving = true;
-            self.queue.after(Micros(50), Happening::VoteLeaves(process.slot, slot));
+        let votes = self.network.votes(process.slot, slot);
+        votes.queued = Some(notification);
+        if !votes.leaving {
+            votes.leaving = true;
+            self.queue.after(Micros(50), SimEvent::VoteLeaves(process.slot, slot));
         }
     }
 
     /// Lets a notification leave, if a connection can be opened.
     pub fn on_vote_leaves(&mut self, from: Slot, to: Slot) {
         let now = self.queue.now();
-        let (Some(sender), open) = (self.process(from), self.is_both_ways_open(from, to)) else {
-            *self.network.ballots(from, to) = Default::default();
+        let (Some(sender), open) = (self.process(from), self.can_connect(from, to)) else {
+            *self.network.votes(from, to) = Default::default();
             return;
         };
         let Some(receiver) = self.process(to).filter(|_| open) else {
-            self.queue.after(VOTE_RETRY, Happening::VoteLeaves(from, to));
+            self.queue.after(VOTE_RETRY, SimEvent::VoteLeaves(from, to));
             return;
         };
+
         let due = self.network.arrival(now, from, to);
-        let ballots = self.network.ballots(from, to);
-        ballots.leaving = false;
-        let Some(notification) = ballots.waiting.take() else { return };
-        ballots.last = Some(notification.clone());
-        let at = due.max(ballots.last_arrival);
-        ballots.last_arrival = at;
-        self.queue.at(at, Happening::VoteArrives(sender, receiver, Box::new(notification)));
+        let votes = self.network.votes(from, to);
+        votes.leaving = false;
+        let Some(notification) = votes.queued.take() else { return };
+        votes.last = Some(notification.clone());
+        let at = due.max(votes.last_arrival);
+        votes.last_arrival = at;
+        self.queue.at(at, SimEvent::VoteArrives(sender, receiver, Box::new(notification)));
     }
 
     /// Delivers a notification. If its connection broke, the last one is sent again.
@@ -266,24 +275,24 @@ impl World {
     /// After the start of a server, every other server sends its last notification to it again.
     pub fn reconnect_votes(&mut self, slot: Slot) {
         for other in (0..self.servers.len()).map(Slot).filter(|other| *other != slot) {
-            *self.network.ballots(slot, other) = Default::default();
+            *self.network.votes(slot, other) = Default::default();
             self.resend_vote(other, slot);
         }
     }
 
     fn resend_vote(&mut self, from: Slot, to: Slot) {
-        let ballots = self.network.ballots(from, to);
-        if ballots.waiting.is_none() {
-            ballots.waiting = ballots.last.clone();
+        let votes = self.network.votes(from, to);
+        if votes.queued.is_none() {
+            votes.queued = votes.last.clone();
         }
-        if ballots.waiting.is_some() && !ballots.leaving {
-            ballots.leaving = true;
-            self.queue.after(VOTE_RETRY, Happening::VoteLeaves(from, to));
+        if votes.queued.is_some() && !votes.leaving {
+            votes.leaving = true;
+            self.queue.after(VOTE_RETRY, SimEvent::VoteLeaves(from, to));
         }
     }
 
     /// Returns whether packets pass in both directions, which a connection needs.
-    pub fn is_both_ways_open(&self, one: Slot, other: Slot) -> bool {
+    pub fn can_connect(&self, one: Slot, other: Slot) -> bool {
         self.network.is_open(one, other) && self.network.is_open(other, one)
     }
 }

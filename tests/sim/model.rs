@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_base::{SessionId, Zxid};
 
-use crate::acl::List;
+use crate::acl::AclKind;
 use crate::invariants::quotas;
 use crate::trace::hash_bytes;
 use crate::wire::{AclEntry, Change, NodeKind, Stat, Txn};
@@ -40,7 +40,7 @@ pub struct Node {
 
 /// The kind of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum What {
+pub enum ChangeKind {
     Created,
     Deleted,
     /// Its data was replaced.
@@ -49,10 +49,10 @@ pub enum What {
 
 /// A change for which watches may fire.
 #[derive(Clone, Debug)]
-pub struct Changed {
+pub struct NodeChange {
     /// The txn that made it.
     pub zxid: Zxid,
-    pub what: What,
+    pub kind: ChangeKind,
     pub path: String,
 }
 
@@ -64,7 +64,7 @@ pub struct Model {
     sessions: BTreeMap<SessionId, BTreeSet<String>>,
     closed: BTreeMap<SessionId, Zxid>,
     /// Everything that changed, in order.
-    pub changes: Vec<Changed>,
+    pub changes: Vec<NodeChange>,
     /// The ACL of most nodes.
     open: Arc<[AclEntry]>,
     /// The last txn that was applied.
@@ -74,7 +74,7 @@ pub struct Model {
 impl Model {
     /// Creates the tree before the first txn.
     pub fn new() -> Model {
-        let open: Arc<[AclEntry]> = List::Open.entries().into();
+        let open: Arc<[AclEntry]> = AclKind::Open.entries().into();
         let mut model = Model {
             paths: BTreeMap::new(),
             sessions: BTreeMap::new(),
@@ -83,12 +83,14 @@ impl Model {
             open,
             last: Zxid::ZERO,
         };
+
         let first = |children: i32, names: &[&str]| {
             let stat = Stat { children, cversion: -children, ..Stat::default() };
             let names = names.iter().map(|name| name_hash(name)).fold(0, u64::wrapping_add);
             let (data, acl) = (Bytes::new(), Arc::clone(&model.open));
             Node { data, stat, created: 0, names, acl, kind: NodeKind::Persistent }
         };
+
         let config = Node {
             stat: Stat { version: -1, aversion: -1, ..Stat::default() },
             acl: [AclEntry { perms: 1, scheme: "world".into(), id: "anyone".into() }].into(),
@@ -100,6 +102,7 @@ impl Model {
             (QUOTA, first(0, &[])),
             (CONFIG, config),
         ];
+
         for (path, node) in nodes {
             model.paths.insert(path.to_owned(), vec![(Zxid(i64::MIN), Some(node))]);
         }
@@ -118,7 +121,7 @@ impl Model {
 
     /// Returns every existing node, with its path.
     pub fn nodes(&self) -> impl Iterator<Item = (&str, &Node)> {
-        self.paths.iter().filter_map(|(path, past)| Some((path.as_str(), past.last()?.1.as_ref()?)))
+        self.paths.iter().filter_map(|(path, versions)| Some((path.as_str(), versions.last()?.1.as_ref()?)))
     }
 
     /// Returns every node at and below a path, after the txn at `zxid`.
@@ -131,7 +134,7 @@ impl Model {
         let from = self.paths.range(path.to_owned()..);
         let near = from.take_while(move |(other, _)| other.starts_with(&begins));
         near.filter(move |(other, _)| is_below(other))
-            .filter_map(move |(other, past)| Some((other.as_str(), at(past, zxid)?)))
+            .filter_map(move |(other, versions)| Some((other.as_str(), at(versions, zxid)?)))
     }
 
     /// Returns the open sessions.
@@ -170,6 +173,7 @@ impl Model {
                 self.change(txn, change);
             }
         }
+
         self.count_quotas(txn.zxid, known);
     }
 
@@ -183,6 +187,7 @@ impl Model {
             );
             return;
         };
+
         let listed: BTreeSet<String> = paths.iter().cloned().collect();
         assert!(
             listed == owned && listed.len() == paths.len(),
@@ -190,6 +195,7 @@ impl Model {
             txn.zxid,
             txn.session
         );
+
         for path in paths {
             self.remove(txn.zxid, path);
         }
@@ -242,10 +248,11 @@ impl Model {
         if kind == NodeKind::Ephemeral {
             let owned = self.sessions.get_mut(&txn.session);
             let owned = owned.unwrap_or_else(|| {
-                panic!("ephemerals: {zxid} creates {path} for {}, which does not live", txn.session)
+                panic!("ephemerals: {zxid} creates {path} for {}, which is not open", txn.session)
             });
             owned.insert(path.to_owned());
         }
+
         let at = zxid.0;
         let stat = Stat {
             czxid: at,
@@ -259,8 +266,9 @@ impl Model {
         let stat = Stat { data_len: data.len() as i32, ..stat };
         let acl = self.shared(acl);
         let node = Node { data: data.clone(), stat, created: 0, names: 0, acl, kind };
+
         self.put(zxid, path, Some(node));
-        self.note(zxid, What::Created, path);
+        self.record_change(zxid, ChangeKind::Created, path);
         self.parent(zxid, path, 1);
     }
 
@@ -275,7 +283,7 @@ impl Model {
             node.stat.mzxid = zxid.0;
             node.stat.mtime = txn.time;
         });
-        self.note(zxid, What::Set, path);
+        self.record_change(zxid, ChangeKind::Set, path);
         before
     }
 
@@ -283,7 +291,7 @@ impl Model {
         let node = self.at(path, zxid).cloned().unwrap_or_else(|| panic!("{zxid} deletes {path}: no node"));
         assert!(node.stat.children == 0, "{zxid} deletes {path}, which has children");
         self.put(zxid, path, None);
-        self.note(zxid, What::Deleted, path);
+        self.record_change(zxid, ChangeKind::Deleted, path);
         self.parent(zxid, path, -1);
         node
     }
@@ -303,8 +311,9 @@ impl Model {
     /// except for the length of its data.
     fn count_quotas(&mut self, zxid: Zxid, known: usize) {
         for quota in quotas::PATHS {
-            let concerns = |change: &Changed| {
-                covers(quota, &change.path) || (change.what == What::Created && covers(QUOTA, &change.path))
+            let concerns = |change: &NodeChange| {
+                covers(quota, &change.path)
+                    || (change.kind == ChangeKind::Created && covers(QUOTA, &change.path))
             };
             if !self.changes[known..].iter().any(concerns) {
                 continue;
@@ -329,18 +338,18 @@ impl Model {
     }
 
     fn put(&mut self, zxid: Zxid, path: &str, node: Option<Node>) {
-        let past = match self.paths.get_mut(path) {
-            Some(past) => past,
+        let versions = match self.paths.get_mut(path) {
+            Some(versions) => versions,
             None => self.paths.entry(path.to_owned()).or_default(),
         };
-        match past.last_mut() {
+        match versions.last_mut() {
             Some((last, version)) if *last == zxid => *version = node,
-            _ => past.push((zxid, node)),
+            _ => versions.push((zxid, node)),
         }
     }
 
-    fn note(&mut self, zxid: Zxid, what: What, path: &str) {
-        self.changes.push(Changed { zxid, what, path: path.to_owned() });
+    fn record_change(&mut self, zxid: Zxid, kind: ChangeKind, path: &str) {
+        self.changes.push(NodeChange { zxid, kind, path: path.to_owned() });
     }
 
     fn shared(&self, acl: &[AclEntry]) -> Arc<[AclEntry]> {
@@ -348,9 +357,9 @@ impl Model {
     }
 }
 
-fn at(past: &[(Zxid, Option<Node>)], zxid: Zxid) -> Option<&Node> {
-    let count = past.partition_point(|(from, _)| *from <= zxid);
-    past[count.checked_sub(1)?].1.as_ref()
+fn at(versions: &[(Zxid, Option<Node>)], zxid: Zxid) -> Option<&Node> {
+    let count = versions.partition_point(|(from, _)| *from <= zxid);
+    versions[count.checked_sub(1)?].1.as_ref()
 }
 
 /// Returns whether a path is this one or below it.
@@ -375,20 +384,20 @@ pub fn parent_of(path: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::Why;
+    use crate::wire::DeleteCause;
 
     fn create(zxid: i64, session: i64, path: &str, kind: NodeKind) -> Txn {
         let change =
-            Change::Create { path: path.into(), data: Bytes::new(), acl: List::Open.entries(), kind };
+            Change::Create { path: path.into(), data: Bytes::new(), acl: AclKind::Open.entries(), kind };
         Txn { session: SessionId(session), cxid: 1, zxid: Zxid(zxid), time: 5, change }
     }
 
     #[test]
-    fn a_path_is_known_at_every_zxid() {
+    fn model_returns_a_node_at_any_zxid() {
         let mut model = Model::new();
         model.apply(&create(1, 7, "/a", NodeKind::Persistent));
         model.apply(&create(2, 7, "/a/b", NodeKind::Persistent));
-        let change = Change::Delete { path: "/a/b".into(), why: Why::Asked };
+        let change = Change::Delete { path: "/a/b".into(), cause: DeleteCause::Client };
         model.apply(&Txn { session: SessionId(7), cxid: 2, zxid: Zxid(4), time: 6, change });
         assert!(model.at("/a/b", Zxid(1)).is_none() && model.at("/a/b", Zxid(3)).is_some());
         assert!(model.at("/a/b", Zxid(4)).is_none() && model.before("/a/b", Zxid(4)).is_some());
@@ -397,19 +406,19 @@ mod tests {
         assert_eq!((above.created, above.stat.cversion, above.stat.pzxid), (1, 2, 4));
         assert_eq!(model.below("/a", Zxid(3)).count(), 2);
         assert_eq!(model.below("/", Zxid(4)).count(), 5);
-        let seen: Vec<_> = model.changes.iter().map(|change| (change.zxid.0, change.what)).collect();
-        assert_eq!(seen, [(1, What::Created), (2, What::Created), (4, What::Deleted)]);
+        let seen: Vec<_> = model.changes.iter().map(|change| (change.zxid.0, change.kind)).collect();
+        assert_eq!(seen, [(1, ChangeKind::Created), (2, ChangeKind::Created), (4, ChangeKind::Deleted)]);
     }
 
     #[test]
-    #[should_panic(expected = "does not live")]
-    fn an_ephemeral_node_without_a_session_is_noticed() {
+    #[should_panic(expected = "is not open")]
+    fn ephemeral_without_session_is_detected() {
         Model::new().apply(&create(1, 7, "/a", NodeKind::Ephemeral));
     }
 
     #[test]
     #[should_panic(expected = "owns {\"/a\"}")]
-    fn a_session_that_leaves_a_node_behind_is_noticed() {
+    fn ephemeral_left_by_close_session_is_detected() {
         let mut model = Model::new();
         let session = SessionId(7);
         let txn = |zxid, change| Txn { session, cxid: 0, zxid: Zxid(zxid), time: 5, change };

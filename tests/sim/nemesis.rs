@@ -4,7 +4,7 @@
 //!
 //! Invariants:
 //! * a fault counts only if it had an effect;
-//! * after `heal` every way is open, every server runs, and every disk works.
+//! * after `heal` every route is open, every server runs, and every disk works.
 //!
 //! See also: the choice of the next fault (`faults`).
 
@@ -12,19 +12,19 @@ use quorate_base::Zxid;
 use quorate_core::replica::Event;
 use quorate_storage::sim_disk::DiskFaults;
 
-use crate::client::{Client, Wish};
-use crate::facts::ServerFacts;
-use crate::faults::{FrozenLeader, Kind, Plan};
+use crate::client::{Client, ClientAction};
+use crate::faults::{FaultKind, FaultPlan, FrozenLeader};
 use crate::files::RESERVE_BYTES;
 use crate::network::{Side, Slot};
+use crate::observations::ServerRecord;
 use crate::queue::Micros;
 use crate::request::Request;
 use crate::server::Server;
 use crate::setup::Setup;
-use crate::world::{Happening, Mend, World};
+use crate::world::{Repair, SimEvent, World};
 
-/// Maximum time from the order for a reconfig to its proposal.
-const RECONFIG_UNDER_WAY: Micros = Micros::of_s(6);
+/// Maximum time from the request for a reconfig to its proposal.
+const RECONFIG_DELAY_MAX: Micros = Micros::of_s(6);
 /// Additional duration of some partitions if servers without a leader may serve reads: they wait 2 s for a
 /// leader.
 const LEADERLESS_SPAN: Micros = Micros::of_s(4);
@@ -56,109 +56,110 @@ impl World {
         }
         let Some(mut plan) = self.plan.take() else { return };
         let kind = plan.next();
-        if self.inflict(kind, &mut plan) {
+        if self.inject(kind, &mut plan) {
             self.counts.add(kind);
         }
-        self.queue.after(plan.pause(), Happening::Fault);
+        self.queue.after(plan.pause(), SimEvent::Fault);
         self.plan = Some(plan);
     }
 
     /// Injects a fault. Returns whether it had an effect.
-    pub fn inflict(&mut self, kind: Kind, plan: &mut Plan) -> bool {
+    pub fn inject(&mut self, kind: FaultKind, plan: &mut FaultPlan) -> bool {
         let now = self.queue.now();
         self.trace.line(|| format!("{now} FAULT {kind:?}"));
         let span = plan.span(self.setup.tick);
+
         match kind {
-            Kind::Delay => self.delay(span),
-            Kind::Reorder => self.reorder(span),
-            Kind::Stall => self.stall(span),
-            Kind::Break => self.break_some_link(),
-            Kind::BreakInSync => {
+            FaultKind::Delay => self.delay(span),
+            FaultKind::Reorder => self.reorder(span),
+            FaultKind::Stall => self.stall(span),
+            FaultKind::Break => self.break_some_link(),
+            FaultKind::BreakInSync => {
                 self.breaks_in_sync += 1;
                 false // counted when a link breaks
             }
-            Kind::OneWay => self.cut_one_way(span),
-            Kind::Partition => self.partition(span),
-            Kind::Kill => self.crash_some(Crash::Kill, span),
-            Kind::PowerCut => self.crash_some(Crash::Power, span),
-            Kind::PowerCutInWrite => self.crash_some(Crash::PowerInWrite, span),
-            Kind::KillInWrite => self.crash_some(Crash::KillInWrite, span),
-            Kind::Freeze => self.freeze_some(),
-            Kind::LostDisk => self.lose_disk(span),
-            Kind::FullMinority => self.fill_minority(),
-            Kind::WrongTree => {
+            FaultKind::OneWay => self.cut_one_way(span),
+            FaultKind::Partition => self.partition(span),
+            FaultKind::Kill => self.crash_some(Crash::Kill, span),
+            FaultKind::PowerCut => self.crash_some(Crash::Power, span),
+            FaultKind::PowerCutInWrite => self.crash_some(Crash::PowerInWrite, span),
+            FaultKind::KillInWrite => self.crash_some(Crash::KillInWrite, span),
+            FaultKind::Freeze => self.freeze_some(),
+            FaultKind::LostDisk => self.lose_disk(span),
+            FaultKind::FullMinority => self.fill_minority(),
+            FaultKind::WrongTree => {
                 self.prepare_wrong_trees();
                 false // counted when trees are changed
             }
-            Kind::LateBytes => self.delay_some_client(),
-            Kind::Restart | Kind::FullEpoch => false,
-            Kind::SlowDisk => {
+            FaultKind::LateBytes => self.delay_some_client(),
+            FaultKind::Restart | FaultKind::FullEpoch => false,
+            FaultKind::SlowDisk => {
                 let slot = self.some_slot();
                 self.servers[slot.0].sync_extra = Micros(self.rng.below(self.setup.tick.0 * 3));
-                self.queue.after(span, Happening::Mend(Mend::Disk(slot)));
+                self.queue.after(span, SimEvent::Repair(Repair::Disk(slot)));
                 true
             }
-            Kind::DiskError => self.break_disk(span),
-            Kind::BitFlip => self.flip_bit(span),
-            Kind::ClockJump => {
+            FaultKind::DiskError => self.break_disk(span),
+            FaultKind::BitFlip => self.flip_bit(span),
+            FaultKind::ClockJump => {
                 let by = self.rng.below(100_000) as i64 - 50_000;
                 let slot = self.some_slot();
                 self.servers[slot.0].clock.jump(by);
                 true
             }
-            Kind::ClockDrift => {
+            FaultKind::ClockDrift => {
                 let rate = 970_000 + self.rng.below(60_001);
                 let slot = self.some_slot();
                 self.servers[slot.0].clock.drift(now, rate);
                 true
             }
-            Kind::Reconfig => self.reconfigure(),
-            Kind::HandOver => self.hand_over(),
-            Kind::Expiry => self.silence_client(),
-            Kind::ClientBreak => {
+            FaultKind::Reconfig => self.reconfigure(),
+            FaultKind::TransferLeadership => self.transfer_leadership(),
+            FaultKind::Expiry => self.suspend_client(),
+            FaultKind::ClientBreak => {
                 let client = self.rng.below(self.clients.len() as u64) as usize;
-                let stands = self.connections[client].served_by.is_some();
+                let is_connected = self.connections[client].served_by.is_some();
                 self.break_client(client);
-                stands
+                is_connected
             }
-            Kind::FullDisk => {
+            FaultKind::FullDisk => {
                 let slot = self.some_slot();
                 if self.process(slot).is_none() || self.servers[slot.0].full_at.is_some() {
                     return false;
                 }
                 let free_bytes = self.rng.below(RESERVE_BYTES);
                 self.fill_disk(slot, free_bytes);
-                self.queue.after(span, Happening::Mend(Mend::Room(slot)));
+                self.queue.after(span, SimEvent::Repair(Repair::FreeSpace(slot)));
                 true
             }
         }
     }
 
     /// Ends a fault.
-    pub fn on_mend(&mut self, mend: Mend) {
-        match mend {
-            Mend::Open(ways) => {
-                for (from, to) in ways {
-                    let way = self.network.way(from, to);
-                    way.cuts = way.cuts.saturating_sub(1);
+    pub fn on_repair(&mut self, repair: Repair) {
+        match repair {
+            Repair::Open(routes) => {
+                for (from, to) in routes {
+                    let route = self.network.route(from, to);
+                    route.cuts = route.cuts.saturating_sub(1);
                 }
                 self.flush_links();
             }
-            Mend::Fast(ways) => {
-                for (from, to) in ways {
-                    self.network.way(from, to).extra = Micros(0);
+            Repair::Fast(routes) => {
+                for (from, to) in routes {
+                    self.network.route(from, to).extra = Micros(0);
                 }
             }
-            Mend::Disk(slot) => self.servers[slot.0].sync_extra = Micros(0),
-            Mend::Room(slot) => self.empty_disk(slot),
-            Mend::Restart(slot) => {
+            Repair::Disk(slot) => self.servers[slot.0].sync_extra = Micros(0),
+            Repair::FreeSpace(slot) => self.free_disk(slot),
+            Repair::Restart(slot) => {
                 self.crash(slot, Crash::Power);
-                self.on_mend(Mend::Start(slot));
+                self.on_repair(Repair::Start(slot));
             }
-            Mend::Thaw(process) => self.thaw(process),
-            Mend::Start(slot) => {
+            Repair::Thaw(process) => self.thaw(process),
+            Repair::Start(slot) => {
                 if self.servers[slot.0].running.is_none() && self.liar_at(slot).is_none() {
-                    self.counts.add(Kind::Restart);
+                    self.counts.add(FaultKind::Restart);
                     self.start(slot);
                 }
             }
@@ -169,11 +170,11 @@ impl World {
     pub fn heal(&mut self) {
         self.is_faulty = false;
         self.outage = None;
-        self.mend_all(&[]);
+        self.repair_all(&[]);
     }
 
     /// Ends all faults, except that the disks of these servers stay full.
-    pub fn mend_all(&mut self, full: &[Slot]) {
+    pub fn repair_all(&mut self, full: &[Slot]) {
         self.breaks_in_sync = 0;
         self.network.heal();
         for slot in (0..self.servers.len()).map(Slot) {
@@ -183,7 +184,7 @@ impl World {
                 self.crash(slot, Crash::Power);
             }
             if !full.contains(&slot) {
-                self.empty_disk(slot);
+                self.free_disk(slot);
             }
         }
         self.flush_links();
@@ -194,25 +195,29 @@ impl World {
         if matches!(how, Crash::PowerInWrite | Crash::KillInWrite) {
             self.fail_in_write(slot);
         }
+
         let server = &mut self.servers[slot.0];
         let running = server.running.take();
         if !how.is_kill() {
             server.lose_power();
         }
+
         // Events for a frozen process arrive after its end.
-        for happening in server.frozen.take().unwrap_or_default() {
-            self.queue.after(Micros(1), happening);
+        for event in server.frozen.take().unwrap_or_default() {
+            self.queue.after(Micros(1), event);
         }
+
         let Some(running) = running else { return };
         let links: Vec<(usize, Side)> = running.links.values().copied().collect();
         let clients: Vec<(usize, u64)> = running.clients.values().map(|served| served.client).collect();
         drop(running);
         self.prolong_outage();
+
         let now = self.queue.now();
         self.trace.line(|| format!("{now} {slot:?} ends: {how:?}"));
-        self.invariants.on_stopped(&mut self.facts, slot);
-        self.leave_links(links, how.is_kill());
-        self.leave_clients(clients);
+        self.invariants.on_stopped(&mut self.observed, slot);
+        self.close_links(links, how.is_kill());
+        self.drop_clients(clients);
     }
 
     fn crash_some(&mut self, how: Crash, span: Micros) -> bool {
@@ -221,10 +226,10 @@ impl World {
             return false;
         }
         self.crash(slot, how);
-        self.queue.after(span, Happening::Mend(Mend::Start(slot)));
+        self.queue.after(span, SimEvent::Repair(Repair::Start(slot)));
         if how == Crash::KillInWrite {
             let later = span + Micros(self.rng.below(self.setup.tick.0 * 6));
-            self.queue.after(later, Happening::Mend(Mend::Restart(slot)));
+            self.queue.after(later, SimEvent::Repair(Repair::Restart(slot)));
         }
         true
     }
@@ -271,7 +276,7 @@ impl World {
         let how = if self.rng.below(2) == 0 { Crash::Kill } else { Crash::Power };
         self.servers[slot.0].failing = Some(how);
         self.servers[slot.0].disk.set_faults(faults);
-        self.queue.after(span, Happening::Mend(Mend::Restart(slot)));
+        self.queue.after(span, SimEvent::Repair(Repair::Restart(slot)));
         true
     }
 
@@ -286,30 +291,30 @@ impl World {
         }
         let Some(path) = self.servers[slot.0].flip_bit() else { return false };
         self.trace.line(|| format!("   a bit of {} of {slot:?} is flipped", path.display()));
-        self.facts.servers[slot.0].is_damaged = true;
+        self.observed.servers[slot.0].is_damaged = true;
         self.crash(slot, Crash::Power);
-        self.queue.after(span, Happening::Mend(Mend::Start(slot)));
+        self.queue.after(span, SimEvent::Repair(Repair::Start(slot)));
         true
     }
 
     /// Returns whether the other voters' disks have everything that is committed. No reconfig may be pending, since too
     /// few members of the new membership may have it.
     pub fn may_lose_disk(&self, slot: Slot) -> bool {
-        let ensemble = self.facts.ensemble();
-        let last = self.facts.last_committed();
-        let proposes = |server: &ServerFacts| {
+        let ensemble = self.observed.ensemble();
+        let last = self.observed.last_committed();
+        let proposes = |server: &ServerRecord| {
             let open = server.written.between(last, Zxid(i64::MAX));
             open.iter().any(|logged| logged.ensemble().is_some())
         };
         !self.has_reconfig()
             && ensemble.voters().count() >= 3
-            && !self.facts.servers.iter().any(proposes)
-            && (0..self.servers.len()).all(|other| other == slot.0 || !self.servers[other].is_blank)
+            && !self.observed.servers.iter().any(proposes)
+            && (0..self.servers.len()).all(|other| other == slot.0 || !self.servers[other].lacks_data)
     }
 
     /// Returns whether a reconfig may be pending.
     pub fn has_reconfig(&self) -> bool {
-        self.queue.now() < self.reconfig_asked + RECONFIG_UNDER_WAY
+        self.queue.now() < self.reconfig_requested_at + RECONFIG_DELAY_MAX
             || self.clients.iter().any(Client::wants_reconfig)
     }
 
@@ -327,17 +332,17 @@ impl World {
 
     fn delay(&mut self, span: Micros) -> bool {
         let (from, to) = self.some_pair();
-        self.network.way(from, to).extra = Micros(self.rng.below(self.setup.tick.0));
-        self.queue.after(span, Happening::Mend(Mend::Fast(vec![(from, to)])));
+        self.network.route(from, to).extra = Micros(self.rng.below(self.setup.tick.0));
+        self.queue.after(span, SimEvent::Repair(Repair::Fast(vec![(from, to)])));
         true
     }
 
     fn reorder(&mut self, span: Micros) -> bool {
-        let ways = self.ways(|_, _| true);
-        for (from, to) in &ways {
-            self.network.way(*from, *to).extra = Micros(self.rng.below(30_000));
+        let routes = self.routes(|_, _| true);
+        for (from, to) in &routes {
+            self.network.route(*from, *to).extra = Micros(self.rng.below(30_000));
         }
-        self.queue.after(span, Happening::Mend(Mend::Fast(ways)));
+        self.queue.after(span, SimEvent::Repair(Repair::Fast(routes)));
         true
     }
 
@@ -345,7 +350,7 @@ impl World {
         let Some(number) = self.some_link() else { return false };
         let until = self.queue.now() + span;
         let side = if self.rng.below(2) == 0 { Side::Dialer } else { Side::Acceptor };
-        let link = self.links[number].as_mut().expect("it stands");
+        let link = self.links[number].as_mut().expect("the link is open");
         link.pipe_to(side).stalled_until = until;
         true
     }
@@ -357,63 +362,66 @@ impl World {
     }
 
     fn some_link(&mut self) -> Option<usize> {
-        let standing: Vec<usize> =
+        let open_links: Vec<usize> =
             (0..self.links.len()).rev().take(40).filter(|number| self.links[*number].is_some()).collect();
-        let choice = self.rng.below(standing.len() as u64) as usize;
-        standing.get(choice).copied()
+        let choice = self.rng.below(open_links.len() as u64) as usize;
+        open_links.get(choice).copied()
     }
 
     fn cut_one_way(&mut self, span: Micros) -> bool {
         let (from, to) = self.some_pair();
-        let ways = match self.rng.below(3) {
-            0 => self.ways(|one, _| one == from),
-            1 => self.ways(|_, other| other == to),
+        let routes = match self.rng.below(3) {
+            0 => self.routes(|one, _| one == from),
+            1 => self.routes(|_, other| other == to),
             _ => vec![(from, to)],
         };
-        self.cut(ways, span);
+        self.cut(routes, span);
         true
     }
 
     fn partition(&mut self, span: Micros) -> bool {
         let group = 1 + self.rng.below((1 << self.servers.len()) - 2);
         let is_in = |slot: Slot| group >> slot.0 & 1 == 1;
-        let ways = self.ways(|one, other| is_in(one) != is_in(other));
+        let routes = self.routes(|one, other| is_in(one) != is_in(other));
         // Some partitions are long enough that servers without a leader serve reads for a while.
         let waits = self.setup.has_read_only() && self.rng.below(3) == 0;
-        self.cut(ways, if waits { span + LEADERLESS_SPAN } else { span });
+        self.cut(routes, if waits { span + LEADERLESS_SPAN } else { span });
         true
     }
 
-    /// Cuts ways for a while.
-    pub fn cut(&mut self, ways: Vec<(Slot, Slot)>, span: Micros) {
-        for (from, to) in &ways {
-            self.network.way(*from, *to).cuts += 1;
+    /// Cuts routes for a while.
+    pub fn cut(&mut self, routes: Vec<(Slot, Slot)>, span: Micros) {
+        for (from, to) in &routes {
+            self.network.route(*from, *to).cuts += 1;
         }
-        self.queue.after(span, Happening::Mend(Mend::Open(ways)));
+        self.queue.after(span, SimEvent::Repair(Repair::Open(routes)));
     }
 
     /// Returns every pair of different servers that fulfills the condition.
-    pub fn ways(&self, fits: impl Fn(Slot, Slot) -> bool) -> Vec<(Slot, Slot)> {
+    pub fn routes(&self, is_selected: impl Fn(Slot, Slot) -> bool) -> Vec<(Slot, Slot)> {
         let slots = (0..self.servers.len()).map(Slot);
         let pairs = slots.clone().flat_map(|one| slots.clone().map(move |other| (one, other)));
-        pairs.filter(|(one, other)| one != other && fits(*one, *other)).collect()
+        pairs.filter(|(one, other)| one != other && is_selected(*one, *other)).collect()
     }
 
     /// Lets a client remove a server from the membership, or add it again; not while a disk may turn out to be lost.
     fn reconfigure(&mut self) -> bool {
-        let is_in_doubt =
-            |server: &Server| server.is_blank || (server.running.is_none() && !server.flipped.is_empty());
-        if self.servers.iter().any(is_in_doubt) {
+        let may_lack_data =
+            |server: &Server| server.lacks_data || (server.running.is_none() && !server.flipped.is_empty());
+        if self.servers.iter().any(may_lack_data) {
             return false;
         }
-        self.reconfig_asked = self.queue.now();
-        let ensemble = self.facts.ensemble().clone();
+
+        self.reconfig_requested_at = self.queue.now();
+        let ensemble = self.observed.ensemble().clone();
         let live: Vec<usize> =
             (0..self.clients.len()).filter(|client| self.clients[*client].is_live()).collect();
         if live.is_empty() {
             return false;
         }
         let client = live[self.rng.below(live.len() as u64) as usize];
+
+        // Prefer to add the servers that have no vote; otherwise remove one, or make it an observer.
         let ids: Vec<_> = self.setup.ids().collect();
         let missing: Vec<_> = ids.iter().filter(|id| !ensemble.is_voter(**id)).collect();
         let (joining, leaving) = if !missing.is_empty() && (missing.len() > 1 || self.rng.below(3) > 0) {
@@ -428,11 +436,12 @@ impl World {
                 _ => (Setup::line(id).replace("participant", "observer"), String::new()),
             }
         };
-        self.clients[client].workload.ask(Request::Reconfig { joining, leaving });
+
+        self.clients[client].workload.enqueue(Request::Reconfig { joining, leaving });
         true
     }
 
-    fn hand_over(&mut self) -> bool {
+    fn transfer_leadership(&mut self) -> bool {
         let Some(leader) = self.leader() else { return false };
         let process = self.process(leader).expect("a leader runs");
         let to = match self.rng.below(2) {
@@ -446,14 +455,14 @@ impl World {
         true
     }
 
-    fn silence_client(&mut self) -> bool {
+    fn suspend_client(&mut self) -> bool {
         let client = self.rng.below(self.clients.len() as u64) as usize;
         let is_live = self.clients[client].is_live();
         let long = self.setup.session_timeout + Micros(self.setup.tick.0 * (1 + self.rng.below(4)));
         let until = self.queue.now() + long;
-        let mut wishes: Vec<Wish> = Vec::new();
-        self.clients[client].freeze(until, &mut wishes);
-        self.grant(client, wishes);
+        let mut actions: Vec<ClientAction> = Vec::new();
+        self.clients[client].freeze(until, &mut actions);
+        self.perform_actions(client, actions);
         self.run_client(client);
         is_live
     }

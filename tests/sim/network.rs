@@ -1,11 +1,11 @@
 //! The network between servers: links of the quorum port and notifications of the election port.
 //!
-//! In: what a server sends, and the faults of the way between two servers. Out: the time of its arrival, if it arrives.
+//! In: what a server sends, and the faults of the route between two servers. Out: the time of its arrival, if it arrives.
 //!
 //! Invariants:
 //! * packets on one link arrive in order and without a gap; a link that loses anything is reported down;
 //! * the newest notification to a server replaces one that has not left yet;
-//! * a sender does not notice at once that a way is cut: as with TCP, it just gets no reply.
+//! * a sender does not notice at once that a route is cut: as with TCP, it just gets no reply.
 //!
 //! See also: the choice of faults (`faults`), the handling of packets (`world`).
 
@@ -27,7 +27,7 @@ pub struct Slot(pub usize);
 pub struct Process {
     pub slot: Slot,
     /// The number of the start, counted from 1.
-    pub life: u32,
+    pub incarnation: u32,
 }
 
 /// One of a link's two ends.
@@ -144,9 +144,9 @@ impl Pipe {
 
 /// Notifications from one server to another.
 #[derive(Clone, Debug, Default)]
-pub struct Ballots {
+pub struct VoteChannel {
     /// The one that has not left yet.
-    pub waiting: Option<Notification>,
+    pub queued: Option<Notification>,
     /// The last one that has left: it is sent again after a reconnect.
     pub last: Option<Notification>,
     /// Whether a departure is in the queue.
@@ -155,21 +155,21 @@ pub struct Ballots {
     pub last_arrival: Micros,
 }
 
-/// The faults of the way from one server to another.
+/// The faults of the route from one server to another.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Way {
+pub struct Route {
     /// Nothing gets through while this is above 0 (partitions overlap).
     pub cuts: u32,
     /// Maximum additional delay of a packet.
     pub extra: Micros,
 }
 
-/// All ways between servers.
+/// All routes between servers.
 pub struct Network {
     count: usize,
-    ways: Vec<Way>,
+    routes: Vec<Route>,
     /// Notifications, by sender and receiver.
-    ballots: Vec<Ballots>,
+    votes: Vec<VoteChannel>,
     rng: Rng,
     /// Packets that arrived after one that was sent later by the same server to another peer.
     pub overtaken: u64,
@@ -181,32 +181,32 @@ impl Network {
     pub fn new(count: usize, seed: u64) -> Network {
         Network {
             count,
-            ways: vec![Way::default(); count * count],
-            ballots: vec![Ballots::default(); count * count],
+            routes: vec![Route::default(); count * count],
+            votes: vec![VoteChannel::default(); count * count],
             rng: Rng::new(seed),
             overtaken: 0,
             last_sent: vec![Micros(0); count],
         }
     }
 
-    /// Returns the way from one server to another.
-    pub fn way(&mut self, from: Slot, to: Slot) -> &mut Way {
-        &mut self.ways[from.0 * self.count + to.0]
+    /// Returns the route from one server to another.
+    pub fn route(&mut self, from: Slot, to: Slot) -> &mut Route {
+        &mut self.routes[from.0 * self.count + to.0]
     }
 
     /// Returns whether packets pass in this direction.
     pub fn is_open(&self, from: Slot, to: Slot) -> bool {
-        self.ways[from.0 * self.count + to.0].cuts == 0
+        self.routes[from.0 * self.count + to.0].cuts == 0
     }
 
     /// Returns the notifications from one server to another.
-    pub fn ballots(&mut self, from: Slot, to: Slot) -> &mut Ballots {
-        &mut self.ballots[from.0 * self.count + to.0]
+    pub fn votes(&mut self, from: Slot, to: Slot) -> &mut VoteChannel {
+        &mut self.votes[from.0 * self.count + to.0]
     }
 
     /// Returns the time of arrival of something that leaves now: after 0.1 to 0.6 ms, and the delay of a fault.
     pub fn arrival(&mut self, now: Micros, from: Slot, to: Slot) -> Micros {
-        let extra = self.way(from, to).extra;
+        let extra = self.route(from, to).extra;
         let at = now + Micros(100 + self.rng.below(500)) + Micros(self.rng.below(extra.0 + 1));
         if at < self.last_sent[from.0] {
             self.overtaken += 1;
@@ -217,7 +217,7 @@ impl Network {
 
     /// Ends every fault.
     pub fn heal(&mut self) {
-        self.ways.fill(Way::default());
+        self.routes.fill(Route::default());
     }
 }
 
@@ -226,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_overtakes_on_one_pipe_and_a_stall_holds_all_back() {
+    fn pipe_keeps_order_and_delays_items_during_a_stall() {
         let mut pipe = Pipe::default();
         assert_eq!(pipe.send(Micros(10), Item::End), Micros(10));
         assert_eq!(pipe.send(Micros(5), Item::End), Micros(10));

@@ -31,7 +31,7 @@ use crate::model::Model;
 use crate::queue::Micros;
 use crate::request::Request;
 use crate::setup::Rules;
-use crate::wire::{self, Change, Reply, Txn, Why};
+use crate::wire::{self, Change, DeleteCause, Reply, Txn};
 
 /// Error codes that a correct server may return for the requests of this test.
 pub mod code {
@@ -65,9 +65,9 @@ pub mod code {
     pub const THROTTLED: i32 = -127;
 }
 
-/// A request with a reply.
+/// A request for which a reply has arrived, with the state of its client when it was sent.
 #[derive(Clone, Copy, Debug)]
-pub struct Asked<'a> {
+pub struct SentRequest<'a> {
     pub request: &'a Request,
     /// When it was sent.
     pub at: Micros,
@@ -81,16 +81,16 @@ pub struct Asked<'a> {
 
 /// What is known about the leader's decision on a txn.
 #[derive(Clone, Copy, Debug)]
-pub struct Decided {
+pub struct LeaderDecision {
     /// The last zxid that the leader had applied: at least, and at most.
     pub applied: (Zxid, Zxid),
     /// Whether a disk of a quorum may have been full.
-    pub lacks_room: bool,
+    pub may_be_full: bool,
 }
 
 /// A write that was sent.
 #[derive(Clone, Debug)]
-struct Sent {
+struct SentWrite {
     request: Request,
     identities: Identities,
     /// The highest zxid that any client had seen when it was sent.
@@ -103,7 +103,7 @@ struct Sent {
 
 /// The result of a txn.
 #[derive(Clone, Debug)]
-struct Outcome {
+struct TxnResult {
     session: SessionId,
     xid: i32,
     /// The error, 0 for none.
@@ -121,19 +121,19 @@ pub struct Oracle {
     rules: Rules,
     /// The highest zxid that any client has seen in a reply.
     seen: Zxid,
-    writes: BTreeMap<(SessionId, i32), Sent>,
+    writes: BTreeMap<(SessionId, i32), SentWrite>,
     /// Acknowledged writes by zxid: at the end each must be in the history.
     acknowledged: BTreeMap<Zxid, (SessionId, i32)>,
     /// The result of the txn at each zxid.
-    txns: BTreeMap<Zxid, Outcome>,
+    txns: BTreeMap<Zxid, TxnResult>,
     /// The last write of each session that took effect.
     last_done: BTreeMap<SessionId, i32>,
     /// Sessions that requested an ephemeral node.
-    wanted_ephemerals: BTreeSet<SessionId>,
+    ephemeral_sessions: BTreeSet<SessionId>,
     /// Whether a disk was ever full.
-    pub had_no_room: bool,
+    pub had_full_disk: bool,
     /// Number of requests with a reply.
-    pub answered: u64,
+    pub replies: u64,
     /// When the last acknowledged write had been sent.
     pub last_write_sent: Micros,
     /// Number of replies to each operation.
@@ -143,7 +143,7 @@ pub struct Oracle {
     /// Reaped containers and nodes with a time to live.
     pub reaped: u64,
     /// Writes that were refused by a server in read-only mode, or for lack of disk space.
-    pub put_off: u64,
+    pub rejected: u64,
 }
 
 impl Oracle {
@@ -157,14 +157,14 @@ impl Oracle {
             acknowledged: BTreeMap::new(),
             txns: BTreeMap::new(),
             last_done: BTreeMap::new(),
-            wanted_ephemerals: BTreeSet::new(),
-            had_no_room: false,
-            answered: 0,
+            ephemeral_sessions: BTreeSet::new(),
+            had_full_disk: false,
+            replies: 0,
             last_write_sent: Micros(0),
             by_op: BTreeMap::new(),
             over_quota: 0,
             reaped: 0,
-            put_off: 0,
+            rejected: 0,
         }
     }
 
@@ -179,68 +179,79 @@ impl Oracle {
         if request.is_write() && *request != Request::Close {
             let (request, floor) = (request.clone(), self.seen);
             if request.wants_ephemeral() {
-                self.wanted_ephemerals.insert(session);
+                self.ephemeral_sessions.insert(session);
             }
-            let sent = Sent { request, identities, floor, zxid: None, is_refused: false };
-            let earlier = self.writes.insert((session, xid), sent);
+            let write = SentWrite { request, identities, floor, zxid: None, is_refused: false };
+            let earlier = self.writes.insert((session, xid), write);
             assert!(earlier.is_none(), "the client uses {xid} twice in {session}");
         }
         self.seen
     }
 
     /// Returns whether a session requested an ephemeral node, so that it may be global.
-    pub fn wanted_ephemeral(&self, session: SessionId) -> bool {
-        self.wanted_ephemerals.contains(&session)
+    pub fn requested_ephemeral(&self, session: SessionId) -> bool {
+        self.ephemeral_sessions.contains(&session)
     }
 
     /// Checks and applies a committed txn.
-    pub fn on_committed(&mut self, txn: Bytes, decided: Decided) {
+    pub fn on_committed(&mut self, txn: Bytes, decision: LeaderDecision) {
         let txn = wire::txn(txn).unwrap_or_else(|err| panic!("a committed txn cannot be read: {err}"));
+
         match &txn.change {
             Change::CreateSession { .. } => {
-                let asked = match self.wanted_ephemeral(txn.session) {
-                    true => local_sessions::Asked::Ephemeral,
-                    false => local_sessions::Asked::NothingMuch,
+                let need = match self.requested_ephemeral(txn.session) {
+                    true => local_sessions::SessionNeed::Ephemeral,
+                    false => local_sessions::SessionNeed::Nothing,
                 };
-                local_sessions::may_be_replicated(self.rules.local_sessions, txn.zxid, txn.session, asked);
+                local_sessions::assert_may_be_global(self.rules.local_sessions, txn.zxid, txn.session, need);
             }
             Change::CloseSession { .. } => {}
-            Change::Delete { path, why: Why::Reaped } => {
+            Change::Delete { path, cause: DeleteCause::Reaped } => {
                 let ended = (txn.zxid, txn.time, path.as_str());
-                reaping::check(&self.model, self.rules.reaping, ended, decided.applied);
+                reaping::check(&self.model, self.rules.reaping, ended, decision.applied);
                 self.reaped += 1;
             }
             // The reaping of a node that was no longer due.
             Change::Error(_) if txn.session == SessionId::NONE && txn.cxid == 0 => {}
             Change::Error(_)
             | Change::Create { .. }
-            | Change::Delete { why: Why::Asked, .. }
+            | Change::Delete { cause: DeleteCause::Client, .. }
             | Change::SetData { .. }
             | Change::SetAcl { .. }
             | Change::Check
             | Change::Reconfig { .. }
-            | Change::Multi(_) => self.is_asked_for(&txn, decided),
+            | Change::Multi(_) => self.check_requested(&txn, decision),
         }
+
         self.model.apply(&txn);
         let (err, parts) = match &txn.change {
             Change::Error(err) => (*err, Vec::new()),
             Change::Multi(parts) => (0, writes::part_errors(parts)),
             _ => (0, Vec::new()),
         };
-        self.txns.insert(txn.zxid, Outcome { session: txn.session, xid: txn.cxid, err, parts });
+        self.txns.insert(txn.zxid, TxnResult { session: txn.session, xid: txn.cxid, err, parts });
     }
 
     /// Checks that a write is in the history once, after it was sent, as it was sent, and with the right
     /// result.
-    fn is_asked_for(&mut self, txn: &Txn, decided: Decided) {
+    fn check_requested(&mut self, txn: &Txn, decision: LeaderDecision) {
         let key = (txn.session, txn.cxid);
-        let Some(sent) = self.writes.get_mut(&key) else {
-            panic!("{} was never asked for: {txn:?}", txn.zxid);
+
+        let Some(write) = self.writes.get_mut(&key) else {
+            panic!("{} was never requested: {txn:?}", txn.zxid);
         };
-        assert!(sent.zxid.is_none(), "{} does again what {:?} did: {txn:?}", txn.zxid, sent.zxid);
-        assert!(!sent.is_refused, "{} was refused, and is done all the same: {txn:?}", txn.zxid);
-        assert!(sent.floor < txn.zxid, "{} was sent when clients had seen {}: {txn:?}", txn.zxid, sent.floor);
-        sent.zxid = Some(txn.zxid);
+
+        assert!(write.zxid.is_none(), "{} repeats the write of {:?}: {txn:?}", txn.zxid, write.zxid);
+        assert!(!write.is_refused, "{} was refused, but is committed: {txn:?}", txn.zxid);
+        assert!(
+            write.floor < txn.zxid,
+            "{} was sent when clients had seen {}: {txn:?}",
+            txn.zxid,
+            write.floor
+        );
+        write.zxid = Some(txn.zxid);
+
+        // The writes of a session take effect in the order in which they were sent.
         let has_failed = match &txn.change {
             Change::Error(_) => true,
             Change::Multi(parts) => parts.iter().any(|part| matches!(part, Change::Error(_))),
@@ -248,37 +259,44 @@ impl Oracle {
         };
         if !has_failed {
             let last = self.last_done.insert(txn.session, txn.cxid).unwrap_or(i32::MIN);
-            assert!(last < txn.cxid, "order: {} comes behind {last} of its session: {txn:?}", txn.zxid);
+            assert!(
+                last < txn.cxid,
+                "order: {} is committed after xid {last} of its session: {txn:?}",
+                txn.zxid
+            );
         }
-        let sent = sent.clone();
-        self.over_quota += u64::from(expect::check(self, txn, &sent.request, sent.identities, decided));
+
+        let write = write.clone();
+        self.over_quota += u64::from(expect::check(self, txn, &write.request, write.identities, decision));
     }
 
     /// Checks the reply to a request.
-    pub fn on_reply(&mut self, session: SessionId, asked: &Asked<'_>, reply: &mut Reply) {
-        self.answered += 1;
-        *self.by_op.entry(asked.request.op()).or_default() += 1;
-        if self.is_put_off(session, asked, reply) {
+    pub fn on_reply(&mut self, session: SessionId, sent: &SentRequest<'_>, reply: &mut Reply) {
+        self.replies += 1;
+        *self.by_op.entry(sent.request.op()).or_default() += 1;
+        if self.check_rejection(session, sent, reply) {
             return;
         }
-        if asked.request.is_write() {
-            self.on_written(session, asked, reply);
+
+        if sent.request.is_write() {
+            self.on_written(session, sent, reply);
         } else {
             assert!(
-                reply.zxid >= asked.floor || !asked.request.tells_of_state(),
+                reply.zxid >= sent.floor || !sent.request.reflects_state(),
                 "sync: a read after it shows {}, and {} was seen before it: {:?}",
                 reply.zxid,
-                asked.floor,
-                asked.request
+                sent.floor,
+                sent.request
             );
-            self.on_read(session, asked, reply);
+            self.on_read(session, sent, reply);
         }
-        self.see(reply.zxid);
+
+        self.observe(reply.zxid);
     }
 
     /// Records the state that a reply shows. The start of an epoch does not count: replies of the leader show
     /// it, those of its learners do not.
-    fn see(&mut self, zxid: Zxid) {
+    fn observe(&mut self, zxid: Zxid) {
         if zxid.counter() != 0 {
             self.seen = self.seen.max(zxid);
         }
@@ -286,45 +304,47 @@ impl Oracle {
 
     /// Returns whether a request was refused before its execution: by a server in read-only mode, or for lack of disk
     /// space. It may not be in the history, and the reply still shows a state.
-    fn is_put_off(&mut self, session: SessionId, asked: &Asked<'_>, reply: &Reply) -> bool {
-        let request = asked.request;
+    fn check_rejection(&mut self, session: SessionId, sent: &SentRequest<'_>, reply: &Reply) -> bool {
+        let request = sent.request;
         let is_change = request.is_write() && *request != Request::Close;
         let is_right = match reply.err {
-            code::NOT_READ_ONLY => asked.is_read_only && (is_change || *request == Request::Sync),
+            code::NOT_READ_ONLY => sent.is_read_only && (is_change || *request == Request::Sync),
             code::THROTTLED => {
                 let key = (session, reply.xid);
                 if self.txns.get(&reply.zxid).is_some_and(|txn| (txn.session, txn.xid) == key) {
                     return false; // its leader refused it with a zxid
                 }
-                request.is_write() && self.had_no_room
+                request.is_write() && self.had_full_disk
             }
             _ => {
-                let may_stay = !is_change && *request != Request::Sync;
+                let is_read = !is_change && *request != Request::Sync;
                 assert!(
-                    !asked.is_read_only || may_stay,
-                    "a server that only reads answers {request:?} with {}",
+                    !sent.is_read_only || is_read,
+                    "a read-only server replied to {request:?} with {}",
                     reply.err
                 );
                 return false;
             }
         };
         assert!(is_right, "{request:?} is refused with {} without a reason", reply.err);
-        if let Some(sent) = self.writes.get_mut(&(session, reply.xid)) {
+
+        if let Some(write) = self.writes.get_mut(&(session, reply.xid)) {
             assert!(
-                sent.zxid.is_none(),
-                "{request:?} is refused with {} and stands at {:?}",
+                write.zxid.is_none(),
+                "{request:?} is refused with {} but is committed at {:?}",
                 reply.err,
-                sent.zxid
+                write.zxid
             );
-            sent.is_refused = true;
+            write.is_refused = true;
         }
-        self.put_off += 1;
-        self.see(reply.zxid);
+
+        self.rejected += 1;
+        self.observe(reply.zxid);
         true
     }
 
     /// Returns whether the state at this zxid was committed.
-    pub fn is_agreed(&self, zxid: Zxid) -> bool {
+    pub fn is_committed(&self, zxid: Zxid) -> bool {
         zxid.counter() == 0 || zxid == Zxid::NONE || self.txns.contains_key(&zxid)
     }
 
@@ -350,6 +370,7 @@ impl Oracle {
                 "{zxid}, acknowledged to {session}, is not in the history"
             );
         }
+
         let begun = Zxid::new(self.seen.epoch(), 0);
         assert!(
             self.seen <= self.model.last.max(begun),
@@ -360,6 +381,6 @@ impl Oracle {
     }
 }
 
-fn read<T>(result: Result<T, wire::Unreadable>) -> T {
+fn read<T>(result: Result<T, wire::DecodeError>) -> T {
     result.unwrap_or_else(|err| panic!("a reply cannot be read: {err}"))
 }

@@ -14,17 +14,17 @@ use quorate_base::Write;
 use quorate_core::tree::Tree;
 use quorate_zab::effects::ServerState;
 
-use crate::facts::Picture;
-use crate::faults::Kind;
+use crate::faults::FaultKind;
 use crate::files::RESERVE_BYTES;
 use crate::nemesis::Crash;
 use crate::network::Slot;
+use crate::observations::ServerSummary;
 use crate::queue::Micros;
 use crate::server::Server;
-use crate::world::{Happening, Mend, World};
+use crate::world::{Repair, SimEvent, World};
 
 /// Interval between two checks whether the ensemble serves.
-const LOOK_EVERY: Micros = Micros::of_ms(50);
+const CHECK_INTERVAL: Micros = Micros::of_ms(50);
 /// The node that differs in a wrong tree. No client reads it, and no txn changes it.
 const WRONG_NODE: &[u8] = b"\0\0\0\x0a/zookeeper";
 /// Offset of the lowest byte of the node's `ctime` in a snapshot, from the end of its path: after empty data,
@@ -34,7 +34,7 @@ const CTIME_END: usize = 4 + 8 + 2 * 8 + 7;
 /// A fault from which the ensemble must recover.
 #[derive(Clone, Copy, Debug)]
 pub struct Outage {
-    kind: Kind,
+    kind: FaultKind,
     /// The write that ends it is sent after this.
     since: Micros,
     until: Micros,
@@ -44,10 +44,10 @@ pub struct Outage {
 
 impl World {
     /// Begins an outage: ends all other faults, except that the disks of these voters stay full.
-    fn begin_outage(&mut self, kind: Kind, full: &[Slot]) {
-        self.mend_all(full);
+    fn begin_outage(&mut self, kind: FaultKind, full: &[Slot]) {
+        self.repair_all(full);
         let now = self.queue.now();
-        let (until, memberships) = (now + self.setup.recovery_limit(), self.facts.ensembles.len());
+        let (until, memberships) = (now + self.setup.recovery_limit(), self.observed.ensembles.len());
         self.outage = Some(Outage { kind, since: now, until, memberships });
     }
 
@@ -63,18 +63,23 @@ impl World {
     /// Returns whether the ensemble must still recover from an outage. The next fault waits for that.
     pub fn is_in_outage(&mut self) -> bool {
         let Some(outage) = self.outage else { return false };
-        let is_calm = self.oracle.last_write_sent >= outage.since
-            && (outage.kind != Kind::WrongTree || self.has_equal_trees());
-        let is_over = is_calm && (outage.kind != Kind::WrongTree || self.invariants.digests.has_wrong_tree());
-        if is_calm && !is_over && self.spoil_trees() {
-            self.counts.add(Kind::WrongTree);
+
+        // A wrong tree is planted only once the ensemble serves with equal trees. The outage lasts until they are equal again.
+        let is_serving_again = self.oracle.last_write_sent >= outage.since
+            && (outage.kind != FaultKind::WrongTree || self.has_equal_trees());
+        let is_over = is_serving_again
+            && (outage.kind != FaultKind::WrongTree || self.invariants.digests.has_wrong_tree());
+        if is_serving_again && !is_over && self.corrupt_trees() {
+            self.counts.add(FaultKind::WrongTree);
             self.prolong_outage();
         }
-        if is_over || self.facts.ensembles.len() != outage.memberships {
+
+        if is_over || self.observed.ensembles.len() != outage.memberships {
             self.outage = None;
-            (0..self.servers.len()).map(Slot).for_each(|slot| self.on_mend(Mend::Start(slot)));
+            (0..self.servers.len()).map(Slot).for_each(|slot| self.on_repair(Repair::Start(slot)));
             return false;
         }
+
         assert!(
             self.queue.now() < outage.until,
             "liveness: {:?}, and no service within {}: {}",
@@ -82,45 +87,45 @@ impl World {
             self.setup.recovery_limit(),
             self.statuses()
         );
-        self.queue.after(LOOK_EVERY, Happening::Fault);
+        self.queue.after(CHECK_INTERVAL, SimEvent::Fault);
         true
     }
 
     /// Returns the voters, if a minority of them can fail, no reconfig is pending, and no disk lacks data.
     fn steady_voters(&self) -> Option<Vec<Slot>> {
-        let ensemble = self.facts.ensemble();
+        let ensemble = self.observed.ensemble();
         let voters: Vec<Slot> = ensemble.voters().filter_map(|voter| self.slot_of(voter.id)).collect();
         // Damage has no effect before the next start.
-        let is_whole = |server: &Server| {
-            !server.is_blank
+        let has_all_data = |server: &Server| {
+            !server.lacks_data
                 && (server.flipped.is_empty() || (server.running.is_some() && server.failing.is_none()))
         };
-        let is_steady = self.servers.iter().all(is_whole) && !self.has_reconfig();
+        let is_steady = self.servers.iter().all(has_all_data) && !self.has_reconfig();
         (voters.len() >= 3 && is_steady).then_some(voters)
     }
 
     /// Ends all other faults before a leader is frozen, so that the others must elect a new one and serve.
     pub fn prepare_frozen_leader(&mut self) {
         if self.steady_voters().is_some() {
-            self.begin_outage(Kind::Freeze, &[]);
+            self.begin_outage(FaultKind::Freeze, &[]);
         }
     }
 
     /// Checks a proposal of a leader. The last one of an epoch begins an outage.
-    pub fn on_proposed(&mut self, picture: &Picture, write: &Write) {
+    pub fn on_proposed(&mut self, summary: &ServerSummary, write: &Write) {
         let Write::Append { zxid, .. } = write else { return };
         let last = self.setup.epoch_txns_max;
         assert!(zxid.counter() <= last, "integrity: {zxid} is beyond the last txn of its epoch, {last}");
-        if picture.leads() == Some(zxid.epoch()) && zxid.counter() == last {
-            self.queue.after(Micros(1), Happening::EpochEnds);
+        if summary.leads() == Some(zxid.epoch()) && zxid.counter() == last {
+            self.queue.after(Micros(1), SimEvent::EpochEnds);
         }
     }
 
     /// Begins an outage at the end of an epoch: the ensemble must serve in a new one.
     pub fn on_epoch_end(&mut self) {
         if self.is_faulty && self.outage.is_none() && self.steady_voters().is_some() {
-            self.begin_outage(Kind::FullEpoch, &[]);
-            self.counts.add(Kind::FullEpoch);
+            self.begin_outage(FaultKind::FullEpoch, &[]);
+            self.counts.add(FaultKind::FullEpoch);
         }
     }
 
@@ -128,10 +133,12 @@ impl World {
     pub fn fill_minority(&mut self) -> bool {
         let Some(voters) = self.steady_voters() else { return false };
         let most = (voters.len() - 1) / 2;
+
         let is_full = |slot: &Slot| self.servers[slot.0].full_at.is_some();
         let mut full: Vec<Slot> = voters.iter().copied().filter(is_full).collect();
         full.truncate(most);
-        self.begin_outage(Kind::FullMinority, &full);
+
+        self.begin_outage(FaultKind::FullMinority, &full);
         while full.len() < most {
             let slot = match self.leader() {
                 Some(leader) if voters.contains(&leader) && self.rng.below(2) == 0 => leader,
@@ -143,8 +150,9 @@ impl World {
                 full.push(slot);
             }
         }
+
         let span = Micros(self.setup.tick.0 * 2 + self.rng.below(self.setup.tick.0 * 20));
-        full.iter().for_each(|slot| self.queue.after(span, Happening::Mend(Mend::Room(*slot))));
+        full.iter().for_each(|slot| self.queue.after(span, SimEvent::Repair(Repair::FreeSpace(*slot))));
         true
     }
 
@@ -152,16 +160,17 @@ impl World {
     /// run, since a server that repeatedly gets wrong trees requests another only every ten minutes.
     pub fn prepare_wrong_trees(&mut self) {
         if self.steady_voters().is_some() && !self.invariants.digests.has_wrong_tree() {
-            self.begin_outage(Kind::WrongTree, &[]);
+            self.begin_outage(FaultKind::WrongTree, &[]);
         }
     }
 
     /// Changes the trees of the leader, of one follower or of all of them. Returns whether that was possible.
-    fn spoil_trees(&mut self) -> bool {
+    fn corrupt_trees(&mut self) -> bool {
         let (Some(voters), Some(leader)) = (self.steady_voters(), self.leader()) else { return false };
         if !voters.contains(&leader) {
             return false;
         }
+
         let followers: Vec<Slot> = voters.into_iter().filter(|slot| *slot != leader).collect();
         let (wrong, down): (&[Slot], Option<Slot>) = match self.rng.below(4) {
             0 => (&[leader], None),
@@ -169,40 +178,42 @@ impl World {
             2 => (&followers, None),
             _ => (&followers[..1], Some(followers[1])),
         };
+
         // Txns that a leader has not applied refer to positions in its tree.
         let has_applied = |slot: &Slot| {
-            let server = self.facts.server(*slot);
+            let server = self.observed.server(*slot);
             server.written.last() == server.delivered() && server.delivered().counter() > 0
         };
         if !wrong.iter().all(has_applied) {
             return false;
         }
+
         down.iter().for_each(|slot| self.crash(*slot, Crash::Kill));
-        wrong.iter().for_each(|slot| self.spoil_tree(*slot));
+        wrong.iter().for_each(|slot| self.corrupt_tree(*slot));
         true
     }
 
     /// Changes one byte of a tree in memory.
-    fn spoil_tree(&mut self, slot: Slot) {
+    fn corrupt_tree(&mut self, slot: Slot) {
         let Some(running) = &self.servers[slot.0].running else { return };
-        let by = running.replica.service().tree.write(|tree| {
+        let delta = running.replica.service().tree.write(|tree| {
             let mut body = tree.image().to_body().to_vec();
             let at = body.windows(WRONG_NODE.len()).position(|bytes| bytes == WRONG_NODE);
             body[at.expect("every tree has this node") + WRONG_NODE.len() + CTIME_END] ^= 1;
             let mut wrong =
                 Tree::from_body(tree.zxid(), Bytes::from(body), None).expect("only a time was changed");
             wrong.begin_epoch(tree.last_processed().epoch());
-            let by = wrong.digest().wrapping_sub(tree.digest());
+            let delta = wrong.digest().wrapping_sub(tree.digest());
             *tree = wrong;
-            by
+            delta
         });
-        assert!(by != 0, "the digest does not notice the change");
-        self.invariants.digests.on_wrong_tree(slot, by);
+        assert!(delta != 0, "the digest does not notice the change");
+        self.invariants.digests.on_wrong_tree(slot, delta);
     }
 
     /// Returns whether every process of a member serves, with the same tree.
     pub fn has_equal_trees(&self) -> bool {
-        let members = &self.facts.ensemble().members;
+        let members = &self.observed.ensemble().members;
         let is_member = |slot: &Slot| members.contains_key(&self.servers[slot.0].id);
         let slots = (0..self.setup.servers).map(Slot).filter(is_member);
         let running: Vec<Slot> = slots.filter(|slot| self.process(*slot).is_some()).collect();
@@ -210,10 +221,10 @@ impl World {
     }
 
     fn is_serving(&self, slot: Slot) -> bool {
-        let picture = self.facts.server(slot).picture.filter(|_| self.process(slot).is_some());
-        picture.is_some_and(|picture| {
+        let summary = self.observed.server(slot).summary.filter(|_| self.process(slot).is_some());
+        summary.is_some_and(|summary| {
             matches!(
-                picture.status,
+                summary.status,
                 ServerState::Leading(_) | ServerState::Following(..) | ServerState::Observing(..)
             )
         })

@@ -40,27 +40,27 @@ impl std::fmt::Display for Micros {
 }
 
 /// An event in the queue.
-struct Waiting<T> {
+struct QueuedEvent<T> {
     at: Micros,
     number: u64,
-    what: T,
+    event: T,
 }
 
-impl<T> PartialEq for Waiting<T> {
+impl<T> PartialEq for QueuedEvent<T> {
     fn eq(&self, other: &Self) -> bool {
         self.number == other.number
     }
 }
 
-impl<T> Eq for Waiting<T> {}
+impl<T> Eq for QueuedEvent<T> {}
 
-impl<T> PartialOrd for Waiting<T> {
+impl<T> PartialOrd for QueuedEvent<T> {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl<T> Ord for Waiting<T> {
+impl<T> Ord for QueuedEvent<T> {
     /// Reversed, since the heap returns its largest element.
     fn cmp(&self, other: &Self) -> Ordering {
         (other.at, other.number).cmp(&(self.at, self.number))
@@ -69,7 +69,7 @@ impl<T> Ord for Waiting<T> {
 
 /// A queue of events.
 pub struct Queue<T> {
-    heap: BinaryHeap<Waiting<T>>,
+    heap: BinaryHeap<QueuedEvent<T>>,
     now: Micros,
     number: u64,
 }
@@ -86,21 +86,21 @@ impl<T> Queue<T> {
     }
 
     /// Adds an event. If its time is past, it is due now.
-    pub fn at(&mut self, at: Micros, what: T) {
+    pub fn at(&mut self, at: Micros, event: T) {
         self.number += 1;
-        self.heap.push(Waiting { at: at.max(self.now), number: self.number, what });
+        self.heap.push(QueuedEvent { at: at.max(self.now), number: self.number, event });
     }
 
     /// Adds an event that is due after a time.
-    pub fn after(&mut self, span: Micros, what: T) {
-        self.at(self.now + span, what);
+    pub fn after(&mut self, span: Micros, event: T) {
+        self.at(self.now + span, event);
     }
 
     /// Takes the next event, and advances the time to it.
     pub fn next(&mut self) -> Option<T> {
         let next = self.heap.pop()?;
         self.now = next.at;
-        Some(next.what)
+        Some(next.event)
     }
 }
 
@@ -109,10 +109,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_due_first_comes_first_and_ties_come_in_the_order_of_putting() {
+    fn events_are_ordered_by_time_then_by_insertion() {
         let mut queue = Queue::new();
-        for (at, what) in [(5, 'c'), (1, 'a'), (5, 'd'), (1, 'b')] {
-            queue.at(Micros(at), what);
+        for (at, event) in [(5, 'c'), (1, 'a'), (5, 'd'), (1, 'b')] {
+            queue.at(Micros(at), event);
         }
         let order: String = std::iter::from_fn(|| queue.next()).collect();
         assert_eq!((order.as_str(), queue.now()), ("abcd", Micros(5)));

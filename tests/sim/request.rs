@@ -11,7 +11,7 @@ use bytes::Bytes;
 use quorate_base::Zxid;
 use quorate_base::wire::Writer;
 
-use crate::acl::{List, User};
+use crate::acl::{AclKind, User};
 use crate::wire::{self, op};
 
 /// The flags of create.
@@ -35,7 +35,7 @@ pub struct Create {
     /// The server may append a sequence number.
     pub path: String,
     pub data: Bytes,
-    pub acl: List,
+    pub acl: AclKind,
     /// The flags as on the wire.
     pub flags: i32,
     /// In ms; only createTTL has it.
@@ -50,7 +50,7 @@ impl Create {
             flags::TTL | flags::SEQUENTIAL_TTL => op::CREATE_TTL,
             _ => op::CREATE,
         };
-        Create { op, path: path.into(), data, acl: List::Open, flags, ttl_ms: -1 }
+        Create { op, path: path.into(), data, acl: AclKind::Open, flags, ttl_ms: -1 }
     }
 
     /// Returns whether the node is deleted with its session.
@@ -64,7 +64,7 @@ impl Create {
     }
 
     /// Returns whether the reply contains the stat.
-    pub fn answers_with_stat(&self) -> bool {
+    pub fn replies_with_stat(&self) -> bool {
         self.op != op::CREATE
     }
 }
@@ -102,7 +102,7 @@ pub enum Request {
     /// Replaces a node's ACL.
     SetAcl {
         path: String,
-        acl: List,
+        acl: AclKind,
         /// The expected version of the ACL; -1 for any.
         expected: i32,
     },
@@ -216,7 +216,7 @@ impl Request {
     }
 
     /// Returns whether the zxid of the reply belongs to a state of the tree.
-    pub fn tells_of_state(&self) -> bool {
+    pub fn reflects_state(&self) -> bool {
         !matches!(self, Request::Auth(_) | Request::Sasl | Request::Check { .. })
     }
 

@@ -16,9 +16,9 @@ use quorate_core::replica::Settings;
 use quorate_storage::{EnsembleFiles, Layout};
 
 /// Returns the layout of a member's files for this process.
-pub fn layout(me: ServerId, life: u32) -> Layout {
+pub fn layout(me: ServerId, incarnation: u32) -> Layout {
     // There is no such directory, so that nothing can be written there.
-    let static_file = Some(format!("/conf/zoo-{}.cfg", life % 2).into());
+    let static_file = Some(format!("/conf/zoo-{}.cfg", incarnation % 2).into());
     Layout {
         ensemble: EnsembleFiles { me, static_file, dynamic_file: None },
         ..Layout::in_dir(Path::new("/data"), me)
@@ -26,9 +26,9 @@ pub fn layout(me: ServerId, life: u32) -> Layout {
 }
 
 /// Returns the settings of a member for this process.
-pub fn settings(settings: Settings, life: u32) -> Settings {
+pub fn settings(settings: Settings, incarnation: u32) -> Settings {
     let mut settings = settings;
-    if life.is_multiple_of(2) {
+    if incarnation.is_multiple_of(2) {
         settings.zab.commit_log_count /= 2;
         settings.snapshots.txns = (settings.snapshots.txns / 2).max(2);
         settings.diff_per_mille /= 2;

@@ -16,21 +16,21 @@ use quorate_base::{SessionId, Zxid};
 use quorate_core::tree::Tree;
 use quorate_zab::effects::ServerState;
 
-use crate::faults::{Counts, Growth, Plan};
+use crate::faults::{FaultCounts, FaultPlan, Growth};
 use crate::invariants::{quotas, reaping};
 use crate::model::{CONFIG, Model};
 use crate::network::Slot;
 use crate::queue::Micros;
 use crate::setup::Setup;
 use crate::trace::Detail;
-use crate::world::{Happening, Syncs, World};
+use crate::world::{SimEvent, SyncCounts, World};
 
 /// Maximum duration of a run, in simulated time.
 const RUN_MAX: Micros = Micros::of_s(120);
 /// Time for which clients continue after the recovery.
-const AFTERMATH: Micros = Micros::of_s(2);
+const RUN_AFTER_RECOVERY: Micros = Micros::of_s(2);
 /// Interval between two checks whether a run has settled.
-const SETTLED_EVERY: Micros = Micros::of_ms(20);
+const SETTLE_CHECK_INTERVAL: Micros = Micros::of_ms(20);
 /// Number of lines that are shown of a failed run.
 const LINES_SHOWN: usize = 120;
 
@@ -41,8 +41,8 @@ pub struct Totals {
     pub runs: u64,
     /// Epochs that got an established leader.
     pub elections: u64,
-    /// Requests that were answered.
-    pub answered: u64,
+    /// Requests with a reply.
+    pub replies: u64,
     /// Writes that were committed.
     pub committed: u64,
     /// Watches that fired.
@@ -50,7 +50,7 @@ pub struct Totals {
     /// Watches that stayed set on another connection, and those that fired when they were registered again.
     pub rearmed: u64,
     /// See `rearmed`.
-    pub found_due: u64,
+    pub fired_on_rearm: u64,
     /// Sessions that expired.
     pub expired: u64,
     /// Events of persistent watches.
@@ -63,11 +63,11 @@ pub struct Totals {
     /// See `reaped`.
     pub over_quota: u64,
     /// See `reaped`.
-    pub put_off: u64,
+    pub rejected: u64,
     /// Connections to servers in read-only mode, and sessions that clients gave up, mostly for one there.
     pub read_only: u64,
     /// See `read_only`.
-    pub given_up: u64,
+    pub abandoned: u64,
     /// Steps of servers.
     pub steps: u64,
     /// Simulated time, in microseconds.
@@ -77,19 +77,19 @@ pub struct Totals {
     /// Packets that were overtaken by one sent later to another peer.
     pub overtaken: u64,
     /// Synchronized learners, by method.
-    pub syncs: Syncs,
+    pub syncs: SyncCounts,
     /// Guests that lied about their position and were declared in sync by a member.
     pub liars_served: u64,
     /// Starts that found missing data on a disk.
     pub incomplete_starts: u64,
     /// Runs that began with one member, and those of them that got three or more.
-    pub small: u64,
-    /// See `small`.
+    pub began_alone: u64,
+    /// See `began_alone`.
     pub grown: u64,
     /// The longest run, in microseconds.
     pub longest_us: u64,
     /// Faults by kind.
-    pub faults: Counts,
+    pub faults: FaultCounts,
 }
 
 impl Totals {
@@ -97,31 +97,31 @@ impl Totals {
     pub fn merge(&mut self, other: &Totals) {
         self.runs += other.runs;
         self.elections += other.elections;
-        self.answered += other.answered;
+        self.replies += other.replies;
         self.committed += other.committed;
         self.fired += other.fired;
         self.rearmed += other.rearmed;
-        self.found_due += other.found_due;
+        self.fired_on_rearm += other.fired_on_rearm;
         self.expired += other.expired;
         self.persistent += other.persistent;
         other.by_op.iter().for_each(|(op, count)| *self.by_op.entry(*op).or_default() += count);
         self.reaped += other.reaped;
         self.over_quota += other.over_quota;
-        self.put_off += other.put_off;
+        self.rejected += other.rejected;
         self.read_only += other.read_only;
-        self.given_up += other.given_up;
+        self.abandoned += other.abandoned;
         self.steps += other.steps;
         self.simulated_us += other.simulated_us;
         self.recovery_max_us = self.recovery_max_us.max(other.recovery_max_us);
         self.overtaken += other.overtaken;
         self.syncs.diffs += other.syncs.diffs;
-        self.syncs.cuts += other.syncs.cuts;
+        self.syncs.truncations += other.syncs.truncations;
         self.syncs.snapshots += other.syncs.snapshots;
         self.syncs.by_followers += other.syncs.by_followers;
         self.syncs.parts += other.syncs.parts;
         self.liars_served += other.liars_served;
         self.incomplete_starts += other.incomplete_starts;
-        self.small += other.small;
+        self.began_alone += other.began_alone;
         self.grown += other.grown;
         self.longest_us = self.longest_us.max(other.longest_us);
         self.faults.merge(&other.faults);
@@ -142,6 +142,7 @@ pub struct Failure {
 pub fn run_seed(seed: u64) -> Result<Totals, Failure> {
     let first = run_once(seed, Detail::Hash);
     let second = run_once(seed, if first.is_ok() { Detail::Hash } else { Detail::Lines });
+
     let differ = |message: String| Failure { seed, message, lines: Vec::new() };
     match (first, second) {
         (Ok((first, totals)), Ok((second, _))) if first == second => Ok(totals),
@@ -153,7 +154,7 @@ pub fn run_seed(seed: u64) -> Result<Totals, Failure> {
             Err(differ(format!("two runs differ: {} / {}", first.message, second.message)))
         }
         (Err(failed), Ok(_)) | (Ok(_), Err(failed)) => {
-            Err(differ(format!("two runs differ: one went well, the other: {}", failed.message)))
+            Err(differ(format!("two runs differ: one passed, the other failed: {}", failed.message)))
         }
     }
 }
@@ -161,7 +162,7 @@ pub fn run_seed(seed: u64) -> Result<Totals, Failure> {
 /// Runs a seed once. Returns the hash of its trace, and the totals.
 pub fn run_once(seed: u64, detail: Detail) -> Result<(u64, Totals), Failure> {
     let mut world = World::new(Setup::new(seed), detail);
-    let result = catch_unwind(AssertUnwindSafe(|| whole_run(&mut world)));
+    let result = catch_unwind(AssertUnwindSafe(|| run_phases(&mut world)));
     match result {
         Ok(recovery) => Ok((world.trace.hash(), totals(&world, recovery))),
         Err(panic) => {
@@ -188,19 +189,19 @@ fn totals(world: &World, recovery: Micros) -> Totals {
     Totals {
         runs: 1,
         elections: world.invariants.leadership.elections(),
-        answered: world.oracle.answered,
-        committed: world.facts.committed.len() as u64,
+        replies: world.oracle.replies,
+        committed: world.observed.committed.len() as u64,
         fired: world.clients.iter().map(|client| client.watches.fired).sum(),
         rearmed: world.clients.iter().map(|client| client.watches.rearmed).sum(),
-        found_due: world.clients.iter().map(|client| client.watches.found_due).sum(),
+        fired_on_rearm: world.clients.iter().map(|client| client.watches.fired_on_rearm).sum(),
         expired: world.invariants.sessions.expiries,
         persistent: world.clients.iter().map(|client| client.watches.persistent_fired).sum(),
         by_op: world.oracle.by_op.clone(),
         reaped: world.oracle.reaped,
         over_quota: world.oracle.over_quota,
-        put_off: world.oracle.put_off,
+        rejected: world.oracle.rejected,
         read_only: world.clients.iter().map(|client| client.read_only).sum(),
-        given_up: world.clients.iter().map(|client| client.given_up).sum(),
+        abandoned: world.clients.iter().map(|client| client.abandoned).sum(),
         steps: world.steps,
         simulated_us: world.queue.now().0,
         recovery_max_us: recovery.0,
@@ -208,7 +209,7 @@ fn totals(world: &World, recovery: Micros) -> Totals {
         syncs: world.syncs,
         liars_served: world.liars.iter().map(|liar| liar.served).sum(),
         incomplete_starts: world.incomplete_starts,
-        small: u64::from(world.setup.growth() == Growth::Wanted),
+        began_alone: u64::from(world.setup.growth() == Growth::Wanted),
         grown: u64::from(has_grown(world)),
         longest_us: world.queue.now().0,
         faults: world.counts.clone(),
@@ -218,17 +219,19 @@ fn totals(world: &World, recovery: Micros) -> Totals {
 /// Returns whether a membership of one has become one of three or more.
 fn has_grown(world: &World) -> bool {
     world.setup.growth() == Growth::Wanted
-        && world.facts.ensembles.iter().any(|(_, ensemble)| ensemble.voters().count() >= 3)
+        && world.observed.ensembles.iter().any(|(_, ensemble)| ensemble.voters().count() >= 3)
 }
 
 /// Runs all phases. Returns the duration of the recovery.
-fn whole_run(world: &mut World) -> Micros {
+fn run_phases(world: &mut World) -> Micros {
     let setup = world.setup.clone();
-    let mut plan = Plan::new(setup.seed ^ 0xfa17, setup.tick, setup.growth(), setup.frozen_leader);
+
+    let mut plan = FaultPlan::new(setup.seed ^ 0xfa17, setup.tick, setup.growth(), setup.frozen_leader);
     world.is_faulty = true;
-    world.queue.after(Micros(setup.tick.0 * 4) + plan.pause(), Happening::Fault);
+    world.queue.after(Micros(setup.tick.0 * 4) + plan.pause(), SimEvent::Fault);
     world.plan = Some(plan);
     world.run_until(setup.faulty);
+
     let recovery = recover(world);
     assert!(world.queue.now() <= RUN_MAX, "the run took longer than {RUN_MAX} simulated seconds");
     recovery
@@ -238,63 +241,67 @@ fn whole_run(world: &mut World) -> Micros {
 /// everything. Returns the duration of the recovery.
 pub fn recover(world: &mut World) -> Micros {
     let limit = world.setup.recovery_limit();
+
+    // The ensemble must serve again within the limit.
     world.heal();
     let healed = world.queue.now();
     let floor = world.oracle.seen();
-    world.run_while(healed + limit, |world| !is_well(world, healed, floor));
+    world.run_while(healed + limit, |world| !has_recovered(world, healed, floor));
     let recovered = world.queue.now();
-    assert!(is_well(world, healed, floor), "liveness: {}", ills(world, healed, floor));
-    world.run_until(recovered + AFTERMATH);
+    assert!(has_recovered(world, healed, floor), "liveness: {}", describe_state(world, healed, floor));
+
+    world.run_until(recovered + RUN_AFTER_RECOVERY);
     world.clients.iter_mut().for_each(|client| client.finish());
-    // The last child of a container may be a node whose time to live has just begun: both are gone two rounds
-    // later.
+
+    // The last child of a container may be a node whose TTL has just begun. Both are reaped after two rounds.
     let rounds = Micros(2 * 1_000 * world.setup.reaping.every.0);
     let end = world.queue.now() + limit + rounds;
     while world.queue.now() < end && !is_settled(world) {
-        world.run_until(world.queue.now() + SETTLED_EVERY);
+        world.run_until(world.queue.now() + SETTLE_CHECK_INTERVAL);
     }
-    assert!(is_settled(world), "liveness: after the last request {}", ills(world, healed, floor));
-    last_comparison(world);
+    assert!(is_settled(world), "liveness: after the last request {}", describe_state(world, healed, floor));
+
+    check_final_state(world);
     Micros(recovered.0 - healed.0)
 }
 
 /// Returns whether the ensemble has recovered: every member serves and is in sync, and a client got the reply to a
 /// write that was sent after the faults had stopped.
-fn is_well(world: &World, healed: Micros, floor: Zxid) -> bool {
-    is_level(world) && world.oracle.last_write_sent >= healed && world.oracle.seen() > floor
+fn has_recovered(world: &World, healed: Micros, floor: Zxid) -> bool {
+    is_converged(world) && world.oracle.last_write_sent >= healed && world.oracle.seen() > floor
 }
 
-fn is_level(world: &World) -> bool {
-    let members = &world.facts.ensemble().members;
-    let last = world.facts.last_committed();
+fn is_converged(world: &World) -> bool {
+    let members = &world.observed.ensemble().members;
+    let last = world.observed.last_committed();
     world.leader().is_some()
-        && world.facts.servers.iter().filter(|server| members.contains_key(&server.id)).all(|server| {
-            let status = server.picture.map(|picture| picture.status);
+        && world.observed.servers.iter().filter(|server| members.contains_key(&server.id)).all(|server| {
+            let status = server.summary.map(|summary| summary.status);
             let serves = matches!(
                 status,
                 Some(ServerState::Leading(_) | ServerState::Following(..) | ServerState::Observing(..))
             );
             // There are always writes in progress: a server that is one round trip behind counts as in sync.
-            serves && world.facts.count_up_to(last) - server.delivered_count <= 8
+            serves && world.observed.count_up_to(last) - server.delivered_count <= 8
         })
 }
 
 fn is_settled(world: &World) -> bool {
-    let members = &world.facts.ensemble().members;
-    let all = world.facts.committed.len();
+    let members = &world.observed.ensemble().members;
+    let all = world.observed.committed.len();
     let has_client = |session: &SessionId| {
-        world.clients.iter().any(|client| client.session.as_ref().is_some_and(|held| held.id == *session))
+        world.clients.iter().any(|client| client.session.as_ref().is_some_and(|known| known.id == *session))
     };
     world.clients.iter().all(|client| client.is_live() && client.is_idle())
         // Sessions whose client does not know them have expired.
         && world.oracle.model.sessions().keys().all(has_client)
         && local_count(world) <= world.clients.len()
-        && left_over(world).is_none()
+        && overdue_node(world).is_none()
         && world.has_equal_trees()
-        && is_level(world)
-        && world.facts.servers.iter().filter(|server| members.contains_key(&server.id)).all(|server| {
+        && is_converged(world)
+        && world.observed.servers.iter().filter(|server| members.contains_key(&server.id)).all(|server| {
             server.delivered_count == all
-                && server.written.last() <= world.facts.last_committed().max(server.written.base)
+                && server.written.last() <= world.observed.last_committed().max(server.written.base)
         })
 }
 
@@ -305,31 +312,31 @@ fn local_count(world: &World) -> usize {
 }
 
 /// Returns a node that the leader should have reaped, and that still exists.
-fn left_over(world: &World) -> Option<&str> {
+fn overdue_node(world: &World) -> Option<&str> {
     let now = world.servers[world.leader()?.0].clock.now(world.queue.now());
-    reaping::left_over(&world.oracle.model, world.setup.reaping, now.wall_ms)
+    reaping::overdue_node(&world.oracle.model, world.setup.reaping, now.wall_ms)
 }
 
-fn ills(world: &World, healed: Micros, floor: Zxid) -> String {
+fn describe_state(world: &World, healed: Micros, floor: Zxid) -> String {
     let live = world.clients.iter().filter(|client| client.is_live()).count();
     format!(
-        "not well {} after the last fault (committed {}, clients saw {} after {floor}, {live} clients live, {} local \
-         sessions, {:?} left over, members {}): {}",
+        "not recovered {} after the last fault (committed {}, clients saw {} after {floor}, {live} clients live, {} local \
+         sessions, {:?} overdue, members {}): {}",
         Micros(world.queue.now().0 - healed.0),
-        world.facts.last_committed(),
+        world.observed.last_committed(),
         world.oracle.seen(),
         local_count(world),
-        left_over(world),
-        world.facts.ensemble().lines().join(" "),
+        overdue_node(world),
+        world.observed.ensemble().lines().join(" "),
         world.statuses()
     )
 }
 
 /// Compares the tree of every member with the model, node by node.
-fn last_comparison(world: &World) {
+fn check_final_state(world: &World) {
     world.oracle.on_end();
-    world.liars.iter().for_each(|liar| liar.check(&world.facts));
-    let members = &world.facts.ensemble().members;
+    world.liars.iter().for_each(|liar| liar.check(&world.observed));
+    let members = &world.observed.ensemble().members;
     for slot in (0..world.servers.len()).map(Slot) {
         let server = &world.servers[slot.0];
         if !members.contains_key(&server.id) {
@@ -337,13 +344,13 @@ fn last_comparison(world: &World) {
         }
         let running = server.running.as_ref().expect("every server runs at the end");
         running.replica.service().tree.read(|tree| {
-            same_tree(slot, tree, &world.oracle.model);
+            assert_tree_matches_model(slot, tree, &world.oracle.model);
             quotas::check(slot, tree);
         });
     }
 }
 
-fn same_tree(slot: Slot, tree: &Tree, model: &Model) {
+fn assert_tree_matches_model(slot: Slot, tree: &Tree, model: &Model) {
     for (path, node) in model.nodes() {
         let found = tree.node(path).unwrap_or_else(|| panic!("{slot:?} has lost {path}"));
         let data = found.data().unwrap_or_default();
@@ -364,17 +371,18 @@ fn same_tree(slot: Slot, tree: &Tree, model: &Model) {
 impl World {
     /// Returns the state of every server, for messages.
     pub fn statuses(&self) -> String {
-        let servers = self.facts.servers.iter().zip(&self.servers).map(|(facts, server)| {
-            let status = facts.picture.map(|picture| picture.status);
+        let servers = self.observed.servers.iter().zip(&self.servers).map(|(observed, server)| {
+            let status = observed.summary.map(|summary| summary.status);
             let notes = [
-                (!facts.is_running, "down"),
+                (!observed.is_running, "down"),
                 (server.frozen.is_some(), "frozen"),
                 (server.full_at.is_some(), "full"),
-                (server.is_blank, "empty"),
+                (server.lacks_data, "empty"),
             ];
-            let notes: Vec<&str> = notes.iter().filter(|(is_so, _)| *is_so).map(|(_, note)| *note).collect();
-            let (delivered, logged) = (facts.delivered(), facts.written.last());
-            format!("{} {notes:?} {status:?} delivered {delivered} logged {logged}", facts.id)
+            let notes: Vec<&str> =
+                notes.iter().filter(|(applies, _)| *applies).map(|(_, note)| *note).collect();
+            let (delivered, logged) = (observed.delivered(), observed.written.last());
+            format!("{} {notes:?} {status:?} delivered {delivered} logged {logged}", observed.id)
         });
         servers.collect::<Vec<String>>().join("; ")
     }
@@ -385,9 +393,9 @@ impl World {
     }
 
     /// Runs until a point in time, or until a condition no longer holds.
-    pub fn run_while(&mut self, until: Micros, goes_on: impl Fn(&World) -> bool) {
-        self.queue.at(until, Happening::Look);
-        while self.queue.now() < until && goes_on(self) {
+    pub fn run_while(&mut self, until: Micros, should_continue: impl Fn(&World) -> bool) {
+        self.queue.at(until, SimEvent::Deadline);
+        while self.queue.now() < until && should_continue(self) {
             self.advance().expect("there is always a next tick");
         }
     }

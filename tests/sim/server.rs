@@ -3,8 +3,8 @@
 //! In: events, and the time of the world. Out: effects of the replica, and writes to the disk.
 //!
 //! Invariants:
-//! * it keeps the promises of the edge and nothing more: effects begin in order, a write is reported once it
-//!   is durable, in order;
+//! * it gives the replica the guarantees of a real server and no more: effects begin in order, and writes are reported
+//!   in order, once they are durable;
 //! * one sync of the disk serves every pending write.
 //!
 //! See also: packets between servers (`network`), the queue of events (`world`).
@@ -22,14 +22,14 @@ use quorate_storage::sim_disk::{CrashLoss, DiskFaults};
 use quorate_storage::{Error, SimDisk};
 use quorate_zab::effects::ServerState;
 
-use crate::facts::Picture;
 use crate::files::{EmptyDisk, Files, LogFormat};
 use crate::nemesis::Crash;
 use crate::network::Side;
+use crate::observations::ServerSummary;
 use crate::queue::Micros;
 use crate::restarts;
 use crate::setup::Setup;
-use crate::world::Happening;
+use crate::world::SimEvent;
 
 /// A machine's clocks.
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ pub struct Clock {
     rate: u64,
     /// The world's time at which the rate was set, and the time that the clock showed then, in microseconds.
     set_at: Micros,
-    shown: u64,
+    mono_at_set: u64,
     /// Milliseconds between 1970 and the world's start, by this machine.
     wall_ms: i64,
 }
@@ -49,20 +49,20 @@ impl Clock {
         Clock {
             rate: 980_000 + rng.below(40_001),
             set_at: Micros(0),
-            shown: rng.below(100_000_000),
+            mono_at_set: rng.below(100_000_000),
             wall_ms: 1_700_000_000_000 + rng.below(120_000) as i64,
         }
     }
 
     pub fn now(&self, at: Micros) -> Now {
-        let mono_us = self.shown + (at.0 - self.set_at.0) * self.rate / 1_000_000;
+        let mono_us = self.mono_at_set + (at.0 - self.set_at.0) * self.rate / 1_000_000;
         let mono = Millis(mono_us / 1_000);
         Now { mono, wall_ms: self.wall_ms + mono.0 as i64 }
     }
 
     /// Changes the rate from now on.
     pub fn drift(&mut self, at: Micros, rate: u64) {
-        self.shown += (at.0 - self.set_at.0) * self.rate / 1_000_000;
+        self.mono_at_set += (at.0 - self.set_at.0) * self.rate / 1_000_000;
         self.set_at = at;
         self.rate = rate;
     }
@@ -74,18 +74,18 @@ impl Clock {
 }
 
 /// A client's connection, seen from the server.
-pub struct Served {
+pub struct ServerConnection {
     pub conn: ConnectionCore,
     /// The client, and the number of its connection.
     pub client: (usize, u64),
 }
 
 /// A running process.
-pub struct Running {
+pub struct ServerProcess {
     pub replica: Replica,
     pub files: Files,
     /// Writes that the disk has not begun.
-    pub waiting: VecDeque<(WriteSeq, Write)>,
+    pub queued: VecDeque<(WriteSeq, Write)>,
     /// Writes that the disk is performing.
     pub batch: Vec<(WriteSeq, Write)>,
     /// A snapshot that is being written.
@@ -93,19 +93,19 @@ pub struct Running {
     /// Its links with the quorum port, by the world's number of the link.
     pub links: BTreeMap<LinkId, (usize, Side)>,
     /// Connections of clients.
-    pub clients: BTreeMap<ConnId, Served>,
+    pub clients: BTreeMap<ConnId, ServerConnection>,
     /// Whether it accepts clients.
     pub serves: bool,
     /// Whether it is in read-only mode.
     pub is_read_only: bool,
     status: ServerState,
-    /// Number of changes of its state.
-    pub reign: u64,
+    /// Number of changes of its role.
+    pub role_changes: u64,
     next_link: u64,
     next_conn: u64,
 }
 
-impl Running {
+impl ServerProcess {
     /// Returns a number for a new link.
     pub fn new_link(&mut self) -> LinkId {
         self.next_link += 1;
@@ -113,7 +113,7 @@ impl Running {
     }
 
     /// Sets the state of the server. Returns whether it has a leader and accepts clients.
-    pub fn become_status(&mut self, status: ServerState) -> bool {
+    pub fn set_status(&mut self, status: ServerState) -> bool {
         let serves = match status {
             ServerState::Leading(_)
             | ServerState::Following(..)
@@ -123,7 +123,7 @@ impl Running {
         };
         self.is_read_only &= status.is_leaderless();
         if !self.is_read_only {
-            self.reign += u64::from(self.status != status);
+            self.role_changes += u64::from(self.status != status);
             self.serves = serves;
         }
         self.status = status;
@@ -131,10 +131,10 @@ impl Running {
     }
 
     /// Enters read-only mode.
-    pub fn become_read_only(&mut self) {
+    pub fn enter_read_only(&mut self) {
         self.is_read_only = true;
         self.serves = true;
-        self.reign += 1;
+        self.role_changes += 1;
     }
 
     /// Accepts a client's connection.
@@ -143,7 +143,7 @@ impl Running {
         let id = ConnId(self.next_conn);
         let address = IpAddr::V4(Ipv4Addr::new(10, 0, 0, client.0 as u8 + 1));
         let conn = ConnectionCore::new(now, id, address, self.replica.service());
-        self.clients.insert(id, Served { conn, client });
+        self.clients.insert(id, ServerConnection { conn, client });
         id
     }
 
@@ -153,13 +153,13 @@ impl Running {
     }
 
     /// Returns the observable state of the replica.
-    pub fn picture(&self) -> Picture {
-        let glance = self.replica.summary();
-        Picture {
-            status: glance.status,
-            epochs: glance.epochs,
-            delivered: glance.zxid,
-            digest: glance.digest,
+    pub fn summary(&self) -> ServerSummary {
+        let summary = self.replica.summary();
+        ServerSummary {
+            status: summary.status,
+            epochs: summary.epochs,
+            delivered: summary.zxid,
+            digest: summary.digest,
         }
     }
 }
@@ -168,11 +168,11 @@ impl Running {
 pub struct Server {
     pub id: ServerId,
     /// The number of its process, counted from 1.
-    pub life: u32,
+    pub incarnation: u32,
     pub disk: SimDisk,
     pub clock: Clock,
     /// Its process; `None` while it is down.
-    pub running: Option<Running>,
+    pub running: Option<ServerProcess>,
     /// Additional duration of its syncs.
     pub sync_extra: Micros,
     /// How its process ends after a disk error, if the disk was made to fail. Otherwise an error is a bug.
@@ -180,13 +180,13 @@ pub struct Server {
     /// Number of bytes that fit on its disk, while the disk is full.
     pub full_at: Option<u64>,
     /// Whether power was cut: the other servers see that only when the machine is on again.
-    pub is_dark: bool,
+    pub is_powered_off: bool,
     /// Files of its disk in which a bit was flipped.
     pub flipped: Vec<PathBuf>,
     /// Whether its disk was replaced by an empty one, and no leader has filled it yet.
-    pub is_blank: bool,
+    pub lacks_data: bool,
     /// Events that its frozen process must handle later, in order; `None` if it is not frozen.
-    pub frozen: Option<Vec<Happening>>,
+    pub frozen: Option<Vec<SimEvent>>,
     empty_disk: EmptyDisk,
     log_format: LogFormat,
 }
@@ -196,16 +196,16 @@ impl Server {
     pub fn new(id: ServerId, setup: &Setup, rng: &mut Rng) -> Server {
         Server {
             id,
-            life: 0,
+            incarnation: 0,
             disk: SimDisk::new(rng.next_u64()),
             clock: Clock::new(rng),
             running: None,
             sync_extra: Micros(0),
             failing: None,
             full_at: None,
-            is_dark: false,
+            is_powered_off: false,
             flipped: Vec::new(),
-            is_blank: false,
+            lacks_data: false,
             frozen: None,
             empty_disk: if setup.is_founder(id) { EmptyDisk::Votes } else { EmptyDisk::IsFilledFirst },
             log_format: setup.log_format,
@@ -215,7 +215,7 @@ impl Server {
     /// Recovers the data on its disk, as a start does.
     pub fn open(&mut self) -> Result<(Files, Recovered<Tree>), Error> {
         self.set_faults();
-        let layout = restarts::layout(self.id, self.life + 1);
+        let layout = restarts::layout(self.id, self.incarnation + 1);
         Files::open(&self.disk, layout, self.empty_disk, self.log_format)
     }
 
@@ -245,7 +245,7 @@ impl Server {
             LogFormat::Exact => CrashLoss::Tail,
             LogFormat::Preallocated => CrashLoss::Blocks,
         });
-        self.is_dark = true;
+        self.is_powered_off = true;
     }
 
     /// Replaces its disk by an empty one.
@@ -253,25 +253,27 @@ impl Server {
         self.disk = SimDisk::new(seed);
         self.flipped.clear();
         self.full_at = None;
-        (self.empty_disk, self.is_blank) = (empty_disk, true);
+        (self.empty_disk, self.lacks_data) = (empty_disk, true);
     }
 
     /// Starts the process with the recovered data.
     pub fn start(&mut self, setup: &Setup, at: Micros, seed: u64, files: Files, recovered: Recovered<Tree>) {
         assert!(self.running.is_none(), "a server runs once");
-        self.life += 1;
-        (self.is_dark, self.failing) = (false, None);
+        self.incarnation += 1;
+        (self.is_powered_off, self.failing) = (false, None);
+
         let now = self.clock.now(at);
-        let settings = restarts::settings(setup.settings(self.id), self.life);
+        let settings = restarts::settings(setup.settings(self.id), self.incarnation);
         let replica = Replica::new(now, settings, recovered, seed);
         let mut replica = replica.unwrap_or_else(|err| panic!("server {} cannot start: {err}", self.id));
         if self.empty_disk == EmptyDisk::AsksPeers {
             replica.defer_bootstrap_vote(None);
         }
-        self.running = Some(Running {
+
+        self.running = Some(ServerProcess {
             replica,
             files,
-            waiting: VecDeque::new(),
+            queued: VecDeque::new(),
             batch: Vec::new(),
             snapshot: None,
             links: BTreeMap::new(),
@@ -279,7 +281,7 @@ impl Server {
             serves: false,
             is_read_only: false,
             status: ServerState::Looking,
-            reign: 0,
+            role_changes: 0,
             next_link: 0,
             next_conn: 0,
         });

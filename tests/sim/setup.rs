@@ -19,7 +19,7 @@ use quorate_zab::{self as zab, Reconfig, Standing};
 use crate::acl::User;
 use crate::faults::{FrozenLeader, Growth};
 use crate::files::{EmptyDisk, LogFormat};
-use crate::invariants::sessions::Span;
+use crate::invariants::sessions::ExpiryTiming;
 use crate::queue::Micros;
 
 /// The parameters of a run, which derive from its seed.
@@ -56,7 +56,7 @@ pub struct Setup {
     /// Number of txns that a leader keeps for lagging learners.
     pub commit_log_count: usize,
     /// The limit in bytes for txns that a leader keeps for joining learners.
-    pub held_bytes_max: usize,
+    pub pinned_bytes_max: usize,
     /// Other faults while a leader is frozen.
     pub frozen_leader: FrozenLeader,
     /// Number of txns in an epoch. Few runs reach its end.
@@ -111,6 +111,7 @@ impl Setup {
             _ => FrozenLeader::AmongFaults,
         };
         let has_raised_limits = frozen_leader == FrozenLeader::KeepsFollowers;
+
         Setup {
             seed,
             servers,
@@ -134,7 +135,7 @@ impl Setup {
             session_timeout: Micros(tick.0 * (6 + rng.below(12))),
             snapshot_every: 50 + rng.below(500),
             commit_log_count: 20 + rng.below(200) as usize,
-            held_bytes_max: [0, 4 << 10, 1 << 20][(seed / 2 % 3) as usize],
+            pinned_bytes_max: [0, 4 << 10, 1 << 20][(seed / 2 % 3) as usize],
             frozen_leader,
             epoch_txns_max: if seed % 16 == 15 { 50 + (seed / 16 % 400) as u32 } else { Zxid::LAST_COUNTER },
             sync_max: Micros(200 + rng.below(4_000)),
@@ -217,12 +218,14 @@ impl Setup {
     pub fn settings(&self, id: ServerId) -> Settings {
         let (tick, standing) = (self.tick_ms(), self.standing(id));
         let ensemble = if self.is_founder(id) { self.ensemble() } else { self.ensemble_of(self.servers) };
+
         let (ensemble, source) = match standing {
             Standing::Member | Standing::Guest => (ensemble, None),
             Standing::Standby => {
-                (EnsembleConfig::parse(&Setup::line(id)).expect("the line is right"), Some(ensemble))
+                (EnsembleConfig::parse(&Setup::line(id)).expect("the line is valid"), Some(ensemble))
             }
         };
+
         let zab = zab::Settings {
             id,
             tick,
@@ -236,10 +239,11 @@ impl Setup {
             source,
             commit_log_count: self.commit_log_count,
             observer_bytes_max: self.observer_bytes_max,
-            pinned_bytes_max: self.held_bytes_max,
+            pinned_bytes_max: self.pinned_bytes_max,
             epoch_txns_max: self.epoch_txns_max,
             ensemble_id: None,
         };
+
         let clients = ClientSettings {
             touch_every: Millis(tick.0 / 2),
             session_wait: Millis(10_000),
@@ -249,6 +253,7 @@ impl Setup {
             sasl: None,
             acl_check: AclCheck::Enforced,
         };
+
         Settings {
             zab,
             ensemble,
@@ -265,10 +270,10 @@ impl Setup {
         }
     }
 
-    /// Returns the lifetime of a session without a sign of life, on a server with this interval between checks.
-    pub fn session_span(&self, look: Micros) -> Span {
+    /// Returns the timing of session expiry, on a server with this interval between ticks.
+    pub fn expiry_timing(&self, check_interval: Micros) -> ExpiryTiming {
         let timeout = Millis(self.session_timeout.0 / 1_000);
-        Span { timeout, tick: self.tick_ms(), look: Millis(look.0 / 1_000) }
+        ExpiryTiming { timeout, tick: self.tick_ms(), check_interval: Millis(check_interval.0 / 1_000) }
     }
 
     /// Returns the line of one server, as a participant.
@@ -298,7 +303,7 @@ impl Setup {
             false => Setup::line(id).replace("participant", "observer"),
         };
         let lines: Vec<String> = self.ids().take(count).map(line).collect();
-        EnsembleConfig::parse(&lines.join("\n")).expect("the lines are right")
+        EnsembleConfig::parse(&lines.join("\n")).expect("the lines are valid")
     }
 
     /// Returns `tickTime` in ms.

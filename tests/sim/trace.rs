@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hash_depends_on_content_and_order() {
+    fn hash_depends_on_content_and_order() {
         let of = |parts: &[&[u8]]| {
             let mut trace = Trace::new(Detail::Hash);
             parts.iter().for_each(|part| trace.bytes(part));

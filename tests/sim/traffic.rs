@@ -1,7 +1,6 @@
 //! Clients' connections in a run: bytes between a client and the server that it chose.
 //!
-//! In: the wishes of clients, the output of servers' connections. Out: the same bytes at the other end, in
-//! order.
+//! In: the actions of clients, the output of servers' connections. Out: the same bytes at the other end, in order.
 //!
 //! Invariants:
 //! * bytes of one connection arrive in order; those in flight at its end may be lost;
@@ -15,12 +14,12 @@ use bytes::Bytes;
 use quorate_base::ConnId;
 use quorate_core::replica::{CloseMode, ConnectionMessage, Event};
 
-use crate::client::Wish;
-use crate::invariants::local_sessions::Reign;
-use crate::invariants::sessions::Sign;
+use crate::client::ClientAction;
+use crate::invariants::local_sessions::RolePeriod;
+use crate::invariants::sessions::Heartbeat;
 use crate::network::{Process, Slot};
 use crate::queue::Micros;
-use crate::world::{Happening, World};
+use crate::world::{SimEvent, World};
 
 /// The state of a client's connection.
 #[derive(Debug, Default)]
@@ -46,47 +45,47 @@ impl World {
     /// Lets a client perform due actions.
     pub fn run_client(&mut self, client: usize) {
         let now = self.queue.now();
-        let mut wishes = Vec::new();
-        let next = self.clients[client].wake(now, &mut self.oracle, &mut wishes);
+        let mut actions = Vec::new();
+        let next = self.clients[client].wake(now, &mut self.oracle, &mut actions);
         self.connections[client].wake += 1;
         if let Some(next) = next
             && next.0 != u64::MAX
         {
             let at = next.max(now + Micros(1));
-            self.queue.at(at, Happening::Wake(client, self.connections[client].wake));
+            self.queue.at(at, SimEvent::Wake(client, self.connections[client].wake));
         }
-        self.grant(client, wishes);
+        self.perform_actions(client, actions);
     }
 
-    /// Performs the wishes of a client.
-    pub fn grant(&mut self, client: usize, wishes: Vec<Wish>) {
+    /// Performs the actions of a client.
+    pub fn perform_actions(&mut self, client: usize, actions: Vec<ClientAction>) {
         let now = self.queue.now();
-        for wish in wishes {
-            match wish {
-                Wish::Connect(server) => {
+        for action in actions {
+            match action {
+                ClientAction::Connect(server) => {
                     let connection = &mut self.connections[client];
                     connection.serial += 1;
                     connection.served_by = None;
                     connection.last_up = Micros(0);
                     let serial = connection.serial;
                     let delay = Micros(200 + self.rng.below(800));
-                    self.queue.after(delay, Happening::Dials(client, serial, Slot(server)));
+                    self.queue.after(delay, SimEvent::Dials(client, serial, Slot(server)));
                 }
-                Wish::Send(bytes) => {
+                ClientAction::Send(bytes) => {
                     let connection = &mut self.connections[client];
                     let at = (now + Micros(100 + self.rng.below(400))).max(connection.last_up);
                     connection.last_up = at;
                     if let Some(to) = connection.served_by {
-                        self.queue.at(at, Happening::ToServer(client, connection.serial, to, bytes));
+                        self.queue.at(at, SimEvent::ToServer(client, connection.serial, to, bytes));
                     }
                 }
-                Wish::HangUp => self.hang_up(client),
+                ClientAction::Disconnect => self.disconnect(client),
             }
         }
     }
 
     /// Closes the client's end. The server sees it later.
-    fn hang_up(&mut self, client: usize) {
+    fn disconnect(&mut self, client: usize) {
         let connection = &mut self.connections[client];
         let serial = connection.serial;
         connection.serial += 1;
@@ -94,7 +93,7 @@ impl World {
             let at = self.queue.now() + Micros(100 + self.rng.below(400));
             // A reset overtakes what the client has sent; otherwise the server gets all of it first.
             let at = if self.rng.below(3) == 0 { at } else { at.max(connection.last_up) };
-            self.queue.at(at, Happening::ServerEnd(client, serial, process));
+            self.queue.at(at, SimEvent::ServerEnd(client, serial, process));
         }
     }
 
@@ -103,6 +102,7 @@ impl World {
         if self.connections[client].serial != serial {
             return;
         }
+
         let now = self.queue.now();
         let process = self.process(slot);
         let server = &mut self.servers[slot.0];
@@ -112,12 +112,14 @@ impl World {
             self.on_client_end(client, serial);
             return;
         };
+
         let conn = running.accept(mono, (client, serial));
-        self.clients[client].peer = Some(Reign { process, number: running.reign });
+        self.clients[client].peer = Some(RolePeriod { process, number: running.role_changes });
         self.connections[client].served_by = Some((process, conn));
-        let mut wishes = Vec::new();
-        self.clients[client].on_connected(&mut wishes);
-        self.grant(client, wishes);
+
+        let mut actions = Vec::new();
+        self.clients[client].on_connected(&mut actions);
+        self.perform_actions(client, actions);
     }
 
     /// Delays everything that a client sends on its connection. Returns whether it has one.
@@ -134,44 +136,47 @@ impl World {
         (process, conn): (Process, ConnId),
         bytes: &Bytes,
     ) {
-        let is_left = self.connections[client].serial != serial;
+        let is_abandoned = self.connections[client].serial != serial;
         if !self.is_current(process) {
             return;
         }
+
         let server = &mut self.servers[process.slot.0];
         let mono = server.clock.now(self.queue.now()).mono;
         let running = server.running.as_mut().expect("a current process runs");
         let Some(served) = running.clients.get_mut(&conn) else { return };
         served.conn.on_frame(mono, bytes.slice(4..));
+
         let session = self.clients[client].session.as_ref().map(|session| session.id);
         if let Some(session) = session {
             // The server may still refuse a session that reconnects.
-            let is_told = self.clients[client].is_live() && !is_left;
-            let sign = if is_told { Sign::Told } else { Sign::Perhaps };
-            self.invariants.sessions.on_sign(process.slot, mono, session, sign);
+            let is_certain = self.clients[client].is_live() && !is_abandoned;
+            let heartbeat = if is_certain { Heartbeat::Received } else { Heartbeat::Possible };
+            self.invariants.sessions.on_heartbeat(process.slot, mono, session, heartbeat);
         }
+
         let mut events = VecDeque::new();
         self.pump(process, conn, &mut events);
-        self.give(process, events);
+        self.step_all(process, events);
     }
 
     /// Passes a server's frames to the client.
     pub fn on_bytes_to_client(&mut self, client: usize, serial: u64, bytes: &Bytes) {
         let now = self.queue.now();
         let mut at = 0;
-        let mut wishes = Vec::new();
+        let mut actions = Vec::new();
         while at < bytes.len() && self.connections[client].serial == serial {
             let len =
                 i32::from_be_bytes(bytes[at..at + 4].try_into().expect("a length has four bytes")) as usize;
             let frame = bytes.slice(at + 4..at + 4 + len);
             at += 4 + len;
-            self.clients[client].on_frame(now, frame, &mut self.oracle, &mut wishes);
-            if wishes.iter().any(|wish| matches!(wish, Wish::HangUp)) {
+            self.clients[client].on_frame(now, frame, &mut self.oracle, &mut actions);
+            if actions.iter().any(|action| matches!(action, ClientAction::Disconnect)) {
                 break;
             }
         }
-        if self.connections[client].serial == serial || !wishes.is_empty() {
-            self.grant(client, wishes);
+        if self.connections[client].serial == serial || !actions.is_empty() {
+            self.perform_actions(client, actions);
             self.run_client(client);
         }
     }
@@ -186,7 +191,7 @@ impl World {
         let Some(conn) = found.map(|(conn, _)| *conn) else { return };
         let mut events = VecDeque::new();
         self.close_client(process, conn, &mut events);
-        self.give(process, events);
+        self.step_all(process, events);
     }
 
     /// Closes the client's end, after the connection has ended.
@@ -202,18 +207,18 @@ impl World {
     }
 
     /// Passes a message from the event loop to a connection.
-    pub fn tell_client(
+    pub fn send_to_client(
         &mut self,
         process: Process,
         conn: ConnId,
-        tell: ConnectionMessage,
+        message: ConnectionMessage,
         events: &mut VecDeque<Event>,
     ) {
         let server = &mut self.servers[process.slot.0];
         let mono = server.clock.now(self.queue.now()).mono;
-        let running = server.running.as_mut().expect("it is stepping");
+        let running = server.running.as_mut().expect("a stepping process runs");
         let Some(served) = running.clients.get_mut(&conn) else { return };
-        served.conn.on_message(mono, tell);
+        served.conn.on_message(mono, message);
         self.pump(process, conn, events);
     }
 
@@ -226,7 +231,7 @@ impl World {
         events: &mut VecDeque<Event>,
     ) {
         for conn in conns {
-            self.tell_client(process, *conn, ConnectionMessage::Notify(zxid), events);
+            self.send_to_client(process, *conn, ConnectionMessage::Notify(zxid), events);
         }
     }
 
@@ -235,24 +240,25 @@ impl World {
         let server = &mut self.servers[process.slot.0];
         let mono = server.clock.now(self.queue.now()).mono;
         let running = server.running.as_mut().expect("a current process runs");
-        let due =
-            |served: &crate::server::Served| served.conn.deadline().is_some_and(|deadline| deadline <= mono);
+        let due = |served: &crate::server::ServerConnection| {
+            served.conn.deadline().is_some_and(|deadline| deadline <= mono)
+        };
         let conns: Vec<ConnId> =
             running.clients.iter().filter(|(_, served)| due(served)).map(|(conn, _)| *conn).collect();
         let mut events = VecDeque::new();
         for conn in conns {
-            let running = self.servers[process.slot.0].running.as_mut().expect("it runs");
+            let running = self.servers[process.slot.0].running.as_mut().expect("the process runs");
             if let Some(served) = running.clients.get_mut(&conn) {
                 served.conn.on_tick(mono);
             }
             self.pump(process, conn, &mut events);
         }
-        self.give(process, events);
+        self.step_all(process, events);
     }
 
     /// Closes the connections of all clients.
     pub fn close_clients(&mut self, process: Process, events: &mut VecDeque<Event>) {
-        let running = self.servers[process.slot.0].running.as_ref().expect("it is stepping");
+        let running = self.servers[process.slot.0].running.as_ref().expect("a stepping process runs");
         let conns: Vec<ConnId> = running.clients.keys().copied().collect();
         for conn in conns {
             self.close_client(process, conn, events);
@@ -260,10 +266,10 @@ impl World {
     }
 
     /// Closes the connections to a process that has ended. The clients see it after a while.
-    pub fn leave_clients(&mut self, clients: Vec<(usize, u64)>) {
+    pub fn drop_clients(&mut self, clients: Vec<(usize, u64)>) {
         for (client, serial) in clients {
             let at = Micros(500 + self.rng.below(5_000));
-            self.queue.after(at, Happening::ClientEnd(client, serial));
+            self.queue.after(at, SimEvent::ClientEnd(client, serial));
         }
     }
 
@@ -271,22 +277,24 @@ impl World {
     pub fn break_client(&mut self, client: usize) {
         let serial = self.connections[client].serial;
         if let Some((process, _)) = self.connections[client].served_by {
-            self.queue.after(Micros(200), Happening::ServerEnd(client, serial, process));
+            self.queue.after(Micros(200), SimEvent::ServerEnd(client, serial, process));
         }
-        self.queue.after(Micros(300), Happening::ClientEnd(client, serial));
+        self.queue.after(Micros(300), SimEvent::ClientEnd(client, serial));
     }
 
     /// Passes on everything that a connection has ready: bytes for the client, events for the event loop, and
     /// its end.
     fn pump(&mut self, process: Process, conn: ConnId, events: &mut VecDeque<Event>) {
         let now = self.queue.now();
-        let running = self.servers[process.slot.0].running.as_mut().expect("it runs");
+        let running = self.servers[process.slot.0].running.as_mut().expect("the process runs");
         let Some(served) = running.clients.get_mut(&conn) else { return };
         events.extend(served.conn.take_events());
+
         let mut bytes = served.conn.take_bytes();
         while served.conn.has_ready_reads() {
             bytes.unsplit(served.conn.take_bytes());
         }
+
         let (client, serial) = served.client;
         let closing = served.conn.closing();
         if !bytes.is_empty()
@@ -297,8 +305,9 @@ impl World {
             let connection = &mut self.connections[client];
             let at = (now + Micros(100 + self.rng.below(400))).max(connection.last_down);
             connection.last_down = at;
-            self.queue.at(at, Happening::ToClient(client, serial, bytes.freeze()));
+            self.queue.at(at, SimEvent::ToClient(client, serial, bytes.freeze()));
         }
+
         if closing.is_some() {
             self.close_client(process, conn, events);
         }
@@ -308,7 +317,7 @@ impl World {
     fn close_client(&mut self, process: Process, conn: ConnId, events: &mut VecDeque<Event>) {
         let server = &mut self.servers[process.slot.0];
         let mono = server.clock.now(self.queue.now()).mono;
-        let running = server.running.as_mut().expect("it runs");
+        let running = server.running.as_mut().expect("the process runs");
         let Some(mut served) = running.clients.remove(&conn) else { return };
         served.conn.on_disconnect(mono);
         events.extend(served.conn.take_events());
@@ -317,11 +326,11 @@ impl World {
         if connection.serial == serial {
             let at = (self.queue.now() + Micros(100 + self.rng.below(400))).max(connection.last_down);
             connection.last_down = at;
-            self.queue.at(at, Happening::ClientEnd(client, serial));
+            self.queue.at(at, SimEvent::ClientEnd(client, serial));
         }
     }
 
-    fn give(&mut self, process: Process, events: VecDeque<Event>) {
+    fn step_all(&mut self, process: Process, events: VecDeque<Event>) {
         for event in events {
             self.step(process, event);
         }

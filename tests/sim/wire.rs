@@ -1,4 +1,4 @@
-//! The client protocol and the format of txns, implemented a second time from the specification, so that
+//! The client protocol and the format of txns, implemented a second time, independently, so that
 //! mistakes in the crate's codecs are noticed.
 //!
 //! In: requests, and bytes of a server or of a log. Out: frames, replies, txns.
@@ -11,7 +11,7 @@
 use bytes::Bytes;
 use quorate_base::wire::{Reader, Writer};
 
-pub use quorate_base::wire::DecodeError as Unreadable;
+pub use quorate_base::wire::DecodeError;
 use quorate_base::{SessionId, Zxid};
 
 /// Operation codes.
@@ -47,7 +47,7 @@ pub mod op {
     pub const ADD_WATCH: i32 = 106;
     pub const WHO_AM_I: i32 = 107;
     /// Every operation of clients, except pings.
-    pub const ASKED: [i32; 28] = [
+    pub const CLIENT_OPS: [i32; 28] = [
         CREATE,
         DELETE,
         EXISTS,
@@ -96,7 +96,7 @@ pub struct Stat {
     pub mtime: i64,
     /// Number of changes of the data.
     pub version: i32,
-    /// Number of children that came or went.
+    /// Number of children that were created or deleted.
     pub cversion: i32,
     /// Number of changes of the ACL.
     pub aversion: i32,
@@ -123,7 +123,7 @@ pub fn connect(last_zxid: Zxid, timeout_ms: i32, session: (SessionId, &[u8]), mo
     let (session, password) = session;
     let mut body = Writer::new();
     body.i32(0).i64(last_zxid.0).i32(timeout_ms).i64(session.0).buffer(Some(password));
-    body.bool(mode == ConnectMode::ReadOnlyWillDo);
+    body.bool(mode == ConnectMode::AllowReadOnly);
     frame(body)
 }
 
@@ -133,7 +133,7 @@ pub enum ConnectMode {
     /// Those that accept writes.
     ReadWrite,
     /// Servers in read-only mode, too.
-    ReadOnlyWillDo,
+    AllowReadOnly,
 }
 
 /// Returns a request's header.
@@ -163,7 +163,7 @@ pub struct AclEntry {
 }
 
 /// Reads an ACL.
-pub fn acl(reader: &mut Reader) -> Result<Vec<AclEntry>, Unreadable> {
+pub fn acl(reader: &mut Reader) -> Result<Vec<AclEntry>, DecodeError> {
     let count = reader.i32("acl")?;
     (0..count)
         .map(|_| {
@@ -175,7 +175,7 @@ pub fn acl(reader: &mut Reader) -> Result<Vec<AclEntry>, Unreadable> {
 
 /// The response to a connect request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Connected {
+pub struct ConnectResponse {
     /// Negotiated, in ms; 0 means refused.
     pub timeout_ms: i32,
     /// The session; 0 means refused.
@@ -187,14 +187,14 @@ pub struct Connected {
 }
 
 /// Reads a connect response.
-pub fn connected(frame: Bytes) -> Result<Connected, Unreadable> {
+pub fn connect_response(frame: Bytes) -> Result<ConnectResponse, DecodeError> {
     let mut reader = Reader::new(frame);
     reader.i32("protocolVersion")?;
     let timeout_ms = reader.i32("timeOut")?;
     let session = SessionId(reader.i64("sessionId")?);
     let password = reader.buffer("passwd")?.unwrap_or_default();
     let is_read_only = reader.bool("readOnly")?;
-    Ok(Connected { timeout_ms, session, password, is_read_only })
+    Ok(ConnectResponse { timeout_ms, session, password, is_read_only })
 }
 
 /// A reply or a watch event.
@@ -210,14 +210,14 @@ pub struct Reply {
 }
 
 /// Reads a reply's header.
-pub fn reply(frame: Bytes) -> Result<Reply, Unreadable> {
+pub fn reply(frame: Bytes) -> Result<Reply, DecodeError> {
     let mut body = Reader::new(frame);
     let (xid, zxid, err) = (body.i32("xid")?, Zxid(body.i64("zxid")?), body.i32("err")?);
     Ok(Reply { xid, zxid, err, body })
 }
 
 /// Reads a stat.
-pub fn stat(reader: &mut Reader) -> Result<Stat, Unreadable> {
+pub fn stat(reader: &mut Reader) -> Result<Stat, DecodeError> {
     Ok(Stat {
         czxid: reader.i64("czxid")?,
         mzxid: reader.i64("mzxid")?,
@@ -234,7 +234,7 @@ pub fn stat(reader: &mut Reader) -> Result<Stat, Unreadable> {
 }
 
 /// Reads a string that must not be null.
-pub fn string(reader: &mut Reader) -> Result<String, Unreadable> {
+pub fn string(reader: &mut Reader) -> Result<String, DecodeError> {
     Ok(reader.string("string")?.unwrap_or_default())
 }
 
@@ -265,9 +265,9 @@ pub enum NodeKind {
 
 /// Why a node is deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Why {
+pub enum DeleteCause {
     /// A client requested it.
-    Asked,
+    Client,
     /// The server reaped a container, or a node with a time to live.
     Reaped,
 }
@@ -293,7 +293,7 @@ pub enum Change {
         kind: NodeKind,
     },
     /// A node is deleted.
-    Delete { path: String, why: Why },
+    Delete { path: String, cause: DeleteCause },
     /// A node's ACL is replaced.
     SetAcl {
         path: String,
@@ -317,7 +317,7 @@ pub enum Change {
 }
 
 /// Reads a txn.
-pub fn txn(bytes: Bytes) -> Result<Txn, Unreadable> {
+pub fn txn(bytes: Bytes) -> Result<Txn, DecodeError> {
     let mut reader = Reader::new(bytes);
     let session = SessionId(reader.i64("clientId")?);
     let cxid = reader.i32("cxid")?;
@@ -334,7 +334,7 @@ pub fn txn_head(txn: &Bytes) -> Option<(SessionId, i32, i32)> {
     Some((SessionId(session), number(8)?, number(28)?))
 }
 
-fn change(kind: i32, reader: &mut Reader) -> Result<Change, Unreadable> {
+fn change(kind: i32, reader: &mut Reader) -> Result<Change, DecodeError> {
     Ok(match kind {
         op::CREATE_SESSION => Change::CreateSession { timeout_ms: reader.i32("timeOut")? },
         op::CLOSE_SESSION => {
@@ -344,8 +344,8 @@ fn change(kind: i32, reader: &mut Reader) -> Result<Change, Unreadable> {
         }
         op::ERROR => Change::Error(reader.i32("err")?),
         op::CREATE | op::CREATE2 | op::CREATE_CONTAINER | op::CREATE_TTL => create(kind, reader)?,
-        op::DELETE => Change::Delete { path: string(reader)?, why: Why::Asked },
-        op::DELETE_CONTAINER => Change::Delete { path: string(reader)?, why: Why::Reaped },
+        op::DELETE => Change::Delete { path: string(reader)?, cause: DeleteCause::Client },
+        op::DELETE_CONTAINER => Change::Delete { path: string(reader)?, cause: DeleteCause::Reaped },
         op::SET_ACL => {
             let path = string(reader)?;
             let acl = acl(reader)?;
@@ -376,7 +376,7 @@ fn change(kind: i32, reader: &mut Reader) -> Result<Change, Unreadable> {
     })
 }
 
-fn create(kind: i32, reader: &mut Reader) -> Result<Change, Unreadable> {
+fn create(kind: i32, reader: &mut Reader) -> Result<Change, DecodeError> {
     let path = string(reader)?;
     let data = reader.buffer("data")?.unwrap_or_default();
     let acl = acl(reader)?;

@@ -98,14 +98,14 @@ impl Workload {
     }
 
     /// Adds a request that is sent as soon as possible, before those that were added earlier.
-    pub fn ask(&mut self, request: Request) {
+    pub fn enqueue(&mut self, request: Request) {
         self.extra.push(request);
         self.due = Micros(0);
     }
 
     /// Returns whether a request from outside that fulfills the condition is pending.
-    pub fn wants(&self, is_like: impl Fn(&Request) -> bool) -> bool {
-        self.extra.iter().any(is_like)
+    pub fn wants(&self, predicate: impl Fn(&Request) -> bool) -> bool {
+        self.extra.iter().any(predicate)
     }
 
     /// Returns the next requests.
@@ -121,9 +121,11 @@ impl Workload {
             }
             return vec![request];
         }
+
         if let Some(create) = self.base.pop() {
             return vec![create];
         }
+
         let watch = watches < WATCHES_MAX && self.rng.per_mille(200);
         match self.rng.below(120) {
             0..28 => vec![self.set()],

@@ -2,7 +2,7 @@
 //!
 //! In: one server, and peers with such a history. Out: whose vote counts, and whether the leader steps down.
 //!
-//! See also: whole ensembles (`tests/sim/scenarios/lives.rs`).
+//! See also: whole ensembles (`tests/sim/scenarios/foreign_disks.rs`).
 
 use super::solo::{LINK, Solo, leading_two, zxid};
 use super::*;

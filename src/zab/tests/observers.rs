@@ -448,7 +448,7 @@ fn observer_of_another_ensemble_is_refused() {
         let Packet::LearnerInfo { observer, accepted, id, config_version, .. } =
             greeting(MemberRole::Observer)
         else {
-            return;
+            panic!("an observer's first packet is LEARNERINFO");
         };
         let info = Packet::LearnerInfo { observer, accepted, id, config_version, mark: mark(theirs) };
         zab.step(now, Input::Packet(LinkId(1_000), info));

@@ -1,24 +1,24 @@
-//! Agreement: what one server delivers at a place in the history, every server delivers there.
+//! Agreement: what one server delivers at a position in the history, every server delivers there.
 //!
-//! In: each delivered txn with its place. Out: a panic with both txns when they differ.
+//! In: each delivered txn with its position. Out: a panic with both txns when they differ.
 //!
 //! Invariants:
 //! * an installed snapshot has only txns that some server had delivered before.
 //!
 //! See also: the order of zxids (`total_order`).
 
-use super::Seen;
-use crate::facts::Facts;
+use super::ServerEvent;
 use crate::network::Slot;
+use crate::observations::Observations;
 
 /// Checks a delivered txn or an installed snapshot.
-pub fn check(facts: &Facts, slot: Slot, seen: &Seen<'_>) {
-    if let Seen::Delivered(place, logged) = seen
-        && let Some(committed) = facts.committed.get(*place)
+pub fn check(observed: &Observations, slot: Slot, event: &ServerEvent<'_>) {
+    if let ServerEvent::Delivered(index, logged) = event
+        && let Some(committed) = observed.committed.get(*index)
     {
         assert!(
             committed.logged == **logged,
-            "agreement: place {place}: {slot:?} delivers {} (hash {:x}), {:?} delivered {} (hash {:x})",
+            "agreement: position {index}: {slot:?} delivers {} (hash {:x}), {:?} delivered {} (hash {:x})",
             logged.zxid,
             logged.hash,
             committed.first,
@@ -26,11 +26,12 @@ pub fn check(facts: &Facts, slot: Slot, seen: &Seen<'_>) {
             committed.logged.hash
         );
     }
-    if let Seen::Installed(zxid) = seen {
+
+    if let ServerEvent::Installed(zxid) = event {
         assert!(
-            *zxid <= facts.last_committed() || zxid.counter() == 0,
+            *zxid <= observed.last_committed() || zxid.counter() == 0,
             "agreement: {slot:?} installs a snapshot of {zxid}, and the last committed txn is {}",
-            facts.last_committed()
+            observed.last_committed()
         );
     }
 }

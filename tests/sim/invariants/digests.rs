@@ -10,9 +10,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Seen;
-use crate::facts::Facts;
+use super::ServerEvent;
 use crate::network::Slot;
+use crate::observations::Observations;
 
 /// The digests of all trees.
 #[derive(Default)]
@@ -27,9 +27,9 @@ pub struct Digests {
 
 impl Digests {
     /// Records that a fault has changed a server's tree, and its digest by this difference.
-    pub fn on_wrong_tree(&mut self, slot: Slot, by: u64) {
+    pub fn on_wrong_tree(&mut self, slot: Slot, delta: u64) {
         let wrong = self.wrong.entry(slot).or_default();
-        *wrong = wrong.wrapping_add(by);
+        *wrong = wrong.wrapping_add(delta);
         self.changes.insert(*wrong);
     }
 
@@ -48,22 +48,23 @@ impl Digests {
         self.wrong.get(&slot).copied().unwrap_or(0)
     }
 
-    /// Checks a new picture.
-    pub fn check(&mut self, facts: &Facts, slot: Slot, seen: &Seen<'_>) {
-        let Seen::Stepped(picture, _) = seen else { return };
-        let count = facts.server(slot).delivered_count;
+    /// Checks a new summary.
+    pub fn check(&mut self, observed: &Observations, slot: Slot, event: &ServerEvent<'_>) {
+        let ServerEvent::Stepped(summary, _) = event else { return };
+        let count = observed.server(slot).delivered_count;
         if self.at.len() <= count {
             self.at.resize(count + 1, None);
         }
-        let right = picture.digest.wrapping_sub(self.wrong_by(slot));
+
+        let right = summary.digest.wrapping_sub(self.wrong_by(slot));
         let (digest, first) = *self.at[count].get_or_insert((right, slot));
-        let wrong = picture.digest.wrapping_sub(digest);
+        let wrong = summary.digest.wrapping_sub(digest);
         self.wrong.insert(slot, wrong);
         assert!(
             wrong == 0 || self.changes.contains(&wrong),
             "digests: after {count} txns ({}) {slot:?} has {:x}, {first:?} had {digest:x}",
-            picture.delivered,
-            picture.digest
+            summary.delivered,
+            summary.digest
         );
     }
 }

@@ -20,9 +20,9 @@ use quorate_core::tree::Tree;
 use quorate_zab::packet::Packet;
 use quorate_zab::vote::{Notification, PeerState};
 
-use super::Seen;
-use crate::facts::{Facts, History, Logged};
+use super::ServerEvent;
 use crate::network::Slot;
+use crate::observations::{History, LoggedTxn, Observations};
 
 /// The promises of each server.
 #[derive(Default)]
@@ -30,33 +30,34 @@ pub struct Durability {
     /// The highest zxid that each server has acked since its start, and that no leader has truncated.
     acked: Vec<Zxid>,
     /// The epoch that the leader of each link announced.
-    invited: BTreeMap<(Slot, LinkId), Epoch>,
+    announced_epochs: BTreeMap<(Slot, LinkId), Epoch>,
 }
 
 impl Durability {
     /// Checks a start, a write, a promise or a delivered txn.
-    pub fn check(&mut self, facts: &Facts, slot: Slot, seen: &Seen<'_>) {
+    pub fn check(&mut self, observed: &Observations, slot: Slot, event: &ServerEvent<'_>) {
         if self.acked.len() <= slot.0 {
-            self.acked.resize(facts.servers.len(), Zxid::ZERO);
+            self.acked.resize(observed.servers.len(), Zxid::ZERO);
         }
-        match seen {
-            Seen::Started(recovered) => finds_what_was_durable(facts, slot, recovered),
-            Seen::Write(write) => self.on_write(facts, slot, write),
-            Seen::Sent(link, packet) => self.on_sent(facts, slot, *link, packet),
-            Seen::Voted(notification) => self.on_voted(facts, slot, notification),
-            Seen::Delivered(place, logged) if *place == facts.committed.len() => {
-                is_on_a_quorum(facts, logged)
+
+        match event {
+            ServerEvent::Started(recovered) => assert_recovers_durable(observed, slot, recovered),
+            ServerEvent::Write(write) => self.on_write(observed, slot, write),
+            ServerEvent::Sent(link, packet) => self.on_sent(observed, slot, *link, packet),
+            ServerEvent::Voted(notification) => self.on_voted(observed, slot, notification),
+            ServerEvent::Delivered(index, logged) if *index == observed.committed.len() => {
+                assert_durable_on_quorum(observed, logged)
             }
-            Seen::Got(link, Packet::LeaderInfo { epoch, .. }) => {
-                self.invited.insert((slot, *link), *epoch);
+            ServerEvent::Received(link, Packet::LeaderInfo { epoch, .. }) => {
+                self.announced_epochs.insert((slot, *link), *epoch);
             }
-            Seen::Stopped => self.invited.retain(|(of, _), _| *of != slot),
-            Seen::Got(..)
-            | Seen::Synced(_)
-            | Seen::Proposed(_)
-            | Seen::Installed(_)
-            | Seen::Delivered(..)
-            | Seen::Stepped(..) => {}
+            ServerEvent::Stopped => self.announced_epochs.retain(|(of, _), _| *of != slot),
+            ServerEvent::Received(..)
+            | ServerEvent::Synced(_)
+            | ServerEvent::Proposed(_)
+            | ServerEvent::Installed(_)
+            | ServerEvent::Delivered(..)
+            | ServerEvent::Stepped(..) => {}
         }
     }
 
@@ -68,24 +69,25 @@ impl Durability {
     }
 
     /// Checks that a truncation or a snapshot removes only txns that were never committed.
-    fn on_write(&mut self, facts: &Facts, slot: Slot, write: &Write) {
-        let written = &facts.server(slot).written;
+    fn on_write(&mut self, observed: &Observations, slot: Slot, write: &Write) {
+        let written = &observed.server(slot).written;
         match write {
             Write::Truncate(to) => {
-                let last = facts.last_committed();
-                let lost = written.between(*to, last).iter().find(|logged| is_committed(facts, logged));
+                let last = observed.last_committed();
+                let lost = written.between(*to, last).iter().find(|logged| is_committed(observed, logged));
                 assert!(
                     lost.is_none(),
-                    "durability: {slot:?} cuts to {to} and takes away committed {lost:?}"
+                    "durability: {slot:?} truncates to {to} and loses committed {lost:?}"
                 );
                 self.acked[slot.0] = self.acked[slot.0].min(*to);
             }
+
             Write::Replace { zxid, .. } => {
-                let last = facts.last_committed();
-                let lost = written.between(*zxid, last).iter().find(|logged| is_committed(facts, logged));
+                let last = observed.last_committed();
+                let lost = written.between(*zxid, last).iter().find(|logged| is_committed(observed, logged));
                 assert!(
                     lost.is_none() || written.is_incomplete,
-                    "durability: {slot:?} installs {zxid} and takes away committed {lost:?}"
+                    "durability: {slot:?} installs {zxid} and loses committed {lost:?}"
                 );
                 assert!(
                     written.base <= *zxid || written.is_incomplete,
@@ -102,8 +104,8 @@ impl Durability {
         }
     }
 
-    fn on_sent(&mut self, facts: &Facts, slot: Slot, link: LinkId, packet: &Packet) {
-        let durable = &facts.server(slot).durable;
+    fn on_sent(&mut self, observed: &Observations, slot: Slot, link: LinkId, packet: &Packet) {
+        let durable = &observed.server(slot).durable;
         match packet {
             Packet::Ack(zxid) if zxid.counter() == 0 => assert!(
                 durable.epochs.current >= zxid.epoch(),
@@ -113,7 +115,7 @@ impl Durability {
             ),
             Packet::Ack(zxid) => {
                 assert!(
-                    durable.holds(*zxid),
+                    durable.contains(*zxid),
                     "durability: {slot:?} acks {zxid} on {link}, and its durable log ends at {}",
                     durable.last()
                 );
@@ -121,30 +123,31 @@ impl Durability {
             }
             Packet::AckEpoch { last, .. } | Packet::AckEpochForSnapshot { last, .. } => {
                 let is_counted = !matches!(packet, Packet::AckEpoch { current: None, .. });
-                let epoch = self.invited.get(&(slot, link)).copied().unwrap_or_default();
-                promised(slot, "ACKEPOCH", epoch, durable);
+                let epoch = self.announced_epochs.get(&(slot, link)).copied().unwrap_or_default();
+                assert_epoch_durable(slot, "ACKEPOCH", epoch, durable);
                 let is_true = *last <= durable.last().max(Zxid::ZERO) && *last >= self.acked[slot.0];
                 // A server with an empty disk, which may not vote, reports no zxid.
-                let says_nothing = *last == Zxid::NONE && self.acked[slot.0] == Zxid::ZERO;
+                let reports_none = *last == Zxid::NONE && self.acked[slot.0] == Zxid::ZERO;
                 assert!(
-                    is_true || says_nothing || !is_counted,
-                    "durability: {slot:?} says that it holds {last}: durable {}, acked {}",
+                    is_true || reports_none || !is_counted,
+                    "durability: {slot:?} reports {last}: durable {}, acked {}",
                     durable.last(),
                     self.acked[slot.0]
                 );
             }
-            Packet::LeaderInfo { epoch, .. } => promised(slot, "LEADERINFO", *epoch, durable),
+            Packet::LeaderInfo { epoch, .. } => assert_epoch_durable(slot, "LEADERINFO", *epoch, durable),
             _ => {}
         }
     }
 
     /// Checks that a server which votes for itself reports what is on its disk.
-    fn on_voted(&mut self, facts: &Facts, slot: Slot, notification: &Notification) {
-        let server = facts.server(slot);
+    fn on_voted(&mut self, observed: &Observations, slot: Slot, notification: &Notification) {
+        let server = observed.server(slot);
         let vote = &notification.vote;
         if notification.state != PeerState::Looking || vote.leader != server.id {
             return;
         }
+
         let epoch = Epoch(u32::try_from(vote.epoch).unwrap_or(0));
         assert!(
             epoch <= server.durable.epochs.current,
@@ -162,33 +165,34 @@ impl Durability {
     }
 }
 
-fn promised(slot: Slot, what: &str, epoch: Epoch, durable: &History) {
+fn assert_epoch_durable(slot: Slot, packet: &str, epoch: Epoch, durable: &History) {
     assert!(
         durable.epochs.accepted >= epoch,
-        "durability: {slot:?} sends {what} of epoch {epoch}, and {:?} are durable",
+        "durability: {slot:?} sends {packet} of epoch {epoch}, and {:?} are durable",
         durable.epochs
     );
 }
 
-fn is_committed(facts: &Facts, logged: &Logged) -> bool {
-    let place = facts.count_up_to(logged.zxid);
-    place.checked_sub(1).is_some_and(|place| facts.committed[place].logged == *logged)
+fn is_committed(observed: &Observations, logged: &LoggedTxn) -> bool {
+    let index = observed.count_up_to(logged.zxid);
+    index.checked_sub(1).is_some_and(|index| observed.committed[index].logged == *logged)
 }
 
 /// Checks that a txn is on the disks of a quorum of the effective membership; a reconfig also needs a quorum of the new
 /// one.
-fn is_on_a_quorum(facts: &Facts, logged: &Logged) {
-    let holders: BTreeSet<ServerId> = facts
+fn assert_durable_on_quorum(observed: &Observations, logged: &LoggedTxn) {
+    let holders: BTreeSet<ServerId> = observed
         .servers
         .iter()
         .filter(|server| {
-            let holds =
+            let contains =
                 |history: &History| history.base >= logged.zxid || history.find(logged.zxid) == Some(logged);
-            holds(&server.durable) || holds(&server.lost)
+            contains(&server.durable) || contains(&server.lost)
         })
         .map(|server| server.id)
         .collect();
-    let needed = [Some(facts.ensemble_before(logged.zxid).clone()), logged.ensemble()];
+
+    let needed = [Some(observed.ensemble_before(logged.zxid).clone()), logged.ensemble()];
     for ensemble in needed.into_iter().flatten() {
         assert!(
             is_majority(&ensemble, &holders),
@@ -209,20 +213,23 @@ fn is_majority(ensemble: &EnsembleConfig, holders: &BTreeSet<ServerId>) -> bool 
 
 /// Checks that a start recovers the durable history, followed by a prefix of the writes that were not reported as
 /// synced.
-fn finds_what_was_durable(facts: &Facts, slot: Slot, recovered: &Recovered<Tree>) {
-    let server = facts.server(slot);
+fn assert_recovers_durable(observed: &Observations, slot: Slot, recovered: &Recovered<Tree>) {
+    let server = observed.server(slot);
     let mut model = server.durable.clone();
-    let history = beyond_snapshot(facts, slot, recovered, model.base);
-    if is_found(&model, recovered, history) {
+    let history = beyond_snapshot(observed, slot, recovered, model.base);
+    if matches_history(&model, recovered, history) {
         return;
     }
+
+    // The crash may have kept any prefix of the unsynced writes.
     for (_, write) in &server.unsynced {
         model.apply(write);
-        let history = beyond_snapshot(facts, slot, recovered, model.base);
-        if is_found(&model, recovered, history) {
+        let history = beyond_snapshot(observed, slot, recovered, model.base);
+        if matches_history(&model, recovered, history) {
             return;
         }
     }
+
     if recovered.incomplete.is_some() {
         return; // the server reports the missing data, and has no vote
     }
@@ -243,7 +250,7 @@ fn finds_what_was_durable(facts: &Facts, slot: Slot, recovered: &Recovered<Tree>
 /// Returns the recovered txns after the model's snapshot. Only a damaged disk may have earlier ones, which must be
 /// those that were committed; otherwise returns `None`.
 fn beyond_snapshot<'a>(
-    facts: &Facts,
+    observed: &Observations,
     slot: Slot,
     recovered: &'a Recovered<Tree>,
     base: Zxid,
@@ -252,14 +259,15 @@ fn beyond_snapshot<'a>(
     if from >= base {
         return Some(&recovered.txns);
     }
-    let (held, beyond) = recovered.txns.split_at(recovered.txns.partition_point(|(zxid, _)| *zxid <= base));
-    let committed = &facts.committed[facts.count_up_to(from)..facts.count_up_to(base)];
-    let is_same = held.len() == committed.len()
-        && held.iter().zip(committed).all(|((_, txn), committed)| *txn == committed.logged.txn);
-    (facts.server(slot).is_damaged && is_same).then_some(beyond)
+    let (covered, beyond) =
+        recovered.txns.split_at(recovered.txns.partition_point(|(zxid, _)| *zxid <= base));
+    let committed = &observed.committed[observed.count_up_to(from)..observed.count_up_to(base)];
+    let is_same = covered.len() == committed.len()
+        && covered.iter().zip(committed).all(|((_, txn), committed)| *txn == committed.logged.txn);
+    (observed.server(slot).is_damaged && is_same).then_some(beyond)
 }
 
-fn is_found(model: &History, recovered: &Recovered<Tree>, history: Option<&[(Zxid, Bytes)]>) -> bool {
+fn matches_history(model: &History, recovered: &Recovered<Tree>, history: Option<&[(Zxid, Bytes)]>) -> bool {
     let Some(txns) = history else { return false };
     let base = recovered.snapshot.as_ref().map_or(Zxid::ZERO, |snapshot| snapshot.zxid).max(model.base);
     let last = recovered.last_zxid().max(Zxid::ZERO);

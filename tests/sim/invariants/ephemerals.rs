@@ -17,7 +17,7 @@ pub fn check(slot: Slot, tree: &Tree) {
     for (session, count) in tree.ephemeral_owners() {
         assert!(
             count == 0 || tree.sessions().contains_key(&session),
-            "ephemerals: at {} {slot:?} has {count} nodes of {session}, which does not live",
+            "ephemerals: at {} {slot:?} has {count} nodes of {session}, which is not open",
             tree.zxid()
         );
     }

@@ -14,67 +14,69 @@ use std::collections::BTreeMap;
 use quorate_base::{Epoch, Epochs, Write, Zxid};
 use quorate_zab::packet::Packet;
 
-use super::Seen;
-use crate::facts::Facts;
+use super::ServerEvent;
 use crate::network::Slot;
+use crate::observations::Observations;
 
 /// The leader and the initial history of each epoch.
 #[derive(Default)]
 pub struct EpochOrder {
     /// The server that announced it.
-    named: BTreeMap<Epoch, Slot>,
+    announced_by: BTreeMap<Epoch, Slot>,
     /// The end of its initial history.
     initial: BTreeMap<Epoch, Zxid>,
 }
 
 impl EpochOrder {
-    /// Checks a start, a write of epochs, what became durable, or a new picture.
-    pub fn check(&mut self, facts: &Facts, slot: Slot, seen: &Seen<'_>) {
-        let server = facts.server(slot);
-        match seen {
-            Seen::Started(recovered) => in_order(slot, server.durable.epochs, recovered.epochs),
-            Seen::Write(Write::Epochs(epochs)) => {
-                in_order(slot, server.written.epochs, *epochs);
+    /// Checks a start, a write of epochs, a sync, or a new summary.
+    pub fn check(&mut self, observed: &Observations, slot: Slot, event: &ServerEvent<'_>) {
+        let server = observed.server(slot);
+        match event {
+            ServerEvent::Started(recovered) => {
+                assert_epochs_ordered(slot, server.durable.epochs, recovered.epochs)
+            }
+            ServerEvent::Write(Write::Epochs(epochs)) => {
+                assert_epochs_ordered(slot, server.written.epochs, *epochs);
                 // Only its leader can write an epoch before it is announced: a single voter leads before it announces
                 // its epoch.
-                let leads = self.named.get(&epochs.current).is_none_or(|leader| *leader == slot);
+                let leads = self.announced_by.get(&epochs.current).is_none_or(|leader| *leader == slot);
                 if leads && epochs.accepted == epochs.current {
                     self.initial.entry(epochs.current).or_insert(server.written.last());
                 }
             }
-            Seen::Synced(before) if server.durable.epochs.current != before.current => {
+            ServerEvent::Synced(before) if server.durable.epochs.current != before.current => {
                 let epoch = server.durable.epochs.current;
                 let initial = self.initial.get(&epoch).copied().unwrap_or_default();
                 assert!(
-                    server.durable.holds(initial),
+                    server.durable.contains(initial),
                     "epoch order: epoch {epoch} is current on the disk of {slot:?}, and its log ends at {} before the \
                      epoch's initial history does, at {initial}",
                     server.durable.last()
                 );
             }
-            Seen::Stepped(picture, Some(before)) if picture.epochs != before.epochs => {
-                in_order(slot, before.epochs, picture.epochs);
+            ServerEvent::Stepped(summary, Some(before)) if summary.epochs != before.epochs => {
+                assert_epochs_ordered(slot, before.epochs, summary.epochs);
             }
-            Seen::Sent(_, Packet::LeaderInfo { epoch, .. }) => {
-                self.named.entry(*epoch).or_insert(slot);
+            ServerEvent::Sent(_, Packet::LeaderInfo { epoch, .. }) => {
+                self.announced_by.entry(*epoch).or_insert(slot);
             }
-            Seen::Synced(_)
-            | Seen::Write(_)
-            | Seen::Stepped(..)
-            | Seen::Stopped
-            | Seen::Sent(..)
-            | Seen::Got(..)
-            | Seen::Voted(_)
-            | Seen::Proposed(_)
-            | Seen::Installed(_)
-            | Seen::Delivered(..) => {}
+            ServerEvent::Synced(_)
+            | ServerEvent::Write(_)
+            | ServerEvent::Stepped(..)
+            | ServerEvent::Stopped
+            | ServerEvent::Sent(..)
+            | ServerEvent::Received(..)
+            | ServerEvent::Voted(_)
+            | ServerEvent::Proposed(_)
+            | ServerEvent::Installed(_)
+            | ServerEvent::Delivered(..) => {}
         }
     }
 }
 
-fn in_order(slot: Slot, before: Epochs, after: Epochs) {
-    let holds = before.accepted <= after.accepted
+fn assert_epochs_ordered(slot: Slot, before: Epochs, after: Epochs) {
+    let is_ordered = before.accepted <= after.accepted
         && before.current <= after.current
         && after.current <= after.accepted;
-    assert!(holds, "epoch order: {slot:?} goes from {before:?} to {after:?}");
+    assert!(is_ordered, "epoch order: {slot:?} goes from {before:?} to {after:?}");
 }

@@ -7,17 +7,17 @@
 //!
 //! See also: the order inside an epoch (`local_primary_order`).
 
-use super::Seen;
-use crate::facts::Facts;
+use super::ServerEvent;
 use crate::network::Slot;
+use crate::observations::Observations;
 
 /// Checks a delivered txn.
-pub fn check(facts: &Facts, slot: Slot, seen: &Seen<'_>) {
-    let Seen::Delivered(place, logged) = seen else { return };
-    if *place < facts.committed.len() {
+pub fn check(observed: &Observations, slot: Slot, event: &ServerEvent<'_>) {
+    let ServerEvent::Delivered(index, logged) = event else { return };
+    if *index < observed.committed.len() {
         return; // committed before: `agreement` compares it
     }
-    let last = facts.last_committed().epoch();
+    let last = observed.last_committed().epoch();
     assert!(
         last <= logged.zxid.epoch(),
         "global primary order: {slot:?} commits {} after a txn of epoch {last}",

@@ -10,19 +10,20 @@
 
 use quorate_base::Write;
 
-use super::Seen;
-use crate::facts::Facts;
+use super::ServerEvent;
 use crate::network::Slot;
+use crate::observations::Observations;
 use crate::trace::hash_bytes;
 
 /// Checks a proposal, an append or a delivered txn.
-pub fn check(facts: &Facts, slot: Slot, seen: &Seen<'_>) {
-    if let Seen::Proposed(logged) = seen {
-        let earlier = facts.proposed.get(&logged.zxid);
+pub fn check(observed: &Observations, slot: Slot, event: &ServerEvent<'_>) {
+    if let ServerEvent::Proposed(logged) = event {
+        let earlier = observed.proposed.get(&logged.zxid);
         assert!(earlier.is_none(), "integrity: {slot:?} proposes {} again after {earlier:?}", logged.zxid);
     }
-    if let Seen::Write(Write::Append { zxid, txn }) = seen
-        && let Some(proposed) = facts.proposed.get(zxid)
+
+    if let ServerEvent::Write(Write::Append { zxid, txn }) = event
+        && let Some(proposed) = observed.proposed.get(zxid)
     {
         assert!(
             proposed.hash == hash_bytes(0, txn),
@@ -30,8 +31,9 @@ pub fn check(facts: &Facts, slot: Slot, seen: &Seen<'_>) {
             proposed.primary
         );
     }
-    if let Seen::Delivered(_, logged) = seen {
-        let proposed = facts.proposed.get(&logged.zxid);
+
+    if let ServerEvent::Delivered(_, logged) = event {
+        let proposed = observed.proposed.get(&logged.zxid);
         assert!(
             proposed.is_some_and(|proposed| proposed.hash == logged.hash),
             "integrity: {slot:?} delivers {}, which no primary proposed ({proposed:?})",

@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 
 use quorate_base::Epoch;
 
-use super::Seen;
-use crate::facts::Facts;
+use super::ServerEvent;
 use crate::network::Slot;
+use crate::observations::Observations;
 
 /// The leader of each epoch.
 #[derive(Default)]
@@ -28,14 +28,14 @@ impl Leadership {
         self.leaders.len() as u64
     }
 
-    /// Checks a new picture.
-    pub fn check(&mut self, facts: &Facts, slot: Slot, seen: &Seen<'_>) {
-        let Seen::Stepped(picture, before) = seen else { return };
-        if before.is_some_and(|before| before.status == picture.status) {
+    /// Checks a new summary.
+    pub fn check(&mut self, observed: &Observations, slot: Slot, event: &ServerEvent<'_>) {
+        let ServerEvent::Stepped(summary, before) = event else { return };
+        if before.is_some_and(|before| before.status == summary.status) {
             return;
         }
-        let Some(epoch) = facts.server(slot).leads() else { return };
-        let process = (slot, facts.server(slot).life);
+        let Some(epoch) = observed.server(slot).leads() else { return };
+        let process = (slot, observed.server(slot).incarnation);
         let leader = *self.leaders.entry(epoch).or_insert(process);
         assert!(leader == process, "leadership: epoch {epoch} has two leaders, {leader:?} and {process:?}");
     }

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use quorate_base::SessionId;
 use quorate_zab::packet::{Packet, QuorateExtension};
 
-use super::Seen;
+use super::ServerEvent;
 use crate::network::Slot;
 
 /// The first ids of the ranges that each process has lent.
@@ -21,17 +21,18 @@ pub struct LentSessions(BTreeSet<(Slot, SessionId)>);
 
 impl LentSessions {
     /// Checks a packet that is sent.
-    pub fn check(&mut self, slot: Slot, seen: &Seen<'_>) {
-        if let Seen::Stopped = seen {
+    pub fn check(&mut self, slot: Slot, event: &ServerEvent<'_>) {
+        if let ServerEvent::Stopped = event {
             self.0.retain(|(of, _)| *of != slot);
         }
-        let Seen::Sent(
+        let ServerEvent::Sent(
             _,
             Packet::LeaderInfo { mark: Some(QuorateExtension { sessions: Some(first), .. }), .. },
-        ) = seen
+        ) = event
         else {
             return;
         };
+
         let after = |id: SessionId, count: i64| (slot, SessionId(id.0.saturating_add(count)));
         let near = after(*first, 1 - SessionId::GUEST_RANGE)..after(*first, SessionId::GUEST_RANGE);
         let earlier = self.0.range(near).next();

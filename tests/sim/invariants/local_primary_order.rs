@@ -9,30 +9,30 @@
 
 use quorate_base::{Write, Zxid};
 
-use super::Seen;
-use crate::facts::Facts;
+use super::ServerEvent;
 use crate::network::Slot;
+use crate::observations::Observations;
 
 /// Checks a proposal, an append or a delivered txn.
-pub fn check(facts: &Facts, slot: Slot, seen: &Seen<'_>) {
-    if let Seen::Proposed(logged) = seen {
-        let before = facts.proposed.range(..logged.zxid).next_back();
-        follows("proposes", slot, before.map_or(Zxid::ZERO, |(zxid, _)| *zxid), logged.zxid);
+pub fn check(observed: &Observations, slot: Slot, event: &ServerEvent<'_>) {
+    if let ServerEvent::Proposed(logged) = event {
+        let before = observed.proposed.range(..logged.zxid).next_back();
+        assert_follows("proposes", slot, before.map_or(Zxid::ZERO, |(zxid, _)| *zxid), logged.zxid);
     }
-    if let Seen::Write(Write::Append { zxid, .. }) = seen {
-        follows("logs", slot, facts.server(slot).written.last(), *zxid);
+    if let ServerEvent::Write(Write::Append { zxid, .. }) = event {
+        assert_follows("logs", slot, observed.server(slot).written.last(), *zxid);
     }
-    if let Seen::Delivered(place, logged) = seen {
-        let before = place.checked_sub(1).and_then(|before| facts.committed.get(before));
-        follows("delivers", slot, before.map_or(Zxid::ZERO, |before| before.logged.zxid), logged.zxid);
+    if let ServerEvent::Delivered(index, logged) = event {
+        let before = index.checked_sub(1).and_then(|before| observed.committed.get(before));
+        assert_follows("delivers", slot, before.map_or(Zxid::ZERO, |before| before.logged.zxid), logged.zxid);
     }
 }
 
-fn follows(verb: &str, slot: Slot, before: Zxid, zxid: Zxid) {
-    let holds = if before.epoch() == zxid.epoch() {
+fn assert_follows(verb: &str, slot: Slot, before: Zxid, zxid: Zxid) {
+    let is_next = if before.epoch() == zxid.epoch() {
         zxid == before.next()
     } else {
         zxid.epoch() > before.epoch() && zxid.counter() == 1
     };
-    assert!(holds, "local primary order: {slot:?} {verb} {zxid} after {before}");
+    assert!(is_next, "local primary order: {slot:?} {verb} {zxid} after {before}");
 }

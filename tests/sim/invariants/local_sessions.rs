@@ -6,8 +6,8 @@
 //!
 //! Invariants:
 //! * if sessions are local, none becomes global; if they can be upgraded, only those that requested an ephemeral node;
-//! * its own server accepts a local session again within its timeout, as long as the server keeps its role, and not
-//!   after a much longer silence.
+//! * its own server resumes a local session within its timeout, as long as the server keeps its role, and not after a
+//!   much longer idle time.
 //!
 //! See also: global sessions (`sessions`), nodes of sessions that do not live (`ephemerals`).
 
@@ -25,58 +25,58 @@ const LATE_TICKS: u64 = 2;
 
 /// A period in which a server keeps its role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Reign {
+pub struct RolePeriod {
     pub process: Process,
     /// The number of changes of its role before.
     pub number: u64,
 }
 
 /// Checks that a session became global only if its client needs that.
-pub fn may_be_replicated(rule: SessionMode, zxid: Zxid, session: SessionId, asked: Asked) {
+pub fn assert_may_be_global(rule: SessionMode, zxid: Zxid, session: SessionId, need: SessionNeed) {
     let is_right = match rule {
         SessionMode::Global => true,
         SessionMode::Local => false,
-        SessionMode::LocalUpgrading => asked == Asked::Ephemeral,
+        SessionMode::LocalUpgrading => need == SessionNeed::Ephemeral,
     };
-    assert!(is_right, "local sessions: {zxid} replicates {session}, which asked for {asked:?}");
+    assert!(is_right, "local sessions: {zxid} replicates {session}, which needs {need:?}");
 }
 
 /// The requests of a session's client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Asked {
+pub enum SessionNeed {
     /// An ephemeral node.
     Ephemeral,
     /// Nothing that needs a global session.
-    NothingMuch,
+    Nothing,
 }
 
-/// The silence of a session, with its limits.
+/// The idle time of a session, with its limits.
 #[derive(Clone, Copy, Debug)]
-pub struct Silence {
+pub struct IdleTime {
     /// Time since the last request that reached its server, as far as the client can know.
-    pub lasted: Micros,
+    pub duration: Micros,
     /// The negotiated timeout.
     pub timeout: Micros,
     /// `tickTime` of its server.
     pub tick: Micros,
 }
 
-/// Checks that a local session was silent for its timeout when its own server refused it.
-pub fn on_refused(session: SessionId, silence: Silence) {
-    let Silence { lasted, timeout, .. } = silence;
+/// Checks that a local session was idle for its timeout when its own server refused it.
+pub fn on_session_refused(session: SessionId, idle: IdleTime) {
+    let IdleTime { duration, timeout, .. } = idle;
     assert!(
-        lasted.0 * CLOCK_PERCENT / 100 >= timeout.0,
-        "local sessions: {session} is refused by its own server {lasted} s after it was heard from, and its timeout is {timeout}"
+        duration.0 * CLOCK_PERCENT / 100 >= timeout.0,
+        "local sessions: {session} is refused by its own server {duration} s after its last heartbeat, and its timeout is {timeout}"
     );
 }
 
-/// Checks that a local session was not silent for much longer than its timeout when its own server accepted it again.
-pub fn on_taken(session: SessionId, silence: Silence) {
-    let Silence { lasted, timeout, tick } = silence;
+/// Checks that a local session was not idle for much longer than its timeout when its own server resumed it.
+pub fn on_session_resumed(session: SessionId, idle: IdleTime) {
+    let IdleTime { duration, timeout, tick } = idle;
     let limit = timeout.0 + LATE_TICKS * tick.0;
     assert!(
-        lasted.0 <= limit * CLOCK_PERCENT / 100,
-        "local sessions: {session} is taken again after {lasted} s of silence, and its timeout is {timeout}"
+        duration.0 <= limit * CLOCK_PERCENT / 100,
+        "local sessions: {session} is resumed after {duration} s of idle time, and its timeout is {timeout}"
     );
 }
 
@@ -86,36 +86,36 @@ mod tests {
 
     const SESSION: SessionId = SessionId(7);
 
-    fn silent_for(ms: u64) -> Silence {
-        Silence { lasted: Micros::of_ms(ms), timeout: Micros::of_ms(1_000), tick: Micros::of_ms(100) }
+    fn idle_for(ms: u64) -> IdleTime {
+        IdleTime { duration: Micros::of_ms(ms), timeout: Micros::of_ms(1_000), tick: Micros::of_ms(100) }
     }
 
     #[test]
-    fn a_session_ends_after_its_timeout() {
-        on_refused(SESSION, silent_for(1_000));
-        may_be_replicated(SessionMode::LocalUpgrading, Zxid(1), SESSION, Asked::Ephemeral);
+    fn expiry_after_timeout_is_accepted() {
+        on_session_refused(SESSION, idle_for(1_000));
+        assert_may_be_global(SessionMode::LocalUpgrading, Zxid(1), SESSION, SessionNeed::Ephemeral);
     }
 
     #[test]
     #[should_panic(expected = "refused by its own server")]
-    fn a_session_that_ends_too_early_is_noticed() {
-        on_refused(SESSION, silent_for(900));
+    fn early_expiry_is_detected() {
+        on_session_refused(SESSION, idle_for(900));
     }
 
     #[test]
-    fn a_session_that_comes_back_soon_is_taken() {
-        on_taken(SESSION, silent_for(1_200));
+    fn resume_shortly_after_timeout_is_accepted() {
+        on_session_resumed(SESSION, idle_for(1_200));
     }
 
     #[test]
-    #[should_panic(expected = "is taken again after")]
-    fn a_session_that_ends_too_late_is_noticed() {
-        on_taken(SESSION, silent_for(1_300));
+    #[should_panic(expected = "is resumed after")]
+    fn late_expiry_is_detected() {
+        on_session_resumed(SESSION, idle_for(1_300));
     }
 
     #[test]
     #[should_panic(expected = "replicates")]
-    fn a_session_that_is_replicated_without_need_is_noticed() {
-        may_be_replicated(SessionMode::LocalUpgrading, Zxid(1), SESSION, Asked::NothingMuch);
+    fn needless_upgrade_is_detected() {
+        assert_may_be_global(SessionMode::LocalUpgrading, Zxid(1), SESSION, SessionNeed::Nothing);
     }
 }

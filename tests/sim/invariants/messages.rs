@@ -14,57 +14,57 @@ use std::collections::BTreeMap;
 use quorate_base::{LinkId, Zxid};
 use quorate_zab::packet::Packet;
 
-use super::Seen;
+use super::ServerEvent;
 use crate::network::Slot;
 
 /// The phase of a link's sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum LinkPhase {
     /// Nothing was sent.
     Fresh,
     /// Learner: LEARNERINFO was sent.
-    Introduced,
+    LearnerInfoSent,
     /// Learner: ACKEPOCH was sent.
-    Accepted,
+    EpochAccepted,
     /// Learner: NEWLEADER was acknowledged.
-    Level,
+    InSync,
     /// Leader: LEADERINFO was sent.
-    Named,
+    LeaderInfoSent,
     /// Leader: the history is being sent.
     Syncing,
     /// Leader: NEWLEADER was sent.
-    Closing,
+    NewLeaderSent,
     /// Leader: UPTODATE was sent.
     Broadcasting,
 }
 
 /// Whether the sender has sent the extension of a Quorate server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Mark {
-    Shown,
+enum Extension {
+    Present,
     /// Not, or not yet.
-    Hidden,
+    Absent,
 }
 
 /// The state of one side of a link.
 #[derive(Clone, Copy, Debug)]
 struct Sender {
-    mark: Mark,
-    phase: Phase,
+    extension: Extension,
+    phase: LinkPhase,
     proposed: Zxid,
     committed: Zxid,
     acked: Zxid,
     /// The last txn of the learner at the other end, before its synchronization.
-    held: Zxid,
+    learner_last: Zxid,
 }
 
 const FRESH: Sender = Sender {
-    mark: Mark::Hidden,
-    phase: Phase::Fresh,
+    extension: Extension::Absent,
+    phase: LinkPhase::Fresh,
     proposed: Zxid::ZERO,
     committed: Zxid::ZERO,
     acked: Zxid::ZERO,
-    held: Zxid::ZERO,
+    learner_last: Zxid::ZERO,
 };
 
 /// Every link of every running server.
@@ -75,55 +75,70 @@ pub struct Messages {
 
 impl Messages {
     /// Checks a packet that is sent.
-    pub fn check(&mut self, slot: Slot, seen: &Seen<'_>) {
-        match seen {
-            Seen::Stopped => self.senders.retain(|(of, _), _| *of != slot),
-            Seen::Sent(link, packet) => {
+    pub fn check(&mut self, slot: Slot, event: &ServerEvent<'_>) {
+        match event {
+            ServerEvent::Stopped => self.senders.retain(|(of, _), _| *of != slot),
+            ServerEvent::Sent(link, packet) => {
                 let sender = self.senders.entry((slot, *link)).or_insert(FRESH);
                 let before = *sender;
-                assert!(sender.sends(packet), "messages: {slot:?} sends on {link} {packet:?} in {before:?}");
+                assert!(
+                    sender.on_send(packet),
+                    "messages: {slot:?} sends on {link} {packet:?} in {before:?}"
+                );
             }
-            Seen::Got(link, Packet::AckEpoch { last, .. } | Packet::AckEpochForSnapshot { last, .. }) => {
-                self.senders.entry((slot, *link)).or_insert(FRESH).held = *last;
+            ServerEvent::Received(
+                link,
+                Packet::AckEpoch { last, .. } | Packet::AckEpochForSnapshot { last, .. },
+            ) => {
+                self.senders.entry((slot, *link)).or_insert(FRESH).learner_last = *last;
             }
-            Seen::Started(_)
-            | Seen::Got(..)
-            | Seen::Write(_)
-            | Seen::Synced(_)
-            | Seen::Voted(_)
-            | Seen::Proposed(_)
-            | Seen::Installed(_)
-            | Seen::Delivered(..)
-            | Seen::Stepped(..) => {}
+            ServerEvent::Started(_)
+            | ServerEvent::Received(..)
+            | ServerEvent::Write(_)
+            | ServerEvent::Synced(_)
+            | ServerEvent::Voted(_)
+            | ServerEvent::Proposed(_)
+            | ServerEvent::Installed(_)
+            | ServerEvent::Delivered(..)
+            | ServerEvent::Stepped(..) => {}
         }
     }
 }
 
 impl Sender {
     /// Returns whether this packet may follow, and updates the phase.
-    fn sends(&mut self, packet: &Packet) -> bool {
-        use Phase::{Accepted, Broadcasting, Closing, Fresh, Introduced, Level, Named, Syncing};
-        let (from, to): (&[Phase], Phase) = match packet {
-            // Between Quorate servers, both sides send signs of life while the learner synchronizes.
-            Packet::Pong { zxid: Zxid::NONE, .. } if self.mark == Mark::Shown && self.phase != Level => {
-                (&[Introduced, Accepted], self.phase)
+    fn on_send(&mut self, packet: &Packet) -> bool {
+        use LinkPhase::{
+            Broadcasting, EpochAccepted, Fresh, InSync, LeaderInfoSent, LearnerInfoSent, NewLeaderSent,
+            Syncing,
+        };
+        let (from, to): (&[LinkPhase], LinkPhase) = match packet {
+            // Between Quorate servers, both sides send heartbeats while the learner synchronizes.
+            Packet::Pong { zxid: Zxid::NONE, .. }
+                if self.extension == Extension::Present && self.phase != InSync =>
+            {
+                (&[LearnerInfoSent, EpochAccepted], self.phase)
             }
-            Packet::Ping(_) if self.mark == Mark::Shown && matches!(self.phase, Named | Syncing) => {
-                (&[Named, Syncing], self.phase)
+            Packet::Ping(_)
+                if self.extension == Extension::Present && matches!(self.phase, LeaderInfoSent | Syncing) =>
+            {
+                (&[LeaderInfoSent, Syncing], self.phase)
             }
-            // This ping tells a guest to wait.
+            // This ping makes a guest wait.
             Packet::Ping(Zxid::NONE) if self.phase == Fresh => (&[Fresh], Fresh),
-            Packet::LearnerInfo { .. } => (&[Fresh], Introduced),
-            Packet::AckEpoch { .. } | Packet::AckEpochForSnapshot { .. } => (&[Introduced], Accepted),
-            Packet::Ack(_) => (&[Accepted, Level], Level),
-            Packet::Pong { .. } | Packet::SpaceReport(_) | Packet::Request(_) | Packet::Revalidate { .. } => {
-                (&[Level], Level)
+            Packet::LearnerInfo { .. } => (&[Fresh], LearnerInfoSent),
+            Packet::AckEpoch { .. } | Packet::AckEpochForSnapshot { .. } => {
+                (&[LearnerInfoSent], EpochAccepted)
             }
-            Packet::LeaderInfo { .. } => (&[Fresh], Named),
-            Packet::Diff(..) | Packet::Trunc(..) | Packet::Snap { .. } => (&[Named], Syncing),
-            Packet::NewLeader { .. } => (&[Syncing], Closing),
-            Packet::UpToDate => (&[Closing], Broadcasting),
-            Packet::Ping(_) if self.phase == Closing => (&[Closing], Closing),
+            Packet::Ack(_) => (&[EpochAccepted, InSync], InSync),
+            Packet::Pong { .. } | Packet::SpaceReport(_) | Packet::Request(_) | Packet::Revalidate { .. } => {
+                (&[InSync], InSync)
+            }
+            Packet::LeaderInfo { .. } => (&[Fresh], LeaderInfoSent),
+            Packet::Diff(..) | Packet::Trunc(..) | Packet::Snap { .. } => (&[LeaderInfoSent], Syncing),
+            Packet::NewLeader { .. } => (&[Syncing], NewLeaderSent),
+            Packet::UpToDate => (&[NewLeaderSent], Broadcasting),
+            Packet::Ping(_) if self.phase == NewLeaderSent => (&[NewLeaderSent], NewLeaderSent),
             Packet::Proposal(_) | Packet::Commit(_) if self.phase == Syncing => (&[Syncing], Syncing),
             Packet::Proposal(_)
             | Packet::Commit(_)
@@ -135,27 +150,29 @@ impl Sender {
             | Packet::Sync
             | Packet::TransferLeadership { .. } => (&[Broadcasting], Broadcasting),
         };
+
         if let Packet::LearnerInfo { mark: Some(_), .. } | Packet::LeaderInfo { mark: Some(_), .. } = packet {
-            self.mark = Mark::Shown;
+            self.extension = Extension::Present;
         }
         let is_listed = from.contains(&self.phase);
         self.phase = to;
-        is_listed && self.counts(packet)
+        is_listed && self.on_zxid(packet)
     }
 
     /// Returns whether the packet's zxid follows the last one.
-    fn counts(&mut self, packet: &Packet) -> bool {
+    fn on_zxid(&mut self, packet: &Packet) -> bool {
         match packet {
             Packet::Ack(zxid) if zxid.counter() == 0 => true,
-            Packet::Ack(zxid) => goes_on(&mut self.acked, *zxid),
-            Packet::Proposal(proposal) => goes_on(&mut self.proposed, proposal.zxid),
+            Packet::Ack(zxid) => advance_zxid(&mut self.acked, *zxid),
+            Packet::Proposal(proposal) => advance_zxid(&mut self.proposed, proposal.zxid),
             Packet::Inform(proposal) | Packet::InformAndActivate { proposal, .. } => {
-                goes_on(&mut self.proposed, proposal.zxid) && goes_on(&mut self.committed, proposal.zxid)
+                advance_zxid(&mut self.proposed, proposal.zxid)
+                    && advance_zxid(&mut self.committed, proposal.zxid)
             }
             Packet::Commit(zxid) | Packet::CommitAndActivate { zxid, .. } => {
                 // Txns that a Quorate learner already had are not proposed again.
-                let is_held = self.mark == Mark::Shown && *zxid <= self.held;
-                (*zxid <= self.proposed || is_held) && goes_on(&mut self.committed, *zxid)
+                let is_logged = self.extension == Extension::Present && *zxid <= self.learner_last;
+                (*zxid <= self.proposed || is_logged) && advance_zxid(&mut self.committed, *zxid)
             }
             _ => true,
         }
@@ -163,7 +180,7 @@ impl Sender {
 }
 
 /// Returns whether `zxid` follows `last`, as the next counter or the first of a later epoch, and updates `last`.
-fn goes_on(last: &mut Zxid, zxid: Zxid) -> bool {
+fn advance_zxid(last: &mut Zxid, zxid: Zxid) -> bool {
     let before = std::mem::replace(last, zxid);
     before == Zxid::ZERO || zxid == before.next() || (zxid.epoch() > before.epoch() && zxid.counter() == 1)
 }

@@ -1,13 +1,13 @@
-//! Invariants that are checked after every step, one in each file, with the names of the protocol's specification.
+//! Invariants that are checked after every step, one in each file, named as in the literature on Zab.
 //!
-//! In: an action of a server ([`Seen`]), and everything observed before it ([`Facts`]). Out: a panic if an invariant is
+//! In: an action of a server ([`ServerEvent`]), and everything observed before it ([`Observations`]). Out: a panic if an invariant is
 //! violated.
 //!
 //! Invariants:
-//! * an invariant uses the effects of a server and its picture, never its internal state;
+//! * an invariant uses the effects of a server and its summary, never its internal state;
 //! * a check costs no more than the step that it checks.
 //!
-//! See also: replies to clients (`oracle`), recording (`facts`).
+//! See also: replies to clients (`oracle`), recording (`observations`).
 
 pub mod agreement;
 pub mod digests;
@@ -37,12 +37,12 @@ use quorate_zab::effects::ServerState;
 use quorate_zab::packet::Packet;
 use quorate_zab::vote::Notification;
 
-use crate::facts::{Facts, Logged, Picture, chain};
 use crate::network::Slot;
+use crate::observations::{LoggedTxn, Observations, ServerSummary, chain};
 
 /// An action of a server.
 #[derive(Clone, Copy, Debug)]
-pub enum Seen<'a> {
+pub enum ServerEvent<'a> {
     /// The server started with this data.
     Started(&'a Recovered<Tree>),
     /// The server's process ended.
@@ -54,17 +54,17 @@ pub enum Seen<'a> {
     /// The server sends a packet on a link.
     Sent(LinkId, &'a Packet),
     /// The server receives a packet on a link.
-    Got(LinkId, &'a Packet),
+    Received(LinkId, &'a Packet),
     /// The server sends a notification.
     Voted(&'a Notification),
     /// The server proposes this txn as primary.
-    Proposed(&'a Logged),
+    Proposed(&'a LoggedTxn),
     /// The server's tree was replaced by a snapshot of this zxid.
     Installed(Zxid),
     /// The server delivers this txn, which has this position in the committed history.
-    Delivered(usize, &'a Logged),
-    /// The server's picture after a step, and the one before, which is `None` at its start.
-    Stepped(&'a Picture, Option<&'a Picture>),
+    Delivered(usize, &'a LoggedTxn),
+    /// The server's summary after a step, and the one before, which is `None` at its start.
+    Stepped(&'a ServerSummary, Option<&'a ServerSummary>),
 }
 
 /// All invariants, with their state.
@@ -72,7 +72,7 @@ pub enum Seen<'a> {
 pub struct Invariants {
     /// At most one leader in an epoch.
     pub leadership: leadership::Leadership,
-    /// The signs of life of sessions.
+    /// The heartbeats of sessions.
     pub sessions: sessions::Sessions,
     /// The digests of all trees.
     pub digests: digests::Digests,
@@ -84,106 +84,109 @@ pub struct Invariants {
 }
 
 impl Invariants {
-    /// Checks an action of a server. `facts` has everything before it.
-    pub fn check(&mut self, facts: &Facts, slot: Slot, seen: &Seen<'_>) {
-        self.leadership.check(facts, slot, seen);
-        self.epoch_order.check(facts, slot, seen);
-        prefix_consistency::check(facts, slot, seen);
-        integrity::check(facts, slot, seen);
-        agreement::check(facts, slot, seen);
-        total_order::check(facts, slot, seen);
-        local_primary_order::check(facts, slot, seen);
-        global_primary_order::check(facts, slot, seen);
-        primary_integrity::check(facts, slot, seen);
-        self.durability.check(facts, slot, seen);
-        self.digests.check(facts, slot, seen);
-        self.messages.check(slot, seen);
-        self.lent_sessions.check(slot, seen);
-        self.readiness.check(slot, seen);
+    /// Checks an action of a server. `observed` has everything before it.
+    pub fn check(&mut self, observed: &Observations, slot: Slot, event: &ServerEvent<'_>) {
+        self.leadership.check(observed, slot, event);
+        self.epoch_order.check(observed, slot, event);
+        prefix_consistency::check(observed, slot, event);
+        integrity::check(observed, slot, event);
+        agreement::check(observed, slot, event);
+        total_order::check(observed, slot, event);
+        local_primary_order::check(observed, slot, event);
+        global_primary_order::check(observed, slot, event);
+        primary_integrity::check(observed, slot, event);
+        self.durability.check(observed, slot, event);
+        self.digests.check(observed, slot, event);
+        self.messages.check(slot, event);
+        self.lent_sessions.check(slot, event);
+        self.readiness.check(slot, event);
     }
 
     /// Records a start and checks it.
-    pub fn on_started(&mut self, facts: &mut Facts, slot: Slot, recovered: &Recovered<Tree>) {
-        self.check(facts, slot, &Seen::Started(recovered));
-        facts.on_started(slot, recovered);
+    pub fn on_started(&mut self, observed: &mut Observations, slot: Slot, recovered: &Recovered<Tree>) {
+        self.check(observed, slot, &ServerEvent::Started(recovered));
+        observed.on_started(slot, recovered);
     }
 
     /// Records the end of a process.
-    pub fn on_stopped(&mut self, facts: &mut Facts, slot: Slot) {
-        self.check(facts, slot, &Seen::Stopped);
-        facts.on_stopped(slot);
+    pub fn on_stopped(&mut self, observed: &mut Observations, slot: Slot) {
+        self.check(observed, slot, &ServerEvent::Stopped);
+        observed.on_stopped(slot);
     }
 
     /// Records that a server's disk was replaced by an empty one.
-    pub fn on_disk_replaced(&mut self, facts: &mut Facts, slot: Slot) {
+    pub fn on_disk_replaced(&mut self, observed: &mut Observations, slot: Slot) {
         self.durability.on_disk_replaced(slot);
-        facts.on_disk_replaced(slot);
+        observed.on_disk_replaced(slot);
     }
 
-    /// Records a write and checks it. `picture` is the one after the step that began the write.
+    /// Records a write and checks it. `summary` is the one after the step that began the write.
     pub fn on_write(
         &mut self,
-        facts: &mut Facts,
+        observed: &mut Observations,
         slot: Slot,
-        picture: &Picture,
+        summary: &ServerSummary,
         seq: WriteSeq,
         write: &Write,
     ) {
-        self.check(facts, slot, &Seen::Write(write));
+        self.check(observed, slot, &ServerEvent::Write(write));
         if let Write::Append { zxid, txn } = write {
-            let logged = Logged::new(*zxid, txn.clone());
-            let leads = |picture: &Picture| picture.status == ServerState::Leading(zxid.epoch());
-            let led = facts.server(slot).picture.as_ref().is_some_and(leads);
-            if led || leads(picture) {
-                self.check(facts, slot, &Seen::Proposed(&logged));
-                facts.propose(slot, &logged, picture.delivered);
+            let logged = LoggedTxn::new(*zxid, txn.clone());
+            let leads = |summary: &ServerSummary| summary.status == ServerState::Leading(zxid.epoch());
+            let led = observed.server(slot).summary.as_ref().is_some_and(leads);
+            if led || leads(summary) {
+                self.check(observed, slot, &ServerEvent::Proposed(&logged));
+                observed.propose(slot, &logged, summary.delivered);
             }
         }
-        facts.on_write(slot, seq, write);
+        observed.on_write(slot, seq, write);
     }
 
     /// Records that writes are durable and checks it.
-    pub fn on_synced(&mut self, facts: &mut Facts, slot: Slot, seq: WriteSeq) {
-        let before = facts.server(slot).durable.epochs;
-        facts.on_synced(slot, seq);
-        self.check(facts, slot, &Seen::Synced(before));
+    pub fn on_synced(&mut self, observed: &mut Observations, slot: Slot, seq: WriteSeq) {
+        let before = observed.server(slot).durable.epochs;
+        observed.on_synced(slot, seq);
+        self.check(observed, slot, &ServerEvent::Synced(before));
     }
 
-    /// Records the picture after a step, and what was delivered with it.
-    pub fn on_stepped(&mut self, facts: &mut Facts, slot: Slot, picture: &Picture) {
-        let before = facts.server(slot).picture;
-        if before.as_ref() == Some(picture) {
+    /// Records the summary after a step, and the txns that the step delivered.
+    pub fn on_stepped(&mut self, observed: &mut Observations, slot: Slot, summary: &ServerSummary) {
+        let before = observed.server(slot).summary;
+        if before.as_ref() == Some(summary) {
             return;
         }
-        if before.map(|before| before.delivered) != Some(picture.delivered) {
-            self.on_delivered(facts, slot, picture.delivered);
+        if before.map(|before| before.delivered) != Some(summary.delivered) {
+            self.on_delivered(observed, slot, summary.delivered);
         }
-        facts.servers[slot.0].picture = Some(*picture);
-        self.check(facts, slot, &Seen::Stepped(picture, before.as_ref()));
+        observed.servers[slot.0].summary = Some(*summary);
+        self.check(observed, slot, &ServerEvent::Stepped(summary, before.as_ref()));
     }
 
-    fn on_delivered(&mut self, facts: &mut Facts, slot: Slot, to: Zxid) {
-        let server = facts.server(slot);
+    fn on_delivered(&mut self, observed: &mut Observations, slot: Slot, to: Zxid) {
+        let server = observed.server(slot);
         let base = server.written.base;
         let mut from = server.delivered();
         let (mut count, mut hash) = (server.delivered_count, server.delivered_hash);
+
         // A leader may replace a history that lacks txns by an earlier snapshot.
         if from < base || to < from {
-            self.check(facts, slot, &Seen::Installed(base));
-            count = facts.count_up_to(base);
-            hash = facts.prefix_hash(count);
+            self.check(observed, slot, &ServerEvent::Installed(base));
+            count = observed.count_up_to(base);
+            hash = observed.prefix_hash(count);
             from = base;
         }
-        let txns = facts.server(slot).written.between(from, to).to_vec();
+
+        // The first server to deliver a txn commits it; every other one is compared with it.
+        let txns = observed.server(slot).written.between(from, to).to_vec();
         for logged in &txns {
-            self.check(facts, slot, &Seen::Delivered(count, logged));
-            if count == facts.committed.len() {
-                facts.commit(slot, logged);
+            self.check(observed, slot, &ServerEvent::Delivered(count, logged));
+            if count == observed.committed.len() {
+                observed.commit(slot, logged);
             }
             count += 1;
             hash = chain(hash, logged);
-            facts.on_delivered(slot, count, hash);
+            observed.on_delivered(slot, count, hash);
         }
-        facts.on_delivered(slot, count, hash);
+        observed.on_delivered(slot, count, hash);
     }
 }

@@ -7,20 +7,20 @@
 //!
 //! See also: the check that names the differing txn and fails earlier (`agreement`).
 
-use super::Seen;
-use crate::facts::Facts;
+use super::ServerEvent;
 use crate::network::Slot;
+use crate::observations::Observations;
 
-/// Checks a new picture.
-pub fn check(facts: &Facts, slot: Slot, seen: &Seen<'_>) {
-    let Seen::Stepped(picture, before) = seen else { return };
-    if before.is_some_and(|before| before.delivered == picture.delivered) {
+/// Checks a new summary.
+pub fn check(observed: &Observations, slot: Slot, event: &ServerEvent<'_>) {
+    let ServerEvent::Stepped(summary, before) = event else { return };
+    if before.is_some_and(|before| before.delivered == summary.delivered) {
         return;
     }
-    let server = facts.server(slot);
+    let server = observed.server(slot);
     assert!(
-        server.delivered_count <= facts.committed.len()
-            && server.delivered_hash == facts.prefix_hash(server.delivered_count),
+        server.delivered_count <= observed.committed.len()
+            && server.delivered_hash == observed.prefix_hash(server.delivered_count),
         "prefix consistency: {slot:?} delivered {} txns that are no prefix of the committed history",
         server.delivered_count
     );

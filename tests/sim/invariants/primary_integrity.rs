@@ -9,31 +9,32 @@
 
 use quorate_base::Zxid;
 
-use super::Seen;
-use crate::facts::Facts;
+use super::ServerEvent;
 use crate::network::Slot;
+use crate::observations::Observations;
 
 /// Checks a proposal or a new leader.
-pub fn check(facts: &Facts, slot: Slot, seen: &Seen<'_>) {
-    if let Seen::Proposed(logged) = seen {
-        let earlier = facts.last_committed_before(logged.zxid.epoch());
-        let needed = facts.count_up_to(earlier);
-        let delivered = facts.server(slot).delivered_count;
-        // A proposal of the step that established the epoch is seen before that step's picture.
-        let is_known = delivered >= needed || facts.server(slot).written.holds(earlier);
+pub fn check(observed: &Observations, slot: Slot, event: &ServerEvent<'_>) {
+    if let ServerEvent::Proposed(logged) = event {
+        let earlier = observed.last_committed_before(logged.zxid.epoch());
+        let needed = observed.count_up_to(earlier);
+        let delivered = observed.server(slot).delivered_count;
+        // A proposal of the step that established the epoch is seen before that step's summary.
+        let is_known = delivered >= needed || observed.server(slot).written.contains(earlier);
         assert!(
             is_known,
             "primary integrity: {slot:?} proposes {} with {delivered} of {needed} txns of earlier epochs",
             logged.zxid
         );
     }
-    if let Seen::Stepped(picture, before) = seen
-        && before.is_none_or(|before| before.status != picture.status)
-        && let Some(epoch) = facts.server(slot).leads()
+
+    if let ServerEvent::Stepped(summary, before) = event
+        && before.is_none_or(|before| before.status != summary.status)
+        && let Some(epoch) = observed.server(slot).leads()
     {
-        let earlier = facts.last_committed_before(epoch);
+        let earlier = observed.last_committed_before(epoch);
         assert!(
-            facts.server(slot).written.holds(earlier) || earlier == Zxid::ZERO,
+            observed.server(slot).written.contains(earlier) || earlier == Zxid::ZERO,
             "primary integrity: {slot:?} leads epoch {epoch} without the committed {earlier}"
         );
     }

@@ -67,14 +67,14 @@ pub fn amount(model: &Model, path: &str, zxid: Zxid) -> Amount {
 
 /// The growth that a write causes at a path.
 #[derive(Clone, Copy, Debug)]
-pub struct Growth<'a> {
+pub struct QuotaGrowth<'a> {
     pub path: &'a str,
     pub amount: Amount,
 }
 
 /// Whether a write exceeds a hard limit in the states that its leader may have applied: in all, in some, or in none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Passes {
+pub enum LimitExceeded {
     /// In all: the write must be refused.
     Always,
     /// In some: the write may be refused.
@@ -84,24 +84,24 @@ pub enum Passes {
 }
 
 /// Checks a write whose leader had applied everything up to a zxid between these two.
-pub fn passes(model: &Model, growth: Growth<'_>, applied: (Zxid, Zxid)) -> Passes {
+pub fn exceeds_limit(model: &Model, growth: QuotaGrowth<'_>, applied: (Zxid, Zxid)) -> LimitExceeded {
     if !covers(HARD, growth.path) {
-        return Passes::Never;
+        return LimitExceeded::Never;
     }
     let (first, last) = applied;
     let between = model.changes.iter().rev().take_while(|change| change.zxid > first);
     let mut states: Vec<Zxid> =
         between.map(|change| change.zxid).filter(|zxid| *zxid <= last).chain([first]).collect();
     states.dedup();
-    let passed = states.iter().filter(|zxid| is_passed(model, growth, **zxid)).count();
-    match passed {
-        0 => Passes::Never,
-        all if all == states.len() => Passes::Always,
-        _ => Passes::Perhaps,
+    let exceeded = states.iter().filter(|zxid| exceeds_limit_at(model, growth, **zxid)).count();
+    match exceeded {
+        0 => LimitExceeded::Never,
+        all if all == states.len() => LimitExceeded::Always,
+        _ => LimitExceeded::Perhaps,
     }
 }
 
-fn is_passed(model: &Model, growth: Growth<'_>, applied: Zxid) -> bool {
+fn exceeds_limit_at(model: &Model, growth: QuotaGrowth<'_>, applied: Zxid) -> bool {
     let text =
         |path: String| model.at(&path, applied).map(|node| String::from_utf8_lossy(&node.data).into_owned());
     let (Some(limits), Some(used)) = (text(limits_path(HARD)), text(stats_path(HARD))) else { return false };
@@ -132,17 +132,17 @@ pub fn check(slot: Slot, tree: &Tree) {
         let has_limits = tree.node(&limits_path(quota)).is_some();
         let Some(stats) = tree.node(&stats_path(quota)).filter(|_| has_limits) else { continue };
         let mut counted = Amount { count: 0, bytes: 0 };
-        let mut waiting = vec![quota.to_owned()];
-        while let Some(path) = waiting.pop() {
+        let mut stack = vec![quota.to_owned()];
+        while let Some(path) = stack.pop() {
             let Some(node) = tree.node(&path) else { continue };
             counted.count += 1;
             counted.bytes += node.data().map_or(0, |data| data.len() as i64);
-            waiting.extend(node.children().map(|name| format!("{path}/{name}")));
+            stack.extend(node.children().map(|name| format!("{path}/{name}")));
         }
-        let said = String::from_utf8_lossy(stats.data().unwrap_or_default()).into_owned();
+        let stored = String::from_utf8_lossy(stats.data().unwrap_or_default()).into_owned();
         assert!(
-            said == counted.to_string(),
-            "quotas: at {} {slot:?} says {said} for {quota}, and has {counted}",
+            stored == counted.to_string(),
+            "quotas: at {} {slot:?} stores {stored} for {quota}, and has {counted}",
             tree.zxid()
         );
     }
@@ -156,7 +156,7 @@ mod tests {
     use quorate_core::tree::{CreateKind, CreateTxn, Txn, TxnBody, TxnHeader};
 
     #[test]
-    fn limits_are_read_as_they_are_written() {
+    fn hard_limits_round_trip() {
         let text = hard_limits(Amount { count: 6, bytes: 90 });
         assert_eq!((number(&text, "countHardLimit"), number(&text, "byteHardLimit")), (Some(6), Some(90)));
         assert_eq!(
@@ -166,8 +166,8 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "says count=1,bytes=0 for /u, and has count=2,bytes=0")]
-    fn a_count_that_is_wrong_is_noticed() {
+    #[should_panic(expected = "stores count=1,bytes=0 for /u, and has count=2,bytes=0")]
+    fn wrong_usage_is_detected() {
         let mut tree = Tree::new();
         // The usage is stored before there are limits, so that the node created in between is missing.
         let paths =

@@ -14,41 +14,43 @@ use quorate_base::Zxid;
 use quorate_zab::effects::ServerState;
 use quorate_zab::packet::Packet;
 
-use super::Seen;
-use crate::facts::Picture;
+use super::ServerEvent;
 use crate::network::Slot;
+use crate::observations::ServerSummary;
 
 /// The state of a learner's synchronization.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Sync {
+enum SyncState {
     /// UPTODATE has arrived.
-    Welcome,
+    UpToDate,
     /// A ping had the zxid of the last txn that the learner lacks.
-    Owed(Zxid),
+    CatchingUp(Zxid),
 }
 
 /// The synchronization of each learner; none before UPTODATE.
 #[derive(Default)]
-pub struct Readiness(BTreeMap<Slot, Sync>);
+pub struct Readiness(BTreeMap<Slot, SyncState>);
 
 impl Readiness {
-    /// Checks a new picture.
-    pub fn check(&mut self, slot: Slot, seen: &Seen<'_>) {
-        match seen {
-            Seen::Stopped | Seen::Sent(_, Packet::LearnerInfo { .. }) => drop(self.0.remove(&slot)),
-            Seen::Got(_, Packet::UpToDate) => drop(self.0.insert(slot, Sync::Welcome)),
-            Seen::Got(_, Packet::Ping(zxid))
-                if *zxid != Zxid::NONE && self.0.get(&slot) == Some(&Sync::Welcome) =>
-            {
-                self.0.insert(slot, Sync::Owed(*zxid));
+    /// Checks a packet or a new summary.
+    pub fn check(&mut self, slot: Slot, event: &ServerEvent<'_>) {
+        match event {
+            ServerEvent::Stopped | ServerEvent::Sent(_, Packet::LearnerInfo { .. }) => {
+                self.0.remove(&slot);
             }
-            Seen::Stepped(picture, before) if serves(picture) && !before.is_some_and(serves) => {
+            ServerEvent::Received(_, Packet::UpToDate) => drop(self.0.insert(slot, SyncState::UpToDate)),
+            ServerEvent::Received(_, Packet::Ping(zxid))
+                if *zxid != Zxid::NONE && self.0.get(&slot) == Some(&SyncState::UpToDate) =>
+            {
+                self.0.insert(slot, SyncState::CatchingUp(*zxid));
+            }
+            ServerEvent::Stepped(summary, before) if serves(summary) && !before.is_some_and(serves) => {
                 let found = self.0.get(&slot);
-                let is_ready = matches!(found, Some(Sync::Owed(last)) if picture.delivered >= *last || last.counter() == 0);
+                let is_ready = matches!(found, Some(SyncState::CatchingUp(last)) if summary.delivered >= *last || last.counter() == 0);
                 assert!(
                     is_ready,
                     "readiness: {slot:?} serves with {}, and its synchronization is {found:?}",
-                    picture.delivered
+                    summary.delivered
                 );
             }
             _ => {}
@@ -56,6 +58,6 @@ impl Readiness {
     }
 }
 
-fn serves(picture: &Picture) -> bool {
-    matches!(picture.status, ServerState::Following(..) | ServerState::Observing(..))
+fn serves(summary: &ServerSummary) -> bool {
+    matches!(summary.status, ServerState::Following(..) | ServerState::Observing(..))
 }

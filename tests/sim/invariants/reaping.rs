@@ -19,27 +19,28 @@ use crate::wire::NodeKind;
 /// Checks a reaped node, whose leader had applied everything up to a zxid between these two.
 pub fn check(model: &Model, reaping: Reaping, txn: (Zxid, i64, &str), applied: (Zxid, Zxid)) {
     let (zxid, time, path) = txn;
-    let node =
-        model.before(path, zxid).unwrap_or_else(|| panic!("reaping: {zxid} ends {path}, which is not there"));
+    let node = model
+        .before(path, zxid)
+        .unwrap_or_else(|| panic!("reaping: {zxid} reaps {path}, which is not there"));
     assert!(
         node.stat.children == 0 && matches!(node.kind, NodeKind::Container | NodeKind::Ttl(_)),
-        "reaping: {zxid} ends {path}, which is {node:?}"
+        "reaping: {zxid} reaps {path}, which is {node:?}"
     );
     let (first, last) = applied;
     let between = model.changes.iter().rev().take_while(|change| change.zxid > first);
     let mut states = between.map(|change| change.zxid).filter(|state| *state <= last).chain([first]);
     assert!(
-        states.any(|state| model.at(path, state).is_some_and(|node| is_over(node, reaping, time))),
-        "reaping: {zxid} ends {path} at {time}, and it had to stay: {node:?}"
+        states.any(|state| model.at(path, state).is_some_and(|node| is_expired(node, reaping, time))),
+        "reaping: {zxid} reaps {path} at {time}, before it is due: {node:?}"
     );
 }
 
 /// Returns an existing node that is due by this wall clock.
-pub fn left_over(model: &Model, reaping: Reaping, wall_ms: i64) -> Option<&str> {
-    model.nodes().find(|(_, node)| is_over(node, reaping, wall_ms)).map(|(path, _)| path)
+pub fn overdue_node(model: &Model, reaping: Reaping, wall_ms: i64) -> Option<&str> {
+    model.nodes().find(|(_, node)| is_expired(node, reaping, wall_ms)).map(|(path, _)| path)
 }
 
-fn is_over(node: &Node, reaping: Reaping, wall_ms: i64) -> bool {
+fn is_expired(node: &Node, reaping: Reaping, wall_ms: i64) -> bool {
     let age = wall_ms - node.stat.mtime;
     let is_unused = || reaping.unused_after.is_some_and(|limit| age > limit.0 as i64);
     node.stat.children == 0
@@ -53,30 +54,30 @@ fn is_over(node: &Node, reaping: Reaping, wall_ms: i64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::acl::List;
+    use crate::acl::AclKind;
     use crate::wire::{Change, Txn};
     use bytes::Bytes;
     use quorate_base::{Millis, SessionId};
 
-    fn ended_at(time: i64) {
+    fn reap_at(time: i64) {
         let mut model = Model::new();
-        let (acl, kind) = (List::Open.entries(), NodeKind::Ttl(1_000));
+        let (acl, kind) = (AclKind::Open.entries(), NodeKind::Ttl(1_000));
         let change = Change::Create { path: "/t".into(), data: Bytes::new(), acl, kind };
         model.apply(&Txn { session: SessionId(1), cxid: 1, zxid: Zxid(1), time: 500, change });
         let reaping = Reaping { every: Millis(1), per_minute_max: 1, unused_after: None };
-        assert_eq!(left_over(&model, reaping, 1_500), None);
-        assert_eq!(left_over(&model, reaping, 1_501), Some("/t"));
+        assert_eq!(overdue_node(&model, reaping, 1_500), None);
+        assert_eq!(overdue_node(&model, reaping, 1_501), Some("/t"));
         check(&model, reaping, (Zxid(2), time, "/t"), (Zxid(1), Zxid(1)));
     }
 
     #[test]
-    fn an_end_in_time_is_right() {
-        ended_at(1_501);
+    fn reaping_after_ttl_is_accepted() {
+        reap_at(1_501);
     }
 
     #[test]
-    #[should_panic(expected = "had to stay")]
-    fn an_end_before_its_time_is_noticed() {
-        ended_at(1_500);
+    #[should_panic(expected = "before it is due")]
+    fn reaping_before_ttl_is_detected() {
+        reap_at(1_500);
     }
 }

@@ -1,14 +1,14 @@
 //! Sessions: a session never expires before its timeout, nor much later; its ephemeral nodes are deleted with it
 //! (`model`).
 //!
-//! In: signs of life of sessions that reach a leader, and each expiry that it proposes. Out: a panic if an expiry is
-//! too early or too late.
+//! In: heartbeats of sessions that reach a leader, and each expiry that it proposes. Out: a panic if an expiry is too
+//! early or too late.
 //!
 //! Invariants:
 //! * time is that of the leader's clock: a clock that runs fast or slow is a fault of the machine, not of the server;
 //! * a new leader gives every session its whole timeout from the moment at which it leads;
-//! * packets that wait for a frozen process are signs of life: the process may still propose an expiry, but it is never
-//!   committed.
+//! * packets that are queued for a frozen process are heartbeats: the process may still propose an expiry, but it is
+//!   never committed.
 //!
 //! See also: the client's side (`client`), the deleted nodes (`model`, `ephemerals`).
 
@@ -21,60 +21,60 @@ use crate::network::Slot;
 
 /// Maximum time for which a leader cannot propose anything: it transfers leadership twice, to servers that never take
 /// over.
-const HAND_OVERS: Millis = Millis(2_000);
+const TRANSFERS_MAX: Millis = Millis(2_000);
 
-/// The lifetime of a session without a sign of life.
+/// The durations that decide when an idle session expires.
 #[derive(Clone, Copy, Debug)]
-pub struct Span {
+pub struct ExpiryTiming {
     /// The negotiated timeout.
     pub timeout: Millis,
     /// `tickTime`: expiries are rounded up to a multiple of it.
     pub tick: Millis,
     /// Interval between two ticks of a server.
-    pub look: Millis,
+    pub check_interval: Millis,
 }
 
-/// Whether a sign of life of a session has reached the leader.
+/// Whether a session's heartbeat has reached the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sign {
+pub enum Heartbeat {
     /// Certainly.
-    Told,
+    Received,
     /// Possibly.
-    Perhaps,
+    Possible,
     /// Once the leader's frozen process continues.
-    Waiting,
+    Queued,
 }
 
-/// When a session showed its last signs of life.
+/// The times of a session's last heartbeats.
 #[derive(Clone, Copy, Debug)]
-struct Heard {
-    told: Millis,
-    perhaps: Millis,
-    /// When a sign of life reached the leader's machine.
+struct LastHeartbeat {
+    received: Millis,
+    possible: Millis,
+    /// When a heartbeat reached the leader's machine.
     arrived: Millis,
 }
 
-impl Heard {
-    fn at(now: Millis) -> Heard {
-        Heard { told: now, perhaps: now, arrived: now }
+impl LastHeartbeat {
+    fn at(now: Millis) -> LastHeartbeat {
+        LastHeartbeat { received: now, possible: now, arrived: now }
     }
 }
 
-/// A leadership.
+/// The period in which a server leads one epoch.
 #[derive(Debug)]
-struct Led {
+struct LeaderTerm {
     epoch: Epoch,
     since: Millis,
     /// When its process last continued after a freeze.
     thawed: Millis,
-    heard: BTreeMap<SessionId, Heard>,
+    heartbeats: BTreeMap<SessionId, LastHeartbeat>,
 }
 
-/// The signs of life that every leader has got.
+/// The heartbeats that each leader has received.
 #[derive(Default)]
 pub struct Sessions {
-    leaders: BTreeMap<Slot, Led>,
-    /// Expiries that were proposed while signs of life were waiting, with the time since the last one.
+    leaders: BTreeMap<Slot, LeaderTerm>,
+    /// Expiries that were proposed while heartbeats were queued, with the time since the last one.
     early: BTreeMap<Zxid, (SessionId, Millis)>,
     /// Number of expiries that leaders proposed.
     pub expiries: u64,
@@ -85,67 +85,79 @@ impl Sessions {
     pub fn on_status(&mut self, slot: Slot, now: Millis, leads: Option<Epoch>) {
         match leads {
             None => drop(self.leaders.remove(&slot)),
-            Some(epoch) if self.leaders.get(&slot).is_some_and(|led| led.epoch == epoch) => {}
+            Some(epoch) if self.leaders.get(&slot).is_some_and(|term| term.epoch == epoch) => {}
             Some(epoch) => {
-                let led = Led { epoch, since: now, thawed: now, heard: BTreeMap::new() };
-                drop(self.leaders.insert(slot, led));
+                let term = LeaderTerm { epoch, since: now, thawed: now, heartbeats: BTreeMap::new() };
+                drop(self.leaders.insert(slot, term));
             }
         }
     }
 
     /// Records that a frozen process continues.
     pub fn on_thawed(&mut self, slot: Slot, now: Millis) {
-        if let Some(led) = self.leaders.get_mut(&slot) {
-            led.thawed = now;
+        if let Some(term) = self.leaders.get_mut(&slot) {
+            term.thawed = now;
         }
     }
 
-    /// Records the signs of life in a learner's packet.
+    /// Records the heartbeats in a learner's packet.
     pub fn on_packet(&mut self, slot: Slot, now: Millis, packet: &Packet) {
         match packet {
             Packet::Pong { touched, .. } => {
-                touched.iter().for_each(|(session, _)| self.on_sign(slot, now, *session, Sign::Told));
+                touched
+                    .iter()
+                    .for_each(|(session, _)| self.on_heartbeat(slot, now, *session, Heartbeat::Received));
             }
-            Packet::Revalidate { session, .. } => self.on_sign(slot, now, *session, Sign::Told),
+            Packet::Revalidate { session, .. } => self.on_heartbeat(slot, now, *session, Heartbeat::Received),
             _ => {}
         }
     }
 
-    /// Records a sign of life of a session.
-    pub fn on_sign(&mut self, slot: Slot, now: Millis, session: SessionId, sign: Sign) {
-        let Some(led) = self.leaders.get_mut(&slot) else { return };
-        let heard = led.heard.entry(session).or_insert(Heard::at(led.since));
-        match sign {
-            Sign::Told => *heard = Heard::at(now),
-            Sign::Perhaps => heard.perhaps = now,
-            Sign::Waiting => heard.arrived = now,
+    /// Records a heartbeat of a session.
+    pub fn on_heartbeat(&mut self, slot: Slot, now: Millis, session: SessionId, heartbeat: Heartbeat) {
+        let Some(term) = self.leaders.get_mut(&slot) else { return };
+        let heartbeats = term.heartbeats.entry(session).or_insert(LastHeartbeat::at(term.since));
+        match heartbeat {
+            Heartbeat::Received => *heartbeats = LastHeartbeat::at(now),
+            Heartbeat::Possible => heartbeats.possible = now,
+            Heartbeat::Queued => heartbeats.arrived = now,
         }
     }
 
     /// Checks an expiry that a leader proposes.
-    pub fn on_expiry(&mut self, slot: Slot, now: Millis, (zxid, session): (Zxid, SessionId), span: Span) {
-        let Some(led) = self.leaders.get(&slot) else { return };
+    pub fn on_expiry(
+        &mut self,
+        slot: Slot,
+        now: Millis,
+        (zxid, session): (Zxid, SessionId),
+        timing: ExpiryTiming,
+    ) {
+        let Some(term) = self.leaders.get(&slot) else { return };
         self.expiries += 1;
-        let heard = led.heard.get(&session).copied();
-        let heard = heard.unwrap_or(Heard::at(led.since));
-        let waited = now.since(heard.arrived);
-        if waited < span.timeout {
+        let heartbeats = term.heartbeats.get(&session).copied();
+        let heartbeats = heartbeats.unwrap_or(LastHeartbeat::at(term.since));
+
+        // A leader that was frozen may propose this before it reads its sockets, but it must not commit it.
+        let waited = now.since(heartbeats.arrived);
+        if waited < timing.timeout {
             self.early.insert(zxid, (session, waited));
         }
-        let silent = now.since(heard.told);
+
+        let idle = now.since(heartbeats.received);
         assert!(
-            silent >= span.timeout,
-            "sessions: {slot:?} ends {session} {} ms after it was heard from, and its timeout is {}",
-            silent.0,
-            span.timeout.0
+            idle >= timing.timeout,
+            "sessions: {slot:?} expires {session} {} ms after its last heartbeat, and its timeout is {}",
+            idle.0,
+            timing.timeout.0
         );
-        let silent = now.since(heard.perhaps.max(led.thawed));
-        let latest = span.timeout + span.tick + span.look + HAND_OVERS;
+
+        let idle = now.since(heartbeats.possible.max(term.thawed));
+        let latest = timing.timeout + timing.tick + timing.check_interval + TRANSFERS_MAX;
         assert!(
-            silent <= latest,
-            "sessions: {slot:?} ends {session} only {} ms after it was heard from, and its timeout is {}",
-            silent.0,
-            span.timeout.0
+            idle <= latest,
+            "sessions: {slot:?} expires {session} only {} ms after its last heartbeat, and its timeout is {}",
+            idle.0,
+            timing.timeout.0
         );
     }
 
@@ -154,7 +166,7 @@ impl Sessions {
         let early = self.early.remove(&zxid);
         assert!(
             early.is_none(),
-            "sessions: {zxid} ends a session whose last sign of life was waiting at its leader: {early:?}"
+            "sessions: {zxid} expires a session whose last heartbeat was queued at its leader: {early:?}"
         );
     }
 }
@@ -164,7 +176,8 @@ mod tests {
     use super::*;
 
     const SESSION: SessionId = SessionId(7);
-    const SPAN: Span = Span { timeout: Millis(1_000), tick: Millis(200), look: Millis(50) };
+    const TIMING: ExpiryTiming =
+        ExpiryTiming { timeout: Millis(1_000), tick: Millis(200), check_interval: Millis(50) };
 
     fn expires_at(now: u64) {
         let (mut sessions, slot) = (Sessions::default(), Slot(0));
@@ -172,35 +185,35 @@ mod tests {
         let touched = vec![(SESSION, 1_000)];
         sessions.on_packet(slot, Millis(300), &Packet::Pong { zxid: quorate_base::Zxid::ZERO, touched });
         sessions.on_status(slot, Millis(400), Some(Epoch(1)));
-        sessions.on_expiry(slot, Millis(now), (Zxid(1), SESSION), SPAN);
+        sessions.on_expiry(slot, Millis(now), (Zxid(1), SESSION), TIMING);
         sessions.on_committed(Zxid(1));
     }
 
     #[test]
-    fn an_end_in_time_is_right() {
+    fn expiry_after_timeout_is_accepted() {
         expires_at(1_300);
         expires_at(1_550);
     }
 
     #[test]
-    #[should_panic(expected = "sessions: Slot(0) ends")]
-    fn an_end_before_the_timeout_is_noticed() {
+    #[should_panic(expected = "sessions: Slot(0) expires")]
+    fn early_expiry_is_detected() {
         expires_at(1_299);
     }
 
     #[test]
-    #[should_panic(expected = "was waiting at its leader")]
-    fn an_end_while_signs_of_life_wait_is_noticed() {
+    #[should_panic(expected = "was queued at its leader")]
+    fn expiry_despite_queued_heartbeat_is_detected() {
         let (mut sessions, slot) = (Sessions::default(), Slot(0));
         sessions.on_status(slot, Millis(100), Some(Epoch(1)));
-        sessions.on_sign(slot, Millis(900), SESSION, Sign::Waiting);
-        sessions.on_expiry(slot, Millis(1_300), (Zxid(1), SESSION), SPAN);
+        sessions.on_heartbeat(slot, Millis(900), SESSION, Heartbeat::Queued);
+        sessions.on_expiry(slot, Millis(1_300), (Zxid(1), SESSION), TIMING);
         sessions.on_committed(Zxid(1));
     }
 
     #[test]
     #[should_panic(expected = "only")]
-    fn an_end_that_comes_late_is_noticed() {
+    fn late_expiry_is_detected() {
         expires_at(4_000);
     }
 }

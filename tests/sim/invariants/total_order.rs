@@ -7,14 +7,14 @@
 //!
 //! See also: the check that two servers deliver the same txns (`agreement`).
 
-use super::Seen;
-use crate::facts::Facts;
+use super::ServerEvent;
 use crate::network::Slot;
+use crate::observations::Observations;
 
-/// Checks a delivered txn or a new picture.
-pub fn check(facts: &Facts, slot: Slot, seen: &Seen<'_>) {
-    if let Seen::Delivered(place, logged) = seen
-        && let Some(before) = place.checked_sub(1).and_then(|before| facts.committed.get(before))
+/// Checks a delivered txn or a new summary.
+pub fn check(observed: &Observations, slot: Slot, event: &ServerEvent<'_>) {
+    if let ServerEvent::Delivered(index, logged) = event
+        && let Some(before) = index.checked_sub(1).and_then(|before| observed.committed.get(before))
     {
         assert!(
             before.logged.zxid < logged.zxid,
@@ -23,12 +23,13 @@ pub fn check(facts: &Facts, slot: Slot, seen: &Seen<'_>) {
             before.logged.zxid
         );
     }
-    if let Seen::Stepped(picture, Some(before)) = seen {
+
+    if let ServerEvent::Stepped(summary, Some(before)) = event {
         assert!(
-            before.delivered <= picture.delivered || facts.server(slot).written.was_incomplete,
+            before.delivered <= summary.delivered || observed.server(slot).written.was_incomplete,
             "total order: {slot:?} goes back from {} to {}",
             before.delivered,
-            picture.delivered
+            summary.delivered
         );
     }
 }

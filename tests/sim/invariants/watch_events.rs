@@ -3,7 +3,7 @@
 //! In: a change, and the watches of the connection. Out: its events.
 //!
 //! Invariants:
-//! * the order is that of the protocol's specification: the node itself, then its list of children, then its parent's;
+//! * the order is ZooKeeper's: the node itself, then its list of children, then its parent's;
 //! * a connection gets each event once: a deletion that a watch on the node's data reports is not reported by one on
 //!   its children.
 //!
@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use quorate_base::Zxid;
 
 use super::watches::Table;
-use crate::model::{Changed, What, parent_of};
+use crate::model::{ChangeKind, NodeChange, parent_of};
 
 /// Event types on the wire.
 pub mod event {
@@ -30,7 +30,7 @@ pub mod event {
 
 /// An event that a client must get.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct WatchEvent {
     pub zxid: Zxid,
     pub kind: i32,
     pub path: String,
@@ -38,28 +38,34 @@ pub struct Told {
 
 /// Appends the events of a change to `due`. `covered` returns whether a watch in this table covers a path, and removes
 /// the watch if it is a one-shot watch.
-pub fn fire(change: &Changed, mut covered: impl FnMut(&str, Table) -> bool, due: &mut VecDeque<Told>) {
+pub fn fire(
+    change: &NodeChange,
+    mut covered: impl FnMut(&str, Table) -> bool,
+    due: &mut VecDeque<WatchEvent>,
+) {
     let (path, parent) = (change.path.as_str(), parent_of(&change.path));
-    let mut tell = |kind: i32, path: &str| {
-        due.push_back(Told { zxid: change.zxid, kind, path: path.to_owned() });
+    let mut push = |kind: i32, path: &str| {
+        due.push_back(WatchEvent { zxid: change.zxid, kind, path: path.to_owned() });
     };
-    let is_told = covered(path, Table::Data);
-    let kind = match change.what {
-        What::Created => event::CREATED,
-        What::Deleted => event::DELETED,
-        What::Set => event::DATA_CHANGED,
+
+    let is_notified = covered(path, Table::Data);
+    let kind = match change.kind {
+        ChangeKind::Created => event::CREATED,
+        ChangeKind::Deleted => event::DELETED,
+        ChangeKind::Set => event::DATA_CHANGED,
     };
-    if is_told {
-        tell(kind, path);
+    if is_notified {
+        push(kind, path);
     }
-    if change.what == What::Set {
+
+    if change.kind == ChangeKind::Set {
         return;
     }
-    let of_children = change.what == What::Deleted && covered(path, Table::Children);
-    if of_children && !is_told {
-        tell(event::DELETED, path);
+    let of_children = change.kind == ChangeKind::Deleted && covered(path, Table::Children);
+    if of_children && !is_notified {
+        push(event::DELETED, path);
     }
     if covered(parent, Table::Children) {
-        tell(event::CHILDREN_CHANGED, parent);
+        push(event::CHILDREN_CHANGED, parent);
     }
 }

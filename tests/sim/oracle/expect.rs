@@ -1,5 +1,4 @@
-//! The expected result of a write: the checks of the client protocol's specification, in their order, on the
-//! model.
+//! The expected result of a write: ZooKeeper's checks, in its order, on the model.
 //!
 //! In: a write, the identities of its client, and the model right before its txn. Out: a panic if the txn has
 //! another result.
@@ -18,9 +17,9 @@ use bytes::Bytes;
 use quorate_base::{SessionId, Zxid};
 use quorate_core::session::SessionMode;
 
-use super::{Decided, Oracle, code};
-use crate::acl::{Identities, List, perms};
-use crate::invariants::quotas::{self, Amount, Growth, Passes};
+use super::{LeaderDecision, Oracle, code};
+use crate::acl::{AclKind, Identities, perms};
+use crate::invariants::quotas::{self, Amount, LimitExceeded, QuotaGrowth};
 use crate::model::{Model, Node, parent_of};
 use crate::request::{Create, Request, flags};
 use crate::setup::Rules;
@@ -29,48 +28,61 @@ use crate::wire::{AclEntry, Change, NodeKind, Txn, op};
 /// The longest time to live, in ms.
 const TTL_MAX: i64 = (1 << 40) - 1;
 /// Nodes that cannot be deleted.
-const KEPT: [&str; 4] = ["/", "/zookeeper", "/zookeeper/quota", "/zookeeper/config"];
+const RESERVED: [&str; 4] = ["/", "/zookeeper", "/zookeeper/quota", "/zookeeper/config"];
 
 /// Checks the result of a write. Returns whether it was refused for a quota.
-pub fn check(oracle: &Oracle, txn: &Txn, request: &Request, asker: Identities, decided: Decided) -> bool {
-    let mut ground = Ground {
+pub fn check(
+    oracle: &Oracle,
+    txn: &Txn,
+    request: &Request,
+    requester: Identities,
+    decision: LeaderDecision,
+) -> bool {
+    let mut context = WriteContext {
         model: &oracle.model,
         rules: &oracle.rules,
         zxid: txn.zxid,
         session: txn.session,
-        asker,
-        applied: decided.applied,
+        requester,
+        applied: decision.applied,
         changed: BTreeMap::new(),
     };
-    let said = match &txn.change {
+
+    let actual = match &txn.change {
         Change::Error(err) => *err,
         _ => 0,
     };
-    if said == code::THROTTLED {
-        assert!(decided.lacks_room, "outcome: {}: {request:?} is put off, and there is room", txn.zxid);
+    if actual == code::THROTTLED {
+        assert!(
+            decision.may_be_full,
+            "outcome: {}: {request:?} is throttled, but no disk was full",
+            txn.zxid
+        );
         return false;
     }
+
     // The parts of a multi are checked one by one.
-    if !matches!(txn.change, Change::Multi(_)) && ground.is_of_session(request, said) {
+    if !matches!(txn.change, Change::Multi(_)) && context.check_session(request, actual) {
         return false;
     }
+
     match (request, &txn.change) {
-        (Request::Reconfig { .. }, Change::Reconfig { .. } | Change::Error(_)) => ground.reconfig(said),
-        (Request::Multi(parts), Change::Multi(changes)) => return ground.multi(parts, changes),
+        (Request::Reconfig { .. }, Change::Reconfig { .. } | Change::Error(_)) => context.reconfig(actual),
+        (Request::Multi(parts), Change::Multi(changes)) => return context.multi(parts, changes),
         (request, change) => {
-            let expected = ground.write(request, said);
+            let expected = context.write(request, actual);
             let is_same = match &expected {
                 Ok(expected) => is_same(expected, change),
-                Err(err) => *err == said,
+                Err(err) => *err == actual,
             };
             assert!(
                 is_same,
-                "outcome: {}: {request:?} must come to {expected:?}, and is {change:?}",
+                "outcome: {}: {request:?} must result in {expected:?}, and is {change:?}",
                 txn.zxid
             );
         }
     }
-    said == code::QUOTA_EXCEEDED
+    actual == code::QUOTA_EXCEEDED
 }
 
 /// Returns whether a txn is the expected one. The entries of an ACL may have any order.
@@ -92,13 +104,13 @@ fn is_same(expected: &Change, change: &Change) -> bool {
     }
 }
 
-/// The basis of a decision.
-struct Ground<'a> {
+/// The state against which a write is decided.
+struct WriteContext<'a> {
     model: &'a Model,
     rules: &'a Rules,
     zxid: Zxid,
     session: SessionId,
-    asker: Identities,
+    requester: Identities,
     applied: (Zxid, Zxid),
     /// Nodes that earlier parts of the multi changed.
     changed: BTreeMap<String, Option<Node>>,
@@ -106,14 +118,14 @@ struct Ground<'a> {
 
 type Checked<T> = Result<T, i32>;
 
-impl Ground<'_> {
+impl WriteContext<'_> {
     /// Returns whether a write was refused because of its session. Fails if there was no reason to, and if a
     /// write of a closed session was not refused.
-    fn is_of_session(&self, request: &Request, said: i32) -> bool {
+    fn check_session(&self, request: &Request, actual: i32) -> bool {
         let closed = self.model.closed_at(self.session).is_some_and(|at| at < self.zxid);
         let is_known = self.model.sessions().contains_key(&self.session);
         let may_be_local = self.rules.local_sessions != SessionMode::Global && !is_known;
-        let is_right = match said {
+        let is_right = match actual {
             // The session is closing, or closed; a local one is the decision of its server.
             code::SESSION_EXPIRED => closed || may_be_local,
             code::SESSION_MOVED => is_known,
@@ -121,7 +133,7 @@ impl Ground<'_> {
             _ => {
                 assert!(
                     !closed || may_be_local,
-                    "sessions: {} does {request:?} for {}, which is over",
+                    "sessions: {} does {request:?} for {}, which is closed",
                     self.zxid,
                     self.session
                 );
@@ -130,80 +142,83 @@ impl Ground<'_> {
         };
         assert!(
             is_right,
-            "{}: {request:?} of {} was refused with {said} without a reason",
+            "{}: {request:?} of {} was refused with {actual} without a reason",
             self.zxid, self.session
         );
         true
     }
 
-    fn reconfig(&self, said: i32) {
-        let may = self.asker.is_super();
-        let is_right = match said {
-            0 => may,
-            code::NO_AUTH => !may,
+    fn reconfig(&self, actual: i32) {
+        let is_allowed = self.requester.is_super();
+        let is_right = match actual {
+            0 => is_allowed,
+            code::NO_AUTH => !is_allowed,
             // The leader decides these by its learners and its pending proposals.
             code::BAD_ARGUMENTS | code::NEW_CONFIG_NO_QUORUM | code::RECONFIG_IN_PROGRESS => true,
             _ => false,
         };
-        assert!(is_right, "{}: a reconfig came to {said}", self.zxid);
+        assert!(is_right, "{}: a reconfig resulted in {actual}", self.zxid);
     }
 
     /// Checks each part, up to the first that fails. Returns whether that one was refused for a quota.
     fn multi(&mut self, parts: &[Request], changes: &[Change]) -> bool {
-        assert!(parts.len() == changes.len(), "{}: {parts:?} came to {changes:?}", self.zxid);
+        assert!(parts.len() == changes.len(), "{}: {parts:?} resulted in {changes:?}", self.zxid);
         let fails_at = changes.iter().position(|change| matches!(change, Change::Error(_)));
-        for (place, (part, change)) in parts.iter().zip(changes).enumerate() {
-            let said = match change {
+        for (index, (part, change)) in parts.iter().zip(changes).enumerate() {
+            let actual = match change {
                 Change::Error(err) => *err,
                 _ => 0,
             };
-            if fails_at.is_some_and(|at| at < place) {
+
+            if fails_at.is_some_and(|at| at < index) {
                 assert!(
-                    said == code::RUNTIME_INCONSISTENCY,
-                    "{}: {said} behind a failure: {changes:?}",
+                    actual == code::RUNTIME_INCONSISTENCY,
+                    "{}: {actual} after a failed part: {changes:?}",
                     self.zxid
                 );
                 continue;
             }
-            if self.is_of_session(part, said) {
+
+            if self.check_session(part, actual) {
                 continue;
             }
-            let expected = self.write(part, said);
+            let expected = self.write(part, actual);
             let is_same = match &expected {
                 Ok(expected) => is_same(expected, change),
-                Err(err) => *err == said,
+                Err(err) => *err == actual,
             };
             assert!(
                 is_same,
-                "outcome: {}: {part:?} of {parts:?} must come to {expected:?}: {changes:?}",
+                "outcome: {}: {part:?} of {parts:?} must result in {expected:?}: {changes:?}",
                 self.zxid
             );
         }
         changes.contains(&Change::Error(code::QUOTA_EXCEEDED))
     }
 
-    fn write(&mut self, request: &Request, said: i32) -> Checked<Change> {
+    fn write(&mut self, request: &Request, actual: i32) -> Checked<Change> {
         match request {
-            Request::Create(create) => self.create(create, said),
+            Request::Create(create) => self.create(create, actual),
             Request::Delete { path, expected } => self.delete(path, *expected),
-            Request::Set { path, data, expected } => self.set(path, data, *expected, said),
+            Request::Set { path, data, expected } => self.set(path, data, *expected, actual),
             Request::SetAcl { path, acl, expected } => self.set_acl(path, *acl, *expected),
             Request::Check { path, expected } => {
                 let node = self.node(path).ok_or(code::NO_NODE)?;
-                self.may(&node.acl, perms::READ)?;
-                fits(*expected, node.stat.version)?;
+                self.check_acl(&node.acl, perms::READ)?;
+                check_version(*expected, node.stat.version)?;
                 Ok(Change::Check)
             }
             _ => panic!("{}: {request:?} is not decided here", self.zxid),
         }
     }
 
-    fn create(&mut self, create: &Create, said: i32) -> Checked<Change> {
+    fn create(&mut self, create: &Create, actual: i32) -> Checked<Change> {
         let kind = self.kind(create)?;
-        let acl = create.acl.stored(self.asker).ok_or(code::INVALID_ACL)?;
-        let above = parent_of(&create.path);
-        let mut parent = self.node(above).ok_or(code::NO_NODE)?;
-        self.may(&parent.acl, perms::CREATE)?;
+        let acl = create.acl.stored(self.requester).ok_or(code::INVALID_ACL)?;
+        let parent_path = parent_of(&create.path);
+        let mut parent = self.node(parent_path).ok_or(code::NO_NODE)?;
+        self.check_acl(&parent.acl, perms::CREATE)?;
+
         let number = if create.is_sequential() { format!("{:010}", parent.created) } else { String::new() };
         let path = format!("{}{number}", create.path);
         if self.node(&path).is_some() {
@@ -212,10 +227,13 @@ impl Ground<'_> {
         if parent.kind == NodeKind::Ephemeral {
             return Err(code::NO_CHILDREN_FOR_EPHEMERALS);
         }
-        self.within_quota(&path, Amount { count: 1, bytes: create.data.len() as i64 }, said)?;
+
+        self.check_quota(&path, Amount { count: 1, bytes: create.data.len() as i64 }, actual)?;
+
         parent.created += 1;
         parent.stat.children += 1;
-        self.changed.insert(above.to_owned(), Some(parent));
+        self.changed.insert(parent_path.to_owned(), Some(parent));
+
         let node = Node {
             data: create.data.clone(),
             stat: crate::wire::Stat::default(),
@@ -249,28 +267,28 @@ impl Ground<'_> {
     }
 
     fn delete(&mut self, path: &str, expected: i32) -> Checked<Change> {
-        if KEPT.contains(&path) {
+        if RESERVED.contains(&path) {
             return Err(code::BAD_ARGUMENTS);
         }
         let mut parent = self.node(parent_of(path)).ok_or(code::NO_NODE)?;
-        self.may(&parent.acl, perms::DELETE)?;
+        self.check_acl(&parent.acl, perms::DELETE)?;
         let node = self.node(path).ok_or(code::NO_NODE)?;
-        fits(expected, node.stat.version)?;
+        check_version(expected, node.stat.version)?;
         if node.stat.children > 0 {
             return Err(code::NOT_EMPTY);
         }
         parent.stat.children -= 1;
         self.changed.insert(parent_of(path).to_owned(), Some(parent));
         self.changed.insert(path.to_owned(), None);
-        Ok(Change::Delete { path: path.to_owned(), why: crate::wire::Why::Asked })
+        Ok(Change::Delete { path: path.to_owned(), cause: crate::wire::DeleteCause::Client })
     }
 
-    fn set(&mut self, path: &str, data: &Bytes, expected: i32, said: i32) -> Checked<Change> {
+    fn set(&mut self, path: &str, data: &Bytes, expected: i32, actual: i32) -> Checked<Change> {
         let mut node = self.node(path).ok_or(code::NO_NODE)?;
-        self.may(&node.acl, perms::WRITE)?;
+        self.check_acl(&node.acl, perms::WRITE)?;
         let bytes = data.len() as i64 - node.data.len() as i64;
-        self.within_quota(path, Amount { count: 0, bytes }, said)?;
-        fits(expected, node.stat.version)?;
+        self.check_quota(path, Amount { count: 0, bytes }, actual)?;
+        check_version(expected, node.stat.version)?;
         node.data = data.clone();
         node.stat.version += 1;
         let version = node.stat.version;
@@ -278,11 +296,11 @@ impl Ground<'_> {
         Ok(Change::SetData { path: path.to_owned(), data: data.clone(), version })
     }
 
-    fn set_acl(&mut self, path: &str, acl: List, expected: i32) -> Checked<Change> {
-        let acl = acl.stored(self.asker).ok_or(code::INVALID_ACL)?;
+    fn set_acl(&mut self, path: &str, acl: AclKind, expected: i32) -> Checked<Change> {
+        let acl = acl.stored(self.requester).ok_or(code::INVALID_ACL)?;
         let node = self.node(path).ok_or(code::NO_NODE)?;
-        self.may(&node.acl, perms::ADMIN)?;
-        fits(expected, node.stat.aversion)?;
+        self.check_acl(&node.acl, perms::ADMIN)?;
+        check_version(expected, node.stat.aversion)?;
         Ok(Change::SetAcl { path: path.to_owned(), acl, version: node.stat.aversion + 1 })
     }
 
@@ -294,22 +312,22 @@ impl Ground<'_> {
         }
     }
 
-    fn may(&self, acl: &[AclEntry], wanted: i32) -> Checked<()> {
-        if self.asker.may(acl, wanted) { Ok(()) } else { Err(code::NO_AUTH) }
+    fn check_acl(&self, acl: &[AclEntry], wanted: i32) -> Checked<()> {
+        if self.requester.is_allowed(acl, wanted) { Ok(()) } else { Err(code::NO_AUTH) }
     }
 
-    fn within_quota(&self, path: &str, amount: Amount, said: i32) -> Checked<()> {
+    fn check_quota(&self, path: &str, amount: Amount, actual: i32) -> Checked<()> {
         if !self.rules.enforces_quotas {
             return Ok(());
         }
-        match quotas::passes(self.model, Growth { path, amount }, self.applied) {
-            Passes::Never => Ok(()),
-            Passes::Perhaps if said != code::QUOTA_EXCEEDED => Ok(()),
-            Passes::Perhaps | Passes::Always => Err(code::QUOTA_EXCEEDED),
+        match quotas::exceeds_limit(self.model, QuotaGrowth { path, amount }, self.applied) {
+            LimitExceeded::Never => Ok(()),
+            LimitExceeded::Perhaps if actual != code::QUOTA_EXCEEDED => Ok(()),
+            LimitExceeded::Perhaps | LimitExceeded::Always => Err(code::QUOTA_EXCEEDED),
         }
     }
 }
 
-fn fits(expected: i32, version: i32) -> Checked<()> {
+fn check_version(expected: i32, version: i32) -> Checked<()> {
     if expected == -1 || expected == version { Ok(()) } else { Err(code::BAD_VERSION) }
 }

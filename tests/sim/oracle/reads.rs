@@ -10,8 +10,8 @@
 use quorate_base::wire::Reader;
 use quorate_base::{SessionId, Zxid};
 
-use super::writes::same_stat;
-use super::{Asked, Oracle, code, read};
+use super::writes::assert_stat;
+use super::{Oracle, SentRequest, code, read};
 use crate::acl::{self, Identities, perms};
 use crate::model::{CONFIG, Node, name_hash};
 use crate::request::Request;
@@ -19,28 +19,28 @@ use crate::wire::{self, Reply, op};
 
 impl Oracle {
     /// Checks the reply to a read.
-    pub(super) fn on_read(&self, session: SessionId, asked: &Asked<'_>, reply: &mut Reply) {
-        let (zxid, asker) = (reply.zxid, asked.identities);
-        match asked.request {
+    pub(super) fn on_read(&self, session: SessionId, sent: &SentRequest<'_>, reply: &mut Reply) {
+        let (zxid, requester) = (reply.zxid, sent.identities);
+        match sent.request {
             Request::MultiRead(reads) => {
-                assert!(reply.err == 0, "{reads:?} are answered with {}", reply.err);
-                self.multi_read(asked, reads, zxid, &mut reply.body);
+                assert!(reply.err == 0, "{reads:?} got error {}", reply.err);
+                self.multi_read(sent, reads, zxid, &mut reply.body);
             }
             Request::GetAcl { path } => {
-                let node = self.readable(path, zxid, asker, perms::READ | perms::ADMIN);
-                let Some(node) = agreed(asked.request, zxid, node, reply.err) else { return };
+                let node = self.readable(path, zxid, requester, perms::READ | perms::ADMIN);
+                let Some(node) = check_error(sent.request, zxid, node, reply.err) else { return };
                 let (list, stat) = (read(wire::acl(&mut reply.body)), read(wire::stat(&mut reply.body)));
-                let expected = acl::shown(&node.acl, asker);
+                let expected = acl::visible(&node.acl, requester);
                 assert!(list == expected, "{path} at {zxid} has the ACL {expected:?}, and {list:?} is shown");
-                same_stat(path, zxid, node, &stat);
+                assert_stat(path, zxid, node, &stat);
             }
             Request::Ephemerals { prefix } => {
-                assert!(reply.err == 0, "ephemeral nodes are answered with {}", reply.err);
+                assert!(reply.err == 0, "ephemeral nodes got error {}", reply.err);
                 self.ephemerals(session, zxid, prefix, &mut reply.body);
             }
             Request::Count { path } => {
-                let node = self.readable(path, zxid, asker, perms::READ);
-                if agreed(asked.request, zxid, node, reply.err).is_none() {
+                let node = self.readable(path, zxid, requester, perms::READ);
+                if check_error(sent.request, zxid, node, reply.err).is_none() {
                     return;
                 }
                 let (count, expected) =
@@ -50,10 +50,10 @@ impl Oracle {
                     "{path} at {zxid} has {expected} below it, and the reply says {count}"
                 );
             }
-            Request::WhoAmI => who_am_i(asker, &mut reply.body),
+            Request::WhoAmI => check_who_am_i(requester, &mut reply.body),
             Request::Check { .. } => {
                 let is_right = (reply.zxid, reply.err) == (Zxid::NONE, code::UNIMPLEMENTED);
-                assert!(is_right, "a check outside of a multi is answered with {reply:?}");
+                assert!(is_right, "a check outside of a multi got error {reply:?}");
             }
             Request::AddWatch { .. }
             | Request::SetWatches { .. }
@@ -61,14 +61,14 @@ impl Oracle {
             | Request::Sync
             | Request::Auth(_)
             | Request::Ping => {
-                assert!(reply.err == 0, "{:?} is answered with {}", asked.request, reply.err);
+                assert!(reply.err == 0, "{:?} got error {}", sent.request, reply.err);
             }
             // `invariants::watches` checks whether there is such a watch.
             Request::CheckWatches { .. } | Request::RemoveWatches { .. } => {
                 let is_right = matches!(reply.err, 0 | code::NO_WATCHER);
-                assert!(is_right, "{:?} is answered with {}", asked.request, reply.err);
+                assert!(is_right, "{:?} got error {}", sent.request, reply.err);
             }
-            _ => self.plain_read(asked, zxid, reply.err, &mut reply.body),
+            _ => self.plain_read(sent, zxid, reply.err, &mut reply.body),
         }
     }
 
@@ -85,23 +85,23 @@ impl Oracle {
     }
 
     /// Checks data, stat or children of one node.
-    fn plain_read(&self, asked: &Asked<'_>, zxid: Zxid, err: i32, body: &mut Reader) {
-        let (request, asker) = (asked.request, asked.identities);
+    fn plain_read(&self, sent: &SentRequest<'_>, zxid: Zxid, err: i32, body: &mut Reader) {
+        let (request, requester) = (sent.request, sent.identities);
         let (Request::Get { path, .. } | Request::Exists { path, .. } | Request::Children { path, .. }) =
             request
         else {
             unreachable!("{request:?} is no read of one node");
         };
-        let node = self.readable(path, zxid, asker, perms::READ);
-        let Some(node) = agreed(request, zxid, node, err) else { return };
+        let node = self.readable(path, zxid, requester, perms::READ);
+        let Some(node) = check_error(request, zxid, node, err) else { return };
         match request {
             Request::Get { path, .. } => {
                 let data = read(body.buffer("data")).unwrap_or_default();
                 if path == CONFIG {
-                    return self.config(asked, (zxid, node), &data, body);
+                    return self.config(sent, (zxid, node), &data, body);
                 }
                 assert!(data == node.data, "{path} at {zxid} reads {data:?}, and it held {:?}", node.data);
-                same_stat(path, zxid, node, &read(wire::stat(body)));
+                assert_stat(path, zxid, node, &read(wire::stat(body)));
             }
             Request::Children { op, .. } => {
                 let names = strings(body);
@@ -113,18 +113,18 @@ impl Oracle {
                     node.stat.children
                 );
                 if *op == op::GET_CHILDREN2 {
-                    same_stat(path, zxid, node, &read(wire::stat(body)));
+                    assert_stat(path, zxid, node, &read(wire::stat(body)));
                 }
             }
-            _ => same_stat(path, zxid, node, &read(wire::stat(body))),
+            _ => assert_stat(path, zxid, node, &read(wire::stat(body))),
         }
     }
 
     /// Checks the membership: that of the last reconfig, or that of the configuration files before the first. A server
     /// without a leader may know a later one than its tree has, from the votes of others.
-    fn config(&self, asked: &Asked<'_>, (zxid, node): (Zxid, &Node), data: &[u8], body: &mut Reader) {
+    fn config(&self, sent: &SentRequest<'_>, (zxid, node): (Zxid, &Node), data: &[u8], body: &mut Reader) {
         let stat = read(wire::stat(body));
-        let known = if asked.is_read_only { Zxid(stat.mzxid).max(zxid) } else { zxid };
+        let known = if sent.is_read_only { Zxid(stat.mzxid).max(zxid) } else { zxid };
         let node = self.model.at(CONFIG, known).unwrap_or(node);
         let is_first = node.stat.mzxid == 0;
         let is_right = is_first || (data == node.data && stat.mzxid == node.stat.mzxid);
@@ -136,7 +136,7 @@ impl Oracle {
         );
     }
 
-    fn multi_read(&self, asked: &Asked<'_>, reads: &[Request], zxid: Zxid, body: &mut Reader) {
+    fn multi_read(&self, sent: &SentRequest<'_>, reads: &[Request], zxid: Zxid, body: &mut Reader) {
         for request in reads {
             let (kind, done, err) = (read(body.i32("type")), read(body.bool("done")), read(body.i32("err")));
             assert!(!done && (kind == op::ERROR || err == 0), "{request:?} of {reads:?}: {kind} {err}");
@@ -144,37 +144,40 @@ impl Oracle {
                 let again = read(body.i32("err"));
                 assert!(again == err, "{request:?} of {reads:?} says {err} and {again}");
             } else {
-                assert!(kind == request.op(), "{request:?} of {reads:?} is answered as {kind}");
+                assert!(kind == request.op(), "{request:?} of {reads:?} got a reply of type {kind}");
             }
-            self.plain_read(&Asked { request, ..*asked }, zxid, err, body);
+            self.plain_read(&SentRequest { request, ..*sent }, zxid, err, body);
         }
         let end = (read(body.i32("type")), read(body.bool("done")), read(body.i32("err")));
         assert!(end == (-1, true, -1), "a multiRead ends with {end:?}");
     }
 
     /// Returns a node that may be read with one of these permissions, or the error.
-    fn readable(&self, path: &str, zxid: Zxid, asker: Identities, wanted: i32) -> Result<&Node, i32> {
+    fn readable(&self, path: &str, zxid: Zxid, requester: Identities, wanted: i32) -> Result<&Node, i32> {
         let node = self.model.at(path, zxid).ok_or(code::NO_NODE)?;
-        if asker.may(&node.acl, wanted) { Ok(node) } else { Err(code::NO_AUTH) }
+        if requester.is_allowed(&node.acl, wanted) { Ok(node) } else { Err(code::NO_AUTH) }
     }
 }
 
 /// Checks the error of a reply. Returns the node if there is none.
-fn agreed<'a>(request: &Request, zxid: Zxid, node: Result<&'a Node, i32>, err: i32) -> Option<&'a Node> {
+fn check_error<'a>(request: &Request, zxid: Zxid, node: Result<&'a Node, i32>, err: i32) -> Option<&'a Node> {
     let expected = node.err().unwrap_or(0);
-    assert!(expected == err, "{request:?} at {zxid} is answered with {err}, and {expected} is right");
+    assert!(expected == err, "{request:?} at {zxid} got error {err}, and {expected} is right");
     node.ok()
 }
 
 /// Checks the reply to `whoAmI`.
-fn who_am_i(asker: Identities, body: &mut Reader) {
+fn check_who_am_i(requester: Identities, body: &mut Reader) {
     let count = read(body.i32("count"));
     let field = |body: &mut Reader| read(wire::string(body));
-    let mut told: Vec<_> = (0..count).map(|_| (field(body), field(body))).collect();
-    told.retain(|(scheme, _)| scheme != "ip");
-    told.sort();
-    let expected = asker.told();
-    assert!(told.len() as i32 == count - 1 && told == expected, "whoAmI returns {told:?} for {expected:?}");
+    let mut listed: Vec<_> = (0..count).map(|_| (field(body), field(body))).collect();
+    listed.retain(|(scheme, _)| scheme != "ip");
+    listed.sort();
+    let expected = requester.who_am_i();
+    assert!(
+        listed.len() as i32 == count - 1 && listed == expected,
+        "whoAmI returns {listed:?} for {expected:?}"
+    );
 }
 
 fn strings(body: &mut Reader) -> Vec<String> {

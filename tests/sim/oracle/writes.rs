@@ -9,7 +9,7 @@
 
 use quorate_base::{SessionId, Zxid};
 
-use super::{Asked, Oracle, code, read};
+use super::{Oracle, SentRequest, code, read};
 use crate::model::{CONFIG, Node, parent_of};
 use crate::request::{Create, Request};
 use crate::wire::{self, Change, Reply, Stat};
@@ -17,8 +17,8 @@ use crate::wire::{self, Change, Reply, Stat};
 /// Returns the error of each part of a multi; none failed if all are 0.
 pub fn part_errors(parts: &[Change]) -> Vec<i32> {
     let fails = parts.iter().position(|part| matches!(part, Change::Error(_)));
-    let error = |(place, part): (usize, &Change)| match part {
-        Change::Error(err) if fails.is_some_and(|at| at <= place) => *err,
+    let error = |(index, part): (usize, &Change)| match part {
+        Change::Error(err) if fails.is_some_and(|at| at <= index) => *err,
         _ => 0,
     };
     parts.iter().enumerate().map(error).collect()
@@ -26,8 +26,9 @@ pub fn part_errors(parts: &[Change]) -> Vec<i32> {
 
 impl Oracle {
     /// Checks the reply to a write.
-    pub(super) fn on_written(&mut self, session: SessionId, asked: &Asked<'_>, reply: &mut Reply) {
-        let (zxid, request) = (reply.zxid, asked.request);
+    pub(super) fn on_written(&mut self, session: SessionId, sent: &SentRequest<'_>, reply: &mut Reply) {
+        let (zxid, request) = (reply.zxid, sent.request);
+
         if *request == Request::Close {
             let is_right = self.model.closed_at(session).map_or(self.may_be_local(session), |at| at == zxid);
             assert!(
@@ -36,6 +37,7 @@ impl Oracle {
             );
             return;
         }
+
         let Some(outcome) = self.txns.get(&zxid) else {
             panic!("the reply {reply:?} to {request:?} of {session} names a txn that is not committed");
         };
@@ -46,6 +48,7 @@ impl Oracle {
             outcome.xid,
             outcome.session
         );
+
         // An ephemeral node of a local session gets this error, whatever error its txn has at the leader.
         let is_local = reply.err == code::EPHEMERAL_ON_LOCAL
             && matches!(request, Request::Create(create) if create.is_ephemeral())
@@ -57,8 +60,9 @@ impl Oracle {
             outcome.err,
             reply.err
         );
+
         if reply.err != code::THROTTLED {
-            self.last_write_sent = self.last_write_sent.max(asked.at);
+            self.last_write_sent = self.last_write_sent.max(sent.at);
         }
         if reply.err == 0 {
             let parts = outcome.parts.clone();
@@ -72,7 +76,7 @@ impl Oracle {
         let zxid = reply.zxid;
         match request {
             Request::Set { path, .. } | Request::SetAcl { path, .. } => {
-                same_stat(path, zxid, self.node(path, zxid), &read(wire::stat(&mut reply.body)));
+                assert_stat(path, zxid, self.node(path, zxid), &read(wire::stat(&mut reply.body)));
             }
             Request::Create(create) => self.created(create, zxid, reply),
             Request::Multi(requests) => self.multi_done(requests, parts, reply),
@@ -81,7 +85,7 @@ impl Oracle {
                 let stat = read(wire::stat(&mut reply.body));
                 let is_right =
                     text.as_ref() == Some(&node.data) && (stat.mzxid, stat.version) == (zxid.0, -1);
-                assert!(is_right, "{zxid}: a reconfig answers {text:?} {stat:?}");
+                assert!(is_right, "{zxid}: a reconfig returns {text:?} {stat:?}");
             }
             _ => {}
         }
@@ -91,15 +95,15 @@ impl Oracle {
         let path = read(wire::string(&mut reply.body));
         let node = self.model.at(&path, zxid).filter(|node| node.stat.czxid == zxid.0);
         let node = node.unwrap_or_else(|| panic!("{zxid} says it created {path}, which it did not"));
-        if create.answers_with_stat() {
-            same_new_stat(&path, zxid, node, &read(wire::stat(&mut reply.body)));
+        if create.replies_with_stat() {
+            assert_new_stat(&path, zxid, node, &read(wire::stat(&mut reply.body)));
         }
         let before = self.model.before(parent_of(&create.path), zxid).expect("the parent exists");
         let expected = match create.is_sequential() {
             false => create.path.clone(),
             true => format!("{}{:010}", create.path, before.created),
         };
-        assert!(path == expected, "{zxid} created {path}, and {expected} was its turn");
+        assert!(path == expected, "{zxid} created {path}, instead of {expected}");
     }
 
     /// Checks the result of each part of a multi: all parts succeed, or none.
@@ -118,14 +122,15 @@ impl Oracle {
                 );
                 continue;
             }
+
             let (stat_op, request_op) = (wire::op::CREATE2, request.op());
             match request {
                 Request::Create(create) => {
                     let path = read(wire::string(body));
                     let is_there = self.model.at(&path, zxid).is_some() || path.starts_with(&create.path);
-                    let op = if create.answers_with_stat() { stat_op } else { request_op };
+                    let op = if create.replies_with_stat() { stat_op } else { request_op };
                     assert!(is_there && kind == op, "{zxid}: a multi says {kind} created {path}");
-                    if create.answers_with_stat() {
+                    if create.replies_with_stat() {
                         assert!(
                             read(wire::stat(body)).czxid == zxid.0,
                             "{zxid}: the stat of {path} is older"
@@ -140,6 +145,7 @@ impl Oracle {
                 _ => assert!(kind == request_op, "{zxid}: a multi says {kind} to {request:?}"),
             }
         }
+
         let end = (read(body.i32("type")), read(body.bool("done")), read(body.i32("err")));
         assert!(end == (-1, true, -1), "{zxid}: a multi ends with {end:?}");
     }
@@ -149,13 +155,13 @@ impl Oracle {
     }
 }
 
-pub(super) fn same_stat(path: &str, zxid: Zxid, node: &Node, stat: &Stat) {
+pub(super) fn assert_stat(path: &str, zxid: Zxid, node: &Node, stat: &Stat) {
     assert!(node.stat == *stat, "{path} at {zxid} shows {stat:?}, and it had {:?}", node.stat);
 }
 
 /// Checks the stat of a new node. It has the length of the data in the request, even if servers overwrite that with a
 /// usage.
-fn same_new_stat(path: &str, zxid: Zxid, node: &Node, stat: &Stat) {
+fn assert_new_stat(path: &str, zxid: Zxid, node: &Node, stat: &Stat) {
     let expected = Stat { data_len: stat.data_len, ..node.stat };
     assert!(expected == *stat, "{path} at {zxid} shows {stat:?}, and it had {:?}", node.stat);
 }

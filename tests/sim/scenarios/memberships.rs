@@ -1,7 +1,7 @@
 //! Starts with another membership than the effective one: that of another configuration, an earlier one, or none.
 //!
-//! In: a world without chance faults, of three members that grow to five. Out: the same invariants, oracle and recovery as
-//! in every run.
+//! In: a world without random faults, of three members that grow to five. Out: the same invariants, oracle and recovery
+//! as in every run.
 //!
 //! Invariants:
 //! * a scenario that does not reach its point fails.
@@ -16,13 +16,14 @@ use quorate_zab::Input;
 use quorate_zab::Reconfig;
 use quorate_zab::effects::ServerState;
 
-use super::{setup_of, story_in};
+use super::{run_with_setup, setup_of};
 use crate::files::{EmptyDisk, Files, LogFormat};
 use crate::nemesis::Crash;
 use crate::network::Slot;
 use crate::request::Request;
 use crate::restarts;
 use crate::setup::Setup;
+use crate::tier::variants;
 use crate::world::World;
 
 /// Time for which a copy of a server runs by itself, and the interval of its ticks.
@@ -30,10 +31,10 @@ const WATCHED_MS: u64 = 3_000;
 const TICK_MS: u64 = 50;
 
 /// Runs a scenario with five servers, of which three are members.
-fn story_of_growth(name: &str, turn: u64, tell: impl Fn(&mut World)) {
+fn run_growth_scenario(name: &str, variant: u64, script: impl Fn(&mut World)) {
     // A server gets its vote only from a leader that it is linked to.
-    let setup = Setup { servers: 5, snapshot_every: 60, observer_bytes_max: None, ..setup_of(3, turn) };
-    story_in(setup, name, turn, tell);
+    let setup = Setup { servers: 5, snapshot_every: 60, observer_bytes_max: None, ..setup_of(3, variant) };
+    run_with_setup(setup, name, variant, script);
 }
 
 fn all() -> impl Iterator<Item = Slot> {
@@ -50,68 +51,73 @@ impl World {
 
     /// Adds the two servers that are not members.
     fn grow(&mut self) {
-        self.served();
+        self.await_service();
         let follows = |world: &World, slot: Slot| {
             matches!(world.status(slot), Some(ServerState::Following(..) | ServerState::Observing(..)))
         };
-        self.until("the newcomers follow", |world| {
+        self.wait_until("the newcomers follow", |world| {
             [Slot(3), Slot(4)].iter().all(|slot| follows(world, *slot))
         });
         let lines = [4, 5].map(|id| Setup::line(ServerId(id)));
         for _ in 0..20 {
-            if self.facts.ensemble().voters().count() < 5 {
+            if self.observed.ensemble().voters().count() < 5 {
                 let (joining, leaving) = (lines.join(","), String::new());
-                self.clients[0].workload.ask(Request::Reconfig { joining, leaving });
-                self.for_ms(500);
+                self.clients[0].workload.enqueue(Request::Reconfig { joining, leaving });
+                self.run_for_ms(500);
             }
         }
-        assert!(self.facts.ensemble().voters().count() == 5, "the scenario never reaches five voters");
+        assert!(self.observed.ensemble().voters().count() == 5, "the scenario never reaches five voters");
     }
 }
 
 #[test]
-fn settings_that_are_taken_back_bring_no_older_membership_back() {
-    for turn in 0..6 {
-        story_of_growth("settings taken back", turn, |world| {
-            world.served();
+fn reverted_configuration_keeps_the_latest_membership() {
+    for variant in variants(6) {
+        run_growth_scenario("reverted configuration", variant, |world| {
+            world.await_service();
             world.change_settings();
             world.grow();
+
             // Now snapshots contain the reconfig, and the logs after them do not.
-            (0..5).for_each(|_| drop(world.served()));
+            (0..5).for_each(|_| drop(world.await_service()));
             let lagging = [Slot(1), Slot(2)];
             lagging.iter().for_each(|slot| world.crash(*slot, Crash::Kill));
-            world.served();
+            world.await_service();
             world.crash_all(Crash::Kill);
+
             // These two are a quorum of the members in their configuration.
             lagging.iter().for_each(|slot| world.start(*slot));
-            world.for_ms(3_000);
+            world.run_for_ms(3_000);
             assert!(world.leader().is_none(), "two of five lead");
+
             world.start(Slot(0));
             world.start(Slot(3));
-            world.served();
+            world.await_service();
             world.start(Slot(4));
         });
     }
 }
 
 #[test]
-fn a_member_that_knows_an_older_membership_finds_a_leader_that_is_not_in_it() {
-    for turn in 0..6 {
-        story_of_growth("older membership", turn, |world| {
-            world.served();
+fn member_with_outdated_membership_finds_a_newly_added_leader() {
+    for variant in variants(6) {
+        run_growth_scenario("older membership", variant, |world| {
+            world.await_service();
             let old = Slot(2);
             world.crash(old, Crash::Kill);
             world.grow();
-            let to = ServerId(4 + turn as i64 % 2);
+
+            let to = ServerId(4 + variant as i64 % 2);
             let leads = |world: &World| world.leader().is_some_and(|slot| world.servers[slot.0].id == to);
             if !leads(world) {
                 let leader = world.leader().expect("it grew");
                 let process = world.process(leader).expect("a leader runs");
                 world.step(process, Event::TransferLeadership(Some(to)));
             }
-            world.until("a newcomer leads", leads);
+            world.wait_until("a newcomer leads", leads);
+
             world.start(old);
-            world.for_ms(3_000);
+            world.run_for_ms(3_000);
             let status = world.status(old);
             assert!(
                 matches!(status, Some(ServerState::Following(..))),
@@ -125,14 +131,16 @@ fn a_member_that_knows_an_older_membership_finds_a_leader_that_is_not_in_it() {
 fn start_copy(world: &mut World, slot: Slot, change: impl Fn(&mut Settings)) -> Replica {
     let seed = world.rng.next_u64();
     let server = &world.servers[slot.0];
-    let layout = restarts::layout(server.id, server.life + 1);
+    let layout = restarts::layout(server.id, server.incarnation + 1);
     let (mut files, recovered) =
         Files::open(&server.disk.copy(seed), layout, EmptyDisk::Votes, LogFormat::Exact)
-            .expect("it is whole");
+            .expect("its files are intact");
+
     let mut settings = world.setup.settings(server.id);
     change(&mut settings);
     let mut now = Now { mono: Millis(1_000), wall_ms: server.clock.now(world.queue.now()).wall_ms };
     let mut replica = Replica::new(now, settings, recovered, seed).expect("its files can be used");
+
     for _ in 0..WATCHED_MS / TICK_MS {
         now = Now { mono: now.mono + Millis(TICK_MS), wall_ms: now.wall_ms + TICK_MS as i64 };
         let mut events = VecDeque::from([Event::Tick]);
@@ -141,11 +149,11 @@ fn start_copy(world: &mut World, slot: Slot, change: impl Fn(&mut Settings)) -> 
             for effect in effects {
                 match effect {
                     Effect::Write(seq, write) => {
-                        files.write(&[(seq, write)]).expect("its disk is well");
+                        files.write(&[(seq, write)]).expect("its disk has no faults");
                         events.push_back(Event::Zab(Input::Synced(seq)));
                     }
                     Effect::TakeSnapshot(image) => {
-                        files.snapshot(&image).expect("its disk is well");
+                        files.snapshot(&image).expect("its disk has no faults");
                         events.push_back(Event::SnapshotTaken(image.zxid(), Ok(())));
                     }
                     // There are no other servers, and no clients.
@@ -158,23 +166,26 @@ fn start_copy(world: &mut World, slot: Slot, change: impl Fn(&mut Settings)) -> 
 }
 
 #[test]
-fn a_members_disk_serves_alone_with_all_that_it_holds() {
-    for turn in 0..6 {
-        story_of_growth("alone", turn, |world| {
+fn standalone_server_serves_a_members_whole_log() {
+    for variant in variants(6) {
+        run_growth_scenario("alone", variant, |world| {
             world.grow();
-            let slot = Slot(turn as usize % 5);
+            let slot = Slot(variant as usize % 5);
             world.crash(slot, Crash::Kill);
-            let last = world.facts.server(slot).written.last();
+            let last = world.observed.server(slot).written.last();
+
             let alone = start_copy(world, slot, |settings| {
                 settings.ensemble = EnsembleConfig::default();
                 settings.zab.standalone_enabled = true;
             });
+
             let found = alone.summary();
             assert!(
                 found.status == ServerState::Standalone,
                 "liveness: a server that is alone is {:?}",
                 found.status
             );
+
             // It closes the sessions that it finds, with txns of its own.
             assert!(found.zxid >= last, "durability: it serves {}, and its log ends with {last}", found.zxid);
             assert!(alone.inspect().digest_mismatch_count == 0, "digests: its tree does not match its txns");
@@ -184,16 +195,16 @@ fn a_members_disk_serves_alone_with_all_that_it_holds() {
 }
 
 #[test]
-fn without_reconfig_a_member_goes_by_its_configuration() {
-    for turn in 0..6 {
-        story_of_growth("configured members", turn, |world| {
+fn configured_membership_wins_when_reconfig_is_disabled() {
+    for variant in variants(6) {
+        run_growth_scenario("configured members", variant, |world| {
             world.grow();
-            let slot = Slot(turn as usize % 3);
+            let slot = Slot(variant as usize % 3);
             world.crash(slot, Crash::Kill);
             let fixed = start_copy(world, slot, |settings| settings.zab.reconfig = Reconfig::Disabled);
             let found = fixed.inspect().ensemble.lines().join(" ");
             let configured = world.setup.ensemble().lines().join(" ");
-            assert!(found == configured, "membership: {configured} is configured, and {found} is in force");
+            assert!(found == configured, "membership: {configured} is configured, and {found} is effective");
             world.start(slot);
         });
     }

@@ -7,7 +7,7 @@
 //!
 //! See also: the common operations (`workload`).
 
-use crate::acl::{List, User};
+use crate::acl::{AclKind, User};
 use crate::invariants::quotas;
 use crate::model::{CONFIG, Model};
 use crate::request::{ANY, AddMode, Create, Request, WatchKind, flags};
@@ -16,8 +16,15 @@ use crate::wire::op;
 use super::{CONTAINERS, EPHEMERALS, GUARDED, QUEUE, TTLS, Workload, limits, register};
 
 /// The ACLs of guarded nodes.
-const LISTS: [List; 7] =
-    [List::Open, List::ReadByAll, List::Users, List::Asker, List::Network, List::Empty, List::Unknown];
+const LISTS: [AclKind; 7] = [
+    AclKind::Open,
+    AclKind::ReadByAll,
+    AclKind::Users,
+    AclKind::Creator,
+    AclKind::Network,
+    AclKind::Empty,
+    AclKind::Unknown,
+];
 /// Nodes with persistent watches.
 const WATCHED: [&str; 6] = [EPHEMERALS, QUEUE, CONTAINERS, TTLS, "/k0", quotas::HARD];
 /// Kinds of watches.
@@ -32,7 +39,7 @@ impl Workload {
             5..9 => vec![self.ttl_node()],
             9..14 => vec![self.under_quota(model)],
             14..19 => self.guarded(model),
-            19..22 => vec![self.lasting_watch()],
+            19..22 => vec![self.persistent_watch()],
             22..24 => vec![self.mixed_multi(model)],
             24 => vec![self.ephemeral_sequence(model)],
             25 => vec![self.multi_read()],
@@ -60,15 +67,15 @@ impl Workload {
         let number = self.rng.below(3);
         let path = format!("{CONTAINERS}/n{number}");
         if model.at(&path, model.last).is_none() {
-            return self.by(op::CREATE_CONTAINER, path, flags::CONTAINER);
+            return self.create_with(op::CREATE_CONTAINER, path, flags::CONTAINER);
         }
         let child = format!("{path}/x{}", self.rng.below(2));
         match self.rng.below(8) {
             0 => Request::Delete { path, expected: ANY },
             1..5 if model.at(&child, model.last).is_some() => Request::Delete { path: child, expected: ANY },
-            1..3 => self.by(op::CREATE_CONTAINER, child, flags::CONTAINER),
-            3..5 => self.by(op::CREATE2, child, flags::EPHEMERAL),
-            _ => self.by(op::CREATE2, child, 0),
+            1..3 => self.create_with(op::CREATE_CONTAINER, child, flags::CONTAINER),
+            3..5 => self.create_with(op::CREATE2, child, flags::EPHEMERAL),
+            _ => self.create_with(op::CREATE2, child, 0),
         }
     }
 
@@ -77,7 +84,7 @@ impl Workload {
         let path = format!("{TTLS}/n{}", self.rng.below(3));
         match self.rng.below(8) {
             0 | 1 => Request::Set { path, data: self.fresh_value(), expected: ANY },
-            2 => self.by(op::CREATE, format!("{path}/x"), flags::EPHEMERAL),
+            2 => self.create_with(op::CREATE, format!("{path}/x"), flags::EPHEMERAL),
             3 => Request::Delete { path: format!("{path}/x"), expected: ANY },
             kind => {
                 let (path, flags) = match kind {
@@ -105,7 +112,7 @@ impl Workload {
             2 => Request::Set { path: quota.to_owned(), data: self.fresh_value(), expected: ANY },
             3..6 if exists => Request::Set { path, data: self.fresh_value(), expected: ANY },
             6..10 if exists => Request::Delete { path, expected: ANY },
-            kind => self.by(op::CREATE2, path, if kind % 3 == 0 { flags::EPHEMERAL } else { 0 }),
+            kind => self.create_with(op::CREATE2, path, if kind % 3 == 0 { flags::EPHEMERAL } else { 0 }),
         }
     }
 
@@ -123,7 +130,7 @@ impl Workload {
             3 => Request::Get { path, watch: false },
             4 => Request::Exists { path, watch: false },
             5 => Request::Set { path, data: self.fresh_value(), expected: ANY },
-            6 => self.by(op::CREATE, format!("{path}/x"), 0),
+            6 => self.create_with(op::CREATE, format!("{path}/x"), 0),
             7 => Request::Delete { path: format!("{path}/x"), expected: ANY },
             8 if exists => Request::Delete { path, expected: self.rng.below(3) as i32 - 1 },
             9 | 10 if exists => Request::SetAcl { path, acl, expected: self.rng.below(3) as i32 - 1 },
@@ -135,7 +142,7 @@ impl Workload {
         vec![request]
     }
 
-    fn lasting_watch(&mut self) -> Request {
+    fn persistent_watch(&mut self) -> Request {
         let path = WATCHED[self.rng.below(WATCHED.len() as u64) as usize].to_owned();
         let kind = KINDS[self.rng.below(KINDS.len() as u64) as usize];
         match self.rng.below(6) {
@@ -148,19 +155,21 @@ impl Workload {
 
     /// Returns several writes of any kind, of which the later ones need the earlier ones.
     fn mixed_multi(&mut self, model: &Model) -> Request {
-        let above = format!("{GUARDED}/m{}-{}", self.index, self.rng.below(2));
-        let below = format!("{above}/x");
-        let mut parts = match model.at(&above, model.last) {
+        let parent = format!("{GUARDED}/m{}-{}", self.index, self.rng.below(2));
+        let child = format!("{parent}/x");
+
+        let mut parts = match model.at(&parent, model.last) {
             Some(_) => vec![
-                Request::Delete { path: below, expected: ANY },
-                Request::Delete { path: above, expected: 1 },
+                Request::Delete { path: child, expected: ANY },
+                Request::Delete { path: parent, expected: 1 },
             ],
             None => vec![
-                self.by(op::CREATE2, above.clone(), 0),
-                self.by(op::CREATE, below, 0),
-                Request::Set { path: above, data: self.fresh_value(), expected: 0 },
+                self.create_with(op::CREATE2, parent.clone(), 0),
+                self.create_with(op::CREATE, child, 0),
+                Request::Set { path: parent, data: self.fresh_value(), expected: 0 },
             ],
         };
+
         let more = match self.rng.below(6) {
             0 => self.container(model),
             1 => self.ttl_node(),
@@ -172,6 +181,7 @@ impl Workload {
         if matches!(more, Request::Get { .. }) {
             return Request::Multi(parts);
         }
+
         if self.rng.below(2) == 0 {
             parts.push(more);
         } else {
@@ -185,8 +195,12 @@ impl Workload {
         let oldest = model.below(EPHEMERALS, model.last).map(|(path, _)| path).find(|path| own(path));
         match oldest {
             Some(path) if self.rng.below(2) == 0 => Request::Delete { path: path.to_owned(), expected: ANY },
-            Some(path) if self.rng.below(4) == 0 => self.by(op::CREATE2, format!("{path}/x"), 0),
-            _ => self.by(op::CREATE2, format!("{EPHEMERALS}/s-"), flags::EPHEMERAL | flags::SEQUENTIAL),
+            Some(path) if self.rng.below(4) == 0 => self.create_with(op::CREATE2, format!("{path}/x"), 0),
+            _ => self.create_with(
+                op::CREATE2,
+                format!("{EPHEMERALS}/s-"),
+                flags::EPHEMERAL | flags::SEQUENTIAL,
+            ),
         }
     }
 
@@ -200,8 +214,8 @@ impl Workload {
         ])
     }
 
-    /// Creates a node with an open ACL by this operation.
-    fn by(&mut self, op: i32, path: String, flags: i32) -> Request {
+    /// Returns a request that creates a node with an open ACL by this operation.
+    fn create_with(&mut self, op: i32, path: String, flags: i32) -> Request {
         let data = self.fresh_value();
         Request::Create(Create { op, ..Create::open(path, data, flags) })
     }

@@ -16,7 +16,7 @@ use quorate_core::tree::Tree;
 
 use super::world::World;
 use crate::request::{Create, Request, flags};
-use crate::wire::{self, ConnectMode, Connected};
+use crate::wire::{self, ConnectMode, ConnectResponse};
 
 const IN_FLIGHT_MAX: usize = 4;
 /// Long enough for every fault of a scenario.
@@ -33,7 +33,7 @@ pub struct Client {
     conn: Option<(i64, ConnId)>,
     /// Whether the connect request has its reply.
     is_granted: bool,
-    session: Option<Connected>,
+    session: Option<ConnectResponse>,
     last_zxid: Zxid,
     last_xid: i32,
     /// The xids of the pending requests, and whether each is a numbered write.
@@ -65,15 +65,18 @@ impl Client {
             let session = session.unwrap_or((SessionId::NONE, &[]));
             frames.push(wire::connect(self.last_zxid, SESSION_TIMEOUT_MS, session, ConnectMode::ReadWrite));
         }
+
         let Some(conn) = self.conn else { return };
         if self.is_granted && self.pending.len() < IN_FLIGHT_MAX {
             frames.extend(self.next_request(world.now_ms));
         }
+
         let (bytes, is_open) = world.exchange(conn, frames);
         let mut replies = Reader::new(bytes);
         while replies.remaining() > 0 {
             self.on_frame(replies.buffer("frame").expect("whole frames").expect("no null"), world.now_ms);
         }
+
         if !is_open {
             (self.conn, self.is_granted) = (None, false);
             self.pending.clear();
@@ -100,7 +103,7 @@ impl Client {
 
     fn on_frame(&mut self, frame: Bytes, now_ms: u64) {
         if !self.is_granted {
-            let granted = wire::connected(frame).expect("a connect response");
+            let granted = wire::connect_response(frame).expect("a connect response");
             assert!(granted.timeout_ms > 0, "sessions: client {} has lost its session", self.name);
             (self.session, self.is_granted) = (Some(granted), true);
             self.connections += 1;

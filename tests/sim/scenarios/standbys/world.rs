@@ -38,10 +38,10 @@ pub struct World {
     pub rng: Rng,
     pub machines: BTreeMap<i64, Machine>,
     pub clients: Vec<Client>,
-    /// What is on its way from one server to another, with the time at which it was sent.
-    pub ways: BTreeMap<(i64, i64), VecDeque<(u64, Event)>>,
-    /// Ways that pass one event in this many ms; `u64::MAX` for none.
-    pub slow_ways: BTreeMap<(i64, i64), u64>,
+    /// The events in flight from one server to another, with the time at which each was sent.
+    pub routes: BTreeMap<(i64, i64), VecDeque<(u64, Event)>>,
+    /// Routes that pass one event in this many ms; `u64::MAX` for none.
+    pub slow_routes: BTreeMap<(i64, i64), u64>,
     /// Both ends of each open link.
     links: BTreeMap<LinkId, [i64; 2]>,
     /// The last number of a link or a connection.
@@ -72,7 +72,7 @@ pub struct Process {
 }
 
 pub fn members(ids: [i64; 3]) -> EnsembleConfig {
-    EnsembleConfig::parse(&ids.map(|id| Setup::line(ServerId(id))).join("\n")).expect("the lines are right")
+    EnsembleConfig::parse(&ids.map(|id| Setup::line(ServerId(id))).join("\n")).expect("the lines are valid")
 }
 
 impl World {
@@ -82,26 +82,28 @@ impl World {
         (settings.read_only, settings.zab.observer_bytes_max) = (Switch::Off, None);
         settings.zab.sync_limit_ticks = 10;
         settings.timeouts.max = Millis(60_000);
-        // With few txns in memory, a server that was away gets a snapshot.
+        // With few txns in memory, a server that was down gets a snapshot.
         settings.zab.commit_log_count = if seed.is_multiple_of(2) { 500 } else { 5 };
         settings.snapshots.txns = if seed.is_multiple_of(3) { 50 } else { 100_000 };
+
         let mut world = World {
             now_ms: 0,
             rng: Rng::new(seed),
             machines: BTreeMap::new(),
             clients: Vec::new(),
-            ways: BTreeMap::new(),
-            slow_ways: BTreeMap::new(),
+            routes: BTreeMap::new(),
+            slow_routes: BTreeMap::new(),
             links: BTreeMap::new(),
             last_number: 0,
             txns: BTreeMap::new(),
             settings,
         };
+
         for id in SOURCE.into_iter().chain(STANDBYS) {
             world.replace_disk(id);
             world.start(id);
         }
-        world.until("all servers serve", |world| world.machines.keys().all(|id| world.serves(*id)));
+        world.wait_until("all servers serve", |world| world.machines.keys().all(|id| world.serves(*id)));
         world
     }
 
@@ -118,15 +120,18 @@ impl World {
         if machine.process.is_some() {
             return;
         }
+
         let is_standby = STANDBYS.contains(&id);
         settings.zab.id = ServerId(id);
         settings.ensemble = members(if is_standby { STANDBYS } else { SOURCE });
         settings.zab.source = is_standby.then(|| members(SOURCE.map(|id| -1 - id)));
+
         let layout = restarts::layout(ServerId(id), 0);
         let open = || Files::open(&machine.disk, layout.clone(), EmptyDisk::Votes, LogFormat::Exact);
         // The power may fail during the start.
         let opened = open().inspect_err(|_| machine.disk.crash()).or_else(|_| open());
         let (files, recovered) = opened.unwrap_or_else(|error| panic!("recovery: server {id}: {error}"));
+
         machine.has_left = matches!(recovered.source, Some(SourceRecord::Left(_)));
         let replica = Replica::new(now, settings, recovered, seed).expect("the data is valid");
         let (writes, conns, inbox) = Default::default();
@@ -139,7 +144,7 @@ impl World {
         let machine = self.machines.get_mut(&id).expect("a machine");
         machine.process = None;
         machine.disk.crash();
-        self.ways.retain(|(from, to), _| *from != id && *to != id);
+        self.routes.retain(|(from, to), _| *from != id && *to != id);
         let links: Vec<LinkId> =
             self.links.iter().filter(|(_, ends)| ends.contains(&id)).map(|(link, _)| *link).collect();
         links.into_iter().for_each(|link| self.close_link(id, link));
@@ -148,13 +153,13 @@ impl World {
     /// Stops all traffic between these servers and those.
     pub fn partition(&mut self, these: &[i64], those: &[i64]) {
         for (one, other) in these.iter().flat_map(|one| those.iter().map(move |other| (*one, *other))) {
-            self.slow_ways.extend([((one, other), u64::MAX), ((other, one), u64::MAX)]);
+            self.slow_routes.extend([((one, other), u64::MAX), ((other, one), u64::MAX)]);
         }
     }
 
     /// Ends all faults of the network, and starts these servers.
     pub fn heal(&mut self, ids: &[i64]) {
-        self.slow_ways.clear();
+        self.slow_routes.clear();
         ids.iter().for_each(|id| self.start(*id));
     }
 
@@ -189,15 +194,18 @@ impl World {
     }
 
     /// Runs until a condition holds, which must happen within 30 simulated seconds.
-    pub fn until(&mut self, what: &str, holds: impl Fn(&World) -> bool) {
-        assert!(self.run_until(30_000, holds), "liveness: the scenario never reaches the point where {what}");
+    pub fn wait_until(&mut self, what: &str, condition: impl Fn(&World) -> bool) {
+        assert!(
+            self.run_until(30_000, condition),
+            "liveness: the scenario never reaches the point where {what}"
+        );
     }
 
     /// Returns whether a condition holds within this time.
-    pub fn run_until(&mut self, limit_ms: u64, holds: impl Fn(&World) -> bool) -> bool {
+    pub fn run_until(&mut self, limit_ms: u64, condition: impl Fn(&World) -> bool) -> bool {
         (0..limit_ms).any(|_| {
             self.advance();
-            holds(self)
+            condition(self)
         })
     }
 
@@ -208,8 +216,10 @@ impl World {
     /// Lets one millisecond pass.
     fn advance(&mut self) {
         self.now_ms += 1;
-        for ((from, to), events) in &mut self.ways {
-            let count = match self.slow_ways.get(&(*from, *to)) {
+
+        // The network delivers a route's events in order, after a random delay.
+        for ((from, to), events) in &mut self.routes {
+            let count = match self.slow_routes.get(&(*from, *to)) {
                 Some(interval) => usize::from(self.now_ms.is_multiple_of(*interval)),
                 None if self.rng.below(2) == 0 => 0,
                 None => events.len(),
@@ -219,6 +229,7 @@ impl World {
                 process.inbox.extend(arrived);
             }
         }
+
         for id in SOURCE.into_iter().chain(STANDBYS) {
             self.sync_disk(id);
             let (now, is_tick) = (self.now(), (self.now_ms + id.unsigned_abs()).is_multiple_of(TICK_MS));
@@ -228,6 +239,7 @@ impl World {
                 process.conns.values_mut().for_each(|conn| conn.on_tick(now.mono));
             }
             process.inbox.extend(process.conns.values_mut().flat_map(ConnectionCore::take_events));
+
             while let Some(process) = self.process(id)
                 && let Some(event) = process.inbox.pop_front()
             {
@@ -235,6 +247,7 @@ impl World {
                 effects.into_iter().for_each(|effect| self.perform(id, effect));
             }
         }
+
         let mut clients = std::mem::take(&mut self.clients);
         clients.iter_mut().for_each(|client| client.run(self));
         self.clients = clients;
@@ -277,8 +290,8 @@ impl World {
             Effect::SendSnapshot(link, image) => {
                 self.send(id, link, vec![Packet::Snap { zxid: image.zxid(), body: image.to_body() }]);
             }
-            Effect::ReadLog(link, place) => {
-                let part = process.files.read_log(place).map_err(|error| error.to_string());
+            Effect::ReadLog(link, position) => {
+                let part = process.files.read_log(position).map_err(|error| error.to_string());
                 process.inbox.push_back(Event::Zab(Input::LogRead(link, part)));
             }
             Effect::Vote(to, notification) => {
@@ -339,16 +352,16 @@ impl World {
             return;
         };
         let is_of_link = |event: &Event| matches!(event, Event::Packets(of, _) if *of == link);
-        self.ways.entry((peer, by)).or_default().retain(|(_, event)| !is_of_link(event));
+        self.routes.entry((peer, by)).or_default().retain(|(_, event)| !is_of_link(event));
         self.put(by, peer, Event::Zab(Input::LinkDown(link)));
     }
 
     fn put(&mut self, from: i64, to: i64, event: Event) {
-        self.ways.entry((from, to)).or_default().push_back((self.now_ms, event));
+        self.routes.entry((from, to)).or_default().push_back((self.now_ms, event));
     }
 
     fn is_reachable(&self, from: i64, to: i64) -> bool {
-        self.replica(to).is_some() && self.slow_ways.get(&(from, to)) != Some(&u64::MAX)
+        self.replica(to).is_some() && self.slow_routes.get(&(from, to)) != Some(&u64::MAX)
     }
 
     /// Opens a client's connection to one of these servers; `None` if that one does not serve.

@@ -1,9 +1,9 @@
 //! Observations of the servers: each server's log, as written and as durable, and the one committed history.
 //!
-//! In: starts, writes, syncs and the [`Picture`] after each step. Out: the data that the invariants compare.
+//! In: starts, writes, syncs and the [`ServerSummary`] after each step. Out: the data that the invariants compare.
 //!
 //! Invariants:
-//! * it uses only a server's effects and its picture, never its internal state;
+//! * it uses only a server's effects and its summary, never its internal state;
 //! * `committed` is what servers delivered, in the order in which the first of them did;
 //! * a disk's record changes only when a write is reported as synced, or when a start recovers a crashed
 //!   disk.
@@ -23,7 +23,7 @@ use crate::wire::{self, Change, op};
 
 /// A txn in a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Logged {
+pub struct LoggedTxn {
     pub zxid: Zxid,
     /// A hash of its bytes.
     pub hash: u64,
@@ -31,10 +31,10 @@ pub struct Logged {
     pub txn: Bytes,
 }
 
-impl Logged {
+impl LoggedTxn {
     /// Creates a txn with its hash.
-    pub fn new(zxid: Zxid, txn: Bytes) -> Logged {
-        Logged { zxid, hash: hash_bytes(0, &txn), txn }
+    pub fn new(zxid: Zxid, txn: Bytes) -> LoggedTxn {
+        LoggedTxn { zxid, hash: hash_bytes(0, &txn), txn }
     }
 
     /// Returns the new membership, if the txn is a reconfig.
@@ -58,7 +58,7 @@ pub struct History {
     /// Everything up to here is in a snapshot.
     pub base: Zxid,
     /// The txns after `base`.
-    pub txns: Vec<Logged>,
+    pub txns: Vec<LoggedTxn>,
     pub epochs: Epochs,
     /// Whether txns are known to be missing. Such a server has no vote, serves nobody, and takes any snapshot of a leader.
     pub is_incomplete: bool,
@@ -72,16 +72,16 @@ impl History {
     }
 
     /// Returns whether the history has a txn. Everything up to its base counts as present.
-    pub fn holds(&self, zxid: Zxid) -> bool {
+    pub fn contains(&self, zxid: Zxid) -> bool {
         zxid <= self.base || self.position(zxid).is_ok()
     }
 
-    pub fn find(&self, zxid: Zxid) -> Option<&Logged> {
+    pub fn find(&self, zxid: Zxid) -> Option<&LoggedTxn> {
         self.position(zxid).ok().map(|index| &self.txns[index])
     }
 
     /// Returns the txns after `after`, up to and including `to`.
-    pub fn between(&self, after: Zxid, to: Zxid) -> &[Logged] {
+    pub fn between(&self, after: Zxid, to: Zxid) -> &[LoggedTxn] {
         let from = self.txns.partition_point(|logged| logged.zxid <= after);
         let end = self.txns.partition_point(|logged| logged.zxid <= to);
         &self.txns[from..end.max(from)]
@@ -90,7 +90,7 @@ impl History {
     /// Applies a write.
     pub fn apply(&mut self, write: &Write) {
         match write {
-            Write::Append { zxid, txn } => self.txns.push(Logged::new(*zxid, txn.clone())),
+            Write::Append { zxid, txn } => self.txns.push(LoggedTxn::new(*zxid, txn.clone())),
             Write::Epochs(epochs) => self.epochs = *epochs,
             Write::Truncate(to) => {
                 let keep = self.txns.partition_point(|logged| logged.zxid <= *to);
@@ -114,7 +114,7 @@ impl History {
 
 /// The observable state of a server after a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Picture {
+pub struct ServerSummary {
     pub status: ServerState,
     pub epochs: Epochs,
     /// The last txn in its tree.
@@ -123,7 +123,7 @@ pub struct Picture {
     pub digest: u64,
 }
 
-impl Picture {
+impl ServerSummary {
     /// Returns the epoch that the server leads, if it leads.
     pub fn leads(&self) -> Option<Epoch> {
         match self.status {
@@ -140,10 +140,10 @@ impl Picture {
 
 /// Observations of one server, over all its starts.
 #[derive(Clone, Debug)]
-pub struct ServerFacts {
+pub struct ServerRecord {
     pub id: ServerId,
     /// The number of its process, counted from 1.
-    pub life: u32,
+    pub incarnation: u32,
     /// Whether its process runs.
     pub is_running: bool,
     /// The history with every write so far.
@@ -154,8 +154,8 @@ pub struct ServerFacts {
     pub lost: History,
     /// Writes that are not reported as synced.
     pub unsynced: VecDeque<(WriteSeq, Write)>,
-    /// Its picture after the last step; `None` before its first.
-    pub picture: Option<Picture>,
+    /// Its summary after the last step; `None` before its first.
+    pub summary: Option<ServerSummary>,
     /// Number of txns of `committed` that the server has delivered.
     pub delivered_count: usize,
     /// A hash of all txns that the server has delivered.
@@ -163,14 +163,14 @@ pub struct ServerFacts {
     /// Whether a bit in a file of its disk was flipped.
     pub is_damaged: bool,
     /// The level of free disk space that was last reported to it.
-    pub room: DiskSpace,
+    pub free_space: DiskSpace,
 }
 
 /// A committed txn.
 #[derive(Clone, Debug)]
-pub struct Committed {
+pub struct CommittedTxn {
     /// The txn.
-    pub logged: Logged,
+    pub logged: LoggedTxn,
     /// A hash over the history up to and including it.
     pub prefix_hash: u64,
     /// Which server delivered it first.
@@ -179,35 +179,35 @@ pub struct Committed {
 
 /// The proposal of a txn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Proposed {
+pub struct ProposedTxn {
     /// A hash of the txn's bytes.
     pub hash: u64,
     /// The leader that proposed it.
     pub primary: Slot,
     /// The number of the leader's process.
-    pub life: u32,
+    pub incarnation: u32,
     /// The last zxid that the leader had applied: at least, and at most.
     pub applied: (Zxid, Zxid),
 }
 
 /// All observations of a run.
 #[derive(Clone)]
-pub struct Facts {
+pub struct Observations {
     /// The servers, by slot.
-    pub servers: Vec<ServerFacts>,
+    pub servers: Vec<ServerRecord>,
     /// The committed history.
-    pub committed: Vec<Committed>,
+    pub committed: Vec<CommittedTxn>,
     /// Every proposal, by zxid.
-    pub proposed: BTreeMap<Zxid, Proposed>,
+    pub proposed: BTreeMap<Zxid, ProposedTxn>,
     /// The memberships, each with the zxid from which it is effective.
     pub ensembles: Vec<(Zxid, EnsembleConfig)>,
 }
 
-impl Facts {
+impl Observations {
     /// Creates the state before the first start.
-    pub fn new(ids: &[ServerId], ensemble: EnsembleConfig) -> Facts {
-        let servers = ids.iter().map(|id| ServerFacts::new(*id)).collect();
-        Facts {
+    pub fn new(ids: &[ServerId], ensemble: EnsembleConfig) -> Observations {
+        let servers = ids.iter().map(|id| ServerRecord::new(*id)).collect();
+        Observations {
             servers,
             committed: Vec::new(),
             proposed: BTreeMap::new(),
@@ -215,7 +215,7 @@ impl Facts {
         }
     }
 
-    pub fn server(&self, slot: Slot) -> &ServerFacts {
+    pub fn server(&self, slot: Slot) -> &ServerRecord {
         &self.servers[slot.0]
     }
 
@@ -225,9 +225,9 @@ impl Facts {
     }
 
     /// Returns the committed txn with this zxid.
-    pub fn committed_at(&self, zxid: Zxid) -> Option<&Logged> {
-        let place = self.count_up_to(zxid).checked_sub(1)?;
-        Some(&self.committed[place].logged).filter(|logged| logged.zxid == zxid)
+    pub fn committed_at(&self, zxid: Zxid) -> Option<&LoggedTxn> {
+        let index = self.count_up_to(zxid).checked_sub(1)?;
+        Some(&self.committed[index].logged).filter(|logged| logged.zxid == zxid)
     }
 
     /// Returns the hash of the committed history's first `count` txns.
@@ -260,20 +260,21 @@ impl Facts {
     /// Records the start of a server. Its tree has the content of the recovered snapshot.
     pub fn on_started(&mut self, slot: Slot, recovered: &Recovered<Tree>) {
         let base = recovered.snapshot.as_ref().map_or(Zxid::ZERO, |snapshot| snapshot.zxid);
-        let txns = recovered.txns.iter().map(|(zxid, txn)| Logged::new(*zxid, txn.clone())).collect();
+        let txns = recovered.txns.iter().map(|(zxid, txn)| LoggedTxn::new(*zxid, txn.clone())).collect();
         let is_incomplete = recovered.incomplete.is_some();
         let epochs = recovered.epochs;
         let history = History { base, txns, epochs, is_incomplete, was_incomplete: false };
         let count = self.count_up_to(base);
         let hash = self.prefix_hash(count);
+
         let server = &mut self.servers[slot.0];
-        server.life += 1;
+        server.incarnation += 1;
         server.is_running = true;
         server.written = history.clone();
         server.durable = history;
         server.unsynced.clear();
-        server.picture = None;
-        server.room = DiskSpace::Enough;
+        server.summary = None;
+        server.free_space = DiskSpace::Enough;
         server.delivered_count = count;
         server.delivered_hash = hash;
     }
@@ -306,7 +307,7 @@ impl Facts {
     pub fn on_synced(&mut self, slot: Slot, seq: WriteSeq) {
         let server = &mut self.servers[slot.0];
         while server.unsynced.front().is_some_and(|(first, _)| *first <= seq) {
-            let (_, write) = server.unsynced.pop_front().expect("it was looked at");
+            let (_, write) = server.unsynced.pop_front().expect("the queue is not empty");
             server.durable.apply(&write);
         }
     }
@@ -319,53 +320,53 @@ impl Facts {
     }
 
     /// Records a proposal, made in a step after which the leader has applied everything up to `applied`.
-    pub fn propose(&mut self, slot: Slot, logged: &Logged, applied: Zxid) {
+    pub fn propose(&mut self, slot: Slot, logged: &LoggedTxn, applied: Zxid) {
         let server = self.server(slot);
         let applied = (server.delivered().min(applied), applied);
-        let (life, hash) = (server.life, logged.hash);
-        self.proposed.insert(logged.zxid, Proposed { hash, primary: slot, life, applied });
+        let (incarnation, hash) = (server.incarnation, logged.hash);
+        self.proposed.insert(logged.zxid, ProposedTxn { hash, primary: slot, incarnation, applied });
     }
 
     /// Records a txn as committed, when the first server delivers it.
-    pub fn commit(&mut self, slot: Slot, logged: &Logged) {
+    pub fn commit(&mut self, slot: Slot, logged: &LoggedTxn) {
         let prefix_hash = chain(self.prefix_hash(self.committed.len()), logged);
         if let Some(ensemble) = logged.ensemble() {
             self.ensembles.push((logged.zxid, ensemble));
         }
-        self.committed.push(Committed { logged: logged.clone(), prefix_hash, first: slot });
+        self.committed.push(CommittedTxn { logged: logged.clone(), prefix_hash, first: slot });
     }
 }
 
-impl ServerFacts {
-    fn new(id: ServerId) -> ServerFacts {
-        ServerFacts {
+impl ServerRecord {
+    fn new(id: ServerId) -> ServerRecord {
+        ServerRecord {
             id,
-            life: 0,
+            incarnation: 0,
             is_running: false,
             written: History::default(),
             durable: History::default(),
             lost: History::default(),
             unsynced: VecDeque::new(),
-            picture: None,
+            summary: None,
             delivered_count: 0,
             delivered_hash: 0,
             is_damaged: false,
-            room: DiskSpace::Enough,
+            free_space: DiskSpace::Enough,
         }
     }
 
     /// Returns the last txn in the server's tree.
     pub fn delivered(&self) -> Zxid {
-        self.picture.map_or(Zxid::ZERO, |picture| picture.delivered)
+        self.summary.map_or(Zxid::ZERO, |summary| summary.delivered)
     }
 
     /// Returns the epoch that the server leads, if it leads.
     pub fn leads(&self) -> Option<Epoch> {
-        self.picture?.leads()
+        self.summary?.leads()
     }
 }
 
 /// Returns the hash of a history with one more txn.
-pub fn chain(hash: u64, logged: &Logged) -> u64 {
+pub fn chain(hash: u64, logged: &LoggedTxn) -> u64 {
     mix(mix(hash, logged.zxid.0 as u64), logged.hash)
 }
