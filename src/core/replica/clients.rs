@@ -4,25 +4,50 @@
 //! * a request gets its reply only after every earlier one of its client;
 //! * a read sees every earlier write of its client, and no later one.
 //!
-//! See also: ordering writes (`machine`), the connection itself (`conn`).
+//! See also: ordering writes (`lead`), the connection itself (`conn`).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
-use super::event::{AfterReply, ClientRequest, Replies, RequestKind};
+use super::event::{
+    AfterReply, ClientRequest, CloseMode, ConnectionMessage, Effect, Replies, ReplyRun, RequestKind,
+};
 use super::read::{LocalRequest, Reply};
-use super::replies::ReplyBuffer;
-use crate::proto::{Id, Request};
+use crate::proto::response::encode_reply;
+use crate::proto::{ConnectRequest, Id, Request};
+use crate::tree::{SharedTree, Tree};
+use quorate_base::wire::Writer;
 use quorate_base::{ConnId, Millis, SessionId, Zxid};
 
+/// Size of most replies to writes: length, header and a stat.
+const REPLY_BYTES: usize = 88;
+/// Maximum number of replies for which memory is allocated with the first one.
+const REPLIES_EXPECTED_MAX: usize = 64;
+
+/// Everything that this server owes its clients: connect responses, replies and notifications.
 #[derive(Debug, Default)]
 pub struct Clients {
     by_conn: FxHashMap<ConnId, Client>,
     by_session: BTreeMap<SessionId, ConnId>,
+    /// Clients that wait until this guest has the txns that they have seen. They are not in `by_conn` yet.
+    ahead: Vec<ClientAhead>,
+    /// Connections with pending syncs, oldest first: the order in which the leader completes them. An entry outlives its
+    /// connection, so that a completion is never taken for a later sync.
+    syncs: VecDeque<ConnId>,
     /// Clients with unsent replies, in the order of their first ones.
     replied: VecDeque<ConnId>,
+    /// Connections for which events of this step's txns wait.
+    to_notify: BTreeSet<ConnId>,
+}
+
+/// A client that waits for the txns that it has seen.
+#[derive(Debug)]
+pub struct ClientAhead {
+    pub conn: ConnId,
+    pub request: ConnectRequest,
+    pub deadline: Millis,
 }
 
 /// A client, with its session and its pending requests.
@@ -140,12 +165,37 @@ impl Clients {
         Some(client)
     }
 
-    /// Removes every client and returns their connections.
-    pub fn remove_all(&mut self) -> Vec<ConnId> {
+    /// Forgets a closed connection, whether or not its client was admitted.
+    pub fn on_disconnected(&mut self, conn: ConnId) {
+        self.remove(conn);
+        self.ahead.retain(|client| client.conn != conn);
+    }
+
+    /// Closes every connection. Unsent replies and pending syncs are dropped.
+    pub fn close_all(&mut self, closing: CloseMode, effects: &mut Vec<Effect>) {
         self.by_session.clear();
+        self.syncs.clear();
+
+        // Sorted, since the order of the table must not show in the effects.
         let mut conns: Vec<ConnId> = self.by_conn.drain().map(|(conn, _)| conn).collect();
         conns.sort_unstable();
-        conns
+        conns.extend(self.ahead.drain(..).map(|client| client.conn));
+        effects.extend(
+            conns.into_iter().map(|conn| Effect::SendToClient(conn, ConnectionMessage::Close(closing))),
+        );
+    }
+
+    /// Defers the admission of a client.
+    pub fn defer(&mut self, client: ClientAhead) {
+        self.ahead.push(client);
+    }
+
+    /// Takes the deferred clients whose txns have arrived, or whose deadline has passed.
+    pub fn take_deferred(&mut self, now: Millis, tree: &SharedTree) -> Vec<ClientAhead> {
+        let is_due = |client: &mut ClientAhead| {
+            client.request.last_zxid_seen <= tree.read(Tree::last_processed) || now >= client.deadline
+        };
+        self.ahead.extract_if(.., is_due).collect()
     }
 
     /// Returns the number of clients, including those whose session is not granted yet.
@@ -161,14 +211,18 @@ impl Clients {
     /// Queues a request, and returns it if it can start at once.
     pub fn push(&mut self, conn: ConnId, request: ClientRequest) -> Option<RunnableRequest> {
         let client = self.by_conn.get_mut(&conn)?;
-        let ClientRequest { xid, bytes: _, pending_bytes, kind: ask, identities } = request;
+        let ClientRequest { xid, bytes: _, pending_bytes, kind, identities } = request;
         let is_blocked = client.blocker_count > 0;
-        let (state, start) = match ask {
+        let (state, start) = match kind {
             RequestKind::Local(local) => (RequestState::Ready(local, identities), None),
             // The state that a sync returns must not include later writes of the client.
-            ask if is_blocked => (RequestState::Blocked(Box::new(ask), identities), None),
-            ask => client.initial_state(xid, ask, identities),
+            kind if is_blocked => (RequestState::Blocked(Box::new(kind), identities), None),
+            kind => client.initial_state(xid, kind, identities),
         };
+
+        if let RequestState::Syncing(..) = state {
+            self.syncs.push_back(conn);
+        }
 
         // The counters save a scan of the queue for each request and each txn.
         client.blocker_count += usize::from(state.blocks_writes());
@@ -186,7 +240,7 @@ impl Clients {
         {
             client.replies.release(request.pending_bytes);
             client.queue_reply(conn, &mut self.replied, state, &answer(request.xid));
-            return client.replies.then() == AfterReply::Close
+            return client.replies.after == AfterReply::Close
                 || client.pending.front().is_some_and(PendingRequest::is_ready);
         }
 
@@ -212,28 +266,43 @@ impl Clients {
 
     /// Returns whether the client's last reply closes its connection.
     pub fn is_closing(&self, conn: ConnId) -> bool {
-        self.by_conn.get(&conn).is_some_and(|client| client.replies.then() == AfterReply::Close)
+        self.by_conn.get(&conn).is_some_and(|client| client.replies.after == AfterReply::Close)
     }
 
-    /// Takes the replies that were not sent yet, if there are any.
-    pub fn take_replies(&mut self, conn: ConnId) -> Option<Replies> {
-        self.by_conn.get_mut(&conn)?.replies.take()
+    /// Returns the set to which fired watches add their connections, until [`Clients::flush_all`].
+    pub fn pending_notifications(&mut self) -> &mut BTreeSet<ConnId> {
+        &mut self.to_notify
     }
 
-    /// Takes the replies of the next client that has any.
-    pub fn next_replies(&mut self) -> Option<(ConnId, Replies)> {
-        loop {
-            let conn = self.replied.pop_front()?;
-            if let Some(replies) = self.take_replies(conn) {
-                return Some((conn, replies));
-            }
+    /// Sends the client's buffered replies, if there are any.
+    pub fn flush(&mut self, conn: ConnId, effects: &mut Vec<Effect>) {
+        if let Some(replies) = self.by_conn.get_mut(&conn).and_then(|client| client.replies.take()) {
+            effects.push(Effect::SendToClient(conn, ConnectionMessage::Replies(replies)));
         }
     }
 
-    /// Completes the client's oldest sync. Its reply may have to wait for earlier ones, and then gets the zxid of the
-    /// tree at that time, since the zxids of replies never decrease.
-    pub fn complete_sync(&mut self, conn: ConnId) {
-        let Some(client) = self.by_conn.get_mut(&conn) else { return };
+    /// Sends the messages of a step: first the replies, which include the events up to their state, then notifications
+    /// of further events.
+    pub fn flush_all(&mut self, tree: &SharedTree, effects: &mut Vec<Effect>) {
+        while let Some(conn) = self.replied.pop_front() {
+            self.flush(conn, effects);
+        }
+        if !self.to_notify.is_empty() {
+            let conns = std::mem::take(&mut self.to_notify).into_iter().collect();
+            effects.push(Effect::Notify(tree.read(Tree::zxid), conns));
+        }
+    }
+
+    /// Returns the session of each pending sync, oldest first; [`SessionId::NONE`] if its client has gone.
+    pub fn syncing_sessions(&self) -> impl Iterator<Item = SessionId> {
+        self.syncs.iter().map(|conn| self.client(*conn).map_or(SessionId::NONE, |client| client.session))
+    }
+
+    /// Completes the oldest sync, and returns its connection. The reply may have to wait for earlier ones, and then gets
+    /// the zxid of the tree at that time, since the zxids of replies never decrease.
+    pub fn complete_sync(&mut self) -> ConnId {
+        let conn = self.syncs.pop_front().expect("a completed sync has a connection in the queue");
+        let Some(client) = self.by_conn.get_mut(&conn) else { return conn };
         let pending = &mut client.pending;
         let request = pending.iter_mut().find(|request| matches!(request.state, RequestState::Syncing(..)));
         let request = request.expect("a completed sync has a pending request");
@@ -243,6 +312,7 @@ impl Clients {
             client.blocker_count -= 1;
             client.reading += 1;
         }
+        conn
     }
 
     /// Takes the client's oldest request if it can be answered.
@@ -269,12 +339,15 @@ impl Clients {
         let client = self.by_conn.get_mut(&conn)?;
         let index = client.pending.iter().position(|request| request.state.blocks_writes())?;
         // If this is a pending sync, everything after it stays blocked.
-        let PendingRequest { xid, state: RequestState::Blocked(ask, identities), .. } =
+        let PendingRequest { xid, state: RequestState::Blocked(kind, identities), .. } =
             &client.pending[index]
         else {
             return None;
         };
-        let (state, start) = client.initial_state(*xid, RequestKind::clone(ask), Arc::clone(identities));
+        let (state, start) = client.initial_state(*xid, RequestKind::clone(kind), Arc::clone(identities));
+        if let RequestState::Syncing(..) = state {
+            self.syncs.push_back(conn);
+        }
         client.blocker_count -= usize::from(!state.blocks_writes());
         client.reading += usize::from(matches!(state, RequestState::Ready(..)));
         client.pending[index].state = state;
@@ -347,5 +420,60 @@ impl RequestState {
             RequestState::Blocked(..) | RequestState::Syncing(..) => true,
             RequestState::Writing | RequestState::Ready(..) | RequestState::Answered(..) => false,
         }
+    }
+}
+
+/// The replies that one client gets at the end of a step. Consecutive replies with the same state form one run.
+#[derive(Debug)]
+struct ReplyBuffer {
+    runs: Vec<ReplyRun>,
+    writer: Writer,
+    pending_bytes: usize,
+    after: AfterReply,
+}
+
+impl Default for ReplyBuffer {
+    fn default() -> ReplyBuffer {
+        ReplyBuffer { runs: Vec::new(), writer: Writer::new(), pending_bytes: 0, after: AfterReply::KeepOpen }
+    }
+}
+
+impl ReplyBuffer {
+    fn is_empty(&self) -> bool {
+        self.runs.is_empty()
+    }
+
+    /// Records that a request gets its reply, so that its `pending_bytes` no longer count against the connection's
+    /// limit.
+    fn release(&mut self, pending_bytes: u32) {
+        self.pending_bytes += pending_bytes as usize;
+    }
+
+    /// Adds a reply with the zxid `state`. About `following` more may follow.
+    fn add(&mut self, state: Zxid, answer: &Reply, following: usize) {
+        let expected = 1 + following.min(REPLIES_EXPECTED_MAX);
+        if self.runs.is_empty() {
+            self.runs.reserve_exact(expected);
+            self.writer = Writer::with_capacity(expected * REPLY_BYTES + answer.response.data_bytes());
+        }
+
+        let start = self.writer.bytes.len();
+        encode_reply(answer.header, &answer.response, &mut self.writer);
+        let bytes = self.writer.bytes.len() - start;
+
+        match self.runs.last_mut() {
+            Some(run) if run.state == state => {
+                run.count += 1;
+                run.bytes += bytes;
+            }
+            Some(_) | None => self.runs.push(ReplyRun { state, count: 1, bytes }),
+        }
+        self.after = answer.then;
+    }
+
+    /// Takes all replies, or `None` if there are none.
+    fn take(&mut self) -> Option<Replies> {
+        let ReplyBuffer { runs, writer, pending_bytes, after: then } = std::mem::take(self);
+        (!runs.is_empty()).then(|| Replies { runs, frames: writer.finish(), pending_bytes, then })
     }
 }

@@ -11,7 +11,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use tracing::error;
 
 use super::event::{CloseMode, Effect};
-use super::machine::{Replica, ReplyTo, ServingRole};
+use super::machine::{Replica, ReplyTo};
+use super::role::ServingRole;
+use crate::proto::Op;
 use crate::tree::{ApplyResult, DigestMismatch, NodeChange, NodeLocation, Tree, Txn, TxnBody};
 use quorate_base::{Millis, Now};
 use quorate_zab::packet::Proposal;
@@ -78,7 +80,7 @@ impl Replica {
 
     /// Applies txns under one write lock of the tree, and handles their results after it.
     fn apply(&mut self, now: Now, batch: &[PendingTxn]) {
-        let (watches, conns_to_notify) = (&self.service.watches, &mut self.conns_to_notify);
+        let (watches, conns_to_notify) = (&self.service.watches, self.clients.pending_notifications());
         let (is_audited, mut deleted) = (self.service.is_audited.load(Relaxed), Vec::new());
 
         // Watches fire under the write lock, so that no client can read a change before its event is in the mailbox.
@@ -126,11 +128,21 @@ impl Replica {
             }
         }
 
-        // A snapshot now keeps a later start from finding the overridden reconfig in the log.
-        let is_applied = |change| applied.last().is_some_and(|last| last.zxid >= change);
-        if self.overridden_reconfig.is_some_and(is_applied) && self.snapshots.begin() {
-            self.overridden_reconfig = None;
+        if applied.last().is_some_and(|last| self.snapshots.begin_required(last.zxid)) {
             self.effects.push(Effect::TakeSnapshot(self.service.tree.read(Tree::image)));
+        }
+    }
+
+    /// Shows this server's membership in `/zookeeper/config` again, after a reconfig of an ensemble that it has followed. That
+    /// reconfig is in its log, but older than the membership, which begins with an epoch.
+    fn restore_config(&mut self, now: Now, applied: &[PendingTxn]) {
+        let ensemble = self.zab.ensemble();
+        let version = ensemble.version;
+        let is_overridden =
+            |PendingTxn { txn, .. }: &PendingTxn| txn.header.zxid < version && txn.body.op() == Op::Reconfig;
+        if version.counter() == 0 && applied.iter().any(is_overridden) {
+            let text = ensemble.to_string();
+            self.service.tree.write(|tree| tree.set_config(&text, version, now.wall_ms));
         }
     }
 

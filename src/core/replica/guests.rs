@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::learn::moved_write;
-use super::machine::{Replica, in_ms};
+use super::machine::in_ms;
 use super::settings::Settings;
 use crate::proto::Op;
 use crate::session::TimeoutLimits;
@@ -25,16 +25,18 @@ use quorate_zab::effects::ServerState;
 use quorate_zab::packet::{Packet, QuorateExtension};
 use quorate_zab::{GUEST_SCHEMES, Standing};
 
-/// The sessions of the guests that are connected to this server.
+/// This server's side of the rules for guests. A member tracks the sessions of its guests; a guest keeps its ensemble's policy.
 #[derive(Debug, Default)]
-pub(super) struct GuestSessions {
+pub(super) struct Guests {
     /// The first session id of each guest's range.
     ranges: BTreeMap<LinkId, SessionId>,
     /// The guest to which a client has moved with a session that was opened elsewhere.
     resumed: BTreeMap<SessionId, LinkId>,
+    /// The client policy of this guest's ensemble; `None` on other servers, or before the guest has joined.
+    policy: Option<ClientPolicy>,
 }
 
-impl GuestSessions {
+impl Guests {
     /// Records the sessions that a packet gives to a guest, and adds the policy for the guest's clients to LEADERINFO.
     pub fn on_sent(&mut self, link: LinkId, packet: &mut Packet, settings: &Settings) {
         match packet {
@@ -97,11 +99,46 @@ impl GuestSessions {
             self.resumed.retain(|_, owner| *owner != link);
         }
     }
+
+    /// Applies the policy that a member has sent, if this server is a guest. Older members send none.
+    pub fn adopt_policy(
+        &mut self,
+        mark: Option<&QuorateExtension>,
+        settings: &Settings,
+    ) -> Result<(), DecodeError> {
+        let policy = mark
+            .and_then(|mark| mark.client_policy.as_ref())
+            .filter(|_| settings.zab.standing == Standing::Guest);
+        self.policy =
+            policy.map(|policy| ClientPolicy::decode(policy, &settings.clients.schemes)).transpose()?;
+        Ok(())
+    }
+
+    /// Returns the range of session timeouts for this server's clients.
+    pub fn timeout_limits(&self, settings: &Settings) -> TimeoutLimits {
+        self.policy.as_ref().map_or(settings.timeouts, |policy| policy.timeouts)
+    }
+
+    /// Returns the schemes that replace the settings for this server's clients, or `None` unless it is a guest.
+    pub fn ensemble_schemes(&self) -> Option<Arc<Schemes>> {
+        self.policy.as_ref().map(|policy| Arc::clone(&policy.schemes))
+    }
+
+    /// Returns the status for clients. A guest that cannot check their credentials never serves, so the ensemble
+    /// continues to serve them.
+    pub fn client_status(&self, status: ServerState) -> ServerState {
+        match (status, &self.policy) {
+            (ServerState::Observing(source, _), Some(policy)) if !policy.is_enforceable() => {
+                ServerState::Joining(source)
+            }
+            _ => status,
+        }
+    }
 }
 
 /// The requirements of an ensemble for its clients. A guest's own settings may add to them, but not relax them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct ClientPolicy {
+struct ClientPolicy {
     timeouts: TimeoutLimits,
     /// Enabled authentication schemes, and which of them are mandatory.
     schemes: Arc<Schemes>,
@@ -164,41 +201,6 @@ impl ClientPolicy {
     }
 }
 
-impl Replica {
-    /// Applies the policy that a member has sent, if this server is a guest. Older members send none.
-    pub(super) fn adopt_client_policy(&mut self, mark: Option<&QuorateExtension>) -> Result<(), DecodeError> {
-        let policy = mark
-            .and_then(|mark| mark.client_policy.as_ref())
-            .filter(|_| self.settings.zab.standing == Standing::Guest);
-        let policy = policy.map(|policy| ClientPolicy::decode(policy, &self.settings.clients.schemes));
-        self.client_policy = policy.transpose()?;
-        Ok(())
-    }
-
-    /// Returns the range of session timeouts for this server's clients.
-    pub(super) fn timeout_limits(&self) -> TimeoutLimits {
-        self.client_policy.as_ref().map_or(self.settings.timeouts, |policy| policy.timeouts)
-    }
-
-    /// Returns the schemes that replace the settings for this server's clients, or `None` unless it is a guest.
-    pub(super) fn ensemble_schemes(&self) -> Option<Arc<Schemes>> {
-        self.client_policy.as_ref().map(|policy| Arc::clone(&policy.schemes))
-    }
-
-    /// Returns the status for clients. A guest that cannot check their credentials never serves, so the ensemble
-    /// continues to serve them.
-    pub(super) fn client_status(&self, status: ServerState) -> ServerState {
-        match status {
-            ServerState::Observing(source, _)
-                if self.client_policy.as_ref().is_some_and(|policy| !policy.is_enforceable()) =>
-            {
-                ServerState::Joining(source)
-            }
-            status => status,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -207,12 +209,12 @@ mod tests {
 
     const LIMITS: TimeoutLimits = TimeoutLimits { min: Millis(4_000), max: Millis(40_000) };
     const GUEST: LinkId = LinkId(1);
-    const LENT: SessionId = SessionId(7 << 56 | 1 << 30);
+    const RANGE_START: SessionId = SessionId(7 << 56 | 1 << 30);
 
     /// The sessions of one guest, to which a client has moved with session 9.
-    fn sessions() -> GuestSessions {
-        let lent = BTreeMap::from([(GUEST, LENT)]);
-        GuestSessions { ranges: lent, resumed: BTreeMap::from([(SessionId(9), GUEST)]) }
+    fn sessions() -> Guests {
+        let ranges = BTreeMap::from([(GUEST, RANGE_START)]);
+        Guests { ranges, resumed: BTreeMap::from([(SessionId(9), GUEST)]), policy: None }
     }
 
     fn restricted(link: LinkId, mut packet: Packet) -> Packet {
@@ -224,7 +226,7 @@ mod tests {
     fn guest_extends_only_its_own_sessions_and_only_within_the_limits() {
         let pong =
             |touched: &[(SessionId, i32)]| Packet::Pong { zxid: Zxid::ZERO, touched: touched.to_vec() };
-        let own = SessionId(LENT.0 + SessionId::GUEST_RANGE - 1);
+        let own = SessionId(RANGE_START.0 + SessionId::GUEST_RANGE - 1);
         let touched = pong(&[(own, i32::MAX), (SessionId(8), 5_000), (SessionId(9), 5_000)]);
         assert_eq!(restricted(GUEST, touched.clone()), pong(&[(own, 40_000), (SessionId(9), 5_000)]));
         assert_eq!(restricted(LinkId(2), touched.clone()), touched, "a member may");
@@ -260,8 +262,10 @@ mod tests {
             let (op, body) = (Op::CreateSession.as_wire(), Bytes::copy_from_slice(&timeout_ms.to_be_bytes()));
             Packet::Request(ForwardedRequest { session, cxid: 0, op, body, identities: Vec::new() })
         };
-        assert_eq!(restricted(GUEST, create(LENT, i32::MAX)), create(LENT, 40_000));
-        for foreign in [SessionId(9), SessionId(LENT.0 - 1), SessionId(LENT.0 + SessionId::GUEST_RANGE)] {
+        assert_eq!(restricted(GUEST, create(RANGE_START, i32::MAX)), create(RANGE_START, 40_000));
+        for foreign in
+            [SessionId(9), SessionId(RANGE_START.0 - 1), SessionId(RANGE_START.0 + SessionId::GUEST_RANGE)]
+        {
             let Packet::Request(request) = restricted(GUEST, create(foreign, 5_000)) else {
                 panic!("a request")
             };

@@ -2,11 +2,10 @@
 //!
 //! See also: the names of the metrics (`quorate-server`).
 
-use std::collections::BTreeMap;
-
-use super::machine::{Replica, ServingRole};
+use super::machine::Replica;
 use super::membership::MembershipSource;
 use super::namespace_stats::Namespaces;
+use super::role::ServingRole;
 use crate::tree::Tree;
 use quorate_base::{DiskSpace, EnsembleConfig, Epochs, Millis, SessionId, Zxid};
 use quorate_zab::{ServerState, ZabStatus};
@@ -52,8 +51,6 @@ pub struct ReplicaStatus {
     pub outstanding_count: usize,
     /// Free space of this server's disk.
     pub disk_space: DiskSpace,
-    /// Writes that were refused for a quota, by its top-level node.
-    pub quota_refusals: BTreeMap<String, u64>,
     /// Writes by top-level node since the start.
     pub written: Namespaces,
 }
@@ -95,7 +92,7 @@ impl Replica {
             zab: self.zab.inspect(),
             is_read_only: self.is_read_only(),
             ensemble: self.zab.ensemble().clone(),
-            membership_source: self.membership_source,
+            membership_source: self.membership_source(),
             ensemble_proposed: self.zab.ensemble_proposed().cloned(),
             zxid,
             last_txn_ms: tree.last_txn_ms(),
@@ -111,8 +108,7 @@ impl Replica {
             client_count: self.clients.count(),
             request_count: self.clients.pending_count(),
             outstanding_count,
-            disk_space: self.disk_space,
-            quota_refusals: self.quota_refusals.clone(),
+            disk_space: self.disk_space(),
             written: self.written.clone(),
         })
     }

@@ -4,24 +4,29 @@
 //!
 //! Invariants:
 //! * every write gets its own zxid and exactly one proposal, even if it fails or cannot be decoded;
-//! * a session ends only by a proposal.
+//! * a session ends only by a proposal;
+//! * no write of a client is accepted while this server's disk or those of a quorum are nearly full.
 //!
 //! See also: turning writes into txns (`prepare`), the replication of proposals (`zab`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use tracing::{info, warn};
+
 use super::deliver::PendingTxn;
 use super::event::Effect;
 use super::learn::MOVED_BODY;
-use super::machine::{Replica, ReplyTo, ServingRole, in_ms};
+use super::machine::{Replica, ReplyTo, in_ms};
 use super::outstanding_changes::OutstandingChanges;
-use super::prepare::{PrepContext, PrepRequest, Requester, prepare};
+use super::prepare::{PrepContext, PrepRequest, Requester, Rules, prepare};
 use super::reap::Reaper;
+use super::role::ServingRole;
+use super::settings::Settings;
 use crate::proto::request::ReconfigRequest;
 use crate::proto::{ErrorCode, Id, Op, Request};
 use crate::session::SessionTracker;
-use crate::tree::{ApplyResult, LimitKind, NodeLocation, Outcome, Txn, TxnBody, TxnHeader};
+use crate::tree::{ApplyResult, LimitKind, NodeLocation, Outcome, Tree, Txn, TxnBody, TxnHeader};
 use quorate_base::wire::{Reader, Writer};
 use quorate_base::{ConnId, DiskSpace, LinkId, Millis, Now, ServerId, SessionId, Zxid};
 use quorate_zab::effects::ServerState;
@@ -37,13 +42,15 @@ pub(super) struct Leading {
     /// Expiry and owners of all global sessions.
     pub tracker: SessionTracker,
     /// The free space of a quorum of the voters.
-    pub quorum_space: DiskSpace,
+    quorum_space: DiskSpace,
+    /// The settings that requests are checked against.
+    rules: Rules,
     in_flight: OutstandingChanges,
     /// Proposals that are not applied, oldest first, without their data, which is in the encoded txns.
     proposed: VecDeque<PendingTxn>,
     /// Proposals that are deferred during a leadership transfer. If the transfer fails, they are submitted.
     waiting: VecDeque<PendingProposal>,
-    pub reaper: Reaper,
+    reaper: Reaper,
     /// The buffer of [`TXNS_BYTES`] for encoded txns.
     writer: Writer,
 }
@@ -83,6 +90,24 @@ struct ProposalRequest<'a> {
 }
 
 impl Leading {
+    /// Creates the state of a new leader of this tree. Every session gets its full timeout.
+    fn new(now: Millis, settings: &Settings, tree: &Tree) -> Leading {
+        let sessions = tree
+            .sessions()
+            .iter()
+            .map(|(session, timeout_ms)| (*session, Millis(u64::try_from(*timeout_ms).unwrap_or(0))));
+        Leading {
+            tracker: SessionTracker::new(settings.zab.tick, now, sessions),
+            quorum_space: DiskSpace::Enough,
+            rules: settings.rules(),
+            in_flight: OutstandingChanges::new(tree),
+            proposed: VecDeque::new(),
+            waiting: VecDeque::new(),
+            reaper: Reaper::new(settings.reaping, now),
+            writer: Writer::with_capacity(TXNS_BYTES),
+        }
+    }
+
     /// Returns the txn that was prepared for this proposal. Decodes the proposal if an earlier leader made it.
     pub fn due(&mut self, proposal: Proposal) -> PendingTxn {
         match self.proposed.pop_front_if(|due| due.txn.header.zxid == proposal.zxid) {
@@ -112,34 +137,18 @@ impl Leading {
 }
 
 impl Replica {
-    /// Starts to order writes. Every session gets its full timeout. Ephemeral nodes without a session are deleted by
-    /// txns, so that all servers delete them.
+    /// Starts to order writes. Ephemeral nodes without a session are deleted by txns, so that all servers delete them.
     pub(super) fn start_leading(&mut self, now: Now) {
-        let tick = self.settings.zab.tick;
-        let reaper = Reaper::new(now.mono + self.settings.reaping.every);
         let (leading, unknown_sessions) = self.service.tree.read(|tree| {
-            let sessions = tree
-                .sessions()
-                .iter()
-                .map(|(session, timeout_ms)| (*session, Millis(u64::try_from(*timeout_ms).unwrap_or(0))));
-            let tracker = SessionTracker::new(tick, now.mono, sessions);
             let owners = tree.ephemeral_owners().map(|(session, _)| session);
-            let unknown_sessions: Vec<SessionId> =
+            let unknown: Vec<SessionId> =
                 owners.filter(|session| !tree.sessions().contains_key(session)).collect();
-            let in_flight = OutstandingChanges::new(tree);
-            let (proposed, waiting) = (VecDeque::new(), VecDeque::new());
-            let writer = Writer::with_capacity(TXNS_BYTES);
-            let quorum_space = DiskSpace::Enough;
-            (
-                Leading { tracker, quorum_space, in_flight, proposed, waiting, reaper, writer },
-                unknown_sessions,
-            )
+            (Leading::new(now.mono, &self.settings, tree), unknown)
         });
-
         self.role = ServingRole::Leading(Box::new(leading));
 
         // As in ZooKeeper, replies carry the zxid at which the epoch begins until its first txn is applied.
-        if let ServerState::Leading(epoch) = self.status {
+        if let ServerState::Leading(epoch) = self.status.current() {
             self.service.tree.write(|tree| tree.begin_epoch(epoch));
         }
 
@@ -164,12 +173,42 @@ impl Replica {
 
         let expired = leading.tracker.expire(now.mono);
         self.service.meters.sessions_expired.add(expired.len() as u64);
+        let reaped = if space == DiskSpace::Enough {
+            leading.reaper.poll(now, &self.service.tree)
+        } else {
+            Vec::new()
+        };
+
         for session in expired {
             self.submit(now, PendingProposal::CloseSession(session));
         }
+        for path in reaped {
+            self.submit(now, PendingProposal::DeleteExpired(path));
+        }
+    }
 
-        if space == DiskSpace::Enough {
-            self.reap(now);
+    /// Returns the free space that limits clients: that of this server, and on a leader also that of a quorum, since
+    /// txns are written there.
+    pub(super) fn free_space(&self) -> DiskSpace {
+        match &self.role {
+            ServingRole::Leading(leading) => self.disk_space().max(leading.quorum_space),
+            ServingRole::Idle | ServingRole::Learning(_) | ServingRole::ReadOnly(_) => self.disk_space(),
+        }
+    }
+
+    /// Updates the free space of a quorum from the followers' reports, and logs a change.
+    pub(super) fn update_quorum_space(&mut self) {
+        let ServingRole::Leading(leading) = &mut self.role else { return };
+        let previous = std::mem::replace(&mut leading.quorum_space, self.zab.quorum_space());
+        match leading.quorum_space {
+            space if space == previous => {}
+            DiskSpace::Enough => info!("a quorum has disk space again: accepting writes"),
+            DiskSpace::Low => {
+                warn!("disks of other voters nearly full: refusing client writes, serving reads")
+            }
+            DiskSpace::Scarce => {
+                warn!("disks of other voters full: refusing writes and session changes, serving reads");
+            }
         }
     }
 
@@ -309,7 +348,7 @@ impl Replica {
         // proposals.
         let decided = self.service.tree.read(|tree| {
             let ground = PrepContext {
-                rules: &self.rules,
+                rules: &leading.rules,
                 tracker: &mut leading.tracker,
                 locals: &self.locals,
                 tree,
@@ -331,7 +370,7 @@ impl Replica {
 
         for limit in decided.passed {
             if limit.limit_kind == LimitKind::Hard {
-                *self.quota_refusals.entry(limit.namespace().to_owned()).or_default() += 1;
+                self.written.on_quota_refusal(limit.namespace());
             }
             self.effects.push(Effect::QuotaExceeded(limit));
         }

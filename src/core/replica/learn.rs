@@ -16,11 +16,13 @@ use bytes::Bytes;
 
 use super::deliver::PendingTxn;
 use super::event::CloseMode;
-use super::machine::{Replica, ReplyTo, ServingRole, in_ms};
+use super::machine::{Replica, ReplyTo, in_ms};
+use super::role::ServingRole;
 use crate::proto::{Id, Op};
 use crate::tree::Txn;
 use quorate_base::wire::Writer;
 use quorate_base::{ConnId, Epoch, LinkId, Millis, ServerId, SessionId};
+use quorate_zab::Zab;
 use quorate_zab::packet::{AuthId, ForwardedRequest, Proposal};
 
 /// The body of a `setData` that replaces a write whose session has moved to another connection. No leader can decode
@@ -41,9 +43,9 @@ pub(super) struct Learning {
     /// For each session that was presented to this server or its observers, the latest connection that did so.
     presented: BTreeMap<SessionId, PresentedTo>,
     /// Whether the leader is that of a followed ensemble. The protocol leaves it before the replica has handled its last txns.
-    pub is_standby: bool,
+    is_standby: bool,
     /// When this standby was promoted; `None` unless its clients wait for the leader of its own ensemble.
-    pub paused_at: Option<Millis>,
+    paused_at: Option<Millis>,
 }
 
 /// The connection to which a client has presented its session.
@@ -67,7 +69,7 @@ struct ForwardedWrite {
 
 impl Learning {
     /// Creates the state of a learner without pending writes.
-    pub fn new(leader: ServerId, epoch: Epoch) -> Learning {
+    pub fn new(leader: ServerId, epoch: Epoch, zab: &Zab) -> Learning {
         Learning {
             leader,
             epoch,
@@ -75,7 +77,7 @@ impl Learning {
             received: VecDeque::new(),
             revalidating: VecDeque::new(),
             presented: BTreeMap::new(),
-            is_standby: false,
+            is_standby: zab.is_following(),
             paused_at: None,
         }
     }
@@ -83,6 +85,24 @@ impl Learning {
     /// Returns whether this is the state for that leader and epoch.
     pub fn is_of(&self, leader: ServerId, epoch: Epoch) -> bool {
         (self.leader, self.epoch) == (leader, epoch)
+    }
+
+    pub fn is_standby(&self) -> bool {
+        self.is_standby
+    }
+
+    /// Stops forwarding writes, since this standby is promoted and has no leader until its own ensemble elects one.
+    pub fn pause(&mut self, now: Millis) {
+        self.paused_at = Some(now);
+    }
+
+    /// Returns how long the pause has lasted; `None` without one.
+    pub fn pause_duration(&self, now: Millis) -> Option<Millis> {
+        self.paused_at.map(|since| now.since(since))
+    }
+
+    pub fn is_paused(&self) -> bool {
+        self.paused_at.is_some()
     }
 
     /// Keeps a txn that was decoded to check it, until it is committed.

@@ -4,93 +4,63 @@
 //!
 //! Invariants:
 //! * the tree holds exactly the txns that are committed and durable here, in order;
+//! * clients never see a received snapshot before it is complete;
 //! * a connected client gets replies from the history of one leader: when that leader is lost, its clients are
 //!   disconnected.
 //!
 //! See also: replication (`zab`), the meaning of a request (`prepare`), applying it (`deliver`), reads (`read`).
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use bytes::Bytes;
+
 use super::clients::Clients;
-use super::clients_ahead::ClientAhead;
 use super::conn::ServerContext;
 use super::deliver::ResyncLimiter;
 use super::event::{Effect, Event};
-use super::guests::{ClientPolicy, GuestSessions};
-use super::lead::{Leading, PendingProposal};
-use super::learn::{Learning, Validity};
+use super::guests::Guests;
+use super::lead::PendingProposal;
+use super::learn::Validity;
 use super::membership::{EffectiveMembership, MembershipSource, last_overridden_reconfig};
 use super::meters::Meters;
 use super::namespace_stats::Namespaces;
-use super::prepare::Rules;
-use super::settings::{RecoverError, Settings};
+use super::role::{ServingRole, StatusTracker};
+use super::settings::{RecoverError, RuntimeSettings, Settings};
 use super::snapshot_scheduler::SnapshotScheduler;
+use super::transfer::Transfer;
 use crate::session::{LocalSessions, SessionIds, SessionMode};
 use crate::tree::{SharedTree, Tree, TreeSnapshot, Txn};
 use crate::watch::Watches;
 use quorate_base::{ConnId, DiskSpace, Epoch, LinkId, LogThrottle, Millis, Now, Recovered, ServerId, Zxid};
-use quorate_zab::effects::{self, ServerState, ZabEvent};
-use quorate_zab::packet::Packet;
+use quorate_zab::effects::{self, ZabEvent};
+use quorate_zab::packet::{Packet, Proposal};
 use quorate_zab::{Input, Zab, ZabRecovered};
 
 /// One server: replication, sessions, clients, and the tree, which it shares with the connections' tasks.
 #[derive(Debug)]
 pub struct Replica {
     pub(super) settings: Settings,
-    pub(super) rules: Rules,
     pub(super) zab: Zab,
     pub(super) service: Arc<ServerContext>,
+    pub(super) role: ServingRole,
+    pub(super) status: StatusTracker,
     pub(super) clients: Clients,
-    /// Clients that wait until this guest has the txns that they have seen.
-    pub(super) clients_ahead: Vec<ClientAhead>,
     pub(super) ids: SessionIds,
-    pub(super) guests: GuestSessions,
-    /// The client policy of this guest's ensemble; `None` for other servers, or before it has joined.
-    pub(super) client_policy: Option<ClientPolicy>,
     /// Local sessions, which end with this server's role.
     pub(super) locals: LocalSessions,
-    pub(super) role: ServingRole,
-    pub(super) status: ServerState,
-    /// The time when the leader was lost; `None` while there is one.
-    pub(super) leaderless_since: Option<Millis>,
-    /// Whether this server has served since its start: then its tree has every txn that is known to be committed.
-    pub(super) has_served: bool,
-    /// Connections with pending syncs, oldest first.
-    pub(super) syncs: VecDeque<ConnId>,
-    /// Writes that were refused for a quota, by its top-level node.
-    pub(super) quota_refusals: BTreeMap<String, u64>,
+    pub(super) guests: Guests,
     /// Writes by top-level node since the start.
     pub(super) written: Namespaces,
     pub(super) snapshots: SnapshotScheduler,
-    /// The source of the effective membership.
-    pub(super) membership_source: MembershipSource,
-    /// A change of the membership in the log that the configuration overrides, until a later snapshot is taken.
-    pub(super) overridden_reconfig: Option<Zxid>,
-    /// The tree of a received snapshot, until the protocol installs or rejects it.
-    pub(super) received_snapshot: Option<Tree>,
     pub(super) resync_limiter: ResyncLimiter,
-    pub(super) disk_space: DiskSpace,
-    /// The target of the leadership transfer in progress.
-    pub(super) transfer_target: Option<ServerId>,
-    /// Connections for which events of this step's txns wait.
-    pub(super) conns_to_notify: BTreeSet<ConnId>,
     pub(super) effects: Vec<Effect>,
-}
-
-/// The role of a server towards its clients.
-#[derive(Debug)]
-pub(super) enum ServingRole {
-    /// Serves no clients.
-    Idle,
-    /// Orders writes: the leader, or a standalone server.
-    Leading(Box<Leading>),
-    /// Forwards writes to its leader: a follower or an observer.
-    Learning(Learning),
-    /// Serves read-only clients without a leader. The value is the tree without the uncommitted txns of the log; `None`
-    /// if clients do not see those.
-    ReadOnly(Option<Box<Tree>>),
+    membership_source: MembershipSource,
+    /// The tree of a received snapshot, until the protocol installs or rejects it.
+    received_snapshot: Option<Tree>,
+    disk_space: DiskSpace,
+    transfer: Transfer,
 }
 
 /// The client of this server that waits for a txn.
@@ -125,8 +95,13 @@ impl Replica {
     ) -> Result<Replica, RecoverError> {
         let EffectiveMembership { ensemble: current, proposed, source } =
             EffectiveMembership::new(&settings, &recovered)?;
-        let overridden = last_overridden_reconfig(source, &settings, &recovered.txns);
         let (mut tree, snapshot_zxid) = tree_of(&mut recovered, source)?;
+
+        // A snapshot keeps a later start from finding an overridden reconfig in the log.
+        let mut snapshots = SnapshotScheduler::new(settings.snapshots, seed);
+        if let Some(reconfig) = last_overridden_reconfig(source, &settings, &recovered.txns) {
+            snapshots.require_after(reconfig);
+        }
 
         // Even if the clock went back, new sessions must not reuse the ids of old ones.
         let ids = SessionIds::new(settings.zab.id, now.wall_ms.max(time_of_last(&recovered)), seed);
@@ -165,32 +140,23 @@ impl Replica {
         });
 
         Ok(Replica {
-            snapshots: SnapshotScheduler::new(settings.snapshots, seed),
-            rules: settings.rules(),
             settings,
             zab,
             service,
-            clients: Clients::default(),
-            clients_ahead: Vec::new(),
-            ids,
-            guests: GuestSessions::default(),
-            client_policy: None,
-            locals,
             role: ServingRole::Idle,
-            status: ServerState::Looking,
-            leaderless_since: Some(now.mono),
-            has_served: false,
-            syncs: VecDeque::new(),
-            quota_refusals: BTreeMap::new(),
+            status: StatusTracker::new(now.mono),
+            clients: Clients::default(),
+            ids,
+            locals,
+            guests: Guests::default(),
             written,
-            membership_source: source,
-            overridden_reconfig: overridden,
-            received_snapshot: None,
+            snapshots,
             resync_limiter: ResyncLimiter::default(),
-            disk_space: DiskSpace::Enough,
-            transfer_target: None,
-            conns_to_notify: BTreeSet::new(),
             effects: Vec::new(),
+            membership_source: source,
+            received_snapshot: None,
+            disk_space: DiskSpace::Enough,
+            transfer: Transfer::default(),
         })
     }
 
@@ -208,6 +174,12 @@ impl Replica {
     /// Returns the tree, the watches and the settings, which the connections' tasks share.
     pub fn service(&self) -> Arc<ServerContext> {
         Arc::clone(&self.service)
+    }
+
+    /// Applies changed settings.
+    pub fn set(&mut self, settings: RuntimeSettings) {
+        self.settings.timeouts = settings.timeouts;
+        self.snapshots.set_policy(settings.snapshots);
     }
 
     /// Returns the current tree for `Effect::TakeSnapshot`, or `None` while another snapshot is being written.
@@ -238,11 +210,23 @@ impl Replica {
             self.received_snapshot = None;
         }
         self.end_restore(now);
-        self.report_transfer();
+        if let Some(result) = self.transfer.take_result(&self.zab, self.status.current()) {
+            self.effects.push(Effect::TransferFinished(result));
+        }
 
         // Last, so that each client gets all replies of this step in one message.
-        self.flush_clients();
+        self.clients.flush_all(&self.service.tree, &mut self.effects);
         self.effects.drain(..)
+    }
+
+    /// Returns the source of the effective membership.
+    pub(super) fn membership_source(&self) -> MembershipSource {
+        self.membership_source
+    }
+
+    /// Returns the free space of this server's own disk.
+    pub(super) fn disk_space(&self) -> DiskSpace {
+        self.disk_space
     }
 
     fn on_event(&mut self, now: Now, event: Event) {
@@ -252,7 +236,7 @@ impl Replica {
 
                 // The other standbys may have been promoted, and then this one never serves before it is, too.
                 if self.zab.standby_status().is_some_and(|standby| standby.is_connected)
-                    && !self.status.is_serving()
+                    && !self.status.current().is_serving()
                 {
                     self.promote_if_in_tree(now);
                 }
@@ -262,7 +246,7 @@ impl Replica {
                 self.expire_locals(now);
                 self.expire_pause(now);
                 self.serve_read_only(now);
-                self.admit_waiting_clients(now);
+                self.admit_deferred_clients(now);
 
                 // A guest is assigned session ids only when it joins.
                 if self.ids.is_range_low() && matches!(self.role, ServingRole::Learning(_)) {
@@ -283,15 +267,31 @@ impl Replica {
                 self.zab.step(now, input);
             }
             Event::SnapshotTaken(_, _) => self.snapshots.on_taken(),
-            Event::ClientConnected(conn, request) => self.on_client_up(now, conn, &request),
+            Event::ClientConnected(conn, request) => self.on_client_up(now, conn, request),
             Event::Requests(conn, requests) => self.on_requests(now, conn, requests),
             Event::SessionTouched(conn, at) => self.on_touched(conn, at),
-            Event::ClientDisconnected(conn) => {
-                self.clients.remove(conn);
-                self.clients_ahead.retain(|client| client.conn != conn);
-            }
-            Event::DiskSpace(room) => self.on_disk_space(now, room),
-            Event::TransferLeadership(to) => self.on_transfer(now, to),
+            Event::ClientDisconnected(conn) => self.clients.on_disconnected(conn),
+            Event::DiskSpace(space) => self.on_disk_space(now, space),
+            Event::TransferLeadership(to) => self.transfer.start(now, to, &mut self.zab, &mut self.effects),
+        }
+    }
+
+    /// Handles a change of this server's free space. A leader whose disk is nearly full transfers leadership.
+    fn on_disk_space(&mut self, now: Now, space: DiskSpace) {
+        let shrinks = self.disk_space == DiskSpace::Enough && space != DiskSpace::Enough;
+        self.disk_space = space;
+        self.zab.report_free_space(space);
+        if shrinks {
+            self.transfer.start_for_space(now, &mut self.zab, &mut self.effects);
+        }
+    }
+
+    /// Handles a learner's report of its free space. If this leader's own disk is nearly full, the learner may be a
+    /// successor.
+    fn on_space_report(&mut self, now: Now, space: DiskSpace) {
+        self.update_quorum_space();
+        if self.disk_space != DiskSpace::Enough && space == DiskSpace::Enough {
+            self.transfer.start_for_space(now, &mut self.zab, &mut self.effects);
         }
     }
 
@@ -363,6 +363,37 @@ impl Replica {
         }
     }
 
+    /// Applies a txn to the received snapshot, which may already have a part of it.
+    fn apply_to_snapshot(&mut self, proposal: Proposal) {
+        let tree = self.received_snapshot.as_mut().expect("a received snapshot is kept until it is complete");
+        tree.reapply(&Txn::decode(proposal.txn).expect("txns are checked when they are received"));
+    }
+
+    /// Replaces the tree with the received snapshot. `body` is its encoding, or `None` if txns were applied to it
+    /// since.
+    fn on_install(&mut self, now: Now, zxid: Zxid, body: Option<Bytes>) {
+        let mut tree =
+            self.received_snapshot.take().expect("a received snapshot is kept until it is installed");
+        assert_eq!(tree.zxid(), zxid, "the installed snapshot is the received one");
+
+        // As in ZooKeeper, `/zookeeper/config` shows this server's membership, whatever the snapshot has. On a standby it
+        // shows that of the source.
+        if !self.zab.is_following() {
+            let ensemble = self.zab.ensemble();
+            let text = ensemble.to_string();
+            tree.set_config(&text, ensemble.version, now.wall_ms);
+            self.written.on_config(&text);
+        }
+
+        let (body, digest) = (body.unwrap_or_else(|| tree.image().to_body()), tree.digest());
+
+        // The snapshot does not show which of the pending writes it includes.
+        self.abandon_pause();
+        self.service.tree.write(|current| *current = tree);
+        self.snapshots.on_replaced();
+        self.zab.on_installed(now, body, digest);
+    }
+
     /// Handles a packet. Txns and trees are validated here, since `zab` reads only a few fields of them: an invalid one
     /// closes the link.
     fn on_packet(&mut self, now: Now, link: LinkId, mut packet: Packet) {
@@ -396,7 +427,7 @@ impl Replica {
                 Err(error) => Some(error.to_string()),
             },
             Packet::LeaderInfo { mark, .. } => {
-                self.adopt_client_policy(mark.as_ref()).err().map(|error| error.to_string())
+                self.guests.adopt_policy(mark.as_ref(), &self.settings).err().map(|error| error.to_string())
             }
             Packet::LearnerInfo { .. }
             | Packet::AckEpoch { .. }

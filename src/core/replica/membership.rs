@@ -11,12 +11,10 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::deliver::PendingTxn;
-use super::machine::Replica;
 use super::settings::Settings;
 use crate::proto::Op;
 use quorate_base::ensemble_config::EnsembleConfigError;
-use quorate_base::{EnsembleConfig, Now, Recovered, Zxid};
+use quorate_base::{EnsembleConfig, Recovered, Zxid};
 use quorate_zab::Reconfig;
 
 /// The position of a txn's type: at the end of its header.
@@ -53,21 +51,6 @@ pub(super) fn last_overridden_reconfig(
     let kind = Op::Reconfig.as_wire().to_be_bytes();
     let mut changes = txns.iter().filter(|(_, txn)| txn.get(TXN_KIND) == Some(&kind[..]));
     changes.next_back().filter(|_| is_overruled).map(|(zxid, _)| *zxid)
-}
-
-impl Replica {
-    /// Shows this server's membership in `/zookeeper/config` again, after a reconfig of an ensemble that it has followed. That
-    /// reconfig is in its log, but older than the membership, which begins with an epoch.
-    pub(super) fn restore_config(&mut self, now: Now, applied: &[PendingTxn]) {
-        let ensemble = self.zab.ensemble();
-        let version = ensemble.version;
-        let is_overridden =
-            |PendingTxn { txn, .. }: &PendingTxn| txn.header.zxid < version && txn.body.op() == Op::Reconfig;
-        if version.counter() == 0 && applied.iter().any(is_overridden) {
-            let text = ensemble.to_string();
-            self.service.tree.write(|tree| tree.set_config(&text, version, now.wall_ms));
-        }
-    }
 }
 
 impl EffectiveMembership {
@@ -107,7 +90,7 @@ mod tests {
     const PROPOSED: &str = "server.1=a:1:2\nversion=6";
 
     /// Returns the effective membership with this text in the configuration.
-    fn in_force(configured: &str, reconfig: Reconfig) -> EffectiveMembership {
+    fn effective_membership(configured: &str, reconfig: Reconfig) -> EffectiveMembership {
         let mut settings = settings();
         settings.ensemble = EnsembleConfig::parse(configured).expect("a membership");
         settings.zab.reconfig = reconfig;
@@ -123,7 +106,8 @@ mod tests {
             (5, MembershipSource::Stored, 5),
             (7, MembershipSource::Configuration, 7),
         ] {
-            let found = in_force(&format!("server.1=a:1:2\nversion={version}"), Reconfig::Enabled);
+            let found =
+                effective_membership(&format!("server.1=a:1:2\nversion={version}"), Reconfig::Enabled);
             assert_eq!((found.source, found.ensemble.version), (source, Zxid(expected)));
             assert_eq!(found.proposed.map(|proposed| proposed.version), Some(Zxid(6)));
         }
@@ -131,12 +115,12 @@ mod tests {
 
     #[test]
     fn config_decides_membership_when_standalone_or_without_reconfig() {
-        let alone = in_force("", Reconfig::Enabled);
+        let alone = effective_membership("", Reconfig::Enabled);
         assert_eq!(
             (alone.ensemble, alone.proposed, alone.source),
             (EnsembleConfig::default(), None, MembershipSource::Alone)
         );
-        let fixed = in_force("server.7=g:1:2", Reconfig::Disabled);
+        let fixed = effective_membership("server.7=g:1:2", Reconfig::Disabled);
         assert_eq!(
             (fixed.ensemble.lines(), fixed.source),
             (vec!["server.7=g:1:2:participant".to_owned()], MembershipSource::Configuration)

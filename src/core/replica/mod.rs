@@ -9,17 +9,15 @@
 //! See also: sockets (`net`), files (`storage`), performing effects (`server`).
 
 mod client_requests;
+mod client_sessions;
 mod clients;
-mod clients_ahead;
 pub mod conn;
 mod deliver;
 pub mod event;
-mod free_space;
 mod guests;
 pub mod inspect;
 mod lead;
 mod learn;
-mod local_sessions;
 mod machine;
 pub mod membership;
 pub mod meters;
@@ -28,10 +26,7 @@ mod outstanding_changes;
 pub mod prepare;
 mod promotion;
 pub mod read;
-mod read_only;
 mod reap;
-mod received_snapshot;
-mod replies;
 mod restore;
 mod role;
 pub mod settings;

@@ -26,13 +26,14 @@ pub struct WriteStats {
     pub max: u64,
 }
 
-/// Writes by top-level node.
+/// Applied and refused writes by top-level node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Namespaces {
     stats: Vec<(String, WriteStats)>,
     indexes: BTreeMap<String, usize>,
     /// The index of the node that was written last. The next write is often to the same.
     latest: usize,
+    quota_refusals: BTreeMap<String, u64>,
 }
 
 impl Namespaces {
@@ -54,6 +55,16 @@ impl Namespaces {
     /// Counts the write of a membership's text, which is no txn.
     pub(super) fn on_config(&mut self, text: &str) {
         self.add(CONFIG_PATH, Some(text.as_bytes()));
+    }
+
+    /// Counts a write that was refused for a quota in this top-level node.
+    pub(super) fn on_quota_refusal(&mut self, namespace: &str) {
+        *self.quota_refusals.entry(namespace.to_owned()).or_default() += 1;
+    }
+
+    /// Returns the number of writes that were refused for a quota, by its top-level node.
+    pub fn quota_refusals(&self) -> &BTreeMap<String, u64> {
+        &self.quota_refusals
     }
 
     fn add(&mut self, path: &str, data: Option<&[u8]>) {

@@ -7,17 +7,12 @@
 //! * every request that can be decoded gives exactly one txn, even if it fails;
 //! * a failed multi changes nothing.
 //!
-//! See also: applying the txn (`tree`), proposing it (`machine`), checking a new membership (`zab`).
-
-mod checks;
+//! See also: applying the txn (`tree`), proposing it (`lead`), checking a new membership (`zab`).
 
 use std::fmt::Write as _;
 
 use bytes::Bytes;
 
-use self::checks::{
-    byte_count, check_acl_count, code_of, expect_version, next_version, path_of, valid, validate, weak_parent,
-};
 use super::outstanding_changes::{NodeState, OutstandingChanges, PendingView};
 use crate::proto::multi::MultiOp;
 use crate::proto::request::{CreateMode, CreateRequest, ReconfigRequest};
@@ -28,7 +23,7 @@ use crate::tree::txn::{CreateKind, CreateTxn, DeleteReason, SetDataReason, SetDa
 use crate::tree::{
     AclCheck, ExceededLimit, LimitKind, NodeKind, NodeLocation, Schemes, Tree, TxnBody, UsageDelta, acl,
 };
-use quorate_base::path::parent_of;
+use quorate_base::path::{self, parent_of};
 use quorate_base::{ServerId, SessionId, Zxid};
 
 /// Node with the text of the membership.
@@ -507,5 +502,66 @@ impl TxnPreparer<'_> {
     fn check_ephemeral_limit(&self, path: &str) -> Checked<()> {
         let used = self.view.ephemeral_path_bytes_max(self.requester.session);
         if used + path.len() <= EPHEMERAL_BYTES_MAX { Ok(()) } else { Err(ErrorCode::MarshallingError) }
+    }
+}
+
+/// Returns the path of an operation in a multi; `None` for null.
+fn path_of(op: &MultiOp) -> Option<&str> {
+    match op {
+        MultiOp::Create(create) => create.path.as_deref(),
+        MultiOp::Delete { path, .. } | MultiOp::SetData { path, .. } | MultiOp::Check { path, .. } => {
+            path.as_deref()
+        }
+    }
+}
+
+/// Returns the path's text before the last `/`, after the weak validation of create and delete.
+fn weak_parent(path: &str) -> Checked<&str> {
+    if !path.contains('/') || path.contains('\0') {
+        return Err(ErrorCode::BadArguments);
+    }
+    Ok(parent_of(path))
+}
+
+/// Validates a path completely.
+fn validate(path: Option<&str>) -> Checked<&str> {
+    let path = path.ok_or(ErrorCode::BadArguments)?;
+    path::validate(path).map_err(|_| ErrorCode::BadArguments)?;
+    Ok(path)
+}
+
+/// Validates an owned path completely.
+fn valid(path: Option<String>) -> Checked<String> {
+    validate(path.as_deref())?;
+    path.ok_or(ErrorCode::BadArguments)
+}
+
+/// Checks the number of ACL entries of a request, which must fit into a txn.
+fn check_acl_count(entries: usize) -> Checked<usize> {
+    if entries <= acl::ENTRIES_MAX { Ok(entries) } else { Err(ErrorCode::MarshallingError) }
+}
+
+/// Checks that the expected version is the current one; -1 matches any.
+fn expect_version(expected: i32, current: i32) -> Checked<()> {
+    if expected == -1 || expected == current { Ok(()) } else { Err(ErrorCode::BadVersion) }
+}
+
+/// Returns the version after a change. Skips -1, which would match any version.
+fn next_version(expected: i32, current: i32) -> Checked<i32> {
+    expect_version(expected, current)?;
+    let next = current.wrapping_add(1);
+    Ok(if next == -1 { 0 } else { next })
+}
+
+/// Returns the size of a request's data, which is far below 4 GiB.
+fn byte_count(data: Option<&Bytes>) -> u32 {
+    data.map_or(0, |data| data.len() as u32)
+}
+
+/// Returns the error code for a session that may not write.
+fn code_of(fault: SessionError) -> ErrorCode {
+    match fault {
+        SessionError::Unknown | SessionError::Expired => ErrorCode::SessionExpired,
+        SessionError::Moved => ErrorCode::SessionMoved,
     }
 }

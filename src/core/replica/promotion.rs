@@ -15,9 +15,10 @@ use tracing::{info, warn};
 use super::event::{CloseMode, Effect};
 use super::lead::PendingProposal;
 use super::learn::Learning;
-use super::machine::{Replica, ReplyTo, ServingRole};
+use super::machine::{Replica, ReplyTo};
+use super::role::ServingRole;
 use crate::tree::{Txn, TxnBody};
-use quorate_base::{Millis, Now, SessionId};
+use quorate_base::{Millis, Now};
 use quorate_zab::{PROMOTION_PATH, PromotionError, PromotionStep};
 
 impl Replica {
@@ -26,7 +27,7 @@ impl Replica {
     pub fn promote(&mut self, now: Now, step: PromotionStep) -> Result<Vec<Effect>, PromotionError> {
         self.zab.promote(now, step)?;
         self.process_zab_effects(now);
-        self.flush_clients();
+        self.clients.flush_all(&self.service.tree, &mut self.effects);
         Ok(self.effects.drain(..).collect())
     }
 
@@ -42,7 +43,7 @@ impl Replica {
     /// the first leader after a promotion does not know where a session is.
     pub(super) fn drop_client_if_moved(&mut self, origin: ReplyTo, txn: &Txn) {
         if origin == ReplyTo::Nobody
-            && matches!(&self.role, ServingRole::Learning(learning) if learning.is_standby)
+            && matches!(&self.role, ServingRole::Learning(learning) if learning.is_standby())
             && !matches!(txn.body, TxnBody::Error { .. } | TxnBody::CreateSession { .. })
             && let Some(conn) = self.clients.conn_of(txn.header.session)
         {
@@ -53,18 +54,19 @@ impl Replica {
     /// Keeps the clients while the new ensemble elects its leader. They can read meanwhile.
     pub(super) fn pause(&mut self, now: Now) {
         if let ServingRole::Learning(learning) = &mut self.role {
-            learning.paused_at = Some(now.mono);
+            learning.pause(now.mono);
         }
     }
 
     pub(super) fn is_paused(&self) -> bool {
-        matches!(&self.role, ServingRole::Learning(learning) if learning.paused_at.is_some())
+        matches!(&self.role, ServingRole::Learning(learning) if learning.is_paused())
     }
 
     /// Closes the connections if the new ensemble has had no leader for too long.
     pub(super) fn expire_pause(&mut self, now: Now) {
-        let ServingRole::Learning(Learning { paused_at: Some(since), .. }) = self.role else { return };
-        if now.mono.since(since) > Millis(self.settings.zab.tick.0 * self.settings.zab.sync_limit_ticks) {
+        let ServingRole::Learning(learning) = &self.role else { return };
+        let timeout = Millis(self.settings.zab.tick.0 * self.settings.zab.sync_limit_ticks);
+        if learning.pause_duration(now.mono).is_some_and(|duration| duration > timeout) {
             warn!("no leader after the promotion: closing client connections");
             self.abandon_pause();
         }
@@ -73,15 +75,15 @@ impl Replica {
     /// Ends a pause by closing the connections.
     pub(super) fn abandon_pause(&mut self) {
         if self.is_paused() {
-            self.flush_clients();
+            self.clients.flush_all(&self.service.tree, &mut self.effects);
             self.stop_serving(CloseMode::Graceful);
-            self.effects.push(Effect::Status(self.client_status(self.status)));
+            self.effects.push(Effect::Status(self.guests.client_status(self.status.current())));
         }
     }
 
     /// Submits the writes and syncs of the paused role again, in the new one.
     pub(super) fn resume_clients(&mut self, now: Now, paused: Learning) {
-        info!(paused = %now.mono.since(paused.paused_at.unwrap_or(now.mono)), "serving the clients of the standby again");
+        info!(paused = %paused.pause_duration(now.mono).unwrap_or_default(), "serving the clients of the standby again");
         let (writes, revalidating) = paused.into_pending();
 
         // These clients have no session here yet, and connect again.
@@ -101,8 +103,7 @@ impl Replica {
         }
 
         // A sync changes nothing, so each pending one can simply be requested from the new leader.
-        for conn in &self.syncs {
-            let session = self.clients.client(*conn).map_or(SessionId::NONE, |client| client.session);
+        for session in self.clients.syncing_sessions() {
             self.zab.sync(session, 0, "/");
         }
     }

@@ -7,10 +7,8 @@
 
 use std::collections::VecDeque;
 
-use super::lead::PendingProposal;
-use super::machine::{Replica, ServingRole};
 use super::settings::Reaping;
-use crate::tree::{NodeKind, NodeRef};
+use crate::tree::{NodeKind, NodeRef, SharedTree};
 use quorate_base::{Millis, Now};
 
 /// Maximum number of nodes of one round. The next round finds the others.
@@ -19,6 +17,7 @@ const PER_ROUND_MAX: usize = 10_000;
 /// Containers and TTL nodes that are due for deletion.
 #[derive(Debug)]
 pub(super) struct Reaper {
+    reaping: Reaping,
     /// When the next round begins, unless the current one takes longer.
     round_at: Millis,
     due: VecDeque<String>,
@@ -27,49 +26,39 @@ pub(super) struct Reaper {
 }
 
 impl Reaper {
-    /// Creates a reaper that searches for the first time at `round_at`.
-    pub fn new(round_at: Millis) -> Reaper {
-        Reaper { round_at, due: VecDeque::new(), next_reap: round_at }
+    /// Creates a reaper whose first round begins one interval after `now`.
+    pub fn new(reaping: Reaping, now: Millis) -> Reaper {
+        let round_at = now + reaping.every;
+        Reaper { reaping, round_at, due: VecDeque::new(), next_reap: round_at }
     }
-}
 
-impl Replica {
-    /// Proposes the deletion of the nodes that are due.
-    pub(super) fn reap(&mut self, now: Now) {
-        let reaping = self.settings.reaping;
-        let ServingRole::Leading(leading) = &mut self.role else { return };
-        let reaper = &mut leading.reaper;
-
-        if reaper.due.is_empty() && now.mono >= reaper.round_at {
-            reaper.round_at = now.mono + reaping.every;
-            reaper.next_reap = now.mono;
-            reaper.due = self.service.tree.read(|tree| {
+    /// Returns the nodes to delete now, within the limit per minute.
+    pub fn poll(&mut self, now: Now, tree: &SharedTree) -> Vec<String> {
+        let reaping = self.reaping;
+        if self.due.is_empty() && now.mono >= self.round_at {
+            self.round_at = now.mono + reaping.every;
+            self.next_reap = now.mono;
+            self.due = tree.read(|tree| {
                 let nodes = tree.containers().chain(tree.ttls());
                 let due = nodes.filter(|node| is_over(node, reaping, now.wall_ms));
                 due.take(PER_ROUND_MAX).map(|node| node.path()).collect()
             });
         }
 
-        // The node may have been used since the round began, so it is checked again.
-        while let Some(path) = self.next_to_reap(now) {
-            let is_over = |node: NodeRef<'_>| is_over(&node, reaping, now.wall_ms);
-            if self.service.tree.read(|tree| tree.node(&path).is_some_and(is_over)) {
-                self.submit(now, PendingProposal::DeleteExpired(path));
+        let interval = Millis(60_000 / u64::from(reaping.per_minute_max.max(1)));
+        let mut paths = Vec::new();
+        while now.mono >= self.next_reap
+            && let Some(path) = self.due.pop_front()
+        {
+            // Counts from the planned time, so that late ticks do not reduce the rate.
+            self.next_reap = self.next_reap + interval;
+
+            // The node may have been used since the round began, so it is checked again.
+            if tree.read(|tree| tree.node(&path).is_some_and(|node| is_over(&node, reaping, now.wall_ms))) {
+                paths.push(path);
             }
         }
-    }
-
-    fn next_to_reap(&mut self, now: Now) -> Option<String> {
-        let pause = Millis(60_000 / u64::from(self.settings.reaping.per_minute_max.max(1)));
-        let ServingRole::Leading(leading) = &mut self.role else { return None };
-        let reaper = &mut leading.reaper;
-        if now.mono < reaper.next_reap {
-            return None;
-        }
-        let path = reaper.due.pop_front()?;
-        // Counts from the planned time, so that late ticks do not reduce the rate.
-        reaper.next_reap = reaper.next_reap + pause;
-        Some(path)
+        paths
     }
 }
 

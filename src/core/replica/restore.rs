@@ -9,8 +9,9 @@
 
 use bytes::Bytes;
 
-use super::event::{CloseMode, ConnectionMessage, Effect};
-use super::machine::{Replica, ServingRole};
+use super::event::{CloseMode, Effect};
+use super::machine::Replica;
+use super::role::ServingRole;
 use crate::tree::Tree;
 use quorate_base::{Now, Zxid};
 use quorate_zab::effects::ServerState;
@@ -33,7 +34,7 @@ impl Replica {
     /// Replaces tree and history by a snapshot whose last txn is `last`. The snapshot's sessions get their full
     /// timeouts. Clients are disconnected, and are served again once the last write of the returned effects is durable.
     pub fn restore(&mut self, now: Now, last: Zxid, body: Bytes) -> Result<Vec<Effect>, RestoreError> {
-        if self.status != ServerState::Standalone {
+        if self.status.current() != ServerState::Standalone {
             return Err(RestoreError::NotStandalone);
         }
         if !matches!(self.role, ServingRole::Leading(_)) {
@@ -46,10 +47,7 @@ impl Replica {
         let tree = Tree::from_body(zxid, body.clone(), None)?;
 
         // The role stays idle until the new history is durable: `end_restore` resumes serving.
-        for conn in self.clients.remove_all() {
-            self.send_to_client(conn, ConnectionMessage::Close(CloseMode::Immediate));
-        }
-        self.syncs.clear();
+        self.clients.close_all(CloseMode::Immediate, &mut self.effects);
         self.role = ServingRole::Idle;
 
         self.ids.skip_past(tree.sessions().keys().copied());
@@ -59,13 +57,14 @@ impl Replica {
 
         self.zab.restore(now, zxid, body, digest);
         self.process_zab_effects(now);
-        self.flush_clients();
+        self.clients.flush_all(&self.service.tree, &mut self.effects);
         Ok(self.effects.drain(..).collect())
     }
 
     /// Serves clients again once a restored snapshot is durable.
     pub(super) fn end_restore(&mut self, now: Now) {
-        let is_restoring = self.status == ServerState::Standalone && matches!(self.role, ServingRole::Idle);
+        let is_restoring =
+            self.status.current() == ServerState::Standalone && matches!(self.role, ServingRole::Idle);
         if is_restoring && self.zab.is_durable() {
             self.start_leading(now);
         }

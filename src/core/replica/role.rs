@@ -1,17 +1,71 @@
-//! Changes the role towards clients when the status of the protocol changes.
+//! The role of a server towards its clients, which follows the status of the protocol. Without a leader, that may be
+//! the read-only role.
 //!
 //! Invariants:
-//! * clients lose their connections with their leader, except during a promotion.
+//! * clients lose their connections with their leader, except during a promotion;
+//! * a read-only server that has served since its start shows only committed txns. Another one cannot know which txns
+//!   of its log are committed, and shows all of them, as ZooKeeper does;
+//! * under the next leader the tree has only committed txns, since the others may be truncated;
+//! * read-only clients are disconnected before that tree replaces the shown one.
 //!
-//! See also: the roles (`lead`, `learn`, `read_only`), clients during a promotion (`promotion`).
+//! See also: the roles (`lead`, `learn`), clients during a promotion (`promotion`).
 
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::event::{CloseMode, Effect};
+use super::lead::Leading;
 use super::learn::Learning;
-use super::machine::{Replica, ServingRole};
-use quorate_base::{DiskSpace, Now};
+use super::machine::Replica;
+use super::prepare::Switch;
+use crate::tree::{Tree, Txn};
+use quorate_base::{DiskSpace, Millis, Now};
 use quorate_zab::effects::ServerState;
+
+/// How long a server without a leader waits before it serves read-only clients. At least one tick: most elections end
+/// earlier.
+const READ_ONLY_WAIT: Millis = Millis(2_000);
+
+/// The role of a server towards its clients.
+#[derive(Debug)]
+pub(super) enum ServingRole {
+    /// Serves no clients.
+    Idle,
+    /// Orders writes: the leader, or a standalone server.
+    Leading(Box<Leading>),
+    /// Forwards writes to its leader: a follower or an observer.
+    Learning(Learning),
+    /// Serves read-only clients without a leader. The value is the tree without the uncommitted txns of the log; `None`
+    /// if clients do not see those.
+    ReadOnly(Option<Box<Tree>>),
+}
+
+/// The status of the protocol as far as the replica has handled it, and what earlier ones mean for the read-only role.
+#[derive(Debug)]
+pub(super) struct StatusTracker {
+    current: ServerState,
+    /// The time when the leader was lost; `None` while there is one.
+    leaderless_since: Option<Millis>,
+    /// Whether this server has served since its start: then its tree has every txn that is known to be committed.
+    has_served: bool,
+}
+
+impl StatusTracker {
+    /// Creates the status of a server that starts at `now`, without a leader.
+    pub fn new(now: Millis) -> StatusTracker {
+        StatusTracker { current: ServerState::Looking, leaderless_since: Some(now), has_served: false }
+    }
+
+    pub fn current(&self) -> ServerState {
+        self.current
+    }
+
+    fn record(&mut self, now: Millis, status: ServerState) {
+        self.current = status;
+        // One election passes through several states without a leader, which must not restart the clock.
+        self.leaderless_since = status.is_leaderless().then(|| self.leaderless_since.unwrap_or(now));
+        self.has_served |= status.is_serving();
+    }
+}
 
 impl Replica {
     pub(super) fn on_status(&mut self, now: Now, status: ServerState) {
@@ -21,10 +75,9 @@ impl Replica {
             return;
         }
 
-        self.status = status;
+        self.status.record(now.mono, status);
         let is_deciding = matches!(status, ServerState::Leading(_) | ServerState::Standalone);
         self.service.is_leading.store(is_deciding, Relaxed);
-        self.leaderless_since = status.is_leaderless().then(|| self.leaderless_since.unwrap_or(now.mono));
 
         // During a promotion the clients stay connected through the election, and see no status.
         let is_paused = self.is_paused();
@@ -38,7 +91,7 @@ impl Replica {
             // before their connections close.
             let closing = match self.role {
                 ServingRole::Leading(_) => {
-                    self.flush_clients();
+                    self.clients.flush_all(&self.service.tree, &mut self.effects);
                     CloseMode::Graceful
                 }
                 ServingRole::Idle | ServingRole::Learning(_) | ServingRole::ReadOnly(_) => {
@@ -48,18 +101,16 @@ impl Replica {
             self.stop_serving(closing);
         }
 
-        self.effects.push(Effect::Status(self.client_status(status)));
+        self.effects.push(Effect::Status(self.guests.client_status(status)));
 
         // A new leader assumes enough space until it gets a report.
-        if self.disk_space != DiskSpace::Enough {
-            self.zab.report_free_space(self.disk_space);
+        if self.disk_space() != DiskSpace::Enough {
+            self.zab.report_free_space(self.disk_space());
         }
 
         if goes_on {
             return;
         }
-
-        self.has_served |= status.is_serving();
 
         // The tree may have sessions that this server opened before its last start.
         let ids = &mut self.ids;
@@ -70,9 +121,7 @@ impl Replica {
             ServerState::Looking | ServerState::Discovering | ServerState::Joining(_) => {}
             ServerState::Leading(_) | ServerState::Standalone => self.start_leading(now),
             ServerState::Following(leader, epoch) | ServerState::Observing(leader, epoch) => {
-                let mut learning = Learning::new(leader, epoch);
-                learning.is_standby = self.zab.is_following();
-                self.role = ServingRole::Learning(learning);
+                self.role = ServingRole::Learning(Learning::new(leader, epoch, &self.zab));
             }
         }
 
@@ -92,6 +141,56 @@ impl Replica {
             ) => learning.is_of(leader, epoch),
             (ServingRole::ReadOnly(_), status) => status.is_leaderless(),
             (ServingRole::Idle | ServingRole::Leading(_) | ServingRole::Learning(_), _) => false,
+        }
+    }
+
+    /// Starts to serve read-only clients if there was no leader for [`READ_ONLY_WAIT`].
+    pub(super) fn serve_read_only(&mut self, now: Now) {
+        let wait = READ_ONLY_WAIT.max(self.settings.zab.tick);
+        let is_cut_off = self.status.leaderless_since.is_some_and(|since| now.mono >= since + wait);
+        if self.settings.read_only == Switch::On && is_cut_off && matches!(self.role, ServingRole::Idle) {
+            self.role = ServingRole::ReadOnly(self.apply_logged_txns().map(Box::new));
+            self.effects.push(Effect::ReadOnly);
+        }
+    }
+
+    /// Applies the txns of the log that the tree lacks after a start. Returns the tree without them, or `None` if
+    /// there are none.
+    fn apply_logged_txns(&mut self) -> Option<Tree> {
+        let mut undelivered = self.zab.undelivered().peekable();
+        // A server that has served since its start has applied every txn that is known to be committed.
+        undelivered.peek().filter(|_| !self.status.has_served)?;
+        self.service.tree.write(|tree| {
+            let committed = tree.clone(); // cheap, since clones share unchanged nodes
+            for proposal in undelivered {
+                let txn = Txn::decode(proposal.txn.clone()).expect("txns are checked when they are received");
+                tree.apply(&txn);
+            }
+            Some(committed)
+        })
+    }
+
+    pub(super) fn is_read_only(&self) -> bool {
+        matches!(self.role, ServingRole::ReadOnly(_))
+    }
+
+    /// Stops serving, and disconnects all clients. The tree then has only committed txns.
+    pub(super) fn stop_serving(&mut self, closing: CloseMode) {
+        self.clients.close_all(closing, &mut self.effects);
+        self.locals.clear();
+        if let ServingRole::ReadOnly(Some(committed)) = std::mem::replace(&mut self.role, ServingRole::Idle) {
+            self.service.tree.write(|tree| *tree = *committed);
+        }
+    }
+
+    /// Reads the tree that has only committed txns.
+    pub(super) fn committed_tree<R>(&self, read: impl FnOnce(&Tree) -> R) -> R {
+        match &self.role {
+            ServingRole::ReadOnly(Some(committed)) => read(committed),
+            ServingRole::ReadOnly(None)
+            | ServingRole::Idle
+            | ServingRole::Leading(_)
+            | ServingRole::Learning(_) => self.service.tree.read(read),
         }
     }
 }

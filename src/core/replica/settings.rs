@@ -6,7 +6,6 @@
 //! * only the settings in [`RuntimeSettings`] change while a server runs.
 
 use super::conn::ClientSettings;
-use super::machine::Replica;
 use super::prepare::{Rules, Switch};
 use super::snapshot_scheduler::SnapshotPolicy;
 use crate::session::{SessionMode, TimeoutLimits};
@@ -77,16 +76,6 @@ impl Settings {
     /// Returns how many bytes of txns are retained for learners that lag, given the size of a snapshot.
     pub(super) fn diff_bytes(&self, snapshot_bytes: u64) -> u64 {
         snapshot_bytes / 1_000 * self.diff_per_mille
-    }
-}
-
-impl Replica {
-    /// Applies changed settings.
-    pub fn set(&mut self, settings: RuntimeSettings) {
-        self.settings.timeouts = settings.timeouts;
-        if self.snapshots.policy() != settings.snapshots {
-            self.snapshots.set_policy(settings.snapshots);
-        }
     }
 }
 

@@ -8,6 +8,7 @@
 //!
 //! See also: writing snapshots (`storage`).
 
+use quorate_base::Zxid;
 use quorate_base::rng::Rng;
 
 /// A snapshot up to this size is cheap enough to be written at any time.
@@ -36,26 +37,49 @@ pub(super) struct SnapshotScheduler {
     due_after: u64,
     /// The same for the size; `None` for no limit.
     due_bytes: Option<u64>,
+    /// A txn that is followed by a snapshot, whatever the limits are.
+    required_after: Option<Zxid>,
     is_writing: bool,
 }
 
 impl SnapshotScheduler {
     pub fn new(policy: SnapshotPolicy, seed: u64) -> SnapshotScheduler {
         let (rng, is_writing) = (Rng::new(seed), false);
-        let mut snapshots =
-            SnapshotScheduler { policy, rng, txns: 0, bytes: 0, due_after: 0, due_bytes: None, is_writing };
+        let mut snapshots = SnapshotScheduler {
+            policy,
+            rng,
+            txns: 0,
+            bytes: 0,
+            due_after: 0,
+            due_bytes: None,
+            required_after: None,
+            is_writing,
+        };
         snapshots.randomize_threshold();
         snapshots
     }
 
-    pub fn policy(&self) -> SnapshotPolicy {
-        self.policy
-    }
-
     /// Changes the limits, which apply from the next txn on.
     pub fn set_policy(&mut self, policy: SnapshotPolicy) {
-        self.policy = policy;
-        self.randomize_threshold();
+        // An unchanged policy keeps its thresholds.
+        if self.policy != policy {
+            self.policy = policy;
+            self.randomize_threshold();
+        }
+    }
+
+    /// Requires one snapshot as soon as the txn `zxid` is applied.
+    pub fn require_after(&mut self, zxid: Zxid) {
+        self.required_after = Some(zxid);
+    }
+
+    /// Starts the required snapshot if the tree has its txn now, and no other one is being written. Returns whether it did.
+    pub fn begin_required(&mut self, applied: Zxid) -> bool {
+        let begins = self.required_after.is_some_and(|zxid| applied >= zxid) && self.begin();
+        if begins {
+            self.required_after = None;
+        }
+        begins
     }
 
     /// Counts an applied txn of `bytes` bytes. Returns whether a snapshot is due, given the size of a snapshot. If so,

@@ -6,30 +6,43 @@
 //! See also: the transfer itself (`zab`).
 
 use super::event::Effect;
-use super::machine::Replica;
 use quorate_base::{Now, ServerId};
+use quorate_zab::Zab;
 use quorate_zab::effects::ServerState;
 
-impl Replica {
+/// The leadership transfer whose result is not reported yet, if there is one.
+#[derive(Debug, Default)]
+pub(super) struct Transfer {
+    target: Option<ServerId>,
+}
+
+impl Transfer {
     /// Starts a transfer to `target`, or to the best voter.
-    pub(super) fn on_transfer(&mut self, now: Now, target: Option<ServerId>) {
-        let started = match target.or_else(|| self.zab.best_successor()) {
-            Some(target) => {
-                self.zab.transfer(now, target).map(|()| target).map_err(|error| error.to_string())
-            }
+    pub fn start(&mut self, now: Now, target: Option<ServerId>, zab: &mut Zab, effects: &mut Vec<Effect>) {
+        let started = match target.or_else(|| zab.best_successor()) {
+            Some(target) => zab.transfer(now, target).map(|()| target).map_err(|error| error.to_string()),
             None => Err("no voter to transfer leadership to".to_owned()),
         };
         match started {
-            Ok(target) => self.transfer_target = Some(target),
-            Err(reason) => self.effects.push(Effect::TransferFinished(Err(reason))),
+            Ok(target) => self.target = Some(target),
+            Err(reason) => effects.push(Effect::TransferFinished(Err(reason))),
         }
     }
 
-    /// Reports the result of a transfer once it has ended.
-    pub(super) fn report_transfer(&mut self) {
-        let Some(target) = self.transfer_target.filter(|_| self.zab.transferring().is_none()) else { return };
-        self.transfer_target = None;
-        let outcome = match self.status {
+    /// Starts a transfer to a voter with enough disk space, if there is one. Call this only when the free space of
+    /// either server changes, so that an administrator can transfer leadership back.
+    pub fn start_for_space(&mut self, now: Now, zab: &mut Zab, effects: &mut Vec<Effect>) {
+        if self.target.is_none()
+            && let Some(successor) = zab.successor_with_space()
+        {
+            self.start(now, Some(successor), zab, effects);
+        }
+    }
+
+    /// Returns the result of the transfer once it has ended, given this server's status after it.
+    pub fn take_result(&mut self, zab: &Zab, status: ServerState) -> Option<Result<ServerId, String>> {
+        let target = self.target.take_if(|_| zab.transferring().is_none())?;
+        Some(match status {
             ServerState::Leading(_) => Err(format!("server {target} did not catch up in time")),
             ServerState::Looking
             | ServerState::Discovering
@@ -37,7 +50,6 @@ impl Replica {
             | ServerState::Following(..)
             | ServerState::Observing(..)
             | ServerState::Standalone => Ok(target),
-        };
-        self.effects.push(Effect::TransferFinished(outcome));
+        })
     }
 }

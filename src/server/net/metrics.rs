@@ -318,7 +318,7 @@ fn of_namespaces(report: &StatusReport) -> Vec<Metric> {
             quotas.filter_map(|(namespace, quotas)| Some((namespace.clone(), Value::Whole(of(quotas)?))));
         Metric::of_keys(name, MetricKind::Gauge, values)
     };
-    let refused = report.replica.quota_refusals.iter();
+    let refused = report.replica.written.quota_refusals().iter();
     let refused = refused.map(|(namespace, count)| (namespace.clone(), Value::Whole(signed(*count))));
     let written = report.replica.written.tallies().map(|(namespace, WriteStats { count, sum, min, max })| {
         let average = sum as f64 / count as f64; // `count` is at least 1

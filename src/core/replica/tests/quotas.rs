@@ -55,7 +55,7 @@ fn write_beyond_a_hard_limit_is_refused_and_takes_a_zxid() {
     assert_eq!(stats(&mut alone, id), "count=3,bytes=8");
     let limits: Vec<_> = alone.passed.iter().map(|one| (one.measure, one.limit, one.amount)).collect();
     assert_eq!(limits, [(Measure::Bytes, 8, 9), (Measure::Bytes, 8, 9), (Measure::Count, 3, 4)]);
-    assert_eq!(alone.replica.inspect().quota_refusals, BTreeMap::from([("a".to_owned(), 3)]));
+    assert_eq!(*alone.replica.inspect().written.quota_refusals(), BTreeMap::from([("a".to_owned(), 3)]));
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn soft_limit_only_warns() {
     assert_eq!(alone.err(id, create_of("/a/b", "67")), 0);
     let kinds: Vec<_> = alone.passed.iter().map(|one| (one.measure, one.limit_kind)).collect();
     assert_eq!(kinds, [(Measure::Count, LimitKind::Soft), (Measure::Bytes, LimitKind::Soft)]);
-    assert_eq!(alone.replica.inspect().quota_refusals, BTreeMap::new());
+    assert_eq!(*alone.replica.inspect().written.quota_refusals(), BTreeMap::new());
 }
 
 #[test]

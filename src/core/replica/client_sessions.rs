@@ -1,0 +1,271 @@
+//! The sessions of this server's clients: opening, resuming and upgrading them, and their end.
+//!
+//! Invariants:
+//! * one session has one connection on this server;
+//! * a client whose session ended loses its connection;
+//! * a session is never both local and global;
+//! * the leader orders the upgrade of a local session before the write that needs it.
+//!
+//! See also: the requests of a session (`client_requests`), what a local session may write (`prepare`).
+
+use tracing::info;
+
+use super::clients::{Client, ClientAhead, SessionKind};
+use super::event::{CloseMode, ConnectionMessage};
+use super::lead::PendingProposal;
+use super::machine::{Replica, ReplyTo, in_ms};
+use super::role::ServingRole;
+use crate::proto::multi::MultiOp;
+use crate::proto::request::{CreateMode, CreateRequest};
+use crate::proto::{ConnectRequest, ConnectResponse, Op, Request};
+use crate::session::{self, SessionMode};
+use crate::tree::{ApplyResult, Outcome, Tree};
+use quorate_base::{ConnId, DiskSpace, Millis, Now, SessionId};
+use quorate_zab::Standing;
+
+/// How long the client of a guest waits for the txns that it has seen. A guest that is in sync lags by a fraction of this.
+const CLIENT_AHEAD_TIMEOUT: Millis = Millis(1_000);
+
+impl Replica {
+    /// Handles a connect request.
+    pub(super) fn on_client_up(&mut self, now: Now, conn: ConnId, request: ConnectRequest) {
+        // A member refuses a client that has seen later txns, which then tries another server. The client of a guest has
+        // no other server, and may come from the ensemble, which is a little ahead of the guest. So it waits.
+        if self.settings.zab.standing == Standing::Guest
+            && self.is_behind_client(&request)
+            && self.may_serve(&request)
+        {
+            self.clients.defer(ClientAhead { conn, request, deadline: now.mono + CLIENT_AHEAD_TIMEOUT });
+        } else {
+            self.admit(now, conn, &request);
+        }
+    }
+
+    /// Admits the clients whose txns have arrived, and closes the connections of those that waited too long.
+    pub(super) fn admit_deferred_clients(&mut self, now: Now) {
+        for client in self.clients.take_deferred(now.mono, &self.service.tree) {
+            self.admit(now, client.conn, &client.request);
+        }
+    }
+
+    /// Opens a session for a client, resumes the one that it presents, or refuses the client.
+    fn admit(&mut self, now: Now, conn: ConnId, request: &ConnectRequest) {
+        // Serving a client that has seen a later zxid would move its view of the tree back in time.
+        if self.is_behind_client(request) {
+            return self.refuse_client_ahead(now, conn, request);
+        }
+        if !self.may_serve(request) {
+            return self.send_to_client(conn, ConnectionMessage::Close(CloseMode::Immediate));
+        }
+
+        let timeout = self.guests.timeout_limits(&self.settings).negotiate(request.timeout_ms);
+
+        // Like other new work, a new session is refused if the disk is full.
+        if request.session == SessionId::NONE && self.free_space() == DiskSpace::Scarce {
+            return self.send_to_client(conn, ConnectionMessage::Close(CloseMode::Immediate));
+        }
+
+        if request.session == SessionId::NONE {
+            return self.open_session(now, conn, timeout, request.read_only);
+        }
+
+        let session = request.session;
+        if !session::is_password(session, Some(&request.password)) {
+            let refusal = ConnectResponse::refused(request.read_only.map(|_| self.is_read_only()));
+            return self.send_to_client(conn, ConnectionMessage::Connected(refusal));
+        }
+
+        // The client has given up its previous connection, even if this server has not noticed it yet.
+        if let Some(previous) = self.clients.conn_of(session) {
+            self.drop_client(previous, CloseMode::Immediate);
+        }
+
+        // A local session is known only here. For a global one the leader decides whether it is alive, and records its
+        // new server.
+        let is_local = self.locals.touch(now.mono, session, timeout);
+        let kind = if is_local { SessionKind::Local } else { SessionKind::Replicated };
+        self.clients.insert(conn, Client::new(session, kind, timeout, request.read_only));
+
+        match &mut self.role {
+            _ if is_local => self.grant(conn),
+            ServingRole::Learning(_) => self.revalidate_session(conn, session, timeout),
+            ServingRole::Leading(leading) => {
+                match leading.tracker.reopen(now.mono, session, timeout, self.settings.zab.id) {
+                    true => self.grant(conn),
+                    false => self.refuse(conn),
+                }
+            }
+            ServingRole::Idle | ServingRole::ReadOnly(_) => self.refuse(conn),
+        }
+    }
+
+    /// Returns whether a client has seen txns that this server lacks.
+    fn is_behind_client(&self, request: &ConnectRequest) -> bool {
+        request.last_zxid_seen > self.service.tree.read(Tree::last_processed)
+    }
+
+    /// Closes the connection of a client that has seen txns that this server lacks. Another server may have them. If
+    /// none has, every server refuses the client, and the log line is the only sign that the ensemble has lost data.
+    fn refuse_client_ahead(&mut self, now: Now, conn: ConnId, request: &ConnectRequest) {
+        if let Some(suppressed) = self.service.rejections.record(now.mono) {
+            let (last_seen, last) = (request.last_zxid_seen, self.service.tree.read(Tree::last_processed));
+            info!(%conn, seen = %last_seen, %last, suppressed, "closing client connection: the client has seen a newer zxid than this server");
+        }
+        self.send_to_client(conn, ConnectionMessage::Close(CloseMode::Immediate));
+    }
+
+    /// Returns whether this server can serve a client, given its connect request.
+    fn may_serve(&self, request: &ConnectRequest) -> bool {
+        match self.role {
+            ServingRole::Idle => false,
+            ServingRole::Leading(_) | ServingRole::Learning(_) => !self.is_paused(),
+            ServingRole::ReadOnly(_) => {
+                let is_replicated =
+                    || self.service.tree.read(|tree| tree.sessions().contains_key(&request.session));
+                let has_local = self.locals.mode() != SessionMode::Global;
+                request.read_only == Some(true) && has_local && !is_replicated()
+            }
+        }
+    }
+
+    fn open_session(&mut self, now: Now, conn: ConnId, timeout: Millis, read_only: Option<bool>) {
+        let session = self.ids.next_id();
+        if self.locals.mode() != SessionMode::Global {
+            self.locals.open(now.mono, session, timeout);
+            self.clients.insert(conn, Client::new(session, SessionKind::Local, timeout, read_only));
+            return self.grant(conn);
+        }
+        self.clients.insert(conn, Client::new(session, SessionKind::Replicated, timeout, read_only));
+        self.replicate_session(now, ReplyTo::Connect(conn), session, timeout);
+    }
+
+    /// Grants the session that a client has requested, and disconnects an older client of the same session.
+    pub(super) fn grant(&mut self, conn: ConnId) {
+        let Some(client) = self.clients.client(conn) else { return };
+        if let Some(previous) = self.clients.conn_of(client.session).filter(|previous| *previous != conn) {
+            self.drop_client(previous, CloseMode::Immediate);
+        }
+
+        let is_read_only = self.is_read_only();
+        let client = self.clients.grant(conn).expect("the client was found above");
+        let response = ConnectResponse {
+            timeout_ms: in_ms(client.timeout),
+            session: client.session,
+            password: session::password(client.session),
+            read_only: client.read_only.map(|_| is_read_only),
+        };
+
+        if let Some(schemes) = self.guests.ensemble_schemes() {
+            self.send_to_client(conn, ConnectionMessage::Schemes(schemes));
+        }
+        self.send_to_client(conn, ConnectionMessage::Connected(response));
+    }
+
+    /// Refuses the session that a client requested.
+    pub(super) fn refuse(&mut self, conn: ConnId) {
+        let Some(client) = self.clients.remove(conn) else { return };
+        let refusal = ConnectResponse::refused(client.read_only.map(|_| self.is_read_only()));
+        self.send_to_client(conn, ConnectionMessage::Connected(refusal));
+    }
+
+    /// Records traffic of a client, which keeps its session alive.
+    pub(super) fn on_touched(&mut self, conn: ConnId, at: Millis) {
+        let Some(client) = self.clients.client(conn) else { return };
+        let (session, timeout) = (client.session, client.timeout);
+        if self.locals.touch(at, session, timeout) {
+            return;
+        }
+        match &mut self.role {
+            ServingRole::Leading(leading) => {
+                leading.tracker.touch(at, session, timeout);
+            }
+            ServingRole::Learning(_) => self.zab.touch(session, in_ms(timeout)),
+            ServingRole::Idle | ServingRole::ReadOnly(_) => {}
+        }
+    }
+
+    /// Proposes a global session for a client, or requests it from the leader if this server is a learner.
+    fn replicate_session(&mut self, now: Now, origin: ReplyTo, session: SessionId, timeout: Millis) {
+        match self.role {
+            ServingRole::Learning(_) => self.forward_session(origin, session, timeout),
+            ServingRole::Leading(_) | ServingRole::Idle | ServingRole::ReadOnly(_) => {
+                self.submit(now, PendingProposal::CreateSession { origin, session, timeout });
+            }
+        }
+    }
+
+    /// Upgrades a client's local session before a write that needs a global one, if that is allowed. Returns how to
+    /// reply to the write.
+    pub(super) fn upgrade_for(
+        &mut self,
+        now: Now,
+        conn: ConnId,
+        session: SessionId,
+        request: &Request,
+    ) -> ReplyTo {
+        if !self.locals.has(session) || !creates_ephemerals(request) {
+            return ReplyTo::Request(conn);
+        }
+
+        if self.locals.mode() != SessionMode::LocalUpgrading {
+            // In a multi the client gets the leader's error, as from Apache ZooKeeper.
+            return match request {
+                Request::Multi(_) => ReplyTo::Request(conn),
+                _ => ReplyTo::LocalEphemeral(conn),
+            };
+        }
+
+        // The local session goes first, so that this server's clock cannot expire a session that other servers know.
+        let timeout = self.locals.remove(session).expect("the session is local");
+        self.clients.on_upgraded(conn);
+        self.replicate_session(now, ReplyTo::Nobody, session, timeout);
+        ReplyTo::Request(conn)
+    }
+
+    /// Removes the session of a client if it is local.
+    pub(super) fn end_local(&mut self, conn: ConnId) {
+        let local = self.clients.client(conn).filter(|client| client.session_kind == SessionKind::Local);
+        if let Some(session) = local.map(|client| client.session) {
+            self.locals.remove(session);
+        }
+    }
+
+    /// Disconnects the clients of expired local sessions.
+    pub(super) fn expire_locals(&mut self, now: Now) {
+        for session in self.locals.expire(now.mono) {
+            if let Some(conn) = self.clients.conn_of(session) {
+                self.drop_client(conn, CloseMode::Immediate);
+            }
+        }
+    }
+
+    /// Disconnects the clients of closed sessions, except for one that has requested it and gets a reply.
+    pub(super) fn disconnect_closed_sessions(&mut self, origin: ReplyTo, applied: &ApplyResult) {
+        for outcome in applied.outcomes.iter() {
+            let Outcome::SessionClosed(session) = outcome else { continue };
+            self.guests.on_session_closed(*session);
+            if let ServingRole::Learning(learning) = &mut self.role {
+                learning.on_session_closed(*session);
+            }
+            if let Some(conn) =
+                self.clients.conn_of(*session).filter(|conn| origin != ReplyTo::Request(*conn))
+            {
+                self.drop_client(conn, CloseMode::Immediate);
+            }
+        }
+    }
+}
+
+fn creates_ephemerals(request: &Request) -> bool {
+    let is_ephemeral = |create: &CreateRequest| {
+        matches!(create.op, Op::Create | Op::Create2)
+            && CreateMode::from_wire(create.flags).is_some_and(CreateMode::is_ephemeral)
+    };
+    match request {
+        Request::Create(create) => is_ephemeral(create),
+        Request::Multi(ops) => {
+            ops.iter().any(|op| matches!(op, MultiOp::Create(create) if is_ephemeral(create)))
+        }
+        _ => false,
+    }
+}
