@@ -56,18 +56,30 @@ fn learner_replies_to_clients_like_a_leader() {
     assert_eq!(together.replicas[&server].inspect().outstanding_count, 0);
 }
 
-/// Behaviour 163: after a sync, a read on any server sees the writes that another server has acknowledged.
+/// Behaviour 163: a sync on a lagging follower is a barrier: later reads of the session see the writes that
+/// any server has acknowledged before it.
 #[test]
-fn read_after_sync_sees_writes_through_other_servers() {
+fn read_after_sync_on_a_lagging_follower_sees_acknowledged_writes() {
     let mut together = Together::new();
-    let clients: Vec<At> = (1..=3).map(|server| together.client(server)).collect();
-    for (number, writer) in clients.iter().enumerate() {
-        let path = format!("/n{number}");
-        assert_eq!(together.err(*writer, create(1, &path, 0)), 0);
-        for reader in &clients {
-            assert_eq!(together.err(*reader, sync(2)), 0);
-            assert_eq!(together.err(*reader, read(3, Op::Exists, &path, Watch::No)), 0);
-        }
+    let [lagging, other] = together.learners()[..] else { panic!("three members") };
+    let reader = together.client(lagging);
+
+    for server in [together.leader(), other] {
+        let writer = together.client(server);
+        let path = format!("/by-{server}");
+        let exists = |xid| read(xid, Op::Exists, &path, Watch::No);
+
+        // The other two servers are a quorum, and commit the write without the follower.
+        together.delay_packets_to(lagging);
+        assert_eq!(together.err(writer, create(1, &path, 0)), 0);
+        assert_eq!(together.err(reader, exists(1)), -101, "a read without a sync is stale");
+
+        together.frames(reader, [sync(2), exists(3)]);
+        assert_eq!(together.replies(reader), [], "both wait until the follower has the write");
+
+        together.deliver_delayed();
+        let replies: Vec<_> = together.replies(reader).iter().map(|frame| (frame.xid, frame.err)).collect();
+        assert_eq!(replies, [(2, 0), (3, 0)]);
     }
     together.assert_level();
 }
@@ -204,7 +216,8 @@ fn session_stays_alive_while_its_server_receives_requests() {
     together.assert_level();
 }
 
-/// Behaviour 24: sessions and their ephemeral nodes survive a change of leader.
+/// Behaviour 24: sessions and their ephemeral nodes survive a change of leader, which restarts their
+/// timeouts.
 #[test]
 fn leader_loss_closes_connections_but_keeps_sessions() {
     let mut together = Together::new();
@@ -213,9 +226,15 @@ fn leader_loss_closes_connections_but_keeps_sessions() {
     let at = together.client(server);
     let session = together.session(at);
     assert_eq!(together.err(at, create(1, "/e", 1)), 0);
+
+    // The session is idle for 8 s under each leader: in all, far longer than its timeout of 10 s.
+    together.wait(8_000);
+    assert_eq!(together.closed.get(&at), None);
     together.stop(leader);
     assert_eq!(together.closed.get(&at), Some(&CloseMode::Immediate));
     together.wait_for_service();
+    together.wait(8_000);
+
     let next = together.leader();
     let (again, is_granted) = together.attach(next, session);
     assert!(is_granted);

@@ -273,8 +273,22 @@ fn check_is_valid_only_in_a_multi_and_needs_a_readable_node() {
     assert_eq!(alone.closed(id), Some(CloseMode::Graceful));
 }
 
-/// Behaviour 111: in a multi, the result of create has type 1, and that of create2 type 15.
-///
+/// Behaviour 111: in a multi, the result of create has type 1, and those of create2, createContainer and
+/// createTTL have type 15.
+#[test]
+fn multi_result_of_create_has_type_1_and_of_its_variants_type_15() {
+    let (mut alone, id) = prepared();
+    for (op, request, expected) in [
+        (Op::Create, create(1, "/plain", 0), 1),
+        (Op::Create2, create(1, "/with-stat", 0), 15),
+        (Op::CreateContainer, create(1, "/container", 4), 15),
+        (Op::CreateTtl, create_ttl("/ttl", 5, 60_000), 15),
+    ] {
+        let frame = alone.one(id, multi(1, &[(op, body(&request))]));
+        assert_eq!(Reader::new(frame.body).i32("type"), Ok(expected), "{op:?}");
+    }
+}
+
 /// Behaviour 112: each operation of a multi sees the changes of the earlier ones.
 ///
 /// Behaviour 113: all changes of a multi have the same zxid.

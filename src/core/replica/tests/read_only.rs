@@ -77,6 +77,7 @@ fn partitioned_member_serves_reads_and_rejects_writes() {
     assert_eq!((inspect.is_read_only, inspect.local_session_count, inspect.zxid), (true, 0, zxid));
 }
 
+/// Behaviour 164: a read-only server closes the connection of a client that has not asked for one.
 #[test]
 fn read_only_server_accepts_only_read_only_clients_and_no_global_session() {
     let mut together = together();

@@ -80,7 +80,7 @@ fn fresh_tree_has_the_stats_of_zookeeper() {
     assert_eq!(stat("/zookeeper/config"), Stat { aversion: -1, ..Stat::default() });
 }
 
-/// Behaviour 101: getACL shows a digest as `user:x` to a client that has READ but not ADMIN.
+/// Behaviour 101: getACL needs READ or ADMIN, and shows a digest as `user:x` to a client without ADMIN.
 #[test]
 fn acl_digests_are_masked_without_admin_permission() {
     let mut alone = Alone::new();
@@ -101,6 +101,10 @@ fn acl_digests_are_masked_without_admin_permission() {
     };
     assert_eq!(get(&mut alone, id), ["bob:ikIaKsbtGweaHnb/jKn7OHqbunM=", "anyone"]);
     assert_eq!(get(&mut alone, other), ["bob:x", "anyone"]);
+
+    let admin_only = [acl(31, "auth", ""), acl(16, "world", "anyone")].concat();
+    assert_eq!(alone.err(id, set_acl(1, "/n", &admin_only, -1)), 0);
+    assert_eq!(get(&mut alone, other), ["bob:ikIaKsbtGweaHnb/jKn7OHqbunM=", "anyone"]);
 }
 
 /// Behaviour 147: an auth packet takes effect for the requests pipelined after it, and not for those before

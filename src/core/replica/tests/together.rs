@@ -37,6 +37,8 @@ pub(super) struct Together {
     pub(super) reported: BTreeMap<i64, ServerState>,
     /// Number of trees that leaders have sent.
     pub(super) trees_sent: usize,
+    /// A server whose incoming packets are delayed, with those packets.
+    lagging: Option<(i64, Vec<Event>)>,
     pub(super) change: fn(&mut Settings),
 }
 
@@ -73,6 +75,7 @@ impl Together {
             transferred: None,
             reported: BTreeMap::new(),
             trees_sent: 0,
+            lagging: None,
             change,
         };
         (1..=3).for_each(|id| together.start(id, Recovered { may_vote: true, ..Recovered::default() }));
@@ -245,8 +248,23 @@ impl Together {
     pub(super) fn send(&mut self, near: (i64, LinkId), packet: Packet) {
         self.sent.push((near, packet.clone()));
         if let Some((id, link)) = self.links.get(&near) {
-            self.queue.push_back((*id, Event::Packets(*link, vec![packet])));
+            let event = Event::Packets(*link, vec![packet]);
+            match &mut self.lagging {
+                Some((lagging, delayed)) if lagging == id => delayed.push(event),
+                Some(_) | None => self.queue.push_back((*id, event)),
+            }
         }
+    }
+
+    /// Delays all packets to a server, until `deliver_delayed`.
+    pub(super) fn delay_packets_to(&mut self, id: i64) {
+        self.lagging = Some((id, Vec::new()));
+    }
+
+    pub(super) fn deliver_delayed(&mut self) {
+        let (id, delayed) = self.lagging.take().expect("a server lags");
+        self.queue.extend(delayed.into_iter().map(|event| (id, event)));
+        self.run();
     }
 
     pub(super) fn tell(&mut self, at: At, what: ConnectionMessage) {

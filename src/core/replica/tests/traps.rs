@@ -9,6 +9,7 @@ const INVALID_ACL: i32 = -114;
 const AUTH_FAILED: i32 = -115;
 const AUTHENTICATION_REQUIRED: i32 = -124;
 const MARSHALLING: i32 = -5;
+const UNIMPLEMENTED: i32 = -6;
 const BAD_ARGUMENTS: i32 = -8;
 
 fn named(op: Op, text: &str) -> Bytes {
@@ -100,7 +101,8 @@ fn credentials_do_not_keep_a_session_alive() {
 /// Behaviour 33: a reply with an error has no body.
 ///
 /// Behaviour 35: the replies to delete, setWatches, setWatches2, checkWatches, removeWatches, auth, ping and
-/// closeSession have no body.
+/// closeSession have no body. Nor has the reply to deleteContainer, which is Unimplemented (-6): unlike
+/// ZooKeeper, Quorate does not let clients request it.
 #[test]
 fn errors_and_header_only_replies_have_no_body() {
     let mut alone = Alone::new();
@@ -121,6 +123,12 @@ fn errors_and_header_only_replies_have_no_body() {
         assert_eq!((frame.err, frame.body.len()), (NO_NODE, 0));
     }
     assert_eq!(alone.err(id, create(1, "/n", 0)), 0);
+
+    // On a connection of its own, since an unknown operation closes it.
+    let other = alone.client();
+    let frame = alone.one(other, named(Op::DeleteContainer, "/n"));
+    assert_eq!((frame.err, frame.body.len()), (UNIMPLEMENTED, 0));
+
     let watched = |op: Op| {
         request(1, op, |writer| {
             writer.string("/n").i32(2);
@@ -233,7 +241,7 @@ fn expired_ttl_node_without_children_is_deleted() {
 ///
 /// Behaviour 81: a delete needs permission on the parent; the node's own ACL does not matter.
 ///
-/// Behaviour 158: permissions are not validated: an ACL may have none, or unknown bits.
+/// Behaviour 158: permissions are not validated: an ACL may have none, or unknown bits, which are kept.
 #[test]
 fn create_and_delete_check_only_the_parent_acl() {
     let mut alone = Alone::new();
@@ -246,12 +254,15 @@ fn create_and_delete_check_only_the_parent_acl() {
     // The ACL of `/top` is not inherited, and a node's own ACL does not protect it from deletion.
     assert_eq!(alone.err(id, create(1, "/top/open/new", 0)), 0);
     assert_eq!(alone.err(id, delete(1, "/top/open/shut", -1)), 0);
-    let list = acl(1 << 9, "world", "anyone");
+
+    let list = acl((1 << 9) | 1, "world", "anyone");
     assert_eq!(
         alone.err(id, create_with(1, Op::Create, "/bits", 0, &list)),
         0,
         "unknown permission bits are allowed"
     );
+    let stored = alone.one(id, named(Op::GetAcl, "/bits")).body;
+    assert_eq!(Acl::decode_list(&mut Reader::new(stored)), Ok(Some(list)));
 }
 
 /// Behaviour 75: a null ACL gets InvalidACL (-114); it does not mean open access.

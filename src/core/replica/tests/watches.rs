@@ -185,7 +185,7 @@ fn standard_watch_fires_once_and_persistent_watch_repeatedly() {
     assert_eq!(new_events(&mut alone, id), expected);
 }
 
-/// Behaviour 139: addWatch needs no permission on the node.
+/// Behaviour 139: addWatch needs no permission on the node, and the node need not exist.
 ///
 /// Behaviour 140: an event is dropped if the connection may not read the node; a standard watch is used up
 /// anyway.
@@ -205,6 +205,10 @@ fn event_without_read_permission_is_dropped_and_consumes_the_watch() {
     assert_eq!(alone.err(id, auth("a:b")), 0);
     alone.ask(other, set_data(1, "/p", b"", -1));
     assert_eq!(new_events(&mut alone, id), [at(DATA_CHANGED, "/p")]);
+
+    assert_eq!(alone.err(id, add_watch("/missing", 0)), 0);
+    alone.ask(other, create(1, "/missing", 0));
+    assert_eq!(new_events(&mut alone, id), [at(CREATED, "/missing")]);
 }
 
 /// Behaviour 140: NodeChildrenChanged needs the READ permission on the parent, not on the child.
@@ -299,16 +303,20 @@ fn set_watches(
 /// zxid, and registers the other watches.
 ///
 /// Behaviour 143: setWatches registers a data or child watch without an event if the node has not changed
-/// since the client's zxid.
+/// since the client's zxid. A change at exactly that zxid does not fire.
 ///
 /// Behaviour 144: the events that setWatches fires arrive before its reply.
 #[test]
 fn set_watches_fires_missed_changes() {
     let mut alone = Alone::new();
     let (id, other) = (alone.client(), alone.client());
-    alone.ask(other, create(1, "/same", 0));
     alone.ask(other, create(1, "/parent", 0));
+    alone.ask(other, create(1, "/same", 0));
+
+    // The boundary: `/same` last changed at the client's zxid, and `/new` changes at the next one.
     let seen = alone.zxid().0;
+    let same = alone.one(other, read(1, Op::Exists, "/same", Watch::No)).stat();
+    assert_eq!((same.mzxid.0, same.pzxid.0), (seen, seen));
     let made = |kind, path: &str| (kind, -1, path.to_owned());
     alone.ask(other, create(1, "/new", 0));
     alone.ask(other, create(1, "/parent/child", 0));
