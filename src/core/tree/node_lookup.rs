@@ -84,7 +84,7 @@ mod tests {
         tree.apply(&Txn { header, body, digest: None });
     }
 
-    fn see(tree: &Tree, path: &str, prefix: u32) -> Option<NodeLocation> {
+    fn locate(tree: &Tree, path: &str, prefix: u32) -> Option<NodeLocation> {
         Hints::new(tree, PrefetchDepth::Position, std::iter::once(Some(path))).at(0)?.locate(path, prefix)
     }
 
@@ -99,16 +99,16 @@ mod tests {
     fn cached_lookup_never_returns_a_node_that_reused_the_slot() {
         let mut tree = Tree::new();
         create(&mut tree, 1, "/a");
-        let seen = see(&tree, "/a", 7);
+        let seen = locate(&tree, "/a", 7);
         assert_eq!(seen.map(|seen| seen.prefix), Some(7));
-        assert_eq!(see(&tree, "/b", 7), None);
+        assert_eq!(locate(&tree, "/b", 7), None);
         let path = |tree: &Tree, path| tree.node_seen(path, seen).map(|node| node.path());
         assert_eq!(path(&tree, "/a").as_deref(), Some("/a"));
         apply(&mut tree, 2, TxnBody::Delete { path: "/a".to_owned(), reason: DeleteReason::Client });
         assert_eq!(path(&tree, "/a"), None);
         create(&mut tree, 3, "/b");
         assert_eq!(
-            see(&tree, "/b", 0).map(|seen| seen.place),
+            locate(&tree, "/b", 0).map(|seen| seen.place),
             seen.map(|seen| seen.place),
             "its position is reused"
         );
@@ -125,7 +125,7 @@ mod tests {
         for path in [
             "/a/a", "/a/b", "/a/c", "/b/a", "/b/b", "/a", "/b", "/a/a/a", "/c/a", "/c/b", "", "/", "/a/", "a",
         ] {
-            let seen = see(&tree, path, 0);
+            let seen = locate(&tree, path, 0);
             let is_there = paths.contains(&path);
             assert_eq!(seen.is_some(), is_there, "{path}");
             let node = tree.node_seen("/none", seen).map(|node| node.path());

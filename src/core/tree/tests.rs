@@ -15,7 +15,7 @@ use quorate_base::{SessionId, Zxid};
 
 /// A node of the model.
 #[derive(Clone, Debug, PartialEq)]
-struct Plain {
+struct ModelNode {
     data: Option<Bytes>,
     acl: Vec<Acl>,
     stat: StatPersisted,
@@ -24,7 +24,7 @@ struct Plain {
 /// A model of the tree: nodes by path, without shared data or indexes.
 #[derive(Clone, Debug, PartialEq, Default)]
 struct Model {
-    nodes: BTreeMap<String, Plain>,
+    nodes: BTreeMap<String, ModelNode>,
     sessions: BTreeMap<SessionId, i32>,
 }
 
@@ -47,8 +47,8 @@ fn acl(perms: i32) -> Vec<Acl> {
 }
 
 impl Model {
-    fn fresh() -> Model {
-        let node = |acl: Vec<Acl>, aversion| Plain {
+    fn new() -> Model {
+        let node = |acl: Vec<Acl>, aversion| ModelNode {
             data: Some(Bytes::new()),
             acl,
             stat: StatPersisted { aversion, ..StatPersisted::default() },
@@ -74,24 +74,25 @@ impl Model {
     }
 
     /// Prepares a txn as a leader does, and changes the model.
-    fn decide(&mut self, header: TxnHeader, wish: &ClientOp) -> TxnBody {
+    fn prepare(&mut self, header: TxnHeader, client_op: &ClientOp) -> TxnBody {
         let failed = |code: ErrorCode| TxnBody::Error { err: code.as_wire() };
-        match wish {
+        match client_op {
             ClientOp::Open => {
                 self.sessions.insert(header.session, 5_000);
                 TxnBody::CreateSession { timeout_ms: 5_000 }
             }
             ClientOp::Close => {
-                let owned = |node: &Plain| node.stat.ephemeral_owner == header.session.0;
+                let owned = |node: &ModelNode| node.stat.ephemeral_owner == header.session.0;
                 let paths = self.nodes.iter().filter(|(_, node)| owned(node));
                 let paths: Vec<String> = paths.map(|(path, _)| path.clone()).collect();
                 paths.iter().for_each(|path| self.delete(header, path));
                 self.sessions.remove(&header.session);
                 TxnBody::CloseSession { paths }
             }
-            ClientOp::Multi(wishes) => {
+            ClientOp::Multi(client_ops) => {
                 let before = self.clone();
-                let mut ops: Vec<TxnBody> = wishes.iter().map(|wish| self.decide(header, wish)).collect();
+                let mut ops: Vec<TxnBody> =
+                    client_ops.iter().map(|client_op| self.prepare(header, client_op)).collect();
                 if let Some(bad) = ops.iter().position(|op| matches!(op, TxnBody::Error { .. })) {
                     *self = before;
                     let after = failed(ErrorCode::RuntimeInconsistency);
@@ -163,7 +164,7 @@ impl Model {
             CreateKind::Ttl { ttl_ms } => 0xff_u64.cast_signed() << 56 | ttl_ms,
         };
         let stat = StatPersisted::created(header.zxid, header.time, owner);
-        self.nodes.insert(path.to_owned(), Plain { data: data.clone(), acl: acl(perms), stat });
+        self.nodes.insert(path.to_owned(), ModelNode { data: data.clone(), acl: acl(perms), stat });
         Ok(CreateTxn { path: path.to_owned(), data: data.clone(), acl: acl(perms), kind, parent_cversion })
     }
 
@@ -182,8 +183,8 @@ fn content(tree: &Tree) -> Model {
         let node = tree.node(&path).expect("its parent has it as a child");
         waiting.extend(node.children().map(|name| format!("{path}/{name}")));
         let data = node.data().map(Bytes::copy_from_slice);
-        let plain = Plain { data, acl: node.acl().to_vec(), stat: *node.stat_persisted() };
-        nodes.insert(path, plain);
+        let model_node = ModelNode { data, acl: node.acl().to_vec(), stat: *node.stat_persisted() };
+        nodes.insert(path, model_node);
     }
     Model { nodes, sessions: tree.sessions().clone() }
 }
@@ -220,14 +221,14 @@ fn assert_agrees(tree: &Tree, model: &Model) {
 }
 
 /// Returns the txns that a leader prepares for these requests, and the model after each.
-fn history(wishes: &[(i64, ClientOp)]) -> (Vec<Txn>, Vec<Model>) {
-    let mut model = Model::fresh();
+fn history(client_ops: &[(i64, ClientOp)]) -> (Vec<Txn>, Vec<Model>) {
+    let mut model = Model::new();
     let (mut txns, mut models) = (Vec::new(), vec![model.clone()]);
-    for (index, (session, wish)) in wishes.iter().enumerate() {
+    for (index, (session, client_op)) in client_ops.iter().enumerate() {
         let number = i64::try_from(index).expect("few") + 1;
         let header =
             TxnHeader { session: SessionId(*session), cxid: 7, zxid: Zxid(number), time: 1_000 + number };
-        let body = model.decide(header, wish);
+        let body = model.prepare(header, client_op);
         let digest = body.has_digest().then(|| model.digest());
         txns.push(Txn { header, body, digest });
         models.push(model.clone());
@@ -241,7 +242,7 @@ fn any_path() -> impl Strategy<Value = String> {
         .prop_map(|names| format!("/{}", names.join("/")))
 }
 
-fn any_wish() -> impl Strategy<Value = ClientOp> {
+fn any_client_op() -> impl Strategy<Value = ClientOp> {
     let kind = prop_oneof![
         4 => any::<bool>().prop_map(|ephemeral| CreateKind::Create { ephemeral }),
         2 => any::<bool>().prop_map(|ephemeral| CreateKind::Create2 { ephemeral }),
@@ -267,8 +268,8 @@ fn any_wish() -> impl Strategy<Value = ClientOp> {
     ]
 }
 
-fn any_wishes() -> impl Strategy<Value = Vec<(i64, ClientOp)>> {
-    prop::collection::vec((1..=SESSIONS, any_wish()), 1..40)
+fn any_client_ops() -> impl Strategy<Value = Vec<(i64, ClientOp)>> {
+    prop::collection::vec((1..=SESSIONS, any_client_op()), 1..40)
 }
 
 fn replayed(txns: &[Txn]) -> Tree {
@@ -320,8 +321,8 @@ fn fuzzy(states: &[Tree], start: usize, mut steps: impl Iterator<Item = usize>) 
 
 proptest! {
     #[test]
-    fn tree_agrees_with_the_model(wishes in any_wishes()) {
-        let (txns, models) = history(&wishes);
+    fn tree_agrees_with_the_model(client_ops in any_client_ops()) {
+        let (txns, models) = history(&client_ops);
         let mut tree = Tree::new();
         assert_agrees(&tree, &models[0]);
         for (txn, model) in txns.iter().zip(&models[1..]) {
@@ -335,8 +336,8 @@ proptest! {
     }
 
     #[test]
-    fn image_and_the_txns_after_it_give_the_same_tree(wishes in any_wishes(), at in any::<prop::sample::Index>()) {
-        let (txns, models) = history(&wishes);
+    fn image_and_the_txns_after_it_give_the_same_tree(client_ops in any_client_ops(), at in any::<prop::sample::Index>()) {
+        let (txns, models) = history(&client_ops);
         let at = at.index(models.len());
         let mut tree = replayed(&txns[..at]);
         let image = tree.image();
@@ -358,12 +359,12 @@ proptest! {
 
     #[test]
     fn fuzzy_snapshot_and_the_txns_after_it_give_the_same_tree(
-        wishes in any_wishes(),
+        client_ops in any_client_ops(),
         start in any::<prop::sample::Index>(),
         steps in prop::collection::vec(0..3_usize, 0..30),
         is_behind in any::<bool>(),
     ) {
-        let (txns, models) = history(&wishes);
+        let (txns, models) = history(&client_ops);
         let states: Vec<Tree> = (0..=txns.len()).map(|end| replayed(&txns[..end])).collect();
         let start = start.index(states.len());
         let (body, end) = fuzzy(&states, start, steps.into_iter());
@@ -382,11 +383,11 @@ proptest! {
 
     #[test]
     fn fuzzy_snapshot_without_a_digest_is_completed_by_replay(
-        wishes in any_wishes(),
+        client_ops in any_client_ops(),
         start in any::<prop::sample::Index>(),
         steps in prop::collection::vec(0..3_usize, 0..30),
     ) {
-        let (txns, models) = history(&wishes);
+        let (txns, models) = history(&client_ops);
         let states: Vec<Tree> = (0..=txns.len()).map(|end| replayed(&txns[..end])).collect();
         let start = start.index(states.len());
         let (body, end) = fuzzy(&states, start, steps.into_iter());
@@ -401,11 +402,11 @@ proptest! {
 
     #[test]
     fn arbitrary_bytes_never_panic(
-        wishes in any_wishes(),
+        client_ops in any_client_ops(),
         at in any::<prop::sample::Index>(),
         byte in any::<u8>(),
     ) {
-        let (txns, _) = history(&wishes);
+        let (txns, _) = history(&client_ops);
         let mut body = replayed(&txns).image().to_body().to_vec();
         let at = at.index(body.len());
         prop_assert!(Tree::from_body(Zxid(1), Bytes::copy_from_slice(&body[..at]), None).is_err());

@@ -18,7 +18,7 @@ struct Member {
 }
 
 impl Member {
-    fn tell(&mut self, event: Event) {
+    fn step(&mut self, event: Event) {
         let mut events = VecDeque::from([event]);
         while let Some(event) = events.pop_front() {
             for effect in self.replica.step(self.now, event) {
@@ -30,8 +30,8 @@ impl Member {
         }
     }
 
-    fn hear(&mut self, packet: Packet) {
-        self.tell(Event::Packets(LINK, vec![packet]));
+    fn receive(&mut self, packet: Packet) {
+        self.step(Event::Packets(LINK, vec![packet]));
     }
 
     /// Starts a member that follows server 3, which leads epoch 1 and sends no Quorate extension.
@@ -42,14 +42,14 @@ impl Member {
         let recovered = Recovered { may_vote: true, ..Recovered::default() };
         let replica = Replica::new(now, settings, recovered, SEED).expect("it recovers");
         let mut member = Member { replica, now, effects: Vec::new() };
-        member.tell(Event::Tick);
+        member.step(Event::Tick);
         for (from, state) in [(2, PeerState::Following), (3, PeerState::Leading)] {
             let vote = Vote { leader: ServerId(3), zxid: Zxid::ZERO, round: 1, epoch: 1 };
             let notification = Notification { state, vote, version: 2, config: None, history: None };
-            member.tell(Event::Zab(Input::Vote(ServerId(from), notification)));
+            member.step(Event::Zab(Input::Vote(ServerId(from), notification)));
         }
-        member.tell(Event::Zab(Input::LinkUp { link: LINK, dialed: Some(ServerId(3)) }));
-        member.hear(Packet::LeaderInfo { epoch: Epoch(1), mark: None });
+        member.step(Event::Zab(Input::LinkUp { link: LINK, dialed: Some(ServerId(3)) }));
+        member.receive(Packet::LeaderInfo { epoch: Epoch(1), mark: None });
         member
     }
 }
@@ -102,18 +102,18 @@ fn fuzzy_snapshot_from_apache_leader_syncs_once_and_converges() {
     let mut member = Member::following();
     member.effects.clear();
     let (zxid, body) = (proposals[2].zxid, trees[7].image().to_body());
-    member.hear(Packet::Snap { zxid, body });
+    member.receive(Packet::Snap { zxid, body });
     for proposal in &proposals[1..7] {
-        member.hear(Packet::Proposal(proposal.clone()));
-        member.hear(Packet::Commit(proposal.zxid));
+        member.receive(Packet::Proposal(proposal.clone()));
+        member.receive(Packet::Commit(proposal.zxid));
     }
-    member.hear(Packet::Proposal(proposals[7].clone()));
-    member.hear(Packet::NewLeader { zxid: Zxid::new(Epoch(1), 0), config: None });
-    member.hear(Packet::UpToDate);
+    member.receive(Packet::Proposal(proposals[7].clone()));
+    member.receive(Packet::NewLeader { zxid: Zxid::new(Epoch(1), 0), config: None });
+    member.receive(Packet::UpToDate);
     assert_eq!(member.replica.inspect().zab.status, ServerState::Following(ServerId(3), Epoch(1)));
-    member.hear(Packet::Commit(proposals[7].zxid));
-    member.hear(Packet::Proposal(proposals[8].clone()));
-    member.hear(Packet::Commit(proposals[8].zxid));
+    member.receive(Packet::Commit(proposals[7].zxid));
+    member.receive(Packet::Proposal(proposals[8].clone()));
+    member.receive(Packet::Commit(proposals[8].zxid));
 
     let inspect = member.replica.inspect();
     assert_eq!((inspect.zxid, inspect.digest), (trees[9].zxid(), trees[9].digest()));

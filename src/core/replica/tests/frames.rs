@@ -137,7 +137,7 @@ pub(super) fn auth(credential: &str) -> Bytes {
     })
 }
 
-pub(super) fn bare(xid: i32, op: Op) -> Bytes {
+pub(super) fn empty_request(xid: i32, op: Op) -> Bytes {
     request(xid, op, |_| {})
 }
 

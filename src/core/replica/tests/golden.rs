@@ -4,11 +4,11 @@ use super::*;
 
 /// Sends one frame with its length, and checks the bytes of the reply.
 #[track_caller]
-fn exchange(alone: &mut Alone, id: ConnId, sent: &str, expected: &str) {
+fn assert_exchange(server: &mut TestServer, id: ConnId, sent: &str, expected: &str) {
     let sent = hex(sent);
     assert_eq!(sent.len(), 4 + u32::from_be_bytes(sent[..4].try_into().expect("a length")) as usize);
-    alone.frames(id, [sent.slice(4..)]);
-    let got = alone.take(id);
+    server.frames(id, [sent.slice(4..)]);
+    let got = server.take(id);
     assert_eq!(got, hex(expected), "\n got {got:02x?}\nwant {:02x?}", hex(expected));
 }
 
@@ -18,37 +18,38 @@ fn exchange(alone: &mut Alone, id: ConnId, sent: &str, expected: &str) {
 /// Behaviour 130: a watch event has the state 3, SyncConnected.
 #[test]
 fn session_matches_captured_bytes() {
-    let mut alone = Alone::new();
-    let id = alone.accept();
-    let step = |alone: &mut Alone, sent: &str, expected: &str| exchange(alone, id, sent, expected);
+    let mut server = TestServer::new();
+    let id = server.accept();
+    let step =
+        |server: &mut TestServer, sent: &str, expected: &str| assert_exchange(server, id, sent, expected);
     step(
-        &mut alone,
+        &mut server,
         "0000002d 00000000 0000000000000000 00002710 0000000000000000 00000010
          00000000000000000000000000000000 00",
         "00000025 00000000 00002710 01000022edf30000 00000010 4f2646af307bb246455fec4cf9d67a5d 00",
     );
-    alone.now.wall_ms = 0x1a2_04d5_a6b7;
+    server.now.wall_ms = 0x1a2_04d5_a6b7;
     step(
-        &mut alone,
+        &mut server,
         "00000033 00000001 00000001 00000002 2f74 00000002 6869 00000001 0000001f 00000005 776f726c64
          00000006 616e796f6e65 00000000",
         "00000016 00000001 0000000000000002 00000000 00000002 2f74",
     );
     step(
-        &mut alone,
+        &mut server,
         "0000000f 00000002 00000004 00000002 2f74 01",
         "0000005a 00000002 0000000000000002 00000000 00000002 6869
          0000000000000002 0000000000000002 000001a204d5a6b7 000001a204d5a6b7 00000000 00000000 00000000
          0000000000000000 00000002 00000000 0000000000000002",
     );
     step(
-        &mut alone,
+        &mut server,
         "00000012 00000003 00000003 00000005 2f6e6f6e65 00",
         "00000010 00000003 0000000000000002 ffffff9b",
     );
-    alone.now.wall_ms = 0x1a2_04d5_a6f1;
+    server.now.wall_ms = 0x1a2_04d5_a6f1;
     step(
-        &mut alone,
+        &mut server,
         "00000018 00000004 00000005 00000002 2f74 00000002 796f 00000000",
         "0000001e ffffffff 0000000000000003 00000000 00000003 00000003 00000002 2f74
          00000054 00000004 0000000000000003 00000000
@@ -56,23 +57,23 @@ fn session_matches_captured_bytes() {
          0000000000000000 00000002 00000000 0000000000000002",
     );
     step(
-        &mut alone,
+        &mut server,
         "00000018 00000005 00000005 00000002 2f74 00000002 796f 00000000",
         "00000010 00000005 0000000000000004 ffffff99",
     );
-    step(&mut alone, "00000008 fffffffe 0000000b", "00000010 fffffffe 0000000000000004 00000000");
+    step(&mut server, "00000008 fffffffe 0000000b", "00000010 fffffffe 0000000000000004 00000000");
     step(
-        &mut alone,
+        &mut server,
         "00000020 fffffffc 00000064 00000000 00000006 646967657374 00000006 626f623a7077",
         "00000010 fffffffc 0000000000000000 00000000",
     );
-    the_rest_of_it(&mut alone, id);
+    assert_remaining_exchanges(&mut server, id);
 }
 
-fn the_rest_of_it(alone: &mut Alone, id: ConnId) {
+fn assert_remaining_exchanges(server: &mut TestServer, id: ConnId) {
     // The order of children is unspecified.
-    alone.frames(id, [hex("00000006 0000000c 00000001 2f 00")]);
-    let frames = alone.replies(id);
+    server.frames(id, [hex("00000006 0000000c 00000001 2f 00")]);
+    let frames = server.replies(id);
     assert_eq!((frames[0].xid, frames[0].zxid, frames[0].err), (6, 4, 0));
     let names = [
         hex("00000002 00000009 7a6f6f6b6565706572 00000001 74"),
@@ -83,8 +84,8 @@ fn the_rest_of_it(alone: &mut Alone, id: ConnId) {
         "0000000000000000 0000000000000000 0000000000000000 0000000000000000 00000000 00000000 00000000
         0000000000000000 00000000 00000002 0000000000000002";
     assert!(frames[0].body.ends_with(&hex(stat)));
-    exchange(
-        alone,
+    assert_exchange(
+        server,
         id,
         "0000006a 00000007 0000000e
          00000001 00 ffffffff 00000002 2f6d 00000000 00000001 0000001f 00000005 776f726c64
@@ -98,6 +99,6 @@ fn the_rest_of_it(alone: &mut Alone, id: ConnId) {
          ffffffff 00 fffffffe fffffffe
          ffffffff 01 ffffffff",
     );
-    exchange(alone, id, "00000008 00000008 fffffff5", "00000010 00000008 0000000000000006 00000000");
-    assert_eq!(alone.closed(id), Some(CloseMode::Graceful));
+    assert_exchange(server, id, "00000008 00000008 fffffff5", "00000010 00000008 0000000000000006 00000000");
+    assert_eq!(server.closed(id), Some(CloseMode::Graceful));
 }

@@ -1,9 +1,10 @@
 //! A whole standalone server in memory: a replica, its clients' connections, and a disk whose syncs the test controls.
 
 mod apache;
+mod bootstrap_vote;
 mod ensemble;
-mod first_vote;
 mod frames;
+mod free_space;
 mod golden;
 mod guests;
 mod local;
@@ -14,9 +15,8 @@ mod random;
 mod read_only;
 mod reads;
 mod reap;
-mod room;
 mod sessions;
-mod together;
+mod test_ensemble;
 mod traps;
 mod watches;
 
@@ -46,11 +46,11 @@ use quorate_zab::Input;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Disk {
     Instant,
-    Held,
+    Manual,
 }
 
 /// A standalone server.
-pub(super) struct Alone {
+pub(super) struct TestServer {
     pub replica: Replica,
     pub now: Now,
     pub disk: Disk,
@@ -60,7 +60,7 @@ pub(super) struct Alone {
     unsynced: VecDeque<WriteSeq>,
     pub txns: Vec<(Zxid, Bytes)>,
     /// Exceeded quota limits that the server has reported.
-    pub passed: Vec<ExceededLimit>,
+    pub exceeded_limits: Vec<ExceededLimit>,
     conn_count: u64,
 }
 
@@ -113,20 +113,20 @@ pub(super) fn settings() -> Settings {
 const WALL_MS: i64 = 0x22_edf3;
 const SEED: u64 = 59_587;
 
-impl Alone {
-    pub fn new() -> Alone {
-        Alone::with(settings(), Recovered { may_vote: true, ..Recovered::default() })
+impl TestServer {
+    pub fn new() -> TestServer {
+        TestServer::with(settings(), Recovered { may_vote: true, ..Recovered::default() })
     }
 
-    pub fn with(settings: Settings, recovered: Recovered<Tree>) -> Alone {
-        Alone::at(WALL_MS, settings, recovered)
+    pub fn with(settings: Settings, recovered: Recovered<Tree>) -> TestServer {
+        TestServer::at(WALL_MS, settings, recovered)
     }
 
     /// Starts a server at this time, in ms since 1970.
-    pub fn at(wall_ms: i64, settings: Settings, recovered: Recovered<Tree>) -> Alone {
+    pub fn at(wall_ms: i64, settings: Settings, recovered: Recovered<Tree>) -> TestServer {
         let now = Now { mono: Millis(1_000), wall_ms };
         let replica = Replica::new(now, settings, recovered, SEED).expect("it recovers");
-        let mut alone = Alone {
+        let mut server = TestServer {
             replica,
             now,
             disk: Disk::Instant,
@@ -135,11 +135,11 @@ impl Alone {
             closed: BTreeMap::new(),
             unsynced: VecDeque::new(),
             txns: Vec::new(),
-            passed: Vec::new(),
+            exceeded_limits: Vec::new(),
             conn_count: 0,
         };
-        alone.step(Event::Tick);
-        alone
+        server.step(Event::Tick);
+        server
     }
 
     /// Accepts a connection.
@@ -178,21 +178,21 @@ impl Alone {
     }
 
     /// Sends one request, and returns all frames that the client has received.
-    pub fn ask(&mut self, id: ConnId, request: Bytes) -> Vec<Frame> {
+    pub fn request(&mut self, id: ConnId, request: Bytes) -> Vec<Frame> {
         self.frames(id, [request]);
         self.replies(id)
     }
 
     /// Sends one request, and returns the only frame that the client has received.
-    pub fn one(&mut self, id: ConnId, request: Bytes) -> Frame {
-        let mut frames = self.ask(id, request);
+    pub fn request_one(&mut self, id: ConnId, request: Bytes) -> Frame {
+        let mut frames = self.request(id, request);
         assert_eq!(frames.len(), 1, "one reply: {frames:?}");
         frames.remove(0)
     }
 
     /// Sends one request, and returns the error code of its reply.
     pub fn err(&mut self, id: ConnId, request: Bytes) -> i32 {
-        let frames = self.ask(id, request);
+        let frames = self.request(id, request);
         frames.last().expect("a reply").err
     }
 
@@ -218,7 +218,7 @@ impl Alone {
     }
 
     /// Disconnects a client.
-    pub fn hang_up(&mut self, id: ConnId) {
+    pub fn disconnect(&mut self, id: ConnId) {
         let now = self.now.mono;
         self.conn(id).on_disconnect(now);
         self.pump(id);
@@ -242,25 +242,25 @@ impl Alone {
         }
     }
 
-    /// Makes all held writes durable at once.
+    /// Makes all pending writes durable at once.
     pub fn sync_all(&mut self) {
         let last = self.unsynced.drain(..).next_back().expect("something was written");
         self.step(Event::Zab(Input::Synced(last)));
     }
 
-    /// Makes the oldest held write durable.
+    /// Makes the oldest pending write durable.
     pub fn sync(&mut self) {
-        let seq = self.unsynced.pop_front().expect("a write is held");
+        let seq = self.unsynced.pop_front().expect("a write is pending");
         self.step(Event::Zab(Input::Synced(seq)));
     }
 
-    /// Makes the oldest held write durable. Returns `false` if there is none.
-    pub fn sync_if_held(&mut self) -> bool {
-        let is_held = !self.unsynced.is_empty();
-        if is_held {
+    /// Makes the oldest pending write durable. Returns `false` if there is none.
+    pub fn sync_if_pending(&mut self) -> bool {
+        let is_pending = !self.unsynced.is_empty();
+        if is_pending {
             self.sync();
         }
-        is_held
+        is_pending
     }
 
     pub fn zxid(&self) -> Zxid {
@@ -279,19 +279,19 @@ impl Alone {
                         }
                         match self.disk {
                             Disk::Instant => events.push_back(Event::Zab(Input::Synced(seq))),
-                            Disk::Held => self.unsynced.push_back(seq),
+                            Disk::Manual => self.unsynced.push_back(seq),
                         }
                     }
-                    Effect::SendToClient(id, what) => events.extend(self.tell(id, what)),
+                    Effect::SendToClient(id, message) => events.extend(self.send_to_client(id, message)),
                     Effect::Notify(zxid, ids) => {
                         for id in ids {
-                            events.extend(self.tell(id, ConnectionMessage::Notify(zxid)));
+                            events.extend(self.send_to_client(id, ConnectionMessage::Notify(zxid)));
                         }
                     }
                     Effect::TakeSnapshot(image) => {
                         events.push_back(Event::SnapshotTaken(image.zxid(), Ok(())))
                     }
-                    Effect::QuotaExceeded(limit) => self.passed.push(limit),
+                    Effect::QuotaExceeded(limit) => self.exceeded_limits.push(limit),
                     Effect::Status(_) | Effect::Ensemble(_) | Effect::TransferFinished(_) => {}
                     other => panic!("unexpected effect of a standalone server: {other:?}"),
                 }
@@ -300,10 +300,10 @@ impl Alone {
         assert_eq!(self.replica.inspect().digest_mismatch_count, 0, "digests are predicted exactly");
     }
 
-    fn tell(&mut self, id: ConnId, what: ConnectionMessage) -> Vec<Event> {
+    fn send_to_client(&mut self, id: ConnId, message: ConnectionMessage) -> Vec<Event> {
         let now = self.now.mono;
         let Some(conn) = self.conns.get_mut(&id) else { return Vec::new() };
-        conn.on_message(now, what);
+        conn.on_message(now, message);
         self.collect(id)
     }
 
@@ -333,7 +333,7 @@ impl Alone {
 }
 
 /// Returns the last txn of the log.
-pub(super) fn last_txn(alone: &Alone) -> Txn {
-    let (_, bytes) = alone.txns.last().expect("a txn");
+pub(super) fn last_txn(server: &TestServer) -> Txn {
+    let (_, bytes) = server.txns.last().expect("a txn");
     Txn::decode(bytes.clone()).expect("a txn")
 }

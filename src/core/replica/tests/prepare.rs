@@ -16,9 +16,9 @@ const INVALID_ACL: i32 = -114;
 
 /// Sends a write, and checks that its reply has this error and the next zxid.
 #[track_caller]
-fn is(alone: &mut Alone, id: ConnId, request: Bytes, err: i32) {
-    let before = alone.zxid().0;
-    let frame = alone.one(id, request.clone());
+fn assert_write(server: &mut TestServer, id: ConnId, request: Bytes, err: i32) {
+    let before = server.zxid().0;
+    let frame = server.request_one(id, request.clone());
     assert_eq!((frame.err, frame.zxid), (err, before + 1), "{request:?}");
 }
 
@@ -35,17 +35,17 @@ fn create_ttl(path: &str, flags: i32, ttl: i64) -> Bytes {
 
 /// Returns a server with a client and the nodes `/open`, `/locked` (only ADMIN for the client's address) and
 /// `/ephemeral`.
-fn prepared() -> (Alone, ConnId) {
-    let mut alone = Alone::new();
-    let id = alone.client();
+fn server_with_nodes() -> (TestServer, ConnId) {
+    let mut server = TestServer::new();
+    let id = server.client();
     let locked = acl(16, "ip", "127.0.0.1");
-    is(&mut alone, id, create(1, "/open", 0), OK);
-    is(&mut alone, id, create(1, "/open/child", 0), OK);
-    is(&mut alone, id, create(1, "/locked", 0), OK);
-    is(&mut alone, id, create(1, "/locked/child", 0), OK);
-    is(&mut alone, id, set_acl(1, "/locked", &locked, -1), OK);
-    is(&mut alone, id, create(1, "/ephemeral", 1), OK);
-    (alone, id)
+    assert_write(&mut server, id, create(1, "/open", 0), OK);
+    assert_write(&mut server, id, create(1, "/open/child", 0), OK);
+    assert_write(&mut server, id, create(1, "/locked", 0), OK);
+    assert_write(&mut server, id, create(1, "/locked/child", 0), OK);
+    assert_write(&mut server, id, set_acl(1, "/locked", &locked, -1), OK);
+    assert_write(&mut server, id, create(1, "/ephemeral", 1), OK);
+    (server, id)
 }
 
 /// Behaviour 37: a failed write takes a zxid, too, and its reply has that zxid.
@@ -69,7 +69,7 @@ fn prepared() -> (Alone, ConnId) {
 /// Behaviour 75: an empty ACL gets InvalidACL (-114).
 #[test]
 fn create_error_precedence() {
-    let (mut alone, id) = prepared();
+    let (mut server, id) = server_with_nodes();
     let none = Vec::new();
     let null_path = request(1, Op::Create, |writer| {
         writer.buffer(None).buffer(None);
@@ -99,14 +99,14 @@ fn create_error_precedence() {
         (create(1, "/ephemeral/new", 0), NO_CHILDREN),
         (create(1, "/ephemeral/", 0), BAD_ARGUMENTS),
     ] {
-        is(&mut alone, id, request, err);
+        assert_write(&mut server, id, request, err);
     }
 }
 
 /// Behaviour 71: a TTL must be between 1 and 2^40 - 1 ms; any other gets BadArguments (-8).
 #[test]
 fn ttl_is_validated_before_the_path() {
-    let (mut alone, id) = prepared();
+    let (mut server, id) = server_with_nodes();
     for (request, err) in [
         (create(1, "/ttl", 5), BAD_ARGUMENTS),
         (create_with(1, Op::Create2, "/ttl", 6, &open_acl()), BAD_ARGUMENTS),
@@ -116,9 +116,9 @@ fn ttl_is_validated_before_the_path() {
         (create_ttl("/ttl", 0, -5), BAD_ARGUMENTS),
         (create_ttl("/ttl", 5, (1 << 40) - 1), OK),
     ] {
-        is(&mut alone, id, request, err);
+        assert_write(&mut server, id, request, err);
     }
-    let stat = alone.one(id, read(1, Op::Exists, "/ttl", Watch::No)).stat();
+    let stat = server.request_one(id, read(1, Op::Exists, "/ttl", Watch::No)).stat();
     assert_eq!(stat.ephemeral_owner, 0, "the owner of a TTL node is hidden");
 }
 
@@ -127,11 +127,11 @@ fn ttl_is_validated_before_the_path() {
 #[test]
 fn ttl_without_extended_types_is_unimplemented_and_keeps_the_connection() {
     let plain = Settings { ttl_nodes: Switch::Off, ..settings() };
-    let mut alone = Alone::with(plain, Recovered::default());
-    let id = alone.client();
-    is(&mut alone, id, create_ttl("/ttl", 5, 0), UNIMPLEMENTED);
-    is(&mut alone, id, create(1, "/ttl", 6), UNIMPLEMENTED);
-    assert_eq!(alone.closed(id), None);
+    let mut server = TestServer::with(plain, Recovered::default());
+    let id = server.client();
+    assert_write(&mut server, id, create_ttl("/ttl", 5, 0), UNIMPLEMENTED);
+    assert_write(&mut server, id, create(1, "/ttl", 6), UNIMPLEMENTED);
+    assert_eq!(server.closed(id), None);
 }
 
 /// Behaviour 69: createContainer creates a container, and create a plain node, even if the flags disagree.
@@ -139,20 +139,20 @@ fn ttl_without_extended_types_is_unimplemented_and_keeps_the_connection() {
 /// Behaviour 72: a container is deleted after its last child.
 #[test]
 fn op_code_overrides_conflicting_create_flags() {
-    let (mut alone, id) = prepared();
+    let (mut server, id) = server_with_nodes();
     let container = |path: &str, flags| create_with(1, Op::CreateContainer, path, flags, &open_acl());
-    is(&mut alone, id, container("/c", 4), OK);
-    is(&mut alone, id, container("/e", 1), OK);
-    is(&mut alone, id, create(1, "/p", 4), OK);
+    assert_write(&mut server, id, container("/c", 4), OK);
+    assert_write(&mut server, id, container("/e", 1), OK);
+    assert_write(&mut server, id, create(1, "/p", 4), OK);
     for (path, is_container) in [("/c", true), ("/e", true), ("/p", false)] {
-        is(&mut alone, id, create(1, &format!("{path}/child"), 0), OK);
-        is(&mut alone, id, delete(1, &format!("{path}/child"), -1), OK);
+        assert_write(&mut server, id, create(1, &format!("{path}/child"), 0), OK);
+        assert_write(&mut server, id, delete(1, &format!("{path}/child"), -1), OK);
         // Longer than a round of the reaper, with pings that keep the session alive.
         for _ in 0..13 {
-            alone.wait(5_000);
-            assert_eq!(alone.err(id, bare(1, Op::Ping)), OK);
+            server.wait(5_000);
+            assert_eq!(server.err(id, empty_request(1, Op::Ping)), OK);
         }
-        let found = alone.err(id, read(1, Op::Exists, path, Watch::No));
+        let found = server.err(id, read(1, Op::Exists, path, Watch::No));
         assert_eq!(found, if is_container { NO_NODE } else { OK }, "{path}");
     }
 }
@@ -168,7 +168,7 @@ fn op_code_overrides_conflicting_create_flags() {
 /// (-8).
 #[test]
 fn delete_error_precedence() {
-    let (mut alone, id) = prepared();
+    let (mut server, id) = server_with_nodes();
     for (request, err) in [
         (delete(1, "nonsense", -1), BAD_ARGUMENTS),
         (delete(1, "/", -1), BAD_ARGUMENTS),
@@ -185,7 +185,7 @@ fn delete_error_precedence() {
         (delete(1, "/open/child", 0), OK),
         (delete(1, "/open", 0), OK),
     ] {
-        is(&mut alone, id, request, err);
+        assert_write(&mut server, id, request, err);
     }
 }
 
@@ -195,7 +195,7 @@ fn delete_error_precedence() {
 /// permission, and aversion.
 #[test]
 fn set_data_and_set_acl_error_precedence() {
-    let (mut alone, id) = prepared();
+    let (mut server, id) = server_with_nodes();
     let none = Vec::new();
     for (request, err) in [
         (set_data(1, "/open/", b"", 7), BAD_ARGUMENTS),
@@ -214,7 +214,7 @@ fn set_data_and_set_acl_error_precedence() {
         (set_acl(1, "/open", &open_acl(), 1), BAD_VERSION),
         (set_acl(1, "/open", &open_acl(), 0), OK),
     ] {
-        is(&mut alone, id, request, err);
+        assert_write(&mut server, id, request, err);
     }
 }
 
@@ -225,34 +225,34 @@ fn reconfig_is_rejected_when_disabled_and_unimplemented_when_standalone() {
             writer.buffer(None).buffer(None).buffer(None).i64(-1);
         })
     };
-    let mut alone = Alone::new();
-    let id = alone.client();
-    is(&mut alone, id, reconfig(), -123);
+    let mut server = TestServer::new();
+    let id = server.client();
+    assert_write(&mut server, id, reconfig(), -123);
     let mut on = settings();
     on.zab.reconfig = zab::Reconfig::Enabled;
-    let mut alone = Alone::with(on, Recovered::default());
-    let id = alone.client();
-    is(&mut alone, id, reconfig(), UNIMPLEMENTED);
-    assert_eq!(alone.closed(id), None);
+    let mut server = TestServer::with(on, Recovered::default());
+    let id = server.client();
+    assert_write(&mut server, id, reconfig(), UNIMPLEMENTED);
+    assert_eq!(server.closed(id), None);
 }
 
 /// Behaviour 44: an undecodable request body gets MarshallingError (-5), and the connection stays open.
 #[test]
 fn undecodable_body_takes_no_zxid() {
-    let (mut alone, id) = prepared();
-    let before = alone.zxid().0;
-    let frame = alone.one(id, request(9, Op::Create, |_| {}));
+    let (mut server, id) = server_with_nodes();
+    let before = server.zxid().0;
+    let frame = server.request_one(id, request(9, Op::Create, |_| {}));
     assert_eq!((frame.xid, frame.zxid, frame.err), (9, before, MARSHALLING));
-    assert_eq!((alone.zxid().0, alone.closed(id)), (before, None));
+    assert_eq!((server.zxid().0, server.closed(id)), (before, None));
     // An undecodable multi uses one.
-    is(&mut alone, id, request(9, Op::Multi, |_| {}), MARSHALLING);
+    assert_write(&mut server, id, request(9, Op::Multi, |_| {}), MARSHALLING);
 }
 
 /// Behaviour 91: check in a multi needs an existing, readable node even with version -1; outside a multi it
 /// gets Unimplemented (-6) and closes the connection.
 #[test]
 fn check_is_valid_only_in_a_multi_and_needs_a_readable_node() {
-    let (mut alone, id) = prepared();
+    let (mut server, id) = server_with_nodes();
     let check = |path: &str, version| {
         request(1, Op::Check, |writer| {
             writer.string(path).i32(version);
@@ -265,26 +265,26 @@ fn check_is_valid_only_in_a_multi_and_needs_a_readable_node() {
         ("/open", 3, BAD_VERSION),
     ] {
         let request = multi(1, &[(Op::Check, body(&check(path, version)))]);
-        let frame = alone.one(id, request);
+        let frame = server.request_one(id, request);
         assert_eq!((frame.err, failures(&frame)), (0, vec![err]), "{path}");
     }
-    let frame = alone.one(id, check("/open", -1));
+    let frame = server.request_one(id, check("/open", -1));
     assert_eq!((frame.zxid, frame.err), (-1, UNIMPLEMENTED));
-    assert_eq!(alone.closed(id), Some(CloseMode::Graceful));
+    assert_eq!(server.closed(id), Some(CloseMode::Graceful));
 }
 
 /// Behaviour 111: in a multi, the result of create has type 1, and those of create2, createContainer and
 /// createTTL have type 15.
 #[test]
 fn multi_result_of_create_has_type_1_and_of_its_variants_type_15() {
-    let (mut alone, id) = prepared();
+    let (mut server, id) = server_with_nodes();
     for (op, request, expected) in [
         (Op::Create, create(1, "/plain", 0), 1),
         (Op::Create2, create(1, "/with-stat", 0), 15),
         (Op::CreateContainer, create(1, "/container", 4), 15),
         (Op::CreateTtl, create_ttl("/ttl", 5, 60_000), 15),
     ] {
-        let frame = alone.one(id, multi(1, &[(op, body(&request))]));
+        let frame = server.request_one(id, multi(1, &[(op, body(&request))]));
         assert_eq!(Reader::new(frame.body).i32("type"), Ok(expected), "{op:?}");
     }
 }
@@ -297,8 +297,8 @@ fn multi_result_of_create_has_type_1_and_of_its_variants_type_15() {
 /// multi.
 #[test]
 fn operations_of_a_multi_see_each_other_and_share_one_zxid() {
-    let (mut alone, id) = prepared();
-    let zxid = alone.zxid().0 + 1;
+    let (mut server, id) = server_with_nodes();
+    let zxid = server.zxid().0 + 1;
     let ops = [
         (Op::Create, body(&create(1, "/m", 0))),
         (Op::Create2, body(&create(1, "/m/n-", 2))),
@@ -306,7 +306,7 @@ fn operations_of_a_multi_see_each_other_and_share_one_zxid() {
         (Op::Check, body(&delete(1, "/m", 1))),
         (Op::Delete, body(&delete(1, "/m/n-0000000000", -1))),
     ];
-    let frame = alone.one(id, multi(1, &ops));
+    let frame = server.request_one(id, multi(1, &ops));
     assert_eq!((frame.err, frame.zxid), (0, zxid));
     let mut reader = Reader::new(frame.body.clone());
     let header = |reader: &mut Reader| (reader.i32("type"), reader.bool("done"), reader.i32("err"));
@@ -336,21 +336,21 @@ fn operations_of_a_multi_see_each_other_and_share_one_zxid() {
 /// Behaviour 119: a failed multi takes one zxid.
 #[test]
 fn failed_multi_is_rolled_back() {
-    let (mut alone, id) = prepared();
+    let (mut server, id) = server_with_nodes();
     let ops = [
         (Op::Create, body(&create(1, "/open/n-", 2))),
         (Op::Create, body(&create(1, "/missing/x", 0))),
         (Op::Delete, body(&delete(1, "/open", -1))),
     ];
-    let zxid = alone.zxid().0 + 1;
-    let frame = alone.one(id, multi(1, &ops));
+    let zxid = server.zxid().0 + 1;
+    let frame = server.request_one(id, multi(1, &ops));
     assert_eq!((frame.err, frame.zxid, failures(&frame)), (0, zxid, vec![0, NO_NODE, -2]));
     // The digest in the txn is that of the unchanged tree.
-    let txn = last_txn(&alone);
-    assert_eq!(txn.digest, Some(alone.replica.inspect().digest));
-    let frame = alone.one(id, create(1, "/open/n-", 2));
+    let txn = last_txn(&server);
+    assert_eq!(txn.digest, Some(server.replica.inspect().digest));
+    let frame = server.request_one(id, create(1, "/open/n-", 2));
     assert_eq!(frame.path(), "/open/n-0000000001", "the counter is rolled back");
-    let frame = alone.one(id, multi(1, &[]));
+    let frame = server.request_one(id, multi(1, &[]));
     assert_eq!((frame.err, failures(&frame)), (0, vec![]));
 }
 
@@ -364,9 +364,9 @@ fn failed_multi_is_rolled_back() {
 /// Behaviour 66: a sequential create may have an empty name, such as `/q/`.
 #[test]
 fn sequence_numbers_count_every_child_ever_created() {
-    let mut alone = Alone::new();
-    let id = alone.client();
-    let mut made = |request: Bytes| alone.one(id, request).path();
+    let mut server = TestServer::new();
+    let id = server.client();
+    let mut made = |request: Bytes| server.request_one(id, request).path();
     assert_eq!(made(create(1, "/q", 0)), "/q");
     assert_eq!(made(create(1, "/q/a", 0)), "/q/a");
     assert_eq!(made(create(1, "/q/b", 0)), "/q/b");
@@ -374,17 +374,17 @@ fn sequence_numbers_count_every_child_ever_created() {
     assert_eq!(made(create(1, "/q/", 3)), "/q/0000000003");
     assert_eq!(made(create(1, "/q/.", 2)), "/q/.0000000004");
     assert_eq!(made(create(1, "/", 2)), "/0000000001");
-    assert_eq!(alone.err(id, delete(1, "/q/a", -1)), OK);
-    assert_eq!(alone.err(id, create(1, "/q/b", 0)), NODE_EXISTS);
-    assert_eq!(alone.one(id, create(1, "/q/n-", 2)).path(), "/q/n-0000000005");
+    assert_eq!(server.err(id, delete(1, "/q/a", -1)), OK);
+    assert_eq!(server.err(id, create(1, "/q/b", 0)), NODE_EXISTS);
+    assert_eq!(server.request_one(id, create(1, "/q/n-", 2)).path(), "/q/n-0000000005");
 }
 
 /// Behaviour 65: pipelined sequential creates get consecutive numbers before any of them is applied.
 #[test]
 fn pipelined_writes_see_outstanding_changes() {
-    let mut alone = Alone::new();
-    let id = alone.client();
-    alone.disk = Disk::Held;
+    let mut server = TestServer::new();
+    let id = server.client();
+    server.disk = Disk::Manual;
     let requests = [
         create(1, "/q", 0),
         create(2, "/q/n-", 2),
@@ -397,10 +397,10 @@ fn pipelined_writes_see_outstanding_changes() {
         create(9, "/q/n-", 2),
     ];
     let count = requests.len();
-    alone.frames(id, requests);
-    assert_eq!(alone.replies(id), [], "nothing is durable");
-    (0..count).for_each(|_| alone.sync());
-    let frames = alone.replies(id);
+    server.frames(id, requests);
+    assert_eq!(server.replies(id), [], "nothing is durable");
+    (0..count).for_each(|_| server.sync());
+    let frames = server.replies(id);
     let errs: Vec<i32> = frames.iter().map(|frame| frame.err).collect();
     assert_eq!(errs, [0, 0, 0, 0, 0, 0, BAD_VERSION, NO_NODE, 0]);
     assert_eq!(frames[3].path(), "/q/n-0000000002");
@@ -417,53 +417,53 @@ fn pipelined_writes_see_outstanding_changes() {
 /// Behaviour 89: setACL increments aversion and changes nothing else in the stat.
 #[test]
 fn each_write_changes_only_its_own_stat_fields() {
-    let mut alone = Alone::new();
-    let id = alone.client();
-    let parent = alone.one(id, create_with(1, Op::Create2, "/p", 0, &open_acl())).stat();
-    let stat = |alone: &mut Alone| alone.one(id, read(1, Op::Exists, "/p", Watch::No)).stat();
-    let created = alone.one(id, create(1, "/p/a", 0)).zxid;
-    let with_child = stat(&mut alone);
+    let mut server = TestServer::new();
+    let id = server.client();
+    let parent = server.request_one(id, create_with(1, Op::Create2, "/p", 0, &open_acl())).stat();
+    let stat = |server: &mut TestServer| server.request_one(id, read(1, Op::Exists, "/p", Watch::No)).stat();
+    let created = server.request_one(id, create(1, "/p/a", 0)).zxid;
+    let with_child = stat(&mut server);
     let expected = Stat { cversion: 1, num_children: 1, pzxid: Zxid(created), ..parent };
     assert_eq!(with_child, expected);
-    let deleted = alone.one(id, delete(1, "/p/a", -1)).zxid;
-    let without = stat(&mut alone);
+    let deleted = server.request_one(id, delete(1, "/p/a", -1)).zxid;
+    let without = stat(&mut server);
     assert_eq!(without, Stat { cversion: 2, num_children: 0, pzxid: Zxid(deleted), ..expected });
-    alone.now.wall_ms += 5;
-    let set = alone.one(id, set_data(1, "/p", b"xyz", -1));
+    server.now.wall_ms += 5;
+    let set = server.request_one(id, set_data(1, "/p", b"xyz", -1));
     let changed =
         Stat { mzxid: Zxid(set.zxid), mtime: without.mtime + 5, version: 1, data_length: 3, ..without };
     assert_eq!(set.stat(), changed);
-    let acl = alone.one(id, set_acl(1, "/p", &open_acl(), -1));
+    let acl = server.request_one(id, set_acl(1, "/p", &open_acl(), -1));
     assert_eq!(acl.stat(), Stat { aversion: 1, ..changed });
 }
 
 #[test]
 fn oversized_txn_is_rejected_before_proposal() {
-    let mut alone = Alone::new();
-    let id = alone.client();
+    let mut server = TestServer::new();
+    let id = server.client();
     let large = vec![7; 600_000];
     let ops: Vec<_> = (0..4).map(|_| (Op::SetData, body(&set_data(1, "/", &large, -1)))).collect();
-    is(&mut alone, id, multi(1, &ops), MARSHALLING);
-    is(&mut alone, id, set_data(1, "/", &large, -1), OK);
-    assert!(alone.txns.iter().all(|(_, txn)| txn.len() < 2 * 1_048_575));
+    assert_write(&mut server, id, multi(1, &ops), MARSHALLING);
+    assert_write(&mut server, id, set_data(1, "/", &large, -1), OK);
+    assert!(server.txns.iter().all(|(_, txn)| txn.len() < 2 * 1_048_575));
 }
 
 #[test]
 fn ephemerals_that_would_overflow_the_close_session_txn_are_rejected() {
-    let mut alone = Alone::new();
-    let id = alone.client();
+    let mut server = TestServer::new();
+    let id = server.client();
     let name = "x".repeat(1_000);
-    let mut errs = (0..1_100).map(|_| alone.err(id, create(1, &format!("/{name}"), 3)));
+    let mut errs = (0..1_100).map(|_| server.err(id, create(1, &format!("/{name}"), 3)));
     assert_eq!(errs.find(|err| *err != OK), Some(MARSHALLING));
-    let frame = alone.one(id, bare(1, Op::CloseSession));
+    let frame = server.request_one(id, empty_request(1, Op::CloseSession));
     assert_eq!(frame.err, OK);
-    assert_eq!(alone.replica.inspect().ephemeral_count, 0);
+    assert_eq!(server.replica.inspect().ephemeral_count, 0);
 }
 
 #[test]
 fn null_acl_in_a_multi_decodes_only_for_create_ttl() {
-    let mut alone = Alone::new();
-    let id = alone.client();
+    let mut server = TestServer::new();
+    let id = server.client();
     let create = |op: Op, flags: i32, ttl: Option<i64>| {
         let request = request(1, op, |writer| {
             writer.string("/n").buffer(None).i32(-1).i32(flags);
@@ -474,27 +474,27 @@ fn null_acl_in_a_multi_decodes_only_for_create_ttl() {
         multi(1, &[(op, body(&request))])
     };
     for (flags, ttl, expected) in [(5, 9, INVALID_ACL), (0, 9, INVALID_ACL), (5, -3, BAD_ARGUMENTS)] {
-        let frame = alone.one(id, create(Op::CreateTtl, flags, Some(ttl)));
+        let frame = server.request_one(id, create(Op::CreateTtl, flags, Some(ttl)));
         assert_eq!((frame.err, failures(&frame)), (0, vec![expected]), "flags {flags}, ttl {ttl}");
     }
     for op in [Op::Create, Op::Create2, Op::CreateContainer] {
-        assert_eq!(alone.err(id, create(op, 0, None)), MARSHALLING, "{op:?}");
+        assert_eq!(server.err(id, create(op, 0, None)), MARSHALLING, "{op:?}");
     }
 }
 
 /// Each create writes the parent, which so has outstanding changes long after its own creation is applied.
 #[test]
 fn duplicate_create_fails_while_the_parent_has_outstanding_changes() {
-    let mut alone = Alone::new();
-    let id = alone.client();
-    alone.disk = Disk::Held;
-    alone.frames(id, [create(1, "/p", 0), create(2, "/p/a", 0), create(3, "/p/b", 0)]);
-    alone.sync();
-    alone.sync();
-    alone.frames(id, [create(4, "/p/a", 0), create(5, "/p/b", 0)]);
-    alone.sync_all();
-    let errs: Vec<i32> = alone.replies(id).iter().map(|frame| frame.err).collect();
+    let mut server = TestServer::new();
+    let id = server.client();
+    server.disk = Disk::Manual;
+    server.frames(id, [create(1, "/p", 0), create(2, "/p/a", 0), create(3, "/p/b", 0)]);
+    server.sync();
+    server.sync();
+    server.frames(id, [create(4, "/p/a", 0), create(5, "/p/b", 0)]);
+    server.sync_all();
+    let errs: Vec<i32> = server.replies(id).iter().map(|frame| frame.err).collect();
     assert_eq!(errs, [OK, OK, OK, NODE_EXISTS, NODE_EXISTS]);
-    let stat = alone.one(id, read(6, Op::Exists, "/p", Watch::No)).stat();
+    let stat = server.request_one(id, read(6, Op::Exists, "/p", Watch::No)).stat();
     assert_eq!((stat.cversion, stat.num_children), (2, 2), "a failed create does not change the parent");
 }

@@ -18,7 +18,7 @@ enum Step {
 
 const PATHS: [&str; 7] = ["/a", "/a/b", "/a/b/c", "/d", "/d/e-", "/zookeeper/q", "/"];
 
-fn single() -> impl Strategy<Value = Step> {
+fn any_single_step() -> impl Strategy<Value = Step> {
     let path = || 0..PATHS.len();
     let version = || prop_oneof![4 => Just(-1), 1 => 0..3_i32];
     prop_oneof![
@@ -30,9 +30,9 @@ fn single() -> impl Strategy<Value = Step> {
 
 fn any_step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        10 => single(),
+        10 => any_single_step(),
         1 => (0..PATHS.len(), -1..2_i32).prop_map(|(path, version)| Step::SetAcl(path, version)),
-        2 => prop::collection::vec(single(), 0..4).prop_map(Step::Multi),
+        2 => prop::collection::vec(any_single_step(), 0..4).prop_map(Step::Multi),
         2 => (0..PATHS.len()).prop_map(Step::Read),
         1 => Just(Step::Sync),
         1 => Just(Step::Close),
@@ -66,21 +66,21 @@ fn as_request(xid: i32, step: &Step) -> (Op, Bytes) {
             };
             (Op::Sync, request(xid, Op::Sync, fill))
         }
-        Step::Close => (Op::CloseSession, bare(xid, Op::CloseSession)),
+        Step::Close => (Op::CloseSession, empty_request(xid, Op::CloseSession)),
     }
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
-    /// `Alone::step` checks the digest each time. Here, writes are applied long after they were prepared.
+    /// `TestServer::step` checks the digest each time. Here, writes are applied long after they were prepared.
     #[test]
     fn digests_are_predicted_and_replies_keep_their_order(
         steps in prop::collection::vec((any_step(), 0..4_usize), 1..60),
     ) {
-        let mut alone = Alone::new();
-        let mut clients: Vec<ConnId> = (0..2).map(|_| alone.client()).collect();
-        alone.disk = Disk::Held;
+        let mut server = TestServer::new();
+        let mut clients: Vec<ConnId> = (0..2).map(|_| server.client()).collect();
+        server.disk = Disk::Manual;
         let mut requests: BTreeMap<ConnId, Vec<i32>> = BTreeMap::new();
         let mut answered: BTreeMap<ConnId, Vec<i32>> = BTreeMap::new();
         for (number, (step, synced)) in steps.iter().enumerate() {
@@ -88,31 +88,31 @@ proptest! {
             let id = clients[number % clients.len()];
             let (_, request) = as_request(xid, step);
             requests.entry(id).or_default().push(xid);
-            alone.frames(id, [request]);
+            server.frames(id, [request]);
             for _ in 0..*synced {
-                alone.sync_if_held();
+                server.sync_if_pending();
             }
             if matches!(step, Step::Close) {
-                while alone.sync_if_held() {}
-                let frames = alone.replies(id);
+                while server.sync_if_pending() {}
+                let frames = server.replies(id);
                 answered.entry(id).or_default().extend(frames.iter().map(|frame| frame.xid).filter(|xid| *xid > 0));
-                alone.disk = Disk::Instant;
-                clients[number % 2] = alone.client();
-                alone.disk = Disk::Held;
+                server.disk = Disk::Instant;
+                clients[number % 2] = server.client();
+                server.disk = Disk::Manual;
             }
         }
-        while alone.sync_if_held() {}
+        while server.sync_if_pending() {}
         for id in &clients {
-            let frames = alone.replies(*id);
+            let frames = server.replies(*id);
             answered.entry(*id).or_default().extend(frames.iter().map(|frame| frame.xid).filter(|xid| *xid > 0));
         }
         for (id, requests) in &requests {
             prop_assert_eq!(answered.get(id), Some(requests));
         }
         // A restart from the log gives the same tree.
-        let before = alone.replica.inspect();
-        let recovered = Recovered { txns: alone.txns.clone(), may_vote: true, ..Recovered::default() };
-        let again = Alone::with(settings(), recovered).replica.inspect();
+        let before = server.replica.inspect();
+        let recovered = Recovered { txns: server.txns.clone(), may_vote: true, ..Recovered::default() };
+        let again = TestServer::with(settings(), recovered).replica.inspect();
         prop_assert_eq!((again.zxid, again.digest, again.node_count), (before.zxid, before.digest, before.node_count));
     }
 
@@ -121,16 +121,16 @@ proptest! {
         frames in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..60), 1..6),
         op in prop_oneof![-11..30_i32, 98..110_i32],
     ) {
-        let mut alone = Alone::new();
-        let id = alone.accept();
-        alone.frames(id, frames.iter().cloned().map(Bytes::from));
-        let id = alone.client();
+        let mut server = TestServer::new();
+        let id = server.accept();
+        server.frames(id, frames.iter().cloned().map(Bytes::from));
+        let id = server.client();
         for frame in frames {
             let mut writer = Writer::new();
             writer.i32(1).i32(op).raw(&frame);
-            alone.frames(id, [writer.finish()]);
+            server.frames(id, [writer.finish()]);
         }
-        let well = alone.client();
-        prop_assert_eq!(alone.err(well, bare(1, Op::Ping)), 0);
+        let well = server.client();
+        prop_assert_eq!(server.err(well, empty_request(1, Op::Ping)), 0);
     }
 }

@@ -15,52 +15,52 @@ const NO_AUTH: i32 = -102;
 /// Behaviour 95: exists needs the READ permission if the node exists, and none if it is missing.
 #[test]
 fn failed_read_sets_no_watch_except_exists_on_a_missing_node() {
-    let mut alone = Alone::new();
-    let (id, other) = (alone.client(), alone.client());
-    assert_eq!(alone.err(other, create_with(1, Op::Create, "/locked", 0, &acl(31, "digest", "a:b"))), 0);
+    let mut server = TestServer::new();
+    let (id, other) = (server.client(), server.client());
+    assert_eq!(server.err(other, create_with(1, Op::Create, "/locked", 0, &acl(31, "digest", "a:b"))), 0);
     for op in [Op::Exists, Op::GetData, Op::GetChildren, Op::GetChildren2] {
-        assert_eq!(alone.err(id, read(1, op, "/locked", Watch::Yes)), NO_AUTH, "{op:?}");
-        assert_eq!(alone.err(id, read(1, op, "/missing", Watch::Yes)), NO_NODE, "{op:?}");
+        assert_eq!(server.err(id, read(1, op, "/locked", Watch::Yes)), NO_AUTH, "{op:?}");
+        assert_eq!(server.err(id, read(1, op, "/missing", Watch::Yes)), NO_NODE, "{op:?}");
     }
-    assert_eq!(alone.replica.inspect().watch_count, 1);
-    assert_eq!(alone.err(other, create(1, "/missing", 0)), 0);
-    assert_eq!(events(&alone.replies(id)), [(1, "/missing".to_owned())]);
+    assert_eq!(server.replica.inspect().watch_count, 1);
+    assert_eq!(server.err(other, create(1, "/missing", 0)), 0);
+    assert_eq!(events(&server.replies(id)), [(1, "/missing".to_owned())]);
 }
 
 /// Behaviour 98: reading a malformed path gets NoNode (-101); only exists with a NUL gets BadArguments (-8),
 /// and a null path MarshallingError (-5).
 #[test]
 fn reads_do_not_validate_paths() {
-    let mut alone = Alone::new();
-    let id = alone.client();
+    let mut server = TestServer::new();
+    let id = server.client();
     for path in ["nonsense", "/a/", "//", "/..", "/\u{1}"] {
         for op in [Op::Exists, Op::GetData, Op::GetChildren] {
-            assert_eq!(alone.err(id, read(1, op, path, Watch::No)), NO_NODE, "{path:?}");
+            assert_eq!(server.err(id, read(1, op, path, Watch::No)), NO_NODE, "{path:?}");
         }
     }
-    assert_eq!(alone.err(id, read(1, Op::GetData, "", Watch::No)), 0, "the empty path is the root");
-    assert_eq!(alone.err(id, read(1, Op::Exists, "/a\0", Watch::No)), -8);
+    assert_eq!(server.err(id, read(1, Op::GetData, "", Watch::No)), 0, "the empty path is the root");
+    assert_eq!(server.err(id, read(1, Op::Exists, "/a\0", Watch::No)), -8);
     for op in [Op::Exists, Op::GetData, Op::GetChildren, Op::GetChildren2] {
         let null = request(1, op, |writer| {
             writer.buffer(None).bool(false);
         });
-        assert_eq!(alone.err(id, null), -5);
+        assert_eq!(server.err(id, null), -5);
     }
 }
 
 /// Behaviour 67: getData returns null data as null, and empty data as empty.
 #[test]
 fn null_and_empty_data_stay_different() {
-    let mut alone = Alone::new();
-    let id = alone.client();
+    let mut server = TestServer::new();
+    let id = server.client();
     for (path, data) in [("/null", None), ("/empty", Some(&b""[..]))] {
         let create = request(1, Op::Create, |writer| {
             writer.string(path).buffer(data);
             Acl::encode_list(&open_acl(), writer);
             writer.i32(0);
         });
-        assert_eq!(alone.err(id, create), 0);
-        let frame = alone.one(id, read(1, Op::GetData, path, Watch::No));
+        assert_eq!(server.err(id, create), 0);
+        let frame = server.request_one(id, read(1, Op::GetData, path, Watch::No));
         let got = Reader::new(frame.body.clone()).buffer("data").expect("data");
         assert_eq!(got.as_deref(), data);
         assert_eq!(frame.stat().data_length, 0);
@@ -71,9 +71,9 @@ fn null_and_empty_data_stay_different() {
 /// aversion -1.
 #[test]
 fn fresh_tree_has_the_stats_of_zookeeper() {
-    let mut alone = Alone::new();
-    let id = alone.client();
-    let mut stat = |path: &str| alone.one(id, read(1, Op::Exists, path, Watch::No)).stat();
+    let mut server = TestServer::new();
+    let id = server.client();
+    let mut stat = |path: &str| server.request_one(id, read(1, Op::Exists, path, Watch::No)).stat();
     assert_eq!((stat("/").cversion, stat("/").num_children), (-1, 1));
     assert_eq!((stat("/zookeeper").cversion, stat("/zookeeper").num_children), (-2, 2));
     assert_eq!(stat("/zookeeper/quota"), Stat::default());
@@ -83,14 +83,14 @@ fn fresh_tree_has_the_stats_of_zookeeper() {
 /// Behaviour 101: getACL needs READ or ADMIN, and shows a digest as `user:x` to a client without ADMIN.
 #[test]
 fn acl_digests_are_masked_without_admin_permission() {
-    let mut alone = Alone::new();
-    let (id, other) = (alone.client(), alone.client());
-    assert_eq!(alone.err(id, auth("bob:pw")), 0);
+    let mut server = TestServer::new();
+    let (id, other) = (server.client(), server.client());
+    assert_eq!(server.err(id, auth("bob:pw")), 0);
     let mut list = acl(31, "auth", "");
     list.extend(acl(1, "world", "anyone"));
-    assert_eq!(alone.err(id, create_with(1, Op::Create, "/n", 0, &list)), 0);
-    let get = |alone: &mut Alone, id| {
-        let frame = alone.one(
+    assert_eq!(server.err(id, create_with(1, Op::Create, "/n", 0, &list)), 0);
+    let get = |server: &mut TestServer, id| {
+        let frame = server.request_one(
             id,
             request(1, Op::GetAcl, |writer| {
                 writer.string("/n");
@@ -99,25 +99,25 @@ fn acl_digests_are_masked_without_admin_permission() {
         let list = Acl::decode_list(&mut Reader::new(frame.body.clone())).expect("a list").expect("a list");
         list.into_iter().map(|acl| acl.id.id).collect::<Vec<_>>()
     };
-    assert_eq!(get(&mut alone, id), ["bob:ikIaKsbtGweaHnb/jKn7OHqbunM=", "anyone"]);
-    assert_eq!(get(&mut alone, other), ["bob:x", "anyone"]);
+    assert_eq!(get(&mut server, id), ["bob:ikIaKsbtGweaHnb/jKn7OHqbunM=", "anyone"]);
+    assert_eq!(get(&mut server, other), ["bob:x", "anyone"]);
 
     let admin_only = [acl(31, "auth", ""), acl(16, "world", "anyone")].concat();
-    assert_eq!(alone.err(id, set_acl(1, "/n", &admin_only, -1)), 0);
-    assert_eq!(get(&mut alone, other), ["bob:ikIaKsbtGweaHnb/jKn7OHqbunM=", "anyone"]);
+    assert_eq!(server.err(id, set_acl(1, "/n", &admin_only, -1)), 0);
+    assert_eq!(get(&mut server, other), ["bob:ikIaKsbtGweaHnb/jKn7OHqbunM=", "anyone"]);
 }
 
 /// Behaviour 147: an auth packet takes effect for the requests pipelined after it, and not for those before
 /// it.
 #[test]
 fn auth_applies_to_later_pipelined_requests() {
-    let mut alone = Alone::new();
-    let id = alone.client();
+    let mut server = TestServer::new();
+    let id = server.client();
     let only_bob = acl(31, "digest", "bob:ikIaKsbtGweaHnb/jKn7OHqbunM=");
-    assert_eq!(alone.err(id, create_with(1, Op::Create, "/n", 0, &only_bob)), 0);
+    assert_eq!(server.err(id, create_with(1, Op::Create, "/n", 0, &only_bob)), 0);
     let get = |xid| read(xid, Op::GetData, "/n", Watch::No);
-    alone.frames(id, [get(1), auth("bob:pw"), get(2)]);
-    let errs: Vec<_> = alone.replies(id).iter().map(|frame| (frame.xid, frame.err)).collect();
+    server.frames(id, [get(1), auth("bob:pw"), get(2)]);
+    let errs: Vec<_> = server.replies(id).iter().map(|frame| (frame.xid, frame.err)).collect();
     assert_eq!(errs, [(1, NO_AUTH), (-4, 0), (2, 0)]);
 }
 
@@ -126,14 +126,14 @@ fn auth_applies_to_later_pipelined_requests() {
 /// Behaviour 155: the super user passes ACL checks, and whoAmI lists the scheme `super` with an empty user.
 #[test]
 fn super_user_bypasses_acls() {
-    let mut alone = Alone::new();
-    let (id, other) = (alone.client(), alone.client());
-    assert_eq!(alone.err(other, create_with(1, Op::Create, "/n", 0, &acl(0, "world", "anyone"))), 0);
-    assert_eq!(alone.err(id, set_data(1, "/n", b"", -1)), NO_AUTH);
-    assert_eq!(alone.err(id, auth("super:test")), 0);
-    assert_eq!(alone.err(id, set_data(1, "/n", b"", -1)), 0);
-    assert_eq!(alone.err(id, read(1, Op::GetData, "/n", Watch::No)), 0);
-    let who = alone.one(id, bare(1, Op::WhoAmI));
+    let mut server = TestServer::new();
+    let (id, other) = (server.client(), server.client());
+    assert_eq!(server.err(other, create_with(1, Op::Create, "/n", 0, &acl(0, "world", "anyone"))), 0);
+    assert_eq!(server.err(id, set_data(1, "/n", b"", -1)), NO_AUTH);
+    assert_eq!(server.err(id, auth("super:test")), 0);
+    assert_eq!(server.err(id, set_data(1, "/n", b"", -1)), 0);
+    assert_eq!(server.err(id, read(1, Op::GetData, "/n", Watch::No)), 0);
+    let who = server.request_one(id, empty_request(1, Op::WhoAmI));
     let mut reader = Reader::new(who.body.clone());
     let count = reader.i32("count").expect("a count");
     let infos: Vec<_> = (0..count).map(|_| (reader.string("scheme"), reader.string("user"))).collect();
@@ -148,24 +148,24 @@ fn super_user_bypasses_acls() {
 /// closed.
 #[test]
 fn unknown_auth_scheme_fails_and_closes_the_connection() {
-    let mut alone = Alone::new();
-    let id = alone.client();
+    let mut server = TestServer::new();
+    let id = server.client();
     let unknown = request(-4, Op::Auth, |writer| {
         writer.i32(0).string("nosuch").buffer(Some(b"x"));
     });
-    alone.frames(id, [unknown, bare(1, Op::Ping)]);
-    let frames = alone.replies(id);
+    server.frames(id, [unknown, empty_request(1, Op::Ping)]);
+    let frames = server.replies(id);
     assert_eq!(frames.len(), 1);
     assert_eq!((frames[0].xid, frames[0].zxid, frames[0].err), (-4, 0, -115));
-    assert_eq!(alone.closed(id), Some(CloseMode::Graceful));
+    assert_eq!(server.closed(id), Some(CloseMode::Graceful));
 }
 
 /// Behaviour 161: a server without SASL replies to a SASL packet with no error and a null token.
 #[test]
 fn sasl_without_configuration_returns_a_null_token() {
-    let mut alone = Alone::new();
-    let id = alone.client();
-    let frame = alone.one(
+    let mut server = TestServer::new();
+    let id = server.client();
+    let frame = server.request_one(
         id,
         request(7, Op::Sasl, |writer| {
             writer.buffer(Some(b""));
@@ -179,26 +179,26 @@ fn sasl_without_configuration_returns_a_null_token() {
 /// Behaviour 43: an unknown operation gets Unimplemented (-6), and then the connection is closed.
 #[test]
 fn unknown_op_gets_a_reply_in_order_and_closes_the_connection() {
-    let mut alone = Alone::new();
-    let id = alone.client();
-    alone.disk = Disk::Held;
+    let mut server = TestServer::new();
+    let id = server.client();
+    server.disk = Disk::Manual;
     let unknown = |xid: i32, op: i32| {
         let mut writer = Writer::new();
         writer.i32(xid).i32(op);
         writer.finish()
     };
-    alone.frames(id, [create(1, "/n", 0), unknown(2, 99), create(3, "/o", 0)]);
-    assert_eq!(alone.closed(id), None);
-    alone.sync();
-    let frames = alone.replies(id);
-    let heads: Vec<_> = frames.iter().map(|frame| (frame.xid, frame.zxid, frame.err)).collect();
-    assert_eq!(heads, [(1, 2, 0), (2, -1, -6)]);
-    assert_eq!(alone.closed(id), Some(CloseMode::Graceful));
-    alone.disk = Disk::Instant;
+    server.frames(id, [create(1, "/n", 0), unknown(2, 99), create(3, "/o", 0)]);
+    assert_eq!(server.closed(id), None);
+    server.sync();
+    let frames = server.replies(id);
+    let headers: Vec<_> = frames.iter().map(|frame| (frame.xid, frame.zxid, frame.err)).collect();
+    assert_eq!(headers, [(1, 2, 0), (2, -1, -6)]);
+    assert_eq!(server.closed(id), Some(CloseMode::Graceful));
+    server.disk = Disk::Instant;
     for op in [0, -1, -10, 10, 13, 20] {
-        let id = alone.client();
-        assert_eq!(alone.err(id, unknown(2, op)), -6, "{op}");
-        assert_eq!(alone.closed(id), Some(CloseMode::Graceful));
+        let id = server.client();
+        assert_eq!(server.err(id, unknown(2, op)), -6, "{op}");
+        assert_eq!(server.closed(id), Some(CloseMode::Graceful));
     }
 }
 
@@ -206,31 +206,31 @@ fn unknown_op_gets_a_reply_in_order_and_closes_the_connection() {
 #[test]
 fn malformed_frames_close_the_connection_immediately() {
     for frame in [Bytes::new(), Bytes::from_static(b"1234567"), request(1, Op::Auth, |_| {})] {
-        let mut alone = Alone::new();
-        let id = alone.client();
-        assert_eq!(alone.ask(id, frame), []);
-        assert_eq!(alone.closed(id), Some(CloseMode::Immediate));
+        let mut server = TestServer::new();
+        let id = server.client();
+        assert_eq!(server.request(id, frame), []);
+        assert_eq!(server.closed(id), Some(CloseMode::Immediate));
     }
-    let mut alone = Alone::new();
-    let id = alone.accept();
-    alone.frames(id, [Bytes::from_static(&[0; 20])]);
-    assert_eq!((alone.take(id).len(), alone.closed(id)), (0, Some(CloseMode::Immediate)));
+    let mut server = TestServer::new();
+    let id = server.accept();
+    server.frames(id, [Bytes::from_static(&[0; 20])]);
+    assert_eq!((server.take(id).len(), server.closed(id)), (0, Some(CloseMode::Immediate)));
 }
 
 /// Behaviour 167: too many reads cause backpressure, not errors: the connection stops reading until the
 /// replies are sent.
 #[test]
 fn large_reads_cause_backpressure() {
-    let mut alone = Alone::new();
-    let id = alone.client();
+    let mut server = TestServer::new();
+    let id = server.client();
     let data = vec![7; 100 << 10];
     let large = request(1, Op::Create, |writer| {
         writer.string("/large").buffer(Some(&data));
         Acl::encode_list(&open_acl(), writer);
         writer.i32(0);
     });
-    assert_eq!(alone.err(id, large), 0);
-    let conn = alone.conns.get_mut(&id).expect("a connection");
+    assert_eq!(server.err(id, large), 0);
+    let conn = server.conns.get_mut(&id).expect("a connection");
     conn.on_frames(Millis(0), &mut (1..=64).map(|xid| read(xid, Op::GetData, "/large", Watch::No)));
     assert!(!conn.can_read() && conn.has_ready_reads());
     let mut left = 64;
@@ -255,14 +255,14 @@ fn large_reads_cause_backpressure() {
 /// its reply.
 #[test]
 fn large_writes_cause_backpressure() {
-    let mut alone = Alone::new();
-    let id = alone.client();
+    let mut server = TestServer::new();
+    let id = server.client();
     let set = |xid| {
         request(xid, Op::SetData, |writer| {
             writer.string("/").buffer(Some(&vec![7; 1 << 20])).i32(-1);
         })
     };
-    let conn = alone.conns.get_mut(&id).expect("a connection");
+    let conn = server.conns.get_mut(&id).expect("a connection");
     conn.on_frames(Millis(0), &mut (1..=64).map(set));
     let requests = conn.take_events().into_iter().flat_map(|event| match event {
         Event::Requests(_, requests) => requests,
@@ -281,45 +281,45 @@ fn large_writes_cause_backpressure() {
 /// while.
 #[test]
 fn replies_release_their_pending_bytes() {
-    let mut alone = Alone::new();
-    let id = alone.client();
+    let mut server = TestServer::new();
+    let id = server.client();
     for xid in (1..=60).step_by(4) {
         let get = |xid| read(xid, Op::GetData, "/", Watch::No);
         let sync = request(xid + 2, Op::Sync, |writer| {
             writer.string("/");
         });
         let sent = [get(xid), set_data(xid + 1, "/", &[7; 1 << 20], -1), sync, get(xid + 3)];
-        alone.frames(id, sent);
-        assert_eq!(alone.replies(id).len(), 4);
-        assert!(alone.conns[&id].can_read(), "{xid}");
+        server.frames(id, sent);
+        assert_eq!(server.replies(id).len(), 4);
+        assert!(server.conns[&id].can_read(), "{xid}");
     }
 }
 
 #[test]
 fn all_children_number_counts_descendants_and_empty_path_counts_root() {
-    let mut alone = Alone::new();
-    let id = alone.client();
+    let mut server = TestServer::new();
+    let id = server.client();
     for path in ["/a", "/a/b", "/a/b/c"] {
-        assert_eq!(alone.err(id, create(1, path, 0)), 0);
+        assert_eq!(server.err(id, create(1, path, 0)), 0);
     }
     for (path, expected) in [("/a", 2), ("/a/b/c", 0), ("/", 6), ("", 7)] {
         let count = request(1, Op::GetAllChildrenNumber, |writer| {
             writer.string(path);
         });
-        assert_eq!(alone.one(id, count).body, i32::to_be_bytes(expected)[..], "{path:?}");
+        assert_eq!(server.request_one(id, count).body, i32::to_be_bytes(expected)[..], "{path:?}");
     }
 }
 
 #[test]
 fn null_path_has_no_watcher() {
-    let mut alone = Alone::new();
-    let id = alone.client();
+    let mut server = TestServer::new();
+    let id = server.client();
     for op in [Op::CheckWatches, Op::RemoveWatches] {
         for kind in 1..=5 {
             let sent = request(1, op, |writer| {
                 writer.i32(-1).i32(kind);
             });
-            assert_eq!(alone.err(id, sent), -121);
+            assert_eq!(server.err(id, sent), -121);
         }
     }
 }

@@ -5,11 +5,11 @@ use super::*;
 const CONTAINER: i32 = 4;
 const TTL: i32 = 5;
 
-fn reaping(reaping: Reaping) -> (Alone, ConnId) {
+fn server_with_reaping(reaping: Reaping) -> (TestServer, ConnId) {
     let settings = Settings { reaping, ..settings() };
-    let mut alone = Alone::with(settings, Recovered { may_vote: true, ..Recovered::default() });
-    let id = alone.client();
-    (alone, id)
+    let mut server = TestServer::with(settings, Recovered { may_vote: true, ..Recovered::default() });
+    let id = server.client();
+    (server, id)
 }
 
 fn create_ttl(path: &str, ttl_ms: i64) -> Bytes {
@@ -20,33 +20,33 @@ fn create_ttl(path: &str, ttl_ms: i64) -> Bytes {
 }
 
 /// Lets time pass, with pings that keep the session alive.
-fn wait(alone: &mut Alone, id: ConnId, ms: u64) {
+fn wait(server: &mut TestServer, id: ConnId, ms: u64) {
     for _ in 0..ms / 1_000 {
-        alone.wait(1_000);
-        assert_eq!(alone.err(id, bare(1, Op::Ping)), 0);
+        server.wait(1_000);
+        assert_eq!(server.err(id, empty_request(1, Op::Ping)), 0);
     }
 }
 
 /// Returns the number of nodes, without those of a fresh tree.
-fn count(alone: &Alone) -> usize {
-    alone.replica.inspect().node_count - 4
+fn count(server: &TestServer) -> usize {
+    server.replica.inspect().node_count - 4
 }
 
 #[test]
 fn reaping_is_rate_limited() {
     let limits = Reaping { every: Millis(10_000), per_minute_max: 30, unused_after: None };
-    let (mut alone, id) = reaping(limits);
+    let (mut server, id) = server_with_reaping(limits);
     for path in ["/a", "/b", "/c"] {
-        assert_eq!(alone.err(id, create_with(1, Op::CreateContainer, path, CONTAINER, &open_acl())), 0);
-        assert_eq!(alone.err(id, create(1, &format!("{path}/x"), 0)), 0);
-        assert_eq!(alone.err(id, delete(1, &format!("{path}/x"), -1)), 0);
+        assert_eq!(server.err(id, create_with(1, Op::CreateContainer, path, CONTAINER, &open_acl())), 0);
+        assert_eq!(server.err(id, create(1, &format!("{path}/x"), 0)), 0);
+        assert_eq!(server.err(id, delete(1, &format!("{path}/x"), -1)), 0);
     }
-    wait(&mut alone, id, 9_000);
-    assert_eq!(count(&alone), 3);
+    wait(&mut server, id, 9_000);
+    assert_eq!(count(&server), 3);
     let counts: Vec<usize> = (0..6)
         .map(|_| {
-            wait(&mut alone, id, 1_000);
-            count(&alone)
+            wait(&mut server, id, 1_000);
+            count(&server)
         })
         .collect();
     assert_eq!(counts, [2, 2, 1, 1, 0, 0]);
@@ -55,28 +55,28 @@ fn reaping_is_rate_limited() {
 #[test]
 fn node_used_during_a_reaper_round_is_kept() {
     let limits = Reaping { every: Millis(10_000), per_minute_max: 30, unused_after: None };
-    let (mut alone, id) = reaping(limits);
+    let (mut server, id) = server_with_reaping(limits);
     for path in ["/a", "/b", "/c"] {
-        assert_eq!(alone.err(id, create_ttl(path, 5_000)), 0);
+        assert_eq!(server.err(id, create_ttl(path, 5_000)), 0);
     }
-    wait(&mut alone, id, 10_000);
-    assert_eq!(count(&alone), 2, "the first one is deleted");
+    wait(&mut server, id, 10_000);
+    assert_eq!(count(&server), 2, "the first one is deleted");
     for path in ["/b", "/c"] {
-        assert_eq!(alone.err(id, set_data(1, path, b"again", -1)), 0);
+        assert_eq!(server.err(id, set_data(1, path, b"again", -1)), 0);
     }
-    wait(&mut alone, id, 4_000);
-    assert_eq!(count(&alone), 2);
+    wait(&mut server, id, 4_000);
+    assert_eq!(count(&server), 2);
 }
 
 #[test]
 fn never_used_container_is_reaped_if_configured() {
     for (unused_after, left) in [(None, 1), (Some(Millis(15_000)), 0)] {
-        let (mut alone, id) =
-            reaping(Reaping { every: Millis(10_000), per_minute_max: 10_000, unused_after });
-        assert_eq!(alone.err(id, create_with(1, Op::CreateContainer, "/a", CONTAINER, &open_acl())), 0);
-        wait(&mut alone, id, 12_000);
-        assert_eq!(count(&alone), 1, "the container is not old enough");
-        wait(&mut alone, id, 12_000);
-        assert_eq!(count(&alone), left);
+        let (mut server, id) =
+            server_with_reaping(Reaping { every: Millis(10_000), per_minute_max: 10_000, unused_after });
+        assert_eq!(server.err(id, create_with(1, Op::CreateContainer, "/a", CONTAINER, &open_acl())), 0);
+        wait(&mut server, id, 12_000);
+        assert_eq!(count(&server), 1, "the container is not old enough");
+        wait(&mut server, id, 12_000);
+        assert_eq!(count(&server), left);
     }
 }

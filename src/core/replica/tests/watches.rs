@@ -20,18 +20,18 @@ fn watches_of(op: Op, path: &str, kind: i32) -> Bytes {
 }
 
 /// Returns the watch events that a client has received, in order.
-fn new_events(alone: &mut Alone, id: ConnId) -> Vec<(i32, String)> {
-    events(&alone.replies(id))
+fn new_events(server: &mut TestServer, id: ConnId) -> Vec<(i32, String)> {
+    events(&server.replies(id))
 }
 
-fn at(kind: i32, path: &str) -> (i32, String) {
+fn event(kind: i32, path: &str) -> (i32, String) {
     (kind, path.to_owned())
 }
 
 /// Registers watches by `register` before each kind of change, and returns the events of each.
-fn all_changes(register: &dyn Fn(&mut Alone, ConnId)) -> Vec<Vec<(i32, String)>> {
-    let mut alone = Alone::new();
-    let (id, other) = (alone.client(), alone.client());
+fn all_changes(register: &dyn Fn(&mut TestServer, ConnId)) -> Vec<Vec<(i32, String)>> {
+    let mut server = TestServer::new();
+    let (id, other) = (server.client(), server.client());
     let mut seen = Vec::new();
     for (before, change) in [
         (vec![], create(1, "/p", 0)),
@@ -45,17 +45,17 @@ fn all_changes(register: &dyn Fn(&mut Alone, ConnId)) -> Vec<Vec<(i32, String)>>
         (vec![create(1, "/p", 0)], create(1, "/p", 0)),
     ] {
         for path in ["/p/c/d", "/p/c", "/p"] {
-            alone.ask(other, delete(1, path, -1));
+            server.request(other, delete(1, path, -1));
         }
         for request in before {
-            assert_eq!(alone.err(other, request), 0);
+            assert_eq!(server.err(other, request), 0);
         }
-        alone.ask(id, watches_of(Op::RemoveWatches, "/p", 3));
-        alone.replies(id);
-        register(&mut alone, id);
-        alone.replies(id);
-        alone.ask(other, change);
-        seen.push(new_events(&mut alone, id));
+        server.request(id, watches_of(Op::RemoveWatches, "/p", 3));
+        server.replies(id);
+        register(&mut server, id);
+        server.replies(id);
+        server.request(other, change);
+        seen.push(new_events(&mut server, id));
     }
     seen
 }
@@ -76,17 +76,17 @@ fn all_changes(register: &dyn Fn(&mut Alone, ConnId)) -> Vec<Vec<(i32, String)>>
 /// Behaviour 149: setACL fires no watch.
 #[test]
 fn each_change_fires_the_same_events_as_zookeeper() {
-    let exists = all_changes(&|alone, id| {
-        alone.ask(id, read(1, Op::Exists, "/p", Watch::Yes));
+    let exists = all_changes(&|server, id| {
+        server.request(id, read(1, Op::Exists, "/p", Watch::Yes));
     });
-    let deleted = vec![at(DELETED, "/p")];
-    let changed = vec![at(DATA_CHANGED, "/p")];
-    let children = vec![at(CHILDREN_CHANGED, "/p")];
+    let deleted = vec![event(DELETED, "/p")];
+    let changed = vec![event(DATA_CHANGED, "/p")];
+    let children = vec![event(CHILDREN_CHANGED, "/p")];
     let none = Vec::new;
     assert_eq!(
         exists,
         [
-            vec![at(CREATED, "/p")],
+            vec![event(CREATED, "/p")],
             deleted.clone(),
             changed.clone(),
             none(),
@@ -97,24 +97,24 @@ fn each_change_fires_the_same_events_as_zookeeper() {
             none()
         ]
     );
-    let data = all_changes(&|alone, id| {
-        alone.ask(id, read(1, Op::GetData, "/p", Watch::Yes));
+    let data = all_changes(&|server, id| {
+        server.request(id, read(1, Op::GetData, "/p", Watch::Yes));
     });
     assert_eq!(
         data,
         [none(), deleted.clone(), changed.clone(), none(), none(), none(), none(), none(), none()]
     );
-    let child = all_changes(&|alone, id| {
-        alone.ask(id, read(1, Op::GetChildren, "/p", Watch::Yes));
+    let child = all_changes(&|server, id| {
+        server.request(id, read(1, Op::GetChildren, "/p", Watch::Yes));
     });
     let expected =
         [none(), deleted.clone(), none(), children.clone(), children.clone(), none(), none(), none(), none()];
     assert_eq!(child, expected);
-    let persistent = all_changes(&|alone, id| {
-        alone.ask(id, add_watch("/p", 0));
+    let persistent = all_changes(&|server, id| {
+        server.request(id, add_watch("/p", 0));
     });
     let expected = [
-        vec![at(CREATED, "/p")],
+        vec![event(CREATED, "/p")],
         deleted.clone(),
         changed.clone(),
         children.clone(),
@@ -125,17 +125,17 @@ fn each_change_fires_the_same_events_as_zookeeper() {
         none(),
     ];
     assert_eq!(persistent, expected);
-    let recursive = all_changes(&|alone, id| {
-        alone.ask(id, add_watch("/p", 1));
+    let recursive = all_changes(&|server, id| {
+        server.request(id, add_watch("/p", 1));
     });
     let expected = [
-        vec![at(CREATED, "/p")],
+        vec![event(CREATED, "/p")],
         deleted,
         changed,
-        vec![at(CREATED, "/p/c")],
-        vec![at(DELETED, "/p/c")],
-        vec![at(DATA_CHANGED, "/p/c")],
-        vec![at(CREATED, "/p/c/d")],
+        vec![event(CREATED, "/p/c")],
+        vec![event(DELETED, "/p/c")],
+        vec![event(DATA_CHANGED, "/p/c")],
+        vec![event(CREATED, "/p/c/d")],
         none(),
         none(),
     ];
@@ -149,17 +149,17 @@ fn each_change_fires_the_same_events_as_zookeeper() {
 /// Behaviour 129: a delete fires NodeDeleted before the parent's NodeChildrenChanged.
 #[test]
 fn delete_sends_one_event_per_connection() {
-    let mut alone = Alone::new();
-    let (id, other) = (alone.client(), alone.client());
-    assert_eq!(alone.err(other, create(1, "/p", 0)), 0);
+    let mut server = TestServer::new();
+    let (id, other) = (server.client(), server.client());
+    assert_eq!(server.err(other, create(1, "/p", 0)), 0);
     for (op, path) in
         [(Op::Exists, "/p"), (Op::GetData, "/p"), (Op::GetChildren, "/p"), (Op::GetChildren, "/")]
     {
-        assert_eq!(alone.err(id, read(1, op, path, Watch::Yes)), 0);
+        assert_eq!(server.err(id, read(1, op, path, Watch::Yes)), 0);
     }
-    assert_eq!(alone.err(id, add_watch("/", 1)), 0);
-    alone.ask(other, delete(1, "/p", -1));
-    assert_eq!(new_events(&mut alone, id), [at(DELETED, "/p"), at(CHILDREN_CHANGED, "/")]);
+    assert_eq!(server.err(id, add_watch("/", 1)), 0);
+    server.request(other, delete(1, "/p", -1));
+    assert_eq!(new_events(&mut server, id), [event(DELETED, "/p"), event(CHILDREN_CHANGED, "/")]);
 }
 
 /// Behaviour 34: the reply to addWatch has a body of four zero bytes.
@@ -169,20 +169,21 @@ fn delete_sends_one_event_per_connection() {
 /// Behaviour 135: a persistent watch stays after it has fired, and after its node is deleted.
 #[test]
 fn standard_watch_fires_once_and_persistent_watch_repeatedly() {
-    let mut alone = Alone::new();
-    let (id, other) = (alone.client(), alone.client());
-    assert_eq!(alone.err(other, create(1, "/p", 0)), 0);
-    alone.ask(id, read(1, Op::GetData, "/p", Watch::Yes));
-    alone.ask(id, read(1, Op::GetData, "/p", Watch::Yes));
-    (0..2).for_each(|_| drop(alone.ask(other, set_data(1, "/p", b"", -1))));
-    assert_eq!(new_events(&mut alone, id), [at(DATA_CHANGED, "/p")]);
-    let frame = alone.one(id, add_watch("/p", 0));
+    let mut server = TestServer::new();
+    let (id, other) = (server.client(), server.client());
+    assert_eq!(server.err(other, create(1, "/p", 0)), 0);
+    server.request(id, read(1, Op::GetData, "/p", Watch::Yes));
+    server.request(id, read(1, Op::GetData, "/p", Watch::Yes));
+    (0..2).for_each(|_| drop(server.request(other, set_data(1, "/p", b"", -1))));
+    assert_eq!(new_events(&mut server, id), [event(DATA_CHANGED, "/p")]);
+    let frame = server.request_one(id, add_watch("/p", 0));
     assert_eq!(&frame.body[..], [0; 4]);
-    (0..2).for_each(|_| drop(alone.ask(other, set_data(1, "/p", b"", -1))));
-    alone.ask(other, delete(1, "/p", -1));
-    alone.ask(other, create(1, "/p", 0));
-    let expected = [at(DATA_CHANGED, "/p"), at(DATA_CHANGED, "/p"), at(DELETED, "/p"), at(CREATED, "/p")];
-    assert_eq!(new_events(&mut alone, id), expected);
+    (0..2).for_each(|_| drop(server.request(other, set_data(1, "/p", b"", -1))));
+    server.request(other, delete(1, "/p", -1));
+    server.request(other, create(1, "/p", 0));
+    let expected =
+        [event(DATA_CHANGED, "/p"), event(DATA_CHANGED, "/p"), event(DELETED, "/p"), event(CREATED, "/p")];
+    assert_eq!(new_events(&mut server, id), expected);
 }
 
 /// Behaviour 139: addWatch needs no permission on the node, and the node need not exist.
@@ -191,40 +192,40 @@ fn standard_watch_fires_once_and_persistent_watch_repeatedly() {
 /// anyway.
 #[test]
 fn event_without_read_permission_is_dropped_and_consumes_the_watch() {
-    let mut alone = Alone::new();
-    let (id, other) = (alone.client(), alone.client());
-    assert_eq!(alone.err(other, auth("a:b")), 0);
-    assert_eq!(alone.err(id, read(1, Op::Exists, "/p", Watch::Yes)), -101);
+    let mut server = TestServer::new();
+    let (id, other) = (server.client(), server.client());
+    assert_eq!(server.err(other, auth("a:b")), 0);
+    assert_eq!(server.err(id, read(1, Op::Exists, "/p", Watch::Yes)), -101);
     let only_other = acl(31, "auth", "");
-    assert_eq!(alone.err(other, create_with(1, Op::Create, "/p", 0, &only_other)), 0);
-    assert_eq!((new_events(&mut alone, id), alone.replica.inspect().watch_count), (vec![], 0));
-    assert_eq!(alone.err(id, add_watch("/p", 0)), 0, "adding a watch needs no permission");
-    alone.ask(other, set_data(1, "/p", b"", -1));
-    assert_eq!(new_events(&mut alone, id), []);
+    assert_eq!(server.err(other, create_with(1, Op::Create, "/p", 0, &only_other)), 0);
+    assert_eq!((new_events(&mut server, id), server.replica.inspect().watch_count), (vec![], 0));
+    assert_eq!(server.err(id, add_watch("/p", 0)), 0, "adding a watch needs no permission");
+    server.request(other, set_data(1, "/p", b"", -1));
+    assert_eq!(new_events(&mut server, id), []);
     // The ACL is checked against the identities at the time of the event.
-    assert_eq!(alone.err(id, auth("a:b")), 0);
-    alone.ask(other, set_data(1, "/p", b"", -1));
-    assert_eq!(new_events(&mut alone, id), [at(DATA_CHANGED, "/p")]);
+    assert_eq!(server.err(id, auth("a:b")), 0);
+    server.request(other, set_data(1, "/p", b"", -1));
+    assert_eq!(new_events(&mut server, id), [event(DATA_CHANGED, "/p")]);
 
-    assert_eq!(alone.err(id, add_watch("/missing", 0)), 0);
-    alone.ask(other, create(1, "/missing", 0));
-    assert_eq!(new_events(&mut alone, id), [at(CREATED, "/missing")]);
+    assert_eq!(server.err(id, add_watch("/missing", 0)), 0);
+    server.request(other, create(1, "/missing", 0));
+    assert_eq!(new_events(&mut server, id), [event(CREATED, "/missing")]);
 }
 
 /// Behaviour 140: NodeChildrenChanged needs the READ permission on the parent, not on the child.
 #[test]
 fn children_changed_event_is_filtered_by_the_parent_acl() {
-    let mut alone = Alone::new();
-    let (id, other) = (alone.client(), alone.client());
-    assert_eq!(alone.err(other, auth("a:b")), 0);
-    assert_eq!(alone.err(other, create(1, "/p", 0)), 0);
-    assert_eq!(alone.err(id, read(1, Op::GetChildren, "/p", Watch::Yes)), 0);
-    assert_eq!(alone.err(other, create_with(1, Op::Create, "/p/c", 0, &acl(31, "auth", ""))), 0);
-    assert_eq!(new_events(&mut alone, id), [at(CHILDREN_CHANGED, "/p")]);
-    assert_eq!(alone.err(id, read(1, Op::GetChildren, "/p", Watch::Yes)), 0);
-    assert_eq!(alone.err(other, set_acl(1, "/p", &acl(31, "auth", ""), -1)), 0);
-    assert_eq!(alone.err(other, delete(1, "/p/c", -1)), 0);
-    assert_eq!(new_events(&mut alone, id), []);
+    let mut server = TestServer::new();
+    let (id, other) = (server.client(), server.client());
+    assert_eq!(server.err(other, auth("a:b")), 0);
+    assert_eq!(server.err(other, create(1, "/p", 0)), 0);
+    assert_eq!(server.err(id, read(1, Op::GetChildren, "/p", Watch::Yes)), 0);
+    assert_eq!(server.err(other, create_with(1, Op::Create, "/p/c", 0, &acl(31, "auth", ""))), 0);
+    assert_eq!(new_events(&mut server, id), [event(CHILDREN_CHANGED, "/p")]);
+    assert_eq!(server.err(id, read(1, Op::GetChildren, "/p", Watch::Yes)), 0);
+    assert_eq!(server.err(other, set_acl(1, "/p", &acl(31, "auth", ""), -1)), 0);
+    assert_eq!(server.err(other, delete(1, "/p/c", -1)), 0);
+    assert_eq!(new_events(&mut server, id), []);
 }
 
 /// Behaviour 131: removeWatches succeeds if a watch matches, and gets NoWatcher (-121) otherwise.
@@ -242,34 +243,34 @@ fn check_and_remove_watches_match_type_and_exact_path() {
     const CHECK: Op = Op::CheckWatches;
     const REMOVE: Op = Op::RemoveWatches;
     const NO_WATCHER: i32 = -121;
-    let mut alone = Alone::new();
-    let (id, other) = (alone.client(), alone.client());
-    alone.ask(other, create(1, "/p", 0));
-    alone.ask(other, read(1, Op::GetData, "/p", Watch::Yes));
+    let mut server = TestServer::new();
+    let (id, other) = (server.client(), server.client());
+    server.request(other, create(1, "/p", 0));
+    server.request(other, read(1, Op::GetData, "/p", Watch::Yes));
     for kind in 1..=5 {
-        assert_eq!(alone.err(id, watches_of(CHECK, "/p", kind)), NO_WATCHER);
-        assert_eq!(alone.err(id, watches_of(REMOVE, "/p", kind)), NO_WATCHER);
+        assert_eq!(server.err(id, watches_of(CHECK, "/p", kind)), NO_WATCHER);
+        assert_eq!(server.err(id, watches_of(REMOVE, "/p", kind)), NO_WATCHER);
     }
-    assert_eq!(alone.err(id, watches_of(REMOVE, "/p", 9)), -5);
-    alone.ask(id, read(1, Op::GetData, "/p", Watch::Yes));
-    alone.ask(id, read(1, Op::GetChildren, "/p", Watch::Yes));
-    alone.ask(id, add_watch("/p", 0));
-    alone.ask(id, add_watch("/p", 1));
+    assert_eq!(server.err(id, watches_of(REMOVE, "/p", 9)), -5);
+    server.request(id, read(1, Op::GetData, "/p", Watch::Yes));
+    server.request(id, read(1, Op::GetChildren, "/p", Watch::Yes));
+    server.request(id, add_watch("/p", 0));
+    server.request(id, add_watch("/p", 1));
     for kind in 1..=5 {
-        assert_eq!(alone.err(id, watches_of(CHECK, "/p", kind)), 0, "{kind}");
-        assert_eq!(alone.err(id, watches_of(CHECK, "/p/", kind)), NO_WATCHER, "{kind}");
+        assert_eq!(server.err(id, watches_of(CHECK, "/p", kind)), 0, "{kind}");
+        assert_eq!(server.err(id, watches_of(CHECK, "/p/", kind)), NO_WATCHER, "{kind}");
     }
     for kind in [1, 2, 4, 5] {
-        assert_eq!(alone.err(id, watches_of(REMOVE, "/p", kind)), 0, "{kind}");
-        assert_eq!(alone.err(id, watches_of(CHECK, "/p", kind)), NO_WATCHER, "{kind}");
+        assert_eq!(server.err(id, watches_of(REMOVE, "/p", kind)), 0, "{kind}");
+        assert_eq!(server.err(id, watches_of(CHECK, "/p", kind)), NO_WATCHER, "{kind}");
     }
-    assert_eq!(alone.err(id, watches_of(CHECK, "/p", 3)), NO_WATCHER);
-    assert_eq!(alone.replica.inspect().watch_count, 1, "the watch of the other connection");
+    assert_eq!(server.err(id, watches_of(CHECK, "/p", 3)), NO_WATCHER);
+    assert_eq!(server.replica.inspect().watch_count, 1, "the watch of the other connection");
 }
 
 /// Registers watches again, and returns the events that arrive before the reply.
 fn set_watches(
-    alone: &mut Alone,
+    server: &mut TestServer,
     id: ConnId,
     op: Op,
     seen: i64,
@@ -284,7 +285,7 @@ fn set_watches(
             });
         }
     });
-    let frames = alone.ask(id, request);
+    let frames = server.request(id, request);
     let (reply, before) = frames.split_last().expect("a reply");
     assert_eq!((reply.xid, reply.err, reply.body.len()), (-8, 0, 0));
     before
@@ -308,22 +309,22 @@ fn set_watches(
 /// Behaviour 144: the events that setWatches fires arrive before its reply.
 #[test]
 fn set_watches_fires_missed_changes() {
-    let mut alone = Alone::new();
-    let (id, other) = (alone.client(), alone.client());
-    alone.ask(other, create(1, "/parent", 0));
-    alone.ask(other, create(1, "/same", 0));
+    let mut server = TestServer::new();
+    let (id, other) = (server.client(), server.client());
+    server.request(other, create(1, "/parent", 0));
+    server.request(other, create(1, "/same", 0));
 
     // The boundary: `/same` last changed at the client's zxid, and `/new` changes at the next one.
-    let seen = alone.zxid().0;
-    let same = alone.one(other, read(1, Op::Exists, "/same", Watch::No)).stat();
+    let seen = server.zxid().0;
+    let same = server.request_one(other, read(1, Op::Exists, "/same", Watch::No)).stat();
     assert_eq!((same.mzxid.0, same.pzxid.0), (seen, seen));
     let made = |kind, path: &str| (kind, -1, path.to_owned());
-    alone.ask(other, create(1, "/new", 0));
-    alone.ask(other, create(1, "/parent/child", 0));
+    server.request(other, create(1, "/new", 0));
+    server.request(other, create(1, "/parent/child", 0));
     let lists: [&[&str]; 3] =
         [&["/missing", "/new", "/same"], &["/gone", "/same"], &["/nowhere", "/parent", "/new", "/same"]];
     assert_eq!(
-        set_watches(&mut alone, id, Op::SetWatches, seen, &lists),
+        set_watches(&mut server, id, Op::SetWatches, seen, &lists),
         [
             made(DELETED, "/missing"),
             made(DATA_CHANGED, "/new"),
@@ -334,46 +335,46 @@ fn set_watches_fires_missed_changes() {
         ]
     );
     // The watches that did not fire are registered: data of /same, creation of /gone, children of /same.
-    alone.ask(other, set_data(1, "/same", b"", -1));
-    alone.ask(other, create(1, "/gone", 0));
-    alone.ask(other, create(1, "/same/child", 0));
-    alone.ask(other, create(1, "/missing", 0));
-    let expected = [at(DATA_CHANGED, "/same"), at(CREATED, "/gone"), at(CHILDREN_CHANGED, "/same")];
-    assert_eq!(new_events(&mut alone, id), expected);
+    server.request(other, set_data(1, "/same", b"", -1));
+    server.request(other, create(1, "/gone", 0));
+    server.request(other, create(1, "/same/child", 0));
+    server.request(other, create(1, "/missing", 0));
+    let expected = [event(DATA_CHANGED, "/same"), event(CREATED, "/gone"), event(CHILDREN_CHANGED, "/same")];
+    assert_eq!(new_events(&mut server, id), expected);
 }
 
 /// Behaviour 146: setWatches2 registers persistent and recursive watches without firing them.
 #[test]
 fn persistent_watches_are_registered_again_without_an_event() {
-    let mut alone = Alone::new();
-    let (id, other) = (alone.client(), alone.client());
-    alone.ask(other, create(1, "/p", 0));
+    let mut server = TestServer::new();
+    let (id, other) = (server.client(), server.client());
+    server.request(other, create(1, "/p", 0));
     let lists: [&[&str]; 5] = [&[], &[], &[], &["/p"], &["/r"]];
-    assert_eq!(set_watches(&mut alone, id, Op::SetWatches2, 0, &lists), []);
+    assert_eq!(set_watches(&mut server, id, Op::SetWatches2, 0, &lists), []);
     for request in [create(1, "/p/c", 0), create(1, "/r", 0), create(1, "/r/s", 0)] {
-        assert_eq!(alone.err(other, request), 0);
+        assert_eq!(server.err(other, request), 0);
     }
     assert_eq!(
-        new_events(&mut alone, id),
-        [at(CHILDREN_CHANGED, "/p"), at(CREATED, "/r"), at(CREATED, "/r/s")]
+        new_events(&mut server, id),
+        [event(CHILDREN_CHANGED, "/p"), event(CREATED, "/r"), event(CREATED, "/r/s")]
     );
 }
 
 /// Behaviour 141: watches end with their connection, not with the session; clients set them again.
 #[test]
 fn watches_are_removed_with_their_connection() {
-    let mut alone = Alone::new();
-    let (id, other) = (alone.client(), alone.client());
-    let session = alone.session(id);
-    alone.ask(id, read(1, Op::Exists, "/p", Watch::Yes));
-    alone.ask(id, add_watch("/p", 1));
-    alone.hang_up(id);
-    assert_eq!(alone.replica.inspect().watch_count, 0);
-    let again = alone.accept();
-    alone.frames(again, [reconnect(session)]);
-    alone.take(again);
-    alone.ask(other, create(1, "/p", 0));
-    assert_eq!(new_events(&mut alone, again), []);
+    let mut server = TestServer::new();
+    let (id, other) = (server.client(), server.client());
+    let session = server.session(id);
+    server.request(id, read(1, Op::Exists, "/p", Watch::Yes));
+    server.request(id, add_watch("/p", 1));
+    server.disconnect(id);
+    assert_eq!(server.replica.inspect().watch_count, 0);
+    let again = server.accept();
+    server.frames(again, [reconnect(session)]);
+    server.take(again);
+    server.request(other, create(1, "/p", 0));
+    assert_eq!(new_events(&mut server, again), []);
 }
 
 /// Behaviour 114: a successful multi fires watches, and a failed one fires none.
@@ -382,21 +383,22 @@ fn watches_are_removed_with_their_connection() {
 /// watch.
 #[test]
 fn multi_fires_events_in_operation_order() {
-    let mut alone = Alone::new();
-    let (id, other) = (alone.client(), alone.client());
-    alone.ask(id, add_watch("/", 1));
-    alone.ask(id, read(1, Op::GetChildren, "/", Watch::Yes));
+    let mut server = TestServer::new();
+    let (id, other) = (server.client(), server.client());
+    server.request(id, add_watch("/", 1));
+    server.request(id, read(1, Op::GetChildren, "/", Watch::Yes));
     let ops = [
         (Op::Create, body(&create(1, "/a", 0))),
         (Op::SetData, body(&set_data(1, "/a", b"", -1))),
         (Op::Delete, body(&delete(1, "/a", -1))),
     ];
-    alone.ask(other, multi(1, &ops));
-    let frames = alone.replies(id);
-    let expected = [at(CREATED, "/a"), at(CHILDREN_CHANGED, "/"), at(DATA_CHANGED, "/a"), at(DELETED, "/a")];
+    server.request(other, multi(1, &ops));
+    let frames = server.replies(id);
+    let expected =
+        [event(CREATED, "/a"), event(CHILDREN_CHANGED, "/"), event(DATA_CHANGED, "/a"), event(DELETED, "/a")];
     assert_eq!(events(&frames), expected);
     assert!(frames.iter().all(|frame| frame.zxid == frames[0].zxid));
     let failing = [(Op::Create, body(&create(1, "/b", 0))), (Op::Delete, body(&delete(1, "/no", -1)))];
-    alone.ask(other, multi(1, &failing));
-    assert_eq!(new_events(&mut alone, id), []);
+    server.request(other, multi(1, &failing));
+    assert_eq!(new_events(&mut server, id), []);
 }

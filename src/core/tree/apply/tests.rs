@@ -124,8 +124,8 @@ fn changes_carry_the_acls_that_filter_their_events() {
     ];
     let mut left = expected.iter();
     for (zxid, body) in (1..).zip(bodies) {
-        let tell = &mut |change: NodeChange<'_>| assert_eq!(Some(&change), left.next());
-        tree.apply_with_listener(None, &txn(zxid, body), tell);
+        let listener = &mut |change: NodeChange<'_>| assert_eq!(Some(&change), left.next());
+        tree.apply_with_listener(None, &txn(zxid, body), listener);
     }
     assert_eq!(left.next(), None);
 }
@@ -140,11 +140,11 @@ fn close_session_deletes_owned_and_listed_ephemerals() {
     assert_eq!(tree.sessions().get(&SessionId(5)), Some(&4_000));
     let close = TxnBody::CloseSession { paths: vec!["/other".to_owned(), "/gone".to_owned()] };
     let mut gone = Vec::new();
-    let tell = &mut |change: NodeChange<'_>| match change {
+    let listener = &mut |change: NodeChange<'_>| match change {
         NodeChange::Deleted { path, .. } => gone.push(path.to_owned()),
         NodeChange::Created { .. } | NodeChange::DataChanged { .. } => panic!("{change:?}"),
     };
-    let applied = tree.apply_with_listener(None, &txn(tree.zxid().0 + 1, close), tell);
+    let applied = tree.apply_with_listener(None, &txn(tree.zxid().0 + 1, close), listener);
     assert_eq!(*applied.outcomes, [Outcome::SessionClosed(SessionId(5))]);
     assert_eq!(gone, ["/other", "/mine"]);
     assert!(tree.node("/mine").is_none() && tree.node("/other").is_none() && tree.sessions().is_empty());

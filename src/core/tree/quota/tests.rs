@@ -8,13 +8,13 @@ use crate::tree::{CreateKind, CreateTxn, DeleteReason, SetDataReason, SetDataTxn
 use quorate_base::{SessionId, Zxid};
 
 /// A tree with helpers that change it by txns.
-struct Story {
+struct QuotaFixture {
     tree: Tree,
 }
 
-impl Story {
-    fn new() -> Story {
-        Story { tree: Tree::new() }
+impl QuotaFixture {
+    fn new() -> QuotaFixture {
+        QuotaFixture { tree: Tree::new() }
     }
 
     fn apply(&mut self, body: TxnBody) {
@@ -107,29 +107,29 @@ fn quota_text_parses_and_formats_as_in_zookeeper() {
 
 #[test]
 fn create_delete_and_set_data_count_for_the_deepest_quota() {
-    let mut story = Story::new();
+    let mut fixture = QuotaFixture::new();
     for (path, data) in [("/a", "1"), ("/a/b", "22"), ("/a/b/c", ""), ("/ab", "x")] {
-        story.create(path, data);
+        fixture.create(path, data);
     }
-    story.quota("/a", "count=5,bytes=-1");
-    assert_eq!(story.stats("/a"), "count=3,bytes=3");
-    story.quota("/a/b", "count=5,bytes=-1");
-    assert_eq!(story.stats("/a/b"), "count=2,bytes=2");
-    story.create("/a/b/d", "4444");
-    story.create("/a/e", "55555");
-    story.create("/ab/f", "55555");
-    story.set("/a/b/c", Some("333"));
-    story.set("/a", None);
+    fixture.quota("/a", "count=5,bytes=-1");
+    assert_eq!(fixture.stats("/a"), "count=3,bytes=3");
+    fixture.quota("/a/b", "count=5,bytes=-1");
+    assert_eq!(fixture.stats("/a/b"), "count=2,bytes=2");
+    fixture.create("/a/b/d", "4444");
+    fixture.create("/a/e", "55555");
+    fixture.create("/ab/f", "55555");
+    fixture.set("/a/b/c", Some("333"));
+    fixture.set("/a", None);
     assert_eq!(
-        (story.stats("/a"), story.stats("/a/b")),
+        (fixture.stats("/a"), fixture.stats("/a/b")),
         ("count=4,bytes=7".into(), "count=3,bytes=9".into())
     );
-    story.delete("/a/b/d");
-    assert_eq!(story.stats("/a/b"), "count=2,bytes=5");
-    story.delete("/zookeeper/quota/a/b/zookeeper_limits");
-    story.delete("/a/b/c");
+    fixture.delete("/a/b/d");
+    assert_eq!(fixture.stats("/a/b"), "count=2,bytes=5");
+    fixture.delete("/zookeeper/quota/a/b/zookeeper_limits");
+    fixture.delete("/a/b/c");
     assert_eq!(
-        (story.stats("/a"), story.stats("/a/b")),
+        (fixture.stats("/a"), fixture.stats("/a/b")),
         ("count=3,bytes=4".into(), "count=2,bytes=5".into())
     );
 }
@@ -137,28 +137,30 @@ fn create_delete_and_set_data_count_for_the_deepest_quota() {
 /// Behaviour 106: when the data of a quota's statistics node changes, only dataLength changes in its stat.
 #[test]
 fn quota_accounting_changes_neither_stat_nor_digest() {
-    let mut story = Story::new();
-    story.create("/a", "");
-    story.quota("/a", "count=5,bytes=-1");
-    let stats = |story: &Story| story.tree.node("/zookeeper/quota/a/zookeeper_stats").expect("there").stat();
-    let before = stats(&story);
-    story.create("/a/b", "0123456789");
-    let after = stats(&story);
-    assert_eq!(story.stats("/a"), "count=2,bytes=10");
+    let mut fixture = QuotaFixture::new();
+    fixture.create("/a", "");
+    fixture.quota("/a", "count=5,bytes=-1");
+    let stats = |fixture: &QuotaFixture| {
+        fixture.tree.node("/zookeeper/quota/a/zookeeper_stats").expect("there").stat()
+    };
+    let before = stats(&fixture);
+    fixture.create("/a/b", "0123456789");
+    let after = stats(&fixture);
+    assert_eq!(fixture.stats("/a"), "count=2,bytes=10");
     assert_eq!((after.data_length, before.data_length), (16, 15));
     assert_eq!(crate::proto::Stat { data_length: 15, ..after }, before);
-    let mut plain = Story::new();
+    let mut plain = QuotaFixture::new();
     plain.create("/a", "");
     (0..3).for_each(|_| plain.apply(TxnBody::Error { err: -101 }));
     plain.create("/a/b", "0123456789");
-    assert_eq!(story.tree.digest(), plain.tree.digest());
+    assert_eq!(fixture.tree.digest(), plain.tree.digest());
 }
 
 #[test]
 fn reply_stat_describes_the_data_that_was_sent() {
-    let mut story = Story::new();
-    story.create("/zookeeper/quota/a", "");
-    let zxid = Zxid(story.tree.zxid().0 + 1);
+    let mut fixture = QuotaFixture::new();
+    fixture.create("/zookeeper/quota/a", "");
+    let zxid = Zxid(fixture.tree.zxid().0 + 1);
     let header = TxnHeader { session: SessionId(1), cxid: 0, zxid, time: 5 };
     let create = CreateTxn {
         path: "/zookeeper/quota/a/zookeeper_stats".to_owned(),
@@ -167,75 +169,75 @@ fn reply_stat_describes_the_data_that_was_sent() {
         kind: CreateKind::Create2 { ephemeral: false },
         parent_cversion: -1,
     };
-    let applied = story.tree.apply(&Txn { header, body: TxnBody::Create(create), digest: None });
+    let applied = fixture.tree.apply(&Txn { header, body: TxnBody::Create(create), digest: None });
     match &applied.outcomes[0] {
         crate::tree::Outcome::Created(stat) => assert_eq!(stat.data_length, 1),
         other => panic!("{other:?}"),
     }
-    assert_eq!(story.stats("/a"), "count=0,bytes=0");
+    assert_eq!(fixture.stats("/a"), "count=0,bytes=0");
 }
 
 #[test]
 fn snapshot_load_recounts_usage_and_keeps_quotas() {
-    let mut story = Story::new();
+    let mut fixture = QuotaFixture::new();
     for path in ["/a", "/a/b", "/a/b/c"] {
-        story.create(path, "xx");
+        fixture.create(path, "xx");
     }
-    story.quota("/a/b", "count=5,bytes=-1");
-    story.quota("/a", "count=5,bytes=-1");
-    story.create("/a/b/d", "1");
-    story.set("/zookeeper/quota/a/zookeeper_stats", Some("count=77,bytes=77"));
-    let body = story.tree.image().to_body();
-    story.tree = Tree::from_body(story.tree.zxid(), body, None).expect("its own snapshot");
+    fixture.quota("/a/b", "count=5,bytes=-1");
+    fixture.quota("/a", "count=5,bytes=-1");
+    fixture.create("/a/b/d", "1");
+    fixture.set("/zookeeper/quota/a/zookeeper_stats", Some("count=77,bytes=77"));
+    let body = fixture.tree.image().to_body();
+    fixture.tree = Tree::from_body(fixture.tree.zxid(), body, None).expect("its own snapshot");
     assert_eq!(
-        (story.stats("/a"), story.stats("/a/b")),
+        (fixture.stats("/a"), fixture.stats("/a/b")),
         ("count=4,bytes=7".into(), "count=3,bytes=5".into())
     );
-    story.create("/a/b/e", "1");
+    fixture.create("/a/b/e", "1");
     assert_eq!(
-        (story.stats("/a"), story.stats("/a/b")),
+        (fixture.stats("/a"), fixture.stats("/a/b")),
         ("count=4,bytes=7".into(), "count=4,bytes=6".into())
     );
 }
 
 #[test]
 fn quota_state_that_crashes_zookeeper_is_ignored_or_recounted() {
-    let mut story = Story::new();
-    story.create("/zookeeper/quota/zookeeper_limits", "count=1,bytes=1");
-    story.create("/zookeeper/quota/zookeeper_stats", "count=0,bytes=0");
-    assert_eq!(story.stats(""), "count=6,bytes=30");
-    story.create("/a", "1");
-    assert_eq!(story.stats(""), "count=6,bytes=30", "the root has no quota");
-    story.delete("/zookeeper/quota/zookeeper_limits");
-    story.create("/zookeeper/zookeeper_limits", "");
-    story.delete("/zookeeper/zookeeper_limits");
-    story.quota("/a", "count=5,bytes=-1");
+    let mut fixture = QuotaFixture::new();
+    fixture.create("/zookeeper/quota/zookeeper_limits", "count=1,bytes=1");
+    fixture.create("/zookeeper/quota/zookeeper_stats", "count=0,bytes=0");
+    assert_eq!(fixture.stats(""), "count=6,bytes=30");
+    fixture.create("/a", "1");
+    assert_eq!(fixture.stats(""), "count=6,bytes=30", "the root has no quota");
+    fixture.delete("/zookeeper/quota/zookeeper_limits");
+    fixture.create("/zookeeper/zookeeper_limits", "");
+    fixture.delete("/zookeeper/zookeeper_limits");
+    fixture.quota("/a", "count=5,bytes=-1");
     for data in [None, Some("nonsense")] {
-        story.set("/zookeeper/quota/a/zookeeper_stats", data);
-        story.set("/a", Some("333"));
-        assert_eq!(story.stats("/a"), "count=1,bytes=3");
+        fixture.set("/zookeeper/quota/a/zookeeper_stats", data);
+        fixture.set("/a", Some("333"));
+        assert_eq!(fixture.stats("/a"), "count=1,bytes=3");
     }
 }
 
 #[test]
 fn path_with_a_blank_component_has_the_quota_of_the_path_without_it() {
-    let mut story = Story::new();
+    let mut fixture = QuotaFixture::new();
     for path in ["/a", "/a/ ", "/a/ /b"] {
-        story.create(path, "");
+        fixture.create(path, "");
     }
-    story.quota("/a/b", "count=5,bytes=-1");
-    assert_eq!(story.stats("/a/b"), "count=0,bytes=0");
-    story.create("/a/ /b/c", "7");
-    assert_eq!(story.stats("/a/b"), "count=1,bytes=1");
+    fixture.quota("/a/b", "count=5,bytes=-1");
+    assert_eq!(fixture.stats("/a/b"), "count=0,bytes=0");
+    fixture.create("/a/ /b/c", "7");
+    assert_eq!(fixture.stats("/a/b"), "count=1,bytes=1");
 }
 
 #[test]
 fn hard_limit_takes_precedence_over_soft_limit() {
     let passed = |limits: &str, growth: UsageDelta| -> Vec<(Measure, LimitKind, i64, i64)> {
-        let mut story = Story::new();
-        story.create("/a", "12345");
-        story.quota("/a", limits);
-        let passed = story.tree.exceeded_limits("/a/b", growth).expect("they can be read");
+        let mut fixture = QuotaFixture::new();
+        fixture.create("/a", "12345");
+        fixture.quota("/a", limits);
+        let passed = fixture.tree.exceeded_limits("/a/b", growth).expect("they can be read");
         assert!(passed.iter().all(|one| one.quota == "/a" && one.namespace() == "a"));
         passed.into_iter().map(|one| (one.measure, one.limit_kind, one.limit, one.amount)).collect()
     };
@@ -262,28 +264,28 @@ fn hard_limit_takes_precedence_over_soft_limit() {
 
 #[test]
 fn unparsable_limits_fail_the_write_and_missing_stats_do_not() {
-    let mut story = Story::new();
-    story.create("/a", "");
-    story.quota("/a", "nonsense");
+    let mut fixture = QuotaFixture::new();
+    fixture.create("/a", "");
+    fixture.quota("/a", "nonsense");
     let one = UsageDelta { count: 1, bytes: 0 };
-    assert_eq!(story.tree.exceeded_limits("/a/b", one), Err(ErrorCode::MarshallingError));
-    story.set("/zookeeper/quota/a/zookeeper_limits", Some("count=0,bytes=-1"));
-    assert_eq!(story.tree.exceeded_limits("/a/b", one).map(|passed| passed.len()), Ok(1));
-    story.delete("/zookeeper/quota/a/zookeeper_stats");
-    assert_eq!(story.tree.exceeded_limits("/a/b", one), Ok(vec![]));
+    assert_eq!(fixture.tree.exceeded_limits("/a/b", one), Err(ErrorCode::MarshallingError));
+    fixture.set("/zookeeper/quota/a/zookeeper_limits", Some("count=0,bytes=-1"));
+    assert_eq!(fixture.tree.exceeded_limits("/a/b", one).map(|passed| passed.len()), Ok(1));
+    fixture.delete("/zookeeper/quota/a/zookeeper_stats");
+    assert_eq!(fixture.tree.exceeded_limits("/a/b", one), Ok(vec![]));
 }
 
 #[test]
 fn quotas_of_a_namespace_are_added_up() {
-    let mut story = Story::new();
+    let mut fixture = QuotaFixture::new();
     for path in ["/a", "/a/b", "/c"] {
-        story.create(path, "xx");
+        fixture.create(path, "xx");
     }
-    story.quota("/a/b", "count=5,bytes=-1");
-    story.quota("/a", "count=5,bytes=9=;byteHardLimit=20;countHardLimit=-1");
-    story.create("/zookeeper/quota/c", "");
-    story.create("/zookeeper/quota/c/zookeeper_limits", "count=1,bytes=1");
-    let all: Vec<_> = story.tree.quotas().into_iter().collect();
+    fixture.quota("/a/b", "count=5,bytes=-1");
+    fixture.quota("/a", "count=5,bytes=9=;byteHardLimit=20;countHardLimit=-1");
+    fixture.create("/zookeeper/quota/c", "");
+    fixture.create("/zookeeper/quota/c/zookeeper_limits", "count=1,bytes=1");
+    let all: Vec<_> = fixture.tree.quotas().into_iter().collect();
     let growth = |count, bytes| Some(UsageDelta { count, bytes });
     assert_eq!(
         all,

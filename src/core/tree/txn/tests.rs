@@ -15,14 +15,14 @@ fn header(cxid: i32, zxid: i64, time: i64) -> TxnHeader {
 }
 
 #[track_caller]
-fn is_both_ways(text: &str, txn: Txn) {
+fn assert_round_trip(text: &str, txn: Txn) {
     assert_eq!(Txn::decode(hex(text)), Ok(txn.clone()));
     assert_eq!(txn.to_bytes(), hex(text));
 }
 
 #[test]
 fn captured_create_session_round_trips() {
-    is_both_ways(
+    assert_round_trip(
         "0100001e19a90000 00000000 0000000100000001 000001a204d13601 fffffff6
         00000fa0
         00000002 0000000051c6d660",
@@ -36,7 +36,7 @@ fn captured_create_session_round_trips() {
 
 #[test]
 fn captured_create_round_trips() {
-    is_both_ways(
+    assert_round_trip(
         "0100001e19a90000 00000001 0000000100000002 000001a204d1361c 00000001
         00000002 2f61 00000001 64 00000001 0000001f 00000005 776f726c64 00000006 616e796f6e65 00 00000001
         00000002 0000000156993190",
@@ -79,11 +79,11 @@ fn data_read_back_from_the_encoded_txn_is_unchanged() {
 #[test]
 fn captured_close_session_and_error_round_trip() {
     let close = TxnBody::CloseSession { paths: Vec::new() };
-    is_both_ways(
+    assert_round_trip(
         "0100001e19a90000 00000000 0000000100000003 000001a204d1361c fffffff5 00000000 00000002 0000000051c6d660",
         Txn { header: header(0, 0x1_0000_0003, 0x1a2_04d1_361c), body: close, digest: Some(0x51c6_d660) },
     );
-    is_both_ways(
+    assert_round_trip(
         "0100001e19a90000 00000007 0000000100000003 000001a204d1361c ffffffff ffffff92",
         Txn {
             header: header(7, 0x1_0000_0003, 0x1a2_04d1_361c),

@@ -16,9 +16,9 @@ const MEMBERS: &str = "server.1=a:2888:3888:participant;2181\n\
 /// For a server and its number of a link: the peer, and its number of the same link.
 type Links = BTreeMap<(i64, LinkId), (i64, LinkId)>;
 /// A client connection: the server, and the connection's number there.
-pub(super) type At = (i64, ConnId);
+pub(super) type ClientConn = (i64, ConnId);
 
-pub(super) struct Together {
+pub(super) struct TestEnsemble {
     pub(super) replicas: BTreeMap<i64, Replica>,
     pub(super) logs: BTreeMap<i64, Vec<(Zxid, Bytes)>>,
     pub(super) down: BTreeSet<i64>,
@@ -28,9 +28,9 @@ pub(super) struct Together {
     pub(super) queue: VecDeque<(i64, Event)>,
     /// Every packet, with the server that sent it and its link.
     pub(super) sent: Vec<((i64, LinkId), Packet)>,
-    conns: BTreeMap<At, ConnectionCore>,
-    received: BTreeMap<At, BytesMut>,
-    pub(super) closed: BTreeMap<At, CloseMode>,
+    conns: BTreeMap<ClientConn, ConnectionCore>,
+    received: BTreeMap<ClientConn, BytesMut>,
+    pub(super) closed: BTreeMap<ClientConn, CloseMode>,
     conn_count: u64,
     pub(super) transferred: Option<Result<ServerId, String>>,
     /// The last status that each server has reported.
@@ -51,15 +51,15 @@ fn settings_of(id: i64) -> Settings {
     settings
 }
 
-impl Together {
+impl TestEnsemble {
     /// Starts three servers, and waits until they have a leader.
-    pub(super) fn new() -> Together {
-        Together::with(|_| {})
+    pub(super) fn new() -> TestEnsemble {
+        TestEnsemble::with(|_| {})
     }
 
     /// Does the same with changed settings.
-    pub(super) fn with(change: fn(&mut Settings)) -> Together {
-        let mut together = Together {
+    pub(super) fn with(change: fn(&mut Settings)) -> TestEnsemble {
+        let mut ensemble = TestEnsemble {
             replicas: BTreeMap::new(),
             logs: BTreeMap::new(),
             down: BTreeSet::new(),
@@ -78,9 +78,9 @@ impl Together {
             lagging: None,
             change,
         };
-        (1..=3).for_each(|id| together.start(id, Recovered { may_vote: true, ..Recovered::default() }));
-        together.wait_for_service();
-        together
+        (1..=3).for_each(|id| ensemble.start(id, Recovered { may_vote: true, ..Recovered::default() }));
+        ensemble.wait_for_service();
+        ensemble
     }
 
     pub(super) fn start(&mut self, id: i64, recovered: Recovered<Tree>) {
@@ -151,7 +151,8 @@ impl Together {
             self.now.wall_ms += 50;
             let now = self.now.mono;
             let due = |conn: &ConnectionCore| conn.deadline().is_some_and(|deadline| deadline <= now);
-            let ids: Vec<At> = self.conns.iter().filter(|(_, conn)| due(conn)).map(|(at, _)| *at).collect();
+            let ids: Vec<ClientConn> =
+                self.conns.iter().filter(|(_, conn)| due(conn)).map(|(at, _)| *at).collect();
             for at in ids {
                 self.conn(at).on_tick(now);
                 self.collect(at);
@@ -218,9 +219,11 @@ impl Together {
                     self.queue.push_back((far.0, Event::Zab(Input::LinkDown(far.1))));
                 }
             }
-            Effect::SendToClient(conn, what) => self.tell((id, conn), what),
+            Effect::SendToClient(conn, message) => self.send_to_client((id, conn), message),
             Effect::Notify(zxid, conns) => {
-                conns.into_iter().for_each(|conn| self.tell((id, conn), ConnectionMessage::Notify(zxid)));
+                conns
+                    .into_iter()
+                    .for_each(|conn| self.send_to_client((id, conn), ConnectionMessage::Notify(zxid)));
             }
             Effect::TakeSnapshot(image) => {
                 self.queue.push_back((id, Event::SnapshotTaken(image.zxid(), Ok(()))));
@@ -267,15 +270,15 @@ impl Together {
         self.run();
     }
 
-    pub(super) fn tell(&mut self, at: At, what: ConnectionMessage) {
+    pub(super) fn send_to_client(&mut self, at: ClientConn, message: ConnectionMessage) {
         let now = self.now.mono;
         if let Some(conn) = self.conns.get_mut(&at) {
-            conn.on_message(now, what);
+            conn.on_message(now, message);
             self.collect(at);
         }
     }
 
-    pub(super) fn collect(&mut self, at: At) {
+    pub(super) fn collect(&mut self, at: ClientConn) {
         let now = self.now.mono;
         let conn = self.conns.get_mut(&at).expect("a connection");
         self.received.entry(at).or_default().put(conn.take_bytes());
@@ -288,12 +291,12 @@ impl Together {
         self.queue.extend(conn.take_events().into_iter().map(|event| (at.0, event)));
     }
 
-    pub(super) fn conn(&mut self, at: At) -> &mut ConnectionCore {
+    pub(super) fn conn(&mut self, at: ClientConn) -> &mut ConnectionCore {
         self.conns.get_mut(&at).expect("a connection")
     }
 
     /// Opens a connection to a server and sends its first frame.
-    pub(super) fn connect(&mut self, server: i64, first: Bytes) -> At {
+    pub(super) fn connect(&mut self, server: i64, first: Bytes) -> ClientConn {
         self.conn_count += 1;
         let at = (server, ConnId(self.conn_count));
         let service = self.replicas[&server].service();
@@ -304,14 +307,14 @@ impl Together {
     }
 
     /// Opens a session on a server.
-    pub(super) fn client(&mut self, server: i64) -> At {
+    pub(super) fn client(&mut self, server: i64) -> ClientConn {
         let at = self.connect(server, connect(10_000, SessionId::NONE, &[]));
         assert_eq!(self.take(at).len(), 41, "the session is granted");
         at
     }
 
     /// Presents a session to another server. Returns whether it was granted.
-    pub(super) fn attach(&mut self, server: i64, session: SessionId) -> (At, bool) {
+    pub(super) fn resume_session(&mut self, server: i64, session: SessionId) -> (ClientConn, bool) {
         let at = self.connect(server, reconnect(session));
         let mut refusal = Writer::new();
         ConnectResponse::refused(Some(false)).encode(&mut refusal);
@@ -320,11 +323,11 @@ impl Together {
         (at, response != refusal.finish())
     }
 
-    pub(super) fn session(&self, at: At) -> SessionId {
+    pub(super) fn session(&self, at: ClientConn) -> SessionId {
         self.conns[&at].granted().expect("a session").session
     }
 
-    pub(super) fn frames(&mut self, at: At, frames: impl IntoIterator<Item = Bytes>) {
+    pub(super) fn frames(&mut self, at: ClientConn, frames: impl IntoIterator<Item = Bytes>) {
         let now = self.now.mono;
         let mut frames = frames.into_iter().peekable();
         while frames.peek().is_some() {
@@ -334,11 +337,11 @@ impl Together {
         self.run();
     }
 
-    pub(super) fn take(&mut self, at: At) -> Bytes {
+    pub(super) fn take(&mut self, at: ClientConn) -> Bytes {
         self.received.entry(at).or_default().split().freeze()
     }
 
-    pub(super) fn replies(&mut self, at: At) -> Vec<Frame> {
+    pub(super) fn replies(&mut self, at: ClientConn) -> Vec<Frame> {
         let mut bytes = Reader::new(self.take(at));
         let mut frames = Vec::new();
         while bytes.remaining() > 0 {
@@ -347,18 +350,18 @@ impl Together {
         frames
     }
 
-    pub(super) fn ask(&mut self, at: At, request: Bytes) -> Vec<Frame> {
+    pub(super) fn request(&mut self, at: ClientConn, request: Bytes) -> Vec<Frame> {
         self.frames(at, [request]);
         self.replies(at)
     }
 
-    pub(super) fn err(&mut self, at: At, request: Bytes) -> i32 {
-        self.ask(at, request).last().expect("a reply").err
+    pub(super) fn err(&mut self, at: ClientConn, request: Bytes) -> i32 {
+        self.request(at, request).last().expect("a reply").err
     }
 
     /// Checks that every server has the same tree.
     #[track_caller]
-    pub(super) fn assert_level(&self) {
+    pub(super) fn assert_in_sync(&self) {
         let states: BTreeSet<_> = self
             .replicas
             .values()

@@ -1,0 +1,156 @@
+//! Limits while a disk is nearly full: refused writes, sessions, and leadership transfers.
+
+use super::test_ensemble::TestEnsemble;
+use super::*;
+use quorate_base::DiskSpace;
+
+const THROTTLED: i32 = -127;
+
+#[test]
+fn full_disk_rejects_writes_and_serves_reads() {
+    let mut server = TestServer::new();
+    let id = server.client();
+    assert_eq!(server.err(id, create(1, "/a", 0)), 0);
+    let before = server.zxid();
+    server.step(Event::DiskSpace(DiskSpace::Low));
+    let ops = [(Op::Create, body(&create(1, "/m", 0)))];
+    let writes = [create(2, "/b", 0), set_data(3, "/a", b"x", -1), delete(4, "/a", -1), multi(5, &ops)];
+    for request in writes {
+        let reply = server.request_one(id, request);
+        assert_eq!((reply.err, reply.zxid), (THROTTLED, before.0), "not executed, and no zxid taken");
+    }
+    server.frames(id, [create(6, "/b", 0), read(7, Op::Exists, "/a", Watch::No), empty_request(8, Op::Ping)]);
+    let replies: Vec<_> = server.replies(id).iter().map(|frame| (frame.xid, frame.err)).collect();
+    assert_eq!(replies, [(6, THROTTLED), (7, 0), (-2, 0)], "in the order of the requests");
+
+    let other = server.client();
+    assert_eq!(server.zxid(), before.next(), "a session can be opened");
+    assert_eq!(server.err(other, empty_request(1, Op::CloseSession)), 0, "and closed");
+    server.step(Event::DiskSpace(DiskSpace::Enough));
+    assert_eq!(server.err(id, create(9, "/b", 0)), 0);
+}
+
+#[test]
+fn scarce_disk_space_blocks_session_create_and_close() {
+    let mut server = TestServer::new();
+    let (silent, id) = (server.client(), server.client());
+    let before = server.zxid();
+    server.step(Event::DiskSpace(DiskSpace::Scarce));
+    let new = server.accept();
+    server.frames(new, [connect(10_000, SessionId::NONE, &[])]);
+    assert_eq!((server.take(new).len(), server.closed(new)), (0, Some(CloseMode::Immediate)));
+    for _ in 0..30 {
+        server.wait(1_000);
+        assert_eq!(server.err(id, read(1, Op::Exists, "/", Watch::No)), 0);
+    }
+    assert_eq!((server.closed(silent), server.zxid()), (None, before), "an expired session is closed later");
+    let session = server.session(id);
+    let again = server.accept();
+    server.frames(again, [reconnect(session)]);
+    assert_eq!(server.session(again), session, "resuming a session needs no disk space");
+
+    server.step(Event::DiskSpace(DiskSpace::Low));
+    server.wait(2_000);
+    assert_eq!((server.closed(silent), server.zxid()), (Some(CloseMode::Immediate), before.next()));
+    assert_eq!(server.err(again, empty_request(2, Op::CloseSession)), 0);
+}
+
+#[test]
+fn session_that_cannot_close_on_a_full_disk_is_disconnected_and_kept() {
+    let mut server = TestServer::new();
+    let id = server.client();
+    let (session, before) = (server.session(id), server.zxid());
+    server.step(Event::DiskSpace(DiskSpace::Scarce));
+    server.frames(id, [empty_request(1, Op::CloseSession), create(2, "/late", 0)]);
+    let replies: Vec<_> = server.replies(id).iter().map(|frame| (frame.xid, frame.err)).collect();
+    assert_eq!(replies, [(1, THROTTLED)], "later requests are not read");
+    assert_eq!((server.closed(id), server.zxid()), (Some(CloseMode::Graceful), before));
+    let again = server.accept();
+    server.frames(again, [reconnect(session)]);
+    assert_eq!(server.session(again), session);
+}
+
+#[test]
+fn leader_with_a_full_disk_transfers_leadership_once() {
+    let mut ensemble = TestEnsemble::new();
+    let first = ensemble.leader();
+    ensemble.queue.push_back((first, Event::DiskSpace(DiskSpace::Low)));
+    ensemble.run();
+    ensemble.wait_for_service();
+    let second = ensemble.leader();
+    assert_ne!(first, second);
+    let (at_first, at_second) = (ensemble.client(first), ensemble.client(second));
+    assert_eq!(
+        ensemble.err(at_first, create(1, "/a", 0)),
+        THROTTLED,
+        "clients of the full server cannot write"
+    );
+    assert_eq!(ensemble.err(at_second, create(1, "/a", 0)), 0, "other clients can");
+    ensemble.assert_in_sync();
+
+    // A server that gets leadership back keeps it, since the others may have no more space.
+    ensemble.queue.push_back((second, Event::TransferLeadership(Some(ServerId(first)))));
+    ensemble.run();
+    ensemble.wait_for_service();
+    assert_eq!(ensemble.leader(), first);
+    ensemble.wait(5_000);
+    assert_eq!(ensemble.leader(), first);
+    let conn = ensemble.client(second);
+    assert_eq!(ensemble.err(conn, create(1, "/b", 0)), THROTTLED, "the leader refuses writes of all clients");
+    ensemble.queue.push_back((first, Event::DiskSpace(DiskSpace::Enough)));
+    ensemble.run();
+    assert_eq!(ensemble.err(conn, create(2, "/b", 0)), 0);
+    ensemble.assert_in_sync();
+}
+
+/// Reports the free space of a server's disk.
+fn set_space(ensemble: &mut TestEnsemble, server: i64, space: DiskSpace) {
+    ensemble.queue.push_back((server, Event::DiskSpace(space)));
+    ensemble.run();
+}
+
+#[test]
+fn leader_refuses_writes_while_no_quorum_has_disk_space() {
+    let mut ensemble = TestEnsemble::new();
+    let (first, followers) = (ensemble.leader(), ensemble.learners());
+    let (full, second) = (followers[0], followers[1]);
+    let conn = ensemble.client(first);
+    set_space(&mut ensemble, full, DiskSpace::Scarce);
+    assert_eq!(ensemble.err(conn, create(1, "/a", 0)), 0, "the other two are a quorum");
+    ensemble.queue.push_back((first, Event::TransferLeadership(Some(ServerId(second)))));
+    ensemble.run();
+    ensemble.wait_for_service();
+    assert_eq!(ensemble.leader(), second);
+
+    // The next leader also gets the report of the previous one.
+    set_space(&mut ensemble, first, DiskSpace::Low);
+    let (conn, other) = (ensemble.client(second), ensemble.client(second));
+    let before = ensemble.replicas[&second].inspect().zxid;
+    assert_eq!(ensemble.err(conn, create(2, "/b", 0)), THROTTLED);
+    assert_eq!(ensemble.err(conn, read(3, Op::Exists, "/a", Watch::No)), 0);
+    assert_eq!(ensemble.replicas[&second].inspect().zxid, before, "nothing is written");
+    assert_eq!(ensemble.err(other, empty_request(1, Op::CloseSession)), 0, "a quorum has space for sessions");
+    assert_eq!(ensemble.replicas[&second].inspect().disk_space, DiskSpace::Enough, "its own disk");
+    set_space(&mut ensemble, first, DiskSpace::Enough);
+    assert_eq!(ensemble.err(conn, create(4, "/b", 0)), 0, "writes are accepted at once");
+    ensemble.assert_in_sync();
+}
+
+#[test]
+fn leadership_is_transferred_only_to_a_voter_with_disk_space() {
+    let mut ensemble = TestEnsemble::new();
+    let (leader, followers) = (ensemble.leader(), ensemble.learners());
+    for server in [followers[0], followers[1], leader] {
+        set_space(&mut ensemble, server, DiskSpace::Low);
+    }
+    ensemble.wait(5_000);
+    assert_eq!(ensemble.leader(), leader, "no voter has more space");
+    for follower in &followers {
+        set_space(&mut ensemble, *follower, DiskSpace::Enough);
+    }
+    ensemble.wait_for_service();
+    assert_eq!(ensemble.leader(), followers[0], "the first voter with enough space");
+    let conn = ensemble.client(followers[0]);
+    assert_eq!(ensemble.err(conn, create(1, "/a", 0)), 0);
+    ensemble.assert_in_sync();
+}
