@@ -1,7 +1,5 @@
 //! `quorate local`: an ensemble on this machine, one process per member, on 127.0.0.1.
 //!
-//! In: [`LocalArgs`]. Out: running members until Ctrl-C or SIGTERM, a connect string, an exit code.
-//!
 //! Invariants:
 //! * no member outlives this process: its standard input is closed then, which stops the member;
 //! * nothing is written to a directory that another process uses;
@@ -140,6 +138,8 @@ pub fn run(args: &LocalArgs) -> anyhow::Result<ExitCode> {
     let data = data_dir(args)?;
     let members = members(args, &data)?;
     check_data(&members, &data)?;
+
+    // The locks are held while the files are written, so that the files of a running ensemble stay untouched.
     let locks = match lock(&members) {
         Ok(locks) => locks,
         Err(error) => {
@@ -147,6 +147,8 @@ pub fn run(args: &LocalArgs) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::from(DIRECTORY_IN_USE));
         }
     };
+
+    // Check every port first: one clear error is better than a partly started ensemble.
     for member in &members {
         let Ports { client, quorum, election, admin, metrics } = member.ports;
         for port in [client, quorum, election, admin, metrics] {
@@ -159,10 +161,13 @@ pub fn run(args: &LocalArgs) -> anyhow::Result<ExitCode> {
             }
         }
     }
+
     let keys = if args.tls { Some(LocalCertificates::in_dir(&data)?) } else { None };
     write_files(&members, keys.as_ref())?;
+
     // Each member locks its own directories when it starts.
     drop(locks);
+
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().context("start tokio")?;
     runtime.block_on(supervise(args, &members, keys.as_ref()))
@@ -275,10 +280,12 @@ async fn supervise(
     let mut interrupt = listen(SignalKind::interrupt(), "SIGINT")?;
     let mut terminate = listen(SignalKind::terminate(), "SIGTERM")?;
     let mut start_all = listen(SignalKind::user_defined1(), "SIGUSR1")?;
+
     let mut ensemble = MemberProcesses { members, ..MemberProcesses::default() };
     for member in members {
         ensemble.start(member)?;
     }
+
     let mut is_told = false;
     let code = loop {
         let soonest = ensemble.due.values().min().copied();
@@ -290,6 +297,7 @@ async fn supervise(
             () = sleep_until(soonest.unwrap_or_else(Instant::now)), if soonest.is_some() => SupervisorEvent::StartDue,
             () = all_serve(members), if !is_told => SupervisorEvent::AllServe,
         };
+
         match happened {
             SupervisorEvent::Stop => break ExitCode::SUCCESS,
             SupervisorEvent::StartAll => ensemble.start_again(|_| true)?,
@@ -313,6 +321,7 @@ async fn supervise(
             }
         }
     };
+
     ensemble.stop().await;
     Ok(code)
 }
@@ -383,6 +392,7 @@ impl MemberProcesses<'_> {
         let log = fs::File::options().create(true).append(true).open(&member.log);
         let log = log.with_context(|| format!("open {}", member.log.display()))?;
         let program = std::env::current_exe().context("find this program")?;
+
         let mut child = Command::new(program)
             .args(["server", "--stop-with-stdin", "--config"])
             .arg(&member.config)
@@ -392,6 +402,8 @@ impl MemberProcesses<'_> {
             .kill_on_drop(true)
             .spawn()
             .with_context(|| format!("start member {}", member.id))?;
+
+        // The member stops when its standard input closes, so it cannot outlive this process, even after SIGKILL.
         let id = member.id;
         let input = child.stdin.take().context("a member's input is piped")?;
         self.inputs.insert(id, input);

@@ -1,7 +1,5 @@
 //! A private certificate authority, for ensembles on Kubernetes, `quorate local --tls` and tests.
 //!
-//! In: names and dates, or a stored authority. Out: certificates with their private keys, as PEM text.
-//!
 //! Invariants:
 //! * every certificate has its own key, and is valid for servers and for clients;
 //! * only a guest's certificate is limited to clients: otherwise a guest could impersonate a member.

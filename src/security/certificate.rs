@@ -1,7 +1,5 @@
 //! Reads certificates: names, validity, and the subject in Java's form.
 //!
-//! In: certificates in DER form. Out: text for ACLs and log lines.
-//!
 //! Invariants:
 //! * the subject has Java's RFC 2253 form, so that ACLs created with Apache ZooKeeper match.
 //!
@@ -174,6 +172,7 @@ pub fn alternative_names(
 ) -> Result<Vec<String>, CertificateParseError> {
     let parsed = parse(certificate)?;
     let mut names = Vec::new();
+
     for extension in parsed.extensions() {
         let ParsedExtension::SubjectAlternativeName(alternative) = extension.parsed_extension() else {
             continue;
@@ -187,6 +186,7 @@ pub fn alternative_names(
             _ => None,
         }));
     }
+
     Ok(names)
 }
 

@@ -1,7 +1,5 @@
 //! Extracts the id of a client, as used in ACLs, from its certificate.
 //!
-//! In: a certificate. Out: its subject, or a part of one of its alternative names.
-//!
 //! Invariants:
 //! * unless exactly one alternative name matches, the id is the subject, as in ZooKeeper.
 //!

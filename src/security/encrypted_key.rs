@@ -1,7 +1,5 @@
 //! Encrypted private keys in PEM files.
 //!
-//! In: the text of a PEM file, and a password. Out: the private key in PKCS#8 form.
-//!
 //! Invariants:
 //! * a cipher that is not supported is not reported as a wrong password.
 //!

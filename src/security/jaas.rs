@@ -1,7 +1,5 @@
 //! A parser for JAAS files, in which Java programs configure users, passwords and key tabs.
 //!
-//! In: the text of a file. Out: its sections, each with login modules and their options.
-//!
 //! Invariants:
 //! * an error contains the line number, but no text of the file, which may be part of a password.
 //!
@@ -50,6 +48,7 @@ enum Token {
 
 /// Returns the login modules of a section. If the file has several sections of this name, the last one takes effect.
 pub fn section(text: &str, name: &str) -> Result<Vec<LoginModule>, JaasError> {
+    // The grammar: `NAME { CLASS FLAG KEY=VALUE … ; … };`, any number of times.
     let mut tokens = tokens(text)?.into_iter().peekable();
     let mut last_line = 1;
     let mut next = |expected: &'static str| match tokens.next() {
@@ -59,12 +58,14 @@ pub fn section(text: &str, name: &str) -> Result<Vec<LoginModule>, JaasError> {
         }
         None => Err(JaasError::Syntax { line: last_line, expected }),
     };
+
     let mut found = None;
     while let Ok((line, token)) = next("a section") {
         let Token::Word(section) = token else {
             return Err(JaasError::Syntax { line, expected: "the name of a section" });
         };
         expect(next("{")?, '{', "{ behind the name of a section")?;
+
         let mut modules = Vec::new();
         loop {
             let (line, token) = next("} at the end of a section")?;
@@ -77,6 +78,7 @@ pub fn section(text: &str, name: &str) -> Result<Vec<LoginModule>, JaasError> {
             if !matches!(flag, Token::Word(_)) {
                 return Err(JaasError::Syntax { line, expected: "a flag such as required" });
             }
+
             let mut options = BTreeMap::new();
             while let (line, Token::Word(key)) = next("; at the end of a login module")? {
                 expect(next("=")?, '=', "= behind the name of an option")?;
@@ -87,11 +89,13 @@ pub fn section(text: &str, name: &str) -> Result<Vec<LoginModule>, JaasError> {
             }
             modules.push(LoginModule { class, options });
         }
+
         expect(next("; behind }")?, ';', "; behind }")?;
         if section == name {
             found = Some(modules);
         }
     }
+
     found.ok_or_else(|| JaasError::NoSection(name.to_owned()))
 }
 
@@ -144,8 +148,10 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token)>, JaasError> {
                 length
             }
         };
+
         rest = &rest[length..];
     }
+
     Ok(tokens)
 }
 

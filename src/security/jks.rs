@@ -1,7 +1,5 @@
 //! JKS, the key store format that `keytool` wrote until Java 8.
 //!
-//! In: the bytes of a store, and its password. Out: its key pairs and certificates.
-//!
 //! Invariants:
 //! * with a password the store's checksum is verified before anything in it is used.
 //!
@@ -63,9 +61,12 @@ fn encode(password: &str) -> Vec<u8> {
 fn parse(content: &[u8]) -> Option<Result<Entries, &'static str>> {
     const KEY: u32 = 1;
     const CERTIFICATE: u32 = 2;
+
+    // The header: magic, version and number of entries. Each entry begins with its kind, an alias and a date.
     let mut rest = content.strip_prefix(&MAGIC)?;
     let version = number(&mut rest)?;
     let count = number(&mut rest)?;
+
     let mut entries = Entries::default();
     for _ in 0..count {
         let kind = number(&mut rest)?;
@@ -83,6 +84,7 @@ fn parse(content: &[u8]) -> Option<Result<Entries, &'static str>> {
             _ => return Some(Err("it has an entry that is neither a key nor a certificate")),
         }
     }
+
     Some(Ok(entries))
 }
 

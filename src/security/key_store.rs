@@ -1,7 +1,5 @@
 //! Key stores and trust stores: PEM, PKCS12 and JKS files, and mounted Kubernetes Secrets.
 //!
-//! In: a path, a format and a password. Out: a private key with its certificates, or trusted certificates.
-//!
 //! Invariants:
 //! * an error names the file, its format and the reason, and shows no secret;
 //! * the certificates of a private key are not trusted: PKCS12 and JKS stores have separate entries for trusted
@@ -241,6 +239,7 @@ impl StoreContent {
         if !text.contains("-----BEGIN ") {
             return Err("it is not a PEM file; if it is a PKCS12 or JKS store, set its type".to_owned());
         }
+
         for section in <(SectionKind, Vec<u8>)>::pem_slice_iter(bytes) {
             let (kind, der) = section.map_err(|error| error.to_string())?;
             if let Some(key) = PrivateKeyDer::from_pem(kind, der.clone()) {
@@ -253,12 +252,14 @@ impl StoreContent {
                 self.revoked.push(der.into());
             }
         }
+
         // The password of a trust store need not fit the private keys in it, which are not used.
         if purpose == StoreKind::Key
             && let Some(key) = encrypted_key::decrypt_pem(&text, password).transpose()?
         {
             self.keys.push(PrivatePkcs8KeyDer::from(key).into());
         }
+
         Ok(())
     }
 
@@ -269,16 +270,21 @@ impl StoreContent {
                 "it is neither a PKCS12 nor a JKS store; if it is a PEM file, set its type".to_owned()
             );
         }
+
         let archive = Pkcs12Archive::from_pkcs12(bytes, password.unwrap_or_default());
         let archive =
             archive.map_err(|error| format!("the password is wrong, or the file is damaged ({error})"))?;
+
         let der = |bag: &CertificateBag| CertificateDer::from(bag.cert.as_der().to_vec());
         let mut certificates = archive.certs;
+
         // Only Java marks trusted certificates. Without any marks, all certificates of a store without a key are trusted.
         let is_marked = !archive.keys.is_empty() || certificates.iter().any(|it| it.trusted);
         self.trusted.extend(certificates.iter().filter(|it| it.trusted || !is_marked).map(der));
+
         let Some(key) = archive.keys.into_iter().next() else { return Ok(()) };
         self.keys.push(PrivatePkcs8KeyDer::from(key.key.as_der().to_vec()).into());
+
         // Builds the chain: the certificate of the key comes first, and then the issuer of each, up to the root.
         let is_own = |id: &[u8]| certificates.iter().position(|it| it.local_key_id.as_deref() == Some(id));
         let own = key.local_key_id.as_ref().and_then(|id| is_own(id.as_ref()));

@@ -1,7 +1,5 @@
 //! The settings of TLS on one kind of port.
 //!
-//! In: nothing. Out: the types that `config` fills.
-//!
 //! Invariants:
 //! * debug output contains no secrets.
 //!

@@ -1,7 +1,5 @@
 //! TLS connections, with certificates that can be replaced at runtime.
 //!
-//! In: settings, connected sockets. Out: encrypted streams with the certificate of the peer.
-//!
 //! Invariants:
 //! * new stores take effect only if all of them are valid; until then the old ones stay in use;
 //! * invalid files are reported only at the second check, since they may be in the middle of being replaced.
@@ -130,6 +128,7 @@ impl TlsContext {
 
     /// Reloads the stores if their files have changed. Handshakes go on with the old ones while the files are read.
     pub fn reload_if_changed(&self) -> ReloadResult {
+        // Unchanged files are read again only to confirm a problem that has not been reported yet.
         let files = versions(&self.settings);
         let is_same = {
             let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
@@ -139,14 +138,18 @@ impl TlsContext {
             }
             is_same
         };
+
         let loaded = TlsConfigs::load(&self.settings);
         let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+
         match loaded {
             Ok(contexts) => {
                 *state = State { contexts: Arc::new(contexts), files, problem: None, is_reported: false };
                 ReloadResult::Reloaded
             }
             Err(problem) => {
+                // The first failure may come from a half-replaced pair of files. Only the same files failing twice are
+                // reported.
                 (state.files, state.is_reported) = (files, is_same);
                 state.problem = Some(problem.clone());
                 if is_same { ReloadResult::Rejected(problem) } else { ReloadResult::Unchanged }

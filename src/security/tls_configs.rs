@@ -1,7 +1,5 @@
 //! Builds rustls configurations from settings and stores.
 //!
-//! In: settings. Out: configurations for accepted and for dialed connections.
-//!
 //! Invariants:
 //! * a private key that does not belong to its certificate is an error;
 //! * TLS sessions are never resumed, so that every connection's certificates are checked, and closed connections use no memory.
@@ -61,6 +59,7 @@ impl TlsConfigs {
     ) -> Result<TlsConfigs, TlsError> {
         let provider = Arc::new(provider(&settings.cipher_suites));
         let versions: Vec<_> = settings.protocols.iter().copied().map(Protocol::version).collect();
+
         let own = own.map(|own| own_key(own, &provider)).transpose();
         let (key, own) = own.map_err(|reason| wrong(&settings.key_store, StoreKind::Key, reason))?.unzip();
         let certificates = trusted.iter().flat_map(|trusted| &trusted.certificates);
@@ -68,11 +67,13 @@ impl TlsConfigs {
         let lists = trusted.iter().flat_map(|trusted| &trusted.revoked);
         let lists = lists.filter(|_| settings.revocation == Revocation::Lists);
         let revocation = lists.filter_map(certificate::list_validity).min_by_key(|validity| *validity.end());
+
         let trust = trusted
             .map(|trusted| TrustVerifier::new(trusted, settings.client_auth, settings.revocation, &provider));
         let trust =
             trust.transpose().map_err(|reason| wrong(&settings.trust_store, StoreKind::Trust, reason))?;
         let trust = trust.map(Arc::new);
+
         let unusable = |error: rustls::Error| TlsError::Unusable(error.to_string());
         let acceptor = match (&key, settings.client_auth, &trust) {
             (None, ..) | (Some(_), ClientAuth::Need, None) => None,
@@ -89,11 +90,13 @@ impl TlsConfigs {
                 Some(TlsAcceptor::from(Arc::new(config)))
             }
         };
+
         let connector = match trust {
             None => None,
             Some(trust) => {
                 let builder = ClientConfig::builder_with_provider(provider);
                 let builder = builder.with_protocol_versions(&versions).map_err(unusable)?;
+                // `dangerous` only because the verifier is our own; it checks the chain, and `tls` checks the names.
                 let builder = builder.dangerous().with_custom_certificate_verifier(trust);
                 let mut config = match key {
                     Some(key) => builder.with_client_cert_resolver(key),
@@ -103,6 +106,7 @@ impl TlsConfigs {
                 Some(TlsConnector::from(Arc::new(config)))
             }
         };
+
         Ok(TlsConfigs { acceptor, connector, own, trusted: fingerprints, revocation })
     }
 }
@@ -124,6 +128,7 @@ fn own_key(
     let KeyPair { chain, key } = own;
     let expires = certificate::expires(&chain[0]).map_err(|error| error.to_string())?;
     let own = OwnCertificate { expires, fingerprint: certificate::fingerprint(&chain[0]) };
+
     // rustls compares the key with a certificate that it can parse. Peers get the original one.
     let shown = readable(&chain[0]).into_owned();
     let key = CertifiedKey::from_der(vec![shown], key, provider).map_err(|error| match error {

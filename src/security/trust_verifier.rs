@@ -1,7 +1,5 @@
 //! Decides whether the certificate of a peer is trusted.
 //!
-//! In: the trust store, and a certificate with those of its issuers. Out: acceptance, or the reason of a refusal.
-//!
 //! Invariants:
 //! * an accepted certificate has not expired, and is either in the store itself or issued by an authority in the store;
 //! * a client whose own certificate is in the store cannot issue others;
@@ -102,14 +100,18 @@ impl TrustVerifier {
             }
             Revocation::Lists => {}
         }
+
         let mut all = RootCertStore::empty();
         let (added, _) = all.add_parsable_certificates(certificates.iter().cloned());
         if added == 0 {
             return Err("none of its certificates can be parsed".to_owned());
         }
+
+        // Only authorities may issue. The other certificates of the store are trusted only for themselves.
         let mut authorities = RootCertStore::empty();
         authorities.add_parsable_certificates(certificates.iter().filter(|it| is_authority(it)).cloned());
         let issued = (!authorities.is_empty()).then(|| IssuedVerifiers::new(authorities, revoked, provider));
+
         Ok(TrustVerifier {
             store: certificates,
             names: all.subjects(),
@@ -132,10 +134,13 @@ impl TrustVerifier {
             if !self.store.iter().any(|issuer| is_issued_by(certificate, issuer, algorithms)) {
                 return Err(CertificateError::UnknownIssuer.into());
             }
+            // Revocation is checked by rustls, which cannot parse this certificate.
             if self.revocation == Revocation::Lists {
                 return Err(CertificateError::Other(OtherError(Arc::new(UncheckedRevocation))).into());
             }
         }
+
+        // rustls does not see these certificates, so the validity is checked here.
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         match validity(certificate) {
             Ok(validity) if validity.contains(&now) => Ok(true),
@@ -177,6 +182,7 @@ impl ServerCertVerifier for TrustVerifier {
         if self.is_accepted(certificate, now)? {
             return Ok(ServerCertVerified::assertion());
         }
+
         let issued = self.issued.as_ref().ok_or(CertificateError::UnknownIssuer)?;
         match issued.servers.verify_server_cert(certificate, issuers, name, ocsp_response, now) {
             // rustls checks the name last, so everything else is valid. `tls` checks the names itself, since a host may have

@@ -1,7 +1,5 @@
 //! Certificates of X.509 version 1, which `openssl x509 -req` issues without a file of extensions.
 //!
-//! In: a certificate in DER form. Out: a form that rustls parses, and whether an issuer has signed the certificate.
-//!
 //! Invariants:
 //! * the form for rustls has the same key and names, but an invalid signature, so it must not be used to establish trust.
 //!
@@ -59,11 +57,14 @@ fn has_signature_of(
     if !can_issue || parsed.issuer().as_raw() != issuer.subject().as_raw() {
         return Some(false);
     }
+
+    // A certificate is a sequence of the signed part, the signature's algorithm and the signature.
     let (signed, _) = split(certificate)?;
     let (_, signature) = split(signed)?;
     let (signature_algorithm, _) = split(signature)?;
     let key = issuer.public_key();
     let (key_algorithm, _) = split(split(key.raw)?.0)?;
+
     let is_valid = |algorithm: &&dyn SignatureVerificationAlgorithm| {
         *algorithm.signature_alg_id() == *signature_algorithm
             && *algorithm.public_key_alg_id() == *key_algorithm
@@ -75,6 +76,7 @@ fn has_signature_of(
                 )
                 .is_ok()
     };
+
     Some(algorithms.iter().any(is_valid))
 }
 

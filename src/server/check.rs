@@ -26,11 +26,13 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
     let loaded = load(args)?;
     let layout = layout_of(&loaded);
     check_directories(&loaded, &layout).map_err(|failure| failure.with_setting(&loaded.raw, ServerId(0)))?;
+
     // Without reconfig the configured membership takes precedence over the stored one.
     let stored = stored_membership(&layout)?.current.filter(|_| loaded.config.changes.reconfig_enabled);
     let stored = stored.and_then(|(text, _)| EnsembleConfig::parse(&text).ok()).unwrap_or_default();
     listeners::check_named(&loaded.config, &stored)?;
     check_client_port(&loaded, &stored)?;
+
     let mut text = String::new();
     for line in loaded.notes.iter().chain(&loaded.warnings) {
         text += &format!("{line}\n");
@@ -47,6 +49,7 @@ fn check_directories(loaded: &LoadedConfig, layout: &Layout) -> Result<(), Failu
     let [snapshots, logs] = [&layout.data_dir, &layout.log_dir].map(|dir| dir.join("version-2"));
     check_writable(&snapshots)?;
     check_writable(&logs)?;
+
     if snapshots != logs {
         // With identity files, the start moves the log to its directory.
         if loaded.config.identity.is_none() {

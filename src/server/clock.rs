@@ -1,7 +1,5 @@
 //! The only place that reads the clock and entropy.
 //!
-//! In: nothing. Out: points in time, seeds, ids.
-//!
 //! Invariants:
 //! * the monotonic clock never goes back, and starts at 1 s, so that 0 is earlier than any event.
 //!

@@ -1,7 +1,5 @@
 //! Prevents crash loops of a guest when the data does not fit into its memory.
 //!
-//! In: a memory limit, and the guest's directory. Out: whether the guest loads the data, or only proxies its clients.
-//!
 //! Invariants:
 //! * a guest that needs more memory than its limit re-executes its program, and then only proxies its clients;
 //! * so does a guest that crashed twice within its first minutes, for any reason;
@@ -87,6 +85,7 @@ impl CrashLoopGuard {
         let interval = if self.limit_bytes < UNLIMITED { MEMORY_CHECK_INTERVAL } else { STABLE_AFTER };
         let started = tokio::time::Instant::now();
         let mut is_stable = false;
+
         while shutdown.run_until_cancelled(sleep(interval)).await.is_some() {
             let used_bytes = resident_bytes();
             if used_bytes > self.limit_bytes {
@@ -98,6 +97,7 @@ impl CrashLoopGuard {
                 self.write(ATTEMPTS_MAX); // the new process then only proxies clients
                 re_exec();
             }
+
             if !is_stable && started.elapsed() >= STABLE_AFTER {
                 is_stable = true;
                 self.reset();

@@ -1,7 +1,5 @@
 //! Credentials that are replaced while the server runs: TLS stores, SASL users and the admin token.
 //!
-//! In: changed files. Out: the credentials of new connections and requests, and log messages.
-//!
 //! Invariants:
 //! * if new files are unusable, the server keeps the credentials that it has, and logs a warning unless it is the admin
 //!   token;
@@ -62,9 +60,11 @@ impl CredentialWatcher {
                 warn!(port, days, "certificate expired; peers reject it");
             }
         }
+
         let check = async {
             loop {
                 sleep(CHECK_INTERVAL).await;
+                // The watcher moves to a blocking thread and back, since reading a file may hang.
                 let checked = spawn_blocking(move || {
                     self.check();
                     self
@@ -91,6 +91,7 @@ impl CredentialWatcher {
             }
             reload_stores(port, tls);
         }
+
         if self.admin_token.as_ref().is_some_and(|token| token.reload()) {
             info!("admin token replaced");
         }

@@ -1,7 +1,5 @@
 //! The secrets of a server: TLS stores and SASL users.
 //!
-//! In: settings that name files. Out: [`Credentials`], or the invalid setting.
-//!
 //! Invariants:
 //! * the start and `--check` report each unusable file with the reason.
 //!
@@ -60,6 +58,8 @@ impl Credentials {
     pub fn load(config: &Config, raw: &RawConfig) -> Result<Credentials, Failure> {
         let security = &config.security;
         let security_of = |port: &PortSecurity| transport_security(port, raw);
+
+        // Members use the same TLS settings in both directions, and SASL on top of them.
         let sasl = security.member_sasl.as_ref().map(|sasl| member_sasl(sasl, security.is_fips));
         let sasl = sasl.transpose().map_err(|reason| refuse_jaas(raw, &reason))?.map(Arc::new);
         let members = TransportSecurity {
@@ -67,8 +67,10 @@ impl Credentials {
             sasl,
             ..security_of(&security.members)?
         };
+
         let accounts = security.sasl.as_ref().map(|sasl| read_accounts(sasl, security.is_fips));
         let accounts = accounts.transpose().map_err(|reason| refuse_jaas(raw, &reason))?.flatten();
+
         let (admin, metrics) = (security_of(&security.admin)?, security_of(&security.metrics)?);
         let source = security.source.as_ref().map(|source| source_security(source, raw)).transpose()?;
         let source = source.unwrap_or_else(TransportSecurity::plain);
@@ -152,14 +154,18 @@ fn refuse_jaas(raw: &RawConfig, reason: &str) -> Failure {
 /// Reads the accounts in a JAAS file. Returns `None` if it has no section for clients: as in ZooKeeper, the file may be for
 /// the members only.
 pub(super) fn read_accounts(sasl: &config::Sasl, is_fips: Option<bool>) -> Result<Option<Accounts>, String> {
+    // A directory has one file for each user, as a mounted Secret does.
     if sasl.file.is_dir() {
         let users = Users::in_dir(&sasl.file).map_err(|error| error.to_string())?;
         return with_super(users, sasl, is_fips).map(Some);
     }
+
     let modules = match jaas::section(&read_jaas(&sasl.file)?, &sasl.section) {
         Err(JaasError::NoSection(_)) => return Ok(None),
         modules => modules.map_err(|error| error.to_string())?,
     };
+
+    // A Kerberos module takes precedence over the users of DIGEST-MD5.
     if let Some(module) = modules.iter().find(|module| module.class == KERBEROS_MODULE) {
         let option = |name: &str| module.options.get(name).map(|value| value.reveal().to_owned());
         let principal =
@@ -169,6 +175,7 @@ pub(super) fn read_accounts(sasl: &config::Sasl, is_fips: Option<bool>) -> Resul
         }
         return Ok(Some(Accounts::Kerberos { principal, key_tab: option("keyTab") }));
     }
+
     let users = Users::of(&modules);
     let users = users.ok_or_else(|| format!("section {} has no {}", sasl.section, jaas::DIGEST_MODULE))?;
     with_super(users, sasl, is_fips).map(Some)
@@ -198,6 +205,7 @@ fn member_sasl(sasl: &config::MemberSasl, is_fips: Option<bool>) -> Result<Quoru
     if is_fips == Some(true) {
         return Err("fips-mode=true allows no DIGEST-MD5".to_owned());
     }
+
     let users = Users::of(&users);
     let users =
         users.ok_or_else(|| format!("section {} has no {}", sasl.server_section, jaas::DIGEST_MODULE))?;

@@ -1,7 +1,5 @@
 //! Performs the effects of the replica: writes, packets, and messages to clients.
 //!
-//! In: effects, in the order given. Out: writes, packets, notifications, replies, moved ports.
-//!
 //! Invariants:
 //! * effects of one kind begin in the order given, and an iteration of the event loop ends with `flush`;
 //! * nothing here blocks on a peer or a client.
@@ -133,6 +131,7 @@ impl EffectExecutor {
         let ExecutorParts { clients, peers, ports, health, stats, inbox, tasks } = parts;
         let now = clock::mono();
         stats.looking.add(u64::from(peers.is_some())); // a member starts in this state, and a standalone server has none
+
         EffectExecutor {
             writes: WriteScheduler::new(writer),
             clients,
@@ -223,12 +222,16 @@ impl EffectExecutor {
             }
             self.batch.proposals += 1;
         }
+
+        // The transports learn a membership when it is written, since a server of a proposed one may lead before the
+        // commit.
         if let (Some(memberships), Some(peers)) = (memberships(&write, &self.configured), &self.peers) {
             peers.set_members(memberships);
         }
         if let Write::Source(record) = &write {
             self.is_outsider = matches!(record, SourceRecord::Following { .. });
         }
+
         self.written = seq;
         self.logged.on_write(&write);
         self.writes.push(seq, write);
@@ -254,18 +257,26 @@ impl EffectExecutor {
             self.batch.written = self.written;
             self.health.on_write(self.written);
         }
+
+        // A standalone server has no packets to send.
         if self.peers.is_none() && self.writes.can_write_inline() {
             self.flush_client_messages();
             return self.writes.write_inline();
         }
+
+        // Packets first, so that the peers write while this server does.
         self.flush_packets();
         if self.follows() && self.writes.can_write_inline() {
             self.flush_client_messages();
             return self.writes.write_inline();
         }
+
+        // Otherwise the disk thread writes. While every worker is busy, a small batch waits for more writes to share its
+        // sync.
         if !self.writes.should_wait() {
             self.writes.submit();
         }
+
         self.flush_client_messages();
         Duration::ZERO
     }
@@ -296,8 +307,10 @@ impl EffectExecutor {
         if previous == status {
             return;
         }
+
         self.status = (status, now);
         let elapsed = now.since(since).0;
+
         match (previous, status) {
             (ServerState::Looking, _) => self.stats.election_time.observe(elapsed),
             (_, ServerState::Looking) => self.stats.looking.add(1),
@@ -309,14 +322,17 @@ impl EffectExecutor {
             }
             (_, _) => {}
         }
+
         if let Some(peers) = &self.peers {
             peers.election.presence().on_status(status);
         }
+
         // Read-only clients may have seen txns that are never committed, so they must not see the tree of the next leader.
         if self.is_read_only && !status.is_leaderless() {
             self.is_read_only = false;
             self.clients.close_all();
         }
+
         if status.is_serving() {
             self.on_serving(status, now);
         } else {
@@ -325,6 +341,7 @@ impl EffectExecutor {
                 self.clients.close_all();
             }
         }
+
         // Logged last, so that the new role is in effect when the line appears.
         if self.is_outsider && !previous.is_serving() && !status.is_serving() {
             debug!(from = ?previous, to = ?status, "server role changed");
@@ -341,6 +358,7 @@ impl EffectExecutor {
                 self.stats.leader_unavailable_time.observe(now.since(since).0);
             }
         }
+
         self.identity.iter_mut().for_each(DiskIdentity::mark_in_sync);
         let leads = matches!(status, ServerState::Leading(_));
         if leads && !self.leader_serves {
@@ -371,6 +389,7 @@ impl EffectExecutor {
         image: TreeSnapshot,
         requester: Option<oneshot::Sender<Result<SavedSnapshot, String>>>,
     ) {
+        // Later txns go to a new log file, so that a purge can delete the older ones.
         self.writes.roll();
         let (snapshots, stats, inbox) = (self.snapshots.clone(), Arc::clone(&self.stats), self.inbox.clone());
         self.tasks.spawn_blocking(move || {
@@ -379,6 +398,7 @@ impl EffectExecutor {
                 snapshots.write(zxid, image.digest(), |out| image.write_body(&mut PacedWriter(out)));
             let took = started.elapsed();
             stats.snapshot_time.observe(Millis::from(took).0);
+
             match &written {
                 Ok(()) => info!(%zxid, ?took, "snapshot written"),
                 Err(Error::HistoryReplaced { .. }) => {
@@ -393,6 +413,8 @@ impl EffectExecutor {
                     std::process::exit(i32::from(SNAPSHOT_FAILED));
                 }
             }
+
+            // The event loop is notified of a failure, too: it starts no other snapshot before this one has ended.
             let outcome = written.map_err(|error| error.to_string());
             if let Some(requester) = requester {
                 let written = outcome.clone().map(|()| SavedSnapshot { zxid, path: snapshots.path(zxid) });

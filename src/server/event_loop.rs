@@ -1,7 +1,5 @@
 //! The event loop: events in, effects out.
 //!
-//! In: events of ports and of the disk, requests of the admin port, the clock, the stop signal. Out: performed effects.
-//!
 //! Invariants:
 //! * the event loop waits only for its inbox, the disk's reports, requests and the next tick; while a few writes are
 //!   deferred, it yields once to the tasks that are ready;
@@ -93,10 +91,13 @@ impl EventLoop {
         let mut next_tick = Instant::now();
         let mut tick = pin!(sleep_until(next_tick)); // reused: a new timer in each iteration would wake the runtime
         let mut stages = StageTimer::new(Arc::clone(&self.stats));
+
         // The first purge is due at once, as in ZooKeeper: some servers never run for a whole interval.
         self.next_purge = self.purge_interval.map(|_| clock::mono());
         let mut deadline: Option<Millis> = None;
+
         loop {
+            // The tick is checked here and not only in `select!`, where a steady stream of events would starve it.
             if let Some(delay) = Instant::now().checked_duration_since(next_tick) {
                 self.stats.pauses.observe(Millis::from(delay).0);
                 if delay >= LATE_TICK {
@@ -107,12 +108,17 @@ impl EventLoop {
                 self.tick();
                 self.purge_if_due();
             }
+
+            // After the stop signal, the loop runs until the pending requests have their replies, or until the deadline.
             if deadline.is_some_and(|deadline| clock::mono() >= deadline || self.is_drained()) {
                 return EndedLoop { executor: self.executor, inbox: self.inbox };
             }
+
+            // Let the connections that are ready queue their writes, so that these share a sync with the deferred ones.
             if self.executor.writes.should_wait() {
                 yield_now().await;
             }
+
             let mut synced = None;
             let request = tokio::select! {
                 biased;
@@ -136,12 +142,15 @@ impl EventLoop {
                 }
                 request = self.requests.recv() => request,
                 _ = self.inbox.recv_many(&mut batch, EVENT_BATCH_MAX) => None,
+                // No other source is ready, so waiting would bring no further writes.
                 () = ready(()), if self.executor.writes.has_pending() => None,
                 () = tick.as_mut() => None,
             };
+
             let started = std::time::Instant::now();
             let (waiting, waited) = (self.inbox.len(), self.executor.clients.take_queue_mark());
             stages.on_events(&batch, waiting, waited, self.executor.status.0);
+
             if !batch.is_empty() {
                 let waited = self.step_all(batch.drain(..));
                 if let Some(durable) = synced {
@@ -152,6 +161,8 @@ impl EventLoop {
             } else if self.executor.writes.has_pending() {
                 self.executor.flush();
             }
+
+            // The request comes last, so that it sees the events of this iteration.
             if let Some(request) = request {
                 self.on_request(request);
             }
@@ -238,6 +249,7 @@ impl EventLoop {
                 let (written, zxid) = (self.executor.written, self.replica.summary().zxid);
                 self.pending_replies.push_back(PendingReply { written, zxid, reply });
                 let durable = *self.durable.borrow();
+
                 // A request without a write of its own gets no further report of the disk.
                 if written <= durable && !self.durable.has_changed().unwrap_or(false) {
                     self.send_replies(durable);

@@ -1,7 +1,5 @@
 //! The reasons why a server ends, and their exit statuses.
 //!
-//! In: errors of all parts of a start. Out: one message and one exit status.
-//!
 //! Invariants:
 //! * exit statuses that ZooKeeper has, too, have the same meaning.
 //!
@@ -119,6 +117,7 @@ pub(super) fn if_exists<T>(path: &Path, result: io::Result<T>) -> Result<Option<
 impl Failure {
     /// Returns the same failure with the setting that caused it, if there is one.
     pub fn with_setting(self, raw: &RawConfig, id: ServerId) -> Failure {
+        // Find the setting behind the port or the path, and what is expected of it.
         let found = match &self {
             Failure::Port { kind, at, .. } => {
                 Some((port_setting(raw, *kind, at, id), "a port that can be listened on", self.status()))
@@ -142,6 +141,7 @@ impl Failure {
             | Failure::InvalidData(_)
             | Failure::Unexpected(_) => None,
         };
+
         let Some((setting, expected, status)) = found else { return self };
         Failure::InSetting { problem: setting.problem(&format!("{expected}; {self}")), status }
     }
@@ -164,7 +164,7 @@ impl Failure {
     }
 }
 
-/// What an error says is expected of `dataDir` and `dataLogDir`.
+/// The expected value of `dataDir` and `dataLogDir` in error messages.
 const DIRECTORY: &str = "a directory that this server can use";
 /// The exit status for a data directory that cannot be used.
 const UNUSABLE: u8 = 3;
@@ -181,6 +181,7 @@ fn port_setting(raw: &RawConfig, kind: PortKind, at: &Address, id: ServerId) -> 
         PortKind::Metrics => "metricsProvider.httpPort",
         PortKind::SecureMetrics => "metricsProvider.httpsPort",
     };
+
     if let Some(setting) = raw.setting(key) {
         return setting.clone();
     }

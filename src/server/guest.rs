@@ -1,7 +1,5 @@
 //! The start of a guest without data: it proxies its clients, and fetches the members of its ensemble.
 //!
-//! In: the configuration. Out: an open client port, and a membership.
-//!
 //! Invariants:
 //! * an unreachable ensemble does not end the guest, which retries until it gets the members or should stop.
 //!
@@ -63,6 +61,7 @@ pub async fn find_members(config: &mut Config, proxy: &EnsembleProxy, stop: &Can
     if !mode.members.members.is_empty() {
         return true;
     }
+
     let mut last_error = String::new();
     loop {
         let fetched = timeout(FETCH_TIMEOUT, fetch_membership(proxy));
@@ -70,6 +69,7 @@ pub async fn find_members(config: &mut Config, proxy: &EnsembleProxy, stop: &Can
         match outcome.unwrap_or_else(|_| Err("no reply in time".to_owned())) {
             Ok(ensemble) => {
                 info!(members = ensemble.lines().join(" "), "found the members of the ensemble");
+
                 // With the lowest version, so that the membership of any member replaces this one.
                 mode.members = EnsembleConfig { version: Zxid::ZERO, ..ensemble };
                 return true;
@@ -80,6 +80,7 @@ pub async fn find_members(config: &mut Config, proxy: &EnsembleProxy, stop: &Can
             }
             Err(_) => {}
         }
+
         if stop.run_until_cancelled(sleep(RETRY_INTERVAL)).await.is_none() {
             return false;
         }
@@ -96,6 +97,7 @@ async fn fetch_membership(proxy: &EnsembleProxy) -> Result<EnsembleConfig, Strin
         stream = proxy.connect().await?;
         reply = read_membership(&mut stream, Some(b"guest:")).await.map_err(failed)?;
     }
+
     let read = reply.map_err(|code| failed(io::Error::other(format!("error {code}"))))?;
     let ensemble = EnsembleConfig::parse(&read).map_err(|error| format!("{MEMBERSHIP}: {error}"))?;
     if ensemble.voters().next().is_none() {
@@ -110,17 +112,21 @@ async fn read_membership(
     stream: &mut AnyStream,
     credential: Option<&[u8]>,
 ) -> io::Result<Result<String, i32>> {
+    // The connect request: protocol version, last zxid, timeout, session id, password, read-only flag.
     let mut connect = Writer::new();
     connect.i32(0).i64(0).i32(SESSION_MS).i64(0).buffer(Some(&[0; 16])).bool(false);
     request(stream, connect).await?;
+
     if let Some(credential) = credential {
         let mut auth = Writer::new();
         auth.i32(AUTH_XID).i32(Op::Auth.as_wire()).i32(0).string("digest").buffer(Some(credential));
         request(stream, auth).await?;
     }
+
     let mut get = Writer::new();
     get.i32(1).i32(Op::GetData.as_wire()).string(MEMBERSHIP).bool(false);
     let mut reply = Reader::new(request(stream, get).await?);
+
     let invalid = |error: quorate_base::wire::DecodeError| {
         io::Error::new(io::ErrorKind::InvalidData, error.to_string())
     };

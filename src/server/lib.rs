@@ -1,7 +1,5 @@
 //! Starts and stops a server: a replica with its disk, ports and clock.
 //!
-//! In: [`ServerArgs`]. Out: a server that runs until a stop signal, and an exit status.
-//!
 //! Invariants:
 //! * clients are accepted only once the data is loaded, and nothing is acknowledged after a disk failure;
 //! * SIGTERM ends the process within 2 s, with status 0 and with everything that was acknowledged on disk.

@@ -1,7 +1,5 @@
 //! Limits of the operating system for this process.
 //!
-//! In: the soft and the hard limit of open files. Out: the raised soft limit, and the number of clients that it allows.
-//!
 //! Invariants:
 //! * no limit is lowered.
 //!

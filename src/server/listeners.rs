@@ -1,7 +1,5 @@
 //! The listeners of a server. They move when a reconfig changes their addresses.
 //!
-//! In: the configuration, and this server's line in the effective membership. Out: listeners.
-//!
 //! Invariants:
 //! * the ports are bound before a file changes, and connections are accepted only once the data is loaded;
 //! * a name is listened on at every address that it has;
@@ -151,6 +149,7 @@ impl Listeners {
                 };
                 let listeners = start_listening(sockets, options(&self.config, kind))
                     .map_err(|source| Failure::Port { kind, at: at.clone(), source })?;
+
                 info!(%kind, at = %bound(&listeners), "listening");
                 let handle = self.add(kind, at);
                 handle.accept(kind, listeners, &self.acceptors);
@@ -162,12 +161,15 @@ impl Listeners {
     /// Moves the ports whose addresses differ in the new membership. A port closes its old addresses only when one of the new
     /// ones is open, so that the server stays reachable if it cannot bind them yet.
     pub fn reconfigure(&mut self, ensemble: &EnsembleConfig) {
+        // Forget the listeners that were closed since the last change.
         self.open.retain(|_, handle| !handle.stop.is_cancelled());
         for (kind, addresses) in desired(&self.config, ensemble) {
             let obsolete =
                 self.open.iter().filter(|((open_kind, at), _)| *open_kind == kind && !addresses.contains(at));
             let obsolete: Vec<(Address, ListenerHandle)> =
                 obsolete.map(|((_, at), handle)| (at.clone(), handle.clone())).collect();
+
+            // A port is served if one of its new addresses is open already, or if it should have none.
             let handle_of = |at: &Address| self.open.get(&(kind, at.clone()));
             let is_open =
                 |at: &Address| handle_of(at).is_some_and(|handle| handle.is_open.load(Ordering::Acquire));
@@ -175,12 +177,15 @@ impl Listeners {
             let new =
                 addresses.iter().filter(|at| if is_served { handle_of(at).is_none() } else { !is_open(at) });
             let new: Vec<Address> = new.cloned().collect();
+
+            // Otherwise the old addresses stay open, and the task that opens a new one closes them.
             if is_served {
                 for (at, handle) in &obsolete {
                     info!(%kind, %at, "closing port");
                     handle.stop.cancel();
                 }
             }
+
             for at in new {
                 // A pending attempt starts over: its task has the list of addresses to close, which has changed.
                 match self.open.get(&(kind, at.clone())) {
@@ -224,8 +229,10 @@ impl Listeners {
                     return;
                 }
             };
+
             info!(%kind, at = %bound(&listeners), "listening");
             handle.accept(kind, listeners, &acceptors);
+            // Only now, so that the port is never closed at both addresses.
             replaced.iter().for_each(CancellationToken::cancel);
         });
     }
@@ -236,8 +243,10 @@ impl Listeners {
 fn desired(config: &Config, ensemble: &EnsembleConfig) -> BTreeMap<PortKind, Vec<Address>> {
     let mut desired = BTreeMap::new();
     let member = ensemble.members.get(&config.id());
+    // For the client ports, the address in the membership takes precedence over the static setting.
     let address = member.and_then(|member| member.client.clone());
     let client = address.or_else(|| config.client.as_ref().map(address_of));
+
     // The client port of a guest is opened earlier, by the proxy.
     if let Some(at) = client.filter(|_| config.guest.is_none()) {
         desired.insert(PortKind::Client, vec![any_if_v4_any(at)]);
@@ -246,10 +255,13 @@ fn desired(config: &Config, ensemble: &EnsembleConfig) -> BTreeMap<PortKind, Vec
     if let Some(at) = address.or_else(|| config.security.secure_client.as_ref().map(address_of)) {
         desired.insert(PortKind::SecureClient, vec![any_if_v4_any(at)]);
     }
+
     let ServerMode::Ensemble(mode) = &config.mode else { return desired };
+    // A server that was removed from the membership keeps the ports of its configured line.
     let Some(member) = member.or_else(|| mode.members.members.get(&mode.id)) else { return desired };
     desired.insert(PortKind::Quorum, listen_addresses(mode, member.quorum()));
     desired.insert(PortKind::Election, listen_addresses(mode, member.election()));
+
     if let Some(master) = mode.observer_master {
         let serves = member.role == MemberRole::Participant;
         let addresses = if serves { listen_addresses(mode, member.at_port(master.port)) } else { Vec::new() };
@@ -306,9 +318,12 @@ async fn bind_with_retries(
         for at in addresses {
             outcomes.push((at.clone(), bind(at, options).await));
         }
+
+        // One address is enough. The caller retries the others in the background.
         if outcomes.iter().any(|(_, outcome)| outcome.is_ok()) {
             return Ok(outcomes);
         }
+
         for (at, outcome) in outcomes {
             let Err(source) = outcome else { continue };
             if attempt == attempts_max {

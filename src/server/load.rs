@@ -1,7 +1,5 @@
 //! Reads the files of a configuration.
 //!
-//! In: the arguments. Out: a checked [`Config`] and warnings, or the errors.
-//!
 //! Invariants:
 //! * every file that a setting names is read before the server changes a file or opens a port.
 //!
@@ -103,12 +101,14 @@ pub fn load(args: &ServerArgs) -> Result<LoadedConfig, Failure> {
         None => (String::new(), String::new()),
     };
     let mut raw = RawConfig::parse(&name, &text)?;
+
     for setting in &args.settings {
         raw.set(setting)?;
     }
     if let Some(source) = &args.follow {
         raw.set(&format!("quorate.follow={source}"))?;
     }
+
     if args.check || args.strict {
         raw.be_strict();
     }
@@ -116,6 +116,8 @@ pub fn load(args: &ServerArgs) -> Result<LoadedConfig, Failure> {
         // At a start the last of several settings takes effect, but `--check` should find the mistake.
         raw.refuse_repeated();
     }
+
+    // Defaults come last, since they fill only the keys that are still unset.
     let mut notes = Vec::new();
     if let (Some(members), Some(service)) = (args.members, &args.service) {
         stateful_set::add_members(&mut raw, members, service, &host_name().unwrap_or_default())?;
@@ -123,6 +125,7 @@ pub fn load(args: &ServerArgs) -> Result<LoadedConfig, Failure> {
     if args.config.is_none() {
         notes = set_defaults(&mut raw)?;
     }
+
     load_beside(&raw, notes).map_err(|failure| failure.with_setting(&raw, ServerId(0))) // only errors about ports need the id
 }
 
@@ -134,19 +137,23 @@ fn load_beside(raw: &RawConfig, notes: Vec<String>) -> Result<LoadedConfig, Fail
     };
     let found = HostInputs { dynamic, my_id: read_my_id(raw)?, host_name: host_name() };
     let (mut config, mut warnings) = check(raw, &found).map_err(Failure::Config)?;
+
     if let (Some(_), ServerMode::Ensemble(mode)) = (&config.guest, &mut config.mode) {
         // A random negative id, since there are many guests, and the ids of members are positive.
         mode.id = ServerId(-2 - (clock::seed() >> 2).cast_signed());
     }
+
     // Absolute, since the server may have to create their parent directories.
     config.data_dir = absolute(&config.data_dir);
     config.data_log_dir = absolute(&config.data_log_dir);
+
     let super_digest = super_digest(&config.access)?;
     let token_file = config.admin.as_ref().and_then(|admin| admin.token_file.as_deref());
     let load_token = |path: &Path| AdminToken::load(path).map(Arc::new).map_err(in_file(path));
     let admin_token = token_file.map(load_token).transpose()?;
     let credentials = Credentials::load(&config, raw)?;
     warnings.extend(credentials.sasl_warning(&config));
+
     let raw = raw.clone();
     Ok(LoadedConfig { config, raw, found, notes, warnings, super_digest, admin_token, credentials })
 }
@@ -166,12 +173,14 @@ fn set_defaults(raw: &mut RawConfig) -> Result<Vec<String>, Failure> {
         notes.push(format!("dataDir is not set: using {dir}"));
         raw.set_default("dataDir", &dir);
     }
+
     let names_members = raw.settings().any(|setting| setting.key.starts_with("server."));
     if raw.value("clientPort").is_none() && !names_members {
         notes.push("clientPort is not set: listening on 127.0.0.1:2181".to_owned());
         raw.set_default("clientPort", "2181");
         raw.set_default("clientPortAddress", "127.0.0.1");
     }
+
     // The admin port is open by default, so without a file only this machine can reach it.
     raw.set_default("admin.serverAddress", "127.0.0.1");
     Ok(notes)

@@ -1,7 +1,5 @@
 //! Loads the data of a server from its directories.
 //!
-//! In: the configuration, the layout of the directories. Out: the open log and the recovered data.
-//!
 //! Invariants:
 //! * damaged files are moved aside only where other members have the data.
 //!
@@ -48,13 +46,17 @@ pub fn open(config: &Config, layout: Layout, start_mode: Option<StartMode>) -> R
             ServerMode::Ensemble(_) | ServerMode::Standalone => OnDamage::Refuse,
         },
     };
+
     // As in ZooKeeper, the file `initialize` lets an empty disk vote. Checked first, since opening the data removes it.
     let is_intended = layout.log_dir.join("initialize").exists();
     let empty_disk_vote = if is_intended { EmptyDiskVote::Always } else { storage.empty_disk_vote };
+
     let (store, mut recovered) = Store::open(Arc::new(FileSystem), layout, options, &Tree::contents())?;
+    // An empty disk without the bootstrap token may replace one that had acknowledged txns.
     if start_mode == Some(StartMode::Join) {
         recovered.may_vote = false;
     }
+
     let (last, txns, took) = (recovered.last_zxid(), recovered.txns.len(), started.elapsed());
     info!(%last, txns, ?took, epochs = ?recovered.epochs, may_vote = recovered.may_vote, "data loaded");
     Ok(LoadedData { store, recovered, empty_disk_vote, took })

@@ -1,7 +1,5 @@
 //! Checks that data and log belong together when `dataLogDir` is a separate volume.
 //!
-//! In: the identity of the data, and both directories. Out: whether they belong together.
-//!
 //! Invariants:
 //! * a server votes only with both volumes as it left them, since acknowledged txns may be only in the log;
 //! * a log that was stored with the data moves to its own volume completely; an interrupted move starts over.
@@ -64,6 +62,7 @@ pub(super) fn find_mismatch(
     layout: &Layout,
 ) -> Result<Option<&'static str>, Failure> {
     if LogVolume::configured(config) == LogVolume::SharedWithData {
+        // Starting without the separate log would lose the txns since the last snapshot.
         return match data.log {
             LogVolume::Separate => Err(Failure::InvalidData(format!(
                 "the log of the data in {} is on another volume: mount it, and set dataLogDir to it",
@@ -72,6 +71,7 @@ pub(super) fn find_mismatch(
             LogVolume::SharedWithData | LogVolume::Unknown => Ok(None),
         };
     }
+
     let remaining = logs(&config.data_dir)?;
     match log {
         Some(log) if log.incarnation == data.incarnation => {
@@ -89,6 +89,7 @@ pub(super) fn find_mismatch(
             Ok(None)
         }
         None => {
+            // The log volume has no identity. It is lost only if it is blank although the data once had a log.
             let is_blank = !config.data_log_dir.join("version-2").exists();
             let content = identity::content(&config.data_dir)?;
             let had_log = match data.log {
@@ -98,12 +99,14 @@ pub(super) fn find_mismatch(
                 LogVolume::Unknown => content == DataContent::Data,
             };
             let is_expected = config.identity.as_ref().is_some_and(|files| files.has_temporary_log);
+
             if !is_blank || !had_log {
                 return Ok(None);
             }
             if !is_expected {
                 return Ok(Some("the log volume is new"));
             }
+
             // A temporary log is expected to be lost. The snapshots stay, marked as incomplete: if too few complete disks are
             // left for a quorum, they may be the best data that remains.
             mark_incomplete(&FileSystem, layout)?;
@@ -122,12 +125,14 @@ pub(super) fn record_volume(
     let (is_known, is_marked) =
         (data.log == volume, log.is_some_and(|log| log.incarnation == data.incarnation));
     data.log = volume;
+
     if volume == LogVolume::Separate && !is_marked {
         let path = config.data_log_dir.join(FILE);
         fs::create_dir_all(&config.data_log_dir)
             .and_then(|()| data.store_in(&path))
             .map_err(in_file(&path))?;
     }
+
     // Written last: once the data records a separate log, a log volume without an identity counts as lost.
     if !is_known {
         data.store().map_err(in_file(&config.data_dir.join(FILE)))?;

@@ -1,7 +1,5 @@
 //! Log output and the panic hook.
 //!
-//! In: the settings of logs. Out: lines on standard error.
-//!
 //! Invariants:
 //! * a panic in any thread writes one log line and ends the process;
 //! * audit records are written at every log level: only `audit.enable` switches them off.

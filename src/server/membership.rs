@@ -1,7 +1,5 @@
 //! The layout of this server's files, and the membership at its start.
 //!
-//! In: the configuration, recovered data. Out: the layout of the files; the effective membership, with a log line.
-//!
 //! Invariants:
 //! * the log names the effective membership and its file before any port opens;
 //! * once the configuration of an ensemble overrides a stored membership, that one never becomes effective again by itself:
@@ -61,6 +59,7 @@ pub fn establish(
         let file = name_of(&stored).unwrap_or_default();
         Failure::InvalidData(format!("{file}: the stored membership cannot be read: {error}"))
     })?;
+
     let files = &layout.ensemble;
     let configured = files.dynamic_file.clone().or(files.static_file.clone());
     let file = match source {
@@ -71,8 +70,11 @@ pub fn establish(
         MembershipSource::Configuration => configured,
         MembershipSource::Stored => stored,
     };
+
     let members = ensemble.lines().join(" ");
     info!(file = name_of(&file), version = %ensemble.version, members, "effective membership");
+
+    // Bring the files in line with the effective membership.
     if source == MembershipSource::Stored && file != files.dynamic_file {
         // The file may have the name of an earlier configuration, and would then remain as an outdated copy.
         store.rewrite_membership()?;

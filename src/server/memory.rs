@@ -1,7 +1,5 @@
 //! Returns freed memory to the system, such as that of a received snapshot or of a replaced tree.
 //!
-//! In: time. Out: nothing.
-//!
 //! Invariants:
 //! * the event loop does not wait for this, since returning some hundred MiB takes tens of milliseconds.
 //!

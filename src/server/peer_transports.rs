@@ -1,7 +1,5 @@
 //! The transports between servers: the quorum port and the election port.
 //!
-//! In: the configuration, memberships. Out: started transports, which know the addresses of all peers.
-//!
 //! Invariants:
 //! * both transports have the same memberships.
 //!
@@ -46,9 +44,12 @@ impl PeerTransports {
         let source_tls = if config.security.source.is_some() { &tls.source } else { &tls.members };
         let source =
             config.source.clone().map(|members| SourcePorts { members, tls: Arc::clone(source_tls) });
+
+        // A standby must accept whatever its source has accepted.
         let buffer_bytes_min = if source.is_some() { SOURCE_BUFFER_BYTES_MAX } else { 0 };
         let buffer_bytes_max = buffer_bytes_min.max(config.storage.txn_bytes_max as usize);
         let presence = Arc::new(PeerMonitor::new(clock::mono));
+
         let settings = QuorumSettings {
             init_silence: ticks(mode.init_limit_ticks),
             sync_silence: ticks(mode.sync_limit_ticks.saturating_add(1)),
@@ -63,6 +64,7 @@ impl PeerTransports {
             tasks: tasks.clone(),
         };
         let quorum = QuorumTransport::new(settings, inbox.clone(), stop.clone());
+
         let settings = ElectionSettings {
             id: mode.id,
             is_guest: config.guest.is_some(),
@@ -73,6 +75,7 @@ impl PeerTransports {
             tasks: tasks.clone(),
         };
         let election = ElectionTransport::start(settings, inbox.clone(), stop.clone());
+
         let peers = PeerTransports { quorum: Arc::new(quorum), election: Arc::new(election) };
         peers.set_members(memberships);
         peers

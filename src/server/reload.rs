@@ -1,7 +1,5 @@
 //! Reloads the configuration on SIGHUP and, with `quorate.reloadOnChange`, when its file changes.
 //!
-//! In: the signal, the arguments of the start. Out: settings that change, and a line for each that needs a restart.
-//!
 //! Invariants:
 //! * an invalid configuration changes nothing;
 //! * if the file changes during the start, it is reloaded after the start.
@@ -26,7 +24,7 @@ use quorate_security::{FileVersion, file_version};
 /// Interval of the check whether the file has changed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Everything that a reload of the configuration needs.
+/// The task that reloads the configuration.
 pub struct Reload {
     pub args: ServerArgs,
     /// Holds the client port once the server has started.

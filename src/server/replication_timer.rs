@@ -83,10 +83,13 @@ impl ReplicationTimer {
                 _ => &[],
             })
         };
+
         let count = |is_counted: fn(&&Packet) -> bool| packets().filter(is_counted).count() as u64;
         self.stats.proposals_received.add(count(|packet| matches!(packet, Packet::Proposal(_))));
         self.stats.commits_received.add(count(|packet| matches!(packet, Packet::Commit(_))));
+        // Txns that arrive during the synchronization are old, and would distort the latencies.
         let (ServerState::Following(..) | ServerState::Observing(..)) = status else { return };
+
         let creation = |proposal: &Proposal| (proposal.zxid, Txn::time_of(&proposal.txn));
         let proposals = || {
             packets().filter_map(|packet| match packet {
@@ -97,6 +100,7 @@ impl ReplicationTimer {
         self.stats.proposal_latency.observe_all(proposals().filter_map(|(_, made_at)| age(now_ms, made_at)));
         let capacity = TIMED_MAX.saturating_sub(self.proposed.len());
         self.proposed.extend(proposals().take(capacity));
+
         let proposed = &mut self.proposed;
         let committed = packets().filter_map(|packet| match packet {
             Packet::Commit(zxid) => {
@@ -121,6 +125,7 @@ impl ReplicationTimer {
     ) {
         let leads = matches!(status, ServerState::Leading(_));
         let votes = leads || matches!(status, ServerState::Following(..));
+
         let count = logged.count - self.logged.count;
         self.logged = logged;
         if count > 0 && votes {
@@ -132,9 +137,12 @@ impl ReplicationTimer {
                 self.uncommitted.push_back(batch);
             }
         }
+
+        // A former leader never commits its pending batches.
         if !leads {
             self.uncommitted.clear();
         }
+
         while let Some(batch) = self.uncommitted.pop_front_if(|batch| batch.logged.last <= committed) {
             if let Some(age) = age(now_ms, batch.logged.made_at) {
                 self.stats.quorum_latency.observe_many(age, batch.logged.count);

@@ -1,7 +1,5 @@
 //! Converts the configuration into the settings of a replica.
 //!
-//! In: the configuration, the identity of the disk, SASL. Out: [`Settings`].
-//!
 //! Invariants:
 //! * every setting has one field in the configuration and one in the replica.
 //!
@@ -31,6 +29,7 @@ pub fn of_replica(
     let config = &loaded.config;
     let (changes, runtime) = (&config.changes, runtime_config::of_replica(config));
     let reconfig = if changes.reconfig_enabled { Reconfig::Enabled } else { Reconfig::Disabled };
+
     let (zab, ensemble, size_factor) = match &config.mode {
         ServerMode::Standalone => {
             (zab::Settings::standalone(config.tick, reconfig), EnsembleConfig::default(), Ratio(0))
@@ -56,6 +55,7 @@ pub fn of_replica(
             (zab, mode.members.clone(), mode.snapshot_size_factor)
         }
     };
+
     Settings {
         zab,
         ensemble,

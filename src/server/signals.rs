@@ -1,7 +1,5 @@
 //! Signals: SIGTERM and SIGINT stop the server, SIGHUP reloads its configuration.
 //!
-//! In: signals, and the end of standard input. Out: a token that is cancelled, a stream of SIGHUP.
-//!
 //! Invariants:
 //! * after these functions return, none of these signals ends the process by itself. Neither does SIGXFSZ, which the kernel
 //!   sends when a file exceeds the size limit: the write fails instead, with an error that names the file.
@@ -21,8 +19,10 @@ pub fn listen_for_stop(runtime: &Runtime, args: &ServerArgs) -> Result<Cancellat
     let unexpected = |error| Failure::Unexpected(format!("listen for signals: {error}"));
     let mut terminate = signal(SignalKind::terminate()).map_err(unexpected)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(unexpected)?;
+
     // Tokio never restores the default action of a signal, so it is enough to create this stream once.
     drop(signal(SignalKind::from_raw(nix::sys::signal::Signal::SIGXFSZ as i32)).map_err(unexpected)?);
+
     let stop = CancellationToken::new();
     let cancelled = stop.clone();
     runtime.spawn(async move {
@@ -32,6 +32,7 @@ pub fn listen_for_stop(runtime: &Runtime, args: &ServerArgs) -> Result<Cancellat
         }
         cancelled.cancel();
     });
+
     if args.stop_with_stdin {
         let cancelled = stop.clone();
         std::thread::spawn(move || {
@@ -40,6 +41,7 @@ pub fn listen_for_stop(runtime: &Runtime, args: &ServerArgs) -> Result<Cancellat
             cancelled.cancel();
         });
     }
+
     Ok(stop)
 }
 

@@ -1,7 +1,5 @@
 //! Checks the ensemble that this server follows or has followed, its source, at its client ports.
 //!
-//! In: `quorate.follow.clients`, the tree. Out: [`SourceFindings`] for the metrics and the admin port.
-//!
 //! Invariants:
 //! * the source gets only four-letter words that change nothing, and never a connection to its quorum port.
 //!
@@ -50,15 +48,18 @@ impl SourceMonitor {
     /// Compares the settings while this server is a standby, and counts the clients of the source afterwards.
     pub async fn run(self) {
         let mut next_warning = Instant::now() + FIRST_WARNING;
+
         loop {
             let report = self.clients.context.loop_handle.status().await;
             let pause = match report {
                 Some(report) if report.replica.zab.standby.is_none() => self.count_clients().await,
                 Some(report) if report.status().is_serving() => {
                     let pause = self.compare_settings().await;
+                    // The source was reachable just now, so the time until a warning starts over.
                     next_warning = Instant::now() + pause + FIRST_WARNING;
                     pause
                 }
+                // Only a lasting failure is logged: the source may just be electing a leader.
                 Some(report) if Instant::now() >= next_warning && !report.source_errors.is_empty() => {
                     warn!(
                         errors = report.source_errors.join("; "),
@@ -87,6 +88,7 @@ impl SourceMonitor {
                 break;
             }
         }
+
         let known =
             self.findings.send_replace(SourceFindings { differences: differences.clone(), clients: None });
         for difference in differences.iter().filter(|difference| !known.differences.contains(difference)) {

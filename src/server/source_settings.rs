@@ -1,7 +1,5 @@
 //! Finds the settings of a standby that differ from those of its source, and would change something for clients.
 //!
-//! In: the source's tree, and its reply to `conf`. Out: one sentence for each setting.
-//!
 //! Invariants:
 //! * a sentence names the setting, and contains no data of nodes and no id of an ACL.
 //!
@@ -22,6 +20,8 @@ const SCHEME_CHARS_MAX: usize = 32;
 pub fn differences_in_tree(image: &TreeSnapshot, settings: &Settings, frame_bytes_max: u32) -> Vec<String> {
     let (features, schemes) = (image.features(), &settings.clients.schemes);
     let mut differences = Vec::new();
+
+    // An ACL does not name its digest algorithm, but the length of the Base64 hash reveals it.
     let hash_length = |id: &str| id.rsplit(':').next().unwrap_or_default().len();
     let lengths: BTreeSet<usize> =
         features.ids.iter().filter(|id| &*id.scheme == "digest").map(|id| hash_length(&id.id)).collect();
@@ -38,6 +38,7 @@ pub fn differences_in_tree(image: &TreeSnapshot, settings: &Settings, frame_byte
             "DigestAuthenticationProvider.digestAlg is {own} here, but ACLs have hashes of {name}"
         ));
     }
+
     for scheme in features.ids.iter().map(|id| &*id.scheme).collect::<BTreeSet<&str>>() {
         let state = match scheme {
             "world" | "ip" | "auth" => SchemeState::Enabled,
@@ -53,6 +54,7 @@ pub fn differences_in_tree(image: &TreeSnapshot, settings: &Settings, frame_byte
             ));
         }
     }
+
     if features.has_ttl_nodes && settings.ttl_nodes == Switch::Off {
         differences.push("extendedTypesEnabled is false here, but there are nodes with a TTL".to_owned());
     }
@@ -63,6 +65,7 @@ pub fn differences_in_tree(image: &TreeSnapshot, settings: &Settings, frame_byte
         let largest = features.data_bytes_max;
         differences.push(format!("jute.maxbuffer is {frame_bytes_max} here, but a node has {largest} bytes"));
     }
+
     differences
 }
 

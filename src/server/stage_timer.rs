@@ -1,7 +1,5 @@
 //! Measures the stages of a request in the event loop: queue, step and log.
 //!
-//! In: batches of events and reports of the disk. Out: times and sizes in the statistics.
-//!
 //! Invariants:
 //! * the memory for a batch does not depend on its number of events.
 //!
@@ -60,13 +58,16 @@ impl StageTimer {
                 _ => 0,
             })
             .sum();
+
         if requests > 0 {
             self.stats.requests_queued.add(requests);
             self.stats.queue_size.observe((events.len() + waiting) as u64);
         }
+
         if events.iter().any(|event| matches!(event, Event::Packets(..))) {
             self.replication.on_events(clock::now().wall_ms, status, events);
         }
+
         if let Some(waited) = waited {
             self.stats.queue_time.observe(Millis::from(waited).0);
             self.stats.stage_queue.observe(waited);

@@ -1,7 +1,5 @@
 //! Runs one server, from its arguments to its end.
 //!
-//! In: the arguments. Out: the [`Failure`] that ended the server, if there was one.
-//!
 //! Invariants:
 //! * configuration, ports, identity and data are checked in this order, and the first error ends the start;
 //! * no file changes before the ports are bound;
@@ -62,25 +60,30 @@ const INBOX_MAX: usize = 4096;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(300);
 /// Interval of the check whether every connection has ended.
 const END_LOOK: Duration = Duration::from_millis(2);
-/// Why a task that is waited for returns its result.
+/// The `expect` message for a task that is awaited: it cannot fail to return.
 const TASK_ENDS: &str = "a panic aborts the process, and the runtime ends last";
 
 /// Runs one server until a stop signal.
 pub fn serve(args: &ServerArgs) -> Result<(), Failure> {
     let loaded = load(args)?;
     credentials::name_key_tab(loaded.credentials.sasl.as_ref())?; // may re-execute the program, so nothing is started yet
+
     logs::start(&loaded.config.log);
     logs::abort_on_panic();
+
     for note in &loaded.notes {
         info!("{note}");
     }
     for warning in &loaded.warnings {
         warn!("{warning}");
     }
+
+    // Signals are caught before the data is loaded, so that an early one does not kill the process.
     let runtime = workers::start().map_err(|error| Failure::Unexpected(format!("start tokio: {error}")))?;
     let shutdown = CancellationToken::new();
     let stop = signals::listen_for_stop(&runtime, args)?;
     let reload_signal = signals::listen_for_reload(&runtime)?;
+
     let live = Arc::new(RuntimeConfig::new(logs::set_level, loaded.raw.clone(), loaded.found.clone()));
     let sasl = loaded.config.security.sasl.as_ref().zip(loaded.credentials.sasl.clone());
     let authenticator =
@@ -97,9 +100,11 @@ pub fn serve(args: &ServerArgs) -> Result<(), Failure> {
         proxy: None,
         attempts: None,
     };
+
     let outcome = runtime.block_on(start.run(args, reload_signal));
     shutdown.cancel();
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+
     if let Err(failure) = &outcome {
         error!(%failure, "stopping the server");
     }
@@ -128,6 +133,7 @@ impl Startup {
     async fn run(mut self, args: &ServerArgs, reload_signal: Signal) -> Result<(), Failure> {
         let health = Arc::new(Health::new(clock::mono));
         self.loaded.credentials.apply(&self.tls);
+
         let reload = Reload {
             args: args.clone(),
             health: Arc::clone(&health),
@@ -139,21 +145,27 @@ impl Startup {
         self.tasks.spawn(watcher.run(self.shutdown.clone()));
         self.tasks.spawn(reload.run(reload_signal, self.shutdown.clone()));
         self.tasks.spawn(memory::trim_periodically(self.shutdown.clone()));
+
+        // A failed start is audited, too.
         let prepared = self.prepare(&health).await;
         if self.loaded.config.connections.audit {
             let outcome = if prepared.is_ok() { AuditResult::Success } else { AuditResult::Failure };
             audit::log_server_event("serverStart", outcome);
         }
+
         let loaded = &self.loaded;
         let event_loop = prepared.map_err(|failure| failure.with_setting(&loaded.raw, loaded.config.id()))?;
         let Some(event_loop) = event_loop else {
             self.attempts.iter().for_each(CrashLoopGuard::reset);
             return Ok(());
         };
+
         health.on_started(Arc::clone(&event_loop.executor.clients));
+
         // A task like those of the connections: on a separate thread every batch would cost two more wake-ups.
         let ended = self.tasks.spawn(event_loop.run()).await.expect(TASK_ENDS);
         let EndedLoop { executor, inbox } = ended;
+
         if executor.clients.is_audited() {
             audit::log_server_event("serverStop", AuditResult::Invoked);
         }
@@ -165,12 +177,15 @@ impl Startup {
         health.wait_as_member(self.loaded.config.startup_wait);
         let disk = Arc::default();
         self.open_admin(health, &disk).await?;
+
         // Bound before any file changes: if another server runs with the same files, it has these ports, and the start fails.
         let tokens = (&self.stop, &self.shutdown);
         let proxy = guest::open(&self.loaded.config, &self.tls.members, &self.tasks, tokens).await?;
         let settings = settings::of_replica(&self.loaded, None, self.authenticator.as_ref());
         let ensemble = membership::preview(&self.layout(), &settings);
         let ports = BoundPorts::bind(&self.loaded.config, &ensemble).await?;
+
+        // The order matters: the identity decides whether the disk counts as empty, and only an empty disk is restored.
         let identity = identity::establish(&self.loaded.config, &self.layout())?;
         let (identity, restored) =
             initial_restore::restore(&self.loaded.config, &self.layout(), identity).await?;
@@ -178,6 +193,8 @@ impl Startup {
         if let Some(identity) = &identity {
             disk.get_or_init(|| identity.as_disk_info(restored));
         }
+
+        // A guest may be unable to load the data, or not yet know its ensemble.
         if let (Some(guest), Some(proxy)) = (&self.loaded.config.guest, proxy) {
             let attempts = CrashLoopGuard::new(guest, &self.loaded.config.data_dir);
             let is_allowed = attempts.start_attempt();
@@ -194,6 +211,7 @@ impl Startup {
             }
             self.proxy = Some(proxy);
         }
+
         let opened = self.open(identity.as_ref()).await?;
         self.build(opened, identity, health, ports).await.map(Some)
     }
@@ -221,9 +239,13 @@ impl Startup {
         let config = &self.loaded.config;
         let stats = Arc::new(load_stats(&opened));
         let LoadedData { mut store, recovered, empty_disk_vote, .. } = opened;
+
         let settings = settings::of_replica(&self.loaded, identity.as_ref(), self.authenticator.as_ref());
         let ensemble = membership::establish(&self.layout(), &settings, &mut store, &recovered)?;
         listeners::check_named(config, &ensemble)?;
+
+        // The transports need every membership that may become effective. Collected here, since the replica consumes
+        // `recovered`.
         let proposed =
             recovered.ensemble_proposed.as_deref().and_then(|text| EnsembleConfig::parse(text).ok());
         let joined = match recovered.source.clone() {
@@ -231,15 +253,18 @@ impl Startup {
             None | Some(SourceRecord::Following { .. } | SourceRecord::Left(_)) => [None, None],
         };
         let replica = replica(settings.clone(), recovered, identity.as_ref(), empty_disk_vote)?;
+
         let (inbox, events) = mpsc::channel(INBOX_MAX);
         let (requests, pending_requests) = mpsc::channel(QUESTIONS_MAX);
         let snapshots = store.snapshots();
         let slow_sync = Arc::new(AtomicU64::new(config.storage.sync_warning.0));
         let (writer, durable, disk_space) =
             start_writer(store, Arc::clone(&stats), Arc::clone(health), Arc::clone(&slow_sync))?;
+
         let loop_handle = LoopHandle::new(requests);
         let clients = self.client_port(&replica, loop_handle, slow_sync, (inbox.clone(), Arc::clone(&stats)));
         self.proxy.iter().for_each(|proxy| proxy.serve(&clients));
+
         let peers = match &config.mode {
             ServerMode::Standalone => None,
             ServerMode::Ensemble(mode) => {
@@ -249,13 +274,17 @@ impl Startup {
                 Some(PeerTransports::start((config, mode), memberships, tls, &inbox, (&self.tasks, stop)))
             }
         };
+
+        // The ports open last: every part that a connection needs exists by now.
         let mut ports = Listeners::new(config, &clients, peers.clone(), &self.tasks, &self.shutdown);
         ports.open(&ensemble, bound).await?;
+
         let source = self.monitor_source(settings, &clients);
         let (health, tasks, loop_stats) = (Arc::clone(health), self.tasks.clone(), Arc::clone(&stats));
         let parts = ExecutorParts { clients, peers, ports, health, stats, inbox, tasks };
         let mut executor = EffectExecutor::new(writer, snapshots, parts, identity, config);
         executor.is_outsider |= replica.inspect().zab.standby.is_some();
+
         Ok(EventLoop {
             id: config.id(),
             replica,
@@ -322,11 +351,14 @@ impl Startup {
     /// Sends the last replies and packets, and then ends connections, tasks and the disk thread, in this order.
     async fn finish(&self, executor: EffectExecutor, inbox: mpsc::Receiver<Event>) -> Result<(), Failure> {
         let EffectExecutor { writes, clients, peers, .. } = executor;
+        // Let connections and links write what is queued, for a limited time.
         clients.close_gracefully();
         let quorum = peers.map(|peers| peers.quorum);
+
         if let Some(quorum) = &quorum {
             quorum.close_all();
         }
+
         let drained = async {
             while clients.count() > 0 || quorum.as_ref().is_some_and(|quorum| quorum.writing_count() > 0) {
                 sleep(END_LOOK).await;
@@ -335,11 +367,15 @@ impl Startup {
         if timeout(SHUTDOWN_TIMEOUT, drained).await.is_err() {
             info!(connections = clients.count(), "closing connections with unsent replies");
         }
+
         drop(inbox); // not earlier, since links close without the inbox
         self.shutdown.cancel();
         self.tasks.close();
+
         // A task that does not end in time is dropped with the runtime.
         let _ = timeout(SHUTDOWN_TIMEOUT, self.tasks.wait()).await;
+
+        // The disk thread ends last, after it has made every write durable.
         tokio::task::spawn_blocking(move || writes.stop()).await.expect(TASK_ENDS)?;
         self.attempts.iter().for_each(CrashLoopGuard::reset);
         info!("stopped");
@@ -362,12 +398,14 @@ impl Startup {
             stop: self.shutdown.clone(),
             tasks: self.tasks.clone(),
         };
+
         let open = async |kind, port, listen: &ListenAddress| {
             for listener in listeners::open(kind, listen).await? {
                 admin::listen(context.clone(), port, listener);
             }
             Ok::<(), Failure>(())
         };
+
         if let Some(at) = &config.admin
             && let Err(failure) = open(PortKind::Admin, HttpPort::Admin, &at.listen).await
         {
@@ -376,6 +414,7 @@ impl Startup {
             let failure = failure.with_setting(&self.loaded.raw, mode.id);
             warn!(%failure, "admin port unavailable; continuing without it");
         }
+
         if let Some(listen) = &config.metrics {
             open(PortKind::Metrics, HttpPort::Metrics, listen).await?;
         }
@@ -396,6 +435,7 @@ fn start_writer(
     let (durable, receiver) = watch::channel(WriteSeq(0));
     let (disk_space, disk_space_receiver) = watch::channel(DiskSpace::Enough);
     let mut synced = WriteSeq(0);
+
     let writer = DiskWriter::start(store, move |report| match report {
         DiskReport::Durable { seq, took } => {
             let millis = Millis::from(took).0;
@@ -422,6 +462,7 @@ fn start_writer(
             std::process::exit(i32::from(WRITE_FAILED));
         }
     });
+
     let writer = writer.map_err(|error| Failure::Unexpected(format!("start the disk thread: {error}")))?;
     Ok((writer, receiver, disk_space_receiver))
 }

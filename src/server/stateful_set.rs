@@ -1,7 +1,5 @@
 //! Derives the members of an ensemble from the size and the service of its StatefulSet.
 //!
-//! In: `--members` and `--service`, the host name. Out: settings, unless the configuration file has them.
-//!
 //! Invariants:
 //! * every pod of the set computes the same members.
 //!
@@ -31,6 +29,7 @@ pub fn add_members(raw: &mut RawConfig, members: u8, service: &str, host: &str) 
         let members = members.to_string();
         return Err(ConfigError::new("command line", "--members", Some(&members), expected).into());
     };
+
     for (key, value) in SETTINGS {
         raw.set_default(key, value);
     }

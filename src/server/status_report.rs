@@ -1,7 +1,5 @@
 //! Collects the status for four-letter words, commands and metrics.
 //!
-//! In: the replica's `ReplicaStatus`, and the state of the ports between servers. Out: [`StatusReport`].
-//!
 //! Invariants:
 //! * collecting changes nothing.
 //!
@@ -27,6 +25,7 @@ pub fn collect(
         Some((learner.link, between.and_then(|between| between.quorum.traffic(learner.link))?))
     };
     let is_lost = replica_status.zab.standby.is_some_and(|standby| !standby.is_connected);
+
     StatusReport {
         id,
         status_age,

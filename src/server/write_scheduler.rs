@@ -1,7 +1,5 @@
 //! Decides when writes go to the disk thread, and when the event loop writes them itself.
 //!
-//! In: writes, in order. Out: writes submitted to the disk thread, or already durable.
-//!
 //! Invariants:
 //! * writes reach the disk in the order of `push`;
 //! * a write is deferred only while every worker is busy, and for at most [`DELAY_MAX`].

@@ -70,7 +70,9 @@ async fn monitored(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let folder = std::env::temp_dir().join(format!("quorate-e2e-{}", std::process::id()));
     std::fs::create_dir_all(&folder)?;
     let started = Instant::now();
-    follow_the_manual(namespace, &folder).await.context("the first steps of docs/kubernetes/installation.md")?;
+    follow_the_manual(namespace, &folder)
+        .await
+        .context("the first steps of docs/kubernetes/installation.md")?;
     let _prometheus = prometheus(&folder).await?;
     let targets_up =
         format!("count(up{{namespace=\"{namespace}\"}} == 1) == 3 and on() quorate_operator_acting == 1");

@@ -1,7 +1,5 @@
 //! Gaps in a load: the longest times without a successful request of any client.
 //!
-//! In: the operations of successful requests. Out: the longest gap of each operation, and of all together.
-//!
 //! Invariants:
 //! * a gap that is still open counts, too.
 //!

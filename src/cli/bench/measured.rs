@@ -1,7 +1,5 @@
 //! The results of a load: counts, latencies, gaps and errors, as text and as JSON.
 //!
-//! In: counts of each client. Out: [`LoadResult`].
-//!
 //! Invariants:
 //! * a failed request counts as an error, never as an operation.
 //!

@@ -1,7 +1,5 @@
 //! The mix of a load: operations and their shares.
 //!
-//! In: a text like `read=9,set=1`. Out: a [`Mix`] that draws operations.
-//!
 //! Invariants:
 //! * a mix has at least one operation with a share over 0.
 //!

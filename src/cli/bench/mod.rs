@@ -1,7 +1,5 @@
 //! `quorate bench`: measures throughput and latency of servers, also in comparison with Apache ZooKeeper.
 //!
-//! In: [`BenchArgs`]. Out: rates and latencies, as text or JSON.
-//!
 //! Invariants:
 //! * it works with every server that speaks ZooKeeper's client protocol;
 //! * the exit status is a failure if a request failed or was lost;

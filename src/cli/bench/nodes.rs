@@ -1,7 +1,5 @@
 //! The nodes of a load: created before it, and removed after it even if servers failed.
 //!
-//! In: servers, the numbers of keys and clients. Out: a parent for the keys, and one for each client.
-//!
 //! Invariants:
 //! * all nodes are below one root node, which an error names if it could not be removed.
 //!

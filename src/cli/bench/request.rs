@@ -1,7 +1,5 @@
 //! The bytes of the requests of a load.
 //!
-//! In: an operation, an xid, numbers of nodes. Out: a frame at the end of a buffer.
-//!
 //! Invariants:
 //! * a frame is a copy of a template with the xid and the numbers in its paths replaced, without an allocation per
 //!   request.

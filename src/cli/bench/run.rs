@@ -1,7 +1,5 @@
 //! One run of a load, with its progress on a terminal.
 //!
-//! In: [`BenchArgs`]. Out: the results, and whether the run ended early.
-//!
 //! Invariants:
 //! * Ctrl-C stops the load at once and removes its nodes; a second one skips the removal, and prints the command for
 //!   it.
@@ -55,10 +53,12 @@ impl Signals {
 pub async fn measure(args: &BenchArgs) -> anyhow::Result<Run> {
     let mut signals = Signals::listen()?;
     let nodes = Load::nodes(&args.load, args.transport.read()?).await?;
+
     let begun = tokio::select! {
         begun = Load::begin(&args.load, nodes.clone()) => Some(begun),
         () = signals.recv() => None,
     };
+    // The nodes are removed even if the load never began.
     let mut load = match begun {
         Some(Ok(load)) => load,
         Some(Err(error)) => {
@@ -72,6 +72,7 @@ pub async fn measure(args: &BenchArgs) -> anyhow::Result<Run> {
             return Ok(Run { measured: None, is_interrupted: true });
         }
     };
+
     let is_interrupted = tokio::select! {
         passed = pass(args, &mut load) => passed.map(|()| false)?,
         () = signals.recv() => true,
@@ -79,6 +80,8 @@ pub async fn measure(args: &BenchArgs) -> anyhow::Result<Run> {
     if is_interrupted {
         eprintln!("\nquorate bench: removing nodes; press Ctrl-C again to keep them");
     }
+
+    // A second signal abandons the removal.
     let has_begun = load.has_begun();
     let measured = tokio::select! {
         measured = load.stop() => measured?,
@@ -96,7 +99,9 @@ async fn pass(args: &BenchArgs, load: &mut Load) -> anyhow::Result<()> {
         if passed == warm_up {
             load.measure();
         }
+
         let before = load.answers();
+
         // The last step of the warm-up ends exactly where the measurement begins.
         let step = if passed < warm_up { DRAW_EVERY.min(warm_up - passed) } else { DRAW_EVERY };
         load.pass(step).await?;
@@ -105,6 +110,7 @@ async fn pass(args: &BenchArgs, load: &mut Load) -> anyhow::Result<()> {
             draw(passed.as_secs_f64() / (warm_up + duration).as_secs_f64(), load.answers() - before, step);
         }
     }
+
     if is_drawn {
         eprint!("\r\x1b[K");
     }

@@ -1,7 +1,5 @@
 //! One client of a load: it sends requests without a pause, and reconnects to another server when its own dies.
 //!
-//! In: servers, a mix, the load's state. Out: [`Counts`].
-//!
 //! Invariants:
 //! * a request without an answer is counted as lost, never sent again: the server may have executed it;
 //! * a client disconnects from an unresponsive server after the same time as ZooKeeper's clients.
@@ -117,9 +115,11 @@ impl ClientWorkload {
     fn choose(&mut self) -> (Operation, [u64; 2]) {
         let drawn = self.mix.draw(&mut self.rng);
         let operation = match drawn {
+            // This client has no node left to delete.
             Operation::Delete if self.oldest == self.next => Operation::Create,
             other => other,
         };
+
         let numbers = match operation {
             Operation::Create => {
                 self.next += 1;
@@ -161,11 +161,14 @@ pub async fn load(
         if state.phase() == LoadPhase::Measured {
             counts.lose(connection.in_flight());
         }
+
         let Some(next) = route.reopen(&state).await else { return Ok(counts) };
         connection = next;
+
         // After a lost connection it is unknown which nodes exist. `Nodes::remove` finds them.
         work.oldest = work.next;
     }
+
     // Errors are ignored: `Nodes::remove` removes the remaining nodes.
     let delete = &work.templates[Operation::Delete as usize];
     if connection.bulk(delete, work.oldest..work.next, &[]).await.is_ok() {
@@ -206,6 +209,7 @@ fn count(
     let (mut answers, mut longest) = (0, Duration::ZERO);
     let mut done = 0_u32;
     let mut frame = Some(frame);
+
     while let Some(arrived) = frame {
         match connection.take(arrived)? {
             ServerFrame::Reply { sent: SentRequest { operation: Some(operation), at }, error, .. } => {
@@ -224,6 +228,7 @@ fn count(
         }
         frame = connection.arrived()?;
     }
+
     state.count(answers, longest);
     state.gaps.on_done(done, now);
     Ok(())
@@ -243,12 +248,15 @@ pub async fn watch(
             frame = connection.frame() => frame,
         };
         let mut is_lost = frame.and_then(|frame| count(&mut connection, frame, &mut counts, &state)).is_err();
+
+        // A new session has no watches, so the watch is set again.
         while is_lost {
             let Some(next) = route.reopen(&state).await else { return Ok(counts) };
             connection = next;
             is_lost = connection.bulk(&template, std::iter::once(key), &[]).await.is_err();
         }
     }
+
     drop(connection.close().await);
     Ok(counts)
 }

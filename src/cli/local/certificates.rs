@@ -1,7 +1,5 @@
 //! The certificates of `quorate local --tls`, issued by an authority whose private key is never stored.
 //!
-//! In: the ensemble's directory. Out: files for members and clients, and the settings and flags that name them.
-//!
 //! Invariants:
 //! * private keys can be read by this user only;
 //! * existing certificates are kept, so that clients can continue to use theirs.
@@ -32,6 +30,7 @@ impl LocalCertificates {
     /// Creates the certificates, unless they exist.
     pub fn in_dir(data: &Path) -> anyhow::Result<LocalCertificates> {
         let keys = LocalCertificates { dir: data.join("tls") };
+
         // This file is written last, so the others exist, too.
         if keys.file("client.pem").exists() {
             return Ok(keys);

@@ -1,7 +1,5 @@
 //! The commands of the shell: their names and arguments.
 //!
-//! In: a line. Out: a [`ParsedCommand`], or a [`ParseError`].
-//!
 //! Invariants:
 //! * names, options, usage lines and option parsing are those of zkCli 3.9;
 //! * a `ParsedCommand` has the required arguments of its command, and only options that the command supports.
@@ -127,6 +125,7 @@ impl Options {
 
     fn word(&mut self, word: &str) -> Result<(), ParseError> {
         let cluster = word.strip_prefix('-').filter(|cluster| !cluster.is_empty());
+        // The previous word was an option that takes a value.
         if let Some(open) = self.open {
             // A negative number is a value, an option is not.
             if cluster.is_none_or(|number| number.parse::<f64>().is_ok() || !self.is_option(number)) {
@@ -136,10 +135,12 @@ impl Options {
             }
             return Err(ParseError::Value(open.name()));
         }
+
         let Some(cluster) = cluster else {
             self.words.push(word.to_owned());
             return Ok(());
         };
+
         let unknown = || ParseError::Option(word.to_owned());
         if let Some(option) = self.form.option(cluster) {
             return self.option(option);
@@ -149,6 +150,7 @@ impl Options {
             self.option(option.ok_or_else(unknown)?)?;
             return self.value(value);
         }
+
         // One-letter options can be combined, as in `-sw` or `-sv5`.
         for (at, letter) in cluster.char_indices() {
             let after = at + letter.len_utf8();
@@ -158,6 +160,7 @@ impl Options {
                 return self.value(&cluster[after..]);
             }
         }
+
         Ok(())
     }
 
@@ -199,6 +202,7 @@ impl ParsedCommand {
         let options = Options::read(form, rest)?;
         let mut command =
             ParsedCommand { form, options: options.given, words: options.words, deprecated: None };
+
         // zkCli ignores surplus arguments, except for two commands.
         let minds_surplus = matches!(form.verb, Verb::AddWatch | Verb::Version);
         if command.words.len() < *form.words.start() || minds_surplus && !command.surplus().is_empty() {
@@ -216,6 +220,7 @@ impl ParsedCommand {
         if self.words.len() < 2 {
             return;
         }
+
         let (option, note) = match self.form.verb {
             Verb::Get => {
                 ("w", "'get path [watch]' has been deprecated. Please use 'get [-s] [-w] path' instead.")
@@ -230,6 +235,7 @@ impl ParsedCommand {
             ),
             _ => return,
         };
+
         self.deprecated = Some(note);
         let value = if option == "v" { self.words[1].clone() } else { String::new() };
         self.options.entry(option).or_insert(value);
@@ -314,6 +320,7 @@ fn flaw(path: &str) -> Option<String> {
         _ if path.ends_with('/') => return Some("Path must not end with / character".to_owned()),
         _ => {}
     }
+
     let mut at = 0;
     for name in path.split('/').skip(1) {
         // The position of the name after its slash.
@@ -330,6 +337,7 @@ fn flaw(path: &str) -> Option<String> {
                 format!("{what} @{}", at + units)
             }),
         };
+
         if let Some(reason) = reason {
             return Some(format!("Invalid path string \"{path}\" caused by {reason}"));
         }

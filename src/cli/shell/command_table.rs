@@ -1,7 +1,5 @@
 //! The table of the shell's commands: names, options, usage lines.
 //!
-//! In and out: nothing; it is a table.
-//!
 //! Invariants:
 //! * names and usage lines are those of zkCli 3.9, except for `exit` (3.10), `digest` and `help`;
 //! * the table is sorted by name.

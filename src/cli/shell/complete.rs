@@ -1,7 +1,5 @@
 //! Completion of a typed line: commands, their options, paths of existing nodes.
 //!
-//! In: a line up to the cursor, the session. Out: the start of the last word, and its completions.
-//!
 //! Invariants:
 //! * a completed word is parsed as one word, even with spaces in it;
 //! * a slow server produces no completions.
@@ -81,6 +79,7 @@ impl<'a> CompletionInput<'a> {
                     None => return CompletionInput { before, start, quote: None, word: rest },
                 },
             };
+
             before.push(word);
             start += end + (rest[end..].len() - rest[end..].trim_start().len());
         }

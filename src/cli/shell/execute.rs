@@ -1,7 +1,5 @@
 //! Execution of the shell's commands.
 //!
-//! In: a parsed command, a session. Out: a [`CommandOutput`] or a [`CommandError`].
-//!
 //! Invariants:
 //! * a command prints the same text as zkCli 3.9;
 //! * an invalid path is reported before anything is sent.
@@ -44,6 +42,7 @@ impl CommandRunner<'_> {
         if let Some(flaw) = self.command.path_error() {
             return Err(flaw.into());
         }
+
         match self.command.form.verb {
             Verb::AddAuth => self.add_auth().await,
             Verb::AddWatch => self.add_watch().await,
@@ -121,6 +120,7 @@ impl CommandRunner<'_> {
                 "-c cannot be combined with -s or -e. Containers cannot be ephemeral or sequential.".into()
             );
         }
+
         let ttl: Option<i64> = command.number("t")?;
         if ttl.is_some() && (has_ephemeral || has_container) {
             let kind = if has_ephemeral { "Ephemeral" } else { "Container" };
@@ -129,6 +129,7 @@ impl CommandRunner<'_> {
         if ttl.is_some_and(|ttl| !(1..=TTL_MS_MAX).contains(&ttl)) {
             return Err(format!("ttl must be positive and cannot be larger than: {TTL_MS_MAX}").into());
         }
+
         let acl = if command.words.len() > 2 { parse_acl(command.word(2))? } else { vec![OPEN] };
         let mode = match (has_container, has_ephemeral, has_sequence) {
             (true, ..) => CreateMode::Container,
@@ -137,6 +138,7 @@ impl CommandRunner<'_> {
             (_, false, true) => CreateMode::PersistentSequential,
             (_, false, false) => CreateMode::Persistent,
         };
+
         let made = match command.words.len() {
             1 => self.create_null(mode, ttl, &acl).await,
             _ => self.create_with(mode, ttl, &acl).await,
@@ -170,6 +172,7 @@ impl CommandRunner<'_> {
         acl: &[Acl],
     ) -> Result<String, CommandError> {
         let (op, flags) = match (mode, ttl) {
+            // An ephemeral node belongs to the session that creates it, so a short session cannot create it.
             (CreateMode::Ephemeral | CreateMode::EphemeralSequential, _) => {
                 return self.create_with(mode, ttl, acl).await;
             }
@@ -179,9 +182,12 @@ impl CommandRunner<'_> {
             (CreateMode::Persistent, Some(_)) => (Op::CreateTtl, 5),
             (CreateMode::PersistentSequential, Some(_)) => (Op::CreateTtl, 6),
         };
+
+        // The client library cannot send null data, so a separate session creates the node.
         let Ok(session) = self.connection.open_short_session().await else {
             return self.create_with(mode, ttl, acl).await;
         };
+
         let node = NullNode { op, path: self.path(), acl, flags, ttl };
         match self.connection.create_null(session, &node).await {
             Ok(Ok(path)) => {
@@ -214,12 +220,15 @@ impl CommandRunner<'_> {
             false => self.client.get_data(path).await,
         };
         let (data, stat) = read.map_err(error_on(self.path()))?;
+
         let mut data = Some(data);
+        // The client library returns null data as empty, but zkCli prints `null`.
         if stat.data_length == 0 {
             // If this fails, the data is shown as empty.
             let is_null = self.connection.is_null(path, stat.mzxid).await.unwrap_or(false);
             data = data.filter(|_| !is_null);
         }
+
         let has_base64 = self.command.has("b");
         let shown = data.as_deref().unwrap_or(b"null");
         let text = match (self.command.has("x"), has_base64) {
@@ -227,6 +236,7 @@ impl CommandRunner<'_> {
             (false, true) => BASE64.encode(shown),
             (false, false) => String::from_utf8_lossy(shown).into_owned(),
         };
+
         let base64 = if has_base64 { Base64::Always } else { Base64::IfNeeded };
         let (name, value) = data_json(data.as_deref(), base64);
         let answer = CommandOutput::out(text).field(name, value);
@@ -278,12 +288,14 @@ impl CommandRunner<'_> {
             () if self.command.has("r") => &[WatchKind::Recursive],
             () => &[WatchKind::Data, WatchKind::Child, WatchKind::Persistent, WatchKind::Recursive],
         };
+
         let path = self.path();
         let removed =
             self.connection.watches.as_ref().map_or(Vec::new(), |watches| watches.remove(path, kinds));
         if removed.is_empty() {
             return Err(zkcli_format::error(&Error::NoWatcher, path));
         }
+
         // The library removes the watches from the server before its next request, which this is.
         match self.client.check_stat("/").await {
             Err(Error::ConnectionLoss) if self.command.has("l") => {}
@@ -293,6 +305,7 @@ impl CommandRunner<'_> {
             // Failing to read the root does not matter.
             Ok(_) | Err(_) => {}
         }
+
         let mut names: Vec<&str> = removed
             .iter()
             .map(|kind| match kind {

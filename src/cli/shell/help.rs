@@ -1,7 +1,5 @@
 //! `help` and `help COMMAND`: descriptions of the commands.
 //!
-//! In: the name of a command, or nothing. Out: text.
-//!
 //! Invariants:
 //! * every command has a description and an example.
 //!

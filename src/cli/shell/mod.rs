@@ -1,7 +1,5 @@
 //! `quorate shell`: a command line for any ZooKeeper ensemble.
 //!
-//! In: [`ShellArgs`], lines from a terminal or a pipe. Out: results, watch events, an exit code.
-//!
 //! Invariants:
 //! * commands, texts and exit codes are those of zkCli 3.9, so that scripts work unchanged; advice is printed only on
 //!   terminals;
@@ -57,6 +55,7 @@ fn one_shot(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
     let mut commands: Vec<Vec<String>> = args.commands.iter().map(|command| split(command)).collect();
     commands.push(args.words.clone());
     commands.retain(|words| !words.is_empty());
+
     let (mut connector, mut needs_session) = (args.connector(), false);
     if let [words] = &commands[..]
         && words[0] == "help"
@@ -65,6 +64,8 @@ fn one_shot(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
         // Scripts get zkCli's command list and exit code.
         return Ok(screen.show(&help::answer(words.get(1).map(String::as_str))));
     }
+
+    // Parse every command first, so that a mistake in a later one stops the run before anything has changed.
     for words in &commands {
         match ParsedCommand::parse(words, Input::Script) {
             Ok(command) => {
@@ -77,10 +78,12 @@ fn one_shot(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
             Err(error) => return Ok(screen.print_script_error(&words[0], &error)),
         }
     }
+
     let mut shell = Shell::new(args.connection(connector, screen)?, Input::Script)?;
     if needs_session && let Err(code) = shell.begin() {
         return Ok(code);
     }
+
     for words in commands {
         if shell.run(&words).is_break() || shell.code != 0 {
             break;

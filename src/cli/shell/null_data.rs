@@ -1,7 +1,5 @@
 //! Requests for nodes with null data, which the client library can neither send nor distinguish from empty data.
 //!
-//! In: servers, credentials. Out: whether a node's data is null; a new node with null data.
-//!
 //! Invariants:
 //! * each request uses a short session of its own with the same ensemble and credentials;
 //! * if that session cannot be opened, nothing is changed.
@@ -70,10 +68,12 @@ impl Connection {
                 None => body,
             }
         });
+
         let made = match made.await? {
             Ok(answer) => Ok(Reader::new(answer).string("path")?.context("a node without a path")?),
             Err(code) => Err(code),
         };
+
         // The result is known already. If closing fails, the session just expires.
         let _ = session.close().await;
         Ok(made.map(|path| path[self.servers.chroot.len()..].to_owned()))

@@ -1,7 +1,5 @@
 //! The output of a command: text in zkCli's format, and the same as JSON.
 //!
-//! In: results of operations. Out: lines for standard output and standard error, or one JSON object.
-//!
 //! Invariants:
 //! * lines keep their order, even if they go to different streams;
 //! * in JSON, zxids and session ids are hexadecimal strings, since they may exceed 2^53.

@@ -1,7 +1,5 @@
 //! The progress of a command on many nodes, on a terminal.
 //!
-//! In: the number of nodes so far. Out: one line on standard error, which is removed at the end.
-//!
 //! Invariants:
 //! * nothing is printed for scripts, or for commands on few nodes.
 //!

@@ -1,7 +1,5 @@
 //! Quotas: `setquota`, `delquota`, `listquota`.
 //!
-//! In: a parsed command, a session. Out: a [`CommandOutput`] or a [`CommandError`].
-//!
 //! Invariants:
 //! * quotas are written in zkCli's format, to the nodes that servers read;
 //! * on any path from the root, at most one node has a quota.
@@ -31,16 +29,19 @@ impl CommandRunner<'_> {
             // No node can hold limits for the root.
             return Err("Path must not end with / character".into());
         }
+
         let wanted = match self.wanted() {
             Ok(wanted) => wanted,
             // zkCli reports an invalid value, and exits with success.
             Err(why) => return Ok(CommandOutput::err(why)),
         };
+
         let stat = self.client.check_stat(path).await.map_err(error_on(self.path()))?;
         if stat.is_none() {
             return Err(format!("{path} does not exist.").into());
         }
         self.refuse_other_quotas().await?;
+
         let (limits, stats) = (format!("{TOP}{path}/{LIMITS}"), format!("{TOP}{path}/{STATS}"));
         let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
         let set = match self.read_track(&limits).await? {
@@ -60,6 +61,7 @@ impl CommandRunner<'_> {
                 wanted
             }
         };
+
         let used = self.client.get_data(&stats).await.map_err(error_on(&stats))?;
         let used = StatsTrack::parse_leniently(&used.0);
         Ok(warn(CommandOutput::none(), &set, &used).field("quota", json(&set)))
@@ -126,6 +128,7 @@ impl CommandRunner<'_> {
     /// Refuses a quota if an ancestor or a descendant has one.
     async fn refuse_other_quotas(&self) -> Result<(), CommandError> {
         let path = self.path();
+        // Descendants first, and then ancestors.
         let mut open = match self.limits_of(path).await? {
             Some((_, below)) => below,
             None => Vec::new(),
@@ -138,11 +141,13 @@ impl CommandRunner<'_> {
                 open.extend(below);
             }
         }
+
         for (at, _) in path.match_indices('/').skip(1) {
             if let Some((true, _)) = self.limits_of(&path[..at]).await? {
                 return Err(format!("{path} has a parent {} which has a quota", &path[..at]).into());
             }
         }
+
         Ok(())
     }
 

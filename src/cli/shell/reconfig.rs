@@ -1,7 +1,5 @@
 //! The membership: `config` and `reconfig`.
 //!
-//! In: a parsed command, a session. Out: a [`CommandOutput`] or a [`CommandError`].
-//!
 //! Invariants:
 //! * a command that combines a complete membership with changes is refused before anything is sent.
 //!
@@ -43,6 +41,7 @@ impl CommandRunner<'_> {
         if !has_whole && add.is_none() && remove.is_none() {
             return Err(ParseError::Usage(self.command.form).to_string().into());
         }
+
         let version = self.command.value("v").map(|text| i64::from_str_radix(text, 16));
         let version =
             version.transpose().map_err(|_| "-v must be followed by a long (configuration version)")?;
@@ -54,11 +53,13 @@ impl CommandRunner<'_> {
         if file.is_some() && members.is_some() {
             return Err("Can't use -file and -members together (conflicting non-incremental modes)".into());
         }
+
         let read = file.map(members_of_file).transpose()?;
         let update = match read.as_deref().or(members) {
             Some(whole) => EnsembleUpdate::New { ensemble: Some(whole).into_iter() },
             None => EnsembleUpdate::Incremental { joinings: add.into_iter(), leavings: remove.into_iter() },
         };
+
         let (config, stat) = self.client.update_ensemble(update, version).await.map_err(error_on(""))?;
         let config = String::from_utf8_lossy(&config);
         let answer = CommandOutput::out(format!("Committed new configuration:\n{config}"));

@@ -1,7 +1,5 @@
 //! The screen: prints results, failures and events as text, in color on a terminal, or as JSON.
 //!
-//! In: results and failures of commands. Out: lines on standard output and standard error.
-//!
 //! Invariants:
 //! * as JSON, each command, failure and event is one line on standard output;
 //! * without a terminal there are no colors, unless they are requested.
@@ -244,6 +242,7 @@ impl Screen {
                 }
             }
         }
+
         u8::from(answer.ended.is_some())
     }
 

@@ -1,7 +1,5 @@
 //! The state of a shell: input, history, exit code, and its own commands.
 //!
-//! In: lines. Out: the next step, or the exit code. Results go to the screen.
-//!
 //! Invariants:
 //! * events that arrived before a result are shown before it;
 //! * without a session, a command that needs one prints so and succeeds, as in zkCli.
@@ -57,7 +55,7 @@ impl Shell {
             let code = screen.print_error(&failure);
             // Any other code is a server's own reply, such as that to a wrong password.
             let is_unreachable = failure.code.as_deref().is_none_or(|code| code == "ConnectionLoss");
-            // zkCli's scripts have no flags for TLS, so they do not expect less.
+            // Scripts get only zkCli's output, unless they use the TLS flags, which zkCli does not have.
             if is_unreachable && (screen.reader() == Audience::Human || transport.has_tls()) {
                 screen.note(&diagnose::why_unreachable(servers, transport));
             }
@@ -109,6 +107,8 @@ impl Shell {
             Err(_) => return self.done(self.not_connected()),
             Ok(command) => command,
         };
+
+        // On a terminal a likely mistake stops the command. A script runs it anyway, as zkCli would.
         match (hints::likely_mistake(&command), self.input) {
             (Some(flaw), Input::Terminal) => {
                 return self.done(self.connection.screen.print_error(&flaw.into()));
@@ -116,11 +116,13 @@ impl Shell {
             (Some(flaw), Input::Script) => self.connection.screen.print_hint(&format!("warning: {flaw}")),
             (None, _) => {}
         }
+
         match command.form.verb {
             Verb::Quit => return ControlFlow::Break(()),
             Verb::Redo => return self.redo(&command),
             _ => {}
         }
+
         let outcome = match self.run_builtin(&command) {
             Some(outcome) => outcome,
             None => {
@@ -128,6 +130,8 @@ impl Shell {
                 self.perform(&command, client)
             }
         };
+
+        // Events that arrived before the reply are shown before it, as the server sent them.
         let Connection { servers, transport, screen, watches, .. } = &self.connection;
         if let Some(watches) = watches {
             watches.flush();
@@ -135,6 +139,7 @@ impl Shell {
         if let Some(note) = command.deprecated {
             screen.note(note);
         }
+
         let code = screen.show(&outcome);
         if screen.reader() == Audience::Human
             && let Some(hint) = hints::hint_for_error(&command, &outcome, (servers, transport))

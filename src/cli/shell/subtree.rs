@@ -1,7 +1,5 @@
 //! Commands on a node and all of its descendants.
 //!
-//! In: a parsed command, a session. Out: a [`CommandOutput`] or a [`CommandError`].
-//!
 //! Invariants:
 //! * a node that is deleted meanwhile is skipped;
 //! * `deleteall` removes children before their parent, and stops at the first transaction that is refused.
@@ -65,6 +63,7 @@ impl CommandRunner<'_> {
         let found = nodes.len();
         nodes.retain(|node| is_removable(node));
         let is_partial = nodes.len() < found;
+
         // Children first: a node with children cannot be deleted.
         nodes.reverse();
         let progress = Progress::new(self.connection.screen.reader(), "deleted");
@@ -84,6 +83,7 @@ impl CommandRunner<'_> {
     ) -> Result<CommandOutput, CommandError> {
         let (mut nodes, mut refused) = (Vec::new(), Vec::new());
         self.walk(&mut nodes).await?;
+
         let mut progress = Progress::new(self.connection.screen.reader(), "changed");
         let mut requests = nodes.iter().map(|node| (node, self.client.set_acl(node, acl, version)));
         let mut in_flight: VecDeque<_> = requests.by_ref().take(IN_FLIGHT_MAX).collect();
@@ -97,6 +97,7 @@ impl CommandRunner<'_> {
             count += 1;
             progress.update(count, Some(nodes.len()));
         }
+
         let output =
             if refused.is_empty() { CommandOutput::none() } else { CommandOutput::out(refused.join("\n")) };
         Ok(output.field("refused", refused))
@@ -129,11 +130,14 @@ impl CommandRunner<'_> {
         let mut progress = Progress::new(self.connection.screen.reader(), "listed");
         let mut nodes = vec![ListedNode { path: self.path().to_owned(), children: Ok(0..0) }];
         let mut in_flight = VecDeque::new();
+
         for parent in 0.. {
+            // Keep the window full: `nodes` is also the queue of the nodes whose children are still to be requested.
             let requested = parent + in_flight.len();
             for node in nodes.iter().skip(requested).take(IN_FLIGHT_MAX - in_flight.len()) {
                 in_flight.push_back(self.request_children(&node.path));
             }
+
             // A session gets its replies in the order of its requests.
             let Some(reply) = in_flight.pop_front() else { break };
             let children = reply.await.map(|mut names| {
@@ -144,6 +148,7 @@ impl CommandRunner<'_> {
                 nodes.extend(paths.into_iter().map(|path| ListedNode { path, children: Ok(0..0) }));
                 first..nodes.len()
             });
+
             nodes[parent].children = children;
             progress.update(nodes.len(), None);
         }
@@ -177,6 +182,7 @@ async fn delete(client: &Client, nodes: &[String], batch_nodes: usize, mut progr
         deleted = nodes.len().min(deleted + batch_nodes);
         progress.update(deleted, Some(nodes.len()));
     };
+
     for batch in nodes.chunks(batch_nodes) {
         if in_flight.len() == BATCHES_IN_FLIGHT_MAX
             && let Some(oldest) = in_flight.pop_front()
@@ -187,15 +193,19 @@ async fn delete(client: &Client, nodes: &[String], batch_nodes: usize, mut progr
         if !is_done {
             break;
         }
+
         let mut multi = client.new_multi_writer();
         if batch.iter().any(|node| multi.add_delete(node, None).is_err()) {
             is_done = false;
             break;
         }
+
         // This sends the transaction, so the order is kept. Only the reply is awaited later.
         let reply = multi.commit();
         in_flight.push_back(Box::pin(async move { reply.await.is_ok() }));
     }
+
+    // Wait for the rest even after a failure: those transactions are already sent.
     for reply in in_flight {
         is_done &= reply.await;
         advance();

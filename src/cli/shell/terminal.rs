@@ -1,7 +1,5 @@
 //! The shell on a terminal: a line editor with history, completion and colors.
 //!
-//! In: keys. Out: lines for the shell.
-//!
 //! Invariants:
 //! * events appear above the line that is being edited;
 //! * a line with a password is not stored in the history.
@@ -37,6 +35,7 @@ const HISTORY_KEPT: usize = 1_000;
 /// Runs the shell until the end of input, and returns the exit code.
 pub fn run(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
     screen.greet(&format!("Connecting to {}", args.server));
+
     let config = Config::builder()
         .max_history_size(HISTORY_KEPT)
         .context("set the history's size")?
@@ -49,20 +48,24 @@ pub fn run(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
         // Errors are ignored: the terminal may be closed.
         let _ = printer.print(text);
     })));
+
     let mut shell = Shell::new(args.connection(args.connector(), screen.clone())?, Input::Terminal)?;
     if let Err(code) = shell.begin() {
         return Ok(code);
     }
+
     editor.set_helper(Some(EditorHelper {
         client: shell.connection.current.subscribe(),
         handle: shell.runtime.handle().clone(),
         paint: screen.paint(),
     }));
+
     let file = history_file();
     if let Some(file) = &file {
         // Errors are ignored: the file may not exist yet, and the shell works without it.
         let _ = editor.load_history(file);
     }
+
     screen.greet("Welcome to Quorate. `help` lists the commands, Tab completes, `quit` exits.");
     loop {
         let line = match editor.readline(&shell.prompt()) {
@@ -79,6 +82,7 @@ pub fn run(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
             break;
         }
     }
+
     if let Some(file) = &file {
         let saved = file.parent().map_or(Ok(()), std::fs::create_dir_all);
         let saved = saved.context("create its directory").and_then(|()| Ok(editor.save_history(file)?));
@@ -86,6 +90,7 @@ pub fn run(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
             screen.note(&format!("cannot save the history: {}: {error:#}", file.display()));
         }
     }
+
     screen.set_above(None);
     drop(editor);
     Ok(shell.close())

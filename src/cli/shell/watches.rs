@@ -1,7 +1,5 @@
 //! The watches of one session, and their events, each shown once and in order.
 //!
-//! In: watchers of the client library, one for each registration. Out: one stream of [`Event`]s.
-//!
 //! Invariants:
 //! * an event that several watches receive is shown once;
 //! * events are shown in the order of their txns, and before the result of a command that arrived after them;
@@ -84,6 +82,7 @@ impl Watches {
         let board = Arc::new(SharedWatches(Mutex::new(state)));
         let mut tasks = JoinSet::new();
         let waiting = Arc::clone(&board);
+
         // Each poll registers this task's waker with all watches, so that events are printed while the shell is idle.
         tasks.spawn(poll_fn(move |context| {
             let mut board = waiting.lock();
@@ -91,6 +90,7 @@ impl Watches {
             board.print_events();
             Poll::Pending
         }));
+
         let mut states = client.state_watcher();
         tasks.spawn(async move {
             loop {
@@ -101,6 +101,7 @@ impl Watches {
                 }
             }
         });
+
         Watches { board, _tasks: tasks }
     }
 
@@ -161,6 +162,7 @@ impl State {
         let waker = self.waker.clone();
         let mut context = Context::from_waker(&waker);
         let mut found: Vec<(u64, Event)> = Vec::new();
+
         loop {
             let before = found.len();
             self.watches.retain_mut(|watch| {
@@ -173,6 +175,7 @@ impl State {
                 }
                 true
             });
+
             // Repeats until nothing new is found: an earlier watch may have received an event while later ones were
             // polled.
             if found.len() == before {

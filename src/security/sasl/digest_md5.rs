@@ -1,7 +1,5 @@
 //! DIGEST-MD5 (RFC 2831) as ZooKeeper uses it: a client proves its password by a digest over the server's nonce.
 //!
-//! In: users with their passwords, tokens. Out: tokens, and the name of the user.
-//!
 //! Invariants:
 //! * a nonce is valid for one exchange, so that no response can be replayed;
 //! * an unknown user and a wrong password give the same error.
@@ -148,6 +146,8 @@ impl Exchange for Server {
             self.nonce = Some(nonce);
             return SaslStep::Challenge(challenge.into_bytes());
         };
+
+        // The second token is the response. It must be for this challenge and this service, or it could be a replay.
         let Some(fields) = fields(token) else { return SaslStep::Failed("invalid DIGEST-MD5 response") };
         let field = |name: &str| fields.get(name).map_or("", String::as_str);
         let is_meant = field("nonce") == nonce
@@ -158,6 +158,7 @@ impl Exchange for Server {
         if !is_meant {
             return SaslStep::Failed("DIGEST-MD5 response for another server or challenge");
         }
+
         let proof = DigestInput {
             user: field("username"),
             realm: field("realm"),
@@ -167,11 +168,14 @@ impl Exchange for Server {
             authzid: fields.get("authzid").map(String::as_str),
         };
         let password = self.users.0.get(proof.user).map(Secret::reveal);
+
         // Computed for an unknown user, too, so that the time does not show whether the user exists.
         let expected = proof.response("AUTHENTICATE:", password.unwrap_or_default());
         if password.is_none() || expected != field("response") {
             return SaslStep::Failed("unknown user or wrong password");
         }
+
+        // Prove to the client that this server knows the password, too.
         let token = format!("rspauth={}", proof.response(":", password.unwrap_or_default()));
         SaslStep::Done { token: Some(token.into_bytes()), user: proof.user.to_owned() }
     }
@@ -196,10 +200,12 @@ impl Client {
     /// Handles the server's token, and returns the next one, or `None` at the end of the exchange.
     pub fn step(&mut self, token: &[u8]) -> Result<Option<Vec<u8>>, &'static str> {
         let fields = fields(token).ok_or("invalid DIGEST-MD5 challenge")?;
+        // The second token of the server is its proof.
         if let Some(expected) = self.expected.take() {
             let is_proven = fields.get("rspauth") == Some(&expected);
             return if is_proven { Ok(None) } else { Err("the server does not know the password") };
         }
+
         let nonce_of_server = fields.get("nonce").ok_or("DIGEST-MD5 challenge without a nonce")?;
         let (cnonce, uri) = (nonce(), self.scope.uri());
         let realm = fields.get("realm").map_or(self.scope.realm(), String::as_str);
@@ -213,6 +219,7 @@ impl Client {
         };
         let response = proof.response("AUTHENTICATE:", self.password.reveal());
         self.expected = Some(proof.response(":", self.password.reveal()));
+
         let quote = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"");
         let answer = format!(
             "charset=utf-8,username=\"{}\",realm=\"{}\",nonce=\"{nonce_of_server}\",nc={COUNT},cnonce=\"{cnonce}\",\
@@ -277,6 +284,7 @@ fn fields(token: &[u8]) -> Option<BTreeMap<String, String>> {
                 (behind[..end].trim().to_owned(), &behind[end..])
             }
         };
+
         // Only `realm` may be repeated, as a choice. The first one is used.
         fields.entry(name.trim().to_ascii_lowercase()).or_insert(value);
         rest = behind.trim_start_matches([' ', ',']);

@@ -1,7 +1,5 @@
 //! GSSAPI (RFC 4752): a client authenticates with a Kerberos ticket.
 //!
-//! In: the server's key tab, tokens. Out: tokens, and the client's principal.
-//!
 //! Invariants:
 //! * no security layer is negotiated, since TLS encrypts connections;
 //! * the last token is null, which ZooKeeper's Java client expects.
@@ -82,6 +80,7 @@ enum GssapiState {
 
 impl Exchange for Server {
     fn step(&mut self, token: &[u8]) -> SaslStep {
+        // Every path that does not set the next state ends the exchange.
         match std::mem::replace(&mut self.stage, GssapiState::Ended) {
             GssapiState::Ticket(mut context) => match context.step(token, None) {
                 Ok(answer) if context.is_complete() => match answer {
@@ -99,6 +98,7 @@ impl Exchange for Server {
             },
             GssapiState::Empty(context) => self.offer(context),
             GssapiState::Choice(mut context) => {
+                // The client's choice must be "no security layer", the only one that was offered.
                 let choice = context.unwrap(token);
                 let is_none = choice.is_ok_and(|choice| choice.first() == Some(&NO_LAYER[0]));
                 let name = context.source_name().and_then(|name| name.display_name());

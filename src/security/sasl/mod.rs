@@ -1,7 +1,5 @@
 //! SASL: a client authenticates by an exchange of tokens.
 //!
-//! In: the client's tokens. Out: tokens for the client, and finally the user's name.
-//!
 //! Invariants:
 //! * only a completed exchange gives a name.
 //!

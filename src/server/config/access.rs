@@ -1,7 +1,5 @@
 //! Authentication and access control of clients.
 //!
-//! In: settings as written. Out: validated settings.
-//!
 //! Invariants:
 //! * a setting that requires a scheme that is not enabled, or an unknown hash algorithm, is refused.
 //!
@@ -87,9 +85,11 @@ impl ConfigValidator<'_> {
     /// Reads `enforce.auth.schemes`. ZooKeeper ignores the list unless authentication is enforced, and then does not
     /// start with a scheme that is not enabled.
     fn required_schemes(&mut self) -> Vec<String> {
+        // This older switch means the same as enforcing the scheme `sasl`.
         if self.is_on("sessionRequireClientSASLAuth") {
             return vec!["sasl".to_owned()];
         }
+
         let is_enforced = self.flag("enforce.auth.enabled") == Some(true);
         let Some(setting) = self.raw.setting("enforce.auth.schemes") else {
             if is_enforced {
@@ -100,6 +100,8 @@ impl ConfigValidator<'_> {
         if !is_enforced {
             return Vec::new();
         }
+
+        // `ip` is always enabled; the other schemes depend on further settings.
         let has_digest =
             self.raw.setting(DIGEST_ENABLED).is_none_or(|it| it.value.eq_ignore_ascii_case("true"));
         let has_tls = self.raw.setting("secureClientPort").is_some() || self.is_on("client.portUnification");
@@ -118,6 +120,7 @@ impl ConfigValidator<'_> {
 
     pub(super) fn sasl(&mut self) -> Option<Sasl> {
         let file = PathBuf::from(self.raw.value(JAAS_FILE)?);
+
         if let Some(setting) = self.raw.setting("security.auth_to_local").filter(|it| it.value != "DEFAULT") {
             self.problems.push(setting.problem("DEFAULT, the only supported rule"));
         }
@@ -141,6 +144,8 @@ impl ConfigValidator<'_> {
         let [is_enabled, requires, authenticates] =
             ["quorum.auth.enableSasl", "quorum.auth.serverRequireSasl", "quorum.auth.learnerRequireSasl"]
                 .map(|key| self.is_on(key));
+
+        // Requiring SASL without enabling it would leave the ports unprotected, so it is an error.
         if !is_enabled {
             for key in ["quorum.auth.serverRequireSasl", "quorum.auth.learnerRequireSasl"] {
                 if let Some(setting) = self.raw.setting(key).filter(|_| requires || authenticates)
@@ -151,12 +156,15 @@ impl ConfigValidator<'_> {
             }
             return None;
         }
+
+        // A server that demands SASL but never authenticates itself would be rejected by peers with the same settings.
         if requires
             && !authenticates
             && let Some(setting) = self.raw.setting("quorum.auth.serverRequireSasl")
         {
             self.problems.push(setting.problem("quorum.auth.learnerRequireSasl to be true too"));
         }
+
         let Some(file) = self.raw.value(JAAS_FILE).map(PathBuf::from) else {
             self.missing(JAAS_FILE, "a JAAS file, since quorum.auth.enableSasl is true");
             return None;

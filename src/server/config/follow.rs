@@ -26,6 +26,7 @@ impl ConfigValidator<'_> {
         }
         let member = |(index, Address { host, port }): (i64, Address)| {
             let id = ServerId(FIRST_ID - index);
+
             // The election port is not used, but a membership in which it is also the quorum port is invalid.
             let addresses = vec![PeerAddress { host, quorum_port: port, election_port: port ^ 1 }];
             let role = MemberRole::Participant;

@@ -18,11 +18,15 @@ const SYNC_LIMIT_TICKS: u32 = 5;
 impl ConfigValidator<'_> {
     /// Returns the ensemble that this server is a guest of, or `None` if it is none.
     pub(super) fn guest(&mut self) -> Option<GuestSettings> {
+        // Read first, so that invalid values are reported even on a server that is no guest.
         let wait = self.millis("quorate.guestWaitInMs", 60_000);
         let memory_mb = self.number("quorate.guestMemoryInMb", 0, 0..=u32::MAX);
         let memory_bytes = (memory_mb > 0).then(|| u64::from(memory_mb) << 20);
+
         let setting = self.raw.non_empty("quorate.guestOf")?;
         let parts = setting.value.split(',').map(str::trim).filter(|part| !part.is_empty());
+
+        // TLS applies to all addresses or to none.
         let has_tls = setting.value.contains("tls://");
         let addresses = parts.map(|part| match part.strip_prefix("tls://") {
             Some(address) => Address::parse(address),

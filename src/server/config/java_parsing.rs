@@ -1,7 +1,5 @@
 //! How ZooKeeper parses the settings that it reads as Java system properties.
 //!
-//! In: a key, a value as written. Out: the value as Java parses it, and whether an invalid one is refused.
-//!
 //! Invariants:
 //! * a key that is not in the table is parsed by ZooKeeper's `zoo.cfg` parser or is Quorate's own: an invalid value is
 //!   refused.

@@ -1,7 +1,5 @@
 //! The table of known keys, and how each is handled.
 //!
-//! In: a key. Out: its kind, or the known key that it resembles most.
-//!
 //! Invariants:
 //! * every key of Apache ZooKeeper 3.8 to 3.10 is here, so that only a mistake is reported as unknown.
 //!

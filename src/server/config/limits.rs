@@ -1,7 +1,5 @@
 //! Limits on requests and new sessions, which ZooKeeper's documentation lists under two names each.
 //!
-//! In: settings as written. Out: validated limits.
-//!
 //! Invariants:
 //! * if both names of a setting are given, the one that ZooKeeper reads from configuration files takes precedence.
 //!

@@ -29,7 +29,9 @@ impl ConfigValidator<'_> {
         };
         let mut lines: Vec<Setting> =
             self.raw.settings().filter(|setting| is_dynamic(&setting.key)).cloned().collect();
+
         let mut ensemble = EnsembleConfig::default();
+        // With a dynamic file, the membership must come from that file alone.
         if let Some((file, text)) = &found.dynamic {
             for setting in lines {
                 self.problems.push(setting.problem("this line in the file named by dynamicConfigFile"));
@@ -43,6 +45,7 @@ impl ConfigValidator<'_> {
                 self.problems.push(setting.problem(expected));
             }
         }
+
         // Of several lines with the same id the last one takes effect. Settings of the command line have the line 0, which
         // wraps and so sorts them after those of the file.
         lines.sort_by_key(|setting| setting.line.wrapping_sub(1));
@@ -52,10 +55,13 @@ impl ConfigValidator<'_> {
         if let Some((file, _)) = &found.dynamic {
             ensemble.version = Zxid(version_of(file));
         }
+
         if let Err(error) = ensemble.check() {
             self.contradiction(&error.to_string());
         }
         self.compare_members(&ensemble, &lines);
+
+        // Only an explicit `false` refuses several addresses.
         let several = ensemble.members.values().find(|member| member.addresses.len() > 1);
         if let (Some(false), Some(member)) = (self.flag("multiAddress.enabled"), several)
             && let Some(setting) = self.raw.setting("multiAddress.enabled")
@@ -63,6 +69,7 @@ impl ConfigValidator<'_> {
             let expected = format!("true, since server.{} has several addresses", member.id);
             self.problems.push(setting.problem(&expected));
         }
+
         (!ensemble.members.is_empty()).then_some(ensemble)
     }
 
@@ -86,14 +93,17 @@ impl ConfigValidator<'_> {
             let id_of = |setting: &Setting| setting.key.strip_prefix("server.")?.trim().parse::<i64>().ok();
             lines.iter().rev().find(|setting| id_of(setting) == Some(id.0))
         };
+
         let (mut addresses, mut bytes) = (BTreeMap::new(), BTreeMap::new());
         for member in ensemble.members.values() {
             let Some(line) = line_of(member.id) else { continue };
+            // A wildcard client address conflicts with this port on every host of the member.
             let of_clients = |at: &Option<Address>| match at {
                 Some(at) if is_any(&at.host) => member.at_port(at.port),
                 Some(at) => vec![at.clone()],
                 None => Vec::new(),
             };
+
             let own = [
                 ("quorum", member.quorum()),
                 ("election", member.election()),
@@ -111,6 +121,8 @@ impl ConfigValidator<'_> {
                     self.warn_unless_strict(line, &expected, "only one of the two can be opened");
                 }
             }
+
+            // A session id contains only the lowest byte of its server's id.
             if let Some(other) = bytes.insert(member.id.0 & 0xff, member.id) {
                 let text = format!(
                     "server ids {other} and {} have the same lowest byte, so two sessions may get the same id",
@@ -144,6 +156,9 @@ impl ConfigValidator<'_> {
                 }
             }
         });
+
+        // With an offset, the id is the pod's ordinal plus that offset. A `myid` that disagrees is on another member's
+        // disk.
         let Some(setting) = self.raw.setting("quorate.myid.offset") else { return of_file };
         let offset = self.number("quorate.myid.offset", 0, 0..=i64::from(i32::MAX));
         let host = found.host_name.as_deref().unwrap_or_default();
@@ -154,6 +169,7 @@ impl ConfigValidator<'_> {
             self.problems.push(setting.problem(&expected));
             return of_file;
         };
+
         let of_host = ServerId(ordinal + offset);
         if let Some(of_file) = of_file.filter(|id| *id != of_host) {
             let expected = format!("{of_host} for the host {short:?}, but myid on this disk holds {of_file}");
@@ -174,6 +190,7 @@ impl ConfigValidator<'_> {
         let Some((id, own)) = member.and_then(|member| Some((member.id, address(member)?))) else {
             return written;
         };
+
         if let (Some(written), Some(setting)) = (&written, self.raw.setting(key)) {
             let expected = format!("the client address of server.{id}, which is {own}");
             match written.host.as_deref().filter(|host| !is_any(host)) {
@@ -186,6 +203,8 @@ impl ConfigValidator<'_> {
                 Some(_) => self.problems.push(setting.problem(&expected)),
             }
         }
+
+        // The `server.N` line wins.
         let host = Some(own.host.clone()).filter(|host| !is_any(host));
         Some(ListenAddress { host, port: own.port })
     }
@@ -206,11 +225,13 @@ impl ConfigValidator<'_> {
             }
             return Some(ServerMode::Standalone);
         };
+
         let (voters, all) = (members.voters().count(), members.members.len());
         if voters == 0 {
             self.contradiction("expected at least one participant, but all members are observers");
             return None;
         }
+        // As in ZooKeeper, a single participant runs standalone unless `standaloneEnabled` is false.
         if voters == 1 && member.standalone_enabled {
             if all > 1 {
                 self.contradiction("expected more than one participant, since there are observers");
@@ -220,16 +241,20 @@ impl ConfigValidator<'_> {
             self.warnings.push(format!("{}: {text}", self.membership_file()));
             return Some(ServerMode::Standalone);
         }
+
         if voters % 2 == 0 {
             let text = format!("{voters} participants tolerate no more failures than {}", voters - 1);
             self.warnings.push(format!("{}: {text}", self.membership_file()));
         }
+
         self.demand_limit("initLimit", member.init_limit_ticks);
         self.demand_limit("syncLimit", member.sync_limit_ticks);
         let Some(id) = id else {
             self.missing("myid", "the file myid in dataDir with this server's id");
             return None;
         };
+
+        // The role in the membership takes precedence over `peerType`.
         let own = members.members.get(&id).map(|member| member.role == MemberRole::Observer);
         if let (Some(own), Some(written), Some(setting)) = (own, observer, self.raw.setting("peerType"))
             && own != written
@@ -247,6 +272,7 @@ impl ConfigValidator<'_> {
         {
             self.problems.push(setting.problem("3, the only supported algorithm"));
         }
+
         let ticks = 0..=1_000_000;
         let init_limit_ticks = self.number("initLimit", 0, ticks.clone());
         let sync_limit_ticks = self.number("syncLimit", 0, ticks.clone());

@@ -1,7 +1,5 @@
 //! The server's client port, admin port and metrics port.
 //!
-//! In: settings as written. Out: validated settings, and problems about conflicting ports.
-//!
 //! Invariants:
 //! * an empty address means loopback, as in Java, not every address.
 //!
@@ -81,6 +79,7 @@ impl ConfigValidator<'_> {
                 _ => self.warn_unless_strict(setting, "true or false", "using true"),
             }
         }
+
         let host = self.host("admin.serverAddress");
         let port = self.admin_port(mode)?;
         Some(AdminSettings {
@@ -201,6 +200,7 @@ fn own_ports(config: &Config) -> Vec<LocalPort> {
         let (key, at) = (key.to_owned(), at.clone());
         LocalPort { name, is_of_line: key.starts_with("server."), key, at }
     };
+
     let mut ports = Vec::new();
     let (mut client_key, mut secure_client_key) = ("clientPort".to_owned(), "secureClientPort".to_owned());
     if let ServerMode::Ensemble(mode) = &config.mode
@@ -215,6 +215,7 @@ fn own_ports(config: &Config) -> Vec<LocalPort> {
                 places.into_iter().map(|(host, at)| port(name, &line, &ListenAddress { host, port: at })),
             );
         }
+        // A client port from the `server.N` line is reported under that line's key.
         if own.client.is_some() {
             client_key.clone_from(&line);
         }
@@ -222,6 +223,7 @@ fn own_ports(config: &Config) -> Vec<LocalPort> {
             secure_client_key = line;
         }
     }
+
     ports.extend(config.client.as_ref().map(|at| port("client", &client_key, at)));
     let secure = &config.security;
     ports.extend(secure.secure_client.as_ref().map(|at| port("secure client", &secure_client_key, at)));

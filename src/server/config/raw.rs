@@ -1,8 +1,5 @@
 //! The settings before validation, each with its file and line.
 //!
-//! In: texts in properties form, overrides. Out: the last value of each key, and findings about unknown and repeated
-//! keys.
-//!
 //! Invariants:
 //! * the last of several settings of one key takes effect, and an override takes precedence over the file;
 //! * the key `zookeeper.X` means `X`, if that is a known key, except where it would loosen security: ZooKeeper ignores such
@@ -189,6 +186,7 @@ impl RawConfig {
             && keys::find(plain).is_some()
         {
             let problem = setting.problem(&format!("the key {plain}"));
+
             // A later list of schemes may add a weaker one.
             let replaces_schemes = plain == "enforce.auth.schemes" && self.settings.contains_key(plain);
             if setting.line > 0 && (replaces_schemes || keys::loosens_security(plain, &setting.value)) {
@@ -198,9 +196,12 @@ impl RawConfig {
             self.warnings.push(format!("{problem}; read as that key"));
             setting.key = plain.to_owned();
         }
+
         if keys::find(&setting.key).is_none() {
             self.on_unknown(&setting);
         }
+
+        // An override from the command line is intended, so only a repetition within one file is reported.
         let earlier = self.settings.insert(setting.key.clone(), setting.clone());
         if let Some(earlier) = earlier.filter(|earlier| earlier.line > 0 && earlier.file == setting.file) {
             let expected = format!("each key once, but line {} sets it too", earlier.line);

@@ -1,7 +1,5 @@
 //! The settings of TLS and SASL, on every port.
 //!
-//! In: nothing. Out: the types that `tls` and `access` fill and the server reads.
-//!
 //! Invariants:
 //! * a port that accepts TLS has a key store.
 //!

@@ -1,7 +1,5 @@
 //! The validated settings, with their units.
 //!
-//! In: nothing. Out: the types that `validate` fills and the server reads.
-//!
 //! Invariants:
 //! * a setting of Apache ZooKeeper 3.9 has the same default here.
 //!

@@ -1,7 +1,5 @@
 //! Settings of data files: txn log, snapshots and purge.
 //!
-//! In: settings as written. Out: validated settings.
-//!
 //! Invariants:
 //! * a setting that may lose acknowledged writes causes a warning.
 //!
@@ -22,12 +20,15 @@ impl ConfigValidator<'_> {
         if let Some(setting) = self.raw.setting("autopurge.snapRetainCount").filter(|_| kept < 3) {
             self.warn(setting, "expected at least 3; using 3");
         }
+
         let force_sync = !self.is_word("forceSync", "no", "yes");
+
         // A guest has only a copy: writes are acknowledged once they are on the disks of the ensemble.
         let is_guest = self.raw.value("quorate.guestOf").is_some();
         if let Some(setting) = self.raw.setting("forceSync").filter(|_| !force_sync && !is_guest) {
             self.warn(setting, "a crash of the machine loses acknowledged writes");
         }
+
         StorageSettings {
             create_directories: self.flag("datadir.autocreate").unwrap_or(true),
             empty_disk_vote: match (identity, self.flag("db.autocreate")) {
@@ -90,6 +91,7 @@ impl ConfigValidator<'_> {
             "d" => Some(86_400_000),
             _ => None,
         };
+
         let number = digits.trim().parse::<i64>().ok().filter(|number| *number <= 1_000_000_000);
         match (number, unit) {
             (Some(..=0), Some(_)) => None,

@@ -134,6 +134,7 @@ impl ConfigValidator<'_> {
         if !setting.value.eq_ignore_ascii_case("SAN") {
             return ClientIdSource::Subject;
         }
+
         let kind = self.number("ssl.x509.clientCertIdSanMatchType", 6, 1..=7);
         let mut pattern = |key: &str| {
             let text = self.raw.value(key).unwrap_or(".*");
@@ -142,6 +143,7 @@ impl ConfigValidator<'_> {
                 None
             })
         };
+
         let [matches, extract] =
             ["ssl.x509.clientCertIdSanMatchRegex", "ssl.x509.clientCertIdSanExtractRegex"].map(&mut pattern);
         let group = self.number("ssl.x509.clientCertIdSanExtractMatcherGroupIndex", 0, 0..=99_u32);
@@ -154,6 +156,7 @@ impl ConfigValidator<'_> {
         if secure_port.is_none() && !is_unified {
             return PLAIN;
         }
+
         let mut tls = self.tls(&CLIENTS);
         tls.client_auth = self.client_auth(&CLIENTS);
         if let Some(setting) =
@@ -161,8 +164,10 @@ impl ConfigValidator<'_> {
         {
             self.problems.push(setting.problem("x509, the only scheme for certificates"));
         }
+
         // Off by default, since few client certificates contain the client's host name.
         tls.client_names = self.names(&CLIENTS.key("clientHostnameVerification"), HostnameVerification::Off);
+
         self.require_key_store(&CLIENTS, &tls);
         if tls.trust_store.is_none() && tls.client_auth != ClientAuth::None {
             let outcome = if tls.client_auth == ClientAuth::Need {
@@ -170,8 +175,10 @@ impl ConfigValidator<'_> {
             } else {
                 "asking for no certificates"
             };
+            // A doubt and no error: the port is safe without a trust store, since it then accepts no certificate.
             self.doubt(self.missing_trust_store(&CLIENTS), outcome);
         }
+
         let accepts = if is_unified { AcceptedTls::Both } else { AcceptedTls::Plain };
         self.port(&CLIENTS, accepts, tls, "client.certReload")
     }
@@ -184,17 +191,22 @@ impl ConfigValidator<'_> {
             (_, true) => AcceptedTls::Both,
             (true, false) => AcceptedTls::Tls,
         };
+
         let mut tls = self.tls(&MEMBERS);
         tls.client_auth = self.client_auth(&MEMBERS);
+
         // ZooKeeper 3.9 compares no names between servers unless `fips-mode` is false.
         let is_strict = self.flag("fips-mode") == Some(false);
         let default = if is_strict { HostnameVerification::On } else { HostnameVerification::Off };
         tls.server_names = self.names(&MEMBERS.key("hostnameVerification"), default);
         tls.client_names = self.names(&MEMBERS.key("clientHostnameVerification"), tls.server_names);
+        // Switching off `hostnameVerification` switches off the check of clients, too.
         if tls.server_names == HostnameVerification::Off {
             tls.client_names = HostnameVerification::Off;
         }
+
         self.require_stores(&MEMBERS, &tls);
+        // A member also dials its peers, so it needs a trust store even if it asks for no client certificates.
         if tls.trust_store.is_none() && tls.client_auth == ClientAuth::None {
             let expected = "a trust store, to check the certificates of other servers";
             self.missing(&MEMBERS.key("trustStore.location"), expected);
@@ -205,6 +217,7 @@ impl ConfigValidator<'_> {
     /// Returns how a standby connects to its source; `None` if it connects as to its own members.
     fn source_security(&mut self) -> Option<SourceSecurity> {
         self.raw.non_empty("quorate.follow")?;
+
         let has_tls = self.flag("quorate.follow.sslQuorum");
         let user = self.raw.non_empty("quorate.follow.user").map(|user| user.value.clone());
         let password =
@@ -212,10 +225,12 @@ impl ConfigValidator<'_> {
         if has_tls.is_none() && user.is_none() && password.is_none() {
             return None;
         }
+
         if user.is_some() != password.is_some() {
             let missing = if user.is_some() { "quorate.follow.passwordFile" } else { "quorate.follow.user" };
             self.missing(missing, "the user and the file with its password, for SASL");
         }
+
         let mut source = SourceSecurity { tls: None, login: user.zip(password) };
         if has_tls == Some(true) {
             let mut tls = self.tls(&SOURCE);
@@ -237,6 +252,7 @@ impl ConfigValidator<'_> {
             (true, _) => AcceptedTls::Tls,
             (false, true) => AcceptedTls::Both,
             (false, false) => {
+                // These keys have no effect without TLS. Ignoring them would leave the port less protected than intended.
                 for key in ["admin.needClientAuth", ADMIN_TRUSTS_MEMBERS] {
                     if let Some(setting) = self.raw.setting(key).filter(|_| self.is_on(key)) {
                         let expected = "admin.forceHttps or admin.portUnification to be true too";
@@ -246,12 +262,14 @@ impl ConfigValidator<'_> {
                 return PLAIN;
             }
         };
+
         let mut tls = self.tls(&MEMBERS);
         tls.client_auth = match (self.is_on("admin.needClientAuth"), self.is_on(ADMIN_TRUSTS_MEMBERS)) {
             (true, _) => ClientAuth::Need,
             (false, true) => ClientAuth::Want,
             (false, false) => ClientAuth::None,
         };
+
         self.require_stores(&MEMBERS, &tls);
         self.port(&MEMBERS, accepts, tls, "sslQuorumReloadCertFiles")
     }
@@ -304,6 +322,7 @@ impl ConfigValidator<'_> {
         if let Some(setting) = self.raw.non_empty(&keys.key("context.supplier.class")) {
             self.problems.push(setting.problem("no value: Quorate cannot load Java classes"));
         }
+
         TlsSettings {
             key_store: self.store(keys, "keyStore"),
             trust_store: self.store(keys, "trustStore"),
@@ -338,6 +357,7 @@ impl ConfigValidator<'_> {
         let key = |name: &str| keys.key(&format!("{store}.{name}"));
         let setting = self.raw.non_empty(&key("location"))?;
         let path = PathBuf::from(&setting.value);
+
         let format = match self.raw.non_empty(&key("type")) {
             Some(named) => {
                 StoreFormat::named(&named.value).ok_or_else(|| named.problem("PEM, PKCS12 or JKS"))
@@ -347,6 +367,7 @@ impl ConfigValidator<'_> {
                 setting.problem(&format!("a name that ends in .pem, .p12 or .jks, or {format} to be set"))
             }),
         };
+
         match format {
             Ok(format) => Some(StoreSettings {
                 key_file: None,
@@ -357,6 +378,7 @@ impl ConfigValidator<'_> {
             }),
             Err(problem) => {
                 self.problems.push(problem);
+
                 // Returned in spite of the problem, so that the store is not reported as missing, too.
                 Some(StoreSettings::pem(path))
             }
@@ -370,6 +392,7 @@ impl ConfigValidator<'_> {
         let all = vec![Protocol::Tls12, Protocol::Tls13];
         let list = self.raw.non_empty(&keys.key("enabledProtocols"));
         let Some(setting) = list.or_else(|| self.raw.non_empty(&keys.key("protocol"))) else { return all };
+
         let named = setting.value.split(',').map(str::trim);
         let (known, unknown): (Vec<_>, Vec<_>) =
             named.map(|name| (name, Protocol::named(name))).partition(|(_, protocol)| protocol.is_some());
@@ -378,13 +401,17 @@ impl ConfigValidator<'_> {
             self.problems.push(setting.problem(EXPECTED));
             return all;
         }
+
         if !unknown.is_empty() {
             let names: Vec<&str> = unknown.into_iter().map(|(name, _)| name).collect();
             self.warn_unless_strict(setting, EXPECTED, &format!("not using {}", names.join(", ")));
         }
+
+        // Only `protocol` is set, and not for clients: see above.
         if list.is_none() && keys.prefix != CLIENTS.prefix && protocols == [Protocol::Tls13] {
             protocols = all;
         }
+
         protocols.sort_unstable();
         protocols.dedup();
         protocols

@@ -1,7 +1,5 @@
 //! Validates a configuration, and reports all problems at once.
 //!
-//! In: a [`RawConfig`] and [`HostInputs`]. Out: a [`Config`] and warnings, or all problems.
-//!
 //! Invariants:
 //! * a problem and a warning name the location, the key, its value and the expected value;
 //! * strict mode refuses every value that ZooKeeper replaces or interprets differently.
@@ -56,8 +54,11 @@ pub fn check(raw: &RawConfig, found: &HostInputs) -> Result<(Config, Vec<String>
     let mut checker = ConfigValidator { raw, problems, warnings };
     raw.doubts.iter().cloned().for_each(|(problem, outcome)| checker.doubt(problem, outcome));
     checker.check_kinds();
+
     let tick = Millis(checker.number("tickTime", 3000, 1..=86_400_000));
     let (session_timeout_min, session_timeout_max) = checker.session_timeouts(tick);
+
+    // The membership and this server's id come first: its `server.N` line may supply the client ports.
     let members = checker.members(found);
     let id = checker.my_id(found);
     let own = members.as_ref().zip(id).and_then(|(members, id)| members.members.get(&id)).cloned();
@@ -68,7 +69,9 @@ pub fn check(raw: &RawConfig, found: &HostInputs) -> Result<(Config, Vec<String>
         (None, Some(_)) => checker.standby_mode(members, id, tick),
         (None, None) => checker.mode(members, id, tick),
     };
+    // After a problem, validation continues with placeholders, so that one run reports every problem.
     let mode = mode.unwrap_or(ServerMode::Standalone);
+
     let data_dir = checker.directory("dataDir").unwrap_or_default();
     let identity = checker.identity();
     let frame_bytes_max = checker.number("jute.maxbuffer", FRAME_BYTES_MAX, 1..=i32::MAX.unsigned_abs());
@@ -98,8 +101,11 @@ pub fn check(raw: &RawConfig, found: &HostInputs) -> Result<(Config, Vec<String>
         source,
         mode,
     };
+
+    // Conflicts between ports show only in the complete configuration.
     ports::unify_metrics(&mut config);
     checker.ports(&config);
+
     let warnings = checker.warnings.iter().map(|warning| one_line(warning)).collect();
     if checker.problems.is_empty() { Ok((config, warnings)) } else { Err(checker.problems) }
 }
@@ -193,10 +199,13 @@ impl ConfigValidator<'_> {
         let Some(setting) = self.raw.setting(key) else { return default };
         let (reading, with_unit) =
             (java_parsing::of(key), format!("{expected}{}", java_parsing::unit_of(key)));
+
         // A decimal number that overflows Java's type but fits Quorate's is accepted.
         if let Some(number) = reading.decimal(&setting.value).filter(|number| range.contains(number)) {
             return number;
         }
+
+        // Anything else is treated as ZooKeeper treats it for this key, with a warning.
         match reading.number(&setting.value) {
             _ if reading == JavaParser::Strict => {
                 self.problems.push(setting.problem(&with_unit));
@@ -226,6 +235,7 @@ impl ConfigValidator<'_> {
         if let Ok(value) = value.parse() {
             return Some(value);
         }
+
         const EXPECTED: &str = "true or false";
         match java_parsing::of(key) {
             JavaParser::Flag => {}
@@ -239,6 +249,7 @@ impl ConfigValidator<'_> {
                 return None;
             }
         }
+
         self.warn_unless_strict(setting, EXPECTED, "using false");
         Some(false)
     }
@@ -321,6 +332,7 @@ impl ConfigValidator<'_> {
                 format!("a server id up to {SERVER_ID_MAX_WITH_TTL}, but this is server {}", mode.id);
             self.warn_unless_strict(setting, &expected, "Apache ZooKeeper does not start with a higher one");
         }
+
         let unused_after =
             self.number("znode.container.maxNeverUsedIntervalMs", 0, 0..=i64::MAX.unsigned_abs());
         WriteSettings {
@@ -356,6 +368,8 @@ impl ConfigValidator<'_> {
                 self.warn_unless_strict(setting, "a file", "the line has no effect");
             }
         }
+
+        // The other keys depend on the ensemble id. Without it they would silently protect nothing.
         let Some(file) = self.raw.value("quorate.ensembleIdFile") else {
             for key in [
                 "quorate.bootstrapTokenFile",
@@ -369,6 +383,7 @@ impl ConfigValidator<'_> {
             }
             return None;
         };
+
         let has_temporary_log = self.flag("quorate.temporaryLog").unwrap_or(false);
         let file_of = |key| self.raw.value(key).map(PathBuf::from);
         Some(IdentityFiles {
@@ -389,6 +404,7 @@ impl ConfigValidator<'_> {
             }
             found
         };
+
         let format = choice("quorate.log.format", &["text", "json"], "text or json");
         let levels = ["error", "warn", "info", "debug", "trace"];
         let level = choice("quorate.log.level", &levels, "error, warn, info, debug or trace");
@@ -403,6 +419,7 @@ impl ConfigValidator<'_> {
         let written = setting.map_or("", |setting| &setting.value).split(',').map(str::trim);
         let mut words: BTreeSet<String> =
             written.filter(|word| !word.is_empty()).map(str::to_owned).collect();
+
         if words.contains("*") {
             return FourLetterWords::All;
         }
@@ -412,6 +429,8 @@ impl ConfigValidator<'_> {
             let outcome = format!("{} has no effect", unknown.join(", "));
             self.warn_unless_strict(setting, &format!("* or some of {}", WORDS.join(", ")), &outcome);
         }
+
+        // Read-only clients use `isro` to find a server that accepts writes.
         if self.raw.value("readonlymode.enabled").is_some_and(|value| value.eq_ignore_ascii_case("true")) {
             words.insert("isro".to_owned());
         }

@@ -1,7 +1,5 @@
 //! Packets to other servers: collected in an event loop iteration, and sent together.
 //!
-//! In: packets, snapshots, and links to open and close. Out: calls of the quorum port, in the same order.
-//!
 //! Invariants:
 //! * a snapshot, and the end of a link, come after all earlier packets.
 //!

@@ -1,7 +1,5 @@
 //! Connects to another server at any of its addresses, within one deadline.
 //!
-//! In: addresses, a deadline. Out: the first established connection, or why there is none.
-//!
 //! Invariants:
 //! * names are resolved at each attempt, so that a pod with a new address is found;
 //! * an address that does not respond delays the next one by at most `ATTEMPT_DELAY`.
@@ -81,6 +79,7 @@ async fn connect_any(addresses: &[Address], failures: &mut Vec<(Address, String)
             attempts.spawn(async move { (connect_to(&address).await, address) });
         }
         let head_start = if is_last { Duration::MAX } else { ATTEMPT_DELAY };
+
         // The next address is tried as soon as an attempt fails, or after the delay. Earlier attempts continue.
         match timeout(head_start, attempts.join_next()).await {
             Ok(Some(Ok((Ok(stream), _)))) => return Some(stream),
@@ -98,6 +97,8 @@ async fn connect_to(server: &Address) -> Result<TcpStream, String> {
         let error = error.to_string(); // the system's message is at its end
         format!("name does not resolve ({})", error.rsplit(": ").next().unwrap_or_default())
     })?;
+
+    // All addresses of the name are tried at once, and the first connection wins.
     let mut attempts = JoinSet::new();
     for address in found {
         attempts.spawn(async move {
@@ -106,6 +107,7 @@ async fn connect_to(server: &Address) -> Result<TcpStream, String> {
             io::Result::Ok(stream)
         });
     }
+
     let mut last = "name does not resolve (no address)".to_owned();
     while let Some(attempt) = attempts.join_next().await {
         match attempt.map_err(io::Error::other).and_then(|attempt| attempt) {

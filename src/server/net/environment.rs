@@ -1,7 +1,5 @@
 //! The version, the system and the user of this process, under ZooKeeper's names.
 //!
-//! In: `/proc`, the environment. Out: names and values, for `envi`, the admin port and the audit log.
-//!
 //! Invariants:
 //! * a value that the system does not provide is empty or 0, and no error.
 //!
@@ -24,6 +22,7 @@ pub fn environment() -> Vec<(&'static str, String)> {
     };
     let dir = std::env::current_dir().map_or(String::new(), |dir| dir.display().to_string());
     let not_java = || "<NA>".to_owned();
+
     vec![
         ("zookeeper.version", VERSION.to_owned()),
         ("host.name", read("/proc/sys/kernel/hostname")),

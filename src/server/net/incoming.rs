@@ -1,7 +1,5 @@
 //! Accepts connections on any port, and limits those that have not identified themselves.
 //!
-//! In: a listener, handshakes. Out: sockets, and the results of the handshakes.
-//!
 //! Invariants:
 //! * a lack of file descriptors causes no busy loop;
 //! * idle clients cannot block a port: when the limit is reached, a new handshake cancels the oldest.

@@ -1,7 +1,5 @@
 //! The metrics under ZooKeeper's names, for `mntr` and for Prometheus.
 //!
-//! In: status, statistics, connections. Out: a list of metrics, and its two text formats.
-//!
 //! Invariants:
 //! * a name of Apache ZooKeeper 3.9 has the same meaning here; most names are ZooKeeper's;
 //! * every line of `mntr` is `zk_NAME`, a tab and a number, except for the words in the first lines.
@@ -159,14 +157,17 @@ pub fn of_server(report: &StatusReport, clients: &ClientPortMetrics<'_>) -> Vec<
     let ClientPortMetrics { stats, service, remote, local, drop_probability, tls } = *clients;
     let mut metrics = gauges(report, stats, remote + local);
     metrics.extend(of_leader(report, stats).into_iter().chain(of_namespaces(report)));
+    // A proposal that is no longer outstanding counts as committed.
     let commits = stats.proposals.count().saturating_sub(report.replica.zab.outstanding as u64);
     metrics.push(Metric::counter("commit_count", commits));
     metrics.push(Metric::counter("digest_mismatches_count", report.replica.digest_mismatch_count));
+
     metrics.extend(stats.named().into_iter().map(|(name, stat)| match stat {
         StatRef::Counter(counter) => Metric::counter(name, counter.count()),
         StatRef::Basic(summary) => Metric::basic(name, summary),
         StatRef::Advanced(summary) => Metric::advanced(name, summary),
     }));
+
     let (meters, fired) = (&service.meters, service.watches.meters());
     let ensemble_auth = |outcome: EnsembleMatch| meters.ensembles_meant[outcome as usize].count();
     let stages = [
@@ -204,12 +205,15 @@ pub fn of_server(report: &StatusReport, clients: &ClientPortMetrics<'_>) -> Vec<
             Value::Advanced(measured(&traffic.queue_times))
         }),
     ]);
+
+    // Agents and dashboards expect every name of ZooKeeper, even those that measure nothing here.
     let nothing = Summary::default();
     metrics.extend(always_zero::COUNTERS.iter().map(|name| Metric::counter(name, 0)));
     metrics.extend(always_zero::BASIC.iter().map(|name| Metric::basic(name, &nothing)));
     metrics.extend(always_zero::ADVANCED.iter().map(|name| Metric::advanced(name, &nothing)));
     let empty_set = |name| Metric { name, kind: MetricKind::Summary, values: Vec::new() };
     metrics.extend(always_zero::SETS.iter().map(|name| empty_set(name)));
+
     metrics
 }
 
@@ -266,6 +270,7 @@ fn gauges(report: &StatusReport, stats: &ServerStats, connections: usize) -> Vec
         Metric::gauge("open_file_descriptor_count", descriptors.open),
         Metric::gauge("max_file_descriptor_count", descriptors.max),
     ];
+
     let names = ["last_client_response_size", "min_client_response_size", "max_client_response_size"];
     metrics.extend(of_sizes(names, &stats.response_sizes));
     metrics.extend(source::metrics(report));
@@ -277,6 +282,7 @@ fn of_leader(report: &StatusReport, stats: &ServerStats) -> Vec<Metric> {
     if report.status() == ServerState::Standalone {
         return Vec::new();
     }
+
     let unreachable = |peer: &PeerStatus| {
         // 0 means reachable, so a shorter outage counts as 1 s.
         let seconds = peer.outage.as_ref().map_or(0, |outage| (outage.span.0 / 1000).max(1));
@@ -287,15 +293,18 @@ fn of_leader(report: &StatusReport, stats: &ServerStats) -> Vec<Metric> {
         Metric::gauge("quorum_size", report.replica.ensemble.voters().count() as u64),
         Metric::of_keys("quorate_peer_unreachable_seconds", MetricKind::Gauge, outages),
     ];
+
     let learners = &report.replica.zab.peers;
     let count = |is_counted: fn(&LearnerProgress) -> bool| {
         learners.iter().filter(|learner| is_counted(learner)).count() as u64
     };
     let observers = Metric::gauge("synced_observers", count(|learner| !learner.votes && learner.synced));
+    // Besides the leader, only an observer master has learners.
     let ServerState::Leading(_) = report.status() else {
         metrics.extend(report.is_observer_master().then_some(observers));
         return metrics;
     };
+
     metrics.extend([
         Metric::gauge("learners", learners.len() as u64),
         Metric::gauge("followers", count(|learner| learner.votes)), // an older name, still read by agents
@@ -318,6 +327,7 @@ fn of_namespaces(report: &StatusReport) -> Vec<Metric> {
             quotas.filter_map(|(namespace, quotas)| Some((namespace.clone(), Value::Whole(of(quotas)?))));
         Metric::of_keys(name, MetricKind::Gauge, values)
     };
+
     let refused = report.replica.written.quota_refusals().iter();
     let refused = refused.map(|(namespace, count)| (namespace.clone(), Value::Whole(signed(*count))));
     let written = report.replica.written.tallies().map(|(namespace, WriteStats { count, sum, min, max })| {
@@ -325,6 +335,7 @@ fn of_namespaces(report: &StatusReport) -> Vec<Metric> {
         let values = SummaryValues { count, sum, min, max, average, quantiles: [0; 5] };
         (namespace.to_owned(), Value::Basic(values))
     });
+
     vec![
         quota("quota_bytes_limit_per_namespace", |quotas| Some(quotas.limits?.bytes)),
         quota("quota_bytes_usage_per_namespace", |quotas| Some(quotas.used?.bytes)),

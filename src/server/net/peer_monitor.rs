@@ -1,8 +1,5 @@
 //! The reachability of the other members: since when and why a member is unreachable.
 //!
-//! In: connections and errors of the ports between servers. Out: a log line when a member becomes unreachable or
-//! reachable, and the state of each member.
-//!
 //! Invariants:
 //! * an unreachable member is logged once, and again every `LOG_INTERVAL` while this server does not serve;
 //! * a member that is reachable again within `GRACE_PERIOD`, or starts shortly after this server, is not logged.
@@ -22,7 +19,7 @@ use quorate_zab::effects::ServerState;
 
 /// Time before an unreachable member is logged. A broken connection is replaced sooner.
 const GRACE_PERIOD: Millis = Millis(2_000);
-/// The same for a member that has not been reachable since this server started, since members often start together.
+/// Like `GRACE_PERIOD`, for a member that has not been reachable since this server started: members often start together.
 const STARTUP_GRACE_PERIOD: Millis = Millis(5_000);
 /// Interval of log lines about an unreachable member while this server does not serve.
 const LOG_INTERVAL: Millis = Millis(30_000);

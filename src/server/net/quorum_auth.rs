@@ -1,7 +1,5 @@
 //! SASL between servers: authentication by password.
 //!
-//! In: connections of the quorum and election ports, before their first packet. Out: the same, or an error.
-//!
 //! Invariants:
 //! * a server that requires SASL reads no packet of a peer that has not authenticated;
 //! * the bytes of a peer that does not authenticate stay in the buffer, to be read as packets.
@@ -56,6 +54,7 @@ impl QuorumAuth {
         let (mut client, mut bytes) =
             (Client::new(SaslService::Quorum, user, password.clone()), BytesMut::new());
         send(stream, AuthStatus::InProgress, &[]).await?;
+
         for _ in 0..=ROUNDS_MAX {
             let (status, token) = receive(stream, &mut bytes).await?;
             let answer = match status {
@@ -73,6 +72,8 @@ impl QuorumAuth {
 
     /// Authenticates the peer of an accepted connection. `bytes` is the read buffer; bytes after the last token stay in it.
     pub async fn admit(&self, stream: &mut AnyStream, bytes: &mut BytesMut) -> io::Result<()> {
+        // A peer that authenticates begins with the magic number. Any other bytes stay in the buffer, as its first
+        // packet.
         let limit = if self.is_required { Duration::MAX } else { FIRST_BYTES_WAIT };
         let authenticates = match timeout(limit, read_up_to(stream, bytes, 8)).await {
             Ok(read) => read.map(|()| (&bytes[..8]).get_i64() == MAGIC)?,
@@ -81,6 +82,7 @@ impl QuorumAuth {
         if !authenticates {
             return if self.is_required { Err(failed("the peer does not authenticate")) } else { Ok(()) };
         }
+
         let mut exchange = self.users.begin();
         for _ in 0..=ROUNDS_MAX {
             let (_, token) = receive(stream, bytes).await?;

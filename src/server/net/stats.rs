@@ -1,7 +1,5 @@
 //! Counters and summaries of a server, for four-letter words, the admin port and the metrics.
 //!
-//! In: events of the sockets, of the event loop and of the disk. Out: counters and summaries under ZooKeeper's names.
-//!
 //! Invariants:
 //! * a metric under ZooKeeper's name has ZooKeeper's meaning.
 //!

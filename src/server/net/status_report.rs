@@ -1,7 +1,5 @@
 //! The state of a server at one point in time, for four-letter words, the admin port and the metrics.
 //!
-//! In: a request to the event loop. Out: a [`StatusReport`].
-//!
 //! Invariants:
 //! * a report is consistent: it is taken between two events of the event loop;
 //! * if the event loop does not reply in time, the server counts as not serving.

@@ -1,7 +1,5 @@
 //! A connection of any port: plain TCP, or a layer such as TLS over it.
 //!
-//! In: a socket that was accepted or dialed. Out: bytes both ways, also without waiting, and two halves for two tasks.
-//!
 //! Invariants:
 //! * written bytes are also flushed: a layer may buffer them, a socket does not;
 //! * plain TCP pays for no lock and no copy that only a layer needs.
@@ -163,6 +161,7 @@ pub async fn write_or_read(
             [] => writing.poll_flush(context).map_ok(|()| 0),
             bytes => writing.poll_write(context, bytes),
         };
+
         // Both polls register the task, so that it is woken when either side can continue.
         match (written, &mut into) {
             (Poll::Ready(written), _) => Poll::Ready(written.map(Progress::Written)),

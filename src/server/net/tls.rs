@@ -1,7 +1,5 @@
 //! TLS on one kind of port, with settings that may change while it is open.
 //!
-//! In: accepted and dialed sockets. Out: connections, encrypted if the settings require it.
-//!
 //! Invariants:
 //! * a port that accepts only TLS never returns a plain connection;
 //! * a change applies to new connections only.
@@ -173,6 +171,7 @@ impl PortTls {
         }
         let tls = security.tls.ok_or_else(|| io::Error::other("no key store is configured"))?;
         let mut hosts = lock(&self.hosts).clone();
+
         // Guests are in no membership, so their certificates have this name instead of a host.
         hosts.push(Host::Name(GUEST.to_owned()));
         let stream = self.handshakes.run(tls.accept(stream, &hosts)).await??;

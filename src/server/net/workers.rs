@@ -1,8 +1,5 @@
 //! The threads that run the event loop and serve clients, and whether one of them is idle.
 //!
-//! In: the number of processors, the counters of the runtime. Out: the runtime, and whether all of its workers are
-//! busy.
-//!
 //! Invariants:
 //! * a worker is idle while it waits for a task, and otherwise busy.
 //!

@@ -1,7 +1,5 @@
 //! The ratios of a comparison as a bar chart.
 //!
-//! In: names and ratios. Out: an SVG.
-//!
 //! Invariants:
 //! * bars are to one scale, and a ratio of 1 is marked.
 //!
@@ -22,12 +20,14 @@ pub fn draw(ratios: &[(&str, f64)]) -> String {
     let most = ratios.iter().map(|(_, ratio)| *ratio).fold(1.0, f64::max);
     let scale = BARS_WIDTH / most;
     let height = TOP + ROW_HEIGHT * (ratios.len() as f64 + 0.5);
+
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{WIDTH}\" height=\"{height}\" \
          font-family=\"sans-serif\" font-size=\"13\">\n\
          <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n\
          <text x=\"16\" y=\"26\" font-size=\"16\">Quorate: how many times better than ZooKeeper</text>\n"
     );
+
     for (at, (name, ratio)) in ratios.iter().enumerate() {
         let y = TOP + ROW_HEIGHT * at as f64;
         let middle = y + BAR_HEIGHT - 3.0;
@@ -42,6 +42,7 @@ pub fn draw(ratios: &[(&str, f64)]) -> String {
         )
         .expect("writing to a string cannot fail");
     }
+
     let one = BARS_AT + scale;
     writeln!(
         svg,

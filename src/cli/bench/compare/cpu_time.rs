@@ -1,7 +1,5 @@
 //! CPU time that the host of a virtual machine takes from it (steal time).
 //!
-//! In: `/proc/stat`, twice. Out: the share of CPU time that was lost.
-//!
 //! Invariants:
 //! * on a physical machine the share is 0.
 //!

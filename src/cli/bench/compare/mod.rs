@@ -1,7 +1,5 @@
 //! `quorate bench compare`: measures Apache ZooKeeper and this program in turn on one machine.
 //!
-//! In: [`CompareArgs`]. Out: medians and their ratios as a table, JSON, or a chart.
-//!
 //! Invariants:
 //! * both get the same `zoo.cfg`, the same disk, the same client and a fresh directory for each round;
 //! * ZooKeeper runs with the JVM's own defaults, its logging and its admin server off; both sync every write;
@@ -81,6 +79,7 @@ pub async fn run(args: &CompareArgs) -> anyhow::Result<ExitCode> {
     if args.members.is_multiple_of(2) {
         bail!("--members {} is an even number; choose 1, 3, 5 or 7", args.members);
     }
+
     let dir = given_or_default(args.data.as_deref(), "bench")?;
     let groups = if args.only.is_empty() { &GROUPS[..] } else { &args.only };
     let quorate = match &args.quorate {
@@ -96,6 +95,8 @@ pub async fn run(args: &CompareArgs) -> anyhow::Result<ExitCode> {
         None if !args.only.is_empty() => {}
         None => bail!("{JARS}"),
     }
+
+    // The products alternate within each round, so that a drift of the machine affects both.
     let mut rounds = Rounds::default();
     for round in 1..=args.rounds {
         for product in &products {
@@ -114,11 +115,13 @@ pub async fn run(args: &CompareArgs) -> anyhow::Result<ExitCode> {
             }
         }
     }
+
     if args.json {
         say!("{}", rounds.to_json())?;
     } else {
         say!("{}", rounds.to_table())?;
     }
+
     if let Some(path) = &args.svg {
         std::fs::write(path, chart::draw(&rounds.ratios()))
             .with_context(|| format!("write {}", path.display()))?;

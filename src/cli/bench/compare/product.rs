@@ -1,7 +1,5 @@
 //! The two products: starting, stopping and observing their servers.
 //!
-//! In: a [`Product`], an [`EnsembleSetup`]. Out: a [`Running`] ensemble; its CPU time, memory and snapshots.
-//!
 //! Invariants:
 //! * every process is ended when the ensemble is dropped, and its data is removed;
 //! * nothing but loopback addresses is bound.

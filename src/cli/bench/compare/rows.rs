@@ -1,7 +1,5 @@
 //! The rows of the comparison: names, units, directions, goals.
 //!
-//! In: values of rounds. Out: medians and ratios, as a table, as JSON, as numbers for a chart.
-//!
 //! Invariants:
 //! * a ratio above 1 means that Quorate is better, also for rows in which less is better.
 //!
@@ -253,6 +251,7 @@ impl Rounds {
             format!("| What | {other} | Quorate | better by | minimum | goal |"),
             "| --- | --- | --- | --- | --- | --- |".to_owned(),
         ];
+
         for row in self.quorate.keys() {
             let Some(quorate) = median(&self.quorate, *row) else { continue };
             let (info, zookeeper) = (row.info(), median(&self.zookeeper, *row));
@@ -266,6 +265,7 @@ impl Rounds {
                 info.goal
             ));
         }
+
         format!("{}\n\n{LEGEND}", lines.join("\n"))
     }
 

@@ -1,7 +1,5 @@
 //! Accepts connections on the client port.
 //!
-//! In: a listener. Out: a task for each connection, encrypted if the port has TLS.
-//!
 //! Invariants:
 //! * a connection over a limit is closed without a reply;
 //! * only the listener is awaited: each handshake has its own task, and a timeout.
@@ -56,7 +54,9 @@ impl ClientPort {
                 return;
             }
         };
+
         debug!(%from, "connection accepted on the client port");
+        // Read for each connection, since a reload may change what the standard port accepts.
         let accepts = match port {
             ClientListener::Standard => context.tls.clients.security().accepts,
             ClientListener::Secure => AcceptedTls::Tls,
@@ -92,6 +92,7 @@ async fn encrypt(stream: TcpStream, accepts: AcceptedTls, admitted: ConnectionGu
         () = admitted.entry.abort.cancelled() => return,
         accepted = handshake => accepted,
     };
+
     let accepted =
         accepted.unwrap_or_else(|_| Err(std::io::Error::from(std::io::ErrorKind::TimedOut).into()));
     match accepted.and_then(|accepted| identified(accepted, &admitted)) {

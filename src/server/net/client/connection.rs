@@ -1,7 +1,5 @@
 //! One client's connection: its first four bytes, its frames, its replies, its end.
 //!
-//! In: a socket, and messages of the event loop. Out: events for the event loop, bytes for the client.
-//!
 //! Invariants:
 //! * no request is taken while replies wait to be written, or while the event loop has too many of this client's
 //!   requests; new bytes still count as activity, and keep the session alive;
@@ -52,6 +50,8 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
     let clients = Arc::clone(&admitted.clients);
     let abort = admitted.entry.abort.clone();
     drop(stream.socket().set_nodelay(true)); // a closed socket fails at the next read
+
+    // The first four bytes are a TLS record, a four-letter word, or the length of a connect request.
     let mut bytes = BytesMut::new();
     let sessionless_timeout = clients.context.limits.sessionless_timeout.as_duration();
     let read = tokio::select! {
@@ -71,14 +71,18 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
         );
         return;
     }
+
     if let Some(word) = FourLetterWord::find(first) {
         // Boxed, since the task of a connection is as large as the largest future that it awaits.
         return Box::pin(answer_word(word, stream, bytes, admitted)).await;
     }
+
+    // Words get a reply in every state, sessions only while this server serves. The client then tries another server.
     if !clients.is_serving() || clients.is_draining() || clients.is_reading_stopped() {
         clients.context.stats.closed_not_serving.add(1);
         return;
     }
+
     let now = (clients.context.clock)();
     let mut conn =
         ConnectionCore::new(now, admitted.id, admitted.entry.from.ip(), Arc::clone(&clients.context.service));
@@ -86,6 +90,7 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
         clients.context.tls.clients.log_rejection("client", admitted.entry.from, &error);
         return;
     }
+
     let mut connection = Connection {
         conn,
         stream,
@@ -94,12 +99,15 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
         requests: LoopRequests::default(),
         cork: Cork::default(),
     };
+
     let end = tokio::select! {
         () = abort.cancelled() => CloseMode::Immediate,
         end = connection.serve() => end,
     };
+
     let now = (clients.context.clock)();
     connection.requests.disconnect(&mut connection.conn, now, &connection.admitted).await;
+
     // Only now, since whatever is moved before an `await` makes the task of each connection larger.
     let Connection { stream, admitted, .. } = connection;
     drop(admitted); // the limits do not count a connection that is being closed
@@ -118,17 +126,21 @@ async fn answer_word(
 ) {
     let clients = Arc::clone(&admitted.clients);
     let abort = admitted.entry.abort.clone();
+
     clients.context.stats.packets_received.add(1);
     clients.context.stats.bytes_received.add(4);
     admitted.entry.received.fetch_add(1, Relaxed);
     admitted.entry.connection_stats.on_word();
+
     let length = 4 + word.argument_bytes(&clients.context.four_letter);
     let read = tokio::select! {
         () = abort.cancelled() => return,
         read = timeout(LINGER_TIMEOUT, read_up_to(&mut stream, &mut bytes, length)) => read,
     };
     let Ok(Ok(())) = read else { return };
+
     let answer = four_letter::answer(word, &bytes[4..], &clients).await;
+    // Released before the write, so that a slow reader does not count against the connection limits.
     drop(admitted);
     clients.context.stats.packets_sent.add(1);
     tokio::select! {
@@ -144,6 +156,7 @@ async fn lingering_close(mut stream: AnyStream, last: &[u8]) {
         stream.write_all(last).await?;
         stream.shutdown().await?;
         let mut remaining = LINGER_BYTES_MAX;
+
         // On the heap, so that the task of the connection stays small.
         let mut bytes = vec![0; 4096];
         loop {
@@ -177,6 +190,7 @@ impl Connection {
         let entry = Arc::clone(&self.admitted.entry);
         let mut batch = Vec::new();
         let mut idle_check = pin!(sleep(IDLE_CHECK_INTERVAL));
+
         loop {
             if self.input.may_have_frames
                 && self.wants_frames(&clients)
@@ -185,20 +199,25 @@ impl Connection {
                 clients.log_invalid_request(entry.from, &error);
                 return CloseMode::Immediate;
             }
+
             if let Err(end) = self.flush(&clients).await {
                 return end;
             }
             if let Some(closing) = self.conn.closing() {
                 return closing;
             }
+
+            // With work left, pick up the messages of the event loop without waiting.
             let wants_frames = self.wants_frames(&clients);
             if (self.input.may_have_frames && wants_frames) || self.conn.has_ready_reads() {
                 entry.mailbox.try_recv_all(&mut batch);
                 self.on_loop_messages(&mut batch, &clients);
                 continue;
             }
+
             let pause = self.next_tick(&clients);
             let is_shrunk = self.input.is_shrunk();
+
             // After a wake-up, other messages and bytes that are ready are taken too, so that one write sends all
             // replies.
             tokio::select! {
@@ -269,21 +288,26 @@ impl Connection {
     async fn flush(&mut self, clients: &ClientPort) -> Result<(), CloseMode> {
         let now = Instant::now();
         self.requests.send(&mut self.conn, self.stream.socket(), now, &self.admitted).await?;
+
         // While every worker is busy, replies wait for the next message of the event loop, and share its write.
         if self.cork.allows(now) && self.conn.may_delay_write() && clients.workers.are_busy() {
             self.cork.start_delay(now);
+
             self.publish_queue_length();
             return Ok(());
         }
+
         let bytes = self.conn.take_bytes();
         self.record_reads((clients.context.clock)(), clients);
         self.publish_queue_length();
         if bytes.is_empty() {
             return Ok(());
         }
+
         clients.context.stats.response_bytes.add(bytes.len() as u64);
         note_sizes(&bytes, &clients.context.stats.response_sizes);
         let started = Instant::now();
+
         // Usually this writes everything. The slow path is boxed, since a task is as large as the largest future that
         // it awaits.
         let mut remaining = &bytes[..];
@@ -291,6 +315,7 @@ impl Connection {
             true => Ok(()),
             false => Box::pin(self.write(remaining, clients)).await,
         };
+
         clients.context.stats.stage_reply.observe(started.elapsed());
         written.map_err(|_| {
             debug!(from = %self.admitted.entry.from, "closing client connection: write failed");
@@ -313,6 +338,7 @@ impl Connection {
                     bytes = &bytes[count..];
                     deadline = tokio::time::Instant::now() + WRITE_WAIT;
                 }
+                // The client has closed its half, and may still read the replies.
                 Progress::Read(0) => can_read = false,
                 Progress::Read(count) => self.on_early_read(count, clients).await?,
             }

@@ -1,7 +1,5 @@
 //! Lists of connections, sessions, ephemeral nodes and watches, for four-letter words and the admin port.
 //!
-//! In: the client port. Out: a copy of the current state, taken without the event loop if possible.
-//!
 //! Invariants:
 //! * a list that would exceed its limit is refused, and never cut off;
 //! * nothing is kept between two requests.

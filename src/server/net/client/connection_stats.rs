@@ -1,7 +1,5 @@
 //! The activity of one connection, for `cons` and similar commands.
 //!
-//! In: the replies of each wake-up of the connection. Out: its last operation and its latencies.
-//!
 //! Invariants:
 //! * a wake-up of the connection costs one lock, which only those commands contend for.
 //!
@@ -35,7 +33,7 @@ pub struct ConnectionActivity {
     pub latency: Latency,
 }
 
-/// What the first bytes of a connection were.
+/// The kind of a connection, as its first bytes show it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectionKind {
     /// Neither a word nor a connect request has arrived.

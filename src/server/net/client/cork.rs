@@ -1,7 +1,5 @@
 //! Delays replies until the next one, so that both cost one write here and one read at the client.
 //!
-//! In: delayed replies, messages of the event loop. Out: whether replies may be delayed, and for how long.
-//!
 //! Invariants:
 //! * the delay ends with the next message of the event loop, and after at most [`WAIT_MAX`];
 //! * after a delay that timed out, no reply is delayed until the event loop has sent a message.

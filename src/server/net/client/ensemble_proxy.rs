@@ -1,7 +1,5 @@
 //! The client port of a guest: serves clients itself while it is in sync, and otherwise proxies them to the ensemble.
 //!
-//! In: a listener, client ports of the ensemble. Out: connections that are served here, or proxied.
-//!
 //! Invariants:
 //! * once this server serves, a proxied connection is closed, but only between two requests: its client reconnects, and
 //!   the session continues here.
@@ -109,17 +107,21 @@ impl EnsembleProxy {
                 return debug!(from = %address, error, "cannot reach the ensemble; closing client connection");
             }
         };
+
         debug!(from = %address, "not in sync; proxying a client connection to the ensemble");
         let flow = Mutex::new(ProxyFlow::default());
         let (mut of_client, mut to_client) = client.into_split();
         let (mut of_server, mut to_server) = tokio::io::split(server);
+
         let requests = async {
             relay(&mut of_client, &mut to_server, |bytes| lock(&flow).on_requests(bytes)).await?;
             to_server.shutdown().await?;
+
             // The server replies to all requests, and then closes the connection.
             std::future::pending::<io::Result<()>>().await
         };
         let replies = relay(&mut of_server, &mut to_client, |bytes| lock(&flow).on_replies(bytes));
+
         tokio::select! {
             () = self.stop.cancelled() => {}
             _ = requests => {}

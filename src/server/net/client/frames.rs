@@ -1,8 +1,5 @@
 //! Splits the bytes of a client into frames.
 //!
-//! In: bytes, the maximum length of a frame, the budget for large requests. Out: frames, and an error if one is
-//! invalid.
-//!
 //! Invariants:
 //! * a frame that is too long, or exceeds the budget, closes the connection before the whole frame is read.
 //!
@@ -22,7 +19,7 @@ const FRAMES_AT_ONCE: usize = 64;
 pub(super) struct FrameIter<'a> {
     bytes: &'a mut BytesMut,
     clients: &'a ClientPort,
-    /// What the connection has taken from the budget for large requests.
+    /// This connection's share of the budget for large requests.
     share: &'a mut ThrottlerShare,
     /// The number of frames returned so far.
     pub(super) count: usize,

@@ -1,7 +1,5 @@
 //! The queue of messages from the event loop to one connection.
 //!
-//! In: messages of the event loop, without waiting. Out: all of them at once, in order, to the connection's task.
-//!
 //! Invariants:
 //! * the number and the bytes of queued messages are limited, and a full mailbox is reported;
 //! * an empty mailbox costs few bytes, since most connections are idle most of the time.
@@ -50,6 +48,7 @@ impl Mailbox {
             *last = *zxid; // a later zxid includes the events of the earlier one
             return Ok(false);
         }
+
         let must_wake = waiting.messages.is_empty();
         waiting.reply_bytes += match &message {
             ConnectionMessage::Replies(replies) => replies.frames.len(),
@@ -58,7 +57,9 @@ impl Mailbox {
             | ConnectionMessage::Notify(_)
             | ConnectionMessage::Close(_) => 0,
         };
+        // Queued even beyond the limit: the caller closes the connection then.
         waiting.messages.push(message);
+
         let reply_bytes = waiting.reply_bytes;
         let is_too_full = waiting.messages.len() > COUNT_MAX || reply_bytes > BYTES_MAX;
         if is_too_full { Err(MailboxFull { reply_bytes }) } else { Ok(must_wake) }

@@ -1,8 +1,5 @@
 //! The connections of the client port: their list, their limits, their mailboxes.
 //!
-//! In: new and closed connections, and messages of the event loop. Out: a guard for each connection, or the limit that
-//! is reached; each message in its connection's mailbox.
-//!
 //! Invariants:
 //! * a connection counts against the limits until its guard is dropped, however it ends;
 //! * a client that does not read its replies costs bounded memory, and is then disconnected.
@@ -126,6 +123,7 @@ impl ClientPort {
     pub fn new(context: ClientPortContext) -> Arc<ClientPort> {
         context.service.is_audited.store(context.limits.audit, Relaxed); // also set at runtime
         let now = (context.clock)();
+
         Arc::new(ClientPort {
             per_address_max: AtomicU32::new(context.limits.per_address_max),
             total_max: AtomicU32::new(context.limits.total_max),
@@ -158,6 +156,7 @@ impl ClientPort {
                 wakes.push(Arc::clone(entry));
             }
         };
+
         for message in message {
             match message {
                 Delivery::One(conn, message) => send(conn, message),
@@ -166,6 +165,8 @@ impl ClientPort {
                 }
             }
         }
+
+        // Wake the connections after the lock is released, and after all of their messages are queued.
         drop(connections);
         wakes.into_iter().for_each(|entry| entry.mailbox.wake());
     }
@@ -184,6 +185,7 @@ impl ClientPort {
     /// Refuses new connections and closes the open ones one by one, spread over `duration`. If the server is not
     /// restarted, it accepts connections again after `return_after`.
     pub fn drain(self: &Arc<Self>, duration: Duration, return_after: Option<Duration>) {
+        // A later drain supersedes this one, whose timer must then not reopen the port.
         let number = self.drains.fetch_add(1, Relaxed) + 1;
         self.is_draining.store(true, Relaxed);
         if let Some(span) = return_after {
@@ -196,6 +198,8 @@ impl ClientPort {
                 }
             });
         }
+
+        // Closing one by one spreads the clients' reconnects over time.
         let clients = Arc::clone(self);
         self.context.tasks.spawn(async move {
             let entries: Vec<Arc<ConnectionEntry>> = lock(&clients.connections).values().cloned().collect();
@@ -338,6 +342,7 @@ impl ClientPort {
     /// Adds a connection, or returns the limit that is reached.
     pub(super) fn admit(self: &Arc<Self>, address: SocketAddr) -> Result<ConnectionGuard, LimitReached> {
         let mut per_address = lock(&self.per_address);
+
         // The lock is held until the connection is in both maps, so that two listeners cannot exceed a limit together.
         let count = per_address.entry(address.ip()).or_default();
         let limits = [
@@ -345,6 +350,7 @@ impl ClientPort {
             ("maxCnxns", self.total_max.load(Relaxed), self.count()),
             ("open files for clients", self.context.clients_max, self.count()),
         ];
+
         let is_reached = |max: u32, count: usize| max != 0 && count >= max as usize;
         if let Some((key, max, _)) = limits.into_iter().find(|(_, max, count)| is_reached(*max, *count)) {
             if *count == 0 {
@@ -352,6 +358,7 @@ impl ClientPort {
             }
             return Err(LimitReached { key, max });
         }
+
         *count += 1;
         let id = ConnId(self.next.fetch_add(1, Relaxed));
         let entry = Arc::new(ConnectionEntry {
@@ -364,6 +371,7 @@ impl ClientPort {
             queued: AtomicU32::new(0),
             connection_stats: ConnectionStats::new((self.context.now)()),
         });
+
         lock(&self.connections).insert(id, Arc::clone(&entry));
         Ok(ConnectionGuard { id, entry, clients: Arc::clone(self) })
     }
@@ -373,11 +381,13 @@ impl ConnectionEntry {
     /// Puts a message into the mailbox. Returns whether the connection's task must be woken.
     fn deliver(&self, message: ConnectionMessage, context: &ClientPortContext) -> bool {
         let stats = &context.stats;
+        // An immediate close bypasses the mailbox, which a stuck connection would not read.
         if let ConnectionMessage::Close(CloseMode::Immediate) = message {
             stats.connections_dropped.add(1);
             self.abort.cancel();
             return false;
         }
+
         match self.mailbox.push(message) {
             Ok(must_wake) => must_wake,
             Err(MailboxFull { reply_bytes }) => {

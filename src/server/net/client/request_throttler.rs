@@ -1,8 +1,6 @@
 //! Limits on the requests of all clients together: ZooKeeper's request throttler, its limit of outstanding requests and
 //! its budget for large requests.
 //!
-//! In: the number of requests that each connection has in the event loop. Out: whether one more is allowed.
-//!
 //! Invariants:
 //! * without a limit, counting costs one addition for each batch of requests;
 //! * a connection returns everything that it has taken from a budget, at the latest when it ends.
@@ -186,6 +184,7 @@ impl RequestThrottler {
             return Ok(());
         }
         let size = bytes as u64;
+
         // Adds before it compares, so that two connections cannot both take the rest of the budget.
         if self.large_bytes.fetch_add(size, Relaxed).saturating_add(size) > self.large_bytes_max.load(Relaxed)
         {

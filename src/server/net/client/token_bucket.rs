@@ -1,7 +1,5 @@
 //! Limits the rate of new sessions: a token bucket, as ZooKeeper's connection throttle.
 //!
-//! In: connect requests. Out: whether each is admitted.
-//!
 //! Invariants:
 //! * a burst takes at most the size of the bucket, and in the long run the rate is at most the refill rate;
 //! * a bucket of size 0 limits nothing.
@@ -65,19 +63,24 @@ impl TokenBucket {
         if max == 0 {
             return true;
         }
+
         let intervals = now.since(self.filled).0 / fill_time.0.max(1);
         if intervals > 0 {
             let refill = intervals.saturating_mul(u64::from(fill_count));
             self.tokens = self.tokens.saturating_add(refill).min(u64::from(max));
+
             // Not `now`: the started interval counts towards the next token.
             self.filled = self.filled + Millis(intervals * fill_time.0.max(1));
         }
+
+        // Under sustained load, refuse a share of the requests at random before the bucket is empty.
         if let Some(freeze_time) = freeze_time {
             self.adapt(now, freeze_time);
             if self.rng.below(u64::from(WHOLE)) < u64::from(self.dropped.0) {
                 return false;
             }
         }
+
         let cost = weights.map_or(1, |weights| match request {
             SessionRequest::Global => weights.global,
             SessionRequest::Renewed => weights.renewed,
@@ -87,6 +90,7 @@ impl TokenBucket {
             self.adapted = now; // the probability does not change within `freeze_time` after this
             return false;
         }
+
         self.tokens -= u64::from(cost);
         true
     }

@@ -1,7 +1,5 @@
 //! Decides which connections of the election port are kept, and when a peer is dialed.
 //!
-//! In: notifications to send, memberships, accepted connections. Out: tasks that write and read connections.
-//!
 //! Invariants:
 //! * of two connections between a pair of servers, the one that the larger id opened is kept;
 //! * a peer is dialed only while there is no connection to it, and by one attempt at a time;
@@ -174,9 +172,11 @@ impl PeerConnections {
     ) {
         members.mark_changed(); // they may have been set before this task started
         let mut next_check = Instant::now() + REDIAL_MIN;
+
         loop {
             let event = tokio::select! {
                 biased;
+                // In this order: a new membership applies before the notifications that were queued for its servers.
                 () = self.stop.cancelled() => break,
                 Ok(()) = members.changed() => {
                     let members = members.borrow_and_update().clone();
@@ -190,6 +190,7 @@ impl PeerConnections {
                 }
                 event = queue.recv() => event,
             };
+
             match event {
                 None => break,
                 Some(ConnectionEvent::Send(to, payload)) => self.on_send(to, payload),
@@ -200,6 +201,7 @@ impl PeerConnections {
                 Some(ConnectionEvent::Closed(peer, number, reason)) => self.on_ended(peer, number, reason),
             }
         }
+
         for (_, stop, _) in self.peers.values().filter_map(|peer| peer.link.as_ref()) {
             stop.cancel();
         }
@@ -231,11 +233,14 @@ impl PeerConnections {
     fn on_members(&mut self, members: &[EnsembleConfig]) {
         let watches = |(id, peer): (&ServerId, &PeerEntry)| peer.is_watched.then_some(*id);
         let watched_before: BTreeSet<ServerId> = self.peers.iter().filter_map(watches).collect();
+
         for peer in self.peers.values_mut() {
             (peer.is_member, peer.is_watched) = (false, false);
         }
+
         // Forgets only servers without a connection that cannot be dialed either.
         self.peers.retain(|_, peer| peer.link.is_some() || peer.is_calling || !peer.addresses.is_empty());
+
         // The current membership comes last, so that its addresses win.
         for member in members.iter().rev().flat_map(|ensemble| ensemble.members.values()) {
             let addresses = member.election();
@@ -255,6 +260,7 @@ impl PeerConnections {
                 peer.call_after = Instant::now();
             }
         }
+
         let watched = watched(self.settings.id, members);
         self.settings.presence.watch(&watched);
         if self.settings.is_guest {
@@ -262,9 +268,11 @@ impl PeerConnections {
             watched.keys().for_each(|id| self.settings.presence.on_reachable(*id, PeerPort::Election));
             return;
         }
+
         for id in watched.keys() {
             self.peers.entry(*id).or_insert_with(PeerEntry::new).is_watched = true;
         }
+
         // A new member has often connected before it joined the membership.
         for (id, _) in self.peers.iter().filter(|(_, peer)| peer.is_watched && peer.link.is_some()) {
             if !watched_before.contains(id) {
@@ -281,12 +289,14 @@ impl PeerConnections {
             debug!(from = %peer_ip, "closing a connection of this server to itself");
             return;
         }
+
         let Some(peer) = self.peer(id) else {
             if let Some(suppressed) = self.settings.tls.record_rejection() {
                 warn!(peer = %id, from = %peer_ip, suppressed, "connection rejected: too many unknown servers on the election port");
             }
             return;
         };
+
         if !peer.is_member {
             // The address of a server outside the memberships is known only from its own message. A wildcard or
             // loopback address would lead back to this server.
@@ -300,6 +310,7 @@ impl PeerConnections {
                 peer.addresses = reachable;
             }
         }
+
         // ZooKeeper's rule, so that both servers keep the same connection: the one that the larger id has opened.
         if id > own_id {
             self.use_connection(id, socket);
@@ -308,6 +319,8 @@ impl PeerConnections {
         if peer.link.as_ref().is_some_and(|(_, _, connected_at)| connected_at.elapsed() < SIMULTANEOUS_DIAL) {
             return; // the connection that this server opened at the same time is kept
         }
+
+        // The peer would not dial if it had a connection, so the existing one is dead.
         if let Some((_, stop, _)) = peer.link.take() {
             stop.cancel();
         }
@@ -323,8 +336,10 @@ impl PeerConnections {
         if outcome.is_err() {
             peer.call_after = Instant::now() + FAILED_DIAL_PAUSE;
         }
+
         match outcome {
             Ok(socket) if id < own_id => self.use_connection(id, socket),
+            // The peer has the larger id: it closes this connection and opens its own.
             Ok(_) => {
                 peer.call_after = Instant::now() + DIAL_BACK_TIMEOUT;
                 if peer.link.is_none() {
@@ -377,19 +392,23 @@ impl PeerConnections {
         self.link_number += 1;
         let (number, stop) = (self.link_number, self.stop.child_token());
         let Some(peer) = self.peers.get_mut(&id) else { return };
+        // An old vote could mislead a peer that has just restarted (see `NOTIFICATION_AGE_MAX`).
         if peer.queued_at.elapsed() > NOTIFICATION_AGE_MAX {
             peer.newest.send_replace(None);
         }
+
         let newest = peer.newest.subscribe();
         if let Some((_, previous, _)) = peer.link.replace((number, stop.clone(), Instant::now())) {
             previous.cancel();
         }
         peer.next_redial = (Instant::now(), REDIAL_MIN); // ends the backoff: the next loss is followed by a quick redial
+
         debug!(peer = %id, "connection established on the election port");
         self.settings.presence.on_reachable(id, PeerPort::Election);
         if let Err(error) = socket.probe() {
             debug!(peer = %id, %error, "cannot enable keep-alive probes"); // a closed socket: the next read fails
         }
+
         let Socket { stream, bytes } = socket;
         let (read, write) = stream.into_halves();
         let link = ConnectionTask {
@@ -399,6 +418,7 @@ impl PeerConnections {
             events: self.events.clone(),
             tls: Arc::clone(&self.settings.tls),
         };
+
         let (presence, inbox) = (Arc::clone(&self.settings.presence), self.inbox.clone());
         self.settings.tasks.spawn(link::write(write, link.clone(), newest));
         self.settings.tasks.spawn(link::read(read, bytes, link, (presence, inbox)));

@@ -1,7 +1,5 @@
 //! The tasks of one connection of the election port: dial, accept, write, read.
 //!
-//! In: a socket. Out: events for `connections`: the connection, and why it has ended.
-//!
 //! Invariants:
 //! * a new connection starts with the newest notification, if there is a recent one;
 //! * invalid bytes close the connection, with one log line.
@@ -111,6 +109,7 @@ async fn handshake(stream: TcpStream, settings: &ElectionSettings) -> io::Result
     let opened = async {
         let security = settings.tls.security();
         let accepted = settings.tls.accept(stream, security.accepts).await.map_err(io::Error::other)?;
+        // A guest must not take part in elections.
         if accepted.certificate.as_ref().is_some_and(|certificate| is_guest(certificate)) {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the certificate is a guest's"));
         }
@@ -122,6 +121,7 @@ async fn handshake(stream: TcpStream, settings: &ElectionSettings) -> io::Result
         }
         io::Result::Ok((hello, stream, bytes))
     };
+
     let (hello, stream, bytes) =
         timeout(settings.handshake_timeout, opened).await.map_err(timeout_error)??;
     let address = stream.socket().peer_addr()?.ip();
@@ -199,7 +199,10 @@ pub(super) async fn read(
 ) {
     let peer = link.peer;
     let mut is_logged = false;
+
     let reason = loop {
+        // Handle every complete frame before the next read. A malformed vote is skipped; a malformed frame ends the
+        // connection.
         match take_frame(&mut bytes) {
             Ok(Some(payload)) => {
                 presence.on_reachable(peer, PeerPort::Election);
@@ -222,6 +225,7 @@ pub(super) async fn read(
                 break error.to_string();
             }
         }
+
         let arrived = tokio::select! {
             () = link.stop.cancelled() => return,
             arrived = half.read_buf(&mut bytes) => arrived,
@@ -232,5 +236,6 @@ pub(super) async fn read(
             Err(error) => break dial::reason(&error),
         }
     };
+
     link.end(reason).await;
 }

@@ -1,7 +1,5 @@
 //! Names of ZooKeeper's metrics that stay at zero, since this server does not have the component that they measure.
 //!
-//! In: nothing. Out: names, for agents and dashboards that expect every metric.
-//!
 //! Invariants:
 //! * a name in these lists is measured nowhere.
 //!

@@ -1,7 +1,5 @@
 //! Metrics of the process, under the names that Prometheus' client libraries use.
 //!
-//! In: files below `/proc`. Out: lines for Prometheus.
-//!
 //! Invariants:
 //! * a value that the system does not provide is 0.
 //!
@@ -23,11 +21,13 @@ const BEGAN: usize = 19;
 pub fn to_prometheus() -> String {
     let [stat, status, system] = ["/proc/self/stat", "/proc/self/status", "/proc/stat"]
         .map(|path| read_to_string(path).unwrap_or_default());
+
     // The name is in brackets, and may contain blanks.
     let times: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
     let seconds = |at: usize| number(times.get(at).copied()) / TICKS_PER_SECOND;
     let named = |text: &str, name: &str| number(word_after(text, name));
     let descriptors = Descriptors::read();
+
     let lines = [
         ("process_cpu_seconds_total", "counter", seconds(USER) + seconds(KERNEL)),
         ("process_start_time_seconds", "gauge", named(&system, "btime") + seconds(BEGAN)),
@@ -36,6 +36,7 @@ pub fn to_prometheus() -> String {
         ("process_virtual_memory_bytes", "gauge", named(&status, "VmSize:") * 1024.0),
         ("process_resident_memory_bytes", "gauge", named(&status, "VmRSS:") * 1024.0),
     ];
+
     let line = |(name, kind, value)| {
         format!("# HELP {name} {name}\n# TYPE {name} {kind}\n{name} {}\n", super::decimal(value))
     };

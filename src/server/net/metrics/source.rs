@@ -1,7 +1,5 @@
 //! Metrics about the ensemble that this server follows or has followed, its source.
 //!
-//! In: the status. Out: gauges.
-//!
 //! Invariants:
 //! * a server without a source has none of them.
 //!

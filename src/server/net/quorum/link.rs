@@ -1,7 +1,5 @@
 //! The tasks of one link of the quorum port: one reads packets, the other writes them.
 //!
-//! In: the two halves of a socket, and the send queue. Out: packets as events, bytes.
-//!
 //! Invariants:
 //! * a link that closes in one direction also closes in the other;
 //! * bytes queued for a link are counted until they are written or the link is closed.
@@ -161,7 +159,9 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
     let settings = &link.state.settings;
     let mut decoder = Decoder::new(side, settings.limits);
     let mut reported_at = Instant::now();
+
     loop {
+        // Decode everything that has arrived. The packets before an invalid one are still delivered.
         let mut packets = Vec::new();
         let decoded = loop {
             match decoder.feed(&mut bytes) {
@@ -170,6 +170,7 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
                 Err(error) => break Err(error),
             }
         };
+
         let is_complete = !packets.is_empty();
         if is_complete {
             packets.iter().for_each(|packet| link.traffic.on_received(packet));
@@ -179,15 +180,18 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
                 link.log_closing(&"a guest's certificate does not admit a member");
                 return;
             }
+
             // The packets of one read are one event, so that they share a step of the event loop.
             if link.state.inbox.send(Event::Packets(link.id, packets)).await.is_err() {
                 return;
             }
         }
+
         if let Err(error) = decoded {
             link.log_closing(&format_args!("invalid packet: {error}"));
             return;
         }
+
         // A snapshot may take long, so its progress is reported to the event loop.
         let is_long = !is_complete && !bytes.is_empty() && reported_at.elapsed() >= PROGRESS_EVERY;
         if is_complete || is_long {
@@ -196,13 +200,17 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
         if is_long && link.state.inbox.send(Event::Zab(Input::Progress(link.id))).await.is_err() {
             return;
         }
+
+        // As in ZooKeeper, `initLimit` applies during the synchronization, and `syncLimit` after it.
         let idle_limit = match link.traffic.is_in_sync.load(Ordering::Relaxed) {
             true => settings.sync_silence,
             false => settings.init_silence,
         };
+
         if bytes.capacity() - bytes.len() < READ_BYTES_MIN {
             bytes.reserve(READ_BYTES);
         }
+
         let arrived = tokio::select! {
             () = link.stop.cancelled() => return,
             arrived = timeout(idle_limit, half.read_buf(&mut bytes)) => arrived,
@@ -216,6 +224,7 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
             Ok(Ok(_)) => link.traffic.on_bytes(),
             Ok(Err(error)) => {
                 debug!(peer = %link.traffic.peer_name(), %error, "link failed");
+
                 // With TLS 1.3, the peer refuses a certificate only after the handshake has ended here.
                 link.state.on_link_error(&link.traffic, &HandshakeError::from(error));
                 return;
@@ -232,11 +241,13 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
 pub(super) async fn write(writer: Arc<LinkWriter>, link: &LinkContext, mut queue: mpsc::Receiver<Outgoing>) {
     let mut batch = Vec::new();
     let mut bytes = BytesMut::new();
+
     loop {
         tokio::select! {
             () = link.stop.cancelled() => return,
             count = queue.recv_many(&mut batch, BATCH_PACKETS) => if count == 0 { break },
         }
+
         link.traffic.on_dequeued(&batch, queue.len());
         let count = batch.len();
         let written = async {
@@ -245,11 +256,13 @@ pub(super) async fn write(writer: Arc<LinkWriter>, link: &LinkContext, mut queue
             }
             writer.half.write_all(&mut bytes).await
         };
+
         // After the event loop has closed the link, a peer that reads nothing must not keep this task alive.
         let flush_timeout = async {
             link.closing.cancelled().await;
             sleep(FLUSH_TIMEOUT).await;
         };
+
         let written: io::Result<()> = tokio::select! {
             () = link.stop.cancelled() => return,
             () = flush_timeout => Err(io::ErrorKind::TimedOut.into()),
@@ -259,9 +272,11 @@ pub(super) async fn write(writer: Arc<LinkWriter>, link: &LinkContext, mut queue
             debug!(peer = %link.traffic.peer_name(), %error, "link failed");
             break;
         }
+
         // Only now may the event loop write again (`is_idle`), behind everything that this task has written.
         writer.unwritten.fetch_sub(count, Ordering::Release);
     }
+
     link.stop.cancel();
 }
 
@@ -284,6 +299,7 @@ async fn write_one(
             encode_snapshot_end(bytes);
         }
     }
+
     if bytes.len() >= BATCH_BYTES {
         writer.half.write_all(bytes).await?;
     }

@@ -1,7 +1,5 @@
 //! Counts the traffic of one link, for `observers` and the metrics.
 //!
-//! In: batches of packets. Out: counts and times.
-//!
 //! Invariants:
 //! * a batch costs a few additions, however many packets it has.
 //!

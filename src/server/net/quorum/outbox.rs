@@ -1,7 +1,5 @@
 //! Packets for other servers, encoded while they are collected.
 //!
-//! In: packets for one or several links, in order. Out: their bytes, once for all links that get the same.
-//!
 //! Invariants:
 //! * the packets of each link keep their order.
 //!

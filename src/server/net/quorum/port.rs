@@ -1,7 +1,5 @@
 //! Accepts, dials and closes the links of the quorum port.
 //!
-//! In: links to open and close. Out: links as events.
-//!
 //! Invariants:
 //! * the number of accepted links is limited;
 //! * nothing is reported about a link after the event loop has closed it.
@@ -315,10 +313,13 @@ async fn admit(stream: TcpStream, from: SocketAddr, origin: LinkOrigin, state: A
         }
         Ok::<_, HandshakeError>((stream, bytes, origin))
     };
+
     let admitted = tokio::select! {
         () = state.stop.cancelled() => return,
         admitted = state.handshakes.run(timeout(HANDSHAKE_LIMIT, handshake)) => admitted,
     };
+
+    // Only an authenticated peer takes one of the limited places for links.
     match admitted {
         Ok(Ok(Ok((stream, bytes, origin)))) => match Arc::clone(&state.accepted).try_acquire_owned() {
             Ok(permit) => open(stream, bytes, origin, Some(permit), state).await,
@@ -371,6 +372,8 @@ async fn dial_server(dial: Dial, state: &Arc<PortState>) {
                 }
             },
         }
+
+        // Give up early if the pause would use up the remaining time.
         if Instant::now() + DIAL_PAUSE >= deadline {
             break;
         }
@@ -378,6 +381,7 @@ async fn dial_server(dial: Dial, state: &Arc<PortState>) {
             sleep(DIAL_PAUSE).await;
         }
     }
+
     drop(state.inbox.send(Event::Zab(Input::DialFailed(peer))).await);
 }
 
@@ -394,9 +398,11 @@ async fn open(
     if state.is_closing.load(Ordering::Relaxed) {
         return;
     }
+
     if let Err(error) = stream.socket().set_nodelay(true) {
         debug!(%error, "cannot set TCP_NODELAY"); // a closed socket: the next read fails
     }
+
     let id = LinkId(state.next_link.fetch_add(1, Ordering::Relaxed));
     let limit = state.settings.waiting.link_bytes_max;
     let dialed = if let LinkOrigin::Dialed(peer) = origin { Some(peer) } else { None };
@@ -410,6 +416,7 @@ async fn open(
             (Input::ObserverUp(id), master.map_or(limit, |master| master.bytes_max as usize))
         }
     };
+
     let (queue, outgoing) = mpsc::channel(PACKETS_MAX);
     let queued = QueuedBytes::new(Arc::clone(&state.waiting_bytes));
     let address = stream.socket().peer_addr().ok();
@@ -422,6 +429,7 @@ async fn open(
         traffic: Arc::new(LinkStats::new(dialed, address, queue.downgrade(), queued)),
         state,
     });
+
     let (read_half, write_half) = stream.into_halves();
     let writer = Arc::new(LinkWriter::new(write_half));
     let handle = Handle {
@@ -432,10 +440,13 @@ async fn open(
         stop,
         _closing: closing.drop_guard(),
     };
+
+    // Registered before the event loop gets `LinkUp`, since it may send at once.
     lock(&link.state.links).insert(id, handle);
     if link.state.inbox.send(Event::Zab(event)).await.is_err() {
         return;
     }
+
     link.state.writing.fetch_add(1, Ordering::Relaxed);
     let writing = Arc::clone(&link);
     let tasks = link.state.settings.tasks.clone();
@@ -443,6 +454,8 @@ async fn open(
         write(writer, &writing, outgoing).await;
         writing.state.writing.fetch_sub(1, Ordering::Relaxed);
     });
+
+    // The reader ends the link. If the handle is gone, the event loop has closed the link itself, and expects no report.
     tasks.spawn(async move {
         read((read_half, bytes), &link, side).await;
         link.stop.cancel();

@@ -1,7 +1,5 @@
 //! Statistics of a connection: replies and their latencies.
 //!
-//! In: messages of the event loop, and replies to reads. Out: latencies, statistics for `cons`.
-//!
 //! Invariants:
 //! * each request is counted once, whether the connection or the event loop replies.
 //!
@@ -38,11 +36,13 @@ impl Connection {
         if batch.is_empty() {
             return;
         }
+
         self.cork.on_loop_message();
         let (now, at) = ((clients.context.clock)(), Instant::now());
         let stats = &clients.context.stats;
         let mut latency = Latency::default();
         let mut replies = 0;
+
         // Consecutive replies of the same kind and latency, which are counted together.
         let mut alike: Option<(bool, u64, u64)> = None;
         let count = |(is_update, took, times): (bool, u64, u64)| {
@@ -51,6 +51,7 @@ impl Connection {
             of_kind.observe_many(took, times);
             Latency::repeated(times, took)
         };
+
         for message in batch.drain(..) {
             let ConnectionMessage::Replies(sent_replies) = &message else {
                 replies += u64::from(matches!(message, ConnectionMessage::Connected(_)));
@@ -73,6 +74,7 @@ impl Connection {
             }
             self.conn.on_message(now, message);
         }
+
         latency.add(alike.map(count).unwrap_or_default());
         stats.packets_sent.add(replies);
         self.admitted.entry.sent.fetch_add(replies, Relaxed);
@@ -94,6 +96,7 @@ impl Connection {
             stats.packets_sent.add(events);
             self.admitted.entry.sent.fetch_add(events, Relaxed);
         }
+
         let (mut count, mut latency) = (0, Latency::default());
         for (arrived, answered) in self.conn.take_read_counts() {
             let took = now.since(arrived).0;
@@ -102,6 +105,7 @@ impl Connection {
             count += answered;
             latency.add(Latency::repeated(answered, took));
         }
+
         if count > 0 {
             stats.packets_sent.add(count);
             self.admitted.entry.sent.fetch_add(count, Relaxed);

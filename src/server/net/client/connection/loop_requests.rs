@@ -31,7 +31,7 @@ pub(super) struct LoopRequests {
     in_flight: VecDeque<InFlightRequest>,
     /// Total bytes of the large ones.
     large_bytes: u64,
-    /// What this connection has taken from the limits of all connections.
+    /// This connection's share of the limits of all connections.
     pub(super) share: ThrottlerShare,
     /// Whether the event loop knows the connection.
     is_registered: bool,
@@ -71,12 +71,15 @@ impl LoopRequests {
         let clients = &admitted.clients;
         let stats = &clients.context.stats;
         conn.move_events(&mut self.events);
+        // Once a request is throttled, later ones queue behind it, even if the limit has been lifted.
         if clients.gate.throttles() || self.are_throttled() {
             self.throttle(conn.granted(), socket, now, admitted).await?;
         }
+
         if !self.events.is_empty() {
             clients.mark_queue();
         }
+
         let mut events = std::mem::take(&mut self.events);
         for event in events.drain(..) {
             match &event {
@@ -92,10 +95,12 @@ impl LoopRequests {
                 Event::Requests(_, requests) => self.record(requests, conn.granted(), now, admitted),
                 _ => {}
             }
+            // Waits while the inbox is full, which stops this connection from reading.
             if clients.context.inbox.send(event).await.is_err() {
                 return Err(CloseMode::Immediate);
             }
         }
+
         self.events = events; // keeps the allocation
         self.update_limits(admitted);
         Ok(())
@@ -112,6 +117,7 @@ impl LoopRequests {
     ) -> Result<(), CloseMode> {
         let (gate, stats) = (&admitted.clients.gate, &admitted.clients.context.stats);
         let session_timeout = session.map_or(Duration::MAX, |session| session.timeout.as_duration());
+
         // Every request joins the queue, so that none overtakes an earlier one.
         for event in std::mem::take(&mut self.events) {
             match event {
@@ -121,6 +127,7 @@ impl LoopRequests {
                 other => self.events.push(other),
             }
         }
+
         let mut ready = Vec::new();
         while let Some((queued_at, _)) = self.throttled.front() {
             let waited = queued_at.elapsed();
@@ -131,14 +138,17 @@ impl LoopRequests {
                 break;
             }
             let Some((_, mut request)) = self.throttled.pop_front() else { break };
+
             // Closing a session is never throttled, as in ZooKeeper.
             let closes_session =
                 matches!(&request.kind, RequestKind::Write { request: Request::CloseSession, .. });
             if gate.is_overdue(waited, session_timeout, stats) && !closes_session {
+                // The error goes through the event loop, so that it keeps its place among the replies.
                 request.kind = RequestKind::Local(LocalRequest::Error(ErrorCode::ThrottledOp));
             }
             ready.push(request);
         }
+
         if !ready.is_empty() {
             self.events.push(Event::Requests(admitted.id, ready));
         }
@@ -161,6 +171,7 @@ impl LoopRequests {
             };
             let large_bytes = if is_update { admitted.clients.gate.large_part(request.bytes) } else { 0 };
             self.large_bytes += large_bytes;
+
             let audit = audited_session
                 .and_then(|granted| AuditRecord::new(granted.session, admitted.entry.from.ip(), request))
                 .map(Box::new);
@@ -178,7 +189,7 @@ impl LoopRequests {
         Some(request)
     }
 
-    /// Returns what completed requests have taken from the limits of all connections.
+    /// Releases the share of the limits that completed requests had taken.
     pub(super) fn update_limits(&mut self, admitted: &ConnectionGuard) {
         admitted.clients.gate.update(&mut self.share, self.in_flight.len(), self.large_bytes);
     }

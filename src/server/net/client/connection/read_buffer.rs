@@ -1,7 +1,5 @@
 //! The bytes of a client that are read, but not decoded.
 //!
-//! In: a socket. Out: bytes that may contain frames.
-//!
 //! Invariants:
 //! * the buffer grows only as long as reads fill it;
 //! * a connection without traffic has no buffer.

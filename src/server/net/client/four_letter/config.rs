@@ -1,7 +1,5 @@
 //! The allowed four-letter words, and the texts that depend on the configuration.
 //!
-//! In: the current configuration. Out: `conf`, `configuration`, the sizes of the data directories.
-//!
 //! Invariants:
 //! * changed settings apply to the next word.
 //!
@@ -70,6 +68,7 @@ impl FourLetterConfig {
     pub(super) fn conf(&self, report: &StatusReport) -> String {
         let [data_size, log_size] = self.dir_sizes();
         let config = lock(&self.config);
+
         let mut text = format!(
             "clientPort={}\nsecureClientPort=-1\n\
              dataDir={}\ndataDirSize={data_size}\ndataLogDir={}\ndataLogSize={log_size}\n\
@@ -85,6 +84,7 @@ impl FourLetterConfig {
             config.connections.backlog,
             config.id()
         );
+
         if let ServerMode::Ensemble(mode) = &config.mode {
             let (init, sync) = (mode.init_limit_ticks, mode.sync_limit_ticks);
             text += &format!("initLimit={init}\nsyncLimit={sync}\nelectionAlg=3\n{}", membership(report));

@@ -1,7 +1,5 @@
 //! Queues packets for their links, or writes them directly.
 //!
-//! In: packets and snapshots to send. Out: queue entries, bytes on sockets.
-//!
 //! Invariants:
 //! * packets keep their order on a link, whether they are queued or written directly;
 //! * the bytes that are queued for one link, and for all links, are limited: a link over the limit is closed.
@@ -56,6 +54,7 @@ impl QuorumTransport {
     fn enqueue(&self, links: &BTreeMap<LinkId, Handle>, link: LinkId, weight: usize, outgoing: Outgoing) {
         let Some(handle) = links.get(&link).filter(|handle| !handle.stop.is_cancelled()) else { return };
         let limits = self.state.settings.waiting;
+
         handle.traffic.waiting.add(weight);
         handle.writer.on_queue();
         handle.traffic.on_queue();
@@ -63,6 +62,7 @@ impl QuorumTransport {
         if is_full || handle.traffic.queued_bytes() > handle.bytes_max {
             handle.close_overloaded();
         }
+
         if self.state.waiting_bytes.load(Ordering::Relaxed) > limits.all_bytes_max
             && let Some(handle) = links.values().max_by_key(|handle| handle.traffic.queued_bytes())
             // Closed links that still flush their queue count in the total, so only a link with more than its share is
