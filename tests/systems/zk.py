@@ -1,0 +1,26 @@
+"""zk.py HOSTS get|ls PATH: prints the data of a node, or its children, one on each line. Retries if the connection is lost."""
+import sys
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "conformance"))
+import kit  # noqa: E402
+
+kit.in_venv()
+
+from kazoo.client import KazooClient  # noqa: E402
+from kazoo.exceptions import NoNodeError  # noqa: E402
+
+hosts, command, path = sys.argv[1:]
+client = KazooClient(hosts, command_retry={"max_tries": 8})
+client.start(20)
+try:
+    if command == "get":
+        print(client.retry(client.get, path)[0].decode(errors="replace"))
+    else:
+        for child in sorted(client.retry(client.get_children, path)):
+            print(child)
+except NoNodeError:
+    # `is_absent` in lib.sh knows this status.
+    sys.exit(3)
+finally:
+    client.stop()
