@@ -1,7 +1,5 @@
 //! `quorate bench`: its output, its exit status, and the removal of its nodes.
 //!
-//! In: the program, and servers that the program or the test starts. Out: the measured figures.
-//!
 //! Invariants:
 //! * no test depends on the speed of this machine.
 //!
@@ -31,14 +29,17 @@ fn single_writer_benchmark_runs_without_zookeeper() {
         "--data",
     ]);
     let done = command.arg(dir.path("bench")).output().unwrap();
+
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
     let found: serde_json::Value = serde_json::from_slice(&done.stdout).unwrap();
     let rows = found["rows"].as_array().unwrap();
     let names: Vec<_> = rows.iter().map(|row| row["name"].as_str().unwrap()).collect();
     assert_eq!(names, ["sets, 1×1", "sets, 1×1, p50", "sets, 1×1, p99", "CPU of all members per set, 1×1"]);
+
     let number = |row: usize| rows[row]["quorate"][0].as_f64().unwrap();
     let (rate, p50_ms, p99_ms, cpu_us) = (number(0), number(1), number(2), number(3));
     assert!(rate > 0.0 && p50_ms > 0.0 && p99_ms >= p50_ms && cpu_us > 0.0, "{found}");
+
     // With one request at a time, the median cannot be far above the mean time per request.
     assert!(p50_ms <= 2_000.0 / rate, "{found}");
     assert_eq!(dir.names("bench"), [""; 0], "its data is gone");
@@ -85,20 +86,25 @@ fn load_survives_a_member_crash_and_cleans_up() {
     let mut running =
         bench(&hosts.join(","), "--mix read=2,set,create --warm-up 0 --duration 5").spawn().unwrap();
     wait_for_load(&mut running, members[0].port);
+
     let leads = |member: &&mut Member| ask(member.port, "srvr").contains("Mode: leader");
     members.iter_mut().find(leads).unwrap().server.kill();
+
     let done = running.wait_with_output().unwrap();
     assert_eq!(done.status.code(), Some(1), "requests were lost");
     let found: serde_json::Value = serde_json::from_slice(&done.stdout).unwrap();
     assert!(found["errors"]["-4"].as_u64().unwrap() > 0, "{found}");
+
     let operations = found["byOperation"].as_object().unwrap();
     assert_eq!(operations.keys().collect::<Vec<_>>(), ["create", "read", "set"]);
     let gap = |name: &str| operations[name]["longestGapMs"].as_f64().unwrap();
     let total = found["seconds"].as_f64().unwrap() * 1e3;
     assert!(gap("set") > 0.0 && gap("set") < total, "there were sets before and after the failure: {found}");
+
     // The two gaps are measured with separate clock readings.
     assert!(found["longestGapMs"].as_f64().unwrap() <= gap("read") + 1.0, "{found}");
     assert!(operations["set"]["latencyMs"]["p99"].as_f64().unwrap() > 0.0, "{found}");
+
     let rest = members.iter().map(|member| format!("127.0.0.1:{}", member.port)).collect::<Vec<_>>();
     assert_eq!(nodes(&rest.join(",")), "[zookeeper]\n");
 }

@@ -1,7 +1,5 @@
 //! `quorate snapshot save` and `restore`: backups of running servers, and their restoration.
 //!
-//! In: servers alone and in ensembles. Out: files, and the tree after a restore.
-//!
 //! Invariants:
 //! * the printed steps are executed word for word.
 //!
@@ -88,16 +86,19 @@ fn standalone_server_is_restored_from_any_backup_format() {
     let admin = format!("127.0.0.1:{}", place.admin);
     let mut client = Client::connect(place.port);
     assert_eq!(client.create("/kept", b"old"), 0);
+
     for name in ["copy", "copy.gz", "copy.snappy"] {
         let told = place.run(&format!("snapshot save {name} --admin {admin}")).done();
         assert!(told.starts_with(&format!("{name} holds 5 nodes with ")), "{told}");
         assert!(place.run(&format!("snapshot check {name}")).done().contains("valid, 5 nodes"));
     }
+
     let save = format!("snapshot save copy --admin {admin}");
     assert_eq!(place.run(&save).refused(1), "quorate: copy already exists; use --force to replace it\n");
     let mut names = place.dir.names("");
     names.sort();
     assert_eq!(names, ["copy", "copy.gz", "copy.snappy", "data", "zoo.cfg"], "nothing else is left");
+
     for name in ["copy", "copy.gz", "copy.snappy"] {
         let mut client = Client::connect(place.port);
         assert_eq!((client.set("/kept", b"new"), client.create("/later", b"")), (0, 0));
@@ -108,9 +109,11 @@ fn standalone_server_is_restored_from_any_backup_format() {
         assert_eq!((client.data("/kept"), client.data("/later")), (Ok(b"old".to_vec()), Err(-101)));
         assert!(admits(place.port, seen));
     }
+
     assert!(!admits(place.port, 1 << 40));
     server.wait_for("newer zxid than this server");
     assert!(server.has_logged("seen=0x10000000000 last=0x"), "the log line has both zxids");
+
     // The admin port also accepts the compressed file.
     let sent = std::fs::read(place.dir.path("copy.gz")).unwrap();
     let mut request = format!(
@@ -120,6 +123,7 @@ fn standalone_server_is_restored_from_any_backup_format() {
     .into_bytes();
     request.extend(sent);
     assert!(ask(place.admin, request).contains("\"error\": null"));
+
     assert_eq!(place.run(&format!("{save} --force")).status, 0);
     assert!(server.stop().success());
 }
@@ -132,9 +136,12 @@ fn backup_requires_all_permissions() {
     let (admin, client) = (place.admin, place.port);
     let shell = format!("shell --server 127.0.0.1:{client} setAcl / world:anyone:r");
     place.run(&shell).done();
+
     let save = format!("snapshot save copy --admin 127.0.0.1:{admin}");
     let why = place.run(&save).refused(1);
     assert!(why.contains("use --auth-file with a file that contains digest USER:PASSWORD"), "{why}");
+
+    // A wrong password is refused, and the right one is accepted.
     place.dir.write("wrong", "digest super:wrong\n");
     place.dir.write("super", "digest super:test\n");
     place.run(&format!("{save} --auth-file wrong")).refused(1);
@@ -157,6 +164,7 @@ fn backup_requires_all_permissions() {
     }
     terminal.write_all(b"super:test\n").unwrap();
     Said::of(running.wait_with_output().unwrap()).done();
+
     // Reading fails once the other end of the terminal is closed.
     let _ = terminal.read_to_end(&mut shown);
     let shown = String::from_utf8(shown).unwrap();
@@ -165,6 +173,7 @@ fn backup_requires_all_permissions() {
     let why = place.run(&format!("snapshot save other --admin 127.0.0.1:{}", free_port())).refused(1);
     assert!(why.contains("connect"), "{why}");
     assert!(!place.dir.names("").iter().any(|name| name.contains("other")));
+
     place.dir.write("broken", "ZKSN");
     let why = place.run(&format!("snapshot restore broken --admin 127.0.0.1:{admin}")).refused(22);
     assert!(why.contains("broken is damaged at offset"), "{why}");
@@ -178,17 +187,22 @@ fn admin_port_in_a_pod_does_not_bypass_client_port_authentication() {
     place.config += &format!("quorate.adminTokenFile={}\n", place.dir.path("token").display());
     let mut server = Server::spawn_in_pod(&place.dir, &place.config, &["admin command refused"]);
     server.wait_until_it_serves();
+
     let save = |file: &str, line: &str| {
         place.dir.write("credential", line);
         place.run(&format!("snapshot save {file} --admin 127.0.0.1:{} --auth-file credential", place.admin))
     };
+
     let anonymous = place.run(&format!("snapshot save copy --admin 127.0.0.1:{}", place.admin)).refused(1);
     assert!(anonymous.contains("use --auth-file"), "world:anyone has all permissions on /: {anonymous}");
     for line in ["ip 127.0.0.1", "digest bob:pw", "Bearer wrong"] {
         save("copy", line).refused(1);
     }
+
     save("by-token", "Bearer sesame").done();
     save("by-super", "digest super:test").done();
+
+    // A credential counts once an ACL entry on the root names it.
     let bob = "digest:bob:ikIaKsbtGweaHnb/jKn7OHqbunM=:cdrwa";
     place.run(&format!("shell --server 127.0.0.1:{} setAcl / world:anyone:cdrwa,{bob}", place.port)).done();
     save("by-user", "digest bob:pw").done();
@@ -203,6 +217,7 @@ fn admin_port_in_a_pod_does_not_bypass_client_port_authentication() {
     for path in ["/commands/monitor", "/commands/stats", "/commands/configuration", "/v1/member", "/readyz"] {
         assert_eq!(status(&format!("GET {path}"), ""), 200, "{path}");
     }
+
     assert!(server.stop().success());
 }
 
@@ -233,11 +248,13 @@ fn printed_restore_steps_restore_an_ensemble() {
     let mut servers = start(&places);
     let mut client = Client::connect(places[0].port);
     assert_eq!((client.create("/kept", b"old"), client.create("/kept/child", b"x")), (0, 0));
+
     let file = places[0].dir.path("copy").display().to_string();
     places[0].run(&format!("snapshot save {file} --admin 127.0.0.1:{}", places[0].admin)).done();
     assert_eq!((client.set("/kept", b"new"), client.create("/later", b"")), (0, 0));
     let seen = zxid(places[0].port);
 
+    // For an ensemble the command changes nothing, and prints the steps.
     let admins: Vec<String> = places.iter().map(|place| format!("127.0.0.1:{}", place.admin)).collect();
     let steps = places[0].run(&format!("snapshot restore {file} --admin {}", admins.join(",")));
     assert_eq!(steps.status, 2, "{}", steps.err);
@@ -250,6 +267,7 @@ fn printed_restore_steps_restore_an_ensemble() {
         "{}",
         steps.out
     );
+
     places[0].run(restores[0]).refused(21); // the member is running
 
     servers.iter_mut().for_each(Server::kill);
@@ -257,6 +275,7 @@ fn printed_restore_steps_restore_an_ensemble() {
         let told = places[0].run(restore).done();
         assert!(told.contains("/version-2/snapshot.3e8") && told.contains("\nkept: "), "{told}");
     }
+
     let mut servers = start(&places);
     for place in &places {
         assert!(admits(place.port, seen), "a client that has seen {seen:#x}");
@@ -265,6 +284,8 @@ fn printed_restore_steps_restore_an_ensemble() {
         assert_eq!((client.data("/kept"), client.data("/kept/child")), (Ok(b"old".into()), Ok(b"x".into())));
         assert_eq!(client.data("/later"), Err(-101));
     }
+
+    // The restored tree differs from the backup only by what a start adds.
     let again = places[1].dir.path("again").display().to_string();
     places[1].run(&format!("snapshot save {again} --admin 127.0.0.1:{}", places[1].admin)).done();
     let differs = places[0].run(&format!("snapshot diff {file} {again}")).out;
@@ -307,22 +328,27 @@ fn backups_in_a_directory_get_unique_names_and_the_newest_is_restored() {
     let admin = format!("--admin 127.0.0.1:{}", place.admin);
     let mut client = Client::connect(place.port);
     std::fs::create_dir(place.dir.path("kept")).unwrap();
+
     for path in ["/a", "/b", "/c"] {
         assert_eq!(client.create(path, b""), 0);
         assert!(place.run(&format!("snapshot save kept {admin}")).done().starts_with("kept/quorate-2"));
     }
+
     assert_eq!(place.run("snapshot list kept").done().lines().count(), 4, "a header, and a line for each");
     assert_eq!(place.run("snapshot prune kept --keep 1").done().matches("deleted kept/quorate-").count(), 2);
     let names = place.dir.names("kept");
     assert_eq!(names.len(), 1, "{names:?}");
+
     assert_eq!(client.create("/d", b""), 0);
     place.run(&format!("snapshot restore kept {admin}")).done();
     let mut client = Client::connect(place.port);
     assert_eq!((client.data("/c"), client.data("/d")), (Ok(Vec::new()), Err(-101)));
+
     // A copy that is no snapshot is never the reason to delete the others.
     std::fs::write(place.dir.path("kept/quorate-20990101T000000Z-0x1.gz"), "cut").unwrap();
     assert_eq!(place.run("snapshot prune kept --keep 1").done(), "");
     assert_eq!(place.dir.names("kept").len(), 2);
+
     assert!(server.stop().success());
 }
 
@@ -336,7 +362,9 @@ fn backup_token_permits_repeated_backups_and_nothing_else() {
     place.config = place.config.replace("admin.rateLimiterIntervalInMS=0\n", &file);
     let mut server = Server::spawn_in_pod(&place.dir, &place.config, &["admin command refused"]);
     server.wait_until_it_serves();
+
     let mut client = Client::connect(place.port);
+
     // Nothing listens on the first port.
     let admin = format!("127.0.0.1:{},127.0.0.1:{}", free_port(), place.admin);
     for path in ["/a", "/b", "/c"] {
@@ -344,12 +372,14 @@ fn backup_token_permits_repeated_backups_and_nothing_else() {
         place.run(&format!("snapshot save kept/ --keep 2 --auth-file backup --admin {admin}")).done();
     }
     assert_eq!(place.dir.names("kept").len(), 2);
+
     let header = format!("Authorization: Bearer {token}\r\n");
     for request in
         ["GET /commands/connections", "POST /commands/restore", "POST /v1/drain", "POST /v1/config"]
     {
         assert_eq!(http(place.admin, request, &header).0, 401, "{request}");
     }
+
     assert!(server.stop().success());
 }
 
@@ -363,6 +393,7 @@ fn backup_seeds_a_new_ensemble_but_not_a_lost_disk() {
              4lw.commands.whitelist=*\n"
         ),
     );
+
     for (name, text) in [("data/myid", "1\n"), ("id", "blue\n"), ("token", "secret 1\n")] {
         place.dir.write(name, text);
     }
@@ -374,6 +405,7 @@ fn backup_seeds_a_new_ensemble_but_not_a_lost_disk() {
         path("token"),
         path("backup")
     );
+
     let (status, output) = run_to_end(&place.dir, &config);
     assert_eq!(status, Some(1), "{output}");
     assert!(output.contains(&format!("cannot restore {}: ", path("backup"))), "{output}");
@@ -382,6 +414,7 @@ fn backup_seeds_a_new_ensemble_but_not_a_lost_disk() {
     let sample =
         concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/zookeeper-3.9.5/standalone/version-2/snapshot.95");
     std::fs::copy(sample, path("backup")).unwrap();
+
     let mut server = Server::start(&place.dir, &config, &["too few complete disks"]);
     let mut first = Client::connect(client);
     assert!(first.data("/a").is_ok(), "the new ensemble lacks the data of the backup");
@@ -403,6 +436,7 @@ fn restore_keeps_the_digest_and_closes_sessions_only_on_request() {
     let mut client = Client::connect(place.port);
     assert_eq!((client.create("/kept", b"1"), client.create_ephemeral("/mine")), (0, 0));
     assert!(server.stop().success());
+
     place.run("snapshot save tree --data-dir data").done();
     let digest = |file: &str| {
         let checked = place.run(&format!("snapshot check --json {file}")).done();
@@ -415,12 +449,14 @@ fn restore_keeps_the_digest_and_closes_sessions_only_on_request() {
         let restored = place.run(&format!("snapshot restore tree --data-dir data{flags}")).done();
         restored.split(' ').next().unwrap().to_owned()
     };
+
     assert_eq!(digest(&restore("")), digest("tree"));
 
     let refusal = place.run("snapshot restore tree --end-sessions").refused(1);
     assert!(refusal.contains("a stopped server"), "{refusal}");
     let ended = restore(" --end-sessions");
     assert!(place.run(&format!("snapshot check {ended}")).done().contains("the digest matches"));
+
     let _server = Server::start(&place.dir, &place.config, &[]);
     assert_eq!(
         Client::reconnect(place.port, client.session, &client.password).session,
@@ -442,27 +478,35 @@ fn restore_finds_the_data_on_a_stopped_servers_volume() {
             std::fs::copy(entry.path(), dir.path(place).join(entry.file_name())).unwrap();
         }
     };
+
     let run = |line: &str| {
         Said::of(command(&line.split(' ').collect::<Vec<_>>()).current_dir(dir.path("")).output().unwrap())
     };
+
     copy("standalone", "volume/zookeeper/data/version-2");
     let files = dir.names("volume/zookeeper/data");
     run("snapshot save tree.gz --data-dir volume").done();
+
     std::fs::create_dir(dir.path("new")).unwrap();
     let restored = run("snapshot restore volume --data-dir new --min-epoch 31000000").done();
     assert!(restored.starts_with("found the data of a server in volume/zookeeper/data\n"), "{restored}");
     assert!(restored.contains("--epoch 31000000"), "{restored}");
     assert_eq!(dir.names("volume/zookeeper/data"), files);
+
     let start = run("log check --data-dir volume/zookeeper/data").done();
     let nodes = start.split(", ").find(|part| part.ends_with(" nodes")).unwrap();
     assert!(run("snapshot check tree.gz").done().contains(nodes), "{start}");
+
+    // A volume with the data of two servers is ambiguous.
     copy("member", "volume/other/version-2");
     let several = run("snapshot save more.gz --data-dir volume").refused(1);
     assert!(several.contains("volume/other, volume/zookeeper/data"), "{several}");
+
     for log in dir.names("volume/other/version-2").iter().filter(|name| name.starts_with("log.")) {
         std::fs::remove_file(dir.path("volume/other/version-2").join(log)).unwrap();
     }
     assert!(run("snapshot restore volume/other --data-dir new").refused(1).contains("snapshots but no log"));
+
     assert!(
         run("snapshot save more.gz --data-dir /dev")
             .refused(1)

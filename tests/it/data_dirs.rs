@@ -101,6 +101,7 @@ fn format_1_data_dirs_open_and_serve() {
 
 fn open_whole(sample: &Sample) {
     let members: Vec<(Dir, String)> = (1..=3).map(|number| member(sample, number)).collect();
+
     for (dir, _) in &members {
         let mut check = Command::new(env!("CARGO_BIN_EXE_quorate"));
         let output =
@@ -113,6 +114,7 @@ fn open_whole(sample: &Sample) {
             assert_eq!(&report[key], value, "{key} of {}: {report}", sample.folder);
         }
     }
+
     let mut servers: Vec<Server> = members
         .iter()
         .map(|(dir, config)| {
@@ -146,6 +148,7 @@ fn open_whole(sample: &Sample) {
         client.close();
     }
     held.close();
+
     let modes: Vec<String> = PORTS.map(mode).into_iter().filter(|mode| mode == "leader").collect();
     assert_eq!(modes.len(), 1);
     assert!(servers.iter_mut().all(|server| server.stop().success()));
@@ -159,6 +162,7 @@ fn member_disk_serves_standalone_and_then_seeds_an_ensemble() {
     fs::copy(first.path(stored), dir.path(stored)).unwrap();
     let [port, quorum, election]: [u16; 3] = std::array::from_fn(|_| free_port());
     let config = format!("dataDir={}\nclientPort={port}\nadmin.enableServer=false\n", dir.data());
+
     let mut server = Server::start(&dir, &config, &[]);
     let unused = dir.path(stored).display().to_string();
     assert!(server.has_logged(&format!("standalone by configuration unused=\"{unused}\"")));
@@ -181,6 +185,7 @@ fn static_membership_stays_effective_without_reconfig() {
     let (dir, _) = member(&SAMPLES[0], 1);
     let [port, quorum, election, admin]: [u16; 4] = std::array::from_fn(|_| free_port());
     let own = format!("server.1=127.0.0.1:{quorum}:{election}:participant;127.0.0.1:{port}");
+
     let config = |more| {
         let data = dir.data();
         format!(
@@ -188,12 +193,14 @@ fn static_membership_stays_effective_without_reconfig() {
              admin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\n{own}\n{more}"
         )
     };
+
     let aside = "stored membership set aside";
     let mut server = Server::start(&dir, &config(""), &[aside]);
     assert!(server.has_logged(&format!("zoo.cfg\" version=0x0 members=\"{own}\"")));
     let told = ask(admin, "GET /v1/member HTTP/1.1\r\nHost: here\r\nConnection: close\r\n\r\n");
     assert!(told.contains(r#""source":"Configuration""#), "{told}");
     assert!(server.stop().success());
+
     let mut server = Server::start(&dir, &config("reconfigEnabled=true\n"), &[]);
     assert!(
         server.has_logged(&format!("version=0x0 members=\"{own}\"")),
@@ -210,10 +217,12 @@ fn snapshot_taken_under_load_is_restored_without_its_log() {
     let (dir, port) = (Dir::new(), free_port());
     let sample =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/zookeeper-3.9.5/standalone/version-2");
+
     fs::create_dir(dir.path("data/version-2")).unwrap();
     fs::copy(sample.join("snapshot.95"), dir.path("data/version-2/snapshot.95")).unwrap();
     let config = format!("dataDir={}\nclientPort={port}\nadmin.enableServer=false\n", dir.data());
     let warning = "fuzzy snapshot without a log";
+
     let mut server = Server::start(&dir, &config, &[warning]);
     assert!(server.has_logged(warning));
     assert!(server.stop().success());

@@ -76,10 +76,12 @@ fn writes_are_throttled_on_low_disk_space_and_resume_when_it_is_freed() {
 
     let mut server = Server::start(&dir, &config, &announced);
     let mut client = Client::connect(ports[0]);
+
     let (nodes, err) = fill(&mut client, 0);
     assert_eq!(err, -127, "THROTTLEDOP: not executed");
     assert!((40..100).contains(&nodes), "{nodes}");
     assert_eq!(client.create("/small", b""), -127);
+
     let address = format!("127.0.0.1:{}", ports[0]);
     let (said, _) = Terminal::open(&["shell", "--server", &address, "create", "/small", "x"]).end();
     assert!(
@@ -87,18 +89,22 @@ fn writes_are_throttled_on_low_disk_space_and_resume_when_it_is_freed() {
         "{said}"
     );
     check(&mut client, nodes);
+
     assert!(get(ports[1], "/readyz").contains("200 OK"), "reads are served");
     assert!(get(ports[1], "/readyz").ends_with("until space is freed\n"));
     assert!(get(ports[1], "/v1/member").contains(r#""room":"Low""#), "{}", get(ports[1], "/v1/member"));
     assert!(ask(ports[0], "mntr").contains("zk_disk_room\t1\n"));
     server.kill();
 
+    // The disk is still nearly full after a restart.
     let mut server = Server::start(&dir, &config, &announced);
     let mut client = Client::connect(ports[0]);
     check(&mut client, nodes);
     assert_eq!(client.create("/small", b""), -127);
+
     dir.remove("data/other");
     server.wait_for("disk space recovered");
+
     // The line is logged before the replica is notified, but the replica gets the notification before the next request.
     let (more, err) = fill(&mut client, nodes);
     assert!(more > nodes + 40 && err == -127, "{more} {err}");
@@ -116,6 +122,7 @@ fn full_disk_stops_the_server_without_data_loss() {
     dir.write("data/other", &"x".repeat(3 << 20));
     let mut server = Server::start(&dir, &config, &[]);
     let mut client = Client::connect(ports[0]);
+
     let mut nodes = 0;
     while client.try_create(&format!("/n{nodes}"), &bytes_of(nodes)).is_ok_and(|err| err == 0) {
         nodes += 1;
@@ -123,6 +130,7 @@ fn full_disk_stops_the_server_without_data_loss() {
     assert!((60..110).contains(&nodes), "{nodes}");
     server.wait_for("disk failure; stopping the server");
     assert_eq!(server.end().code(), Some(23));
+
     dir.remove("data/other");
     let mut server = Server::start(&dir, &config, &["incomplete write at the end of the log"]);
     let mut client = Client::connect(ports[0]);

@@ -1,8 +1,5 @@
 //! Guests: servers beside an application that no membership contains.
 //!
-//! In: an ensemble of three, and guests of it. Out: replies to the guests' clients, whether or not the guest is in
-//! sync.
-//!
 //! Invariants:
 //! * only the member from which a guest learns knows about the guest.
 //!
@@ -40,6 +37,7 @@ fn guest_serves_reads_and_forwards_writes() {
     let mut members = ensemble();
     let (dir, port) = (Dir::new(), free_port());
     let mut server = Server::start(&dir, &guest(&dir, &members, port), &[]);
+
     let (mut near, mut far) = (Client::connect(port), Client::connect(members[0].port));
     assert_eq!(near.create("/near", b"1"), 0);
     far.sync("/");
@@ -70,6 +68,7 @@ fn guest_serves_reads_and_forwards_writes() {
     let config =
         String::from_utf8(far.data("/zookeeper/config").expect("it can be read")).expect("it is text");
     assert_eq!(config.lines().filter(|line| line.starts_with("server.")).count(), 3, "{config}");
+
     assert!(server.stop().success() && guests.iter_mut().all(|guest| guest.stop().success()));
     assert!(members.iter_mut().all(|member| member.server.stop().success()));
 }
@@ -78,6 +77,7 @@ fn guest_serves_reads_and_forwards_writes() {
 fn guest_proxies_clients_to_the_ensemble_until_it_is_in_sync() {
     let mut members = ensemble();
     let (dir, port, probe) = (Dir::new(), free_port(), free_port());
+
     // The guest can reach the quorum port of its member only later, through a proxy.
     let [door, election] = [free_port(), free_port()];
     let config = guest(&dir, &members, port).replace("admin.enableServer=false\n", "")
@@ -85,6 +85,7 @@ fn guest_proxies_clients_to_the_ensemble_until_it_is_in_sync() {
         + &format!("server.1=127.0.0.1:{door}:{election}\n");
     let mut server = Server::spawn(&dir, &config, &["member unreachable"]);
     server.wait_for("data loaded");
+
     let begun = Instant::now();
     let mut client = Client::connect(port);
     assert_eq!(client.create("/a", b"1"), 0);
@@ -92,9 +93,11 @@ fn guest_proxies_clients_to_the_ensemble_until_it_is_in_sync() {
     if begun.elapsed() < Duration::from_secs(2) {
         assert_eq!(http(probe, "GET /startupz", ""), (503, "not in sync with the ensemble\n".to_owned()));
     }
+
     while http(probe, "GET /startupz", "").0 != 200 {
         assert!(begun.elapsed() < Duration::from_secs(30), "/startupz keeps failing");
     }
+
     for request in ["GET /commands/snapshot", "GET /commands/monitor", "GET /v1/member", "POST /v1/drain"] {
         assert_eq!(http(probe, request, "Authorization: ip\r\n").0, 404, "{request}");
     }
@@ -110,6 +113,7 @@ fn guest_proxies_clients_to_the_ensemble_until_it_is_in_sync() {
     server.wait_for("closing a proxied connection");
     let mut client = Client::reconnect(port, client.session, &client.password);
     assert_eq!(client.data("/a"), Ok(b"1".to_vec()));
+
     assert!(server.stop().success());
     assert!(members.iter_mut().all(|member| member.server.stop().success()));
 }
@@ -138,7 +142,9 @@ fn frozen_guest_delays_no_write_and_catches_up() {
     let mut server =
         Server::start(&dir, &guest(&dir, &members, port), &["slow log sync", "member unreachable"]);
     let mut far = Client::connect(members[0].port);
+
     server.pause();
+
     // This is longer than a member's timeout for an unresponsive observer.
     let begun = Instant::now();
     let mut written = 0;
@@ -148,7 +154,9 @@ fn frozen_guest_delays_no_write_and_catches_up() {
         assert!(sent.elapsed() < Duration::from_secs(2), "write {written} took {:?}", sent.elapsed());
         written += 1;
     }
+
     server.go_on();
+
     // The guest may have to connect to another member, and then closes its clients' connections.
     let member = ask(members[0].port, "srvr");
     let nodes = member.lines().find(|line| line.starts_with("Node count: ")).expect("a member counts them");
@@ -156,6 +164,7 @@ fn frozen_guest_delays_no_write_and_catches_up() {
     while !try_ask(port, "srvr").is_ok_and(is_in_sync) {
         assert!(begun.elapsed() < Duration::from_secs(60), "it does not catch up");
     }
+
     let mut near = Client::connect(port);
     assert_eq!(near.data(&format!("/n{}", written - 1)), Ok(vec![b'x'; 1_000]));
     assert!(server.stop().success());
@@ -210,6 +219,7 @@ fn printed_patch_starts_a_sidecar() {
     let program = || Command::new(env!("CARGO_BIN_EXE_quorate"));
     let options = ["sidecar", "--ensemble", &far, "--listen", &near, "--print-pod-patch"];
     let printed = program().args(options).output().expect("the program runs");
+
     let patch: serde_yaml::Value = serde_yaml::from_slice(&printed.stdout).expect("YAML");
     let pod = &patch["spec"]["template"]["spec"];
     assert_eq!(pod["containers"][0]["env"][0]["value"], near.as_str());
@@ -222,6 +232,7 @@ fn printed_patch_starts_a_sidecar() {
         "admin.serverAddress=::" => "admin.serverAddress=127.0.0.1".to_owned(),
         other => other.to_owned(),
     });
+
     let mut command = program();
     command.args(arguments).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut sidecar = Server::run(&mut command, &[]);

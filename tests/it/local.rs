@@ -1,7 +1,5 @@
 //! `quorate local`: an ensemble in one command.
 //!
-//! In: the program. Out: what its clients see, and no remaining processes.
-//!
 //! Invariants:
 //! * the members end with the process that started them.
 //!
@@ -102,6 +100,7 @@ fn command(dir: &Dir, members: u16, base_port: u16) -> Command {
 fn three_local_members_share_a_tree_and_stop_together() {
     let dir = Dir::new();
     let mut local = Local::start(&dir, 3);
+
     for member in 1..=3 {
         assert_eq!(local.client(member).create(&format!("/of-{member}"), b"x"), 0);
     }
@@ -110,8 +109,10 @@ fn three_local_members_share_a_tree_and_stop_together() {
     for member in 1..=3 {
         assert_eq!(client.data(&format!("/of-{member}")), Ok(b"x".to_vec()));
     }
+
     signal(local.child.id(), Signal::SIGTERM);
     assert!(local.child.wait().unwrap().success());
+
     // Another test may use the ports by now, so this searches for the processes.
     let directory = dir.path("local").display().to_string();
     let is_left = |process: std::fs::DirEntry| {
@@ -142,6 +143,7 @@ fn printed_command_restarts_an_exited_member() {
     let (_, command) = told.last().unwrap().split_once("with: ").unwrap();
     assert!(Command::new("sh").args(["-c", command]).status().unwrap().success());
     assert_eq!(local.wait_for("restarted").last().unwrap(), "member 2 restarted");
+
     // Waits for the log instead of the port: a connection to a port on which nobody listens yet may occupy that port.
     while log_of(&dir, 2).matches("to=Following").count() < starts + 1 {}
     let mut client = local.client(2);

@@ -1,8 +1,5 @@
 //! Runs every file of `tests/scripts/render`: a spec, and the objects that the first plan creates for it.
 //!
-//! In: scripts. Out: the objects as YAML, compared with the text below `---`; `UPDATE_GOLDENFILES=1` writes
-//! them.
-//!
 //! Invariants:
 //! * a template's hash changes only on purpose, since a new hash restarts every existing ensemble.
 //!
@@ -31,6 +28,7 @@ fn rendered_objects_match_golden_files() {
         let path = entry.expect("a folder can be read").path();
         let script = fs::read_to_string(&path).expect("a script can be read");
         let (spec, told) = script.split_once("---\n").unwrap_or((&script, ""));
+
         let objects = render(spec);
         if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
             fs::write(&path, format!("{spec}---\n{objects}")).expect("a script can be written");
@@ -43,6 +41,7 @@ fn rendered_objects_match_golden_files() {
         }
         scripts += 1;
     }
+
     assert!(scripts >= 2, "scripts are missing");
 }
 
@@ -55,6 +54,7 @@ fn server_accepts_rendered_config() {
             purgeInterval: 0h, fourLetterWords: ['*'], additional: {globalOutstandingLimit: '2000'}},
         logging: {level: debug, format: text}, storage: {dataLog: {size: 1Gi}},
         network: {ports: {client: 2182, admin: 8081, metrics: 7001}}}";
+
     for spec in ["{}", "{replicas: 1}", "{replicas: 5, observers: {replicas: 2}}", every_field] {
         let objects = render(spec);
         let objects =
@@ -88,11 +88,13 @@ fn render(spec: &str) -> String {
         version: "1.0.0".to_owned(),
         ..Defaults::of_image("quorate:1").expect("it has a tag")
     };
+
     let spec: EnsembleSpec = serde_yaml::from_str(spec).expect("a script begins with a spec");
     let mut resource = CoordinationEnsemble::new("main", spec);
     resource.metadata.namespace = Some("coord".to_owned());
     resource.metadata.uid = Some("0b7e6d7c-0000-4000-8000-000000000000".to_owned());
     let desired = validate(&resource, &defaults).expect("a script's spec is valid");
+
     let observed = ObservedState {
         objects: BTreeMap::new(),
         foreign: BTreeMap::new(),
@@ -114,6 +116,7 @@ fn render(spec: &str) -> String {
         orders: ControlAnnotations::default(),
         memory: PlanState::default(),
     };
+
     let (desired, _) = effective_state(&desired, &observed);
     let objects = plan(&desired, "", &observed, 0).actions.into_iter().filter_map(|action| match action {
         PlanAction::Create(object) | PlanAction::Apply(object) => {

@@ -1,7 +1,5 @@
 //! An observer that learns from followers, over real sockets.
 //!
-//! In: an ensemble whose members have an observer master port. Out: sessions, reads and metrics.
-//!
 //! Invariants:
 //! * each member has its own address, since all use the same observer master port.
 //!
@@ -26,6 +24,7 @@ impl Ensemble {
             format!("server.{id}=127.0.0.{id}:{quorum}:{election}:{role};{client}\n")
         };
         let lines: String = ports.iter().enumerate().map(line).collect();
+
         let dirs: Vec<Dir> = ports.iter().map(|_| Dir::new()).collect();
         let spawn = |(number, dir): (usize, &Dir)| {
             dir.write("data/myid", &format!("{}\n", number + 1));
@@ -36,6 +35,7 @@ impl Ensemble {
             );
             Server::spawn(dir, &config, &[])
         };
+
         let mut servers: Vec<Server> = dirs.iter().enumerate().map(spawn).collect();
         servers.iter_mut().for_each(Server::wait_until_it_serves);
         Ensemble { servers, clients: ports.iter().map(|[client, ..]| *client).collect(), _dirs: dirs }
@@ -65,11 +65,13 @@ fn observer_session_survives_the_loss_of_its_observer_master() {
 
     let mut client = Client::connect(ensemble.clients[3]);
     assert_eq!(client.create_ephemeral("/here"), 0);
+
     assert!(ensemble.servers[first - 1].stop().success());
     assert!(client.is_closed());
     ensemble.servers[3].wait_for("to=Observing");
     let second = ensemble.master();
     assert!(second != first && second != leader, "{second}");
+
     let mut client = Client::reconnect(ensemble.clients[3], client.session, &client.password);
     assert_ne!(client.session, 0, "the session lives");
     assert_eq!(client.create("/there", b"x"), 0);

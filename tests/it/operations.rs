@@ -1,7 +1,5 @@
 //! The interfaces for operators over real sockets: four-letter words, admin commands, metrics.
 //!
-//! In: one server, and a client with an ephemeral node and a watch. Out: the replies.
-//!
 //! Invariants:
 //! * no process outlives its test.
 //!
@@ -90,12 +88,14 @@ fn send(port: u16, method: &str, path: &str, more: &str, body: &[u8]) -> (String
 fn four_letter_words_report_connections_sessions_and_watches() {
     let mut fixture = Fixture::new();
     let session = fixture.client.session;
+
     let cons = fixture.ask(b"cons");
     assert!(cons.contains(&format!(",sid=0x{session:x},lop=EXIS,")), "{cons}");
     assert!(
         cons.contains("[0](queued=0,recved=1,sent=0)\n\n"),
         "the requesting connection is listed, too: {cons}"
     );
+
     let dump = fixture.ask(b"dump");
     for part in [
         "SessionTracker dump:\nSession Sets (1)/(1):\n1 expire at ",
@@ -104,9 +104,11 @@ fn four_letter_words_report_connections_sessions_and_watches() {
     ] {
         assert!(dump.contains(part), "{part}: {dump}");
     }
+
     assert_eq!(fixture.ask(b"wchs"), "1 connections watching 1 paths\nTotal watches:1\n");
     assert_eq!(fixture.ask(b"wchc"), format!("0x{session:x}\n\t/node\n\n"));
     assert_eq!(fixture.ask(b"wchp"), format!("/node\n\t0x{session:x}\n\n"));
+
     assert_eq!(fixture.client.set("/node", b"y"), 0);
     assert_eq!(fixture.ask(b"wchp"), "\n", "the watch has fired");
 }
@@ -133,11 +135,14 @@ fn four_letter_words_set_the_trace_mask_and_reset_stats() {
 fn admin_commands_match_four_letter_words() {
     let fixture = Fixture::new();
     let session = fixture.client.session;
+
     let watches = fixture.command(200, "wchc", "");
     assert_eq!(watches["session_id_to_watched_paths"][session.to_string()][0], "/node");
     assert_eq!((&watches["command"], watches["error"].is_null()), (&"watches".into(), true));
+
     let connections = fixture.command(200, "connections", "");
     assert_eq!(connections["connections"][0]["session_id"], session);
+    // A connection that has sent nothing is listed without a session.
     let _silent = TcpStream::connect(("127.0.0.1", fixture.port)).unwrap();
     let silent = loop {
         let connections = fixture.command(200, "connections", "");
@@ -147,20 +152,26 @@ fn admin_commands_match_four_letter_words() {
     };
     assert_eq!((&silent["session_id"], &silent["last_cxid"]), (&0.into(), &0.into()), "{silent}");
     assert!(silent.as_object().unwrap()["last_operation"].is_null(), "{silent}");
+
     let dump = fixture.command(200, "dump", "");
     assert_eq!(dump["session_id_to_ephemeral_paths"][session.to_string()][0], "/mine");
+
     assert_eq!(fixture.command(200, "set_trace_mask?traceMask=7", "")["tracemask"], 7);
     assert_eq!(fixture.ask(b"gtmk"), "7");
     let wrong = fixture.command(200, "stmk?traceMask=x", "");
     assert_eq!(wrong["error"], "setTraceMask requires long traceMask argument, got x");
+
     assert_eq!(fixture.command(200, "lead", "")["error"], "server is not initialized");
     assert_eq!(fixture.command(200, "nothing", "")["error"], "Unknown command: nothing");
+
     let properties = fixture.command(200, "system_properties", "");
     assert_eq!(properties["zookeeper.admin.commandURL"], "/zk");
     assert!(!properties.to_string().contains("D/InIHSb7"), "secrets are hidden: {properties}");
+
     let (head, list) = fixture.http(fixture.admin, "GET", "/zk", "");
     assert!(head.starts_with("HTTP/1.1 200 "), "{head}");
     assert!(String::from_utf8(list).unwrap().contains("<a href=\"/zk/zabstate\">zabstate</a>\n<br/>\n"));
+
     for (method, path, status) in [
         ("PUT", "/zk/ruok", 405),
         ("TRACE", "/zk/ruok", 403),
@@ -199,20 +210,24 @@ fn snapshot_command_needs_all_permissions_and_is_rate_limited() {
     let fixture = Fixture::new();
     let auth = "Authorization: digest super:test\r\n";
     let error = |status, more| fixture.command(status, "snapshot?streaming=false", more)["error"].clone();
+
     assert_eq!(error(401, ""), "Auth info is missing for the command");
     for wrong in ["Authorization: nosuch super:test\r\n", "Authorization: digest\r\n"] {
         assert_eq!(error(401, wrong), "Not authenticated", "{wrong}");
     }
+
     let (head, body) = fixture.http(fixture.admin, "GET", "/zk/snapshot", auth);
     let value = |name: &str| head.lines().find_map(|line| line.strip_prefix(name)).unwrap().to_owned();
     assert_eq!(value("snapshot_size: "), body.len().to_string(), "{head}");
     assert!(body.starts_with(b"ZKSN"));
     let zxid = value("last_zxid: 0x");
     assert_eq!(fixture.command(200, "last_snapshot", "")["zxid"], zxid.as_str(), "the snapshot file is kept");
+
     let why = "snapshot is allowed once in 300 s (admin.rateLimiterIntervalInMS); try again later";
     assert_eq!(error(429, auth), why);
     let (head, _) = fixture.http(fixture.admin, "POST", "/zk/restore", auth);
     assert!(head.starts_with("HTTP/1.1 500 "), "the request has no snapshot: {head}");
+
     let fixture = Fixture::with("admin.snapshot.enabled=false\n", &[]);
     let answer = fixture.command(503, "snapshot", auth);
     assert_eq!(answer["error"], "snapshot is disabled: admin.snapshot.enabled is not true");
@@ -223,24 +238,30 @@ fn restore_on_a_standalone_server_survives_a_crash() {
     let announced = ["admin command refused", "restore command failed"];
     let mut fixture = Fixture::with("admin.rateLimiterIntervalInMS=0\n", &announced);
     let auth = "Authorization: digest super:test\r\n";
+
     let (head, copy) = fixture.http(fixture.admin, "GET", "/zk/snapshot", auth);
     let taken = head.lines().find_map(|line| line.strip_prefix("last_zxid: 0x")).unwrap();
     let taken = i64::from_str_radix(taken, 16).unwrap();
     assert_eq!((fixture.client.set("/node", b"y"), fixture.client.create("/later", b"")), (0, 0));
+
     let restore = |fixture: &Fixture, auth: &str, copy: &[u8]| {
         let (head, body) = fixture.send(fixture.admin, "POST", "/zk/restore", auth, copy);
         let body: serde_json::Value = serde_json::from_slice(&body).unwrap();
         (head.split_whitespace().nth(1).unwrap().to_owned(), body)
     };
+
     assert_eq!(restore(&fixture, "", &copy).0, "401");
+    // A damaged snapshot is rejected.
     let mut damaged = copy.clone();
     damaged[40] ^= 1;
     let (status, answer) = restore(&fixture, auth, &damaged);
     assert_eq!((status.as_str(), &answer["command"]), ("500", &"restore".into()), "{answer}");
     assert_eq!(fixture.client.data("/node").unwrap(), b"y", "nothing has changed");
+
     let (status, answer) = restore(&fixture, auth, &copy);
     assert_eq!((status.as_str(), &answer["last_zxid"]), ("200", &taken.into()), "{answer}");
     assert!(fixture.client.is_closed());
+
     // The session and its nodes are part of the snapshot.
     let (session, password) = (fixture.client.session, fixture.client.password.clone());
     let mut client = Client::reconnect(fixture.port, session, &password);
@@ -249,6 +270,7 @@ fn restore_on_a_standalone_server_survives_a_crash() {
     let mut wanted = [Ok(b"x".to_vec()), Ok(Vec::new()), Err(-101), Err(-101)];
     assert_eq!(shows(&mut client), wanted);
     assert_eq!(client.create("/after", b"z"), 0);
+
     fixture.server.kill();
     let mut server = Server::start(&fixture.dir, &fixture.config, &[]);
     let mut client = Client::reconnect(fixture.port, session, &password);
@@ -262,6 +284,7 @@ fn restore_on_a_standalone_server_survives_a_crash() {
 fn metrics_use_zookeeper_names_in_every_format() {
     let mut fixture = Fixture::new();
     assert_eq!(fixture.client.set("/node", b"y"), 0, "the watch fires");
+
     let (head, body) = fixture.http(fixture.metrics, "GET", "/metrics", "");
     assert!(head.contains("text/plain; version=0.0.4"), "{head}");
     let text = String::from_utf8(body).unwrap();
@@ -279,16 +302,19 @@ fn metrics_use_zookeeper_names_in_every_format() {
     ] {
         assert!(text.lines().any(|one| one == line), "{line}: {text}");
     }
+
     for stage in ["queue", "log", "apply", "reply"] {
         let line = format!("quorate_stage_seconds_count{{stage=\"{stage}\",}} 0.0");
         assert!(!text.contains(&line), "{line}");
         assert!(text.contains(&line[..line.len() - 3]), "{line}");
     }
+
     let names: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")).collect();
     let mut once = names.clone();
     once.sort_unstable();
     once.dedup();
     assert_eq!(names.len(), once.len(), "each name occurs once");
+
     assert!(fixture.ask(b"mntr").contains("\nzk_sum_node_changed_watch_count\t1\n"));
     let monitor = fixture.command(200, "monitor", "");
     assert_eq!((&monitor["sum_node_changed_watch_count"], &monitor["znode_count"]), (&1.into(), &7.into()));
@@ -298,6 +324,7 @@ fn metrics_use_zookeeper_names_in_every_format() {
 fn leader_reports_its_observer_links() {
     let (dirs, ports) = ([Dir::new(), Dir::new()], [(); 7].map(|()| free_port()));
     let [admin, client, quorum, election, far_client, far_quorum, far_election] = ports;
+
     let config = |at: usize, more: &str| {
         dirs[at].write("data/myid", &format!("{}\n", at + 1));
         format!(
@@ -307,15 +334,18 @@ fn leader_reports_its_observer_links() {
             dirs[at].data()
         )
     };
+
     let admin_at = format!("admin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\n");
     let mut leader = Server::start(&dirs[0], &config(0, &admin_at), &[]);
     let mut observer = Server::spawn(&dirs[1], &config(1, "admin.enableServer=false\n"), &[]);
     observer.wait_for("to=Observing");
     let _client = Client::connect(far_client);
+
     let command = |name: &str| {
         let (_, body) = send(admin, "GET", &format!("/commands/{name}"), "", &[]);
         serde_json::from_slice::<serde_json::Value>(&body).unwrap()
     };
+
     let told = command("observers");
     let link = &told["observers"][0];
     assert_eq!(
@@ -326,10 +356,12 @@ fn leader_reports_its_observer_links() {
     for counted in ["established", "packets_received", "packets_sent", "last_zxid"] {
         assert!(link[counted].as_i64().unwrap() > 0, "{counted}: {told}");
     }
+
     let monitor = command("monitor");
     assert!(monitor["cnt_2_learner_handler_qp_size"].as_i64().unwrap() > 0, "{monitor}");
     assert_eq!(monitor["looking_count"], 1, "{monitor}");
     assert!(monitor["cnt_quorum_ack_latency"].as_i64().unwrap() > 0, "{monitor}");
+
     assert!(command("orst")["error"].is_null());
     assert_eq!(command("observers")["observers"][0]["requests"], 0);
     assert!(observer.stop().success() && leader.stop().success());

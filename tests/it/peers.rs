@@ -1,7 +1,5 @@
 //! Reports of unreachable members, and members with several addresses.
 //!
-//! In: members in processes of their own, some of which are killed. Out: log lines, `/readyz`, `/v1/member`, metrics.
-//!
 //! Invariants:
 //! * members that start together and keep running are never reported as unreachable.
 //!
@@ -60,6 +58,7 @@ fn unreachable_member_is_reported_with_the_reason_until_it_returns() {
     let mut one = pair.spawn(0, &["member unreachable peer=2"]);
     let mut two = pair.spawn(1, &[]);
     [&mut one, &mut two].into_iter().for_each(Server::wait_until_it_serves);
+
     let peers = || {
         let (_, report) = http(admin, "GET /v1/member", "");
         serde_json::from_str::<Value>(&report).unwrap()["peers"].clone()
@@ -92,6 +91,7 @@ fn unreachable_member_is_reported_with_the_reason_until_it_returns() {
 #[test]
 fn multi_address_members_use_the_reachable_addresses() {
     let pair = Pair::new([&["127.0.0.3", "127.0.0.1"], &["127.0.0.2", "127.0.0.1"]]);
+
     // Another program uses one of the ports at first.
     let taken = TcpListener::bind(("127.0.0.1", pair.ports[1][2])).unwrap();
     let mut one = pair.spawn(0, &[]);

@@ -1,7 +1,5 @@
 //! `quorate recover`: an ensemble continues with one disk.
 //!
-//! In: ensembles of which most members are killed. Out: the command's text, and replies to clients afterwards.
-//!
 //! Invariants:
 //! * no file with data is deleted, not even on a member that returns.
 //!
@@ -87,6 +85,7 @@ fn recover_continues_from_one_disk_and_returning_member_keeps_its_files() {
     places.create("/lost", &[2, 3]);
     drop(servers);
 
+    // Neither a refusal nor a dry run changes a file.
     let (file, before) = (places.file(1), places.dir(1).names("data/version-2"));
     assert!(recover(&[&file, &places.file(2)], "2\n").refused(1).contains("these disks are a quorum"));
     assert!(recover(&[&file], "yes\n").refused(1).contains("the confirmation is not 1"));
@@ -108,6 +107,7 @@ fn recover_continues_from_one_disk_and_returning_member_keeps_its_files() {
 
     let _returned = places.start(&[2]);
     assert!(is_kept(2, "log.100000001"), "the only copy of /lost is gone");
+
     std::fs::remove_dir_all(places.dir(3).path("data/version-2")).unwrap();
     let _new = places.start(&[3]);
     let reconfig = steps.lines().last().unwrap().trim();
@@ -129,6 +129,7 @@ fn recover_picks_the_newer_disk_whether_or_not_its_server_runs() {
     places.create("/first", &[1, 2, 3, 4]);
     servers[0].stop();
     places.create("/second", &[2, 3, 4]);
+
     let (older, admin) = (places.file(1), format!("127.0.0.1:{}", places.0[1].1[3]));
     assert!(recover(&[&older, "--admin", &admin], "2\n").refused(1).contains("server 2 has a leader"));
     assert!(recover(&[&places.file(2)], "2\n").refused(21).contains("quorate.lock"));
@@ -170,17 +171,20 @@ fn operator_recovery_order_keeps_one_disk_and_sets_the_others_aside() {
         "quorate.ensembleIdFile={id}\nquorate.bootstrapTokenFile={token}\nquorate.retiredFile={retired}\n"
     );
     let places = Places::new(3, &format!("{DYNAMIC}{identity}"));
+
     let mut servers = places.start(&[1, 2, 3]);
     places.create("/kept", &[1, 2, 3]);
     servers[0].stop();
     places.create("/lost", &[2, 3]);
     drop(servers);
 
+    // The order of the operator: a new ensemble id, and the incarnation of the disk that is kept.
     let kept = std::fs::read_to_string(places.dir(1).path("data/quorate-identity")).unwrap();
     let kept = kept.lines().find_map(|line| line.strip_prefix("incarnation=")).unwrap();
     files.remove("token");
     files.write("id", "new");
     files.write("retired", &format!("ensemble=old keep={kept} epoch=1001\n"));
+
     // The other two would be a quorum with later data.
     let _servers = places.start(&[2, 3, 1]);
     for id in [2, 3] {

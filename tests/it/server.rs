@@ -1,7 +1,5 @@
 //! One server process over real sockets: start, stop, refusals, garbage, raw bytes of the client protocol.
 //!
-//! In: the program, configurations. Out: what a client, an operator and the next start see.
-//!
 //! Invariants:
 //! * no process outlives its test; a log line at `warn` or `error` fails the test unless the test announces
 //!   it.
@@ -85,15 +83,18 @@ fn stopping_leader_replies_to_completed_writes() {
     members.iter_mut().for_each(|member| member.server.wait_until_it_serves());
     let leads = |member: &Member| mode(member.port) == "leader";
     let mut leader = members.remove(members.iter().position(leads).expect("a leader"));
+
     let mut clients: Vec<Client> = (0..16).map(|_| Client::connect(leader.port)).collect();
     let prefix = |number| format!("/{number}-");
     for (number, client) in clients.iter_mut().enumerate() {
         client.begin_creates(&prefix(number), 32);
     }
+
     assert!(leader.server.stop().success());
     members[0].server.wait_until_it_serves();
     let mut other = Client::connect(members[0].port);
     other.sync("/");
+
     for (number, client) in clients.iter_mut().enumerate() {
         let done = (0..32).filter(|at| other.data(&format!("{}{at}", prefix(number))).is_ok()).count();
         assert_eq!(client.answers_until_closed(), done, "client {number}");
@@ -139,6 +140,8 @@ fn pings_keep_the_session_of_a_slow_reader_alive() {
     let (mut slow, mut other) = (Client::connect(port), Client::connect(port));
     assert_eq!(slow.create("/large", &[7; 1_000_000]), 0);
     slow.begin_reads("/large", 40);
+
+    // The silent client's session expires. The slow reader has the same timeout, and must outlive it.
     let mut silent = Client::connect(port);
     assert_eq!((silent.timeout, slow.timeout), (2_000, 2_000));
     assert_eq!(silent.create_ephemeral("/silent"), 0);
@@ -150,6 +153,7 @@ fn pings_keep_the_session_of_a_slow_reader_alive() {
             slow.begin_ping();
         }
     }
+
     assert_eq!(slow.end(40), [0; 40]);
     slow.close();
     assert!(server.stop().success());
@@ -167,11 +171,13 @@ fn garbage_on_any_port_closes_that_connection_only() {
             "closing link: invalid packet",
         ],
     );
+
     let mut client = Client::connect(ports[0]);
     let samples: [&[u8]; 4] = [&[0xff; 4096], b"GET / HTTP/1.1\r\n\r\n", &[0; 64], &[0, 0, 0, 1, 9]];
     for port in ports {
         for sample in samples {
             let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+
             // Errors are ignored, since the server may have closed the connection already.
             let _ = stream.write_all(sample).and_then(|()| stream.shutdown(std::net::Shutdown::Write));
             let mut rest = Vec::new();
@@ -179,6 +185,7 @@ fn garbage_on_any_port_closes_that_connection_only() {
             assert_eq!(rest, b"", "port {port} answered {sample:?}");
         }
     }
+
     assert_eq!(client.create("/a", b""), 0);
     assert!(server.stop().success());
 }
@@ -231,6 +238,7 @@ fn server_without_quorum_closes_connections_without_a_response() {
 fn contradictory_config_error_names_the_key() {
     let dir = Dir::new();
     let data = dir.data();
+
     for (text, want) in [
         ("clientPort=1\n".to_owned(), "zoo.cfg: dataDir is not set: expected a directory"),
         (
@@ -326,6 +334,7 @@ fn empty_disk_with_an_identity_votes_only_with_the_bootstrap_token() {
         dir.path("token").display()
     );
     let config = member(&dir, ports) + &files;
+
     let mut server = Server::start(&dir, &config, &[]);
     assert_eq!(Client::connect(ports[0]).create("/a", b""), 0);
     assert!(server.stop().success());
@@ -382,6 +391,7 @@ fn log_moves_to_its_own_volume_and_its_loss_is_detected() {
     let with_data = member(&dir, ports)
         + &format!("quorate.ensembleIdFile={}\nquorate.bootstrapTokenFile={}\n", path("id"), path("token"));
     let apart = format!("{with_data}dataLogDir={}\n", path("log"));
+
     let mut server = Server::start(&dir, &with_data, &[]);
     assert_eq!(Client::connect(ports[0]).create("/a", b"1"), 0);
     assert!(server.stop().success());
@@ -405,6 +415,7 @@ fn log_moves_to_its_own_volume_and_its_loss_is_detected() {
         Server::start(&dir, &expected, &["fuzzy snapshot without a log", "too few complete disks"]);
     assert!(server.stop().success());
     dir.remove("log");
+
     // A remnant of the log in dataDir, as after an interrupted move, does not replace it.
     dir.write("data/version-2/log.1", "");
     let mut server = Server::spawn(&dir, &apart, &["set aside: the log volume is new"]);
@@ -431,20 +442,24 @@ fn admin_port_serves_probes_and_requires_the_token() {
         dir.data(),
         dir.path("token").display()
     );
+
     let mut server = Server::start(&dir, &config, &["leadership transfer failed"]);
     for path in ["/livez", "/readyz", "/startupz"] {
         assert_eq!(http(admin, &format!("GET {path}"), ""), (200, "ok\n".to_owned()));
     }
+
     let (status, report) = http(admin, "GET /v1/member", "");
     assert_eq!(status, 200, "{report}");
     let report: serde_json::Value = serde_json::from_str(&report).unwrap();
     assert_eq!((&report["role"], &report["serving"]), (&"Leader".into(), &true.into()));
+
     assert_eq!(http(admin, "POST /v1/transfer", "").0, 401);
     assert_eq!(http(admin, "POST /v1/transfer", "Authorization: Bearer nonsense\r\n").0, 401);
     let (status, reason) = http(admin, "POST /v1/transfer", "Authorization: Bearer sesame\r\n");
     assert_eq!(status, 409, "{reason}");
     assert_eq!(http(admin, "GET /v1/drain", "").0, 405);
     assert_eq!(http(admin, "GET /nothing", "").0, 404);
+
     let (status, text) = http(metrics, "GET /metrics", "");
     assert_eq!(status, 200);
     assert!(text.contains("# TYPE znode_count gauge\nznode_count 5.0\n"), "{text}");

@@ -1,7 +1,5 @@
 //! Settings of a running server, and of one that does not start: `--check`, SIGHUP, `POST /v1/config`, the audit log.
 //!
-//! In: configurations. Out: changed settings, log lines, error messages.
-//!
 //! Invariants:
 //! * no process outlives its test; a log line at `warn` or `error` fails the test unless the test announces
 //!   it.
@@ -23,6 +21,7 @@ fn check_flag_reports_errors_without_starting() {
     let why = "good.cfg:3: nio.numWorkerThreads=2 has no effect: Quorate has no such threads";
     assert!(text.starts_with(why) && text.ends_with("the configuration can be used\n"), "{text}");
     assert!(!dir.path("there").exists(), "no directory is created");
+
     dir.write(
         "careful.cfg",
         "dataDir=there\nclientPort=0\nadmin.enableServer=false\ndatadir.autocreate=false\n",
@@ -31,6 +30,7 @@ fn check_flag_reports_errors_without_starting() {
     let (status, text) = run_with(&dir, &["--check", "--config", "careful.cfg"]);
     assert_eq!((status, started.0), (Some(3), Some(3)), "{text}");
     assert!(text.contains("there/version-2 does not exist, and datadir.autocreate is false"), "{text}");
+
     dir.write("bad.cfg", "dataDir=there\nclientPrt=1\n");
     for flag in ["--check", "--strict"] {
         let (status, text) = run_with(&dir, &[flag, "--config", "bad.cfg"]);
@@ -71,9 +71,11 @@ fn settings_change_by_sighup_and_by_the_admin_port() {
     let needs_restart = "changed setting needs a restart";
     let mut server = Server::start(&dir, &config(""), &[needs_restart, "maxClientCnxns=1 reached"]);
     let first = Client::connect(port);
+
     server.reload(&dir, &config("maxClientCnxns=1\ntickTime=77\n"));
     let mut refused = TcpStream::connect(("127.0.0.1", port)).unwrap();
     assert!(matches!(refused.read(&mut [0; 1]), Ok(0) | Err(_)), "there is one connection already");
+
     let post = |token: &str, body: &str| post(admin, token, body);
     assert!(post("wrong", "{}").starts_with("HTTP/1.1 401 "));
     let answer = post("secret", r#"{"tickTime": 5}"#);
@@ -86,6 +88,7 @@ fn settings_change_by_sighup_and_by_the_admin_port() {
         post("secret", r#"{"quorate.log.level": "loud"}"#)
             .contains("expected error, warn, info, debug or trace")
     );
+
     assert!(
         post("secret", r#"{"maxClientCnxns": 2, "quorate.log.level": "debug"}"#).starts_with("HTTP/1.1 200 ")
     );
@@ -95,6 +98,7 @@ fn settings_change_by_sighup_and_by_the_admin_port() {
     assert!(matches!(refused.read(&mut [0; 1]), Ok(0) | Err(_)), "there are two connections already");
     let monitor = ask(admin, "GET /commands/monitor HTTP/1.1\r\nHost: here\r\nConnection: close\r\n\r\n");
     assert!(monitor.contains("\"connection_rejected\": 2"), "both connections count as rejected: {monitor}");
+
     second.close();
     first.close();
     assert!(server.stop().success());
@@ -111,6 +115,7 @@ fn every_runtime_setting_takes_effect() {
         dir.path("token").display()
     );
     let mut server = Server::start(&dir, &config, &[]);
+
     for key in quorate::net::admin::runtime_config::keys() {
         let value = match key {
             "quorate.log.level" => "\"debug\"",
@@ -129,11 +134,13 @@ fn every_runtime_setting_takes_effect() {
         let answer = post(admin, "secret", &format!("{{\"{key}\": {value}}}"));
         assert!(answer.starts_with("HTTP/1.1 200 "), "{key}: {answer}");
     }
+
     let answer = post(admin, "secret", r#"{"minSessionTimeout": 7001}"#);
     assert!(
         answer.contains("minSessionTimeout <= maxSessionTimeout, but they are 7001ms and 7000ms"),
         "{answer}"
     );
+
     let mut client = Client::connect(port);
     assert_eq!(client.timeout, 7000, "the maximum");
     for number in 0..4 {
@@ -157,12 +164,14 @@ fn settings_change_atomically_and_show_effective_values() {
             dir.path("token").display()
         )
     };
+
     let get = |path| ask(admin, format!("GET {path} HTTP/1.1\r\nHost: here\r\nConnection: close\r\n\r\n"));
     let in_force = |key: &str| {
         let answer = get("/v1/config");
         let (_, value) = answer.split_once(&format!("\"{key}\":")).expect(key);
         value.split([',', '}']).next().unwrap().to_owned()
     };
+
     let unknown = "foo=1: expected a key that exists; the line has no effect";
     let refused = "configuration reload rejected";
     let mut server = Server::start(&dir, &config(""), &[unknown, refused, "key=\"tickTime\""]);
@@ -171,6 +180,7 @@ fn settings_change_atomically_and_show_effective_values() {
     let answer = post(admin, "secret", r#"{"maxClientCnxns": 7, "tickTime": 5}"#);
     assert!(answer.starts_with("HTTP/1.1 400 "), "{answer}");
     assert_eq!(in_force("maxClientCnxns"), "60", "a rejected request changes nothing");
+
     let answer = post(admin, "secret", r#"{"minSessionTimeout": 1000, "maxSessionTimeout": 2000}"#);
     assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
     assert_eq!(Client::connect(port).timeout, 2000);
@@ -186,6 +196,7 @@ fn settings_change_atomically_and_show_effective_values() {
     assert_eq!(in_force("connection_throttle_tokens"), "50");
     server.reload(&dir, &config("connectionMaxTokens=30\n"));
     assert_eq!(["minSessionTimeout", "connection_throttle_tokens"].map(in_force), ["6000", "30"]);
+
     server.reload(&dir, &config("tickTime=10\nmaxSessionTimeout=200\nmaxCnxns=9\n"));
     assert!(server.has_logged(refused), "the default minimum timeout follows from the tickTime of the start");
     assert_eq!(in_force("maxCnxns"), "0");
@@ -243,13 +254,16 @@ fn jute_maxbuffer_limits_neither_log_replay_nor_session_close() {
             "dataDir={data}\nclientPort={port}\nadmin.enableServer=false\njute.maxbuffer={frame_bytes_max}\n"
         )
     };
+
     let mut server = Server::start(&dir, &config(4_000_000), &[]);
     let large = vec![7; 3_000_000];
     assert_eq!(Client::connect(port).create("/large", &large), 0);
     server.kill();
+
     let mut server = Server::start(&dir, &config(1_000), &["closing client connection: invalid request"]);
     assert!(Client::connect(port).try_create("/larger", &[0; 2_000]).is_err());
     server.wait_for("but jute.maxbuffer allows 1000");
+
     let (mut client, mut other) = (Client::connect(port), Client::connect(port));
     assert_eq!(other.data("/large").map(|data| data == large), Ok(true));
     for number in 0..9 {
@@ -271,6 +285,7 @@ fn large_requests_share_a_budget_and_small_ones_pass() {
     );
     let mut server = Server::start(&dir, &config, &["closing client connection: invalid request"]);
     let (mut client, mut other) = (Client::connect(port), Client::connect(port));
+
     for number in 0..9 {
         assert_eq!(
             client.create(&format!("/n{number}"), &[0; 2000]),
@@ -278,11 +293,13 @@ fn large_requests_share_a_budget_and_small_ones_pass() {
             "a completed request frees its part of the budget"
         );
     }
+
     assert!(other.try_create("/large", &[0; 4000]).is_err(), "it exceeds the whole budget");
     server.wait_for("large request of 4");
     assert_eq!(client.create("/small", &[0; 100]), 0);
     assert_eq!(client.data("/large"), Err(-101));
     assert_eq!(mntr(port, "zk_large_requests_rejected"), "1");
+
     client.close();
     assert!(server.stop().success());
 }
@@ -319,10 +336,12 @@ fn auth_accepts_only_the_configured_schemes() {
     let taken = |port| {
         schemes.map(|(scheme, credential)| Client::connect(port).authenticate(scheme, credential).ok())
     };
+
     let (dir, port) = (Dir::new(), free_port());
     let mut server = Server::start(&dir, &config(&dir, port, ""), &[]);
     assert_eq!(taken(port), [Some(0), Some(-115), Some(-115)]);
     assert!(server.stop().success());
+
     let more = "ensembleAuthName=blue, main\nDigestAuthenticationProvider.enabled=false\n";
     let mut server = Server::start(&dir, &config(&dir, port, more), &[]);
     assert_eq!(
@@ -332,6 +351,7 @@ fn auth_accepts_only_the_configured_schemes() {
     );
     assert_eq!(["success", "fail"].map(|what| mntr(port, &format!("zk_ensemble_auth_{what}"))), ["1", "1"]);
     assert!(server.stop().success());
+
     let more = "authProvider.1=org.apache.zookeeper.server.auth.EnsembleAuthenticationProvider\n";
     let mut server = Server::start(&dir, &config(&dir, port, more), &[]);
     assert_eq!(taken(port), [Some(0); 3], "without a configured name, every name is accepted");
@@ -352,6 +372,7 @@ fn throttled_requests_wait_and_get_replies_in_order() {
             dir.data()
         );
         let mut server = Server::start(&dir, &config, &[]);
+
         let mut clients: Vec<Client> = (0..3).map(|_| Client::connect(port)).collect();
         clients
             .iter_mut()
@@ -360,6 +381,7 @@ fn throttled_requests_wait_and_get_replies_in_order() {
         for client in &mut clients {
             assert_eq!(client.end(20), [0; 20], "{limit}");
         }
+
         assert_eq!(mntr(port, "zk_outstanding_requests"), "0");
         let has_waited = mntr(port, "zk_request_throttle_wait_count") != "0";
         assert_eq!(has_waited, limit.starts_with("request_throttle"), "{limit}");

@@ -1,7 +1,5 @@
 //! `quorate shell`, run as a program on one server.
 //!
-//! In: commands as arguments and on standard input. Out: standard output, standard error and the exit status.
-//!
 //! Invariants:
 //! * the exit status is not 0 after a failure.
 //!
@@ -109,12 +107,14 @@ fn json_prints_one_object_per_command_and_event() {
     let fixture = Fixture::start();
     let script = "create /j text\nget -w /j\nset -b /j /w==\nget /j\ncreate /null\nget /null\nls /\ngetAcl /j\n\
                   get /nope\nsetquota -N 5 /j\nlistquota /j\nnonsense\n";
+
     let said = fixture.shell(&["--json"], script);
     assert_eq!(said.status, 127);
     assert_eq!(said.err, "");
     let lines: Vec<serde_json::Value> =
         said.out.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let (event, answers): (Vec<_>, Vec<_>) = lines.into_iter().partition(|line| line["event"].is_object());
+
     assert_eq!(answers.len(), 12, "{answers:?}");
     assert_eq!(answers[0]["created"], "/j");
     assert_eq!((&answers[1]["data"], &answers[1]["stat"]["dataLength"]), (&"text".into(), &4.into()));
@@ -126,6 +126,7 @@ fn json_prints_one_object_per_command_and_event() {
     assert_eq!(answers[8]["code"], "NoNode");
     assert_eq!(answers[10]["quota"]["countHardLimit"], 5);
     assert_eq!(answers[11]["error"], "Command not found: Command not found nonsense");
+
     let changed = event.iter().find(|line| line["event"]["type"] == "NodeDataChanged").unwrap();
     assert_eq!(changed["event"]["path"], "/j");
 }
@@ -135,11 +136,13 @@ fn null_and_empty_data_are_distinguished() {
     let fixture = Fixture::start();
     let commands = ["create /p/null", "create -s /p/seq-", "create -c /p/container", "create /p/empty ''"];
     assert_eq!(fixture.shell(&["-e", commands[0]], "").err, "Node does not exist: /p/null\n");
+
     let arguments: Vec<&str> = ["create /p"].iter().chain(&commands).flat_map(|one| ["-e", one]).collect();
     let said = fixture.shell(&arguments, "");
     let created =
         "Created /p\nCreated /p/null\nCreated /p/seq-0000000001\nCreated /p/container\nCreated /p/empty\n";
     assert_eq!((said.status, said.err.as_str()), (0, created));
+
     assert_eq!(fixture.out(&["get", "/p/null"]), "null\n");
     assert_eq!(fixture.out(&["get", "/p/seq-0000000001"]), "null\n");
     assert_eq!(fixture.out(&["get", "/p/empty"]), "\n");
@@ -162,6 +165,7 @@ fn event_of_several_watches_is_printed_once_and_in_order() {
     let script = "create /w x\ncreate /w/a x\naddWatch /w\naddWatch /w\naddWatch -m PERSISTENT /w/a\nget -w /w/a\n\
                   stat -w /w/a\nls -w /w/a\nset /w/a y\ncreate /w/a/b\ndelete /w/a/b\nremovewatches /w/a\n\
                   set /w/a z\nremovewatches /w\nset /w/a 1\nremovewatches /w\n";
+
     let said = fixture.shell(&[], script);
     assert_eq!(said.status, 1);
     let events = said.out.lines().filter_map(|line| {
@@ -169,6 +173,7 @@ fn event_of_several_watches_is_printed_once_and_in_order() {
             line.strip_prefix("WatchedEvent state:SyncConnected type:")?.split_once(" path:")?;
         Some(format!("{kind} {}", path.split(' ').next()?))
     });
+
     let expected = [
         "None null",
         "NodeDataChanged /w/a",
@@ -208,6 +213,7 @@ fn proxy(server: u16, requests: usize) -> u16 {
         let mut from_server = TcpStream::connect(("127.0.0.1", server)).unwrap();
         let mut to_client = from_client.try_clone().unwrap();
         let mut to_server = from_server.try_clone().unwrap();
+
         let (sent, listings) = channel();
         std::thread::spawn(move || {
             while let Ok(frame) = frame(&mut from_client) {
@@ -217,6 +223,7 @@ fn proxy(server: u16, requests: usize) -> u16 {
                 to_server.write_all(&frame).unwrap();
             }
         });
+
         let mut xids = Vec::new();
         while let Ok(frame) = frame(&mut from_server) {
             xids.extend(listings.try_iter());
@@ -340,20 +347,24 @@ fn connect_string_is_normalized_like_the_java_client() {
     let fixture = Fixture::start();
     let host = format!("127.0.0.1:{}", fixture.port);
     fixture.shell(&["-e", "create /app", "-e", "create /app/below"], "");
+
     let tool = |arguments: &[&str]| {
         let said = program(arguments);
         assert_eq!(said.status, 0, "{arguments:?}: {}{}", said.out, said.err);
         said.out
     };
+
     for servers in [format!("{host},"), format!(" {host} , ,{host}"), format!("{host}/")] {
         assert_eq!(tool(&["shell", "-server", &servers, "ls", "/"]), "[app, zookeeper]\n", "{servers:?}");
         let told = tool(&["status", "--server", &servers, "--admin", "0"]);
         assert_eq!(told.matches(&format!("-   {host} ")).count(), 1, "one row: {told}");
     }
+
     let below = format!(",{host}/app/");
     assert_eq!(tool(&["shell", "-server", &below, "ls", "/"]), "[below]\n");
     let load = ["--connections", "1", "--keys", "1", "--warm-up", "0", "--duration", "1"];
     tool(&[&["bench", "--server", &below], &load[..]].concat());
+
     // The load created its nodes below the chroot, and removed them.
     assert_eq!(fixture.out(&["-e", "ls /", "-e", "ls /app"]), "[app, zookeeper]\n[below]\n");
     let cversion = fixture.out(&["stat", "/app"]);
@@ -383,24 +394,29 @@ fn digest_acl_hash_is_computed_offline() {
 fn terminal_shows_help_and_hints() {
     let fixture = Fixture::start();
     let mut terminal = fixture.terminal(&[]);
+
     terminal.line("help");
     terminal.wait_for("show the data of a node");
     terminal.line("help get");
     terminal.wait_for("Example: get -s /app");
+
     terminal.line("create /app old");
     terminal.line("set /app {\"a\": 1}");
     terminal.wait_for("surplus arguments for set: 1}");
     terminal.wait_for("data with spaces needs quotes: set /app '{\"a\": 1}'");
     terminal.line("get /app");
     terminal.wait_for("\nold\r\n");
+
     terminal.line("digest bob:secret");
     terminal.wait_for("digest:bob:fyVmFCwVbTJYrznoSu1koqYEYF0=:cdrwa");
     terminal.line("setAcl /app digest:bob:secret:cdrwa");
     terminal.wait_for("use digest:bob:fyVmFCwVbTJYrznoSu1koqYEYF0=:cdrwa");
     terminal.line("getAcl /app");
     terminal.wait_for("'world,'anyone");
+
     terminal.line("rmr /app");
     terminal.wait_for("Command not found: rmr\r\n`deleteall PATH`");
+
     terminal.line("quit");
     assert_eq!(terminal.wait(), 127, "the status of the last command");
     let kept = terminal.history();

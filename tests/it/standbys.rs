@@ -1,7 +1,5 @@
 //! Standbys: servers that follow an ensemble which does not know them, and an ensemble of their own afterwards.
 //!
-//! In: an ensemble of three, and standbys of it. Out: replies to the clients of both, also after the standbys have left.
-//!
 //! Invariants:
 //! * the membership of the followed ensemble stays as it is.
 //!
@@ -129,6 +127,7 @@ fn write_during(ports: [u16; 3], action: impl FnOnce()) -> Vec<String> {
         }
         paths
     };
+
     std::thread::scope(|scope| {
         let writers = ports.map(|port| scope.spawn(move || write(port)));
         started.wait();
@@ -145,6 +144,7 @@ fn standby_serves_clients_without_joining_the_source() {
     let (dir, port) = (Dir::new(), free_port());
     let config = format!("{}admin.enableServer=false\n{follow}", config(&dir, 100, port));
     let mut standby = Server::start(&dir, &config, &["cannot follow the source"]);
+
     let (mut near, mut far) = (Client::connect(port), Client::connect(members[0].port));
     assert_eq!(near.session.to_be_bytes()[0], 100, "session ids begin with the id of the standby");
     assert_eq!((near.create("/near", b"1"), near.create_ephemeral("/mine")), (0, 0));
@@ -153,6 +153,7 @@ fn standby_serves_clients_without_joining_the_source() {
     assert_eq!(far.create("/far", b"2"), 0);
     near.sync("/");
     assert_eq!(near.data("/far"), Ok(b"2".to_vec()));
+
     assert!(ask(port, "srvr").contains("Mode: observer"));
     assert!(ask(port, "mntr").contains("\nzk_quorate_source_connected\t1\n"));
     assert_eq!((membership(members[0].port), membership(port)), (before.clone(), before));
@@ -178,8 +179,10 @@ fn detached_standbys_form_an_ensemble_with_epochs_beyond_the_source() {
     let places = Places::new();
     let port = places.client_port(0);
     let mut standbys = places.start(&follow);
+
     let mut client = Client::connect(port);
     assert_eq!((client.create("/a", b"1"), client.create_ephemeral("/mine")), (0, 0));
+
     // The standbys log this change of the source's membership, which must not become theirs.
     let source = members[1].port;
     let mut shell = Command::new(env!("CARGO_BIN_EXE_quorate"));
@@ -193,6 +196,7 @@ fn detached_standbys_form_an_ensemble_with_epochs_beyond_the_source() {
     assert_eq!((moved.session, moved.data("/mine")), (client.session, Ok(Vec::new())));
     assert_eq!(moved.create("/b", b""), 0);
     assert_eq!(membership(port).lines().filter(|line| line.starts_with("server.10")).count(), 3);
+
     let mut left = Client::connect(source);
     assert_eq!((left.create("/c", b""), left.data("/b")), (0, Err(-101)), "the source is another ensemble");
     let epochs = (epoch(source), epoch(port));
@@ -207,24 +211,28 @@ fn standbys_use_tls_and_sasl_only_towards_the_source() {
     let login = format!("QuorumLearner {{ {module} required username=\"zk\" password=\"one\"; }};\n");
     dir.write("jaas.conf", &(users + &login));
     dir.write("password", "one\n");
+
     let (_members, follow) = source(&format!(
         "sslQuorum=true\n{}quorum.auth.enableSasl=true\nquorum.auth.learnerRequireSasl=true\n\
          quorum.auth.serverRequireSasl=true\njava.security.auth.login.config={}\n",
         keys.lines("ssl.quorum", "member"),
         dir.path("jaas.conf").display()
     ));
+
     let (places, other) = (Places::new(), Dir::new());
     let untrusted = Keys::new(&other).lines("quorate.follow.ssl", "standby");
     let mut refused = places.start_one(0, &format!("{follow}quorate.follow.sslQuorum=true\n{untrusted}"));
     refused.wait_for("cannot follow the source");
     assert!(refused.has_logged("TLS: "), "the warning has the reason");
     refused.kill();
+
     let _standbys = places.start(&format!(
         "{follow}quorate.follow.sslQuorum=true\n{}quorate.follow.user=zk\n\
          quorate.follow.passwordFile={}\n",
         keys.lines("quorate.follow.ssl", "standby"),
         dir.path("password").display()
     ));
+
     let mut client = Client::connect(places.client_port(0));
     assert_eq!(client.create("/a", b"1"), 0);
     assert!(places.promote(&["--abandon-clients"]).done().contains("the new ensemble serves"));
@@ -260,6 +268,7 @@ fn promoted_standbys_keep_their_connections_and_every_write() {
             "{promoted}"
         );
     });
+
     client.sync("/");
     assert!(acknowledged.iter().all(|path| client.data(path).is_ok()));
     assert_eq!((client.data("/mine"), client.create("/after", b"")), (Ok(Vec::new()), 0));
@@ -286,21 +295,25 @@ fn single_reconfig_replaces_the_source_members() {
         "reconfigEnabled=true\nquorate.superPasswordFile={}\n",
         dir.path("password").display()
     ));
+
     let (places, settings) = (Places::new(), format!("{follow}reconfigEnabled=true\n"));
     let mut standbys = places.start(&settings);
     let mut unmoved = Client::connect(members[0].port);
     assert_eq!(unmoved.create_ephemeral("/mine"), 0);
     (0..3).for_each(|index| Client::connect(places.client_port(index)).close());
+
     let refused = places.promote(&[]);
     assert!(refused.out.contains("needs a user in --source-auth-file"), "{}", refused.out);
     refused.refused(1);
 
     let promoted = places.promote(&["--source-auth-file", dir.path("super").to_str().unwrap()]).done();
     assert!(promoted.contains("one reconfig has exchanged the members"), "{promoted}");
+
     // The client stays with its old server, which has no vote now.
     members[0].server.wait_until_it_serves();
     let mut unmoved = Client::reconnect(members[0].port, unmoved.session, &unmoved.password);
     assert_eq!(unmoved.create("/after", b""), 0);
+
     members.iter_mut().for_each(|member| member.server.kill());
     standbys.iter_mut().for_each(Server::kill);
     let _restarted = places.start(&settings);
@@ -332,6 +345,7 @@ fn settings_that_differ_from_the_source_are_reported() {
     let (members, follow) = source(
         "4lw.commands.whitelist=*\njute.maxbuffer=4000000\nextendedTypesEnabled=true\nskipACL=yes\nmaxSessionTimeout=90000\n",
     );
+
     let mut client = Client::connect(members[0].port);
     assert_eq!(client.create("/large", &vec![0; 3_000_000]), 0);
     assert_eq!(client.create_for("/digest", "digest", &format!("user:{}=", "a".repeat(43))), 0);
@@ -345,6 +359,7 @@ fn settings_that_differ_from_the_source_are_reported() {
             .status
             .success()
     );
+
     let places = Places::new();
     let mut standbys = places.start(&follow);
     standbys[0].wait_for("a setting differs");
@@ -360,6 +375,7 @@ fn settings_that_differ_from_the_source_are_reported() {
         assert!(evidence.contains(difference), "{difference} is missing in {evidence}");
     }
     assert!(!evidence.contains("tickTime"), "{evidence}");
+
     // A txn of that size arrives, too.
     assert_eq!(client.set("/large", &vec![1; 3_000_000]), 0);
     let mut near = Client::connect(places.client_port(0));
@@ -394,12 +410,15 @@ fn standbys_of_a_lost_ensemble_are_promoted_by_force() {
     let mut client = Client::connect(places.client_port(1));
     assert_eq!(client.create("/a", b"1"), 0);
     (0..3).for_each(|index| Client::connect(places.client_port(index)).sync("/"));
+
     let refusal = places.promote(&["--force"]).refused(1);
     assert!(refusal.contains("still connected"), "{refusal}");
+
     members.iter_mut().for_each(|member| member.server.kill());
     standbys.iter_mut().for_each(|standby| standby.wait_for("to=Looking"));
     let refusal = places.promote(&[]).refused(1);
     assert!(refusal.contains("use --force"), "{refusal}");
+
     // A standby that was unreachable finds that the others are promoted.
     standbys[2].kill();
     let promoted = places.promote(&["--force"]).done();
@@ -407,6 +426,7 @@ fn standbys_of_a_lost_ensemble_are_promoted_by_force() {
     standbys[..2].iter_mut().for_each(Server::wait_until_it_serves);
     standbys[2] = places.start_one(2, &following);
     standbys[2].wait_until_it_serves();
+
     let mut moved = Client::reconnect(places.client_port(1), client.session, &client.password);
     assert_eq!(
         (moved.session, moved.data("/a"), moved.create("/b", b"")),

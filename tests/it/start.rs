@@ -1,7 +1,5 @@
 //! Starting a server: arguments, encodings of files, directories, `--check`.
 //!
-//! In: arguments and files. Out: a server that serves, or a refusal that names the setting.
-//!
 //! Invariants:
 //! * no process outlives its test.
 //!
@@ -33,13 +31,16 @@ fn config_file_is_given_as_for_zkserver_or_by_flag() {
         let (status, text) = run_with(&dir, arguments);
         assert!(status == Some(2) && text.contains(want), "{arguments:?}: {text}");
     }
+
     let (status, text) = run_with(&dir, &["--check", "zoo.cfg", "tickTime=5", "clientPort=1"]);
     assert_eq!((status, text.as_str()), (Some(0), "the configuration can be used\n"), "a setting wins");
+
     let (status, text) = run_with(&dir, &["--config", "zoo.cfg", "other.cfg"]);
     let want = "expected one configuration file and KEY=VALUE, but found zoo.cfg and other.cfg";
     assert!(status == Some(2) && text.contains(want), "{text}");
     let (status, text) = run_with(&dir, &["nowhere.cfg"]);
     assert!(status == Some(2) && text.contains("read nowhere.cfg: No such file"), "{text}");
+
     std::fs::create_dir(dir.path("a=b")).unwrap();
     dir.write("a=b/zoo.cfg", "dataDir=data\nclientPort=1\n");
     let (status, text) = run_with(&dir, &["--check", &dir.path("a=b/zoo.cfg").display().to_string()]);
@@ -61,17 +62,20 @@ fn admin_port_binds_loopback_without_a_config_file() {
 fn relative_directories_are_created_with_their_parents() {
     let dir = Dir::new();
     dir.write("zoo.cfg", "dataDir=zookeeper/data\ndataLogDir=./logs/txns\nadmin.enableServer=false\n");
+
     let port = format!("clientPort={}", free_port());
     let (status, text) =
         run_with(&dir, &["zoo.cfg", &port, "clientPortAddress=127.0.0.1", "--stop-with-stdin"]);
     assert_eq!(status, Some(0), "it ends at once, since it has no input: {text}");
     assert_eq!(dir.names("zookeeper/data/version-2").len(), 3, "a snapshot and two epochs");
     assert!(dir.path("logs/txns/version-2").is_dir());
+
     // `--check` rejects what a start rejects.
     dir.write("file", "");
     dir.write("data/myid", "one\n");
     std::fs::create_dir(dir.path("data/version-2")).unwrap();
     dir.write("data/version-2/log.1", "");
+
     for (lines, status, want) in [
         (
             "dataDir=file/data\n",
@@ -99,6 +103,7 @@ fn relative_directories_are_created_with_their_parents() {
             );
         }
     }
+
     dir.remove("data/myid");
     dir.write("zoo.cfg", "dataDir=data\ndataLogDir=apart\n");
     for arguments in [&["--check", "zoo.cfg"][..], &["zoo.cfg"]] {
@@ -126,20 +131,24 @@ fn second_start_on_the_same_directory_changes_no_file() {
          preAllocSize=0\nelectionPortBindRetry=1\nserver.1=127.0.0.1:{quorum}:{election};127.0.0.1:{client}\n",
         dir.data()
     );
+
     let mut server = Server::start(&dir, &config, &[]);
     assert_eq!(Client::connect(client).create("/a", b""), 0);
     assert!(server.stop().success());
+
     // Another server has written the first part of a txn.
     let mut files_of_data = files(&dir.path("data")).into_keys();
     let log = files_of_data.rfind(|path| path.to_string_lossy().contains("/log.")).unwrap();
     std::fs::OpenOptions::new().append(true).open(&log).unwrap().write_all(b"part").unwrap();
     let before = files(&dir.path(""));
+
     for port in ports {
         let _running = TcpListener::bind(("127.0.0.1", port)).unwrap();
         let (status, text) = run_to_end(&dir, &config);
         assert!(text.contains(&format!("127.0.0.1:{port}: Address already in use")), "{status:?} {text}");
         assert!(files(&dir.path("")) == before, "the port {port} was bound too late: {text}");
     }
+
     let mut server = Server::start(&dir, &config, &["incomplete write at the end of the log"]);
     assert!(
         server.has_logged("incomplete write"),
@@ -173,8 +182,10 @@ fn config_file_may_have_any_editors_encoding() {
 #[test]
 fn clients_reach_every_address_of_the_configured_name() {
     let has_v6 = TcpListener::bind(("::1", 0)).is_ok();
+
     // The number of addresses of `localhost` depends on the machine.
     let named_v6 = has_v6 && ("localhost", 0).to_socket_addrs().unwrap().any(|address| address.is_ipv6());
+
     for (address, v4, v6) in
         [("localhost", true, named_v6), ("127.0.0.1", true, false), ("[::1]", false, true)]
     {
@@ -186,6 +197,7 @@ fn clients_reach_every_address_of_the_configured_name() {
             "dataDir={}\nclientPortAddress={address}\nclientPort={port}\nadmin.enableServer=false\n",
             dir.data()
         );
+
         let mut server = Server::start(&dir, &config, &[]);
         let reached = ["127.0.0.1", "::1"].map(|host| TcpStream::connect((host, port)).is_ok());
         assert_eq!(reached, [v4, v6], "{address}");
@@ -217,10 +229,12 @@ fn admin_port_in_use_stops_only_a_standalone_server() {
          initLimit=10\nsyncLimit=5\nserver.1=127.0.0.1:{quorum}:{election}\n",
         dir.data()
     );
+
     let (status, text) = run_to_end(&dir, &config);
     assert_eq!(status, Some(4), "{text}");
     let warning = format!("zoo.cfg:4: admin.serverPort={admin}: expected a port that can be listened on");
     assert!(text.contains(&warning), "{text}");
+
     let member = format!("{config}standaloneEnabled=false\n");
     let mut server = Server::start(&dir, &member, &["admin port unavailable; continuing without it"]);
     assert!(server.has_logged(&warning));
@@ -235,6 +249,7 @@ fn check_flag_detects_startup_errors() {
     let dir = Dir::new();
     let members = "initLimit=5\nsyncLimit=2\nserver.1=a:1:2\nserver.2=b:1:2\nserver.3=";
     dir.write("data/myid", "1\n");
+
     for (lines, want) in [
         ("", "zoo.cfg: clientPort is not set: expected a port for clients, such as 2181"),
         (
@@ -268,6 +283,7 @@ fn check_flag_detects_startup_errors() {
         assert!(status == Some(2) && text.contains(want), "{lines}: {status:?} {text}");
         assert_eq!(text.lines().count(), 1, "one mistake, one line: {text}");
     }
+
     dir.write("zoo.cfg", &format!("dataDir=data\n{members}c:1:2\nclientPort=5\n"));
     let (status, text) = run_with(&dir, &["--check", "zoo.cfg"]);
     assert_eq!((status, text.as_str()), (Some(0), "the configuration can be used\n"));
@@ -294,12 +310,14 @@ fn two_lost_disks_sync_from_the_third_despite_a_valid_bootstrap_token() {
     let (shared, dirs) = (Dir::new(), [Dir::new(), Dir::new(), Dir::new()]);
     shared.write("id", "blue\n");
     shared.write("token", "secret 1,2,3\n");
+
     let ports: [[u16; 3]; 3] = std::array::from_fn(|_| std::array::from_fn(|_| free_port()));
     let line = |(number, [client, quorum, election]): (usize, &[u16; 3])| {
         format!("server.{}=127.0.0.1:{quorum}:{election};127.0.0.1:{client}\n", number + 1)
     };
     let members: String = ports.iter().enumerate().map(line).collect();
     let start = |index: usize| voter_with_token(&dirs[index], &shared, index + 1, &members);
+
     let mut servers = [0, 1, 2].map(start);
     servers.iter_mut().for_each(Server::wait_until_it_serves);
     assert_eq!(Client::connect(ports[0][0]).create("/a", b""), 0);
@@ -309,11 +327,14 @@ fn two_lost_disks_sync_from_the_third_despite_a_valid_bootstrap_token() {
         dir.remove("data");
         std::fs::create_dir(dir.path("data")).unwrap();
     }
+
+    // The two empty disks would be a quorum without `/a`.
     let has_data = |index: usize| Client::connect(ports[index][0]).data("/a") == Ok(Vec::new());
     let mut servers = [0, 1, 2].map(start);
     servers.iter_mut().for_each(Server::wait_until_it_serves);
     assert!((0..3).all(has_data));
     servers.iter_mut().for_each(Server::kill);
+
     // From now on these disks count as complete.
     let mut servers = [0, 1].map(start);
     servers.iter_mut().for_each(Server::wait_until_it_serves);
@@ -326,6 +347,7 @@ fn copied_disks_form_a_separate_ensemble_at_new_addresses() {
     let (shared, dirs) = (Dir::new(), [Dir::new(), Dir::new(), Dir::new()]);
     shared.write("id", "blue\n");
     shared.write("token", "secret 1,2,3\n");
+
     let addresses = || {
         let ports: [[u16; 3]; 3] = std::array::from_fn(|_| std::array::from_fn(|_| free_port()));
         let line = |(number, [client, quorum, election]): (usize, &[u16; 3])| {
@@ -339,10 +361,12 @@ fn copied_disks_form_a_separate_ensemble_at_new_addresses() {
         servers.iter_mut().for_each(Server::wait_until_it_serves);
         servers
     };
+
     let (ports, members) = addresses();
     let mut originals = start(&members);
     assert_eq!(Client::connect(ports[0][0]).create("/a", b""), 0);
     originals.iter_mut().for_each(Server::kill);
+
     // As after a reconfig of the original ensemble: its disks contain the membership, too.
     for dir in &dirs {
         dir.write("data/quorate.dynamic.100000001", &members);

@@ -1,7 +1,5 @@
 //! TLS and SASL of real servers: accepted and rejected clients, and replaced credentials.
 //!
-//! In: the program, certificates made for each test. Out: what clients, members and the log see.
-//!
 //! Invariants:
 //! * the test client, which has no TLS, connects through a tunnel, so that every operation is the same as
 //!   without TLS.
@@ -60,6 +58,7 @@ fn client_certificate_gives_an_identity_on_either_port() {
         keys.lines("ssl", "server")
     );
     let mut server = Server::start(&dir, &config, &["connection rejected"]);
+
     let tunnel = keys.tunnel(secure, Some("alice"));
     assert!(ask(tunnel.port, "srvr").contains("Mode: standalone"));
     let mut alice = Client::connect(tunnel.port);
@@ -69,6 +68,7 @@ fn client_certificate_gives_an_identity_on_either_port() {
     // The session continues on the plain port, but without the identity of the certificate.
     let mut moved = Client::reconnect(plain, alice.session, &alice.password);
     assert_eq!((moved.session, moved.data("/private")), (alice.session, Err(-102)));
+
     let root = keys.tunnel(secure, Some("root"));
     assert_eq!(Client::connect(root.port).data("/private"), Ok(b"".to_vec()));
 
@@ -79,6 +79,7 @@ fn client_certificate_gives_an_identity_on_either_port() {
     server.provoke("the client started a TLS handshake, which this port does not accept", || {
         assert!(!is_answered(lost.port))
     });
+
     assert!(server.stop().success());
 }
 
@@ -93,14 +94,17 @@ fn unified_port_accepts_tls_and_plaintext_and_reloads_its_certificate() {
         keys.lines("ssl", "server")
     );
     let mut server = Server::start(&dir, &config, &["new certificate refused"]);
+
     let tunnel = keys.tunnel(port, Some("alice"));
     for port in [port, tunnel.port] {
         assert!(ask(port, "srvr").contains("Mode: standalone"));
     }
     assert!(ask(port, "mntr").contains("quorate_certificate_days_left"));
+
     std::fs::write(dir.path("server.pem"), "nothing").unwrap();
     server.wait_for("new certificate refused");
     assert!(ask(tunnel.port, "srvr").contains("Mode: standalone"), "the old one is in use");
+
     keys.issue("server", within(10 * 86_400));
     server.wait_for("certificate replaced");
     assert!(ask(tunnel.port, "srvr").contains("Mode: standalone"));
@@ -137,11 +141,13 @@ fn sasl_digest_md5_authenticates_jaas_users() {
         dir.path("jaas.conf").display()
     );
     let mut server = Server::start(&dir, &config, &["client failed to authenticate", "SASL users refused"]);
+
     assert_eq!(Client::connect(port).data("/"), Err(-124), "without authentication");
     let mut bob = Client::connect(port);
     assert_eq!(authenticate(&mut bob, "bob", "one"), 0);
     assert_eq!(bob.create_for("/private", "sasl", "bob"), 0);
     assert_eq!(bob.data("/private"), Ok(Vec::new()));
+
     let mut root = Client::connect(port);
     assert_eq!(authenticate(&mut root, "super", "adm"), 0);
     assert_eq!(root.data("/private"), Ok(Vec::new()));
@@ -151,6 +157,7 @@ fn sasl_digest_md5_authenticates_jaas_users() {
     dir.write("jaas.conf", "Server {");
     server.wait_for("new SASL users refused");
     assert_eq!(authenticate(&mut Client::connect(port), "bob", "one"), 0);
+
     dir.write("jaas.conf", &users("two"));
     server.wait_for("SASL users replaced");
     assert_eq!(authenticate(&mut Client::connect(port), "bob", "two"), 0);
@@ -205,20 +212,24 @@ fn members_migrate_from_plaintext_to_tls_by_reload() {
         ["member unreachable", "connection rejected", "closing connection on the election port", "no voter"];
     let mut members = spawn_members(3, &stores, &announced);
     members.iter_mut().for_each(|member| member.server.wait_until_it_serves());
+
     let mut client = Client::connect(members[0].port);
     assert_eq!(client.create("/a", b""), 0);
+
     for step in ["portUnification=true\n", "portUnification=true\nsslQuorum=true\n", "sslQuorum=true\n"] {
         for member in &mut members {
             member.reload(&format!("{stores}{step}"));
             assert_eq!(client.set("/a", step.as_bytes()), 0);
         }
     }
+
     // A restarted member connects with TLS. The others elect a new leader when the old one stops.
     members[1].restart(&format!("{stores}sslQuorum=true\n"));
     assert_eq!(client.set("/a", b"once"), 0);
     members[2].restart(&format!("{stores}sslQuorum=true\n"));
     members[0].server.wait_until_it_serves();
     assert_eq!(Client::connect(members[0].port).set("/a", b"twice"), 0);
+
     assert!(members.iter_mut().all(|member| member.server.stop().success()));
 }
 
@@ -234,8 +245,10 @@ fn guest_certificate_is_valid_only_for_guests() {
         "no voter",
         "observer",
     ];
+
     let mut members = spawn_members(3, &tls("member"), &announced);
     members.iter_mut().for_each(|member| member.server.wait_until_it_serves());
+
     let tls = tls("guest");
     keys.issue_for("guest", &[GUEST], within(86_400));
     let mut guest = Server::start(&place, &(guests::guest(&place, &members, port) + &tls), &[]);
@@ -257,9 +270,11 @@ fn guest_certificate_is_valid_only_for_guests() {
         ports[1],
         ports[2]
     );
+
     let mut stranger = Server::spawn(&other, &config, &["member unreachable"]);
     members[0].server.wait_for("the certificate is a guest's");
     stranger.kill();
+
     assert!(guest.stop().success() && members.iter_mut().all(|member| member.server.stop().success()));
 }
 
@@ -276,12 +291,15 @@ fn member_certificate_replaces_the_admin_token() {
         dir.data(),
         keys.lines("ssl.quorum", "member")
     );
+
     let mut server = Server::start(&dir, &config, &[]);
     keys.issue_for("stranger", &["elsewhere"], within(86_400));
+
     let drain = |port: u16| http(port, "POST /v1/drain", "").0;
     assert_eq!(drain(admin), 403, "without TLS");
     assert_eq!(drain(keys.tunnel(admin, None).port), 403, "without a certificate");
     assert_eq!(drain(keys.tunnel(admin, Some("stranger")).port), 403, "with another host's");
+
     let member = keys.tunnel(admin, Some("member"));
     let (_, report) = http(member.port, "GET /v1/member", "");
     assert!(report.contains(r#""ports":"admin""#) && report.contains(r#""accepts":"Both""#), "{report}");

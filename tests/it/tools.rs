@@ -1,7 +1,5 @@
 //! The tools for files, run as programs on directories that Apache ZooKeeper wrote.
 //!
-//! In: copies of `tests/data`. Out: what they print, their exit status, and what is on disk after them.
-//!
 //! Invariants:
 //! * the exit status is 21 for the directory of a running server, 22 for damage, and 2 for invalid arguments.
 //!
@@ -75,6 +73,7 @@ fn log_is_dumped_and_checked() {
 fn corruption_is_reported_with_file_and_offset() {
     let dir = sample("standalone");
     flip(&dir, "data/version-2/log.97", 87);
+
     let said = quorate(&dir, &["log", "check", "version-2/log.97"]);
     assert_eq!(said.status, 22);
     assert!(
@@ -82,9 +81,11 @@ fn corruption_is_reported_with_file_and_offset() {
         "{}",
         said.err
     );
+
     let started = quorate(&dir, &["log", "check", "--data-dir", "."]);
     assert_eq!(started.status, 22, "{}", started.err);
     assert!(started.err.contains("version-2/log.97 is damaged at offset 16"), "{}", started.err);
+
     let said = quorate(&dir, &["log", "dump", "version-2/log.97"]);
     assert_eq!((said.status, said.out.lines().count()), (22, 16), "the dump continues after the damage");
     assert!(said.out.contains("CRC ERROR - "), "{}", said.out);
@@ -139,16 +140,20 @@ fn log_is_truncated_only_as_requested() {
     let said = quorate(&dir, &["log", "check", "version-2/log.97.choppeda0", "version-2/log.97"]);
     assert!(said.out.contains("choppeda0: valid, 10 txns (0x97 to 0xa0)"), "{}", said.out);
     assert!(said.out.contains("log.97: valid, 14 txns"), "{}", said.out);
+
     assert_eq!(quorate(&dir, &["log", "cut", "version-2/log.97"]).status, 2);
+
     let whole = std::fs::read(dir.path("data/version-2/log.97")).unwrap();
     let said = quorate(&dir, &["log", "cut", "--in-place", "--after", "98", "version-2/log.97"]);
     assert_eq!(said.status, 2, "98 is 0x62");
     let why = "log.97: the file holds 0x97 to 0xa4, but not 0x62 (98); was 0x98 meant?\n";
     assert!(said.err.ends_with(why), "{}", said.err);
     assert_eq!(std::fs::read(dir.path("data/version-2/log.97")).unwrap(), whole);
+
     let said = quorate(&dir, &["log", "cut", "--in-place", "--after", "0x60", "version-2/log.3e"]);
     assert_eq!(said.status, 2);
     assert!(said.err.contains("log.97 continues it"), "{}", said.err);
+
     let said = quorate(&dir, &["log", "cut", "--in-place", "--after", "0xa0", "version-2/log.97"]);
     assert_eq!(said.status, 0, "{}", said.err);
     let said = quorate(&dir, &["log", "check", "--data-dir", "."]);
@@ -181,10 +186,12 @@ fn snapshots_are_dumped_summarized_and_compared() {
         said.out
     );
     assert!(said.out.contains("\n0x1000025830b0000, 10000, 0\n"), "{}", said.out);
+
     let said = quorate(&dir, &["snapshot", "stat", "--json", "version-2/snapshot.95"]);
     assert!(said.out.contains(r#""nodes":150"#) && said.out.contains(r#""zxid":"0x95""#), "{}", said.out);
     let said = quorate(&dir, &["snapshot", "stat", "--below", "/zookeeper", "version-2/snapshot.95"]);
     assert!(said.out.starts_with(" /zookeeper\n   children: 2\n"), "{}", said.out);
+
     let same = quorate(&dir, &["snapshot", "diff", "version-2/snapshot.95", "version-2/snapshot.95"]);
     assert_eq!((same.status, same.out.as_str()), (0, ""));
     let said = quorate(&dir, &["snapshot", "diff", "version-2/snapshot.3c", "version-2/snapshot.95"]);
@@ -207,6 +214,7 @@ fn closed_stdout_does_not_panic() {
         &["purge", "--data-dir", ".", "--dry-run"],
         &["man"],
     ];
+
     for tool in tools {
         let run = |out: Stdio| {
             let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
@@ -214,9 +222,11 @@ fn closed_stdout_does_not_panic() {
             let done = command.output().unwrap();
             (done.status.code(), String::from_utf8(done.stderr).unwrap())
         };
+
         let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
         let why = "quorate: write to standard output: No space left on device (os error 28)\n";
         assert_eq!(run(full.into()), (Some(1), why.to_owned()), "{tool:?}");
+
         let (reader, closed) = std::io::pipe().unwrap();
         drop(reader);
         assert_eq!(run(closed.into()), (Some(1), String::new()), "{tool:?}");
@@ -233,6 +243,7 @@ fn tools_do_not_touch_a_running_servers_directory() {
     let mut server = Server::start(&dir, &config, &[]);
     dir.write("zoo.cfg", &config);
     let zoo_cfg = dir.path("zoo.cfg").display().to_string();
+
     let tools: [&[&str]; 3] = [&["log", "check"], &["purge"], &["init", "--myid", "1", "--force"]];
     for tool in tools {
         let said = quorate(&dir, &[tool, &["--config", &zoo_cfg]].concat());
@@ -241,12 +252,14 @@ fn tools_do_not_touch_a_running_servers_directory() {
     }
     let said = quorate(&dir, &["snapshot", "check", "version-2/snapshot.0.snappy"]);
     assert_eq!(said.out, "version-2/snapshot.0.snappy: valid, 4 nodes, snappy, no digest\n");
+
     assert!(server.stop().success());
 
     let said = quorate(&dir, &["log", "check", "--config", &zoo_cfg]);
     assert_eq!(said.status, 0, "{}", said.err);
     let said = quorate(&dir, &["purge", "--config", &zoo_cfg, "--dry-run"]);
     assert_eq!((said.status, said.out.as_str()), (0, "0 files\n"));
+
     let said = quorate(&dir, &["init", "--config", &zoo_cfg, "--myid", "3"]);
     assert_eq!(said.status, 2);
     assert!(said.err.contains("it already exists") && said.err.contains("--force"), "{}", said.err);
@@ -255,6 +268,7 @@ fn tools_do_not_touch_a_running_servers_directory() {
     let mut names = dir.names("data");
     names.sort();
     assert_eq!(names, ["initialize", "myid", "quorate.lock", "version-2"]);
+
     assert_eq!(quorate(&dir, &["init", "--myid", "-1", "--data-dir", "."]).status, 2);
     let said = quorate(&dir, &["init", "--myid", "70000", "--data-dir", "new/data"]);
     assert_eq!(

@@ -1,7 +1,5 @@
 //! A single member that is killed at any moment under load, also while it starts.
 //!
-//! In: the program. Out: the number of kills and of acknowledged writes, or an error that lists the losses.
-//!
 //! Invariants:
 //! * the checked data was read from disk: the last kill comes after the last write.
 //!
@@ -40,6 +38,7 @@ pub async fn kill(program: &Path) -> anyhow::Result<String> {
     let ledger = Arc::new(Ledger::default());
     let clients = Clients { writers: 8, setters: 4, holders: 4, session: SESSION };
     let load = Load::start(&server.hosts(), clients, &ledger).await?;
+
     let end = Instant::now() + KILLING;
     let (mut rng, mut kills) = (Rng::new(2), 0);
     while Instant::now() < end {
@@ -51,16 +50,20 @@ pub async fn kill(program: &Path) -> anyhow::Result<String> {
         server.restart(0)?;
         kills += 1;
     }
+
     server.all_serve(RECOVERY).await?;
     load.stop().await?;
+    // One more kill after the last write, so that the checked data comes from the disk.
     server.kill(0).await?;
     server.restart(0)?;
     server.all_serve(RECOVERY).await?;
+
     let (acknowledged, lost) = (ledger.acknowledged(), ledger.lost());
     ensure!(lost.is_empty(), "{} sessions or sets lost:\n{}", lost.len(), lost.join("\n"));
     has_all(&server, 0, &acknowledged).await?;
     ensure!(!acknowledged.is_empty() && ledger.sets() > 0, "nothing was written");
     ensure!(kills >= KILLS_MIN, "only {kills} kills in {KILLING:?}");
+
     drop(server);
     std::fs::remove_dir_all(&dir).with_context(|| format!("remove {}", dir.display()))?;
     Ok(format!(

@@ -1,7 +1,5 @@
 //! An ensemble of real processes on this machine.
 //!
-//! In: the program, a directory. Out: running members, and what `srvr` reports about them.
-//!
 //! Invariants:
 //! * every process ends when the ensemble is dropped;
 //! * the ports were free just before the first start, and stay the same after restarts.
@@ -64,6 +62,7 @@ impl Ensemble {
             )
         });
         let servers: String = servers.collect();
+
         let mut members = Vec::new();
         for (at, ports) in ports.chunks(3).enumerate() {
             let home = dir.join(format!("member-{}", at + 1));
@@ -78,6 +77,7 @@ impl Ensemble {
             let (log, client_port, quorum_port) = (home.join("log"), ports[0], ports[1]);
             members.push(Member { config, settings, log, client_port, quorum_port, process: None });
         }
+
         let mut ensemble = Ensemble { program: program.to_owned(), members };
         for at in 0..size {
             ensemble.restart(at)?;
@@ -197,9 +197,11 @@ impl Ensemble {
                     }
                 }
             };
+
             if timeout_at(end, serves).await.is_err() {
                 bail!("member {} does not serve within {within:?}; {}", at + 1, self.state().await);
             }
+
             let process = self.members[at].process.as_mut().context("a member is down")?;
             if let Some(status) = process.try_wait()? {
                 bail!("member {} has ended: {status}; {}", at + 1, self.state().await);
@@ -212,6 +214,7 @@ impl Ensemble {
     pub async fn all_in_sync(&mut self, within: Duration) -> anyhow::Result<()> {
         let end = Instant::now() + within;
         self.all_serve(within).await?;
+
         let mut look = interval(LOOK_EVERY);
         let mut newest = 0;
         for at in 0..self.size() {
@@ -219,6 +222,7 @@ impl Ensemble {
             let txn = zxid(&self.host(at)).await.filter(|zxid| zxid & 0xffff_ffff != 0);
             newest = newest.max(txn.unwrap_or(0));
         }
+
         for at in 0..self.size() {
             let host = self.host(at);
             let catches_up = async {

@@ -1,7 +1,5 @@
 //! The figures of this machine that need no cluster, as rows of the table in docs/benchmarks.md.
 //!
-//! In: the program. Out: rows `| what | measured |` on standard output.
-//!
 //! Invariants:
 //! * each row was measured in this run;
 //! * no other process of this project runs meanwhile.
@@ -34,8 +32,10 @@ pub async fn run(program: &Path) -> anyhow::Result<()> {
         elections[0].as_millis(),
         elections[ELECTIONS - 1].as_millis()
     );
+
     let (sessions, bytes) = idle::measure(program).await?;
     println!("| Memory of an idle session, of {sessions} | {:.1} KiB |", bytes as f64 / 1024.0);
+
     for size in [1, 3] {
         let members = if size == 1 { "one member" } else { "three members" };
         let dir = fresh_directory("figures")?;
@@ -67,6 +67,7 @@ async fn bench(program: &Path, hosts: &str, mix: &str) -> anyhow::Result<String>
         .output()
         .await
         .context("run bench")?;
+
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     ensure!(output.status.success(), "bench: {text}{}", String::from_utf8_lossy(&output.stderr));
     let line = text.lines().last().context("bench says nothing")?;
@@ -86,15 +87,18 @@ async fn elections(program: &Path) -> anyhow::Result<Vec<Duration>> {
         .context("start quorate local")?;
     let mut lines = BufReader::new(local.stdout.take().context("its output is piped")?).lines();
     let hosts: Vec<String> = (0..3).map(|at| format!("127.0.0.1:{}", base + at)).collect();
+
     let mut times = Vec::new();
     while times.len() < ELECTIONS {
         timeout(WHOLE, whole(&hosts)).await.context("the ensemble is not whole in time")?;
         let leader = timeout(WHOLE, leader_of(&hosts)).await.context("nobody leads in time")?;
         kill_member(&local, leader + 1).await?;
         let killed = Instant::now();
+
         // The killed member may also become the leader again, if it restarts early enough to be elected.
         timeout(WHOLE, leader_of(&hosts)).await.context("nobody leads in time")?;
         times.push(killed.elapsed());
+
         // `quorate local` prints that the member ended, and that it was restarted.
         let again = async {
             while let Ok(Some(line)) = lines.next_line().await {
@@ -105,6 +109,7 @@ async fn elections(program: &Path) -> anyhow::Result<Vec<Duration>> {
         };
         timeout(WHOLE, again).await.context("a member is not started again in time")?;
     }
+
     local.kill().await.context("stop quorate local")?;
     times.sort();
     Ok(times)

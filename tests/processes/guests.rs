@@ -1,7 +1,5 @@
 //! The cost of guests for the members, while many guests start at once and afterwards.
 //!
-//! In: the program. Out: processor time of the followers for each write, without and with guests.
-//!
 //! Invariants:
 //! * the guests here only receive: they cause no load of their own, and use little of the machine;
 //! * one client writes all the time, one write after the other.
@@ -60,15 +58,18 @@ pub async fn measure(program: &Path, crowd: Crowd) -> anyhow::Result<String> {
     let dir = fresh_directory("guests")?;
     let mut ensemble = Ensemble::start(program, &dir, 3).await?;
     let leader = ensemble.leader(RECOVERY).await?;
+
     let client = Client::connect(&ensemble.hosts()).await?;
     let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
     for number in 0..crowd.tree_mb * 10 {
         client.create(&format!("/{number}"), &[7; 100_000], &options).await?;
     }
     drop(client);
+
     let followers: Vec<usize> = (0..3).filter(|at| *at != leader).collect();
     load(program, &ensemble, &followers).await?; // makes the nodes that it writes
     let without = load(program, &ensemble, &followers).await?;
+
     let (began, mut joining, mut guests) = (Instant::now(), JoinSet::new(), JoinSet::new());
     for number in 0..crowd.guests {
         joining.spawn(join(ensemble.quorum_host(followers[number % 2]), FIRST_ID + number as i64));
@@ -78,8 +79,10 @@ pub async fn measure(program: &Path, crowd: Crowd) -> anyhow::Result<String> {
         guests.spawn(receive(joined??));
     }
     let took = began.elapsed();
+
     let with = load(program, &ensemble, &followers).await?;
     ensure!(guests.try_join_next().is_none(), "a member closed the link of a guest");
+
     let said = format!(
         "{} guests that got {} MB each were in sync after {:.0} s; a write cost a follower {:.0} µs of processor time before, \
          {:.0} µs meanwhile and {:.0} µs after that, at {:.0}, {:.0} and {:.0} writes a second",
@@ -146,6 +149,7 @@ async fn join(host: String, id: i64) -> anyhow::Result<TcpStream> {
         mark: Some(mark),
     };
     say(&mut stream, &greeting).await?;
+
     let (mut decoder, mut bytes) = (Decoder::new(Side::Learner, Limits::default()), BytesMut::new());
     loop {
         let reply = match decoder.feed(&mut bytes)? {

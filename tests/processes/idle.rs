@@ -1,7 +1,5 @@
 //! The memory of an idle server: for each idle session, and after a restart.
 //!
-//! In: the program. Out: bytes of resident memory.
-//!
 //! Invariants:
 //! * every session has had traffic, so that buffers that stay allocated after traffic are counted.
 //!
@@ -49,13 +47,17 @@ pub async fn measure(program: &Path) -> anyhow::Result<(usize, usize)> {
     let dir = fresh_directory("idle")?;
     let ensemble = Ensemble::start(program, &dir, 1).await?;
     let process = ensemble.process(0).context("the member runs")?;
+
     let _first = open(&ensemble.host(0), SESSIONS_FIRST).await?;
     let before = resident_bytes(process)?;
+
     let count = SESSIONS_MAX.min(descriptors()?.saturating_sub(DESCRIPTORS_SPARE));
     let mut sessions = open(&ensemble.host(0), count).await?;
     for session in &mut sessions {
         ping(session).await?;
     }
+
+    // The server frees the buffers of idle connections with a delay, so wait until its memory stops falling.
     let end = Instant::now() + RELEASE_WAIT;
     let mut look = interval(Duration::from_millis(100));
     let mut least = usize::MAX;
@@ -75,18 +77,21 @@ pub async fn measure(program: &Path) -> anyhow::Result<(usize, usize)> {
 pub async fn measure_start(program: &Path) -> anyhow::Result<(usize, usize)> {
     let dir = fresh_directory("start")?;
     let mut ensemble = Ensemble::start(program, &dir, 1).await?;
+
     let client = Client::connect(&ensemble.host(0)).await?;
     let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
     for number in 0..NODES {
         client.create(&format!("/{number}"), &[7; NODE_BYTES], &options).await?;
     }
     let before = resident_bytes(ensemble.process(0).context("the member runs")?)?;
+
     ensemble.kill(0).await?;
     ensemble.restart(0)?;
     ensemble.all_serve(RECOVERY).await?;
     let (_, stat) = client.get_data(&format!("/{}", NODES - 1)).await?;
     ensure!(usize::try_from(stat.data_length)? == NODE_BYTES, "the last node is not whole: {stat:?}");
     drop(client); // its pings would be traffic
+
     let process = ensemble.process(0).context("the member runs")?;
     let (end, mut look) = (Instant::now() + RELEASE_WAIT, interval(Duration::from_millis(100)));
     loop {

@@ -1,7 +1,5 @@
 //! Clients that write and hold sessions while members are killed, and a record of the results.
 //!
-//! In: hosts. Out: every acknowledged write, every lost session, the longest time without an acknowledged write.
-//!
 //! Invariants:
 //! * a write counts as acknowledged only after the client has received the reply;
 //! * a write without a reply counts neither as done nor as failed, and its path is never used again.
@@ -126,6 +124,7 @@ impl Load {
         for top in ["/written", "/set", "/held"] {
             first.create(top, b"", &options).await.with_context(|| format!("create {top}"))?;
         }
+
         let (mut clients, mut sessions, stop) = (JoinSet::new(), Vec::new(), CancellationToken::new());
         for number in 0..writers {
             let (client, ledger, stop) =
@@ -133,12 +132,14 @@ impl Load {
             sessions.push(client.clone());
             clients.spawn(write(client, format!("/written/{number}"), ledger, stop));
         }
+
         for number in 0..setters {
             let (client, ledger, stop) =
                 (connect_for(hosts, session).await?, Arc::clone(ledger), stop.clone());
             sessions.push(client.clone());
             clients.spawn(set(client, format!("/set/{number}"), ledger, stop));
         }
+
         for number in 0..holders {
             let (client, ledger, stop) =
                 (connect_for(hosts, session).await?, Arc::clone(ledger), stop.clone());
@@ -148,6 +149,7 @@ impl Load {
             sessions.push(client.clone());
             clients.spawn(hold(client, path, ledger, stop));
         }
+
         Ok(Load { clients, sessions, stop })
     }
 
@@ -202,6 +204,7 @@ async fn write(
         if stop.is_cancelled() {
             break;
         }
+
         let directory = format!("{top}/{}", number / DIRECTORY);
         if number % DIRECTORY == 0 {
             make(&client, &directory).await?;
@@ -230,6 +233,7 @@ async fn set(
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     make(&client, &path).await?;
+
     let (mut last, mut count) = (0, 0);
     for number in 1u64.. {
         if stop.is_cancelled() {
@@ -253,6 +257,8 @@ async fn set(
             }
         }
     }
+
+    // The load has stopped. The node must hold the last acknowledged value, or a later one without a reply.
     loop {
         match client.get_data(&path).await {
             Ok((data, _)) => {
@@ -304,6 +310,7 @@ async fn hold(
             return Ok(());
         }
     }
+
     let session = client.session_id().0;
     loop {
         match client.check_stat(&path).await {

@@ -60,6 +60,7 @@ fn main() -> ExitCode {
         }
         _ => runtime.block_on(judge_all()),
     };
+
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -111,6 +112,7 @@ async fn kill_leaders() -> anyhow::Result<String> {
         &ledger,
     )
     .await?;
+
     let end = Instant::now() + KILLING;
     let mut rng = Rng::new(1);
     let mut elections = Vec::new();
@@ -125,6 +127,7 @@ async fn kill_leaders() -> anyhow::Result<String> {
         ensemble.restart(leader)?;
         ensemble.all_serve(RECOVERY).await?;
     }
+
     load.stop().await?;
     elections.sort();
     let kills = elections.len();
@@ -133,6 +136,7 @@ async fn kill_leaders() -> anyhow::Result<String> {
         elections[kills / 2],
         elections[kills - 1]
     );
+
     let judged = judge(&ensemble, &ledger, kills).await?;
     drop(ensemble);
     std::fs::remove_dir_all(&dir).with_context(|| format!("remove {}", dir.display()))?;
@@ -160,6 +164,7 @@ pub async fn judge_data(ensemble: &Ensemble, ledger: &Ledger) -> anyhow::Result<
         ledger.sets(),
         ledger.unknown()
     );
+
     let mut first: Option<BTreeSet<String>> = None;
     for at in 0..ensemble.size() {
         match (has_all(ensemble, at, &acknowledged).await, &first) {
@@ -171,6 +176,7 @@ pub async fn judge_data(ensemble: &Ensemble, ledger: &Ledger) -> anyhow::Result<
             }
         }
     }
+
     ensure!(lost.is_empty(), "{} losses:\n{}", lost.len(), lost.join("\n"));
     ensure!(!acknowledged.is_empty(), "nothing was written");
     Ok(acknowledged.len())

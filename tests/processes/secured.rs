@@ -1,7 +1,5 @@
 //! Members that move from plain connections to TLS under load, with certificates that are valid for seconds only.
 //!
-//! In: the program. Out: the longest gap between two writes, or an error.
-//!
 //! Invariants:
 //! * clients without TLS write all the time and keep their sessions;
 //! * every second, every member accepts a client with the newest certificate and refuses one with an expired
@@ -108,6 +106,7 @@ pub async fn change(program: &Path) -> anyhow::Result<String> {
     let ledger = Arc::new(Ledger::default());
     let clients = Clients { writers: 4, setters: 2, holders: 16, session: SESSION };
     let load = Load::start(&ensemble.hosts(), clients, &ledger).await?;
+
     let mut second = interval(Duration::from_secs(1));
     let mut accepted = 0;
     for passed in 0..SECONDS {
@@ -118,10 +117,12 @@ pub async fn change(program: &Path) -> anyhow::Result<String> {
                 ensemble.reload(at, step)?;
             }
         }
+
         if passed == RENEWAL {
             let leader = ensemble.leader(crate::RECOVERY).await?;
             ensemble.stop(leader).await?;
             ensemble.restart(leader)?;
+            // The certificates are short-lived, so they must be renewed during the wait, too.
             let mut wait = std::pin::pin!(ensemble.all_serve(crate::RECOVERY));
             loop {
                 tokio::select! {
@@ -130,6 +131,7 @@ pub async fn change(program: &Path) -> anyhow::Result<String> {
                 }
             }
         }
+
         for at in 0..ensemble.size() {
             let host = ensemble.host(at);
             let answer = files.ask(&host, "client").await;
@@ -141,10 +143,12 @@ pub async fn change(program: &Path) -> anyhow::Result<String> {
             accepted += 1;
         }
     }
+
     load.stop().await?;
     let (gap, lost) = (ledger.longest_gap(), ledger.lost());
     ensure!(lost.is_empty(), "{} sessions or sets lost:\n{}", lost.len(), lost.join("\n"));
     ensure!(gap <= GAP_MAX, "no write was acknowledged for {gap:?}");
+
     drop(ensemble);
     std::fs::remove_dir_all(&dir).with_context(|| format!("remove {}", dir.display()))?;
     Ok(format!("moved to TLS with a gap of {gap:?}, {accepted} clients under {SECONDS} certificates"))

@@ -1,7 +1,5 @@
 //! Three members that are killed, frozen and emptied in turn, under load.
 //!
-//! In: the program, a duration. Out: the number of turns, or an error that lists the losses.
-//!
 //! Invariants:
 //! * a turn begins after all members are in sync and all clients connected, and empties one disk at most: every
 //!   acknowledged write is on a disk that stays;
@@ -69,7 +67,9 @@ pub async fn run(program: &Path, duration: Duration) -> anyhow::Result<String> {
     let ledger = Arc::new(Ledger::default());
     let clients = Clients { writers: 4, setters: 4, holders: 16, session: SESSION };
     let load = Load::start(&ensemble.hosts(), clients, &ledger).await?;
+
     let began = Instant::now();
+
     // A seed could not repeat a run, because the timing of real processes differs. The output shows the turns.
     let mut rng = Rng::new(u64::from(std::process::id()));
     let (mut round, mut turns) = (Vec::new(), 0);
@@ -78,20 +78,24 @@ pub async fn run(program: &Path, duration: Duration) -> anyhow::Result<String> {
             round = FAULTS.to_vec();
         }
         let fault = round.swap_remove(rng.below(round.len() as u64) as usize);
+
         let leader = ensemble.leader(RECOVERY).await?;
         let member = rng.below(ensemble.size() as u64) as usize;
         let is_for_all = fault == Fault::FreezeAll;
         let target = if is_for_all { "all members".into() } else { format!("member {}", member + 1) };
         println!("{:5.1} s: {fault:?} {target}; member {} leads", began.elapsed().as_secs_f64(), leader + 1);
+
         inflict(&mut ensemble, fault, member, leader, &mut rng).await?;
         ensemble.all_in_sync(RECOVERY).await.with_context(|| format!("after {fault:?}"))?;
         load.all_connected(RECOVERY).await?;
         turns += 1;
         pause(Duration::from_millis(rng.below(BETWEEN_TURNS_MS))).await;
     }
+
     load.stop().await?;
     let writes = judge_data(&ensemble, &ledger).await?;
     ensure!(turns >= FAULTS.len(), "only {turns} turns in {duration:?}");
+
     drop(ensemble);
     std::fs::remove_dir_all(&dir).with_context(|| format!("remove {}", dir.display()))?;
     Ok(format!(
@@ -135,12 +139,14 @@ async fn inflict(
         Fault::EmptyBesideStale => {
             let (stale, whole) = ((member + 1) % 3, (member + 2) % 3);
             ensemble.kill(stale).await?;
+            // The writes of this time reach only the two other members.
             pause(STALE).await;
             ensemble.stop(member).await?;
             ensemble.empty(member)?;
             ensemble.kill(whole).await?;
             ensemble.restart(stale)?;
             ensemble.restart(member)?;
+            // These two must not elect a leader on their own.
             pause(STALE).await;
             ensemble.restart(whole)
         }

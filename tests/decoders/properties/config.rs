@@ -10,9 +10,11 @@ pub fn judge(input: &[u8]) {
     let mut part = || parts.next();
     let file = part().unwrap_or_default();
     let (dynamic, my_id, set) = (part(), part(), part());
+
     if let Some(members) = dynamic {
         membership(members);
     }
+
     let mut raw = match RawConfig::parse("zoo.cfg", file) {
         Ok(raw) => raw,
         Err(problem) => return names_the_place(&problem, file),
@@ -20,6 +22,7 @@ pub fn judge(input: &[u8]) {
     if let Some(Err(problem)) = set.map(|set| raw.set(set)) {
         names_the_place(&problem, file);
     }
+
     raw.set_default("dataDir", "data");
     let named = |name: &str, text: Option<&str>| text.map(|text| (name.to_owned(), text.to_owned()));
     let found = HostInputs {
@@ -27,6 +30,7 @@ pub fn judge(input: &[u8]) {
         my_id: named("myid", my_id),
         host_name: Some("host-1".to_owned()),
     };
+
     match check(&raw, &found) {
         Ok((config, warnings)) => {
             assert!(config.session_timeout_min <= config.session_timeout_max);
@@ -34,6 +38,7 @@ pub fn judge(input: &[u8]) {
         }
         Err(problems) => {
             assert!(!problems.is_empty());
+
             // A dynamic file may have a name that looks like the location of a line of `zoo.cfg`.
             let is_of_static =
                 |problem: &&ConfigError| raw.value("dynamicConfigFile") != Some(&problem.location);

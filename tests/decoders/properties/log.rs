@@ -20,10 +20,12 @@ pub fn judge(input: &[u8]) {
     if first & 1 == 1 {
         set_right(&mut content);
     }
+
     let path = Path::new("/d/version-2/log.1");
     let disk = SimDisk::new(1);
     disk.put(path, &content);
     let walked = read_log(&disk, path).expect("a file that exists");
+
     match check_log(&disk, path, contents().check) {
         Ok(summary) => {
             let whole = walked.txns.iter().take_while(|txn| txn.mismatch.is_none()).count();
@@ -31,6 +33,7 @@ pub fn judge(input: &[u8]) {
         }
         Err(error) => names_the_place(&error),
     }
+
     let Some(recovered) = start(&disk) else { return };
     let shown: Vec<_> = walked.txns.into_iter().map(|txn| (txn.zxid, txn.txn)).collect();
     let mut zxids: Vec<_> = recovered.txns.iter().map(|(zxid, _)| *zxid).collect();
@@ -74,6 +77,7 @@ pub fn start(disk: &SimDisk) -> Option<Recovered> {
         let opened = Store::open(Arc::new(disk.clone()), layout, options, &contents());
         (found, opened.map(|(_, recovered)| recovered))
     };
+
     match open() {
         (Ok(found), Ok(recovered)) => {
             assert_eq!(found, recovered.txns, "what the tools say is what a start does");

@@ -6,6 +6,7 @@ use quorate::zab::vote::{InitialMessage, Notification, take_frame};
 pub fn judge(input: &[u8]) {
     let mut stream = BytesMut::from(input);
     let Ok(Some(hello)) = InitialMessage::decode(&mut stream) else { return };
+
     // The message grows when a host with a colon gets brackets, and addresses beyond the size limit are left out.
     let bytes: usize = hello.addresses.iter().map(|address| address.to_string().len() + 1).sum();
     if (1..=2048).contains(&bytes) {
@@ -14,6 +15,7 @@ pub fn judge(input: &[u8]) {
     }
     while let Ok(Some(frame)) = take_frame(&mut stream) {
         let Ok(notification) = Notification::decode(frame) else { continue };
+
         // Notifications are only written in the newest format.
         let newest = Notification { version: 2, ..notification };
         let mut again = BytesMut::new();

@@ -42,6 +42,7 @@ fn history(bodies: &[u8]) -> (SimDisk, Vec<(Zxid, Bytes)>) {
     let layout = Layout::in_dir(Path::new("/d"), ServerId(1));
     let opened = Store::open(Arc::new(disk.clone()), layout, options, &log::contents());
     let (mut store, _) = opened.expect("an empty disk");
+
     let epochs = Epochs { accepted: Epoch(0), current: Epoch(0) };
     let (mut written, mut batch) = (Vec::new(), vec![(WriteSeq(0), Write::Epochs(epochs))]);
     for (number, body) in (1u64..).zip(bodies.iter().take(TXNS_MAX)) {
@@ -51,11 +52,13 @@ fn history(bodies: &[u8]) -> (SimDisk, Vec<(Zxid, Bytes)>) {
         }
         let zxid = Zxid(number as i64);
         let mut txn = vec![*body; 32 + usize::from(*body % NEW_FILE)];
+        // The zxid follows the session id and the cxid in the header of a txn.
         txn[12..20].copy_from_slice(&zxid.0.to_be_bytes());
         let txn = Bytes::from(txn);
         written.push((zxid, txn.clone()));
         batch.push((WriteSeq(number), Write::Append { zxid, txn }));
     }
+
     store.perform(&batch).expect("the disk takes it");
     (disk, written)
 }

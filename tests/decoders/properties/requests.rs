@@ -142,16 +142,19 @@ fn put_multi(ops: &[MultiOp], out: &mut Writer) {
             MultiOp::SetData { .. } => (Op::SetData, None),
             MultiOp::Check { .. } => (Op::Check, None),
         };
+
         // The flags decide the kind of node: any create may have been sent as `createTTL`, and one without an ACL list
         // must have been.
         let code = if create.is_some_and(|create| create.acl.is_none()) { Op::CreateTtl } else { code };
         put_header(Some(code), out);
+
         if let Some(create) = create {
             put_create(create, out);
             if code == Op::CreateTtl {
                 out.i64(create.ttl);
             }
         }
+
         match op {
             MultiOp::Create(_) => {}
             MultiOp::SetData { path, data, version } => {

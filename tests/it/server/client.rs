@@ -1,7 +1,5 @@
 //! A client that encodes and decodes the protocol by hand.
 //!
-//! In: operations. Out: the server's replies.
-//!
 //! Invariants:
 //! * it uses nothing of the library, so that a mistake in the library's codec is noticed.
 //!

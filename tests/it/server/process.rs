@@ -1,7 +1,5 @@
 //! Server processes in directories of their own.
 //!
-//! In: a configuration. Out: a process whose log a test can wait for.
-//!
 //! Invariants:
 //! * a process ends when its handle is dropped, and when this process ends;
 //! * a log line at `warn` or `error` fails the test unless the test announces it.

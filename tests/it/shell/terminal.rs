@@ -1,7 +1,5 @@
 //! The program on a pseudoterminal.
 //!
-//! In: arguments, typed lines. Out: the screen, and the exit status.
-//!
 //! Invariants:
 //! * dropping the handle ends the program, and removes its history.
 //!
@@ -37,6 +35,7 @@ impl Terminal {
         let size = Winsize { ws_row: 50, ws_col: 200, ws_xpixel: 0, ws_ypixel: 0 };
         let ends = openpty(&size, None).unwrap();
         let dir = Dir::new();
+
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
         command
             .args(arguments)
@@ -45,13 +44,16 @@ impl Terminal {
             .env("XDG_STATE_HOME", dir.path("state"));
         command.stdin(ends.slave.try_clone().unwrap()).stdout(ends.slave.try_clone().unwrap());
         let child = command.stderr(ends.slave).spawn().unwrap();
+
         // `command` holds the program's end of the terminal, which must close when the program ends.
         drop(command);
+
         let mut reader = File::from(ends.master);
         let keys = reader.try_clone().unwrap();
         let (chunks, screen) = channel();
         std::thread::spawn(move || {
             let mut bytes = [0; 4096];
+
             // Reading fails once the program's end is closed.
             while let Ok(length) = reader.read(&mut bytes) {
                 if length == 0 || chunks.send(String::from_utf8_lossy(&bytes[..length]).into_owned()).is_err()

@@ -1,7 +1,5 @@
 //! Thousands of clients that begin a TLS handshake and never finish it.
 //!
-//! In: sockets that stop at each stage of a handshake. Out: memory of the server, and service for others.
-//!
 //! Invariants:
 //! * the server's memory stays bounded, and existing and new sessions get replies meanwhile.
 //!
@@ -46,10 +44,12 @@ fn unfinished_tls_handshakes_do_not_affect_other_clients() {
     assert_eq!(old.create("/a", b""), 0);
 
     let hello = client_hello(&keys);
+    // Each socket stops at another point of the handshake.
     let stages = [0, 3, hello.len() / 2, hello.len()];
     let mut sockets = Vec::new();
     for at in 0..SOCKETS {
         let mut socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
+
         // The server may have closed it already.
         let _ = socket.write_all(&hello[..stages[at % stages.len()]]);
         sockets.push(socket);
@@ -60,6 +60,7 @@ fn unfinished_tls_handshakes_do_not_affect_other_clients() {
             assert!(begun.elapsed() < TIMEOUT, "after {at} sockets: {:?}", begun.elapsed());
         }
     }
+
     let memory = server.memory_mib();
     assert!(memory < MEMORY_MIB_MAX, "{memory} MiB");
     drop(sockets);

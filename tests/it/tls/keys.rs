@@ -1,7 +1,5 @@
 //! Certificates for a test, and tunnels to TLS ports for clients without TLS.
 //!
-//! In: a directory. Out: PEM files, configuration lines, ports.
-//!
 //! Invariants:
 //! * every test has an authority of its own.
 //!

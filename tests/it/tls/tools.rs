@@ -1,7 +1,5 @@
 //! Tools on a server with TLS and SASL; the shell uses the client library that applications use.
 //!
-//! In: flags and files. Out: replies of the server, or the reason for a failure.
-//!
 //! Invariants:
 //! * a tool that cannot connect reports which end rejects the other, and why.
 //!
@@ -28,6 +26,7 @@ fn tools_connect_with_a_certificate_or_report_the_reason() {
         keys.lines("ssl", "server")
     );
     let mut server = Server::start(&dir, &config, &["connection rejected"]);
+
     keys.issue("alice", within(86_400));
     dir.write("stranger.pem", &{
         Keys::new(&other).issue("stranger", within(86_400));
@@ -41,6 +40,7 @@ fn tools_connect_with_a_certificate_or_report_the_reason() {
     let alice = "--tls-ca ca.pem --tls-cert alice.pem";
     assert_eq!(on("localhost", alice, "create /a one x509:CN=alice:cdrwa").err, "Created /a\n");
     assert_eq!(on("127.0.0.1", alice, "get /a").done(), "one\n");
+
     let (host, status) = (format!("localhost:{port}"), "--tls-ca ca.pem --tls-cert alice.pem --admin 0");
     assert!(tool(&dir, &format!("status --server {host} {status}")).done().contains("standalone"));
     let said = tool(&dir, &format!("status --server {host} --admin 0"));
@@ -64,13 +64,16 @@ fn tools_connect_with_a_certificate_or_report_the_reason() {
 fn shell_accepts_the_certificates_that_other_tools_accept() {
     let (dir, port) = (Dir::new(), free_port());
     let keys = Keys::new(&dir);
+
     // The server's certificate has a common name only.
     keys.issue_for("localhost", &[], within(86_400));
+
     // The client's certificate has version 1 of X.509.
     let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/stores");
     let authorities = ["ca.pem".into(), format!("{stores}/authority.pem")]
         .map(|file| std::fs::read_to_string(dir.path("").join(file)).unwrap());
     dir.write("trusted.pem", &authorities.concat());
+
     let config = format!(
         "dataDir={}\nsecureClientPort={port}\nadmin.enableServer=false\nssl.keyStore.location={}\n\
          ssl.trustStore.location={}\n",
@@ -78,6 +81,7 @@ fn shell_accepts_the_certificates_that_other_tools_accept() {
         dir.path("localhost.pem").display(),
         dir.path("trusted.pem").display()
     );
+
     let mut server = Server::start(&dir, &config, &[]);
     let shell =
         format!("shell --server localhost:{port} --tls-ca ca.pem --tls-cert {stores}/member.pem whoami");
@@ -93,23 +97,27 @@ fn tools_authenticate_with_a_password_file() {
     for (name, text) in [("right", "one\n"), ("wrong", "two\n"), ("empty", "")] {
         dir.write(name, text);
     }
+
     let config = format!(
         "dataDir={}\nclientPort={port}\nadmin.enableServer=false\njava.security.auth.login.config={}\n",
         dir.data(),
         dir.path("jaas.conf").display()
     );
     let mut server = Server::start(&dir, &config, &["client failed to authenticate"]);
+
     let bob = |password: &str, command: &str| {
         let user = format!("--sasl-user bob --sasl-password-file {password}");
         tool(&dir, &format!("shell --server 127.0.0.1:{port} --timeout 4000 {user} {command}"))
     };
     assert_eq!(bob("right", "create /b two sasl:bob:cdrwa").err, "Created /b\n");
     assert_eq!(bob("right", "get /b").done(), "two\n");
+
     let said = tool(&dir, &format!("shell --server 127.0.0.1:{port} get /b"));
     assert!(said.refused(1).contains("Insufficient permission"));
     for password in ["wrong", "empty"] {
         let refusal = bob(password, "get /b").refused(1);
         assert_eq!(refusal, "KeeperErrorCode = AuthFailed for /\nwrong user or password\n");
     }
+
     assert!(server.stop().success());
 }
