@@ -3,7 +3,6 @@
 Each instance holds a lock and an ephemeral node, watches a node that all of them change, and writes all the time.
 Import it after `kit.in_venv()`.
 """
-import logging
 import os
 import sys
 import threading
@@ -11,26 +10,17 @@ import time
 import traceback
 
 import kit
-from kazoo.client import KazooClient, KazooState
+from kazoo.client import KazooState
 from kazoo.retry import KazooRetry
-
-logging.disable()  # kazoo reports each lost connection
+from lib import clients
 
 SESSION_TIMEOUT = 30
 # Time between two writes of an instance, in seconds. Servers and clients share the machine's cores.
 WRITE_INTERVAL = 0.02
 
 
-def connect(hosts, **options):
-    retry = {"max_tries": -1, "delay": 0.05, "max_delay": 0.2}
-    client = KazooClient(hosts, timeout=SESSION_TIMEOUT, connection_retry=retry, **options)
-    client.start(60)
-    return client
-
-
-def close(client):
-    client.stop()
-    client.close()
+def connect(hosts):
+    return clients.connect(hosts, SESSION_TIMEOUT, retry_delay_max=0.2)
 
 
 def exit_after(test):
@@ -87,7 +77,7 @@ class Instance(threading.Thread):
         self.stopped.set()
         self.join()
         self.check()
-        close(self.client)
+        clients.close(self.client)
 
 
 class Application:

@@ -3,7 +3,7 @@
 //! Invariants:
 //! * no process outlives its test.
 //!
-//! See also: the exact format of the replies, which `tests/conformance/4lw` compares with Apache ZooKeeper's.
+//! See also: the exact format of the replies, which `tests/conformance/suites/4lw` compares with Apache ZooKeeper's.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

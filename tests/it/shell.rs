@@ -3,7 +3,7 @@
 //! Invariants:
 //! * the exit status is not 0 after a failure.
 //!
-//! See also: scripts for zkCli (`tests/conformance/zkcli`), single functions (`cli::shell`).
+//! See also: scripts for zkCli (`tests/conformance/suites/zkcli`), single functions (`cli::shell`).
 
 pub mod terminal;
 

@@ -3,7 +3,7 @@
 //! Invariants:
 //! * a tool that cannot connect reports which end rejects the other, and why.
 //!
-//! See also: keys of `zoo.cfg` (`tls`), zkCli's client configuration (`tests/conformance/zkcli`).
+//! See also: keys of `zoo.cfg` (`tls`), zkCli's client configuration (`tests/conformance/suites/zkcli`).
 
 use std::process::Command;
 

@@ -9,19 +9,19 @@ import re
 import subprocess
 
 import kit
+from lib.launcher import JAVA
 
 JARS = os.path.join(kit.HOME, "zookeeper/*")
 PACKAGE = "org.apache.zookeeper.server."
 
 
 def java(main, *args):
-    """Returns the output of one of ZooKeeper's tools, without its log lines."""
-    argv = ["java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Duser.timezone=UTC",
-            "-Dfile.encoding=UTF-8", "-cp", JARS, PACKAGE + main] + list(args)
+    """Returns the output of one of ZooKeeper's tools."""
+    argv = [*JAVA, "-Dconf.log=OFF", "-Duser.timezone=UTC", "-cp", JARS, PACKAGE + main, *args]
     r = subprocess.run(argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
     text = r.stdout.decode("utf-8", "replace")
     assert r.returncode == 0, "%s %s: %s" % (main, " ".join(args), text[-2000:])
-    return [line for line in text.splitlines() if not re.match(r"\d\d:\d\d:\d\d[.,]\d\d\d \[", line)]
+    return text.splitlines()
 
 
 def quorate(*args):
