@@ -39,6 +39,8 @@ import kit
 
 HOST = "127.0.0.1"
 STOP_SECONDS = 15
+# A member in read-only mode replies to `srvr` too, but has no quorum yet.
+SERVING = ("standalone", "leader", "follower", "observer")
 # The quick compiler and the serial collector start fast, and leave the cores to the other servers.
 JAVA = ["java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dfile.encoding=UTF-8",
         "-Dlogback.configurationFile=" + os.path.join(kit.HERE, "lib/zookeeper/logback.xml")]
@@ -196,7 +198,7 @@ def main(product):
             member.spawn(product)
     if command in ("start", "restart", "wait"):
         for member in chosen:
-            member.wait("serves", lambda: kit.srvr(member.host)[0])
+            member.wait("serves", lambda: kit.srvr(member.host)[0] in SERVING)
     if command == "wipe":
         for member in chosen:
             shutil.rmtree(member.data, ignore_errors=True)

@@ -36,6 +36,8 @@ class Member:
 
     def run(self):
         self.ensemble.launch(KIND, "up", self.id)
+        # Tests allow 5 s for the reconnect, in which a JVM does not start on a busy machine.
+        self.ensemble.launch(KIND, "wait", self.id)
         self.running = True
 
     def stop(self):
