@@ -108,7 +108,7 @@ const EXCEPTIONS: &[(&str, &str, &str, &str)] = &[
     ("sleep", "tests/kube/", "", "polls a component until it is up, and pauses before restarting one"),
     ("sleep", "tests/e2e/sessions.rs", "", "the pause of ZooKeeper's client before it connects again"),
     ("sleep", "tests/it/tidy.rs", "", "contains the calls that it searches for"),
-    ("sleep", "tests/conformance/kit.py", "", "polls a server until a condition holds, up to a timeout"),
+    ("sleep", "tests/conformance/kit.py", "", "polls, and times the outages that a scenario needs"),
 ];
 
 /// One rule, with a file that breaks it exactly once.
