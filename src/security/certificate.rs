@@ -45,7 +45,7 @@ pub type Certificate = CertificateDer<'static>;
 
 /// A certificate cannot be parsed.
 #[derive(Clone, Copy, Debug, thiserror::Error, PartialEq, Eq)]
-#[error("the certificate cannot be parsed")]
+#[error("cannot parse the certificate")]
 pub struct CertificateParseError;
 
 /// A host that a certificate should name.

@@ -64,7 +64,7 @@ pub fn section(text: &str, name: &str) -> Result<Vec<LoginModule>, JaasError> {
         let Token::Word(section) = token else {
             return Err(JaasError::Syntax { line, expected: "the name of a section" });
         };
-        expect(next("{")?, '{', "{ behind the name of a section")?;
+        expect(next("{")?, '{', "{ after the name of a section")?;
 
         let mut modules = Vec::new();
         loop {
@@ -81,16 +81,16 @@ pub fn section(text: &str, name: &str) -> Result<Vec<LoginModule>, JaasError> {
 
             let mut options = BTreeMap::new();
             while let (line, Token::Word(key)) = next("; at the end of a login module")? {
-                expect(next("=")?, '=', "= behind the name of an option")?;
+                expect(next("=")?, '=', "= after the name of an option")?;
                 let (_, Token::Word(value)) = next("a value")? else {
-                    return Err(JaasError::Syntax { line, expected: "a value behind =" });
+                    return Err(JaasError::Syntax { line, expected: "a value after =" });
                 };
                 options.insert(key, Secret::new(value));
             }
             modules.push(LoginModule { class, options });
         }
 
-        expect(next("; behind }")?, ';', "; behind }")?;
+        expect(next("; after }")?, ';', "; after }")?;
         if section == name {
             found = Some(modules);
         }

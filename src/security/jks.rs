@@ -35,13 +35,13 @@ impl KeyEntry {
     /// Decrypts the private key, and returns it in PKCS#8 form.
     pub(crate) fn open(&self, password: Option<&str>) -> Result<Vec<u8>, &'static str> {
         let password = password.ok_or("its keys need a password")?;
-        decrypt(&self.encrypted, &encode(password)).ok_or("the password of the key is not that of the store")
+        decrypt(&self.encrypted, &encode(password)).ok_or("the key's password differs from the store's")
     }
 }
 
 /// Reads a store. Without a password its checksum is not verified.
 pub(crate) fn read(bytes: &[u8], password: Option<&str>) -> Result<Entries, &'static str> {
-    let (content, checksum) = bytes.split_last_chunk::<DIGEST>().ok_or("the file is cut off")?;
+    let (content, checksum) = bytes.split_last_chunk::<DIGEST>().ok_or("the file is truncated")?;
     if let Some(password) = password {
         let digest =
             Sha1::new().chain_update(encode(password)).chain_update(SALT).chain_update(content).finalize();

@@ -111,7 +111,7 @@ impl TrustedCertificates {
         Err(if content.chain.is_empty() {
             "it has no certificate".to_owned()
         } else {
-            "it has only certificates of its private key, which are not trusted; add others by `keytool -importcert`"
+            "it has only certificates of its private key, which are not trusted; add others with `keytool -importcert`"
                 .to_owned()
         })
     }

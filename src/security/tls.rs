@@ -190,7 +190,7 @@ impl TlsContext {
         let acceptor = contexts.acceptor.as_ref().ok_or_else(|| {
             HandshakeError::new(match contexts.own {
                 None => "there is no key store",
-                Some(_) => "there is no trust store, which the certificates of clients need",
+                Some(_) => "there is no trust store to verify client certificates",
             })
         })?;
         let from = stream.peer_addr();

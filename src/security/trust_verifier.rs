@@ -53,7 +53,7 @@ struct IssuedVerifiers {
 #[derive(Debug, thiserror::Error)]
 #[error(
     "revocation lists do not cover X.509 version 1; \
-     issue it again by `openssl x509 -req -extfile EXTENSIONS`"
+     reissue it with `openssl x509 -req -extfile EXTENSIONS`"
 )]
 struct UncheckedRevocation;
 

@@ -37,9 +37,9 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
     for line in loaded.notes.iter().chain(&loaded.warnings) {
         text += &format!("{line}\n");
     }
-    text += "the configuration can be used\n";
+    text += "configuration is valid\n";
     let written = io::stdout().write_all(text.as_bytes());
-    written.map_err(|error| Failure::Unexpected(format!("write to standard output: {error}")))
+    written.map_err(|error| Failure::Unexpected(format!("cannot write to standard output: {error}")))
 }
 
 /// Checks the data directories as a start does, but does not create them.

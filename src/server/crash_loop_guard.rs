@@ -119,7 +119,7 @@ impl CrashLoopGuard {
 
     fn write(&self, failed: u32) {
         if let Err(error) = fs::write(&self.file, failed.to_string()) {
-            warn!(file = %self.file.display(), %error, "cannot count the attempt to load the data");
+            warn!(file = %self.file.display(), %error, "cannot record the attempt to load the data");
         }
     }
 }

@@ -71,7 +71,9 @@ impl CredentialWatcher {
                 });
                 match checked.await {
                     Ok(watcher) => self = watcher,
-                    Err(error) => return warn!(%error, "changed credentials are ignored until a restart"),
+                    Err(error) => {
+                        return warn!(%error, "credential watcher stopped; changed credentials are ignored until a restart");
+                    }
                 }
             }
         };
@@ -86,7 +88,8 @@ impl CredentialWatcher {
             {
                 warn!(
                     port,
-                    days_left, "revocation list expires soon; then its issuer's certificates are rejected"
+                    days_left,
+                    "revocation list expires soon; its issuer's certificates will then be rejected"
                 );
             }
             reload_stores(port, tls);

@@ -140,7 +140,7 @@ fn refuse_store(raw: &RawConfig, error: &TlsError) -> Failure {
         TlsError::Unusable(_) => setting.key.ends_with("keyStore.location"),
     };
     let problem = match raw.settings().find(names_store) {
-        Some(setting) => setting.problem(&format!("a store that can be used; {error}")),
+        Some(setting) => setting.problem(&format!("a valid store; {error}")),
         None => ConfigError::new(raw.file(), "", None, error.to_string()),
     };
     problem.into()
@@ -148,7 +148,7 @@ fn refuse_store(raw: &RawConfig, error: &TlsError) -> Failure {
 
 fn refuse_jaas(raw: &RawConfig, reason: &str) -> Failure {
     let setting = raw.setting(JAAS_FILE).expect("a JAAS file is read only if the setting names one");
-    setting.problem(&format!("a JAAS file that can be used; {reason}")).into()
+    setting.problem(&format!("a valid JAAS file; {reason}")).into()
 }
 
 /// Reads the accounts in a JAAS file. Returns `None` if it has no section for clients: as in ZooKeeper, the file may be for
@@ -171,7 +171,10 @@ pub(super) fn read_accounts(sasl: &config::Sasl, is_fips: Option<bool>) -> Resul
         let principal =
             option("principal").ok_or_else(|| format!("section {} has no principal", sasl.section))?;
         if !cfg!(feature = "kerberos") {
-            return Err(format!("section {} asks for Kerberos, which this build lacks", sasl.section));
+            return Err(format!(
+                "section {} requires Kerberos, which this build does not support",
+                sasl.section
+            ));
         }
         return Ok(Some(Accounts::Kerberos { principal, key_tab: option("keyTab") }));
     }
@@ -184,7 +187,7 @@ pub(super) fn read_accounts(sasl: &config::Sasl, is_fips: Option<bool>) -> Resul
 /// Adds the user `super`, whose password may come from a setting or from another file.
 fn with_super(mut users: Users, sasl: &config::Sasl, is_fips: Option<bool>) -> Result<Accounts, String> {
     if is_fips == Some(true) {
-        return Err("fips-mode=true allows no DIGEST-MD5".to_owned());
+        return Err("fips-mode=true does not allow DIGEST-MD5".to_owned());
     }
     if let Some(password) = &sasl.super_password {
         users.add("super", Secret::clone(password));
@@ -203,7 +206,7 @@ fn member_sasl(sasl: &config::MemberSasl, is_fips: Option<bool>) -> Result<Quoru
         return Err("Kerberos between servers is not supported: use TLS, or DIGEST-MD5".to_owned());
     }
     if is_fips == Some(true) {
-        return Err("fips-mode=true allows no DIGEST-MD5".to_owned());
+        return Err("fips-mode=true does not allow DIGEST-MD5".to_owned());
     }
 
     let users = Users::of(&users);
@@ -254,14 +257,15 @@ pub fn name_key_tab(accounts: Option<&Accounts>) -> Result<(), Failure> {
         return Ok(());
     }
     let error = this_program().env(VARIABLE, file).exec();
-    Err(Failure::Unexpected(format!("restart with {VARIABLE}={file}: {error}")))
+    Err(Failure::Unexpected(format!("cannot restart with {VARIABLE}={file}: {error}")))
 }
 
 #[cfg(feature = "kerberos")]
 fn kerberos(principal: &str, mapping: PrincipalMapping) -> Result<Authenticator, Failure> {
     let mechanism = Gssapi::new(principal, mapping);
-    let mechanism =
-        mechanism.map_err(|error| Failure::Unexpected(format!("Kerberos key of {principal}: {error}")))?;
+    let mechanism = mechanism.map_err(|error| {
+        Failure::Unexpected(format!("cannot load the Kerberos key of {principal}: {error}"))
+    })?;
     Ok(Authenticator { mechanism: Arc::new(mechanism), users: None })
 }
 

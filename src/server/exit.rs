@@ -30,10 +30,10 @@ pub enum Failure {
         status: u8,
     },
     /// A file of the configuration cannot be read.
-    #[error("read {}: {source}", path.display())]
+    #[error("cannot read {}: {source}", path.display())]
     File { path: PathBuf, source: io::Error },
     /// A port cannot be listened on.
-    #[error("listen on the {kind} port {at}: {source}")]
+    #[error("cannot listen on the {kind} port {at}: {source}")]
     Port { kind: PortKind, at: Address, source: io::Error },
     /// The data directory cannot be used.
     #[error(transparent)]
@@ -124,7 +124,7 @@ impl Failure {
             }
             Failure::File { path, .. } => {
                 match raw.settings().find(|setting| Path::new(&setting.value) == path) {
-                    Some(setting) => Some((setting.clone(), "a file that can be read", self.status())),
+                    Some(setting) => Some((setting.clone(), "a readable file", self.status())),
                     None => directory_setting(raw, path).map(|setting| (setting, DIRECTORY, UNUSABLE)),
                 }
             }

@@ -66,7 +66,7 @@ pub async fn find_members(config: &mut Config, proxy: &EnsembleProxy, stop: &Can
     loop {
         let fetched = timeout(FETCH_TIMEOUT, fetch_membership(proxy));
         let Some(outcome) = stop.run_until_cancelled(fetched).await else { return false };
-        match outcome.unwrap_or_else(|_| Err("no reply in time".to_owned())) {
+        match outcome.unwrap_or_else(|_| Err("request timed out".to_owned())) {
             Ok(ensemble) => {
                 info!(members = ensemble.lines().join(" "), "found the members of the ensemble");
 
@@ -90,7 +90,7 @@ pub async fn find_members(config: &mut Config, proxy: &EnsembleProxy, stop: &Can
 /// Reads the membership as a client with its own session. If the ensemble requires authentication, retries with a `digest`
 /// credential. Any user will do, since the scheme `digest` has no list of users.
 async fn fetch_membership(proxy: &EnsembleProxy) -> Result<EnsembleConfig, String> {
-    let failed = |error| format!("read {MEMBERSHIP}: {error}");
+    let failed = |error| format!("cannot read {MEMBERSHIP}: {error}");
     let mut stream = proxy.connect().await?;
     let mut reply = read_membership(&mut stream, None).await.map_err(failed)?;
     if reply == Err(ErrorCode::SessionClosedRequireSaslAuth.as_wire()) {
@@ -150,7 +150,7 @@ async fn request(stream: &mut AnyStream, frame: Writer) -> io::Result<Bytes> {
     stream.flush().await?;
     let length = stream.read_u32().await?;
     if length > REPLY_BYTES_MAX {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("a reply of {length} bytes")));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("reply too large: {length} bytes")));
     }
     let mut frame = vec![0; length as usize];
     stream.read_exact(&mut frame).await?;

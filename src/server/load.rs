@@ -89,7 +89,7 @@ impl LoadedConfig {
 /// Returns the last txn in a snapshot file, which may be compressed, and its body.
 fn read_snapshot(content: &Bytes) -> Result<(Zxid, Bytes), String> {
     let content =
-        uncompressed(content).map_err(|error| format!("the snapshot cannot be uncompressed: {error}"))?;
+        uncompressed(content).map_err(|error| format!("cannot decompress the snapshot: {error}"))?;
     let (last, body) = read_snapshot_bytes(&content)?;
     Ok((last.ok_or("the snapshot does not contain its last zxid")?, body))
 }

@@ -57,7 +57,7 @@ pub fn establish(
     let effective = EffectiveMembership::new(settings, recovered);
     let EffectiveMembership { ensemble, source, .. } = effective.map_err(|error| {
         let file = name_of(&stored).unwrap_or_default();
-        Failure::InvalidData(format!("{file}: the stored membership cannot be read: {error}"))
+        Failure::InvalidData(format!("{file}: cannot read the stored membership: {error}"))
     })?;
 
     let files = &layout.ensemble;

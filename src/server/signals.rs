@@ -16,7 +16,7 @@ use super::exit::Failure;
 /// Returns a token that SIGTERM, SIGINT, or the end of standard input cancels.
 pub fn listen_for_stop(runtime: &Runtime, args: &ServerArgs) -> Result<CancellationToken, Failure> {
     let _context = runtime.enter();
-    let unexpected = |error| Failure::Unexpected(format!("listen for signals: {error}"));
+    let unexpected = |error| Failure::Unexpected(format!("cannot listen for signals: {error}"));
     let mut terminate = signal(SignalKind::terminate()).map_err(unexpected)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(unexpected)?;
 
@@ -48,5 +48,6 @@ pub fn listen_for_stop(runtime: &Runtime, args: &ServerArgs) -> Result<Cancellat
 /// Returns a stream of SIGHUP.
 pub fn listen_for_reload(runtime: &Runtime) -> Result<Signal, Failure> {
     let _context = runtime.enter();
-    signal(SignalKind::hangup()).map_err(|error| Failure::Unexpected(format!("listen for SIGHUP: {error}")))
+    signal(SignalKind::hangup())
+        .map_err(|error| Failure::Unexpected(format!("cannot listen for SIGHUP: {error}")))
 }

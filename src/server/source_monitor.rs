@@ -92,7 +92,7 @@ impl SourceMonitor {
         let known =
             self.findings.send_replace(SourceFindings { differences: differences.clone(), clients: None });
         for difference in differences.iter().filter(|difference| !known.differences.contains(difference)) {
-            info!(difference, "a setting differs from that of the followed ensemble");
+            info!(difference, "a setting differs from that of the source ensemble");
         }
         pause
     }

@@ -79,7 +79,8 @@ pub fn serve(args: &ServerArgs) -> Result<(), Failure> {
     }
 
     // Signals are caught before the data is loaded, so that an early one does not kill the process.
-    let runtime = workers::start().map_err(|error| Failure::Unexpected(format!("start tokio: {error}")))?;
+    let runtime = workers::start()
+        .map_err(|error| Failure::Unexpected(format!("cannot start the async runtime: {error}")))?;
     let shutdown = CancellationToken::new();
     let stop = signals::listen_for_stop(&runtime, args)?;
     let reload_signal = signals::listen_for_reload(&runtime)?;
@@ -463,7 +464,8 @@ fn start_writer(
         }
     });
 
-    let writer = writer.map_err(|error| Failure::Unexpected(format!("start the disk thread: {error}")))?;
+    let writer =
+        writer.map_err(|error| Failure::Unexpected(format!("cannot start the disk thread: {error}")))?;
     Ok((writer, receiver, disk_space_receiver))
 }
 

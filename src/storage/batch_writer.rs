@@ -110,7 +110,7 @@ impl BatchWriter {
                     (self.report)(DiskReport::FreeSpace(room));
                 }
                 // Not fatal: if the disk is full, the next write fails.
-                Err(err) => tracing::debug!(%err, "free disk space unknown"),
+                Err(err) => tracing::debug!(%err, "cannot determine the free disk space"),
             }
         }
         self.space_check.deadline.saturating_duration_since(now)

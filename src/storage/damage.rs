@@ -92,7 +92,7 @@ impl<'a> DamageControl<'a> {
         tracing::error!(
             %cause, files = files.join(", "),
             "data on this disk is damaged or missing: damaged files were moved, and this member has no vote until it has \
-             got its data from the leader"
+             synchronized with the leader"
         );
     }
 
@@ -147,7 +147,7 @@ impl<'a> DamageControl<'a> {
         // between, the next start publishes them.
         match write_replacement(self.disk, path, &bytes) {
             Err(error) if error.is_full() => {
-                tracing::warn!(file = %path.display(), %error, "no space to keep the txns before the damage");
+                tracing::warn!(file = %path.display(), %error, "cannot keep the txns before the damage: no disk space");
                 self.move_file(path)
             }
             Err(error) => Err(error),

@@ -22,7 +22,7 @@ const CURRENT: &str = "currentEpoch";
 pub(super) fn load(disk: &dyn Disk, dir: &Path, last: Zxid) -> Result<Epochs, Error> {
     let valid = |name| match read(disk, dir, name) {
         Err(error @ Error::InvalidContent { .. }) => {
-            tracing::warn!(%error, "epoch ignored: taking that of the last txn");
+            tracing::warn!(%error, "invalid epoch file; using the epoch of the last txn");
             Ok(None)
         }
         read => read,

@@ -13,10 +13,10 @@ use quorate_base::Zxid;
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
     /// The operating system refused an operation.
-    #[error("{doing} {}: {source}", path.display())]
+    #[error("cannot {operation} {}: {source}", path.display())]
     Io {
         /// The operation that failed, as a verb.
-        doing: &'static str,
+        operation: &'static str,
         path: PathBuf,
         /// The system's error.
         source: Arc<io::Error>,
@@ -116,15 +116,15 @@ const RESTORE: &str = "restore a backup with `quorate snapshot restore`";
 fn cut_or_restore(log: &Path) -> String {
     let log = log.display();
     format!(
-        "keep a copy of it, and then only the txns before the damage with `quorate log cut --at-damage --in-place {log}`, or {RESTORE}"
+        "back up the file and truncate it at the damage with `quorate log cut --at-damage --in-place {log}`, or {RESTORE}"
     )
 }
 
 impl Error {
     /// Wraps an I/O error: `.map_err(Error::io("sync", path))`.
-    pub(super) fn io(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
+    pub(super) fn io(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
         let path = path.to_owned();
-        move |source| Error::Io { doing, path, source: Arc::new(source) }
+        move |source| Error::Io { operation, path, source: Arc::new(source) }
     }
 
     /// Whether the cause is a full file system, or an exhausted quota.

@@ -219,7 +219,7 @@ pub fn preview_recovery<T>(
     let ((current, accepted), invalid_epoch) = match epochs::stored(disk, &layout.snapshots()) {
         Ok(epochs) => (epochs, None),
         Err(error @ Error::InvalidContent { .. }) => {
-            ((None, None), Some(format!("{error}; the epoch is replaced")))
+            ((None, None), Some(format!("the invalid epoch file will be rewritten: {error}")))
         }
         Err(error) => return Err(error),
     };
@@ -227,11 +227,13 @@ pub fn preview_recovery<T>(
 
     let describe = |repair: &LogRepair| match repair {
         LogRepair::Truncate(path, end) => {
-            format!("{} is truncated after its last valid txn, at offset {end}", path.display())
+            format!("{} will be truncated after its last valid txn, at offset {end}", path.display())
         }
-        LogRepair::Remove(path) => format!("{} is removed: it has no txn", path.display()),
+        LogRepair::Remove(path) => format!("{} will be removed: it has no txns", path.display()),
     };
-    let unneeded = |path: &PathBuf| format!("{} is removed: its log file is there", path.display());
+    let unneeded = |path: &PathBuf| {
+        format!("{} will be removed: the log file that it would replace exists", path.display())
+    };
     let repairs = history.replay.repairs.iter().map(describe).chain(replacements.iter().map(unneeded));
     let skipped = history.skipped.into_iter().map(|snapshot| (snapshot.path, snapshot.reason));
 
@@ -329,13 +331,18 @@ mod tests {
         let snapshot = found.snapshot.map(|snapshot| snapshot.zxid);
         assert_eq!((snapshot, found.txns.len()), (Some(Zxid::ZERO), 6));
         assert_eq!(found.skipped_snapshots[0].0, path("snapshot.3.gz"));
-        assert_eq!(found.repairs, ["/d/version-2/log.9 is removed: it has no txn"]);
+        assert_eq!(found.repairs, ["/d/version-2/log.9 will be removed: it has no txns"]);
         disk.remove(&path("log.9")).unwrap();
         assert_eq!(disk.files(), files);
 
         disk.put(&path("currentEpoch"), b"one");
         let repairs = preview_recovery(&disk, &layout(), &Options::default(), &contents()).unwrap().repairs;
-        assert!(repairs[0].starts_with("/d/version-2/currentEpoch holds \"one\", expected "), "{repairs:?}");
+        assert!(
+            repairs[0].starts_with(
+                "the invalid epoch file will be rewritten: /d/version-2/currentEpoch holds \"one\", expected "
+            ),
+            "{repairs:?}"
+        );
         disk.put(&path("currentEpoch"), b"0");
 
         disk.remove(&path("log.1")).unwrap();
@@ -354,7 +361,10 @@ mod tests {
         let preview = || preview_recovery(&disk, &layout(), &Options::default(), &contents());
         disk.put(&replacement, b"a part");
         let repairs = preview().unwrap().repairs;
-        assert_eq!(repairs, ["/d/version-2/quorate-log.4 is removed: its log file is there"]);
+        assert_eq!(
+            repairs,
+            ["/d/version-2/quorate-log.4 will be removed: the log file that it would replace exists"]
+        );
 
         disk.rename(&log, &replacement).unwrap();
         let expected = "/d/version-2/quorate-log.4: a crash interrupted the replacement of log.4 by this file; the next \
@@ -435,7 +445,7 @@ mod tests {
         disk.put(Path::new("/copies/snapshot.3.snappy"), &bytes);
         let error = check_snapshot(&disk, Path::new("/copies/snapshot.3.snappy")).unwrap_err().to_string();
         let expected = "/copies/snapshot.3.snappy is damaged at offset 16: the compressed stream cannot be read \
-                        (the header is not that of a snappy stream of version 1)";
+                        (invalid snappy header: expected version 1)";
         assert_eq!(error, expected);
         assert!(
             check_snapshot(&disk, Path::new("/copies/x")).unwrap_err().to_string().contains("no such file")

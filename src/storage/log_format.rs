@@ -102,7 +102,7 @@ pub(super) fn scan(path: &Path, bytes: &[u8]) -> Result<LogScan, Error> {
         let header = &bytes[..bytes.len().min(HEADER.len())];
         let written = header.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1);
         if header[..written] != HEADER[..written] {
-            return Err(Error::damaged(path, 0, "the header is not that of a log"));
+            return Err(Error::damaged(path, 0, "invalid log header"));
         }
         if has_valid_entry_after(bytes, 0, Zxid(i64::MIN)) {
             return Err(Error::damaged(path, 0, "the header is incomplete, but txns follow"));
@@ -257,7 +257,7 @@ fn may_be_torn(bytes: &[u8], at: usize) -> bool {
 pub(super) fn scan_lenient(bytes: &[u8]) -> LenientScan {
     let mut scan = LenientScan { entries: Vec::new(), end: 0, broken: None };
     if bytes.len() < HEADER.len() || bytes[..4] != HEADER[..4] {
-        scan.broken = Some("the header is not that of a log".to_owned());
+        scan.broken = Some("invalid log header".to_owned());
         return scan;
     }
 
@@ -428,7 +428,7 @@ mod tests {
             (walked.entries.len(), walked.broken.as_deref()),
             (2, Some("the file ends inside an entry of 36 bytes"))
         );
-        assert_eq!(scan_lenient(b"ZKSN").broken.as_deref(), Some("the header is not that of a log"));
+        assert_eq!(scan_lenient(b"ZKSN").broken.as_deref(), Some("invalid log header"));
     }
 
     #[test]

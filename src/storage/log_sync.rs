@@ -43,7 +43,7 @@ pub(super) fn make_durable(disk: &dyn Disk, dir: &Path, replayed: &[NamedFile]) 
     // Syncing a marked file again would prove nothing: the system may have marked its unwritten pages as clean.
     for (marker, log) in named(disk, dir, UNSYNCED_PREFIX)? {
         if exists(disk, &log)? {
-            tracing::warn!(file = %log.display(), "the last sync of this log file failed: writing it again");
+            tracing::warn!(file = %log.display(), "the last sync of this log file failed; rewriting it");
             write_again(disk, &log)?;
         }
         disk.remove(&marker).map_err(Error::io("remove", &marker))?;
@@ -52,7 +52,7 @@ pub(super) fn make_durable(disk: &dyn Disk, dir: &Path, replayed: &[NamedFile]) 
     for NamedFile { path, .. } in replayed {
         let mut file = disk.open(path).map_err(Error::io("open", path))?;
         if let Err(err) = sync_file(disk, path, &mut *file) {
-            tracing::warn!(file = %path.display(), %err, "cannot sync this log file: writing it again");
+            tracing::warn!(file = %path.display(), %err, "cannot sync this log file; rewriting it");
             write_again(disk, path)?;
             let marker = beside(path, UNSYNCED_PREFIX);
             disk.remove(&marker).map_err(Error::io("remove", &marker))?;

@@ -111,7 +111,7 @@ pub fn plan_truncation(disk: &dyn Disk, path: &Path, at: TruncateAt) -> Result<T
 /// have zxids in hex without `0x`.
 fn not_in(zxids: &[Zxid], requested: Zxid) -> String {
     let (Some(first), Some(last)) = (zxids.first(), zxids.last()) else {
-        return format!("the file has no txns, so not {requested} either");
+        return format!("cannot find {requested}: the file has no txns");
     };
     let in_hex = i64::from_str_radix(&requested.0.to_string(), 16).map(Zxid).ok();
     let hint = in_hex.filter(|in_hex| zxids.contains(in_hex)).map(|in_hex| format!("; was {in_hex} meant?"));

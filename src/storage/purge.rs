@@ -73,7 +73,7 @@ impl Snapshots {
         match snapshot::check_file(&*self.disk, file)? {
             Ok(_) => Ok(true),
             Err(fault) => {
-                tracing::warn!(file = %file.path.display(), %fault, "damaged snapshot: not counted among those to keep");
+                tracing::warn!(file = %file.path.display(), %fault, "damaged snapshot does not count toward the snapshots to retain");
                 Ok(false)
             }
         }

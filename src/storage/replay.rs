@@ -131,7 +131,7 @@ pub(super) fn apply_repairs(disk: &dyn Disk, repairs: &[LogRepair]) -> Result<()
 /// Truncates a file durably.
 pub(super) fn truncate_file(disk: &dyn Disk, path: &std::path::Path, len: u64) -> Result<(), Error> {
     let mut file = disk.open(path).map_err(Error::io("open", path))?;
-    file.set_len(len).and_then(|()| sync_file(disk, path, &mut *file)).map_err(Error::io("cut", path))
+    file.set_len(len).and_then(|()| sync_file(disk, path, &mut *file)).map_err(Error::io("truncate", path))
 }
 
 struct Walk {

@@ -132,7 +132,9 @@ fn first_zxid(known: Epoch, newest: Zxid, copy: BackupInfo) -> Result<Zxid, Stri
         None if copy.epoch_min > known => Some(copy.epoch_min).filter(|epoch| *epoch <= Epoch::MAX),
         None => epoch_after(known),
     };
-    epoch.map(|epoch| Zxid::new(epoch, counter)).ok_or("no epoch left for the copy".to_owned())
+    epoch
+        .map(|epoch| Zxid::new(epoch, counter))
+        .ok_or("cannot choose a new epoch: the maximum has been reached".to_owned())
 }
 
 /// Renames files so that no server reads them, newest first, durably.

@@ -147,7 +147,7 @@ impl<R: Read> SnappyReader<R> {
         let mut versions = [0; VERSIONS.len()];
         self.input.read_exact(&mut versions)?;
         if magic != MAGIC || versions != VERSIONS {
-            return Err(invalid("the header is not that of a snappy stream of version 1"));
+            return Err(invalid("invalid snappy header: expected version 1"));
         }
         Ok(())
     }

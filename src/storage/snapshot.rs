@@ -339,7 +339,7 @@ pub(super) fn check(reader: &mut dyn Read) -> io::Result<Result<Sections, Snapsh
 
     let window = &buffer[..size];
     if start == 0 && (size < 8 || window[..8] != HEADER[..8]) {
-        let what = "not the header of a snapshot".to_owned();
+        let what = "invalid snapshot header".to_owned();
         return Ok(Err(SnapshotDamage { offset: 0, what }));
     }
     if start == 0 && size < HEADER.len() + BODY_BYTES_MIN + SEAL_BYTES {
@@ -392,7 +392,7 @@ fn parse_sections(window: &FileTail<'_>) -> Result<Sections, SnapshotDamage> {
 
     let offset = window.start + window.bytes.len() as u64;
     let no_end =
-        SnapshotDamage { offset, what: "no end of the nodes with a valid checksum found".to_owned() };
+        SnapshotDamage { offset, what: "cannot find an end marker with a valid checksum".to_owned() };
     Err(fault.unwrap_or(no_end))
 }
 
@@ -541,7 +541,7 @@ mod tests {
         let disk = SimDisk::new(1);
         let snapshots = snapshots(&disk, Compression::None);
         let error = snapshots.write(Zxid(1), 0, |_| Err(io::Error::other("no body"))).unwrap_err();
-        assert_eq!(error.to_string(), "write /quorate-snapshot.1.tmp: no body");
+        assert_eq!(error.to_string(), "cannot write /quorate-snapshot.1.tmp: no body");
         assert_eq!(disk.files(), []);
         snapshots.write(Zxid(1), 0, |out| out.write_all(EMPTY)).unwrap();
         disk.crash();

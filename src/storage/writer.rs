@@ -289,7 +289,10 @@ mod tests {
         assert!(matches!(seen.recv().unwrap(), DiskReport::Failed(_)));
         disk.set_faults(DiskFaults::default());
         writer.write(vec![(WriteSeq(2), append(2))]);
-        assert_eq!(writer.stop().unwrap_err().to_string(), "sync /d/version-2/log.1: injected sync error");
+        assert_eq!(
+            writer.stop().unwrap_err().to_string(),
+            "cannot sync /d/version-2/log.1: injected sync error"
+        );
         assert!(seen.recv().is_err(), "nothing is reported after a failure");
     }
 
@@ -300,7 +303,7 @@ mod tests {
         disk.set_faults(DiskFaults { sync_per_mille: 1_000, ..DiskFaults::default() });
         writer.write(vec![(WriteSeq(1), append(1))]);
         let DiskReport::Failed(failure) = seen.recv().unwrap() else { panic!("the sync fails") };
-        assert_eq!(failure.to_string(), "sync /d/version-2/log.1: injected sync error");
+        assert_eq!(failure.to_string(), "cannot sync /d/version-2/log.1: injected sync error");
         disk.set_faults(DiskFaults::default());
         writer.write(vec![(WriteSeq(2), append(2))]);
         assert_eq!(writer.stop().unwrap_err().to_string(), failure.to_string());

@@ -76,7 +76,7 @@ pub async fn bad_input(namespace: &str, report: &Report) -> anyhow::Result<()> {
     apply(namespace, &good).await?;
     let cases = [
         ("cut", "cut.gz", "/restore/cut.gz"),
-        ("etcd", "etcd.db", "not the header of a snapshot"),
+        ("etcd", "etcd.db", "invalid snapshot header"),
         ("two", "two", "name one of /restore/two/a, /restore/two/b"),
         ("large", "main", "the volume is too small for the backup"),
     ];

@@ -292,7 +292,7 @@ fn port_in_use_is_reported() {
         let (found, output) = run_to_end(&dir, &text);
         assert_eq!(found, Some(status), "{output}");
         assert!(output.contains(&format!("{key}=")), "{output}");
-        assert!(output.contains(&format!("listen on the {kind} port 127.0.0.1:{port}: ")), "{output}");
+        assert!(output.contains(&format!("cannot listen on the {kind} port 127.0.0.1:{port}: ")), "{output}");
     }
 }
 

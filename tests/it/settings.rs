@@ -19,7 +19,7 @@ fn check_flag_reports_errors_without_starting() {
     let (status, text) = run_with(&dir, &["--check", "--config", "good.cfg"]);
     assert_eq!(status, Some(0), "{text}");
     let why = "good.cfg:3: nio.numWorkerThreads=2 has no effect: Quorate has no such threads";
-    assert!(text.starts_with(why) && text.ends_with("the configuration can be used\n"), "{text}");
+    assert!(text.starts_with(why) && text.ends_with("configuration is valid\n"), "{text}");
     assert!(!dir.path("there").exists(), "no directory is created");
 
     dir.write(

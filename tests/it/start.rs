@@ -33,13 +33,13 @@ fn config_file_is_given_as_for_zkserver_or_by_flag() {
     }
 
     let (status, text) = run_with(&dir, &["--check", "zoo.cfg", "tickTime=5", "clientPort=1"]);
-    assert_eq!((status, text.as_str()), (Some(0), "the configuration can be used\n"), "a setting wins");
+    assert_eq!((status, text.as_str()), (Some(0), "configuration is valid\n"), "a setting wins");
 
     let (status, text) = run_with(&dir, &["--config", "zoo.cfg", "other.cfg"]);
     let want = "expected one configuration file and KEY=VALUE, but found zoo.cfg and other.cfg";
     assert!(status == Some(2) && text.contains(want), "{text}");
     let (status, text) = run_with(&dir, &["nowhere.cfg"]);
-    assert!(status == Some(2) && text.contains("read nowhere.cfg: No such file"), "{text}");
+    assert!(status == Some(2) && text.contains("cannot read nowhere.cfg: No such file"), "{text}");
 
     std::fs::create_dir(dir.path("a=b")).unwrap();
     dir.write("a=b/zoo.cfg", "dataDir=data\nclientPort=1\n");
@@ -175,7 +175,7 @@ fn config_file_may_have_any_editors_encoding() {
         std::fs::write(dir.path("zoo.cfg"), encoded(text)).unwrap();
         std::fs::write(dir.path("data/myid"), encoded("7\r\n")).unwrap();
         let (status, text) = run_with(&dir, &["--check", "zoo.cfg"]);
-        assert_eq!((status, text.as_str()), (Some(0), "the configuration can be used\n"));
+        assert_eq!((status, text.as_str()), (Some(0), "configuration is valid\n"));
     }
 }
 
@@ -256,7 +256,7 @@ fn check_flag_detects_startup_errors() {
             "clientPort=1\nclientPort=1\n",
             "zoo.cfg:3: clientPort=1: expected each key once, but line 2 sets it too",
         ),
-        ("clientPort=8080\n", "zoo.cfg:2: clientPort=8080: expected another port than the admin port, 8080"),
+        ("clientPort=8080\n", "zoo.cfg:2: clientPort=8080: expected a port other than the admin port, 8080"),
         (
             "clientPort=1\n4lw.commands.whitelist=ruok,imok\n",
             "whitelist=ruok,imok: expected * or some of conf, cons",
@@ -275,7 +275,7 @@ fn check_flag_detects_startup_errors() {
         ),
         (
             &format!("clientPort=2\n{members}c:1:2\n"),
-            "clientPort=2: expected another port than the election port, 2",
+            "clientPort=2: expected a port other than the election port, 2",
         ),
     ] {
         dir.write("zoo.cfg", &format!("dataDir=data\n{lines}"));
@@ -286,7 +286,7 @@ fn check_flag_detects_startup_errors() {
 
     dir.write("zoo.cfg", &format!("dataDir=data\n{members}c:1:2\nclientPort=5\n"));
     let (status, text) = run_with(&dir, &["--check", "zoo.cfg"]);
-    assert_eq!((status, text.as_str()), (Some(0), "the configuration can be used\n"));
+    assert_eq!((status, text.as_str()), (Some(0), "configuration is valid\n"));
 }
 
 /// Starts one of three voters. The bootstrap token with which they elect their first leader stays valid.

@@ -41,7 +41,7 @@ fn expiring_revocation_list_logs_a_warning() {
         dir.data(),
         keys.lines("ssl", "server")
     );
-    let warning = "revocation list expires soon; then its issuer's certificates are rejected";
+    let warning = "revocation list expires soon; its issuer's certificates will then be rejected";
     let mut server = Server::start(&dir, &config, &[warning]);
     server.wait_for(warning);
     assert!(server.stop().success());
@@ -192,7 +192,7 @@ fn unusable_key_store_or_jaas_file_fails_the_start() {
     let (data, jaas) = (dir.data(), dir.path("jaas.conf"));
     let lines = keys.lines("ssl", "server");
     for (more, wanted) in [
-        ("ssl.keyStore.type=JKS\n".to_owned(), "a store that can be used; key store "),
+        ("ssl.keyStore.type=JKS\n".to_owned(), "a valid store; key store "),
         ("ssl.trustStore.location=/none.pem\n".to_owned(), "trust store /none.pem (PEM): No such file"),
         (format!("java.security.auth.login.config={}\n", jaas.display()), "section Server asks for Kerberos"),
     ] {

@@ -69,7 +69,8 @@ enum BenchCommand {
 /// Runs `quorate bench`.
 pub fn run(args: &BenchArgs) -> anyhow::Result<ExitCode> {
     quorate_server::raise_open_files();
-    let runtime = Builder::new_multi_thread().enable_all().build().context("start tasks")?;
+    let runtime =
+        Builder::new_multi_thread().enable_all().build().context("cannot start the async runtime")?;
     if let Some(BenchCommand::Compare(compare)) = &args.command {
         return runtime.block_on(compare::run(compare));
     }

@@ -67,8 +67,11 @@ impl Nodes {
         let (mut control, _) = HostProvider::new(&self.servers, 0).open().await?;
         let keys = make(&mut control, &self.keys(), 0).await?;
         let clients = Template::create(&self.root, &[]);
-        control.bulk(&Template::create(&keys, data), 0..self.keys, &[]).await.context("create the keys")?;
-        control.bulk(&clients, 0..self.clients, &[]).await.context("create the parents")?;
+        control
+            .bulk(&Template::create(&keys, data), 0..self.keys, &[])
+            .await
+            .context("cannot create the keys")?;
+        control.bulk(&clients, 0..self.clients, &[]).await.context("cannot create the parents")?;
         control.close().await
     }
 
@@ -116,7 +119,7 @@ fn delete(parent: &str) -> Template {
 async fn remove_one(control: &mut Connection, path: &str) -> anyhow::Result<()> {
     match control.request(Op::Delete, |body| body.string(path).i32(-1)).await? {
         Ok(_) | Err(NO_NODE) => Ok(()),
-        Err(error) => bail!("remove {path}: {}", name_of(error)),
+        Err(error) => bail!("cannot remove {path}: {}", name_of(error)),
     }
 }
 
@@ -125,7 +128,7 @@ async fn children(control: &mut Connection, path: &str) -> anyhow::Result<Vec<St
     let listed = match control.request(Op::GetChildren, |body| body.string(path).bool(false)).await? {
         Ok(listed) => listed,
         Err(NO_NODE) => return Ok(Vec::new()),
-        Err(error) => bail!("list {path}: {}", name_of(error)),
+        Err(error) => bail!("cannot list {path}: {}", name_of(error)),
     };
     let mut listed = Reader::new(listed);
     let count = listed.count("children", 4)?.unwrap_or(0);

@@ -36,7 +36,7 @@ struct Signals([Signal; 2]);
 impl Signals {
     fn listen() -> anyhow::Result<Signals> {
         let both = [signal(SignalKind::interrupt()), signal(SignalKind::terminate())];
-        let [interrupt, terminate] = both.map(|signal| signal.context("listen for signals"));
+        let [interrupt, terminate] = both.map(|signal| signal.context("cannot listen for signals"));
         Ok(Signals([interrupt?, terminate?]))
     }
 

@@ -100,7 +100,7 @@ fn pipe(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
     }
     shell.connection.print_state();
     for line in io::stdin().lines() {
-        if shell.line(&line.context("read standard input")?).is_break() {
+        if shell.line(&line.context("cannot read standard input")?).is_break() {
             break;
         }
     }

@@ -70,7 +70,9 @@ impl Connection {
         });
 
         let made = match made.await? {
-            Ok(answer) => Ok(Reader::new(answer).string("path")?.context("a node without a path")?),
+            Ok(answer) => {
+                Ok(Reader::new(answer).string("path")?.context("the reply to create has no path")?)
+            }
             Err(code) => Err(code),
         };
 

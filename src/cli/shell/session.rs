@@ -44,7 +44,7 @@ impl Shell {
     /// Creates a shell without a session.
     pub fn new(connection: Connection, input: Input) -> anyhow::Result<Shell> {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
-        let runtime = runtime.context("start tasks")?;
+        let runtime = runtime.context("cannot start the async runtime")?;
         Ok(Shell { runtime, connection, input, lines: Vec::new(), code: 0 })
     }
 

@@ -38,12 +38,12 @@ pub fn run(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
 
     let config = Config::builder()
         .max_history_size(HISTORY_KEPT)
-        .context("set the history's size")?
+        .context("cannot set the history size")?
         .completion_type(CompletionType::List)
         .build();
     let mut editor: Editor<EditorHelper, FileHistory> =
-        Editor::with_config(config).context("open terminal")?;
-    let mut printer = editor.create_external_printer().context("open terminal")?;
+        Editor::with_config(config).context("cannot open the terminal")?;
+    let mut printer = editor.create_external_printer().context("cannot open the terminal")?;
     screen.set_above(Some(Box::new(move |text| {
         // Errors are ignored: the terminal may be closed.
         let _ = printer.print(text);
@@ -72,7 +72,7 @@ pub fn run(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
             Ok(line) => line,
             Err(ReadlineError::Interrupted) => continue,
             Err(ReadlineError::Eof) => break,
-            Err(error) => return Err(error).context("read a line"),
+            Err(error) => return Err(error).context("cannot read a line"),
         };
         if !is_secret(&split(&line)) {
             // The result tells whether the line was stored: repetitions are not.
@@ -85,7 +85,8 @@ pub fn run(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
 
     if let Some(file) = &file {
         let saved = file.parent().map_or(Ok(()), std::fs::create_dir_all);
-        let saved = saved.context("create its directory").and_then(|()| Ok(editor.save_history(file)?));
+        let saved =
+            saved.context("cannot create its directory").and_then(|()| Ok(editor.save_history(file)?));
         if let Err(error) = saved {
             screen.note(&format!("cannot save the history: {}: {error:#}", file.display()));
         }

@@ -108,8 +108,8 @@ impl Exchange for Server {
                         let user = self.mapping.id_of(&principal, self.default_realm.as_deref());
                         SaslStep::Done { token: None, user }
                     }
-                    Ok(_) => SaslStep::Failed("client asks for a security layer"),
-                    Err(_) => SaslStep::Failed("client without a name"),
+                    Ok(_) => SaslStep::Failed("the client requested an unsupported security layer"),
+                    Err(_) => SaslStep::Failed("cannot read the client's principal"),
                 }
             }
             GssapiState::Ended => {

@@ -57,7 +57,8 @@ impl ConfigValidator<'_> {
         tick: Millis,
     ) -> Option<ServerMode> {
         let Some(id) = id else {
-            let expected = "the file myid in dataDir with an id that no member of the followed ensemble has, such as 100";
+            let expected =
+                "the file myid in dataDir with an id that no member of the source ensemble has, such as 100";
             self.missing("myid", expected);
             return None;
         };

@@ -147,7 +147,7 @@ const NO_EFFECT: &[(&str, &[&str])] = &[
         &["multiAddress.reachabilityCheckEnabled", "multiAddress.reachabilityCheckTimeoutMs"],
     ),
     (
-        "a learner gets a snapshot only if the leader's log does not reach back far enough",
+        "a learner gets a snapshot only if the leader's log does not go back far enough",
         &["forceSnapshotSync"],
     ),
     ("Quorate has no response cache", &["maxGetChildrenResponseCacheSize", "maxResponseCacheSize"]),

@@ -191,7 +191,7 @@ pub(super) fn unify_metrics(config: &mut Config) {
 }
 
 fn expected_beside(other: &LocalPort) -> String {
-    format!("another port than the {} port, {}", other.name, other.at.port)
+    format!("a port other than the {} port, {}", other.name, other.at.port)
 }
 
 /// Returns the ports that a server opens.

@@ -171,9 +171,9 @@ impl ConfigValidator<'_> {
         self.require_key_store(&CLIENTS, &tls);
         if tls.trust_store.is_none() && tls.client_auth != ClientAuth::None {
             let outcome = if tls.client_auth == ClientAuth::Need {
-                "accepting no connection with TLS"
+                "rejecting all TLS connections"
             } else {
-                "asking for no certificates"
+                "not requesting client certificates"
             };
             // A doubt and no error: the port is safe without a trust store, since it then accepts no certificate.
             self.doubt(self.missing_trust_store(&CLIENTS), outcome);

@@ -64,7 +64,7 @@ impl Handshakes {
             pending.push(token.clone());
         }
         let done = token.run_until_cancelled(handshake).await;
-        done.ok_or_else(|| io::Error::other("cancelled, since there are too many handshakes"))
+        done.ok_or_else(|| io::Error::other("handshake cancelled: too many are pending"))
     }
 
     /// Returns the number of handshakes in progress.

@@ -64,7 +64,7 @@ impl QuorumAuth {
             match answer {
                 None if status == AuthStatus::Success && bytes.is_empty() => return Ok(()),
                 Some(token) if status == AuthStatus::InProgress => send(stream, status, &token).await?,
-                Some(_) | None => return Err(failed("the peer ended the exchange too early or too late")),
+                Some(_) | None => return Err(failed("the peer sent an unexpected status")),
             }
         }
         Err(failed("the exchange has too many rounds"))

@@ -21,13 +21,14 @@ pub struct CpuTime {
 impl CpuTime {
     /// Reads the current values.
     pub fn now() -> anyhow::Result<CpuTime> {
-        CpuTime::parse(&std::fs::read_to_string("/proc/stat").context("read /proc/stat")?)
+        CpuTime::parse(&std::fs::read_to_string("/proc/stat").context("cannot read /proc/stat")?)
     }
 
     fn parse(text: &str) -> anyhow::Result<CpuTime> {
         let line = text.lines().next().and_then(|line| line.strip_prefix("cpu "));
-        let fields = line.context("/proc/stat has no line cpu")?.split_whitespace().take(FIELDS);
-        let ticks: Vec<u64> = fields.map(str::parse).collect::<Result<_, _>>().context("parse /proc/stat")?;
+        let fields = line.context("/proc/stat has no cpu line")?.split_whitespace().take(FIELDS);
+        let ticks: Vec<u64> =
+            fields.map(str::parse).collect::<Result<_, _>>().context("cannot parse /proc/stat")?;
         ensure!(ticks.len() == FIELDS, "/proc/stat has too few fields");
         Ok(CpuTime { all: ticks.iter().sum(), stolen: ticks[FIELDS - 1] })
     }

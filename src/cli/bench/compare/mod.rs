@@ -84,7 +84,7 @@ pub async fn run(args: &CompareArgs) -> anyhow::Result<ExitCode> {
     let groups = if args.only.is_empty() { &GROUPS[..] } else { &args.only };
     let quorate = match &args.quorate {
         Some(program) => program.clone(),
-        None => std::env::current_exe().context("find this program's file")?,
+        None => std::env::current_exe().context("cannot locate this executable")?,
     };
     let mut products = vec![Product::Quorate { program: quorate }];
     match &args.zookeeper {
@@ -105,7 +105,8 @@ pub async fn run(args: &CompareArgs) -> anyhow::Result<ExitCode> {
             for group in groups {
                 if *group != Group::Scale || matches!(product, Product::Quorate { .. }) {
                     let found = measurements::measure(*group, product, &place).await;
-                    let found = found.with_context(|| format!("measure {group:?} of {}", product.name()))?;
+                    let found =
+                        found.with_context(|| format!("cannot measure {group:?} of {}", product.name()))?;
                     for (row, value) in found {
                         let info = row.info();
                         eprintln!("    {}: {}", info.name, info.format(value));
@@ -124,7 +125,7 @@ pub async fn run(args: &CompareArgs) -> anyhow::Result<ExitCode> {
 
     if let Some(path) = &args.svg {
         std::fs::write(path, chart::draw(&rounds.ratios()))
-            .with_context(|| format!("write {}", path.display()))?;
+            .with_context(|| format!("cannot write {}", path.display()))?;
     }
     Ok(ExitCode::SUCCESS)
 }

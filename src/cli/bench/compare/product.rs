@@ -59,7 +59,7 @@ pub struct EnsembleSetup {
 impl Product {
     /// Finds ZooKeeper's jars and version, and writes its logging configuration to `dir`.
     pub async fn zookeeper(java: &Path, jars: &Path, dir: &Path) -> anyhow::Result<Product> {
-        let names = fs::read_dir(jars).with_context(|| format!("list {}", jars.display()))?;
+        let names = fs::read_dir(jars).with_context(|| format!("cannot list {}", jars.display()))?;
         let names = names.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
         let version = names.filter_map(|name| {
             let version = name.strip_prefix("zookeeper-")?.strip_suffix(".jar")?.to_owned();
@@ -69,11 +69,12 @@ impl Product {
             .max()
             .with_context(|| format!("{} has no zookeeper-VERSION.jar; {}", jars.display(), super::JARS))?;
         let runs = Command::new(java).arg("-version").output().await;
-        let runs = runs.with_context(|| format!("run {}; --java names another", java.display()))?;
+        let runs =
+            runs.with_context(|| format!("cannot run {}; use --java to choose another", java.display()))?;
         ensure!(runs.status.success(), "{} -version: {}", java.display(), runs.status);
-        fs::create_dir_all(dir).with_context(|| format!("create {}", dir.display()))?;
+        fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let logback = dir.join("logback.xml");
-        fs::write(&logback, LOGBACK).with_context(|| format!("write {}", logback.display()))?;
+        fs::write(&logback, LOGBACK).with_context(|| format!("cannot write {}", logback.display()))?;
         let (java, jars) = (java.to_owned(), jars.to_owned());
         Ok(Product::ZooKeeper { java, jars, logback, version })
     }
@@ -125,16 +126,17 @@ impl Running {
     /// Starts an ensemble on an empty directory, and waits until every member serves.
     pub async fn start(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Running> {
         if place.dir.exists() {
-            fs::remove_dir_all(&place.dir).with_context(|| format!("remove {}", place.dir.display()))?;
+            fs::remove_dir_all(&place.dir)
+                .with_context(|| format!("cannot remove {}", place.dir.display()))?;
         }
         let ports = free_ports(place.members)?;
         let mut running = Running { product: product.clone(), dir: place.dir.clone(), members: Vec::new() };
         for (id, [client_port, ..]) in (1..).zip(&ports) {
             let data = place.dir.join(format!("member-{id}"));
-            fs::create_dir_all(&data).with_context(|| format!("create {}", data.display()))?;
-            fs::write(data.join("myid"), format!("{id}\n")).context("write myid")?;
+            fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
+            fs::write(data.join("myid"), format!("{id}\n")).context("cannot write myid")?;
             let config = place.dir.join(format!("zoo-{id}.cfg"));
-            fs::write(&config, zoo_cfg(&data, *client_port, &ports)).context("write zoo.cfg")?;
+            fs::write(&config, zoo_cfg(&data, *client_port, &ports)).context("cannot write zoo.cfg")?;
             let log = place.dir.join(format!("log-{id}"));
             let process = spawn(product, &config, &log)?;
             running.members.push(Member { config, data, log, client_port: *client_port, process });
@@ -157,16 +159,16 @@ impl Running {
     /// Stops every member and removes the data.
     pub async fn stop(mut self) -> anyhow::Result<()> {
         self.end().await?;
-        fs::remove_dir_all(&self.dir).with_context(|| format!("remove {}", self.dir.display()))
+        fs::remove_dir_all(&self.dir).with_context(|| format!("cannot remove {}", self.dir.display()))
     }
 
     async fn end(&mut self) -> anyhow::Result<()> {
         for member in &self.members {
-            kill(member.pid()?, Signal::SIGTERM).context("stop a member")?;
+            kill(member.pid()?, Signal::SIGTERM).context("cannot stop a member")?;
         }
         for member in &mut self.members {
             if timeout(STOP_WAIT, member.process.wait()).await.is_err() {
-                member.process.kill().await.context("kill a member")?;
+                member.process.kill().await.context("cannot kill a member")?;
             }
         }
         Ok(())
@@ -182,8 +184,9 @@ impl Running {
     pub fn cpu(&self) -> anyhow::Result<Duration> {
         let mut sum = Duration::ZERO;
         for member in &self.members {
-            let clock = ClockId::pid_cpu_clock_id(member.pid()?).context("find a member's CPU clock")?;
-            sum += Duration::from(clock.now().context("read a member's CPU clock")?);
+            let clock =
+                ClockId::pid_cpu_clock_id(member.pid()?).context("cannot find a member's CPU clock")?;
+            sum += Duration::from(clock.now().context("cannot read a member's CPU clock")?);
         }
         Ok(sum)
     }
@@ -193,10 +196,10 @@ impl Running {
         let mut largest = 0;
         for member in &self.members {
             let path = format!("/proc/{}/status", member.pid()?);
-            let text = fs::read_to_string(&path).with_context(|| format!("read {path}"))?;
+            let text = fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
             let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-            let kib = line.and_then(|line| line.trim().strip_suffix(" kB")).context("find VmRSS")?;
-            largest = largest.max(kib.trim().parse::<u64>().context("parse VmRSS")? * 1_024);
+            let kib = line.and_then(|line| line.trim().strip_suffix(" kB")).context("cannot find VmRSS")?;
+            largest = largest.max(kib.trim().parse::<u64>().context("cannot parse VmRSS")? * 1_024);
         }
         Ok(largest)
     }
@@ -215,8 +218,8 @@ impl Running {
         let mut found = BTreeSet::new();
         for member in &self.members {
             let dir = member.data.join("version-2");
-            for entry in fs::read_dir(&dir).with_context(|| format!("list {}", dir.display()))? {
-                let entry = entry.context("list a directory")?;
+            for entry in fs::read_dir(&dir).with_context(|| format!("cannot list {}", dir.display()))? {
+                let entry = entry.context("cannot list a directory")?;
                 let is_snapshot = entry.file_name().to_str().is_some_and(|name| name.contains("snapshot."));
                 if let (true, Ok(metadata)) = (is_snapshot, entry.metadata()) {
                     found.insert((entry.path(), metadata.len()));
@@ -231,7 +234,7 @@ impl Running {
         let end = Instant::now() + SERVE_WAIT;
         for (id, member) in (1..).zip(&mut self.members) {
             while !serves(member.client_port).await {
-                if let Some(status) = member.process.try_wait().context("check a member")? {
+                if let Some(status) = member.process.try_wait().context("cannot check a member")? {
                     let (name, log) = (self.product.name(), member.log.display());
                     bail!("member {id} of {name} exited: {status}; see {log}");
                 }
@@ -246,15 +249,18 @@ impl Running {
 impl Member {
     fn pid(&self) -> anyhow::Result<Pid> {
         let id = self.process.id().context("a member has exited")?;
-        Ok(Pid::from_raw(i32::try_from(id).context("a process id")?))
+        Ok(Pid::from_raw(i32::try_from(id).context("the process id is out of range")?))
     }
 }
 
 fn spawn(product: &Product, config: &Path, log: &Path) -> anyhow::Result<Child> {
-    let log = fs::File::options().create(true).append(true).open(log).context("open a log")?;
+    let log = fs::File::options().create(true).append(true).open(log).context("cannot open a log")?;
     let mut command = product.command(config);
-    command.stdin(Stdio::null()).stdout(log.try_clone().context("share a log")?).stderr(log);
-    command.kill_on_drop(true).spawn().with_context(|| format!("start {}", product.name()))
+    command
+        .stdin(Stdio::null())
+        .stdout(log.try_clone().context("cannot duplicate the log file handle")?)
+        .stderr(log);
+    command.kill_on_drop(true).spawn().with_context(|| format!("cannot start {}", product.name()))
 }
 
 /// Returns the settings of one member; `ports` has client, quorum and election port of each.
@@ -280,8 +286,8 @@ fn free_ports(members: u16) -> anyhow::Result<Vec<[u16; 3]>> {
     for _ in 0..members {
         let mut of_member = [0; 3];
         for port in &mut of_member {
-            let listener = TcpListener::bind(("127.0.0.1", 0)).context("find a free port")?;
-            *port = listener.local_addr().context("find a free port")?.port();
+            let listener = TcpListener::bind(("127.0.0.1", 0)).context("cannot find a free port")?;
+            *port = listener.local_addr().context("cannot find a free port")?.port();
             held.push(listener);
         }
         ports.push(of_member);

@@ -95,7 +95,7 @@ fn ensemble_scheme_accepts_any_name_unless_configured() {
 fn port_conflicts_within_a_server_are_reported() {
     let text = "dataDir=/d\nclientPort=8080\n";
     let (_, warnings) = read(text, &found(None)).expect("the start says which port it cannot open");
-    let problem = "zoo.cfg:2: clientPort=8080: expected another port than the admin port, 8080";
+    let problem = "zoo.cfg:2: clientPort=8080: expected a port other than the admin port, 8080";
     assert_eq!(warnings, [format!("{problem}; only one of the two can be opened")]);
     for apart in ["admin.enableServer=false", "admin.serverPort=8081", "clientPort=0\nadmin.serverPort=0"] {
         let (_, warnings) =
@@ -106,7 +106,7 @@ fn port_conflicts_within_a_server_are_reported() {
     assert_eq!(read(text, &found(None)).expect("two addresses").1, [""; 0]);
     let member = "dataDir=/d\ninitLimit=5\nsyncLimit=2\nserver.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nclientPort=2\n";
     let (_, warnings) = read(member, &found(Some("1"))).expect("a good file");
-    let problem = "zoo.cfg:7: clientPort=2: expected another port than the election port, 2";
+    let problem = "zoo.cfg:7: clientPort=2: expected a port other than the election port, 2";
     assert_eq!(warnings, [format!("{problem}; only one of the two can be opened")]);
 }
 
@@ -136,7 +136,7 @@ fn client_port_of_a_line_is_compared_once() {
     };
     let warnings = |text: &str, beside| read(text, &beside).expect(text).1;
     let two = "only one of the two can be opened";
-    let expected = "expected another port than the admin port, 8080";
+    let expected = "expected a port other than the admin port, 8080";
     let line = format!("zoo.cfg:4: server.1=a:1:2;8080: {expected}; {two}");
     assert_eq!(warnings(&members("8080"), found(Some("1"))), [line]);
     let [warning] = &warnings(&members("2"), found(Some("1")))[..] else { panic!("one mistake, one line") };

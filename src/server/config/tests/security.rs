@@ -48,7 +48,7 @@ fn tls_port_without_a_trust_store_does_not_close_the_plain_one() {
     let text = "dataDir=/d\nclientPort=1\nsecureClientPort=2\nssl.keyStore.location=a.pem";
     let (_, warnings) = read(text, &found(None)).expect("only the TLS port is of no use");
     let expected = "ssl.trustStore.location is not set: expected a trust store, since ssl.clientAuth asks for client \
-                certificates; accepting no connection with TLS";
+                certificates; rejecting all TLS connections";
     assert!(warnings.iter().any(|warning| warning.contains(expected)), "{warnings:?}");
 }
 

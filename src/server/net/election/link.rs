@@ -105,7 +105,8 @@ pub(super) async fn accept(
 /// Reads the initial message of an accepted connection, after its TLS handshake and before SASL, as in ZooKeeper.
 async fn handshake(stream: TcpStream, settings: &ElectionSettings) -> io::Result<ConnectionEvent> {
     stream.set_nodelay(true)?;
-    let timeout_error = |_| io::Error::new(io::ErrorKind::TimedOut, "no initial message in time");
+    let timeout_error =
+        |_| io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for the initial message");
     let opened = async {
         let security = settings.tls.security();
         let accepted = settings.tls.accept(stream, security.accepts).await.map_err(io::Error::other)?;

@@ -177,7 +177,7 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
             let is_member =
                 |packet: &Packet| matches!(packet, Packet::LearnerInfo { .. }) && !packet.is_from_guest();
             if link.is_guest && packets.iter().any(is_member) {
-                link.log_closing(&"a guest's certificate does not admit a member");
+                link.log_closing(&"a member cannot connect with a guest certificate");
                 return;
             }
 
