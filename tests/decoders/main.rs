@@ -13,13 +13,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use properties::{DECODERS, Decoder};
 
 /// The system's allocator, with a record of the most bytes in use at the same time.
-struct Counting;
+struct CountingAllocator;
 
 static USED: AtomicUsize = AtomicUsize::new(0);
-static MOST: AtomicUsize = AtomicUsize::new(0);
+static PEAK: AtomicUsize = AtomicUsize::new(0);
 
 // SAFETY: the system's allocator does the work, with the layouts that it is given.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         take(layout.size());
         // SAFETY: the caller keeps the promises of `alloc`.
@@ -40,11 +40,11 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn take(bytes: usize) {
     let used = USED.fetch_add(bytes, Ordering::Relaxed) + bytes;
-    MOST.fetch_max(used, Ordering::Relaxed);
+    PEAK.fetch_max(used, Ordering::Relaxed);
 }
 
 static DECODER: OnceLock<&Decoder> = OnceLock::new();
@@ -58,9 +58,9 @@ fn choose() {
 libfuzzer_sys::fuzz_target!(init: choose(), |input: &[u8]| {
     let decoder = DECODER.get().expect("it is chosen first");
     let before = USED.load(Ordering::Relaxed);
-    MOST.store(before, Ordering::Relaxed);
-    (decoder.judge)(input);
-    let most = MOST.load(Ordering::Relaxed) - before;
+    PEAK.store(before, Ordering::Relaxed);
+    (decoder.check_input)(input);
+    let most = PEAK.load(Ordering::Relaxed) - before;
     let max = bytes_max(decoder.name, input.len());
     assert!(most <= max, "{most} bytes in use for an input of {}, at most {max} expected", input.len());
 });

@@ -9,8 +9,8 @@ use std::process::{Child, Command, Stdio};
 
 use nix::sys::signal::Signal;
 
-use crate::server::client::{Client, ask};
-use crate::server::process::{Dir, Member, Said, Server, free_port, signal, spawn_members};
+use crate::server::client::{Client, query};
+use crate::server::process::{Dir, Member, ProgramOutput, Server, free_port, signal, spawn_members};
 
 #[test]
 fn single_writer_benchmark_runs_without_zookeeper() {
@@ -28,10 +28,10 @@ fn single_writer_benchmark_runs_without_zookeeper() {
         "--json",
         "--data",
     ]);
-    let done = command.arg(dir.path("bench")).output().unwrap();
+    let output = command.arg(dir.path("bench")).output().unwrap();
 
-    assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
-    let found: serde_json::Value = serde_json::from_slice(&done.stdout).unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let found: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     let rows = found["rows"].as_array().unwrap();
     let names: Vec<_> = rows.iter().map(|row| row["name"].as_str().unwrap()).collect();
     assert_eq!(names, ["sets, 1×1", "sets, 1×1, p50", "sets, 1×1, p99", "CPU of all members per set, 1×1"]);
@@ -48,8 +48,8 @@ fn single_writer_benchmark_runs_without_zookeeper() {
 /// Returns the nodes below the root, as the shell lists them.
 fn nodes(server: &str) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    let done = command.args(["shell", "--server", server, "ls", "/"]).output().unwrap();
-    String::from_utf8(done.stdout).unwrap()
+    let output = command.args(["shell", "--server", server, "ls", "/"]).output().unwrap();
+    String::from_utf8(output.stdout).unwrap()
 }
 
 fn bench(server: &str, more: &str) -> Command {
@@ -81,18 +81,18 @@ fn wait_for_load(load: &mut Child, port: u16) {
 #[test]
 fn load_survives_a_member_crash_and_cleans_up() {
     let mut members = spawn_members(3, "4lw.commands.whitelist=srvr\n", &[]);
-    members.iter_mut().for_each(|member| member.server.wait_until_it_serves());
+    members.iter_mut().for_each(|member| member.server.wait_until_serving());
     let hosts: Vec<String> = members.iter().map(|member| format!("127.0.0.1:{}", member.port)).collect();
     let mut running =
         bench(&hosts.join(","), "--mix read=2,set,create --warm-up 0 --duration 5").spawn().unwrap();
     wait_for_load(&mut running, members[0].port);
 
-    let leads = |member: &&mut Member| ask(member.port, "srvr").contains("Mode: leader");
+    let leads = |member: &&mut Member| query(member.port, "srvr").contains("Mode: leader");
     members.iter_mut().find(leads).unwrap().server.kill();
 
-    let done = running.wait_with_output().unwrap();
-    assert_eq!(done.status.code(), Some(1), "requests were lost");
-    let found: serde_json::Value = serde_json::from_slice(&done.stdout).unwrap();
+    let output = running.wait_with_output().unwrap();
+    assert_eq!(output.status.code(), Some(1), "requests were lost");
+    let found: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     assert!(found["errors"]["-4"].as_u64().unwrap() > 0, "{found}");
 
     let operations = found["byOperation"].as_object().unwrap();
@@ -118,15 +118,12 @@ fn default_load_fits_default_limits_and_larger_load_names_the_limit() {
     let run = |more: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
         command.args(["bench", "--server", &host, "--warm-up", "0", "--duration", "1"]).args(more);
-        Said::of(command.output().unwrap())
+        ProgramOutput::new(command.output().unwrap())
     };
-    let figures = run(&[]).done();
+    let figures = run(&[]).expect_success();
     assert!(figures.contains(" requests/s, p50 "), "{figures}");
-    let refusal = run(&["--connections", "100"]).refused(1);
-    assert!(
-        refusal.contains("connected 60 of 100 clients; raise maxClientCnxns on the servers"),
-        "{refusal}"
-    );
+    let stderr = run(&["--connections", "100"]).expect_failure(1);
+    assert!(stderr.contains("connected 60 of 100 clients; raise maxClientCnxns on the servers"), "{stderr}");
     assert_eq!(nodes(&host), "[zookeeper]\n");
     assert!(server.stop().success());
 }
@@ -140,9 +137,9 @@ fn interrupted_load_prints_results_and_removes_its_nodes() {
     let mut running = bench(&host, "--mix create --warm-up 0 --duration 600").spawn().unwrap();
     wait_for_load(&mut running, port);
     signal(running.id(), Signal::SIGINT);
-    let done = running.wait_with_output().unwrap();
-    assert_eq!(done.status.code(), Some(130));
-    let found: serde_json::Value = serde_json::from_slice(&done.stdout).unwrap();
+    let output = running.wait_with_output().unwrap();
+    assert_eq!(output.status.code(), Some(130));
+    let found: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     assert!(
         found["operations"].as_u64().unwrap() > 0 && found["seconds"].as_f64().unwrap() < 600.0,
         "{found}"

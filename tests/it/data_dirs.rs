@@ -14,7 +14,7 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
 
-use crate::server::client::{Client, ask};
+use crate::server::client::{Client, query};
 use crate::server::process::{Dir, Server, free_port};
 
 /// The client ports of the members, by number.
@@ -89,17 +89,17 @@ fn member(sample: &Sample, number: usize) -> (Dir, String) {
 }
 
 fn mode(port: u16) -> String {
-    let answer = ask(port, "srvr");
-    answer.lines().find_map(|line| line.strip_prefix("Mode: ")).unwrap_or_default().to_owned()
+    let reply = query(port, "srvr");
+    reply.lines().find_map(|line| line.strip_prefix("Mode: ")).unwrap_or_default().to_owned()
 }
 
 #[test]
 fn format_1_data_dirs_open_and_serve() {
     let _ports = Ports::take();
-    SAMPLES.iter().for_each(open_whole);
+    SAMPLES.iter().for_each(assert_opens_and_serves);
 }
 
-fn open_whole(sample: &Sample) {
+fn assert_opens_and_serves(sample: &Sample) {
     let members: Vec<(Dir, String)> = (1..=3).map(|number| member(sample, number)).collect();
 
     for (dir, _) in &members {
@@ -130,7 +130,7 @@ fn open_whole(sample: &Sample) {
             "effective membership file=\"{file}\" version=0x10000002a members=\"{MEMBERS}\""
         ));
     }
-    servers.iter_mut().for_each(Server::wait_until_it_serves);
+    servers.iter_mut().for_each(Server::wait_until_serving);
 
     let held = Client::reconnect(PORTS[0], SESSION, &PASSWORD.to_be_bytes());
     assert_eq!(held.session, SESSION);
@@ -197,8 +197,8 @@ fn static_membership_stays_effective_without_reconfig() {
     let aside = "stored membership set aside";
     let mut server = Server::start(&dir, &config(""), &[aside]);
     assert!(server.has_logged(&format!("zoo.cfg\" version=0x0 members=\"{own}\"")));
-    let told = ask(admin, "GET /v1/member HTTP/1.1\r\nHost: here\r\nConnection: close\r\n\r\n");
-    assert!(told.contains(r#""source":"Configuration""#), "{told}");
+    let output = query(admin, "GET /v1/member HTTP/1.1\r\nHost: here\r\nConnection: close\r\n\r\n");
+    assert!(output.contains(r#""source":"Configuration""#), "{output}");
     assert!(server.stop().success());
 
     let mut server = Server::start(&dir, &config("reconfigEnabled=true\n"), &[]);
@@ -243,7 +243,7 @@ fn snapshot_taken_under_load_is_restored_without_its_log() {
     for name in ["snapshot.95", "log.1"] {
         fs::copy(sample.join(name), dir.path("data/version-2").join(name)).unwrap();
     }
-    let (status, output) = crate::server::process::run_to_end(&dir, &config);
+    let (status, output) = crate::server::process::run_until_exit(&dir, &config);
     assert_eq!(status, Some(22), "{output}");
     assert!(output.contains("snapshot.95: it may contain effects of txns up to 0x"), "{output}");
 }

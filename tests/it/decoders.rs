@@ -23,8 +23,8 @@ fn fuzz_corpus_satisfies_decoder_properties() {
         for entry in fs::read_dir(corpus.join(decoder.name)).unwrap() {
             let path = entry.unwrap().path();
             let input = fs::read(&path).unwrap();
-            let judged = std::panic::catch_unwind(|| (decoder.judge)(&input));
-            assert!(judged.is_ok(), "{}", path.display());
+            let checked = std::panic::catch_unwind(|| (decoder.check_input)(&input));
+            assert!(checked.is_ok(), "{}", path.display());
             count += 1;
         }
         assert!(count > 0, "the corpus of {} is empty", decoder.name);

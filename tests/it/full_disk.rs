@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::server::client::{Client, ask};
+use crate::server::client::{Client, query};
 use crate::server::process::{Dir, Server, free_port};
 use crate::shell::terminal::Terminal;
 
@@ -40,7 +40,7 @@ fn config(dir: &Dir, [client, admin]: [u16; 2], more: &str) -> String {
 }
 
 fn get(port: u16, path: &str) -> String {
-    ask(port, format!("GET {path} HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n"))
+    query(port, format!("GET {path} HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n"))
 }
 
 fn bytes_of(node: usize) -> Vec<u8> {
@@ -71,10 +71,10 @@ fn writes_are_throttled_on_low_disk_space_and_resume_when_it_is_freed() {
     let _mounted = SmallFileSystem::mount(&dir);
     let ports = [free_port(), free_port()];
     let config = config(&dir, ports, "");
-    let announced = ["disk nearly full"];
+    let expected_warnings = ["disk nearly full"];
     dir.write("data/other", &"x".repeat(3 << 20));
 
-    let mut server = Server::start(&dir, &config, &announced);
+    let mut server = Server::start(&dir, &config, &expected_warnings);
     let mut client = Client::connect(ports[0]);
 
     let (nodes, err) = fill(&mut client, 0);
@@ -83,21 +83,21 @@ fn writes_are_throttled_on_low_disk_space_and_resume_when_it_is_freed() {
     assert_eq!(client.create("/small", b""), -127);
 
     let address = format!("127.0.0.1:{}", ports[0]);
-    let (said, _) = Terminal::open(&["shell", "--server", &address, "create", "/small", "x"]).end();
+    let (output, _) = Terminal::open(&["shell", "--server", &address, "create", "/small", "x"]).end();
     assert!(
-        said.contains("\nthe disk is nearly full: ") && said.contains(&format!(" on {address}\n")),
-        "{said}"
+        output.contains("\nthe disk is nearly full: ") && output.contains(&format!(" on {address}\n")),
+        "{output}"
     );
     check(&mut client, nodes);
 
     assert!(get(ports[1], "/readyz").contains("200 OK"), "reads are served");
     assert!(get(ports[1], "/readyz").ends_with("until space is freed\n"));
     assert!(get(ports[1], "/v1/member").contains(r#""room":"Low""#), "{}", get(ports[1], "/v1/member"));
-    assert!(ask(ports[0], "mntr").contains("zk_disk_room\t1\n"));
+    assert!(query(ports[0], "mntr").contains("zk_disk_room\t1\n"));
     server.kill();
 
     // The disk is still nearly full after a restart.
-    let mut server = Server::start(&dir, &config, &announced);
+    let mut server = Server::start(&dir, &config, &expected_warnings);
     let mut client = Client::connect(ports[0]);
     check(&mut client, nodes);
     assert_eq!(client.create("/small", b""), -127);
@@ -129,7 +129,7 @@ fn full_disk_stops_the_server_without_data_loss() {
     }
     assert!((60..110).contains(&nodes), "{nodes}");
     server.wait_for("disk failure; stopping the server");
-    assert_eq!(server.end().code(), Some(23));
+    assert_eq!(server.wait_for_exit().code(), Some(23));
 
     dir.remove("data/other");
     let mut server = Server::start(&dir, &config, &["incomplete write at the end of the log"]);

@@ -9,7 +9,7 @@ use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::server::client::{Client, ask, try_ask};
+use crate::server::client::{Client, query, try_query};
 use crate::server::http;
 use crate::server::process::{Dir, Member, Server, free_port, spawn_members};
 
@@ -17,7 +17,7 @@ use crate::server::process::{Dir, Member, Server, free_port, spawn_members};
 fn ensemble() -> Vec<Member> {
     let mut members =
         spawn_members(3, "", &["no voter to transfer leadership to", "disconnecting an observer"]);
-    members.iter_mut().for_each(|member| member.server.wait_until_it_serves());
+    members.iter_mut().for_each(|member| member.server.wait_until_serving());
     members
 }
 
@@ -45,7 +45,7 @@ fn guest_serves_reads_and_forwards_writes() {
     assert_eq!(far.create("/far", b"2"), 0);
     near.sync("/");
     assert_eq!(near.data("/far"), Ok(b"2".to_vec()));
-    assert!(ask(port, "srvr").contains("Mode: observer"));
+    assert!(query(port, "srvr").contains("Mode: observer"));
 
     // The sessions belong to the ensemble, so they can move to another server.
     assert_eq!(near.create_ephemeral("/mine"), 0);
@@ -57,7 +57,7 @@ fn guest_serves_reads_and_forwards_writes() {
     let others: Vec<(Dir, u16)> = (0..3).map(|_| (Dir::new(), free_port())).collect();
     let mut guests: Vec<Server> =
         others.iter().map(|(dir, port)| Server::spawn(dir, &guest(dir, &members, *port), &[])).collect();
-    guests.iter_mut().for_each(Server::wait_until_it_serves);
+    guests.iter_mut().for_each(Server::wait_until_serving);
     let mut sessions: Vec<i64> = others.iter().map(|(_, port)| Client::connect(*port).session).collect();
     sessions.extend([moved.session, Client::connect(port).session]);
     sessions.sort_unstable();
@@ -79,23 +79,23 @@ fn guest_proxies_clients_to_the_ensemble_until_it_is_in_sync() {
     let (dir, port, probe) = (Dir::new(), free_port(), free_port());
 
     // The guest can reach the quorum port of its member only later, through a proxy.
-    let [door, election] = [free_port(), free_port()];
+    let [proxy_port, election] = [free_port(), free_port()];
     let config = guest(&dir, &members, port).replace("admin.enableServer=false\n", "")
         + &format!("admin.serverAddress=127.0.0.1\nadmin.serverPort={probe}\nquorate.guestWaitInMs=3000\n")
-        + &format!("server.1=127.0.0.1:{door}:{election}\n");
+        + &format!("server.1=127.0.0.1:{proxy_port}:{election}\n");
     let mut server = Server::spawn(&dir, &config, &["member unreachable"]);
     server.wait_for("data loaded");
 
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut client = Client::connect(port);
     assert_eq!(client.create("/a", b"1"), 0);
-    assert!(!ask(port, "srvr").contains("Mode: observer"), "a member answers");
-    if begun.elapsed() < Duration::from_secs(2) {
+    assert!(!query(port, "srvr").contains("Mode: observer"), "a member answers");
+    if started.elapsed() < Duration::from_secs(2) {
         assert_eq!(http(probe, "GET /startupz", ""), (503, "not in sync with the ensemble\n".to_owned()));
     }
 
     while http(probe, "GET /startupz", "").0 != 200 {
-        assert!(begun.elapsed() < Duration::from_secs(30), "/startupz keeps failing");
+        assert!(started.elapsed() < Duration::from_secs(30), "/startupz keeps failing");
     }
 
     for request in ["GET /commands/snapshot", "GET /commands/monitor", "GET /v1/member", "POST /v1/drain"] {
@@ -106,9 +106,9 @@ fn guest_proxies_clients_to_the_ensemble_until_it_is_in_sync() {
         String::from_utf8(client.data("/zookeeper/config").expect("it can be read")).expect("it is text");
     let member =
         config.lines().find_map(|line| line.strip_prefix("server.1=127.0.0.1:")).expect("there is one");
-    open_door(door, member.split(':').next().and_then(|port| port.parse().ok()).expect("a port"));
-    server.wait_until_it_serves();
-    assert!(ask(port, "srvr").contains("Mode: observer"), "it answers itself");
+    forward_port(proxy_port, member.split(':').next().and_then(|port| port.parse().ok()).expect("a port"));
+    server.wait_until_serving();
+    assert!(query(port, "srvr").contains("Mode: observer"), "it answers itself");
     assert_eq!(client.data("/a"), Ok(b"1".to_vec()), "the connection is not closed at once");
     server.wait_for("closing a proxied connection");
     let mut client = Client::reconnect(port, client.session, &client.password);
@@ -124,10 +124,10 @@ fn guest_rejects_clients_without_the_required_sasl_user() {
     let required = "enforce.auth.enabled=true\nenforce.auth.schemes=digest\n";
     let mut members =
         spawn_members(3, required, &["no voter to transfer leadership to", "disconnecting an observer"]);
-    members.iter_mut().for_each(|member| member.server.wait_until_it_serves());
+    members.iter_mut().for_each(|member| member.server.wait_until_serving());
     let (dir, port) = (Dir::new(), free_port());
     let mut server = Server::start(&dir, &guest(&dir, &members, port), &[]);
-    assert!(ask(port, "srvr").contains("Mode: observer"), "it answers itself");
+    assert!(query(port, "srvr").contains("Mode: observer"), "it answers itself");
     assert_eq!(Client::connect(port).data("/"), Err(-124));
     let mut bob = Client::connect(port);
     assert_eq!(bob.authenticate("digest", "bob:pw").unwrap(), 0);
@@ -146,23 +146,23 @@ fn frozen_guest_delays_no_write_and_catches_up() {
     server.pause();
 
     // This is longer than a member's timeout for an unresponsive observer.
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut written = 0;
-    while begun.elapsed() < Duration::from_secs(15) {
+    while started.elapsed() < Duration::from_secs(15) {
         let sent = Instant::now();
         assert_eq!(far.create(&format!("/n{written}"), &[b'x'; 1_000]), 0);
         assert!(sent.elapsed() < Duration::from_secs(2), "write {written} took {:?}", sent.elapsed());
         written += 1;
     }
 
-    server.go_on();
+    server.resume();
 
     // The guest may have to connect to another member, and then closes its clients' connections.
-    let member = ask(members[0].port, "srvr");
+    let member = query(members[0].port, "srvr");
     let nodes = member.lines().find(|line| line.starts_with("Node count: ")).expect("a member counts them");
-    let is_in_sync = |answer: String| answer.contains("Mode: observer") && answer.contains(nodes);
-    while !try_ask(port, "srvr").is_ok_and(is_in_sync) {
-        assert!(begun.elapsed() < Duration::from_secs(60), "it does not catch up");
+    let is_in_sync = |reply: String| reply.contains("Mode: observer") && reply.contains(nodes);
+    while !try_query(port, "srvr").is_ok_and(is_in_sync) {
+        assert!(started.elapsed() < Duration::from_secs(60), "it does not catch up");
     }
 
     let mut near = Client::connect(port);
@@ -172,10 +172,10 @@ fn frozen_guest_delays_no_write_and_catches_up() {
 }
 
 /// Forwards connections from one port to another until the process ends.
-fn open_door(from: u16, to: u16) {
-    let door = TcpListener::bind(("127.0.0.1", from)).expect("the port is free");
+fn forward_port(from: u16, to: u16) {
+    let proxy_port = TcpListener::bind(("127.0.0.1", from)).expect("the port is free");
     std::thread::spawn(move || {
-        for inside in door.incoming().flatten() {
+        for inside in proxy_port.incoming().flatten() {
             let outside = TcpStream::connect(("127.0.0.1", to)).expect("the member listens");
             for (mut from, mut to) in [(&inside, &outside), (&outside, &inside)]
                 .map(|(from, to)| (from.try_clone().expect("a handle"), to.try_clone().expect("a handle")))
@@ -197,7 +197,7 @@ fn guest_without_space_for_the_data_proxies_its_clients() {
     let mut server = Server::start(&dir, &config, &["the data exceeds the memory limit", "earlier attempts"]);
     let (mut near, mut far) = (Client::connect(port), Client::connect(members[0].port));
     assert_eq!(near.create("/mine", b"1"), 0);
-    assert!(ask(port, "srvr").contains("Mode: observer"));
+    assert!(query(port, "srvr").contains("Mode: observer"));
     let data = vec![b'x'; 900_000];
     for number in 0..100 {
         assert_eq!(far.create(&format!("/large-{number}"), &data), 0);
@@ -206,7 +206,7 @@ fn guest_without_space_for_the_data_proxies_its_clients() {
     let mut near = Client::connect(port);
     assert_eq!(near.data("/mine"), Ok(b"1".to_vec()));
     assert_eq!(near.data("/large-99"), Ok(data));
-    assert!(!ask(port, "srvr").contains("Mode: observer"), "a member answers");
+    assert!(!query(port, "srvr").contains("Mode: observer"), "a member answers");
     assert!(server.stop().success());
     assert!(members.iter_mut().all(|member| member.server.stop().success()));
 }
@@ -236,7 +236,7 @@ fn printed_patch_starts_a_sidecar() {
     let mut command = program();
     command.args(arguments).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut sidecar = Server::run(&mut command, &[]);
-    sidecar.wait_until_it_serves();
+    sidecar.wait_until_serving();
     assert_eq!(Client::connect(port).create("/through", b"1"), 0);
     assert_eq!(Client::connect(members[0].port).data("/through"), Ok(b"1".to_vec()));
     assert!(sidecar.stop().success());

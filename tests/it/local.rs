@@ -35,25 +35,25 @@ impl Local {
             let mut child = command.args(more).stdout(Stdio::piped()).spawn().unwrap();
             let lines = BufReader::new(child.stdout.take().unwrap()).lines();
             let mut local = Local { child, base_port, lines };
-            let told = local.wait_for("Ctrl-C");
-            if told.last().is_some_and(|line| line.contains("Ctrl-C")) {
+            let output = local.wait_for("Ctrl-C");
+            if output.last().is_some_and(|line| line.contains("Ctrl-C")) {
                 return local;
             }
             // Its output has ended, so the process is about to exit.
-            assert_eq!(local.child.wait().unwrap().code(), Some(20), "{told:?}");
+            assert_eq!(local.child.wait().unwrap().code(), Some(20), "{output:?}");
         }
     }
 
     /// Returns the output up to a line that contains `part`, or up to its end.
     fn wait_for(&mut self, part: &str) -> Vec<String> {
-        let mut told = Vec::new();
+        let mut output = Vec::new();
         for line in self.lines.by_ref().map(Result::unwrap) {
-            told.push(line);
-            if told.last().is_some_and(|line| line.contains(part)) {
+            output.push(line);
+            if output.last().is_some_and(|line| line.contains(part)) {
                 break;
             }
         }
-        told
+        output
     }
 
     /// Ends one member with SIGKILL.
@@ -138,9 +138,9 @@ fn printed_command_restarts_an_exited_member() {
     assert_eq!(local.client(1).create("/before", b"x"), 0);
     let starts = log_of(&dir, 2).matches("to=Following").count();
     local.kill(2);
-    let told = local.wait_for("restart it with: ");
-    assert!(told[0].starts_with("member 2 exited (signal: 9 (SIGKILL)); its log is "), "{told:?}");
-    let (_, command) = told.last().unwrap().split_once("with: ").unwrap();
+    let output = local.wait_for("restart it with: ");
+    assert!(output[0].starts_with("member 2 exited (signal: 9 (SIGKILL)); its log is "), "{output:?}");
+    let (_, command) = output.last().unwrap().split_once("with: ").unwrap();
     assert!(Command::new("sh").args(["-c", command]).status().unwrap().success());
     assert_eq!(local.wait_for("restarted").last().unwrap(), "member 2 restarted");
 
@@ -161,9 +161,9 @@ fn restart_flag_restarts_a_killed_member() {
     let mut local = Local::start_with(&dir, 1, &["--restart"]);
     for _ in 0..2 {
         local.kill(1);
-        let told = local.wait_for("restarted");
-        assert!(told[0].starts_with("member 1 exited (signal: 9 (SIGKILL))"), "{told:?}");
-        assert_eq!(told.last().unwrap(), "member 1 restarted");
+        let output = local.wait_for("restarted");
+        assert!(output[0].starts_with("member 1 exited (signal: 9 (SIGKILL))"), "{output:?}");
+        assert_eq!(output.last().unwrap(), "member 1 restarted");
     }
 }
 
@@ -176,7 +176,7 @@ fn directory_in_use_is_untouched() {
     let output = command(&dir, 1, 20_000).stderr(Stdio::piped()).output().unwrap();
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(21), "{text}");
-    let why = "member-1/data/quorate.lock is locked: another process uses this directory; stop it, or choose another --data";
-    assert!(text.contains(why), "{text}");
+    let reason = "member-1/data/quorate.lock is locked: another process uses this directory; stop it, or choose another --data";
+    assert!(text.contains(reason), "{text}");
     assert_eq!(std::fs::read(&config).unwrap(), written);
 }

@@ -27,14 +27,14 @@ fn rendered_objects_match_golden_files() {
     for entry in fs::read_dir(folder).expect("the scripts are there") {
         let path = entry.expect("a folder can be read").path();
         let script = fs::read_to_string(&path).expect("a script can be read");
-        let (spec, told) = script.split_once("---\n").unwrap_or((&script, ""));
+        let (spec, golden) = script.split_once("---\n").unwrap_or((&script, ""));
 
         let objects = render(spec);
         if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
             fs::write(&path, format!("{spec}---\n{objects}")).expect("a script can be written");
         } else {
             assert!(
-                told == objects,
+                golden == objects,
                 "{} differs: run with UPDATE_GOLDENFILES=1 and review the changes",
                 path.display()
             );

@@ -5,7 +5,7 @@
 //!
 //! See also: faults in the protocol (`zab`'s own tests), Apache members (`tests/conformance/observers`).
 
-use crate::server::client::{Client, ask};
+use crate::server::client::{Client, query};
 use crate::server::process::{Dir, Server, free_port};
 
 /// Three voters, and an observer as the last server.
@@ -37,19 +37,19 @@ impl Ensemble {
         };
 
         let mut servers: Vec<Server> = dirs.iter().enumerate().map(spawn).collect();
-        servers.iter_mut().for_each(Server::wait_until_it_serves);
+        servers.iter_mut().for_each(Server::wait_until_serving);
         Ensemble { servers, clients: ports.iter().map(|[client, ..]| *client).collect(), _dirs: dirs }
     }
 
     /// Returns the value of a metric of a member.
-    fn told(&self, id: usize, name: &str) -> Option<String> {
-        let text = ask(self.clients[id - 1], "mntr");
+    fn metric(&self, id: usize, name: &str) -> Option<String> {
+        let text = query(self.clients[id - 1], "mntr");
         text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('\t').map(str::to_owned))
     }
 
     /// Returns the follower that the observer learns from.
     fn master(&self) -> usize {
-        self.told(4, "zk_observer_master_id").expect("it observes").parse().expect("an id")
+        self.metric(4, "zk_observer_master_id").expect("it observes").parse().expect("an id")
     }
 }
 
@@ -57,11 +57,11 @@ impl Ensemble {
 fn observer_session_survives_the_loss_of_its_observer_master() {
     let mut ensemble = Ensemble::start();
     let first = ensemble.master();
-    assert_eq!(ensemble.told(first, "zk_synced_observers").as_deref(), Some("1"));
-    let leads = |id: &usize| ensemble.told(*id, "zk_server_state").as_deref() == Some("leader");
+    assert_eq!(ensemble.metric(first, "zk_synced_observers").as_deref(), Some("1"));
+    let leads = |id: &usize| ensemble.metric(*id, "zk_server_state").as_deref() == Some("leader");
     let leader = (1..=3).find(leads).expect("a leader");
     assert_ne!(first, leader);
-    assert_eq!(ensemble.told(leader, "zk_learners").as_deref(), Some("2"), "it has its followers only");
+    assert_eq!(ensemble.metric(leader, "zk_learners").as_deref(), Some("2"), "it has its followers only");
 
     let mut client = Client::connect(ensemble.clients[3]);
     assert_eq!(client.create_ephemeral("/here"), 0);

@@ -8,7 +8,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use crate::server::client::{Client, ask};
+use crate::server::client::{Client, query};
 use crate::server::process::{Dir, Server, free_port};
 
 /// The digest of `super:test`.
@@ -30,8 +30,8 @@ impl Fixture {
         Fixture::with("", &[])
     }
 
-    /// Like `new`, with more settings. `announced` has parts of the expected warnings.
-    fn with(more: &str, announced: &[&str]) -> Fixture {
+    /// Like `new`, with more settings. `expected_warnings` has parts of the expected warnings.
+    fn with(more: &str, expected_warnings: &[&str]) -> Fixture {
         let (dir, [port, admin, metrics]) = (Dir::new(), std::array::from_fn(|_| free_port()));
         let config = format!(
             "dataDir={}\nclientPort={port}\n4lw.commands.whitelist=*\nadmin.serverAddress=127.0.0.1\n\
@@ -40,7 +40,7 @@ impl Fixture {
              metricsProvider.httpHost=127.0.0.1\nmetricsProvider.httpPort={metrics}\n{more}",
             dir.data()
         );
-        let server = Server::start(&dir, &config, announced);
+        let server = Server::start(&dir, &config, expected_warnings);
         let mut client = Client::connect(port);
         assert_eq!(client.create("/node", b"x"), 0);
         assert_eq!(client.create_ephemeral("/mine"), 0);
@@ -66,8 +66,8 @@ impl Fixture {
         serde_json::from_slice(&body).unwrap()
     }
 
-    fn ask(&self, word: &[u8]) -> String {
-        ask(self.port, word)
+    fn query(&self, word: &[u8]) -> String {
+        query(self.port, word)
     }
 }
 
@@ -77,11 +77,11 @@ fn send(port: u16, method: &str, path: &str, more: &str, body: &[u8]) -> (String
     let length = body.len();
     let request = format!("{method} {path} HTTP/1.1\r\nHost: here\r\nContent-Length: {length}\r\n{more}\r\n");
     stream.write_all(&[request.as_bytes(), body].concat()).unwrap();
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).unwrap();
-    let end = answer.windows(4).position(|window| window == b"\r\n\r\n").unwrap();
-    let body = answer.split_off(end + 4);
-    (String::from_utf8(answer).unwrap(), body)
+    let mut reply = Vec::new();
+    stream.read_to_end(&mut reply).unwrap();
+    let end = reply.windows(4).position(|window| window == b"\r\n\r\n").unwrap();
+    let body = reply.split_off(end + 4);
+    (String::from_utf8(reply).unwrap(), body)
 }
 
 #[test]
@@ -89,14 +89,14 @@ fn four_letter_words_report_connections_sessions_and_watches() {
     let mut fixture = Fixture::new();
     let session = fixture.client.session;
 
-    let cons = fixture.ask(b"cons");
+    let cons = fixture.query(b"cons");
     assert!(cons.contains(&format!(",sid=0x{session:x},lop=EXIS,")), "{cons}");
     assert!(
         cons.contains("[0](queued=0,recved=1,sent=0)\n\n"),
         "the requesting connection is listed, too: {cons}"
     );
 
-    let dump = fixture.ask(b"dump");
+    let dump = fixture.query(b"dump");
     for part in [
         "SessionTracker dump:\nSession Sets (1)/(1):\n1 expire at ",
         &format!("Sessions with Ephemerals (1):\n0x{session:x}:\n\t/mine\nConnections dump:\n"),
@@ -105,30 +105,30 @@ fn four_letter_words_report_connections_sessions_and_watches() {
         assert!(dump.contains(part), "{part}: {dump}");
     }
 
-    assert_eq!(fixture.ask(b"wchs"), "1 connections watching 1 paths\nTotal watches:1\n");
-    assert_eq!(fixture.ask(b"wchc"), format!("0x{session:x}\n\t/node\n\n"));
-    assert_eq!(fixture.ask(b"wchp"), format!("/node\n\t0x{session:x}\n\n"));
+    assert_eq!(fixture.query(b"wchs"), "1 connections watching 1 paths\nTotal watches:1\n");
+    assert_eq!(fixture.query(b"wchc"), format!("0x{session:x}\n\t/node\n\n"));
+    assert_eq!(fixture.query(b"wchp"), format!("/node\n\t0x{session:x}\n\n"));
 
     assert_eq!(fixture.client.set("/node", b"y"), 0);
-    assert_eq!(fixture.ask(b"wchp"), "\n", "the watch has fired");
+    assert_eq!(fixture.query(b"wchp"), "\n", "the watch has fired");
 }
 
 #[test]
 fn four_letter_words_set_the_trace_mask_and_reset_stats() {
     let mut fixture = Fixture::new();
-    assert_eq!(fixture.ask(b"gtmk"), "306");
+    assert_eq!(fixture.query(b"gtmk"), "306");
     let mut set = b"stmk".to_vec();
     set.extend(258_i64.to_be_bytes());
-    assert_eq!(fixture.ask(&set), "258");
-    assert_eq!(fixture.ask(b"gtmk"), "258");
-    assert_eq!(fixture.ask(b"crst"), "Connection stats reset.\n");
-    let cons = fixture.ask(b"cons");
+    assert_eq!(fixture.query(&set), "258");
+    assert_eq!(fixture.query(b"gtmk"), "258");
+    assert_eq!(fixture.query(b"crst"), "Connection stats reset.\n");
+    let cons = fixture.query(b"cons");
     assert!(cons.contains("recved=0,sent=0,sid=") && cons.contains("lop=NA,"), "{cons}");
-    assert!(!fixture.ask(b"srvr").contains("\nSent: 0\n"));
-    assert_eq!(fixture.ask(b"srst"), "Server stats reset.\n");
-    assert!(fixture.ask(b"srvr").contains("\nReceived: 1\nSent: 1\n"));
+    assert!(!fixture.query(b"srvr").contains("\nSent: 0\n"));
+    assert_eq!(fixture.query(b"srst"), "Server stats reset.\n");
+    assert!(fixture.query(b"srvr").contains("\nReceived: 1\nSent: 1\n"));
     assert_eq!(fixture.client.data("/node"), Ok(b"x".to_vec()));
-    assert!(fixture.ask(b"dirs").starts_with("datadir_size: "));
+    assert!(fixture.query(b"dirs").starts_with("datadir_size: "));
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn admin_commands_match_four_letter_words() {
     assert_eq!(dump["session_id_to_ephemeral_paths"][session.to_string()][0], "/mine");
 
     assert_eq!(fixture.command(200, "set_trace_mask?traceMask=7", "")["tracemask"], 7);
-    assert_eq!(fixture.ask(b"gtmk"), "7");
+    assert_eq!(fixture.query(b"gtmk"), "7");
     let wrong = fixture.command(200, "stmk?traceMask=x", "");
     assert_eq!(wrong["error"], "setTraceMask requires long traceMask argument, got x");
 
@@ -223,20 +223,20 @@ fn snapshot_command_needs_all_permissions_and_is_rate_limited() {
     let zxid = value("last_zxid: 0x");
     assert_eq!(fixture.command(200, "last_snapshot", "")["zxid"], zxid.as_str(), "the snapshot file is kept");
 
-    let why = "snapshot is allowed once in 300 s (admin.rateLimiterIntervalInMS); try again later";
-    assert_eq!(error(429, auth), why);
+    let reason = "snapshot is allowed once in 300 s (admin.rateLimiterIntervalInMS); try again later";
+    assert_eq!(error(429, auth), reason);
     let (head, _) = fixture.http(fixture.admin, "POST", "/zk/restore", auth);
     assert!(head.starts_with("HTTP/1.1 500 "), "the request has no snapshot: {head}");
 
     let fixture = Fixture::with("admin.snapshot.enabled=false\n", &[]);
-    let answer = fixture.command(503, "snapshot", auth);
-    assert_eq!(answer["error"], "snapshot is disabled: admin.snapshot.enabled is not true");
+    let reply = fixture.command(503, "snapshot", auth);
+    assert_eq!(reply["error"], "snapshot is disabled: admin.snapshot.enabled is not true");
 }
 
 #[test]
 fn restore_on_a_standalone_server_survives_a_crash() {
-    let announced = ["admin command refused", "restore command failed"];
-    let mut fixture = Fixture::with("admin.rateLimiterIntervalInMS=0\n", &announced);
+    let expected_warnings = ["admin command refused", "restore command failed"];
+    let mut fixture = Fixture::with("admin.rateLimiterIntervalInMS=0\n", &expected_warnings);
     let auth = "Authorization: digest super:test\r\n";
 
     let (head, copy) = fixture.http(fixture.admin, "GET", "/zk/snapshot", auth);
@@ -254,12 +254,12 @@ fn restore_on_a_standalone_server_survives_a_crash() {
     // A damaged snapshot is rejected.
     let mut damaged = copy.clone();
     damaged[40] ^= 1;
-    let (status, answer) = restore(&fixture, auth, &damaged);
-    assert_eq!((status.as_str(), &answer["command"]), ("500", &"restore".into()), "{answer}");
+    let (status, reply) = restore(&fixture, auth, &damaged);
+    assert_eq!((status.as_str(), &reply["command"]), ("500", &"restore".into()), "{reply}");
     assert_eq!(fixture.client.data("/node").unwrap(), b"y", "nothing has changed");
 
-    let (status, answer) = restore(&fixture, auth, &copy);
-    assert_eq!((status.as_str(), &answer["last_zxid"]), ("200", &taken.into()), "{answer}");
+    let (status, reply) = restore(&fixture, auth, &copy);
+    assert_eq!((status.as_str(), &reply["last_zxid"]), ("200", &taken.into()), "{reply}");
     assert!(fixture.client.is_closed());
 
     // The session and its nodes are part of the snapshot.
@@ -267,15 +267,15 @@ fn restore_on_a_standalone_server_survives_a_crash() {
     let mut client = Client::reconnect(fixture.port, session, &password);
     assert_eq!(client.session, session);
     let shows = |client: &mut Client| ["/node", "/mine", "/later", "/after"].map(|path| client.data(path));
-    let mut wanted = [Ok(b"x".to_vec()), Ok(Vec::new()), Err(-101), Err(-101)];
-    assert_eq!(shows(&mut client), wanted);
+    let mut expected = [Ok(b"x".to_vec()), Ok(Vec::new()), Err(-101), Err(-101)];
+    assert_eq!(shows(&mut client), expected);
     assert_eq!(client.create("/after", b"z"), 0);
 
     fixture.server.kill();
     let mut server = Server::start(&fixture.dir, &fixture.config, &[]);
     let mut client = Client::reconnect(fixture.port, session, &password);
-    wanted[3] = Ok(b"z".to_vec());
-    assert_eq!(shows(&mut client), wanted);
+    expected[3] = Ok(b"z".to_vec());
+    assert_eq!(shows(&mut client), expected);
     client.close();
     assert!(server.stop().success());
 }
@@ -315,7 +315,7 @@ fn metrics_use_zookeeper_names_in_every_format() {
     once.dedup();
     assert_eq!(names.len(), once.len(), "each name occurs once");
 
-    assert!(fixture.ask(b"mntr").contains("\nzk_sum_node_changed_watch_count\t1\n"));
+    assert!(fixture.query(b"mntr").contains("\nzk_sum_node_changed_watch_count\t1\n"));
     let monitor = fixture.command(200, "monitor", "");
     assert_eq!((&monitor["sum_node_changed_watch_count"], &monitor["znode_count"]), (&1.into(), &7.into()));
 }
@@ -346,15 +346,15 @@ fn leader_reports_its_observer_links() {
         serde_json::from_slice::<serde_json::Value>(&body).unwrap()
     };
 
-    let told = command("observers");
-    let link = &told["observers"][0];
+    let output = command("observers");
+    let link = &output["observers"][0];
     assert_eq!(
-        (&told["synced_observers"], &link["sid"], &link["requests"]),
+        (&output["synced_observers"], &link["sid"], &link["requests"]),
         (&1.into(), &2.into(), &1.into())
     );
-    assert!(link["remote_socket_address"].as_str().unwrap().starts_with("/127.0.0.1:"), "{told}");
+    assert!(link["remote_socket_address"].as_str().unwrap().starts_with("/127.0.0.1:"), "{output}");
     for counted in ["established", "packets_received", "packets_sent", "last_zxid"] {
-        assert!(link[counted].as_i64().unwrap() > 0, "{counted}: {told}");
+        assert!(link[counted].as_i64().unwrap() > 0, "{counted}: {output}");
     }
 
     let monitor = command("monitor");

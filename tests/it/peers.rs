@@ -9,7 +9,7 @@ use std::net::TcpListener;
 
 use serde_json::{Value, json};
 
-use crate::server::client::{Client, ask};
+use crate::server::client::{Client, query};
 use crate::server::http;
 use crate::server::process::{Dir, Server, free_port};
 
@@ -37,17 +37,18 @@ impl Pair {
         })
     }
 
-    fn spawn(&self, at: usize, announced: &[&str]) -> Server {
+    fn spawn(&self, at: usize, expected_warnings: &[&str]) -> Server {
         let (dir, admin) = (&self.dirs[at], self.ports[at][3]);
         dir.write("data/myid", &format!("{}\n", at + 1));
-        let announced = [&["2 participants tolerate no more failures than 1"], announced].concat();
+        let expected_warnings =
+            [&["2 participants tolerate no more failures than 1"], expected_warnings].concat();
         let config = format!(
             "dataDir={}\ntickTime=500\ninitLimit=20\nsyncLimit=10\n4lw.commands.whitelist=*\n\
              admin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\n{}\n",
             dir.data(),
             self.lines().join("\n")
         );
-        Server::spawn(dir, &config, &announced)
+        Server::spawn(dir, &config, &expected_warnings)
     }
 }
 
@@ -57,7 +58,7 @@ fn unreachable_member_is_reported_with_the_reason_until_it_returns() {
     let admin = pair.ports[0][3];
     let mut one = pair.spawn(0, &["member unreachable peer=2"]);
     let mut two = pair.spawn(1, &[]);
-    [&mut one, &mut two].into_iter().for_each(Server::wait_until_it_serves);
+    [&mut one, &mut two].into_iter().for_each(Server::wait_until_serving);
 
     let peers = || {
         let (_, report) = http(admin, "GET /v1/member", "");
@@ -81,10 +82,10 @@ fn unreachable_member_is_reported_with_the_reason_until_it_returns() {
 
     let mut two = pair.spawn(1, &[]);
     one.wait_for("member reachable again peer=2 away=");
-    [&mut one, &mut two].into_iter().for_each(Server::wait_until_it_serves);
+    [&mut one, &mut two].into_iter().for_each(Server::wait_until_serving);
     assert_eq!(peers(), there);
     let metric = "\nzk_2_quorate_peer_unreachable_seconds\t0\n";
-    assert!(ask(pair.ports[0][0], "mntr").contains(metric), "the metric names it");
+    assert!(query(pair.ports[0][0], "mntr").contains(metric), "the metric names it");
     assert!(two.stop().success() && one.stop().success());
 }
 
@@ -96,7 +97,7 @@ fn multi_address_members_use_the_reachable_addresses() {
     let taken = TcpListener::bind(("127.0.0.1", pair.ports[1][2])).unwrap();
     let mut one = pair.spawn(0, &[]);
     let mut two = pair.spawn(1, &["cannot listen yet kind=election at=127.0.0.1:"]);
-    [&mut one, &mut two].into_iter().for_each(Server::wait_until_it_serves);
+    [&mut one, &mut two].into_iter().for_each(Server::wait_until_serving);
     drop(taken);
     two.wait_for(&format!("listening kind=election at=127.0.0.1:{}", pair.ports[1][2]));
 

@@ -9,28 +9,29 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 
 use crate::server::client::Client;
-use crate::server::process::{Dir, Said, Server, free_port};
+use crate::server::process::{Dir, ProgramOutput, Server, free_port};
 
 const DYNAMIC: &str = "reconfigEnabled=true\nstandaloneEnabled=false\nskipACL=yes\n";
 
 /// The directories and ports of members, whose ids begin at 1.
-struct Places(Vec<(Dir, [u16; 4])>);
+struct EnsembleFiles(Vec<(Dir, [u16; 4])>);
 
-impl Places {
+impl EnsembleFiles {
     /// Writes the configuration files, with these additional settings.
-    fn new(count: usize, more: &str) -> Places {
-        let places = Places((0..count).map(|_| (Dir::new(), std::array::from_fn(|_| free_port()))).collect());
+    fn new(count: usize, more: &str) -> EnsembleFiles {
+        let ensemble =
+            EnsembleFiles((0..count).map(|_| (Dir::new(), std::array::from_fn(|_| free_port()))).collect());
         let line = |(id, (_, [port, quorum, election, _])): (u8, &(Dir, [u16; 4]))| {
             format!("server.{id}=127.0.0.1:{quorum}:{election};127.0.0.1:{port}\n")
         };
-        let lines: String = (1..).zip(&places.0).map(line).collect();
-        for (id, (dir, [.., admin])) in (1..).zip(&places.0) {
+        let lines: String = (1..).zip(&ensemble.0).map(line).collect();
+        for (id, (dir, [.., admin])) in (1..).zip(&ensemble.0) {
             dir.write("data/myid", &format!("{id}\n"));
             let own =
                 format!("dataDir={}\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\n", dir.data());
             dir.write("member.cfg", &format!("{own}tickTime=2000\ninitLimit=10\nsyncLimit=5\n{lines}{more}"));
         }
-        places
+        ensemble
     }
 
     fn dir(&self, id: usize) -> &Dir {
@@ -47,12 +48,13 @@ impl Places {
 
     /// Starts these members, and waits until they serve.
     fn start(&self, ids: &[usize]) -> Vec<Server> {
-        let announced = ["no voter", "member unreachable", "data set aside", "skipACL", "4 participants"];
+        let expected_warnings =
+            ["no voter", "member unreachable", "data set aside", "skipACL", "4 participants"];
         let start = |id: &usize| {
-            Server::run(quorate().args(["server", "--stop-with-stdin", &self.file(*id)]), &announced)
+            Server::run(quorate().args(["server", "--stop-with-stdin", &self.file(*id)]), &expected_warnings)
         };
         let mut servers: Vec<Server> = ids.iter().map(start).collect();
-        servers.iter_mut().for_each(Server::wait_until_it_serves);
+        servers.iter_mut().for_each(Server::wait_until_serving);
         servers
     }
 
@@ -69,52 +71,55 @@ fn quorate() -> Command {
     command
 }
 
-fn recover(arguments: &[&str], answer: &str) -> Said {
+fn recover(arguments: &[&str], reply: &str) -> ProgramOutput {
     let mut child = quorate().arg("recover").args(arguments).spawn().unwrap();
     // An error means that the command has ended without a question.
-    drop(child.stdin.take().unwrap().write_all(answer.as_bytes()));
-    Said::of(child.wait_with_output().unwrap())
+    drop(child.stdin.take().unwrap().write_all(reply.as_bytes()));
+    ProgramOutput::new(child.wait_with_output().unwrap())
 }
 
 #[test]
 fn recover_continues_from_one_disk_and_returning_member_keeps_its_files() {
-    let places = Places::new(3, DYNAMIC);
-    let mut servers = places.start(&[1, 2, 3]);
-    places.create("/kept", &[1, 2, 3]);
+    let ensemble = EnsembleFiles::new(3, DYNAMIC);
+    let mut servers = ensemble.start(&[1, 2, 3]);
+    ensemble.create("/kept", &[1, 2, 3]);
     servers[0].stop();
-    places.create("/lost", &[2, 3]);
+    ensemble.create("/lost", &[2, 3]);
     drop(servers);
 
     // Neither a refusal nor a dry run changes a file.
-    let (file, before) = (places.file(1), places.dir(1).names("data/version-2"));
-    assert!(recover(&[&file, &places.file(2)], "2\n").refused(1).contains("these disks are a quorum"));
-    assert!(recover(&[&file], "yes\n").refused(1).contains("the confirmation is not 1"));
-    let evidence = recover(&[&file, "--dry-run"], "1\n").done();
+    let (file, before) = (ensemble.file(1), ensemble.dir(1).names("data/version-2"));
+    assert!(
+        recover(&[&file, &ensemble.file(2)], "2\n").expect_failure(1).contains("these disks are a quorum")
+    );
+    assert!(recover(&[&file], "yes\n").expect_failure(1).contains("the confirmation is not 1"));
+    let evidence = recover(&[&file, "--dry-run"], "1\n").expect_success();
     assert!(
         evidence.contains("complete") && evidence.contains("servers 2, 3 could acknowledge them alone"),
         "{evidence}"
     );
-    assert_eq!(places.dir(1).names("data/version-2"), before);
+    assert_eq!(ensemble.dir(1).names("data/version-2"), before);
 
-    let steps = recover(&[&file], "1\n").done();
-    let mut first = places.start(&[1]);
-    places.create("/new", &[1]);
+    let steps = recover(&[&file], "1\n").expect_success();
+    let mut first = ensemble.start(&[1]);
+    ensemble.create("/new", &[1]);
     first[0].stop();
-    let _first = places.start(&[1]);
+    let _first = ensemble.start(&[1]);
     let is_kept =
-        |id, name: &str| places.dir(id).names("data/version-2").contains(&format!("replaced-1.{name}"));
+        |id, name: &str| ensemble.dir(id).names("data/version-2").contains(&format!("replaced-1.{name}"));
     assert!(is_kept(1, "log.100000001"));
 
-    let _returned = places.start(&[2]);
+    let _returned = ensemble.start(&[2]);
     assert!(is_kept(2, "log.100000001"), "the only copy of /lost is gone");
 
-    std::fs::remove_dir_all(places.dir(3).path("data/version-2")).unwrap();
-    let _new = places.start(&[3]);
+    std::fs::remove_dir_all(ensemble.dir(3).path("data/version-2")).unwrap();
+    let _new = ensemble.start(&[3]);
     let reconfig = steps.lines().last().unwrap().trim();
-    let server = format!("127.0.0.1:{}", places.0[0].1[0]);
-    Said::of(quorate().args(["shell", "--server", &server, "-e", reconfig]).output().unwrap()).done();
+    let server = format!("127.0.0.1:{}", ensemble.0[0].1[0]);
+    ProgramOutput::new(quorate().args(["shell", "--server", &server, "-e", reconfig]).output().unwrap())
+        .expect_success();
     for id in 1..=3 {
-        let mut client = places.client(id);
+        let mut client = ensemble.client(id);
         client.sync("/");
         assert!(client.data("/kept").is_ok() && client.data("/new").is_ok() && client.data("/lost").is_err());
         let members = String::from_utf8(client.data("/zookeeper/config").unwrap()).unwrap();
@@ -124,41 +129,41 @@ fn recover_continues_from_one_disk_and_returning_member_keeps_its_files() {
 
 #[test]
 fn recover_picks_the_newer_disk_whether_or_not_its_server_runs() {
-    let places = Places::new(4, DYNAMIC);
-    let mut servers = places.start(&[1, 2, 3, 4]);
-    places.create("/first", &[1, 2, 3, 4]);
+    let ensemble = EnsembleFiles::new(4, DYNAMIC);
+    let mut servers = ensemble.start(&[1, 2, 3, 4]);
+    ensemble.create("/first", &[1, 2, 3, 4]);
     servers[0].stop();
-    places.create("/second", &[2, 3, 4]);
+    ensemble.create("/second", &[2, 3, 4]);
 
-    let (older, admin) = (places.file(1), format!("127.0.0.1:{}", places.0[1].1[3]));
-    assert!(recover(&[&older, "--admin", &admin], "2\n").refused(1).contains("server 2 has a leader"));
-    assert!(recover(&[&places.file(2)], "2\n").refused(21).contains("quorate.lock"));
+    let (older, admin) = (ensemble.file(1), format!("127.0.0.1:{}", ensemble.0[1].1[3]));
+    assert!(recover(&[&older, "--admin", &admin], "2\n").expect_failure(1).contains("server 2 has a leader"));
+    assert!(recover(&[&ensemble.file(2)], "2\n").expect_failure(21).contains("quorate.lock"));
     drop(servers);
 
     let mut alone = Server::run(
-        quorate().args(["server", "--stop-with-stdin", &places.file(2)]),
+        quorate().args(["server", "--stop-with-stdin", &ensemble.file(2)]),
         &["member unreachable", "skipACL"],
     );
-    alone.wait_for(&format!("at=127.0.0.1:{}", places.0[1].1[0]));
-    let refusal = recover(&[&older, "--admin", &admin], "2\n").refused(1);
-    assert!(refusal.contains("stop server 2, and run this command on its machine"), "{refusal}");
+    alone.wait_for(&format!("at=127.0.0.1:{}", ensemble.0[1].1[0]));
+    let stderr = recover(&[&older, "--admin", &admin], "2\n").expect_failure(1);
+    assert!(stderr.contains("stop server 2, and run this command on its machine"), "{stderr}");
     drop(alone);
 
-    let text = recover(&[&older, &places.file(2)], "2\n").done();
+    let text = recover(&[&older, &ensemble.file(2)], "2\n").expect_success();
     assert!(text.contains("Server 2 has every acknowledged write"), "{text}");
-    assert!(places.dir(1).names("data").iter().any(|name| name.starts_with("stale-")));
-    let _servers = places.start(&[2, 1]);
-    assert!(places.client(1).data("/second").is_ok());
+    assert!(ensemble.dir(1).names("data").iter().any(|name| name.starts_with("stale-")));
+    let _servers = ensemble.start(&[2, 1]);
+    assert!(ensemble.client(1).data("/second").is_ok());
 }
 
 #[test]
 fn recover_without_reconfig_names_the_missing_config_lines() {
-    let places = Places::new(3, "");
-    let servers = places.start(&[1, 2, 3]);
-    places.create("/kept", &[1]);
+    let ensemble = EnsembleFiles::new(3, "");
+    let servers = ensemble.start(&[1, 2, 3]);
+    ensemble.create("/kept", &[1]);
     drop(servers);
-    let refusal = recover(&[&places.file(1)], "1\n").refused(1);
-    assert!(refusal.contains("reconfigEnabled=true and standaloneEnabled=false"), "{refusal}");
+    let stderr = recover(&[&ensemble.file(1)], "1\n").expect_failure(1);
+    assert!(stderr.contains("reconfigEnabled=true and standaloneEnabled=false"), "{stderr}");
 }
 
 #[test]
@@ -170,27 +175,27 @@ fn operator_recovery_order_keeps_one_disk_and_sets_the_others_aside() {
     let identity = format!(
         "quorate.ensembleIdFile={id}\nquorate.bootstrapTokenFile={token}\nquorate.retiredFile={retired}\n"
     );
-    let places = Places::new(3, &format!("{DYNAMIC}{identity}"));
+    let ensemble = EnsembleFiles::new(3, &format!("{DYNAMIC}{identity}"));
 
-    let mut servers = places.start(&[1, 2, 3]);
-    places.create("/kept", &[1, 2, 3]);
+    let mut servers = ensemble.start(&[1, 2, 3]);
+    ensemble.create("/kept", &[1, 2, 3]);
     servers[0].stop();
-    places.create("/lost", &[2, 3]);
+    ensemble.create("/lost", &[2, 3]);
     drop(servers);
 
     // The order of the operator: a new ensemble id, and the incarnation of the disk that is kept.
-    let kept = std::fs::read_to_string(places.dir(1).path("data/quorate-identity")).unwrap();
+    let kept = std::fs::read_to_string(ensemble.dir(1).path("data/quorate-identity")).unwrap();
     let kept = kept.lines().find_map(|line| line.strip_prefix("incarnation=")).unwrap();
     files.remove("token");
     files.write("id", "new");
     files.write("retired", &format!("ensemble=old keep={kept} epoch=1001\n"));
 
     // The other two would be a quorum with later data.
-    let _servers = places.start(&[2, 3, 1]);
+    let _servers = ensemble.start(&[2, 3, 1]);
     for id in [2, 3] {
-        let mut client = places.client(id);
+        let mut client = ensemble.client(id);
         assert!(client.data("/kept").is_ok() && client.data("/lost").is_err());
-        assert!(places.dir(id).names("data").iter().any(|name| name.starts_with("stale-")));
+        assert!(ensemble.dir(id).names("data").iter().any(|name| name.starts_with("stale-")));
     }
-    assert_eq!(std::fs::read_to_string(places.dir(1).path("data/version-2/currentEpoch")).unwrap(), "1002");
+    assert_eq!(std::fs::read_to_string(ensemble.dir(1).path("data/version-2/currentEpoch")).unwrap(), "1002");
 }

@@ -1,7 +1,7 @@
 //! One server process over real sockets: start, stop, refusals, garbage, raw bytes of the client protocol.
 //!
 //! Invariants:
-//! * no process outlives its test; a log line at `warn` or `error` fails the test unless the test announces
+//! * no process outlives its test; a log line at `warn` or `error` fails the test unless the test expects
 //!   it.
 //!
 //! See also: ensembles of several members under faults.
@@ -12,8 +12,8 @@ pub mod process;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use client::{Client, ask};
-use process::{Dir, Member, Server, free_port, run_to_end, spawn_members};
+use client::{Client, query};
+use process::{Dir, Member, Server, free_port, run_until_exit, spawn_members};
 
 fn standalone(dir: &Dir, client: u16) -> String {
     format!(
@@ -35,8 +35,8 @@ fn member(dir: &Dir, ports: [u16; 3]) -> String {
 
 /// Returns the mode that `srvr` reports.
 fn mode(port: u16) -> String {
-    let answer = ask(port, "srvr");
-    answer.lines().find_map(|line| line.strip_prefix("Mode: ")).unwrap_or_default().to_owned()
+    let reply = query(port, "srvr");
+    reply.lines().find_map(|line| line.strip_prefix("Mode: ")).unwrap_or_default().to_owned()
 }
 
 fn ports<const N: usize>() -> [u16; N] {
@@ -66,9 +66,9 @@ fn sigterm_exits_with_0_and_keeps_acknowledged_writes() {
     for n in 0..20 {
         assert_eq!(client.create(&format!("/n{n}"), b"x"), 0);
     }
-    let began = std::time::Instant::now();
+    let started = std::time::Instant::now();
     assert!(server.stop().success());
-    assert!(began.elapsed() < std::time::Duration::from_secs(2), "{:?}", began.elapsed());
+    assert!(started.elapsed() < std::time::Duration::from_secs(2), "{:?}", started.elapsed());
     let mut server = Server::start(&dir, &config, &[]);
     let mut client = Client::connect(port);
     for n in 0..20 {
@@ -80,7 +80,7 @@ fn sigterm_exits_with_0_and_keeps_acknowledged_writes() {
 #[test]
 fn stopping_leader_replies_to_completed_writes() {
     let mut members = spawn_members(3, "", &["no voter to transfer leadership to"]);
-    members.iter_mut().for_each(|member| member.server.wait_until_it_serves());
+    members.iter_mut().for_each(|member| member.server.wait_until_serving());
     let leads = |member: &Member| mode(member.port) == "leader";
     let mut leader = members.remove(members.iter().position(leads).expect("a leader"));
 
@@ -91,13 +91,13 @@ fn stopping_leader_replies_to_completed_writes() {
     }
 
     assert!(leader.server.stop().success());
-    members[0].server.wait_until_it_serves();
+    members[0].server.wait_until_serving();
     let mut other = Client::connect(members[0].port);
     other.sync("/");
 
     for (number, client) in clients.iter_mut().enumerate() {
         let done = (0..32).filter(|at| other.data(&format!("{}{at}", prefix(number))).is_ok()).count();
-        assert_eq!(client.answers_until_closed(), done, "client {number}");
+        assert_eq!(client.count_replies_until_closed(), done, "client {number}");
     }
     other.close();
     assert!(members.iter_mut().all(|member| member.server.stop().success()));
@@ -154,7 +154,7 @@ fn pings_keep_the_session_of_a_slow_reader_alive() {
         }
     }
 
-    assert_eq!(slow.end(40), [0; 40]);
+    assert_eq!(slow.wait_for_replies(40), [0; 40]);
     slow.close();
     assert!(server.stop().success());
 }
@@ -195,13 +195,13 @@ fn four_letter_word_gets_a_reply_and_closes_the_connection() {
     let (dir, port) = (Dir::new(), free_port());
     let config = format!("{}4lw.commands.whitelist=ruok\n", standalone(&dir, port));
     let mut server = Server::start(&dir, &config, &["frame has the length 2054847098"]);
-    let ask = |word| ask(port, word);
-    assert_eq!(ask("ruok\n"), "imok");
-    assert!(ask("srvr").contains("\nMode: standalone\nNode count: 5\n"), "{}", ask("srvr"));
-    assert_eq!(ask("mntr"), "mntr is not executed because it is not in the whitelist.\n");
+    let query = |word| query(port, word);
+    assert_eq!(query("ruok\n"), "imok");
+    assert!(query("srvr").contains("\nMode: standalone\nNode count: 5\n"), "{}", query("srvr"));
+    assert_eq!(query("mntr"), "mntr is not executed because it is not in the whitelist.\n");
     let refused = "stmk is not executed because it is not in the whitelist.\n";
-    assert_eq!(ask("stmk"), refused, "the server does not wait for the argument");
-    assert_eq!(ask("zzzz"), "");
+    assert_eq!(query("stmk"), refused, "the server does not wait for the argument");
+    assert_eq!(query("zzzz"), "");
     assert!(server.stop().success());
 }
 
@@ -239,7 +239,7 @@ fn contradictory_config_error_names_the_key() {
     let dir = Dir::new();
     let data = dir.data();
 
-    for (text, want) in [
+    for (text, expected) in [
         ("clientPort=1\n".to_owned(), "zoo.cfg: dataDir is not set: expected a directory"),
         (
             format!("dataDir={data}\nclientPort=x\n"),
@@ -255,9 +255,9 @@ fn contradictory_config_error_names_the_key() {
             "expected a key that exists, such as quorate.adminTokenFile",
         ),
     ] {
-        let (status, output) = run_to_end(&dir, &text);
+        let (status, output) = run_until_exit(&dir, &text);
         assert_eq!(status, Some(2), "{output}");
-        assert!(output.contains(want), "{output}");
+        assert!(output.contains(expected), "{output}");
     }
 }
 
@@ -266,12 +266,12 @@ fn id_without_a_server_line_is_rejected() {
     let dir = Dir::new();
     let text = member(&dir, ports());
     dir.write("data/myid", "9\n");
-    let (status, output) = run_to_end(&dir, &text);
+    let (status, output) = run_until_exit(&dir, &text);
     assert_eq!(status, Some(2), "{output}");
-    let want = "myid=9: expected the id of a server that has a server.N line";
-    assert!(output.contains(want), "{output}");
+    let expected = "myid=9: expected the id of a server that has a server.N line";
+    assert!(output.contains(expected), "{output}");
     let (status, output) = process::run_with(&dir, &["--check", "--config", "zoo.cfg"]);
-    assert!(status == Some(2) && output.contains(want), "{output}");
+    assert!(status == Some(2) && output.contains(expected), "{output}");
 }
 
 #[test]
@@ -289,7 +289,7 @@ fn port_in_use_is_reported() {
         (admin, 4, "admin", "zoo.cfg:3: admin.serverPort"),
         (quorum, 14, "quorum", "server.1"),
     ] {
-        let (found, output) = run_to_end(&dir, &text);
+        let (found, output) = run_until_exit(&dir, &text);
         assert_eq!(found, Some(status), "{output}");
         assert!(output.contains(&format!("{key}=")), "{output}");
         assert!(output.contains(&format!("cannot listen on the {kind} port 127.0.0.1:{port}: ")), "{output}");
@@ -301,14 +301,14 @@ fn unusable_path_error_names_its_setting() {
     let dir = Dir::new();
     dir.write("file", "");
     let [file, missing] = ["file", "missing"].map(|name| dir.path(name).display().to_string());
-    for (text, status, want) in [
+    for (text, status, expected) in [
         (format!("dataDir={file}\n"), 3, "zoo.cfg:1: dataDir="),
         (format!("datadir.autocreate=false\ndataDir={missing}\n"), 3, "zoo.cfg:2: dataDir="),
         (format!("dataDir=/\ndynamicConfigFile={missing}\n"), 2, "zoo.cfg:2: dynamicConfigFile="),
     ] {
-        let (found, output) = run_to_end(&dir, &(text + "admin.enableServer=false\n"));
+        let (found, output) = run_until_exit(&dir, &(text + "admin.enableServer=false\n"));
         assert_eq!(found, Some(status), "{output}");
-        assert!(output.contains(want), "{output}");
+        assert!(output.contains(expected), "{output}");
     }
 }
 
@@ -317,7 +317,7 @@ fn directory_locked_by_another_process_is_rejected() {
     let (dir, port) = (Dir::new(), free_port());
     let mut server = Server::start(&dir, &standalone(&dir, port), &[]);
     let other = Dir::new();
-    let (status, output) = run_to_end(&other, &standalone(&dir, free_port()));
+    let (status, output) = run_until_exit(&other, &standalone(&dir, free_port()));
     assert_eq!(status, Some(21), "{output}");
     assert!(output.contains("zoo.cfg:1: dataDir=") && output.contains("another process uses this directory"));
     assert!(server.stop().success());
@@ -359,7 +359,7 @@ fn empty_disk_with_an_identity_votes_only_with_the_bootstrap_token() {
     server.kill();
 
     dir.write("id", "green\n");
-    let (status, output) = run_to_end(&dir, &config);
+    let (status, output) = run_until_exit(&dir, &config);
     assert_eq!(status, Some(78), "{output}");
     assert!(output.contains("belongs to the ensemble \"blue\", expected \"green\""), "{output}");
 }
@@ -404,7 +404,7 @@ fn log_moves_to_its_own_volume_and_its_loss_is_detected() {
     assert!(has_log("log/version-2") && !has_log("data/version-2"));
 
     // The server does not start without its log.
-    let (status, output) = run_to_end(&dir, &with_data);
+    let (status, output) = run_until_exit(&dir, &with_data);
     assert_eq!(status, Some(22), "{output}");
     assert!(output.contains("is on another volume: mount it, and set dataLogDir to it"), "{output}");
 
@@ -471,7 +471,7 @@ fn admin_port_serves_probes_and_requires_the_token() {
     let request = format!(
         "POST /v1/drain HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer sesame\r\nContent-Length: {length}\r\n\r\n{order}"
     );
-    assert!(ask(admin, &request).starts_with("HTTP/1.1 202 "));
+    assert!(query(admin, &request).starts_with("HTTP/1.1 202 "));
     assert_eq!(http(admin, "GET /readyz", "").0, 503);
     server.wait_for("accepting clients again");
     assert_eq!(http(admin, "GET /readyz", "").0, 200);
@@ -488,8 +488,8 @@ fn admin_port_serves_probes_and_requires_the_token() {
 pub fn http(port: u16, request: &str, headers: &str) -> (u16, String) {
     let text =
         format!("{request} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 0\r\n{headers}\r\n");
-    let answer = ask(port, &text);
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let reply = query(port, &text);
+    let (head, body) = reply.split_once("\r\n\r\n").unwrap();
     let status = head.split(' ').nth(1).unwrap().parse().unwrap();
     (status, body.to_owned())
 }

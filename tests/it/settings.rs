@@ -1,7 +1,7 @@
 //! Settings of a running server, and of one that does not start: `--check`, SIGHUP, `POST /v1/config`, the audit log.
 //!
 //! Invariants:
-//! * no process outlives its test; a log line at `warn` or `error` fails the test unless the test announces
+//! * no process outlives its test; a log line at `warn` or `error` fails the test unless the test expects
 //!   it.
 //!
 //! See also: the list of keys (`config`).
@@ -9,7 +9,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use crate::server::client::{Client, ask};
+use crate::server::client::{Client, query};
 use crate::server::process::{Dir, Server, free_port, run_with, spawn_members};
 
 #[test]
@@ -18,8 +18,8 @@ fn check_flag_reports_errors_without_starting() {
     dir.write("good.cfg", "dataDir=there\nclientPort=1\nnio.numWorkerThreads=2\n");
     let (status, text) = run_with(&dir, &["--check", "--config", "good.cfg"]);
     assert_eq!(status, Some(0), "{text}");
-    let why = "good.cfg:3: nio.numWorkerThreads=2 has no effect: Quorate has no such threads";
-    assert!(text.starts_with(why) && text.ends_with("configuration is valid\n"), "{text}");
+    let reason = "good.cfg:3: nio.numWorkerThreads=2 has no effect: Quorate has no such threads";
+    assert!(text.starts_with(reason) && text.ends_with("configuration is valid\n"), "{text}");
     assert!(!dir.path("there").exists(), "no directory is created");
 
     dir.write(
@@ -78,11 +78,11 @@ fn settings_change_by_sighup_and_by_the_admin_port() {
 
     let post = |token: &str, body: &str| post(admin, token, body);
     assert!(post("wrong", "{}").starts_with("HTTP/1.1 401 "));
-    let answer = post("secret", r#"{"tickTime": 5}"#);
-    assert!(answer.starts_with("HTTP/1.1 400 "), "{answer}");
+    let reply = post("secret", r#"{"tickTime": 5}"#);
+    assert!(reply.starts_with("HTTP/1.1 400 "), "{reply}");
     assert!(
-        answer.contains("tickTime cannot change while the server runs; 4lw.commands.whitelist, audit.enable"),
-        "{answer}"
+        reply.contains("tickTime cannot change while the server runs; 4lw.commands.whitelist, audit.enable"),
+        "{reply}"
     );
     assert!(
         post("secret", r#"{"quorate.log.level": "loud"}"#)
@@ -96,7 +96,7 @@ fn settings_change_by_sighup_and_by_the_admin_port() {
     server.wait_for("connection accepted on the client port"); // logged at level debug
     let mut refused = TcpStream::connect(("127.0.0.1", port)).unwrap();
     assert!(matches!(refused.read(&mut [0; 1]), Ok(0) | Err(_)), "there are two connections already");
-    let monitor = ask(admin, "GET /commands/monitor HTTP/1.1\r\nHost: here\r\nConnection: close\r\n\r\n");
+    let monitor = query(admin, "GET /commands/monitor HTTP/1.1\r\nHost: here\r\nConnection: close\r\n\r\n");
     assert!(monitor.contains("\"connection_rejected\": 2"), "both connections count as rejected: {monitor}");
 
     second.close();
@@ -131,14 +131,14 @@ fn every_runtime_setting_takes_effect() {
             "connection_throttle_fill_time" => "1",
             _ => "1000",
         };
-        let answer = post(admin, "secret", &format!("{{\"{key}\": {value}}}"));
-        assert!(answer.starts_with("HTTP/1.1 200 "), "{key}: {answer}");
+        let reply = post(admin, "secret", &format!("{{\"{key}\": {value}}}"));
+        assert!(reply.starts_with("HTTP/1.1 200 "), "{key}: {reply}");
     }
 
-    let answer = post(admin, "secret", r#"{"minSessionTimeout": 7001}"#);
+    let reply = post(admin, "secret", r#"{"minSessionTimeout": 7001}"#);
     assert!(
-        answer.contains("minSessionTimeout <= maxSessionTimeout, but they are 7001ms and 7000ms"),
-        "{answer}"
+        reply.contains("minSessionTimeout <= maxSessionTimeout, but they are 7001ms and 7000ms"),
+        "{reply}"
     );
 
     let mut client = Client::connect(port);
@@ -165,41 +165,41 @@ fn settings_change_atomically_and_show_effective_values() {
         )
     };
 
-    let get = |path| ask(admin, format!("GET {path} HTTP/1.1\r\nHost: here\r\nConnection: close\r\n\r\n"));
-    let in_force = |key: &str| {
-        let answer = get("/v1/config");
-        let (_, value) = answer.split_once(&format!("\"{key}\":")).expect(key);
+    let get = |path| query(admin, format!("GET {path} HTTP/1.1\r\nHost: here\r\nConnection: close\r\n\r\n"));
+    let effective_value = |key: &str| {
+        let reply = get("/v1/config");
+        let (_, value) = reply.split_once(&format!("\"{key}\":")).expect(key);
         value.split([',', '}']).next().unwrap().to_owned()
     };
 
     let unknown = "foo=1: expected a key that exists; the line has no effect";
     let refused = "configuration reload rejected";
     let mut server = Server::start(&dir, &config(""), &[unknown, refused, "key=\"tickTime\""]);
-    assert_eq!(in_force("maxSessionTimeout"), "60000");
+    assert_eq!(effective_value("maxSessionTimeout"), "60000");
 
-    let answer = post(admin, "secret", r#"{"maxClientCnxns": 7, "tickTime": 5}"#);
-    assert!(answer.starts_with("HTTP/1.1 400 "), "{answer}");
-    assert_eq!(in_force("maxClientCnxns"), "60", "a rejected request changes nothing");
+    let reply = post(admin, "secret", r#"{"maxClientCnxns": 7, "tickTime": 5}"#);
+    assert!(reply.starts_with("HTTP/1.1 400 "), "{reply}");
+    assert_eq!(effective_value("maxClientCnxns"), "60", "a rejected request changes nothing");
 
-    let answer = post(admin, "secret", r#"{"minSessionTimeout": 1000, "maxSessionTimeout": 2000}"#);
-    assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
+    let reply = post(admin, "secret", r#"{"minSessionTimeout": 1000, "maxSessionTimeout": 2000}"#);
+    assert!(reply.starts_with("HTTP/1.1 200 "), "{reply}");
     assert_eq!(Client::connect(port).timeout, 2000);
-    let conf = ask(port, "conf");
+    let conf = query(port, "conf");
     assert!(conf.contains("\nminSessionTimeout=1000\nmaxSessionTimeout=2000\n"), "{conf}");
     assert!(get("/commands/configuration").contains("\"max_session_timeout\": 2000"));
 
     let throttled = "connectionMaxTokens=30\nconnection_throttle_tokens=40\nfoo=1\n";
     server.reload(&dir, &config(&format!("minSessionTimeout=100000\nmaxSessionTimeout=200000\n{throttled}")));
     assert!(server.has_logged(unknown));
-    assert_eq!(["minSessionTimeout", "connection_throttle_tokens"].map(in_force), ["100000", "40"]);
+    assert_eq!(["minSessionTimeout", "connection_throttle_tokens"].map(effective_value), ["100000", "40"]);
     assert!(post(admin, "secret", r#"{"connectionMaxTokens": 50}"#).starts_with("HTTP/1.1 200 "));
-    assert_eq!(in_force("connection_throttle_tokens"), "50");
+    assert_eq!(effective_value("connection_throttle_tokens"), "50");
     server.reload(&dir, &config("connectionMaxTokens=30\n"));
-    assert_eq!(["minSessionTimeout", "connection_throttle_tokens"].map(in_force), ["6000", "30"]);
+    assert_eq!(["minSessionTimeout", "connection_throttle_tokens"].map(effective_value), ["6000", "30"]);
 
     server.reload(&dir, &config("tickTime=10\nmaxSessionTimeout=200\nmaxCnxns=9\n"));
     assert!(server.has_logged(refused), "the default minimum timeout follows from the tickTime of the start");
-    assert_eq!(in_force("maxCnxns"), "0");
+    assert_eq!(effective_value("maxCnxns"), "0");
     assert!(server.stop().success());
 }
 
@@ -307,18 +307,18 @@ fn large_requests_share_a_budget_and_small_ones_pass() {
 #[test]
 fn large_request_uses_the_budget_until_its_reply() {
     let more = "4lw.commands.whitelist=mntr\nlargeRequestThreshold=1000\nlargeRequestMaxBytes=3000\n";
-    let announced =
+    let expected_warnings =
         ["closing client connection: invalid request", "2 participants tolerate no more failures than 1"];
-    let mut members = spawn_members(2, more, &announced);
-    members[1].server.wait_until_it_serves();
+    let mut members = spawn_members(2, more, &expected_warnings);
+    members[1].server.wait_until_serving();
     let port = members[1].port;
     let (mut first, mut second) = (Client::connect(port), Client::connect(port));
     members[0].server.pause();
     first.begin_creates(&format!("/{}", "a".repeat(2000)), 1);
     while mntr(port, "zk_outstanding_requests") != "1" {}
     assert!(second.try_create("/large", &[0; 2000]).is_err(), "the first request is still pending");
-    members[0].server.go_on();
-    assert_eq!(first.end(1), [0]);
+    members[0].server.resume();
+    assert_eq!(first.wait_for_replies(1), [0]);
     assert_eq!(first.create("/large", &[0; 2000]), 0);
     first.close();
     assert!(members.iter_mut().rev().all(|member| member.server.stop().success()));
@@ -379,7 +379,7 @@ fn throttled_requests_wait_and_get_replies_in_order() {
             .enumerate()
             .for_each(|(number, client)| client.begin_creates(&format!("/n{number}-"), 20));
         for client in &mut clients {
-            assert_eq!(client.end(20), [0; 20], "{limit}");
+            assert_eq!(client.wait_for_replies(20), [0; 20], "{limit}");
         }
 
         assert_eq!(mntr(port, "zk_outstanding_requests"), "0");
@@ -396,12 +396,12 @@ fn post(admin: u16, token: &str, body: &str) -> String {
     let head = format!(
         "POST /v1/config HTTP/1.1\r\nHost: here\r\nAuthorization: Bearer {token}\r\nContent-Length: {length}\r\n\r\n"
     );
-    ask(admin, &(head + body))
+    query(admin, &(head + body))
 }
 
 /// Returns the value of a metric of `mntr`.
 fn mntr(port: u16, name: &str) -> String {
-    let answer = ask(port, "mntr");
-    let line = answer.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('\t'));
-    line.unwrap_or_else(|| panic!("no {name}: {answer}")).to_owned()
+    let reply = query(port, "mntr");
+    let line = reply.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('\t'));
+    line.unwrap_or_else(|| panic!("no {name}: {reply}")).to_owned()
 }

@@ -10,9 +10,9 @@ use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use crate::server::client::{Client, ask};
-use crate::server::process::{Dir, Member, Said, Server, free_port, run_to_end, spawn_members};
-use crate::tls::keys::Keys;
+use crate::server::client::{Client, query};
+use crate::server::process::{Dir, Member, ProgramOutput, Server, free_port, run_until_exit, spawn_members};
+use crate::tls::keys::TestCertificates;
 
 /// Starts three members with these additional settings. Returns them, and the settings that follow them.
 fn source(more: &str) -> (Vec<Member>, String) {
@@ -21,7 +21,7 @@ fn source(more: &str) -> (Vec<Member>, String) {
         more,
         &["no voter to transfer leadership to", "disconnecting an observer", "skipACL=yes"],
     );
-    members.iter_mut().for_each(|member| member.server.wait_until_it_serves());
+    members.iter_mut().for_each(|member| member.server.wait_until_serving());
     let config = membership(members[0].port);
     let ports = config.lines().filter_map(|line| line.split_once("=127.0.0.1:")?.1.split(':').next());
     let follow = ports.map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",");
@@ -48,11 +48,11 @@ fn config(dir: &Dir, id: u8, port: u16) -> String {
 }
 
 /// The directories and ports of an ensemble with the ids 100, 101 and 102.
-struct Places(Vec<(Dir, [u16; 4])>);
+struct EnsembleFiles(Vec<(Dir, [u16; 4])>);
 
-impl Places {
-    fn new() -> Places {
-        Places((0..3).map(|_| (Dir::new(), std::array::from_fn(|_| free_port()))).collect())
+impl EnsembleFiles {
+    fn new() -> EnsembleFiles {
+        EnsembleFiles((0..3).map(|_| (Dir::new(), std::array::from_fn(|_| free_port()))).collect())
     }
 
     fn client_port(&self, index: usize) -> u16 {
@@ -72,41 +72,43 @@ impl Places {
 
     /// Starts a server, and waits until it serves.
     fn start_one(&self, index: usize, more: &str) -> Server {
-        let announced =
+        let expected_warnings =
             ["no voter", "member unreachable", "cannot follow the source", "promoted without this one"];
-        Server::spawn(&self.0[index].0, &self.config(index, more), &announced)
+        Server::spawn(&self.0[index].0, &self.config(index, more), &expected_warnings)
     }
 
     /// Starts all servers, and waits until they serve.
     fn start(&self, more: &str) -> Vec<Server> {
         let mut servers: Vec<Server> = (0..3).map(|index| self.start_one(index, more)).collect();
-        servers.iter_mut().for_each(Server::wait_until_it_serves);
+        servers.iter_mut().for_each(Server::wait_until_serving);
         servers
     }
 
     /// Runs `quorate promote`.
-    fn promote(&self, flags: &[&str]) -> Said {
+    fn promote(&self, flags: &[&str]) -> ProgramOutput {
         let ports = self.0.iter().map(|(_, [.., admin])| format!("127.0.0.1:{admin}")).collect::<Vec<_>>();
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        Said::of(command.args(["promote", "--admin", &ports.join(",")]).args(flags).output().unwrap())
+        ProgramOutput::new(
+            command.args(["promote", "--admin", &ports.join(",")]).args(flags).output().unwrap(),
+        )
     }
 }
 
 /// Returns the epoch of the last txn that a server shows.
 fn epoch(port: u16) -> u64 {
-    let answer = ask(port, "srvr");
-    let zxid = answer.lines().find_map(|line| line.strip_prefix("Zxid: 0x")).unwrap();
+    let reply = query(port, "srvr");
+    let zxid = reply.lines().find_map(|line| line.strip_prefix("Zxid: 0x")).unwrap();
     u64::from_str_radix(zxid, 16).unwrap() >> 32
 }
 
 /// Returns the value of a metric, as soon as the server has it.
 fn wait_for_metric(port: u16, name: &str) -> u64 {
-    let (begun, prefix) = (Instant::now(), format!("zk_{name}\t"));
+    let (started, prefix) = (Instant::now(), format!("zk_{name}\t"));
     loop {
-        if let Some(value) = ask(port, "mntr").lines().find_map(|line| line.strip_prefix(&prefix)) {
+        if let Some(value) = query(port, "mntr").lines().find_map(|line| line.strip_prefix(&prefix)) {
             return value.parse().unwrap();
         }
-        assert!(begun.elapsed() < Duration::from_secs(20), "there is no metric {name}");
+        assert!(started.elapsed() < Duration::from_secs(20), "there is no metric {name}");
     }
 }
 
@@ -114,10 +116,10 @@ fn wait_for_metric(port: u16, name: &str) -> u64 {
 fn write_during(ports: [u16; 3], action: impl FnOnce()) -> Vec<String> {
     let (is_over, started) = (AtomicBool::new(false), Barrier::new(ports.len() + 1));
     let write = |port: u16| {
-        let (mut client, mut paths, begun) = (Client::connect(port), Vec::new(), Instant::now());
+        let (mut client, mut paths, start_time) = (Client::connect(port), Vec::new(), Instant::now());
         started.wait();
         for is_last in
-            std::iter::repeat_with(|| is_over.load(Relaxed) || begun.elapsed() > Duration::from_secs(20))
+            std::iter::repeat_with(|| is_over.load(Relaxed) || start_time.elapsed() > Duration::from_secs(20))
         {
             paths.push(format!("/{port}-{}", paths.len()));
             assert_eq!(client.create(&paths[paths.len() - 1], b""), 0);
@@ -154,8 +156,8 @@ fn standby_serves_clients_without_joining_the_source() {
     near.sync("/");
     assert_eq!(near.data("/far"), Ok(b"2".to_vec()));
 
-    assert!(ask(port, "srvr").contains("Mode: observer"));
-    assert!(ask(port, "mntr").contains("\nzk_quorate_source_connected\t1\n"));
+    assert!(query(port, "srvr").contains("Mode: observer"));
+    assert!(query(port, "mntr").contains("\nzk_quorate_source_connected\t1\n"));
     assert_eq!((membership(members[0].port), membership(port)), (before.clone(), before));
 
     // The session continues on a member.
@@ -163,12 +165,12 @@ fn standby_serves_clients_without_joining_the_source() {
     assert_eq!((moved.session, moved.data("/mine")), (near.session, Ok(Vec::new())));
 
     // The standby has everything on its own disk, and finds the next leader.
-    let leader = members.iter().position(|member| ask(member.port, "srvr").contains("leader"));
+    let leader = members.iter().position(|member| query(member.port, "srvr").contains("leader"));
     members[leader.expect("one leads")].server.kill();
     standby.wait_for("to=Looking");
-    let begun = Instant::now();
-    standby.wait_until_it_serves();
-    assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
+    let started = Instant::now();
+    standby.wait_until_serving();
+    assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
     assert_eq!(Client::connect(port).create("/after", b""), 0);
     assert!(standby.stop().success());
 }
@@ -176,9 +178,9 @@ fn standby_serves_clients_without_joining_the_source() {
 #[test]
 fn detached_standbys_form_an_ensemble_with_epochs_beyond_the_source() {
     let (members, follow) = source("reconfigEnabled=true\nskipACL=yes\n");
-    let places = Places::new();
-    let port = places.client_port(0);
-    let mut standbys = places.start(&follow);
+    let ensemble = EnsembleFiles::new();
+    let port = ensemble.client_port(0);
+    let mut standbys = ensemble.start(&follow);
 
     let mut client = Client::connect(port);
     assert_eq!((client.create("/a", b"1"), client.create_ephemeral("/mine")), (0, 0));
@@ -188,10 +190,10 @@ fn detached_standbys_form_an_ensemble_with_epochs_beyond_the_source() {
     let mut shell = Command::new(env!("CARGO_BIN_EXE_quorate"));
     shell.args(["shell", "--server", &format!("127.0.0.1:{source}"), "-e", "reconfig -remove 1"]);
     assert!(shell.output().unwrap().status.success());
-    (0..3).for_each(|index| Client::connect(places.client_port(index)).sync("/"));
+    (0..3).for_each(|index| Client::connect(ensemble.client_port(index)).sync("/"));
     standbys.iter_mut().for_each(|standby| assert!(standby.stop().success()));
 
-    let _own = places.start("reconfigEnabled=true\n");
+    let _own = ensemble.start("reconfigEnabled=true\n");
     let mut moved = Client::reconnect(port, client.session, &client.password);
     assert_eq!((moved.session, moved.data("/mine")), (client.session, Ok(Vec::new())));
     assert_eq!(moved.create("/b", b""), 0);
@@ -206,7 +208,7 @@ fn detached_standbys_form_an_ensemble_with_epochs_beyond_the_source() {
 #[test]
 fn standbys_use_tls_and_sasl_only_towards_the_source() {
     let dir = Dir::new();
-    let (keys, module) = (Keys::new(&dir), "org.apache.zookeeper.server.auth.DigestLoginModule");
+    let (keys, module) = (TestCertificates::new(&dir), "org.apache.zookeeper.server.auth.DigestLoginModule");
     let users = format!("QuorumServer {{ {module} required user_zk=\"one\"; }};\n");
     let login = format!("QuorumLearner {{ {module} required username=\"zk\" password=\"one\"; }};\n");
     dir.write("jaas.conf", &(users + &login));
@@ -219,50 +221,50 @@ fn standbys_use_tls_and_sasl_only_towards_the_source() {
         dir.path("jaas.conf").display()
     ));
 
-    let (places, other) = (Places::new(), Dir::new());
-    let untrusted = Keys::new(&other).lines("quorate.follow.ssl", "standby");
-    let mut refused = places.start_one(0, &format!("{follow}quorate.follow.sslQuorum=true\n{untrusted}"));
+    let (ensemble, other) = (EnsembleFiles::new(), Dir::new());
+    let untrusted = TestCertificates::new(&other).lines("quorate.follow.ssl", "standby");
+    let mut refused = ensemble.start_one(0, &format!("{follow}quorate.follow.sslQuorum=true\n{untrusted}"));
     refused.wait_for("cannot follow the source");
     assert!(refused.has_logged("TLS: "), "the warning has the reason");
     refused.kill();
 
-    let _standbys = places.start(&format!(
+    let _standbys = ensemble.start(&format!(
         "{follow}quorate.follow.sslQuorum=true\n{}quorate.follow.user=zk\n\
          quorate.follow.passwordFile={}\n",
         keys.lines("quorate.follow.ssl", "standby"),
         dir.path("password").display()
     ));
 
-    let mut client = Client::connect(places.client_port(0));
+    let mut client = Client::connect(ensemble.client_port(0));
     assert_eq!(client.create("/a", b"1"), 0);
-    assert!(places.promote(&["--abandon-clients"]).done().contains("the new ensemble serves"));
+    assert!(ensemble.promote(&["--abandon-clients"]).expect_success().contains("the new ensemble serves"));
     assert_eq!((client.data("/a"), client.create("/b", b"")), (Ok(b"1".to_vec()), 0));
 }
 
 #[test]
 fn promoted_standbys_keep_their_connections_and_every_write() {
-    let ((members, following), places) = (source("4lw.commands.whitelist=*\n"), Places::new());
-    let mut standbys = places.start(&following);
-    let mut client = Client::connect(places.client_port(0));
+    let ((members, following), ensemble) = (source("4lw.commands.whitelist=*\n"), EnsembleFiles::new());
+    let mut standbys = ensemble.start(&following);
+    let mut client = Client::connect(ensemble.client_port(0));
     assert_eq!(client.create_ephemeral("/mine"), 0);
 
     // Nothing happens while a client still uses the source.
     let unmoved = Client::connect(members[0].port);
-    (0..3).for_each(|index| Client::connect(places.client_port(index)).close());
-    let refused = places.promote(&[]);
-    let listed = refused.out.lines().find(|line| line.starts_with(&format!("0x{:x} ", unmoved.session)));
-    assert!(listed.is_some_and(|line| line.contains("127.0.0.1:")), "{}", refused.out);
+    (0..3).for_each(|index| Client::connect(ensemble.client_port(index)).close());
+    let refused = ensemble.promote(&[]);
+    let listed = refused.stdout.lines().find(|line| line.starts_with(&format!("0x{:x} ", unmoved.session)));
+    assert!(listed.is_some_and(|line| line.contains("127.0.0.1:")), "{}", refused.stdout);
     assert!(
-        refused.out.contains("leader") && refused.out.contains("no reconfigEnabled=true"),
+        refused.stdout.contains("leader") && refused.stdout.contains("no reconfigEnabled=true"),
         "{}",
-        refused.out
+        refused.stdout
     );
-    assert!(refused.refused(1).contains("1 of the sessions"));
-    assert!(places.promote(&["--abandon-clients", "--dry-run"]).done().contains("ready: "));
-    assert!(ask(places.client_port(0), "srvr").contains("Mode: observer"));
+    assert!(refused.expect_failure(1).contains("1 of the sessions"));
+    assert!(ensemble.promote(&["--abandon-clients", "--dry-run"]).expect_success().contains("ready: "));
+    assert!(query(ensemble.client_port(0), "srvr").contains("Mode: observer"));
 
-    let acknowledged = write_during([0, 1, 2].map(|index| places.client_port(index)), || {
-        let promoted = places.promote(&["--abandon-clients"]).done();
+    let acknowledged = write_during([0, 1, 2].map(|index| ensemble.client_port(index)), || {
+        let promoted = ensemble.promote(&["--abandon-clients"]).expect_success();
         assert!(
             promoted.contains("the new ensemble serves") && promoted.contains("disable --now"),
             "{promoted}"
@@ -272,17 +274,17 @@ fn promoted_standbys_keep_their_connections_and_every_write() {
     client.sync("/");
     assert!(acknowledged.iter().all(|path| client.data(path).is_ok()));
     assert_eq!((client.data("/mine"), client.create("/after", b"")), (Ok(Vec::new()), 0));
-    assert!(places.promote(&[]).done().contains("promoted already"));
+    assert!(ensemble.promote(&[]).expect_success().contains("promoted already"));
     assert_eq!(Client::connect(members[0].port).data("/after"), Err(-101));
 
     // With its later epoch, a member that followed again would push the source there.
     assert!(standbys[0].stop().success());
-    standbys[0] = places.start_one(0, &following);
-    standbys[0].wait_until_it_serves();
-    assert_eq!(Client::connect(places.client_port(0)).data("/after"), Ok(Vec::new()));
-    let epochs = (epoch(members[0].port), epoch(places.client_port(0)));
+    standbys[0] = ensemble.start_one(0, &following);
+    standbys[0].wait_until_serving();
+    assert_eq!(Client::connect(ensemble.client_port(0)).data("/after"), Ok(Vec::new()));
+    let epochs = (epoch(members[0].port), epoch(ensemble.client_port(0)));
     assert!(epochs.0 < 10 && epochs.1 > 1 << 16, "{epochs:?}");
-    let clients = wait_for_metric(places.client_port(0), "quorate_source_clients");
+    let clients = wait_for_metric(ensemble.client_port(0), "quorate_source_clients");
     assert!(clients >= 1, "the client that has not moved is noticed");
 }
 
@@ -296,47 +298,48 @@ fn single_reconfig_replaces_the_source_members() {
         dir.path("password").display()
     ));
 
-    let (places, settings) = (Places::new(), format!("{follow}reconfigEnabled=true\n"));
-    let mut standbys = places.start(&settings);
+    let (ensemble, settings) = (EnsembleFiles::new(), format!("{follow}reconfigEnabled=true\n"));
+    let mut standbys = ensemble.start(&settings);
     let mut unmoved = Client::connect(members[0].port);
     assert_eq!(unmoved.create_ephemeral("/mine"), 0);
-    (0..3).for_each(|index| Client::connect(places.client_port(index)).close());
+    (0..3).for_each(|index| Client::connect(ensemble.client_port(index)).close());
 
-    let refused = places.promote(&[]);
-    assert!(refused.out.contains("needs a user in --source-auth-file"), "{}", refused.out);
-    refused.refused(1);
+    let refused = ensemble.promote(&[]);
+    assert!(refused.stdout.contains("needs a user in --source-auth-file"), "{}", refused.stdout);
+    refused.expect_failure(1);
 
-    let promoted = places.promote(&["--source-auth-file", dir.path("super").to_str().unwrap()]).done();
+    let promoted =
+        ensemble.promote(&["--source-auth-file", dir.path("super").to_str().unwrap()]).expect_success();
     assert!(promoted.contains("one reconfig has exchanged the members"), "{promoted}");
 
     // The client stays with its old server, which has no vote now.
-    members[0].server.wait_until_it_serves();
+    members[0].server.wait_until_serving();
     let mut unmoved = Client::reconnect(members[0].port, unmoved.session, &unmoved.password);
     assert_eq!(unmoved.create("/after", b""), 0);
 
     members.iter_mut().for_each(|member| member.server.kill());
     standbys.iter_mut().for_each(Server::kill);
-    let _restarted = places.start(&settings);
-    let mut moved = Client::reconnect(places.client_port(0), unmoved.session, &unmoved.password);
+    let _restarted = ensemble.start(&settings);
+    let mut moved = Client::reconnect(ensemble.client_port(0), unmoved.session, &unmoved.password);
     assert_eq!((moved.data("/mine"), moved.data("/after")), (Ok(Vec::new()), Ok(Vec::new())));
-    assert_eq!(membership(places.client_port(0)).matches("server.10").count(), 3);
+    assert_eq!(membership(ensemble.client_port(0)).matches("server.10").count(), 3);
 }
 
 /// Servers of pravega's operator have `skipACL=yes`, and each adds itself to the membership when its pod starts.
 #[test]
 fn replaced_member_cannot_rejoin_after_a_restart() {
     let (mut members, follow) = source("reconfigEnabled=true\nskipACL=yes\n");
-    let (places, old) = (Places::new(), membership(members[0].port));
-    let _standbys = places.start(&format!("{follow}reconfigEnabled=true\n"));
-    let promoted = places.promote(&[]).done();
+    let (ensemble, old) = (EnsembleFiles::new(), membership(members[0].port));
+    let _standbys = ensemble.start(&format!("{follow}reconfigEnabled=true\n"));
+    let promoted = ensemble.promote(&[]).expect_success();
     assert!(promoted.contains("one reconfig has exchanged the members"), "{promoted}");
     members[0].restart("reconfigEnabled=true\nskipACL=yes\n");
     let mut shell = Command::new(env!("CARGO_BIN_EXE_quorate"));
     let add = format!("reconfig -add {}", old.lines().next().unwrap());
     shell.args(["shell", "--server", &format!("127.0.0.1:{}", members[0].port), "-e", &add]);
-    let refusal = Said::of(shell.output().unwrap()).refused(1);
-    assert!(refusal.contains("Insufficient permission"), "{refusal}");
-    assert_eq!(membership(places.client_port(0)).matches("server.").count(), 3);
+    let stderr = ProgramOutput::new(shell.output().unwrap()).expect_failure(1);
+    assert!(stderr.contains("Insufficient permission"), "{stderr}");
+    assert_eq!(membership(ensemble.client_port(0)).matches("server.").count(), 3);
     assert_eq!(Client::connect(members[0].port).create("/after", b""), 0);
 }
 
@@ -360,10 +363,10 @@ fn settings_that_differ_from_the_source_are_reported() {
             .success()
     );
 
-    let places = Places::new();
-    let mut standbys = places.start(&follow);
+    let ensemble = EnsembleFiles::new();
+    let mut standbys = ensemble.start(&follow);
     standbys[0].wait_for("a setting differs");
-    let evidence = places.promote(&["--dry-run", "--abandon-clients"]).done();
+    let evidence = ensemble.promote(&["--dry-run", "--abandon-clients"]).expect_success();
     for difference in [
         "digestAlg is SHA-1 here, but ACLs have hashes of SHA-256",
         "extendedTypesEnabled is false here",
@@ -378,7 +381,7 @@ fn settings_that_differ_from_the_source_are_reported() {
 
     // A txn of that size arrives, too.
     assert_eq!(client.set("/large", &vec![1; 3_000_000]), 0);
-    let mut near = Client::connect(places.client_port(0));
+    let mut near = Client::connect(ensemble.client_port(0));
     near.sync("/");
     assert_eq!(near.data("/large").map(|data| data[0]), Ok(1));
 }
@@ -394,40 +397,41 @@ fn standby_without_members_becomes_a_standalone_server_in_a_later_epoch() {
     let mut standby = Server::start(&dir, &config, &[]);
     let mut client = Client::connect(port);
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    Said::of(command.args(["promote", "--admin", &format!("127.0.0.1:{admin}")]).output().unwrap()).done();
+    ProgramOutput::new(command.args(["promote", "--admin", &format!("127.0.0.1:{admin}")]).output().unwrap())
+        .expect_success();
     assert_eq!(client.create("/after", b""), 0);
     assert!(epoch(members[0].port) < 10 && epoch(port) == 1 << 16);
     assert!(standby.stop().success());
     let _restarted = Server::start(&dir, &config, &[]);
     assert_eq!(Client::connect(port).data("/after"), Ok(Vec::new()));
-    assert!(ask(port, "srvr").contains("Mode: standalone"));
+    assert!(query(port, "srvr").contains("Mode: standalone"));
 }
 
 #[test]
 fn standbys_of_a_lost_ensemble_are_promoted_by_force() {
-    let ((mut members, following), places) = (source(""), Places::new());
-    let mut standbys = places.start(&following);
-    let mut client = Client::connect(places.client_port(1));
+    let ((mut members, following), ensemble) = (source(""), EnsembleFiles::new());
+    let mut standbys = ensemble.start(&following);
+    let mut client = Client::connect(ensemble.client_port(1));
     assert_eq!(client.create("/a", b"1"), 0);
-    (0..3).for_each(|index| Client::connect(places.client_port(index)).sync("/"));
+    (0..3).for_each(|index| Client::connect(ensemble.client_port(index)).sync("/"));
 
-    let refusal = places.promote(&["--force"]).refused(1);
-    assert!(refusal.contains("still connected"), "{refusal}");
+    let stderr = ensemble.promote(&["--force"]).expect_failure(1);
+    assert!(stderr.contains("still connected"), "{stderr}");
 
     members.iter_mut().for_each(|member| member.server.kill());
     standbys.iter_mut().for_each(|standby| standby.wait_for("to=Looking"));
-    let refusal = places.promote(&[]).refused(1);
-    assert!(refusal.contains("use --force"), "{refusal}");
+    let stderr = ensemble.promote(&[]).expect_failure(1);
+    assert!(stderr.contains("use --force"), "{stderr}");
 
     // A standby that was unreachable finds that the others are promoted.
     standbys[2].kill();
-    let promoted = places.promote(&["--force"]).done();
+    let promoted = ensemble.promote(&["--force"]).expect_success();
     assert!(promoted.contains("acknowledged is kept") && promoted.contains("cannot be known"), "{promoted}");
-    standbys[..2].iter_mut().for_each(Server::wait_until_it_serves);
-    standbys[2] = places.start_one(2, &following);
-    standbys[2].wait_until_it_serves();
+    standbys[..2].iter_mut().for_each(Server::wait_until_serving);
+    standbys[2] = ensemble.start_one(2, &following);
+    standbys[2].wait_until_serving();
 
-    let mut moved = Client::reconnect(places.client_port(1), client.session, &client.password);
+    let mut moved = Client::reconnect(ensemble.client_port(1), client.session, &client.password);
     assert_eq!(
         (moved.session, moved.data("/a"), moved.create("/b", b"")),
         (client.session, Ok(b"1".to_vec()), 0)
@@ -441,7 +445,8 @@ fn server_with_its_own_data_refuses_to_follow_a_source() {
     let mut server = Server::start(&dir, &config, &[]);
     assert_eq!(Client::connect(port).create("/only-copy", b""), 0);
     assert!(server.stop().success());
-    let (status, output) = run_to_end(&dir, &format!("{config}quorate.follow=127.0.0.1:{}\n", free_port()));
+    let (status, output) =
+        run_until_exit(&dir, &format!("{config}quorate.follow=127.0.0.1:{}\n", free_port()));
     assert!(status != Some(0) && output.contains("name an empty dataDir"), "{status:?} {output}");
     let mut server = Server::start(&dir, &config, &[]);
     assert_eq!(Client::connect(port).data("/only-copy"), Ok(Vec::new()));

@@ -11,7 +11,7 @@ use std::net::{TcpListener, TcpStream, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 
 use crate::server::client::Client;
-use crate::server::process::{Dir, Server, free_port, run_to_end, run_with};
+use crate::server::process::{Dir, Server, free_port, run_until_exit, run_with};
 
 /// Starts a server that ends because its client port is in use. Returns its exit status and output.
 fn run_with_taken_port(dir: &Dir, arguments: &[&str]) -> (Option<i32>, String) {
@@ -24,20 +24,20 @@ fn run_with_taken_port(dir: &Dir, arguments: &[&str]) -> (Option<i32>, String) {
 fn config_file_is_given_as_for_zkserver_or_by_flag() {
     let dir = Dir::new();
     dir.write("zoo.cfg", "dataDir=data\ntickTime=x\n");
-    let want = "zoo.cfg:2: tickTime=x: expected a number";
+    let expected = "zoo.cfg:2: tickTime=x: expected a number";
     for arguments in
         [&["zoo.cfg"][..], &["--config", "zoo.cfg"], &["maxCnxns=1", "zoo.cfg"], &["./zoo.cfg", "maxCnxns=1"]]
     {
         let (status, text) = run_with(&dir, arguments);
-        assert!(status == Some(2) && text.contains(want), "{arguments:?}: {text}");
+        assert!(status == Some(2) && text.contains(expected), "{arguments:?}: {text}");
     }
 
     let (status, text) = run_with(&dir, &["--check", "zoo.cfg", "tickTime=5", "clientPort=1"]);
     assert_eq!((status, text.as_str()), (Some(0), "configuration is valid\n"), "a setting wins");
 
     let (status, text) = run_with(&dir, &["--config", "zoo.cfg", "other.cfg"]);
-    let want = "expected one configuration file and KEY=VALUE, but found zoo.cfg and other.cfg";
-    assert!(status == Some(2) && text.contains(want), "{text}");
+    let expected = "expected one configuration file and KEY=VALUE, but found zoo.cfg and other.cfg";
+    assert!(status == Some(2) && text.contains(expected), "{text}");
     let (status, text) = run_with(&dir, &["nowhere.cfg"]);
     assert!(status == Some(2) && text.contains("cannot read nowhere.cfg: No such file"), "{text}");
 
@@ -76,7 +76,7 @@ fn relative_directories_are_created_with_their_parents() {
     std::fs::create_dir(dir.path("data/version-2")).unwrap();
     dir.write("data/version-2/log.1", "");
 
-    for (lines, status, want) in [
+    for (lines, status, expected) in [
         (
             "dataDir=file/data\n",
             3,
@@ -98,7 +98,7 @@ fn relative_directories_are_created_with_their_parents() {
             let (found, text) =
                 run_with(&dir, &[arguments, &[&port, "clientPortAddress=127.0.0.1"]].concat());
             assert!(
-                found == Some(status) && text.contains(want),
+                found == Some(status) && text.contains(expected),
                 "{arguments:?} with {lines}: {found:?} {text}"
             );
         }
@@ -144,7 +144,7 @@ fn second_start_on_the_same_directory_changes_no_file() {
 
     for port in ports {
         let _running = TcpListener::bind(("127.0.0.1", port)).unwrap();
-        let (status, text) = run_to_end(&dir, &config);
+        let (status, text) = run_until_exit(&dir, &config);
         assert!(text.contains(&format!("127.0.0.1:{port}: Address already in use")), "{status:?} {text}");
         assert!(files(&dir.path("")) == before, "the port {port} was bound too late: {text}");
     }
@@ -230,7 +230,7 @@ fn admin_port_in_use_stops_only_a_standalone_server() {
         dir.data()
     );
 
-    let (status, text) = run_to_end(&dir, &config);
+    let (status, text) = run_until_exit(&dir, &config);
     assert_eq!(status, Some(4), "{text}");
     let warning = format!("zoo.cfg:4: admin.serverPort={admin}: expected a port that can be listened on");
     assert!(text.contains(&warning), "{text}");
@@ -250,7 +250,7 @@ fn check_flag_detects_startup_errors() {
     let members = "initLimit=5\nsyncLimit=2\nserver.1=a:1:2\nserver.2=b:1:2\nserver.3=";
     dir.write("data/myid", "1\n");
 
-    for (lines, want) in [
+    for (lines, expected) in [
         ("", "zoo.cfg: clientPort is not set: expected a port for clients, such as 2181"),
         (
             "clientPort=1\nclientPort=1\n",
@@ -280,7 +280,7 @@ fn check_flag_detects_startup_errors() {
     ] {
         dir.write("zoo.cfg", &format!("dataDir=data\n{lines}"));
         let (status, text) = run_with(&dir, &["--check", "zoo.cfg"]);
-        assert!(status == Some(2) && text.contains(want), "{lines}: {status:?} {text}");
+        assert!(status == Some(2) && text.contains(expected), "{lines}: {status:?} {text}");
         assert_eq!(text.lines().count(), 1, "one mistake, one line: {text}");
     }
 
@@ -319,7 +319,7 @@ fn two_lost_disks_sync_from_the_third_despite_a_valid_bootstrap_token() {
     let start = |index: usize| voter_with_token(&dirs[index], &shared, index + 1, &members);
 
     let mut servers = [0, 1, 2].map(start);
-    servers.iter_mut().for_each(Server::wait_until_it_serves);
+    servers.iter_mut().for_each(Server::wait_until_serving);
     assert_eq!(Client::connect(ports[0][0]).create("/a", b""), 0);
     servers.iter_mut().for_each(Server::kill);
 
@@ -331,13 +331,13 @@ fn two_lost_disks_sync_from_the_third_despite_a_valid_bootstrap_token() {
     // The two empty disks would be a quorum without `/a`.
     let has_data = |index: usize| Client::connect(ports[index][0]).data("/a") == Ok(Vec::new());
     let mut servers = [0, 1, 2].map(start);
-    servers.iter_mut().for_each(Server::wait_until_it_serves);
+    servers.iter_mut().for_each(Server::wait_until_serving);
     assert!((0..3).all(has_data));
     servers.iter_mut().for_each(Server::kill);
 
     // From now on these disks count as complete.
     let mut servers = [0, 1].map(start);
-    servers.iter_mut().for_each(Server::wait_until_it_serves);
+    servers.iter_mut().for_each(Server::wait_until_serving);
     assert!((0..2).all(has_data));
     servers.iter_mut().for_each(Server::kill);
 }
@@ -358,7 +358,7 @@ fn copied_disks_form_a_separate_ensemble_at_new_addresses() {
     let start = |members: &str| {
         let members = format!("reconfigEnabled=true\n{members}");
         let mut servers = [0, 1, 2].map(|at| voter_with_token(&dirs[at], &shared, at + 1, &members));
-        servers.iter_mut().for_each(Server::wait_until_it_serves);
+        servers.iter_mut().for_each(Server::wait_until_serving);
         servers
     };
 

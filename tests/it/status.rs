@@ -10,14 +10,14 @@
 use std::net::TcpListener;
 use std::process::Command;
 
-use crate::server::process::{Dir, Server, free_port, lonely_member, spawn_members};
+use crate::server::process::{Dir, Server, free_port, spawn_member_without_quorum, spawn_members};
 
 /// Runs `quorate status`. Returns its output and exit status.
 fn status(arguments: &[&str]) -> (String, i32) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    let done = command.arg("status").args(arguments).output().unwrap();
-    assert_eq!(String::from_utf8_lossy(&done.stderr), "");
-    (String::from_utf8(done.stdout).unwrap(), done.status.code().unwrap())
+    let output = command.arg("status").args(arguments).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stderr), "");
+    (String::from_utf8(output.stdout).unwrap(), output.status.code().unwrap())
 }
 
 /// Returns the words of each line of a table, without its head, up to the first empty line.
@@ -33,7 +33,7 @@ fn rows(table: &str) -> Vec<Vec<&str>> {
 #[test]
 fn status_discovers_all_members_and_shows_a_dead_one() {
     let mut members = spawn_members(3, "4lw.commands.whitelist=*\n", &[]);
-    members.iter_mut().for_each(|member| member.server.wait_until_it_serves());
+    members.iter_mut().for_each(|member| member.server.wait_until_serving());
     let addresses: Vec<String> = members.iter().map(|member| format!("127.0.0.1:{}", member.port)).collect();
     let one = ["--server", &addresses[0], "--admin", "0"];
     let (table, code) = status(&one);
@@ -67,7 +67,7 @@ fn status_discovers_all_members_and_shows_a_dead_one() {
 #[test]
 fn status_reads_the_membership_by_session_without_four_letter_words() {
     let mut members = spawn_members(2, "", &[]);
-    members.iter_mut().for_each(|member| member.server.wait_until_it_serves());
+    members.iter_mut().for_each(|member| member.server.wait_until_serving());
     let (table, code) = status(&["--server", &format!("localhost:{}", members[1].port), "--admin", "0"]);
     assert_eq!((code, rows(&table).len()), (0, 2), "{table}");
     assert!(rows(&table)[1][1].starts_with("localhost:"), "the server is identified by its id: {table}");
@@ -78,7 +78,7 @@ fn status_reads_the_membership_by_session_without_four_letter_words() {
 fn status_reads_members_from_the_admin_port_without_quorum() {
     let (dir, ports, admin) = (Dir::new(), [(); 5].map(|()| free_port()), free_port());
     let more = format!("admin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\n");
-    let mut server = lonely_member(&dir, ports, &more);
+    let mut server = spawn_member_without_quorum(&dir, ports, &more);
     let address = format!("127.0.0.1:{}", ports[0]);
     let (table, code) = status(&["--server", &address, "--admin", "0"]);
     assert_eq!((code, rows(&table)[0][..2].to_vec()), (1, vec!["-", &address]), "{table}");

@@ -17,24 +17,24 @@ use quorate::security::certificate::GUEST;
 use quorate::security::sasl::{self, SaslService};
 
 use crate::guests;
-use crate::server::client::{Client, ask};
+use crate::server::client::{Client, query};
 use crate::server::http;
-use crate::server::process::{Dir, Server, free_port, run_to_end, spawn_members};
-use keys::{Keys, within};
+use crate::server::process::{Dir, Server, free_port, run_until_exit, spawn_members};
+use keys::{TestCertificates, within};
 
 /// Returns whether the server replies to `srvr`. Errors are ignored, since a rejected connection may be reset.
-fn is_answered(port: u16) -> bool {
+fn replies_to_srvr(port: u16) -> bool {
     let mut stream = std::net::TcpStream::connect(("127.0.0.1", port)).unwrap();
     stream.write_all(b"srvr").unwrap();
-    let mut answer = Vec::new();
-    let _ = stream.read_to_end(&mut answer);
-    String::from_utf8_lossy(&answer).contains("Mode: ")
+    let mut reply = Vec::new();
+    let _ = stream.read_to_end(&mut reply);
+    String::from_utf8_lossy(&reply).contains("Mode: ")
 }
 
 #[test]
 fn expiring_revocation_list_logs_a_warning() {
     let (dir, plain, secure) = (Dir::new(), free_port(), free_port());
-    let keys = Keys::new(&dir);
+    let keys = TestCertificates::new(&dir);
     keys.list_revocations(within(60));
     let config = format!(
         "dataDir={}\nclientPort={plain}\nsecureClientPort={secure}\nadmin.enableServer=false\nssl.crl=true\n{}",
@@ -50,7 +50,7 @@ fn expiring_revocation_list_logs_a_warning() {
 #[test]
 fn client_certificate_gives_an_identity_on_either_port() {
     let (dir, plain, secure) = (Dir::new(), free_port(), free_port());
-    let keys = Keys::new(&dir);
+    let keys = TestCertificates::new(&dir);
     let config = format!(
         "dataDir={}\nclientPort={plain}\nsecureClientPort={secure}\nadmin.enableServer=false\n\
          4lw.commands.whitelist=*\nX509AuthenticationProvider.superUser=CN=root\n{}",
@@ -60,7 +60,7 @@ fn client_certificate_gives_an_identity_on_either_port() {
     let mut server = Server::start(&dir, &config, &["connection rejected"]);
 
     let tunnel = keys.tunnel(secure, Some("alice"));
-    assert!(ask(tunnel.port, "srvr").contains("Mode: standalone"));
+    assert!(query(tunnel.port, "srvr").contains("Mode: standalone"));
     let mut alice = Client::connect(tunnel.port);
     assert_eq!(alice.create_for("/private", "x509", "CN=alice"), 0);
     assert_eq!(alice.data("/private"), Ok(b"".to_vec()));
@@ -74,10 +74,10 @@ fn client_certificate_gives_an_identity_on_either_port() {
 
     // The log has one line each for a missing certificate, for plain bytes, and for TLS on the plain port.
     let (nobody, lost) = (keys.tunnel(secure, None), keys.tunnel(plain, Some("alice")));
-    server.provoke("the client sent no certificate", || assert!(!is_answered(nobody.port)));
-    server.provoke("the peer does not speak TLS", || assert!(!is_answered(secure)));
-    server.provoke("the client started a TLS handshake, which this port does not accept", || {
-        assert!(!is_answered(lost.port))
+    server.retry_until_logged("the client sent no certificate", || assert!(!replies_to_srvr(nobody.port)));
+    server.retry_until_logged("the peer does not speak TLS", || assert!(!replies_to_srvr(secure)));
+    server.retry_until_logged("the client started a TLS handshake, which this port does not accept", || {
+        assert!(!replies_to_srvr(lost.port))
     });
 
     assert!(server.stop().success());
@@ -86,7 +86,7 @@ fn client_certificate_gives_an_identity_on_either_port() {
 #[test]
 fn unified_port_accepts_tls_and_plaintext_and_reloads_its_certificate() {
     let (dir, port) = (Dir::new(), free_port());
-    let keys = Keys::new(&dir);
+    let keys = TestCertificates::new(&dir);
     let config = format!(
         "dataDir={}\nclientPort={port}\nclient.portUnification=true\nadmin.enableServer=false\n\
          4lw.commands.whitelist=*\n{}",
@@ -97,17 +97,17 @@ fn unified_port_accepts_tls_and_plaintext_and_reloads_its_certificate() {
 
     let tunnel = keys.tunnel(port, Some("alice"));
     for port in [port, tunnel.port] {
-        assert!(ask(port, "srvr").contains("Mode: standalone"));
+        assert!(query(port, "srvr").contains("Mode: standalone"));
     }
-    assert!(ask(port, "mntr").contains("quorate_certificate_days_left"));
+    assert!(query(port, "mntr").contains("quorate_certificate_days_left"));
 
     std::fs::write(dir.path("server.pem"), "nothing").unwrap();
     server.wait_for("new certificate refused");
-    assert!(ask(tunnel.port, "srvr").contains("Mode: standalone"), "the old one is in use");
+    assert!(query(tunnel.port, "srvr").contains("Mode: standalone"), "the old one is in use");
 
     keys.issue("server", within(10 * 86_400));
     server.wait_for("certificate replaced");
-    assert!(ask(tunnel.port, "srvr").contains("Mode: standalone"));
+    assert!(query(tunnel.port, "srvr").contains("Mode: standalone"));
     assert!(server.stop().success());
 }
 
@@ -116,9 +116,9 @@ fn authenticate(client: &mut Client, user: &str, password: &str) -> i32 {
     let mut exchange = sasl::Client::new(SaslService::Clients, user, Secret::new(password));
     let mut token = Vec::new();
     loop {
-        let (err, answer) = client.sasl(&token);
-        let Some(answer) = answer.filter(|_| err == 0) else { return err };
-        match exchange.step(&answer).unwrap() {
+        let (err, reply) = client.sasl(&token);
+        let Some(reply) = reply.filter(|_| err == 0) else { return err };
+        match exchange.step(&reply).unwrap() {
             Some(next) => token = next,
             None => return 0,
         }
@@ -187,31 +187,31 @@ fn required_sasl_without_users_starts_and_rejects_requests() {
 #[test]
 fn unusable_key_store_or_jaas_file_fails_the_start() {
     let dir = Dir::new();
-    let keys = Keys::new(&dir);
+    let keys = TestCertificates::new(&dir);
     dir.write("jaas.conf", "Server { com.sun.security.auth.module.Krb5LoginModule required principal=a; };");
     let (data, jaas) = (dir.data(), dir.path("jaas.conf"));
     let lines = keys.lines("ssl", "server");
-    for (more, wanted) in [
+    for (more, expected) in [
         ("ssl.keyStore.type=JKS\n".to_owned(), "a valid store; key store "),
         ("ssl.trustStore.location=/none.pem\n".to_owned(), "trust store /none.pem (PEM): No such file"),
         (format!("java.security.auth.login.config={}\n", jaas.display()), "section Server asks for Kerberos"),
     ] {
         let config = format!("dataDir={data}\nsecureClientPort=1\n{lines}{more}");
-        let (status, said) = run_to_end(&dir, &config);
-        assert_eq!(status, Some(2), "{said}");
-        assert!(said.contains(wanted), "{said}");
+        let (status, output) = run_until_exit(&dir, &config);
+        assert_eq!(status, Some(2), "{output}");
+        assert!(output.contains(expected), "{output}");
     }
 }
 
 #[test]
 fn members_migrate_from_plaintext_to_tls_by_reload() {
     let dir = Dir::new();
-    let keys = Keys::new(&dir);
+    let keys = TestCertificates::new(&dir);
     let stores = keys.lines("ssl.quorum", "member");
-    let announced =
+    let expected_warnings =
         ["member unreachable", "connection rejected", "closing connection on the election port", "no voter"];
-    let mut members = spawn_members(3, &stores, &announced);
-    members.iter_mut().for_each(|member| member.server.wait_until_it_serves());
+    let mut members = spawn_members(3, &stores, &expected_warnings);
+    members.iter_mut().for_each(|member| member.server.wait_until_serving());
 
     let mut client = Client::connect(members[0].port);
     assert_eq!(client.create("/a", b""), 0);
@@ -227,7 +227,7 @@ fn members_migrate_from_plaintext_to_tls_by_reload() {
     members[1].restart(&format!("{stores}sslQuorum=true\n"));
     assert_eq!(client.set("/a", b"once"), 0);
     members[2].restart(&format!("{stores}sslQuorum=true\n"));
-    members[0].server.wait_until_it_serves();
+    members[0].server.wait_until_serving();
     assert_eq!(Client::connect(members[0].port).set("/a", b"twice"), 0);
 
     assert!(members.iter_mut().all(|member| member.server.stop().success()));
@@ -236,9 +236,9 @@ fn members_migrate_from_plaintext_to_tls_by_reload() {
 #[test]
 fn guest_certificate_is_valid_only_for_guests() {
     let (dir, place, port) = (Dir::new(), Dir::new(), free_port());
-    let keys = Keys::new(&dir);
+    let keys = TestCertificates::new(&dir);
     let tls = |name: &str| format!("{}sslQuorum=true\n", keys.lines("ssl.quorum", name));
-    let announced = [
+    let expected_warnings = [
         "member unreachable",
         "connection on the election port",
         "connection rejected",
@@ -246,8 +246,8 @@ fn guest_certificate_is_valid_only_for_guests() {
         "observer",
     ];
 
-    let mut members = spawn_members(3, &tls("member"), &announced);
-    members.iter_mut().for_each(|member| member.server.wait_until_it_serves());
+    let mut members = spawn_members(3, &tls("member"), &expected_warnings);
+    members.iter_mut().for_each(|member| member.server.wait_until_serving());
 
     let tls = tls("guest");
     keys.issue_for("guest", &[GUEST], within(86_400));
@@ -281,7 +281,7 @@ fn guest_certificate_is_valid_only_for_guests() {
 #[test]
 fn member_certificate_replaces_the_admin_token() {
     let dir = Dir::new();
-    let keys = Keys::new(&dir);
+    let keys = TestCertificates::new(&dir);
     let [client, quorum, election, admin] = std::array::from_fn(|_| free_port());
     dir.write("data/myid", "1\n");
     let config = format!(
@@ -320,6 +320,6 @@ fn watched_file_is_reloaded_on_change() {
     server.wait_for("configuration reload rejected");
     dir.write("zoo.cfg", &format!("{config}maxClientCnxns=9\n"));
     server.wait_for("configuration reloaded");
-    assert!(server.has_logged("setting changed"), "{}", ask(port, "conf"));
+    assert!(server.has_logged("setting changed"), "{}", query(port, "conf"));
     assert!(server.stop().success());
 }

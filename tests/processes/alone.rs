@@ -15,14 +15,14 @@ use tokio::time::Instant;
 
 use crate::ensemble::Ensemble;
 use crate::load::{Clients, Ledger, Load};
-use crate::{RECOVERY, fresh_directory, has_all, pause};
+use crate::{RECOVERY_TIMEOUT, check_acknowledged, fresh_directory, pause};
 
 /// Duration of the kills.
-const KILLING: Duration = Duration::from_secs(60);
+const KILL_DURATION: Duration = Duration::from_secs(60);
 /// Longest time between the start of the member, or the moment when it serves, and the next kill, in ms.
 const BETWEEN_KILLS_MS: u64 = 1_000;
 /// One in this number of kills does not wait until the member serves.
-const KILLS_OF_A_START: u64 = 4;
+const STARTUP_KILL_ONE_IN: u64 = 4;
 /// Fewer kills in this time mean that a start is slow, or that the test hardly tested anything.
 const KILLS_MIN: usize = 30;
 /// Session timeout: the longest that the server grants. On a busy machine, a client that meets several restarts in a
@@ -39,11 +39,11 @@ pub async fn kill(program: &Path) -> anyhow::Result<String> {
     let clients = Clients { writers: 8, setters: 4, holders: 4, session: SESSION };
     let load = Load::start(&server.hosts(), clients, &ledger).await?;
 
-    let end = Instant::now() + KILLING;
+    let end = Instant::now() + KILL_DURATION;
     let (mut rng, mut kills) = (Rng::new(2), 0);
     while Instant::now() < end {
-        if rng.below(KILLS_OF_A_START) != 0 {
-            server.all_serve(RECOVERY).await?;
+        if rng.below(STARTUP_KILL_ONE_IN) != 0 {
+            server.wait_until_serving(RECOVERY_TIMEOUT).await?;
         }
         pause(Duration::from_millis(rng.below(BETWEEN_KILLS_MS))).await;
         server.kill(0).await?;
@@ -51,21 +51,21 @@ pub async fn kill(program: &Path) -> anyhow::Result<String> {
         kills += 1;
     }
 
-    server.all_serve(RECOVERY).await?;
+    server.wait_until_serving(RECOVERY_TIMEOUT).await?;
     load.stop().await?;
     // One more kill after the last write, so that the checked data comes from the disk.
     server.kill(0).await?;
     server.restart(0)?;
-    server.all_serve(RECOVERY).await?;
+    server.wait_until_serving(RECOVERY_TIMEOUT).await?;
 
     let (acknowledged, lost) = (ledger.acknowledged(), ledger.lost());
     ensure!(lost.is_empty(), "{} sessions or sets lost:\n{}", lost.len(), lost.join("\n"));
-    has_all(&server, 0, &acknowledged).await?;
+    check_acknowledged(&server, 0, &acknowledged).await?;
     ensure!(!acknowledged.is_empty() && ledger.sets() > 0, "nothing was written");
-    ensure!(kills >= KILLS_MIN, "only {kills} kills in {KILLING:?}");
+    ensure!(kills >= KILLS_MIN, "only {kills} kills in {KILL_DURATION:?}");
 
     drop(server);
-    std::fs::remove_dir_all(&dir).with_context(|| format!("remove {}", dir.display()))?;
+    std::fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))?;
     Ok(format!(
         "one member killed {kills} times, {} creates and {} sets acknowledged and there, {} writes of unknown fate",
         acknowledged.len(),

@@ -21,9 +21,9 @@ use tokio::process::{Child, Command};
 use tokio::time::{Instant, interval, timeout, timeout_at};
 
 /// Interval between two checks of a condition.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Time limit of one check.
-const LOOK_WAIT: Duration = Duration::from_secs(1);
+const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The files, ports and current process of one member.
 struct Member {
@@ -82,7 +82,7 @@ impl Ensemble {
         for at in 0..size {
             ensemble.restart(at)?;
         }
-        ensemble.all_serve(Duration::from_secs(60)).await?;
+        ensemble.wait_until_serving(Duration::from_secs(60)).await?;
         Ok(ensemble)
     }
 
@@ -123,7 +123,7 @@ impl Ensemble {
             .stderr(log)
             .kill_on_drop(true)
             .spawn()
-            .with_context(|| format!("start {}", self.program.display()))?;
+            .with_context(|| format!("cannot start {}", self.program.display()))?;
         member.process = Some(process);
         Ok(())
     }
@@ -139,7 +139,7 @@ impl Ensemble {
     pub async fn stop(&mut self, at: usize) -> anyhow::Result<()> {
         self.signal(at, Signal::SIGTERM)?;
         let mut process = self.members[at].process.take().context("the member is down already")?;
-        process.wait().await.context("stop a member").map(drop)
+        process.wait().await.context("cannot stop a member").map(drop)
     }
 
     /// Stops a member's process with SIGSTOP. All its connections stay open.
@@ -153,7 +153,7 @@ impl Ensemble {
     }
 
     /// Moves the data of a stopped member away, except its `myid`.
-    pub fn empty(&self, at: usize) -> anyhow::Result<()> {
+    pub fn wipe_disk(&self, at: usize) -> anyhow::Result<()> {
         let member = &self.members[at];
         ensure!(member.process.is_none(), "member {} runs", at + 1);
         let home = member.config.parent().context("a member has a directory")?;
@@ -170,7 +170,7 @@ impl Ensemble {
     /// Ends a member with SIGKILL.
     pub async fn kill(&mut self, at: usize) -> anyhow::Result<()> {
         let mut process = self.members[at].process.take().context("the member is down already")?;
-        process.kill().await.context("kill a member")
+        process.kill().await.context("cannot kill a member")
     }
 
     /// Waits for a leader and returns its index.
@@ -184,14 +184,14 @@ impl Ensemble {
     }
 
     /// Waits until every member serves.
-    pub async fn all_serve(&mut self, within: Duration) -> anyhow::Result<()> {
+    pub async fn wait_until_serving(&mut self, within: Duration) -> anyhow::Result<()> {
         let end = Instant::now() + within;
-        let mut look = interval(LOOK_EVERY);
+        let mut poll = interval(POLL_INTERVAL);
         for at in 0..self.size() {
             let host = self.host(at);
             let serves = async {
                 loop {
-                    look.tick().await;
+                    poll.tick().await;
                     if mode(&host).await.is_some() {
                         return;
                     }
@@ -211,11 +211,11 @@ impl Ensemble {
     }
 
     /// Waits until every member serves and has applied all txns that any member had applied when all served.
-    pub async fn all_in_sync(&mut self, within: Duration) -> anyhow::Result<()> {
+    pub async fn wait_until_in_sync(&mut self, within: Duration) -> anyhow::Result<()> {
         let end = Instant::now() + within;
-        self.all_serve(within).await?;
+        self.wait_until_serving(within).await?;
 
-        let mut look = interval(LOOK_EVERY);
+        let mut poll = interval(POLL_INTERVAL);
         let mut newest = 0;
         for at in 0..self.size() {
             // A new leader reports the start of its epoch, which the others report only after its first txn.
@@ -227,7 +227,7 @@ impl Ensemble {
             let host = self.host(at);
             let catches_up = async {
                 while zxid(&host).await.is_none_or(|zxid| zxid < newest) {
-                    look.tick().await;
+                    poll.tick().await;
                 }
             };
             if timeout_at(end, catches_up).await.is_err() {
@@ -259,9 +259,9 @@ impl Ensemble {
 
 /// Waits until one of the hosts leads, and returns its index.
 pub async fn leader_of(hosts: &[String]) -> usize {
-    let mut look = interval(LOOK_EVERY);
+    let mut poll = interval(POLL_INTERVAL);
     loop {
-        look.tick().await;
+        poll.tick().await;
         for (at, host) in hosts.iter().enumerate() {
             if mode(host).await.as_deref() == Some("leader") {
                 return at;
@@ -283,14 +283,14 @@ async fn zxid(host: &str) -> Option<u64> {
 
 /// Returns the rest of the line that starts with `field` in the reply to `srvr`.
 async fn srvr(host: &str, field: &str) -> Option<String> {
-    let ask = async {
+    let query = async {
         let mut stream = TcpStream::connect(host).await.ok()?;
         stream.write_all(b"srvr").await.ok()?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.ok()?;
-        answer.lines().find_map(|line| line.strip_prefix(field)).map(str::to_owned)
+        let mut reply = String::new();
+        stream.read_to_string(&mut reply).await.ok()?;
+        reply.lines().find_map(|line| line.strip_prefix(field)).map(str::to_owned)
     };
-    timeout(LOOK_WAIT, ask).await.ok().flatten()
+    timeout(POLL_TIMEOUT, query).await.ok().flatten()
 }
 
 /// Returns ports that nothing listens on. They lie below the range from which Linux takes the local ports of outgoing

@@ -21,7 +21,7 @@ use crate::{fresh_directory, idle};
 /// Number of elections that are measured.
 const ELECTIONS: usize = 20;
 /// Time limit until all members serve again.
-const WHOLE: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Measures and prints all rows.
 pub async fn run(program: &Path) -> anyhow::Result<()> {
@@ -66,11 +66,11 @@ async fn bench(program: &Path, hosts: &str, mix: &str) -> anyhow::Result<String>
         ])
         .output()
         .await
-        .context("run bench")?;
+        .context("cannot run bench")?;
 
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     ensure!(output.status.success(), "bench: {text}{}", String::from_utf8_lossy(&output.stderr));
-    let line = text.lines().last().context("bench says nothing")?;
+    let line = text.lines().last().context("bench printed nothing")?;
     Ok(line.to_owned())
 }
 
@@ -84,19 +84,22 @@ async fn elections(program: &Path) -> anyhow::Result<Vec<Duration>> {
         .stdout(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
-        .context("start quorate local")?;
+        .context("cannot start quorate local")?;
     let mut lines = BufReader::new(local.stdout.take().context("its output is piped")?).lines();
     let hosts: Vec<String> = (0..3).map(|at| format!("127.0.0.1:{}", base + at)).collect();
 
     let mut times = Vec::new();
     while times.len() < ELECTIONS {
-        timeout(WHOLE, whole(&hosts)).await.context("the ensemble is not whole in time")?;
-        let leader = timeout(WHOLE, leader_of(&hosts)).await.context("nobody leads in time")?;
+        timeout(RECOVERY_TIMEOUT, wait_until_serving(&hosts))
+            .await
+            .context("timed out waiting for all members")?;
+        let leader =
+            timeout(RECOVERY_TIMEOUT, leader_of(&hosts)).await.context("timed out waiting for a leader")?;
         kill_member(&local, leader + 1).await?;
         let killed = Instant::now();
 
         // The killed member may also become the leader again, if it restarts early enough to be elected.
-        timeout(WHOLE, leader_of(&hosts)).await.context("nobody leads in time")?;
+        timeout(RECOVERY_TIMEOUT, leader_of(&hosts)).await.context("timed out waiting for a leader")?;
         times.push(killed.elapsed());
 
         // `quorate local` prints that the member ended, and that it was restarted.
@@ -107,20 +110,20 @@ async fn elections(program: &Path) -> anyhow::Result<Vec<Duration>> {
                 }
             }
         };
-        timeout(WHOLE, again).await.context("a member is not started again in time")?;
+        timeout(RECOVERY_TIMEOUT, again).await.context("timed out waiting for the restart of a member")?;
     }
 
-    local.kill().await.context("stop quorate local")?;
+    local.kill().await.context("cannot stop quorate local")?;
     times.sort();
     Ok(times)
 }
 
 /// Waits until every host serves.
-async fn whole(hosts: &[String]) {
-    let mut look = tokio::time::interval(Duration::from_millis(20));
+async fn wait_until_serving(hosts: &[String]) {
+    let mut poll = tokio::time::interval(Duration::from_millis(20));
     for host in hosts {
         while mode(host).await.is_none() {
-            look.tick().await;
+            poll.tick().await;
         }
     }
 }
@@ -135,12 +138,12 @@ async fn kill_member(local: &Child, number: usize) -> anyhow::Result<()> {
         let is_child = read("status").lines().any(|line| line == format!("PPid:\t{parent}"));
         is_child && read("cmdline").contains(&place)
     };
-    let processes = std::fs::read_dir("/proc").context("list processes")?;
+    let processes = std::fs::read_dir("/proc").context("cannot list processes")?;
     let mut names = processes.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     let process = names.find(|name| is_member(name));
     let process = process.with_context(|| format!("member {number} does not run"))?;
     let kill = Command::new("sh").args(["-c", &format!("kill -9 {process}")]).status();
-    let killed = kill.await.context("run kill")?;
+    let killed = kill.await.context("cannot run kill")?;
     ensure!(killed.success(), "kill -9 {process}: {killed}");
     Ok(())
 }

@@ -21,19 +21,19 @@ use tokio::time::{Duration, Instant, interval, timeout};
 use zookeeper_client::{Acls, Client, CreateMode};
 
 use crate::ensemble::Ensemble;
-use crate::{RECOVERY, fresh_directory};
+use crate::{RECOVERY_TIMEOUT, fresh_directory};
 
 /// A number of guests that start at once, and the size of the tree that each receives.
 #[derive(Clone, Copy, Debug)]
-pub struct Crowd {
+pub struct GuestScenario {
     guests: usize,
     tree_mb: usize,
 }
 
 /// Used in each build.
-pub const SOME: Crowd = Crowd { guests: 100, tree_mb: 2 };
+pub const DEFAULT_SCENARIO: GuestScenario = GuestScenario { guests: 100, tree_mb: 2 };
 /// Used for the figures in the docs.
-pub const MANY: Crowd = Crowd { guests: 200, tree_mb: 20 };
+pub const LARGE_SCENARIO: GuestScenario = GuestScenario { guests: 200, tree_mb: 20 };
 
 /// With guests, a write may cost a follower up to this many times the processor time that it costs without. The factor
 /// was 7 when each guest received each txn in a packet of its own.
@@ -43,7 +43,7 @@ const LOAD_S: u32 = 6;
 /// The id of the first guest.
 const FIRST_ID: i64 = 1 << 40;
 /// Time limit until the next guest gets its turn and is in sync.
-const TURN: Duration = Duration::from_secs(120);
+const GUEST_SYNC_TIMEOUT: Duration = Duration::from_secs(120);
 /// Clock ticks of `/proc/PID/stat` in a second.
 const TICKS_PER_S: f64 = 100.0;
 
@@ -54,14 +54,14 @@ struct Cost {
 }
 
 /// Measures the cost of guests. Fails if a write costs the followers more than [`COST_MAX`] allows.
-pub async fn measure(program: &Path, crowd: Crowd) -> anyhow::Result<String> {
+pub async fn measure(program: &Path, scenario: GuestScenario) -> anyhow::Result<String> {
     let dir = fresh_directory("guests")?;
     let mut ensemble = Ensemble::start(program, &dir, 3).await?;
-    let leader = ensemble.leader(RECOVERY).await?;
+    let leader = ensemble.leader(RECOVERY_TIMEOUT).await?;
 
     let client = Client::connect(&ensemble.hosts()).await?;
     let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
-    for number in 0..crowd.tree_mb * 10 {
+    for number in 0..scenario.tree_mb * 10 {
         client.create(&format!("/{number}"), &[7; 100_000], &options).await?;
     }
     drop(client);
@@ -70,24 +70,26 @@ pub async fn measure(program: &Path, crowd: Crowd) -> anyhow::Result<String> {
     load(program, &ensemble, &followers).await?; // makes the nodes that it writes
     let without = load(program, &ensemble, &followers).await?;
 
-    let (began, mut joining, mut guests) = (Instant::now(), JoinSet::new(), JoinSet::new());
-    for number in 0..crowd.guests {
+    let (started, mut joining, mut guests) = (Instant::now(), JoinSet::new(), JoinSet::new());
+    for number in 0..scenario.guests {
         joining.spawn(join(ensemble.quorum_host(followers[number % 2]), FIRST_ID + number as i64));
     }
     let starting = load(program, &ensemble, &followers).await?;
-    while let Some(joined) = timeout(TURN, joining.join_next()).await.context("a guest waits too long")? {
+    while let Some(joined) =
+        timeout(GUEST_SYNC_TIMEOUT, joining.join_next()).await.context("a guest waits too long")?
+    {
         guests.spawn(receive(joined??));
     }
-    let took = began.elapsed();
+    let took = started.elapsed();
 
     let with = load(program, &ensemble, &followers).await?;
     ensure!(guests.try_join_next().is_none(), "a member closed the link of a guest");
 
-    let said = format!(
+    let output = format!(
         "{} guests that got {} MB each were in sync after {:.0} s; a write cost a follower {:.0} µs of processor time before, \
          {:.0} µs meanwhile and {:.0} µs after that, at {:.0}, {:.0} and {:.0} writes a second",
-        crowd.guests,
-        crowd.tree_mb,
+        scenario.guests,
+        scenario.tree_mb,
         took.as_secs_f64(),
         without.write_us,
         starting.write_us,
@@ -98,14 +100,14 @@ pub async fn measure(program: &Path, crowd: Crowd) -> anyhow::Result<String> {
     );
     ensure!(
         starting.write_us.max(with.write_us) < COST_MAX * without.write_us,
-        "guests cost too much: {said}"
+        "guests cost too much: {output}"
     );
-    Ok(said)
+    Ok(output)
 }
 
 /// Writes for [`LOAD_S`] seconds.
 async fn load(program: &Path, ensemble: &Ensemble, followers: &[usize]) -> anyhow::Result<Cost> {
-    let before = processor_s(ensemble, followers)?;
+    let before = cpu_seconds(ensemble, followers)?;
     let duration = LOAD_S.to_string();
     let shape = ["--mix", "set", "--connections", "1", "--pipeline", "1", "--size", "100", "--keys", "100"];
     let output = Command::new(program)
@@ -113,11 +115,11 @@ async fn load(program: &Path, ensemble: &Ensemble, followers: &[usize]) -> anyho
         .args(shape)
         .output()
         .await
-        .context("run bench")?;
+        .context("cannot run bench")?;
     ensure!(output.status.success(), "bench: {}", String::from_utf8_lossy(&output.stderr));
     let measured: serde_json::Value = serde_json::from_slice(&output.stdout).context("bench prints JSON")?;
     let writes = measured["operations"].as_f64().context("the number of writes")?;
-    let took = processor_s(ensemble, followers)? - before;
+    let took = cpu_seconds(ensemble, followers)? - before;
     Ok(Cost {
         writes_per_s: writes / f64::from(LOAD_S),
         write_us: took * 1e6 / writes / followers.len() as f64,
@@ -125,7 +127,7 @@ async fn load(program: &Path, ensemble: &Ensemble, followers: &[usize]) -> anyho
 }
 
 /// Returns the processor time that these members have taken, in seconds.
-fn processor_s(ensemble: &Ensemble, members: &[usize]) -> anyhow::Result<f64> {
+fn cpu_seconds(ensemble: &Ensemble, members: &[usize]) -> anyhow::Result<f64> {
     let mut ticks = 0;
     for at in members {
         let process = ensemble.process(*at).context("the member runs")?;
@@ -139,7 +141,7 @@ fn processor_s(ensemble: &Ensemble, members: &[usize]) -> anyhow::Result<f64> {
 
 /// Connects as a guest, and answers the leader until UPTODATE arrives.
 async fn join(host: String, id: i64) -> anyhow::Result<TcpStream> {
-    let mut stream = TcpStream::connect(&host).await.context("connect to a follower")?;
+    let mut stream = TcpStream::connect(&host).await.context("cannot connect to a follower")?;
     let mark = QuorateExtension { sessions: Some(SessionId::NONE), ..QuorateExtension::default() };
     let greeting = Packet::LearnerInfo {
         observer: true,
@@ -148,7 +150,7 @@ async fn join(host: String, id: i64) -> anyhow::Result<TcpStream> {
         config_version: Some(Zxid::ZERO),
         mark: Some(mark),
     };
-    say(&mut stream, &greeting).await?;
+    send_packet(&mut stream, &greeting).await?;
 
     let (mut decoder, mut bytes) = (Decoder::new(Side::Learner, Limits::default()), BytesMut::new());
     loop {
@@ -166,7 +168,7 @@ async fn join(host: String, id: i64) -> anyhow::Result<TcpStream> {
                 continue;
             }
         };
-        say(&mut stream, &reply).await?;
+        send_packet(&mut stream, &reply).await?;
     }
 }
 
@@ -176,13 +178,13 @@ async fn receive(mut stream: TcpStream) -> anyhow::Result<()> {
     loop {
         tokio::select! {
             count = stream.read(&mut bytes) => if count? == 0 { return Ok(()) },
-            _ = alive.tick() => say(&mut stream, &Packet::Pong { zxid: Zxid::NONE, touched: Vec::new() }).await?,
+            _ = alive.tick() => send_packet(&mut stream, &Packet::Pong { zxid: Zxid::NONE, touched: Vec::new() }).await?,
         }
     }
 }
 
-async fn say(stream: &mut TcpStream, packet: &Packet) -> anyhow::Result<()> {
+async fn send_packet(stream: &mut TcpStream, packet: &Packet) -> anyhow::Result<()> {
     let mut bytes = BytesMut::new();
     encode(packet, &mut bytes);
-    stream.write_all(&bytes).await.context("send to a member")
+    stream.write_all(&bytes).await.context("cannot send to a member")
 }

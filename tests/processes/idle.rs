@@ -17,7 +17,7 @@ use tokio::time::{Instant, interval};
 use zookeeper_client::{Acls, Client, CreateMode};
 
 use crate::ensemble::Ensemble;
-use crate::{RECOVERY, fresh_directory};
+use crate::{RECOVERY_TIMEOUT, fresh_directory};
 
 /// Maximum number of sessions over which the growth is measured. The process's limit of open files may lower it.
 const SESSIONS_MAX: usize = 10_000;
@@ -34,11 +34,11 @@ const NODE_BYTES: usize = 20_000;
 /// Limit of the growth over a restart, in percent.
 const GROWTH_MAX: usize = 25;
 /// Time limit for the server to return memory to the system.
-const RELEASE_WAIT: Duration = Duration::from_secs(20);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Session timeout. It is longer than the test, which sends no pings to keep sessions alive.
 const SESSION_MS: i32 = 40_000;
 /// Size of the responses to a connect request and to a ping.
-const WELCOME_BYTES: usize = 41;
+const CONNECT_RESPONSE_BYTES: usize = 41;
 const PONG_BYTES: usize = 20;
 
 /// Returns the number of opened sessions, and the bytes by which the server grew for each. Fails if a session takes
@@ -58,11 +58,11 @@ pub async fn measure(program: &Path) -> anyhow::Result<(usize, usize)> {
     }
 
     // The server frees the buffers of idle connections with a delay, so wait until its memory stops falling.
-    let end = Instant::now() + RELEASE_WAIT;
-    let mut look = interval(Duration::from_millis(100));
+    let end = Instant::now() + RELEASE_TIMEOUT;
+    let mut poll = interval(Duration::from_millis(100));
     let mut least = usize::MAX;
     loop {
-        look.tick().await;
+        poll.tick().await;
         let each = resident_bytes(process)?.saturating_sub(before) / count;
         if each < least {
             least = each;
@@ -87,15 +87,15 @@ pub async fn measure_start(program: &Path) -> anyhow::Result<(usize, usize)> {
 
     ensemble.kill(0).await?;
     ensemble.restart(0)?;
-    ensemble.all_serve(RECOVERY).await?;
+    ensemble.wait_until_serving(RECOVERY_TIMEOUT).await?;
     let (_, stat) = client.get_data(&format!("/{}", NODES - 1)).await?;
     ensure!(usize::try_from(stat.data_length)? == NODE_BYTES, "the last node is not whole: {stat:?}");
     drop(client); // its pings would be traffic
 
     let process = ensemble.process(0).context("the member runs")?;
-    let (end, mut look) = (Instant::now() + RELEASE_WAIT, interval(Duration::from_millis(100)));
+    let (end, mut poll) = (Instant::now() + RELEASE_TIMEOUT, interval(Duration::from_millis(100)));
     loop {
-        look.tick().await;
+        poll.tick().await;
         let after = resident_bytes(process)?;
         if after <= before / 100 * (100 + GROWTH_MAX) {
             return Ok((before, after));
@@ -112,7 +112,7 @@ async fn open(host: &str, count: usize) -> anyhow::Result<Vec<TcpStream>> {
     for _ in 0..count {
         let mut session = TcpStream::connect(host).await.context("connect")?;
         session.write_all(&hello).await?;
-        session.read_exact(&mut [0; WELCOME_BYTES]).await.context("a session is granted")?;
+        session.read_exact(&mut [0; CONNECT_RESPONSE_BYTES]).await.context("a session is granted")?;
         sessions.push(session);
     }
     Ok(sessions)

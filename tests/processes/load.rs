@@ -19,9 +19,9 @@ use zookeeper_client::{Acls, Client, CreateMode, Error, SessionState};
 /// Session timeout of most clients. An ensemble that serves again within this time must keep the session.
 pub const SESSION: Duration = Duration::from_secs(10);
 /// Interval of the check whether clients are connected.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Children of one directory. A list of them must fit into a frame.
-const DIRECTORY: u64 = 10_000;
+const CHILDREN_PER_DIRECTORY: u64 = 10_000;
 
 /// The results of all clients.
 #[derive(Default)]
@@ -41,22 +41,22 @@ pub struct Ledger {
 impl Ledger {
     fn acknowledge(&self, path: String) {
         lock(&self.acknowledged).push(path);
-        self.note_time();
+        self.record_ack_time();
     }
 
     fn acknowledge_set(&self) {
         self.sets.fetch_add(1, Ordering::Relaxed);
-        self.note_time();
+        self.record_ack_time();
     }
 
-    fn note_time(&self) {
+    fn record_ack_time(&self) {
         let now = Instant::now();
         let mut gap = lock(&self.gap);
         let since = gap.0.map_or(Duration::ZERO, |last| now - last);
         *gap = (Some(now), gap.1.max(since));
     }
 
-    fn lose(&self, what: String) {
+    fn record_loss(&self, what: String) {
         // Printed at once: the output then shows after which fault.
         println!("lost: {what}");
         lock(&self.lost).push(what);
@@ -101,7 +101,7 @@ pub async fn connect(hosts: &str) -> anyhow::Result<Client> {
 
 async fn connect_for(hosts: &str, session: Duration) -> anyhow::Result<Client> {
     let connector = Client::connector().with_session_timeout(session);
-    connector.connect(hosts).await.with_context(|| format!("connect to {hosts}"))
+    connector.connect(hosts).await.with_context(|| format!("cannot connect to {hosts}"))
 }
 
 /// Clients that run until [`Load::stop`].
@@ -122,7 +122,7 @@ impl Load {
         let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
         let first = connect(hosts).await?;
         for top in ["/written", "/set", "/held"] {
-            first.create(top, b"", &options).await.with_context(|| format!("create {top}"))?;
+            first.create(top, b"", &options).await.with_context(|| format!("cannot create {top}"))?;
         }
 
         let (mut clients, mut sessions, stop) = (JoinSet::new(), Vec::new(), CancellationToken::new());
@@ -145,7 +145,7 @@ impl Load {
                 (connect_for(hosts, session).await?, Arc::clone(ledger), stop.clone());
             let path = format!("/held/{number}");
             let ephemeral = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
-            client.create(&path, b"", &ephemeral).await.with_context(|| format!("create {path}"))?;
+            client.create(&path, b"", &ephemeral).await.with_context(|| format!("cannot create {path}"))?;
             sessions.push(client.clone());
             clients.spawn(hold(client, path, ledger, stop));
         }
@@ -155,15 +155,15 @@ impl Load {
 
     /// Waits until every live session has a connection. After an outage a client pauses for seconds between attempts,
     /// and counts that time when it decides by itself that its session has expired.
-    pub async fn all_connected(&self, within: Duration) -> anyhow::Result<()> {
+    pub async fn wait_until_connected(&self, within: Duration) -> anyhow::Result<()> {
         let has_settled = |client: &Client| {
             let state = client.state();
             state == SessionState::SyncConnected || state.is_terminated()
         };
-        let mut look = interval(LOOK_EVERY);
+        let mut poll = interval(POLL_INTERVAL);
         let settled = async {
             while !self.sessions.iter().all(has_settled) {
-                look.tick().await;
+                poll.tick().await;
             }
         };
         timeout(within, settled).await.with_context(|| format!("a client has no connection after {within:?}"))
@@ -199,24 +199,24 @@ async fn write(
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
-    make(&client, &top).await?;
+    create_directory(&client, &top).await?;
     for number in 0.. {
         if stop.is_cancelled() {
             break;
         }
 
-        let directory = format!("{top}/{}", number / DIRECTORY);
-        if number % DIRECTORY == 0 {
-            make(&client, &directory).await?;
+        let directory = format!("{top}/{}", number / CHILDREN_PER_DIRECTORY);
+        if number % CHILDREN_PER_DIRECTORY == 0 {
+            create_directory(&client, &directory).await?;
         }
         let path = format!("{directory}/{number}");
         match client.create(&path, path.as_bytes(), &options).await {
             Ok(_) => ledger.acknowledge(path),
-            Err(error) if is_of_connection(&error) => {
+            Err(error) if is_connection_error(&error) => {
                 ledger.unknown.fetch_add(1, Ordering::Relaxed);
             }
             Err(error) => {
-                ledger.lose(format!("the writer of {path}: {error}"));
+                ledger.record_loss(format!("the writer of {path}: {error}"));
                 break;
             }
         }
@@ -232,7 +232,7 @@ async fn set(
     ledger: Arc<Ledger>,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
-    make(&client, &path).await?;
+    create_directory(&client, &path).await?;
 
     let (mut last, mut count) = (0, 0);
     for number in 1u64.. {
@@ -244,15 +244,18 @@ async fn set(
                 (last, count) = (number, count + 1);
                 ledger.acknowledge_set();
                 if i64::from(stat.version) < count {
-                    ledger.lose(format!("{path} was set {count} times and has version {}", stat.version));
+                    ledger.record_loss(format!(
+                        "{path} was set {count} times and has version {}",
+                        stat.version
+                    ));
                     return Ok(());
                 }
             }
-            Err(error) if is_of_connection(&error) => {
+            Err(error) if is_connection_error(&error) => {
                 ledger.unknown.fetch_add(1, Ordering::Relaxed);
             }
             Err(error) => {
-                ledger.lose(format!("the setter of {path}: {error}"));
+                ledger.record_loss(format!("the setter of {path}: {error}"));
                 return Ok(());
             }
         }
@@ -264,30 +267,30 @@ async fn set(
             Ok((data, _)) => {
                 let found = String::from_utf8_lossy(&data).parse::<u64>().unwrap_or(0);
                 if found < last {
-                    ledger.lose(format!("{path} was set to {last} and holds {found}"));
+                    ledger.record_loss(format!("{path} was set to {last} and holds {found}"));
                 }
                 return Ok(());
             }
-            Err(error) if is_of_connection(&error) => {}
-            Err(error) => return Err(error).with_context(|| format!("read {path}")),
+            Err(error) if is_connection_error(&error) => {}
+            Err(error) => return Err(error).with_context(|| format!("cannot read {path}")),
         }
     }
 }
 
 /// Returns whether only the connection broke: the session may still be alive, and the request may have been executed.
-fn is_of_connection(error: &Error) -> bool {
+fn is_connection_error(error: &Error) -> bool {
     // `Custom` carries an error of the socket.
     matches!(error, Error::ConnectionLoss | Error::Timeout | Error::Custom(_))
 }
 
 /// Creates a directory, and retries when the connection breaks.
-async fn make(client: &Client, path: &str) -> anyhow::Result<()> {
+async fn create_directory(client: &Client, path: &str) -> anyhow::Result<()> {
     let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
     loop {
         match client.create(path, b"", &options).await {
             Ok(_) | Err(Error::NodeExists) => return Ok(()),
-            Err(error) if is_of_connection(&error) => {}
-            Err(error) => return Err(error).with_context(|| format!("create {path}")),
+            Err(error) if is_connection_error(&error) => {}
+            Err(error) => return Err(error).with_context(|| format!("cannot create {path}")),
         }
     }
 }
@@ -306,7 +309,7 @@ async fn hold(
             state = states.changed() => state,
         };
         if state.is_terminated() {
-            ledger.lose(format!("session 0x{:x} of {path} is {state:?}", client.session_id().0));
+            ledger.record_loss(format!("session 0x{:x} of {path} is {state:?}", client.session_id().0));
             return Ok(());
         }
     }
@@ -316,12 +319,12 @@ async fn hold(
         match client.check_stat(&path).await {
             Ok(Some(stat)) if stat.ephemeral_owner == session => return Ok(()),
             Ok(stat) => {
-                ledger.lose(format!("{path} of session 0x{session:x} is {stat:?}"));
+                ledger.record_loss(format!("{path} of session 0x{session:x} is {stat:?}"));
                 return Ok(());
             }
-            Err(error) if is_of_connection(&error) => {}
+            Err(error) if is_connection_error(&error) => {}
             Err(error) => {
-                ledger.lose(format!("the session of {path}: {error}"));
+                ledger.record_loss(format!("the session of {path}: {error}"));
                 return Ok(());
             }
         }

@@ -34,11 +34,11 @@ use load::{Clients, Ledger, Load, SESSION};
 /// The program under test.
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");
 /// Duration of the test that kills leaders.
-const KILLING: Duration = Duration::from_secs(30);
+const KILL_DURATION: Duration = Duration::from_secs(30);
 /// Time between the moment when all members serve and the next kill, in ms: the minimum, and the random part on top.
 const BETWEEN_KILLS_MS: (u64, u64) = (1_000, 3_000);
 /// Time limit for a new leader, and until all members serve again: three times `initLimit`.
-const RECOVERY: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Limit of the longest gap between two acknowledged writes: three times the lowest value to expect.
 const GAP_MAX: Duration = Duration::from_secs(3);
 /// Fewer kills in this time mean that recovery is slow, or that the test hardly tested anything.
@@ -49,16 +49,16 @@ fn main() -> ExitCode {
     let what = std::env::args().nth(1);
     let done = match what.as_deref() {
         Some("figures") => runtime.block_on(figures::run(Path::new(PROGRAM))),
-        Some("guests") => {
-            runtime.block_on(guests::measure(Path::new(PROGRAM), guests::MANY)).map(|said| println!("{said}"))
-        }
+        Some("guests") => runtime
+            .block_on(guests::measure(Path::new(PROGRAM), guests::LARGE_SCENARIO))
+            .map(|output| println!("{output}")),
         Some("secured") => {
-            runtime.block_on(secured::change(Path::new(PROGRAM))).map(|said| println!("{said}"))
+            runtime.block_on(secured::migrate(Path::new(PROGRAM))).map(|output| println!("{output}"))
         }
-        Some("turns") => {
-            runtime.block_on(turns::run(Path::new(PROGRAM), turns::LONG)).map(|said| println!("{said}"))
-        }
-        _ => runtime.block_on(judge_all()),
+        Some("turns") => runtime
+            .block_on(turns::run(Path::new(PROGRAM), turns::EXTENDED_DURATION))
+            .map(|output| println!("{output}")),
+        _ => runtime.block_on(run_all()),
     };
 
     match done {
@@ -74,9 +74,9 @@ fn main() -> ExitCode {
 pub fn fresh_directory(name: &str) -> anyhow::Result<PathBuf> {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     if dir.exists() {
-        std::fs::remove_dir_all(&dir).with_context(|| format!("remove {}", dir.display()))?;
+        std::fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))?;
     }
-    std::fs::create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;
+    std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
     Ok(dir)
 }
 
@@ -86,18 +86,18 @@ pub async fn pause(duration: Duration) {
     let _ = timeout(duration, std::future::pending::<()>()).await;
 }
 
-async fn judge_all() -> anyhow::Result<()> {
+async fn run_all() -> anyhow::Result<()> {
     let (sessions, bytes) = idle::measure(Path::new(PROGRAM)).await?;
     println!("each of {sessions} idle sessions costs {bytes} bytes");
     let (before, after) = idle::measure_start(Path::new(PROGRAM)).await?;
     println!("a server took {} MiB, and {} MiB after it was started again", before >> 20, after >> 20);
     let alone = alone::kill(Path::new(PROGRAM)).await?;
     println!("{alone}");
-    let secured = secured::change(Path::new(PROGRAM)).await?;
+    let secured = secured::migrate(Path::new(PROGRAM)).await?;
     println!("{secured}");
-    println!("{}", guests::measure(Path::new(PROGRAM), guests::SOME).await?);
+    println!("{}", guests::measure(Path::new(PROGRAM), guests::DEFAULT_SCENARIO).await?);
     let leaders = kill_leaders().await?;
-    let turns = turns::run(Path::new(PROGRAM), turns::SHORT).await?;
+    let turns = turns::run(Path::new(PROGRAM), turns::DEFAULT_DURATION).await?;
     println!("processes: {alone}; {secured}; {leaders}; {turns}");
     Ok(())
 }
@@ -113,19 +113,19 @@ async fn kill_leaders() -> anyhow::Result<String> {
     )
     .await?;
 
-    let end = Instant::now() + KILLING;
+    let end = Instant::now() + KILL_DURATION;
     let mut rng = Rng::new(1);
     let mut elections = Vec::new();
     while Instant::now() < end {
         pause(Duration::from_millis(BETWEEN_KILLS_MS.0 + rng.below(BETWEEN_KILLS_MS.1))).await;
-        let leader = ensemble.leader(RECOVERY).await?;
+        let leader = ensemble.leader(RECOVERY_TIMEOUT).await?;
         ensemble.kill(leader).await?;
         let killed = Instant::now();
-        let next = ensemble.leader(RECOVERY).await?;
+        let next = ensemble.leader(RECOVERY_TIMEOUT).await?;
         ensure!(next != leader, "a killed member leads");
         elections.push(killed.elapsed());
         ensemble.restart(leader)?;
-        ensemble.all_serve(RECOVERY).await?;
+        ensemble.wait_until_serving(RECOVERY_TIMEOUT).await?;
     }
 
     load.stop().await?;
@@ -137,15 +137,15 @@ async fn kill_leaders() -> anyhow::Result<String> {
         elections[kills - 1]
     );
 
-    let judged = judge(&ensemble, &ledger, kills).await?;
+    let checked = check_leader_kills(&ensemble, &ledger, kills).await?;
     drop(ensemble);
-    std::fs::remove_dir_all(&dir).with_context(|| format!("remove {}", dir.display()))?;
-    Ok(judged)
+    std::fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))?;
+    Ok(checked)
 }
 
-async fn judge(ensemble: &Ensemble, ledger: &Ledger, kills: usize) -> anyhow::Result<String> {
-    let (writes, gap) = (judge_data(ensemble, ledger).await?, ledger.longest_gap());
-    ensure!(kills >= KILLS_MIN, "only {kills} kills in {KILLING:?}");
+async fn check_leader_kills(ensemble: &Ensemble, ledger: &Ledger, kills: usize) -> anyhow::Result<String> {
+    let (writes, gap) = (check_data(ensemble, ledger).await?, ledger.longest_gap());
+    ensure!(kills >= KILLS_MIN, "only {kills} kills in {KILL_DURATION:?}");
     ensure!(gap <= GAP_MAX, "the longest gap is {gap:?}, over {GAP_MAX:?}");
     Ok(format!(
         "{kills} leaders killed, {writes} writes on every member, no session lost, longest gap {} ms",
@@ -155,7 +155,7 @@ async fn judge(ensemble: &Ensemble, ledger: &Ledger, kills: usize) -> anyhow::Re
 
 /// Returns the number of acknowledged creates. Fails if one is missing on a member, if members differ, or if a session
 /// or a set was lost.
-pub async fn judge_data(ensemble: &Ensemble, ledger: &Ledger) -> anyhow::Result<usize> {
+pub async fn check_data(ensemble: &Ensemble, ledger: &Ledger) -> anyhow::Result<usize> {
     let acknowledged = ledger.acknowledged();
     let (gap, mut lost) = (ledger.longest_gap(), ledger.lost());
     println!(
@@ -167,7 +167,7 @@ pub async fn judge_data(ensemble: &Ensemble, ledger: &Ledger) -> anyhow::Result<
 
     let mut first: Option<BTreeSet<String>> = None;
     for at in 0..ensemble.size() {
-        match (has_all(ensemble, at, &acknowledged).await, &first) {
+        match (check_acknowledged(ensemble, at, &acknowledged).await, &first) {
             (Err(error), _) => lost.push(format!("{error:#}")),
             (Ok(held), None) => first = Some(held),
             (Ok(held), Some(first)) => {
@@ -183,7 +183,7 @@ pub async fn judge_data(ensemble: &Ensemble, ledger: &Ledger) -> anyhow::Result<
 }
 
 /// Returns every written path that a member has. Fails if an acknowledged one is missing.
-pub async fn has_all(
+pub async fn check_acknowledged(
     ensemble: &Ensemble,
     at: usize,
     acknowledged: &[String],
@@ -212,7 +212,7 @@ async fn written(host: &str) -> anyhow::Result<BTreeSet<String>> {
     }
     let sample = paths.iter().step_by(97);
     for path in sample {
-        let (data, _) = client.get_data(path).await.with_context(|| format!("read {path}"))?;
+        let (data, _) = client.get_data(path).await.with_context(|| format!("cannot read {path}"))?;
         if data != path.as_bytes() {
             bail!("{path} on {host} holds {}", String::from_utf8_lossy(&data));
         }
@@ -221,6 +221,6 @@ async fn written(host: &str) -> anyhow::Result<BTreeSet<String>> {
 }
 
 async fn children(client: &Client, path: &str) -> anyhow::Result<Vec<String>> {
-    let names = client.list_children(path).await.with_context(|| format!("list {path}"))?;
+    let names = client.list_children(path).await.with_context(|| format!("cannot list {path}"))?;
     Ok(names.into_iter().map(|name| format!("{path}/{name}")).collect())
 }

@@ -27,7 +27,7 @@ const SECONDS: usize = 60;
 /// Validity of each certificate. A member loads a new one within a second.
 const VALID: Duration = Duration::from_secs(6);
 /// Time limit for a client that connects and sends a four-letter word.
-const ANSWER_WAIT: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limit of the longest time without an acknowledged write.
 const GAP_MAX: Duration = Duration::from_secs(1);
 /// The settings of each step towards TLS, and the second in which it begins.
@@ -37,7 +37,7 @@ const STEPS: [(usize, &str); 3] = [
     (30, "sslQuorum=true\n"),
 ];
 /// The second in which the leader is restarted, so that all quorum connections are opened again.
-const RENEWAL: usize = 40;
+const LEADER_RESTART_SECOND: usize = 40;
 
 /// A certificate authority, and the directory with its certificates.
 struct Files {
@@ -80,26 +80,26 @@ impl Files {
     }
 
     /// Returns the answer to `ruok` of a member, sent with the named client certificate.
-    async fn ask(&self, host: &str, name: &str) -> anyhow::Result<String> {
+    async fn query(&self, host: &str, name: &str) -> anyhow::Result<String> {
         let [key, trust] =
             [name, "ca"].map(|name| Some(StoreSettings::pem(self.dir.join(format!("{name}.pem")))));
         let tls =
             TlsContext::load(TlsSettings { key_store: key, trust_store: trust, ..TlsSettings::default() })?;
-        let talk = async {
+        let exchange = async {
             let mut stream =
                 tls.connect(TcpStream::connect(host).await?, &[Host::parse("127.0.0.1")]).await?;
             stream.write_all(b"ruok").await?;
             stream.flush().await?;
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).await?;
-            anyhow::Ok(answer)
+            let mut reply = String::new();
+            stream.read_to_string(&mut reply).await?;
+            anyhow::Ok(reply)
         };
-        timeout(ANSWER_WAIT, talk).await.context("no answer")?
+        timeout(REPLY_TIMEOUT, exchange).await.context("no answer")?
     }
 }
 
 /// Moves three members to TLS, and returns a summary.
-pub async fn change(program: &Path) -> anyhow::Result<String> {
+pub async fn migrate(program: &Path) -> anyhow::Result<String> {
     let dir = crate::fresh_directory("secured")?;
     let files = Files::new(&dir)?;
     let mut ensemble = Ensemble::start_with(program, &dir, 3, &files.settings()).await?;
@@ -118,12 +118,12 @@ pub async fn change(program: &Path) -> anyhow::Result<String> {
             }
         }
 
-        if passed == RENEWAL {
-            let leader = ensemble.leader(crate::RECOVERY).await?;
+        if passed == LEADER_RESTART_SECOND {
+            let leader = ensemble.leader(crate::RECOVERY_TIMEOUT).await?;
             ensemble.stop(leader).await?;
             ensemble.restart(leader)?;
             // The certificates are short-lived, so they must be renewed during the wait, too.
-            let mut wait = std::pin::pin!(ensemble.all_serve(crate::RECOVERY));
+            let mut wait = std::pin::pin!(ensemble.wait_until_serving(crate::RECOVERY_TIMEOUT));
             loop {
                 tokio::select! {
                     result = &mut wait => break result?,
@@ -134,11 +134,11 @@ pub async fn change(program: &Path) -> anyhow::Result<String> {
 
         for at in 0..ensemble.size() {
             let host = ensemble.host(at);
-            let answer = files.ask(&host, "client").await;
-            let answer =
-                answer.with_context(|| format!("second {passed}: {host} refuses a good certificate"))?;
-            ensure!(answer == "imok", "second {passed}: {host} answers {answer:?}");
-            let expired = files.ask(&host, "expired").await;
+            let reply = files.query(&host, "client").await;
+            let reply =
+                reply.with_context(|| format!("second {passed}: {host} refuses a good certificate"))?;
+            ensure!(reply == "imok", "second {passed}: {host} answers {reply:?}");
+            let expired = files.query(&host, "expired").await;
             ensure!(expired.is_err(), "second {passed}: {host} accepts an expired certificate");
             accepted += 1;
         }
@@ -150,6 +150,6 @@ pub async fn change(program: &Path) -> anyhow::Result<String> {
     ensure!(gap <= GAP_MAX, "no write was acknowledged for {gap:?}");
 
     drop(ensemble);
-    std::fs::remove_dir_all(&dir).with_context(|| format!("remove {}", dir.display()))?;
+    std::fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))?;
     Ok(format!("moved to TLS with a gap of {gap:?}, {accepted} clients under {SECONDS} certificates"))
 }

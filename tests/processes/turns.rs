@@ -19,12 +19,12 @@ use tokio::time::Instant;
 
 use crate::ensemble::Ensemble;
 use crate::load::{Clients, Ledger, Load, SESSION};
-use crate::{RECOVERY, fresh_directory, judge_data, pause};
+use crate::{RECOVERY_TIMEOUT, check_data, fresh_directory, pause};
 
 /// Duration as part of all tests.
-pub const SHORT: Duration = Duration::from_secs(60);
+pub const DEFAULT_DURATION: Duration = Duration::from_secs(60);
 /// Duration when only this test runs.
-pub const LONG: Duration = Duration::from_secs(180);
+pub const EXTENDED_DURATION: Duration = Duration::from_secs(180);
 /// Longest time between the moment when all members are in sync and the next turn, in ms.
 const BETWEEN_TURNS_MS: u64 = 1_000;
 /// Longest time for which a killed or emptied member stays down, in ms.
@@ -68,42 +68,46 @@ pub async fn run(program: &Path, duration: Duration) -> anyhow::Result<String> {
     let clients = Clients { writers: 4, setters: 4, holders: 16, session: SESSION };
     let load = Load::start(&ensemble.hosts(), clients, &ledger).await?;
 
-    let began = Instant::now();
+    let started = Instant::now();
 
     // A seed could not repeat a run, because the timing of real processes differs. The output shows the turns.
     let mut rng = Rng::new(u64::from(std::process::id()));
     let (mut round, mut turns) = (Vec::new(), 0);
-    while began.elapsed() < duration {
+    while started.elapsed() < duration {
         if round.is_empty() {
             round = FAULTS.to_vec();
         }
         let fault = round.swap_remove(rng.below(round.len() as u64) as usize);
 
-        let leader = ensemble.leader(RECOVERY).await?;
+        let leader = ensemble.leader(RECOVERY_TIMEOUT).await?;
         let member = rng.below(ensemble.size() as u64) as usize;
         let is_for_all = fault == Fault::FreezeAll;
         let target = if is_for_all { "all members".into() } else { format!("member {}", member + 1) };
-        println!("{:5.1} s: {fault:?} {target}; member {} leads", began.elapsed().as_secs_f64(), leader + 1);
+        println!(
+            "{:5.1} s: {fault:?} {target}; member {} leads",
+            started.elapsed().as_secs_f64(),
+            leader + 1
+        );
 
-        inflict(&mut ensemble, fault, member, leader, &mut rng).await?;
-        ensemble.all_in_sync(RECOVERY).await.with_context(|| format!("after {fault:?}"))?;
-        load.all_connected(RECOVERY).await?;
+        inject(&mut ensemble, fault, member, leader, &mut rng).await?;
+        ensemble.wait_until_in_sync(RECOVERY_TIMEOUT).await.with_context(|| format!("after {fault:?}"))?;
+        load.wait_until_connected(RECOVERY_TIMEOUT).await?;
         turns += 1;
         pause(Duration::from_millis(rng.below(BETWEEN_TURNS_MS))).await;
     }
 
     load.stop().await?;
-    let writes = judge_data(&ensemble, &ledger).await?;
+    let writes = check_data(&ensemble, &ledger).await?;
     ensure!(turns >= FAULTS.len(), "only {turns} turns in {duration:?}");
 
     drop(ensemble);
-    std::fs::remove_dir_all(&dir).with_context(|| format!("remove {}", dir.display()))?;
+    std::fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))?;
     Ok(format!(
         "members killed, frozen and emptied in {turns} turns, {writes} writes on every member, no session lost"
     ))
 }
 
-async fn inflict(
+async fn inject(
     ensemble: &mut Ensemble,
     fault: Fault,
     member: usize,
@@ -132,7 +136,7 @@ async fn inflict(
         }
         Fault::Empty => {
             ensemble.stop(member).await?;
-            ensemble.empty(member)?;
+            ensemble.wipe_disk(member)?;
             pause(down).await;
             ensemble.restart(member)
         }
@@ -142,7 +146,7 @@ async fn inflict(
             // The writes of this time reach only the two other members.
             pause(STALE).await;
             ensemble.stop(member).await?;
-            ensemble.empty(member)?;
+            ensemble.wipe_disk(member)?;
             ensemble.kill(whole).await?;
             ensemble.restart(stale)?;
             ensemble.restart(member)?;

@@ -4,7 +4,7 @@ use quorate::base::ensemble_config::EnsembleConfig;
 use quorate::base::properties;
 use quorate::config::{ConfigError, HostInputs, RawConfig, check};
 
-pub fn judge(input: &[u8]) {
+pub fn check_input(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     let mut parts = text.split('\0');
     let mut part = || parts.next();
@@ -17,10 +17,10 @@ pub fn judge(input: &[u8]) {
 
     let mut raw = match RawConfig::parse("zoo.cfg", file) {
         Ok(raw) => raw,
-        Err(problem) => return names_the_place(&problem, file),
+        Err(problem) => return assert_has_location(&problem, file),
     };
     if let Some(Err(problem)) = set.map(|set| raw.set(set)) {
-        names_the_place(&problem, file);
+        assert_has_location(&problem, file);
     }
 
     raw.set_default("dataDir", "data");
@@ -40,15 +40,15 @@ pub fn judge(input: &[u8]) {
             assert!(!problems.is_empty());
 
             // A dynamic file may have a name that looks like the location of a line of `zoo.cfg`.
-            let is_of_static =
+            let is_in_static_file =
                 |problem: &&ConfigError| raw.value("dynamicConfigFile") != Some(&problem.location);
-            problems.iter().filter(is_of_static).for_each(|problem| names_the_place(problem, file));
+            problems.iter().filter(is_in_static_file).for_each(|problem| assert_has_location(problem, file));
         }
     }
 }
 
 /// Checks that a problem is one line and names its place.
-fn names_the_place(problem: &ConfigError, file: &str) {
+fn assert_has_location(problem: &ConfigError, file: &str) {
     let text = problem.to_string();
     assert!(is_line(&text), "{text:?}");
     assert!(!problem.location.is_empty() && !problem.expected.is_empty(), "{text}");

@@ -8,7 +8,7 @@ use quorate::proto::frame::{FRAME_BYTES_MAX, next_frame};
 use quorate::proto::request::RequestHeader;
 use quorate::proto::{ConnectRequest, ConnectResponse};
 
-pub fn judge(input: &[u8]) {
+pub fn check_input(input: &[u8]) {
     let Some((piece, stream)) = input.split_first() else { return };
     let whole = frames(stream, stream.len().max(1));
     assert_eq!(frames(stream, usize::from(*piece).max(1)), whole, "pieces of {piece} bytes");
@@ -53,8 +53,8 @@ fn connect(frame: Bytes) {
         again.bool(read_only);
     }
     assert_eq!(ConnectRequest::decode(again.finish()), Ok(request.clone()));
-    let mut answer = Writer::new();
-    ConnectResponse::refused(request.read_only).encode(&mut answer);
+    let mut reply = Writer::new();
+    ConnectResponse::refused(request.read_only).encode(&mut reply);
     let length = 40 + usize::from(request.read_only.is_some());
-    assert_eq!(answer.bytes.len(), length, "the read-only byte is answered if it was sent");
+    assert_eq!(reply.bytes.len(), length, "the read-only byte is answered if it was sent");
 }

@@ -14,11 +14,11 @@ use super::EMPTY_BODY;
 
 const HEADER_BYTES: usize = 16;
 
-pub fn judge(input: &[u8]) {
+pub fn check_input(input: &[u8]) {
     let Some((first, rest)) = input.split_first() else { return };
     let mut content = rest.to_vec();
     if first & 1 == 1 {
-        set_right(&mut content);
+        fix_checksums(&mut content);
     }
 
     let path = Path::new("/d/version-2/log.1");
@@ -31,7 +31,7 @@ pub fn judge(input: &[u8]) {
             let whole = walked.txns.iter().take_while(|txn| txn.mismatch.is_none()).count();
             assert_eq!(summary.txn_count, whole, "what a start takes is what is shown as whole");
         }
-        Err(error) => names_the_place(&error),
+        Err(error) => assert_has_location(&error),
     }
 
     let Some(recovered) = start(&disk) else { return };
@@ -45,7 +45,7 @@ pub fn judge(input: &[u8]) {
 }
 
 /// Corrects the checksum and the end mark of every entry whose length fits.
-fn set_right(content: &mut [u8]) {
+fn fix_checksums(content: &mut [u8]) {
     let mut at = HEADER_BYTES;
     while let Some(length) = content.get(at + 8..at + 12) {
         let length = u32::from_be_bytes(length.try_into().expect("four bytes")) as usize;
@@ -87,14 +87,14 @@ pub fn start(disk: &SimDisk) -> Option<Recovered> {
         }
         (Err(found), Err(error)) => {
             assert_eq!(found.to_string(), error.to_string());
-            names_the_place(&error);
+            assert_has_location(&error);
             None
         }
         (found, opened) => panic!("examined: {found:?}, opened: {opened:?}"),
     }
 }
 
-fn names_the_place(error: &Error) {
+fn assert_has_location(error: &Error) {
     let text = error.to_string();
     let of_epochs = matches!(error, Error::InvalidContent { .. });
     assert!(text.contains("/d/version-2") && (of_epochs || text.contains("offset")), "{text}");

@@ -18,7 +18,7 @@ pub struct Decoder {
     /// The directory of its corpus.
     pub name: &'static str,
     /// Panics if a property does not hold for the input.
-    pub judge: fn(&[u8]),
+    pub check_input: fn(&[u8]),
 }
 
 /// The body of the snapshot of an empty disk: no sessions, no ACLs, and the end mark.
@@ -26,13 +26,13 @@ const EMPTY_BODY: &[u8] = b"\0\0\0\0\0\0\0\0\0\0\0\x01/";
 
 /// Every decoder.
 pub const DECODERS: &[Decoder] = &[
-    Decoder { name: "frames", judge: frames::judge },
-    Decoder { name: "requests", judge: requests::judge },
-    Decoder { name: "packets", judge: packets::judge },
-    Decoder { name: "notifications", judge: notifications::judge },
-    Decoder { name: "txns", judge: txns::judge },
-    Decoder { name: "log", judge: log::judge },
-    Decoder { name: "snapshot", judge: snapshot::judge },
-    Decoder { name: "recovery", judge: recovery::judge },
-    Decoder { name: "config", judge: config::judge },
+    Decoder { name: "frames", check_input: frames::check_input },
+    Decoder { name: "requests", check_input: requests::check_input },
+    Decoder { name: "packets", check_input: packets::check_input },
+    Decoder { name: "notifications", check_input: notifications::check_input },
+    Decoder { name: "txns", check_input: txns::check_input },
+    Decoder { name: "log", check_input: log::check_input },
+    Decoder { name: "snapshot", check_input: snapshot::check_input },
+    Decoder { name: "recovery", check_input: recovery::check_input },
+    Decoder { name: "config", check_input: config::check_input },
 ];

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use quorate::zab::vote::{InitialMessage, Notification, take_frame};
 
-pub fn judge(input: &[u8]) {
+pub fn check_input(input: &[u8]) {
     let mut stream = BytesMut::from(input);
     let Ok(Some(hello)) = InitialMessage::decode(&mut stream) else { return };
 

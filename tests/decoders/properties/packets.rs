@@ -6,7 +6,7 @@ use quorate::base::wire::DecodeError;
 use quorate::zab::codec::{Decoder, Limits, Side, encode};
 use quorate::zab::packet::Packet;
 
-pub fn judge(input: &[u8]) {
+pub fn check_input(input: &[u8]) {
     let Some((first, stream)) = input.split_first() else { return };
     let side = if first & 1 == 0 { Side::Leader } else { Side::Learner };
     let whole = packets(side, stream, stream.len().max(1));

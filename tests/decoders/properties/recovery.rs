@@ -19,7 +19,7 @@ const NEW_FILE: u8 = 0xe0;
 /// Limit of the txns: more of them find no further faults.
 const TXNS_MAX: usize = 40;
 
-pub fn judge(input: &[u8]) {
+pub fn check_input(input: &[u8]) {
     let Some(([kind, file, high, low], txns)) = input.split_first_chunk() else { return };
     let place = usize::from(u16::from_be_bytes([*high, *low]));
     if kind & 0x80 != 0 {

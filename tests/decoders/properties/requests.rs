@@ -8,7 +8,7 @@ use quorate::proto::request::{
 };
 use quorate::proto::{Acl, MultiOp, Op, ReadOp, Request, RequestError};
 
-pub fn judge(input: &[u8]) {
+pub fn check_input(input: &[u8]) {
     let mut body = Bytes::copy_from_slice(input);
     let Ok(header) = RequestHeader::decode(&mut body) else { return };
     let request = match Request::decode(header.op, body) {

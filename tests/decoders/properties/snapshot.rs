@@ -12,13 +12,13 @@ use quorate::storage::inspect::{SnapshotSummary, check_snapshot, read_snapshot};
 use quorate::storage::{Disk, Layout, Options, SimDisk, Store};
 use quorate::tree::Tree;
 
-use super::txns::same_from_its_snapshot;
+use super::txns::assert_snapshot_round_trip;
 
 const ZXID: Zxid = Zxid(0x1_0000_0005);
 /// Size of the pieces in which a body is read. Records may end anywhere in them.
 const PIECE_BYTES: usize = 61;
 
-pub fn judge(input: &[u8]) {
+pub fn check_input(input: &[u8]) {
     let Some((first, rest)) = input.split_first() else { return };
     let compression = [Compression::None, Compression::Gzip, Compression::Snappy][usize::from(first % 3)];
     if first & 0x80 == 0 { file(compression, rest) } else { body(compression, Bytes::copy_from_slice(rest)) }
@@ -31,7 +31,7 @@ fn file(compression: Compression, content: &[u8]) {
     if let Some((summary, body)) = read(&disk, &path)
         && let Ok(tree) = Tree::from_body(ZXID, body, summary.digest)
     {
-        same_from_its_snapshot(&tree);
+        assert_snapshot_round_trip(&tree);
     }
 }
 
@@ -41,7 +41,7 @@ fn body(compression: Compression, body: Bytes) {
     let joined = Tree::from_body(ZXID, pieces, None);
     assert_eq!(joined.as_ref().map(Tree::digest), whole.as_ref().map(Tree::digest));
     let Ok(tree) = whole else { return };
-    same_from_its_snapshot(&tree);
+    assert_snapshot_round_trip(&tree);
     let disk = written(compression, &body, tree.digest());
     let (summary, again) = read(&disk, &path(compression)).expect("it was written");
     assert_eq!(again, body.into());

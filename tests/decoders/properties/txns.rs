@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate::base::wire::Reader;
 use quorate::tree::{Tree, Txn};
 
-pub fn judge(input: &[u8]) {
+pub fn check_input(input: &[u8]) {
     let mut tree = Tree::new();
     let mut reader = Reader::new(Bytes::copy_from_slice(input));
     while let Ok(Some(bytes)) = reader.buffer("txn") {
@@ -17,11 +17,11 @@ pub fn judge(input: &[u8]) {
             tree.apply(&txn);
         }
     }
-    same_from_its_snapshot(&tree);
+    assert_snapshot_round_trip(&tree);
 }
 
 /// Checks that a tree stays the same when it is written to a snapshot and read again.
-pub fn same_from_its_snapshot(tree: &Tree) {
+pub fn assert_snapshot_round_trip(tree: &Tree) {
     let body = tree.image().to_body();
     let digest = Some((tree.zxid(), tree.digest()));
     let again = Tree::from_body(tree.zxid(), body, digest).expect("a tree's own snapshot is read");

@@ -13,17 +13,17 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends a four-letter word or an HTTP request, and returns everything received until the connection is closed.
-pub fn ask(port: u16, text: impl AsRef<[u8]>) -> String {
-    try_ask(port, text).unwrap()
+pub fn query(port: u16, text: impl AsRef<[u8]>) -> String {
+    try_query(port, text).unwrap()
 }
 
-/// Like `ask`, for a server that may close the connection early.
-pub fn try_ask(port: u16, text: impl AsRef<[u8]>) -> std::io::Result<String> {
+/// Like `query`, for a server that may close the connection early.
+pub fn try_query(port: u16, text: impl AsRef<[u8]>) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.write_all(text.as_ref())?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok(answer)
+    let mut reply = String::new();
+    stream.read_to_string(&mut reply)?;
+    Ok(reply)
 }
 
 pub struct Client {
@@ -51,11 +51,11 @@ impl Client {
         request.extend(buffer(password));
         request.push(0);
         client.send(&request).unwrap();
-        let answer = client.receive().unwrap();
-        assert_eq!(answer.len(), 37, "{answer:?}");
-        client.timeout = i32::from_be_bytes(answer[4..8].try_into().unwrap());
-        client.session = i64::from_be_bytes(answer[8..16].try_into().unwrap());
-        client.password = answer[20..36].to_vec();
+        let reply = client.receive().unwrap();
+        assert_eq!(reply.len(), 37, "{reply:?}");
+        client.timeout = i32::from_be_bytes(reply[4..8].try_into().unwrap());
+        client.session = i64::from_be_bytes(reply[8..16].try_into().unwrap());
+        client.password = reply[20..36].to_vec();
         client
     }
 
@@ -74,14 +74,14 @@ impl Client {
         let mut body = buffer(path.as_bytes());
         body.extend(buffer(data));
         body.extend((-1i32).to_be_bytes());
-        self.ask(5, &body).0
+        self.request(5, &body).0
     }
 
     /// Sets a watch on the existence and the data of a node.
     pub fn watch(&mut self, path: &str) {
         let mut body = buffer(path.as_bytes());
         body.push(1);
-        self.ask(3, &body);
+        self.request(3, &body);
     }
 
     /// Like `create`; returns an error if the connection ends without a reply.
@@ -94,7 +94,7 @@ impl Client {
     }
 
     fn try_create_with_flags(&mut self, path: &str, data: &[u8], flags: i32) -> std::io::Result<i32> {
-        Ok(self.try_ask(1, &create_body(path, data, flags))?.0)
+        Ok(self.try_request(1, &create_body(path, data, flags))?.0)
     }
 
     /// Sends `count` create requests without waiting for replies.
@@ -109,21 +109,21 @@ impl Client {
 
     /// Waits for the replies to the last `count` requests, which must arrive in order. Returns their error
     /// codes.
-    pub fn end(&mut self, count: usize) -> Vec<i32> {
+    pub fn wait_for_replies(&mut self, count: usize) -> Vec<i32> {
         let last = self.xid;
         let first = last + 1 - i32::try_from(count).unwrap();
-        let answer = |xid: i32| loop {
-            let answer = self.receive().unwrap();
-            if answer[..4] != (-2i32).to_be_bytes() {
-                assert_eq!(answer[..4], xid.to_be_bytes());
-                return i32::from_be_bytes(answer[12..16].try_into().unwrap());
+        let reply = |xid: i32| loop {
+            let reply = self.receive().unwrap();
+            if reply[..4] != (-2i32).to_be_bytes() {
+                assert_eq!(reply[..4], xid.to_be_bytes());
+                return i32::from_be_bytes(reply[12..16].try_into().unwrap());
             }
         };
-        (first..=last).map(answer).collect()
+        (first..=last).map(reply).collect()
     }
 
     /// Returns the number of replies that arrive before the connection ends.
-    pub fn answers_until_closed(&mut self) -> usize {
+    pub fn count_replies_until_closed(&mut self) -> usize {
         std::iter::from_fn(|| self.receive().ok()).count()
     }
 
@@ -131,10 +131,10 @@ impl Client {
     pub fn data(&mut self, path: &str) -> Result<Vec<u8>, i32> {
         let mut body = buffer(path.as_bytes());
         body.push(0);
-        match self.ask(4, &body) {
-            (0, answer) => {
-                let size = i32::from_be_bytes(answer[..4].try_into().unwrap());
-                Ok(answer[4..4 + usize::try_from(size).unwrap()].to_vec())
+        match self.request(4, &body) {
+            (0, reply) => {
+                let size = i32::from_be_bytes(reply[..4].try_into().unwrap());
+                Ok(reply[4..4 + usize::try_from(size).unwrap()].to_vec())
             }
             (err, _) => Err(err),
         }
@@ -161,28 +161,28 @@ impl Client {
         let mut body = 0i32.to_be_bytes().to_vec();
         body.extend(buffer(scheme.as_bytes()));
         body.extend(buffer(credential.as_bytes()));
-        Ok(self.try_ask(100, &body)?.0)
+        Ok(self.try_request(100, &body)?.0)
     }
 
     /// Creates a node that only this identity may access. Returns the error code.
     pub fn create_for(&mut self, path: &str, scheme: &str, id: &str) -> i32 {
-        self.ask(1, &create_body_for(path, b"", 0, (scheme, id))).0
+        self.request(1, &create_body_for(path, b"", 0, (scheme, id))).0
     }
 
     /// Sends a SASL token. Returns the error code, and the server's token unless it is null.
     pub fn sasl(&mut self, token: &[u8]) -> (i32, Option<Vec<u8>>) {
-        let (err, answer) = self.ask(102, &buffer(token));
-        (err, (answer[..4] != (-1i32).to_be_bytes()).then(|| answer[4..].to_vec()))
+        let (err, reply) = self.request(102, &buffer(token));
+        (err, (reply[..4] != (-1i32).to_be_bytes()).then(|| reply[4..].to_vec()))
     }
 
     /// Waits until this server has applied everything that the leader had committed.
     pub fn sync(&mut self, path: &str) {
-        assert_eq!(self.ask(9, &buffer(path.as_bytes())).0, 0);
+        assert_eq!(self.request(9, &buffer(path.as_bytes())).0, 0);
     }
 
     /// Closes the session, and checks that the server closes the connection.
     pub fn close(mut self) {
-        assert_eq!(self.ask(-11, &[]).0, 0);
+        assert_eq!(self.request(-11, &[]).0, 0);
         assert!(self.is_closed());
     }
 
@@ -191,23 +191,23 @@ impl Client {
         matches!(self.stream.read(&mut [0; 1]), Ok(0)) || self.stream.peek(&mut [0; 1]).is_err()
     }
 
-    fn ask(&mut self, op: i32, body: &[u8]) -> (i32, Vec<u8>) {
-        self.try_ask(op, body).unwrap()
+    fn request(&mut self, op: i32, body: &[u8]) -> (i32, Vec<u8>) {
+        self.try_request(op, body).unwrap()
     }
 
-    fn try_ask(&mut self, op: i32, body: &[u8]) -> std::io::Result<(i32, Vec<u8>)> {
+    fn try_request(&mut self, op: i32, body: &[u8]) -> std::io::Result<(i32, Vec<u8>)> {
         self.xid += 1;
         let mut request = self.xid.to_be_bytes().to_vec();
         request.extend(op.to_be_bytes());
         request.extend(body);
         self.send(&request)?;
-        let mut answer = self.receive()?;
+        let mut reply = self.receive()?;
         // Skips watch events and replies to pings.
-        while [(-1i32).to_be_bytes(), (-2i32).to_be_bytes()].iter().any(|xid| answer[..4] == *xid) {
-            answer = self.receive()?;
+        while [(-1i32).to_be_bytes(), (-2i32).to_be_bytes()].iter().any(|xid| reply[..4] == *xid) {
+            reply = self.receive()?;
         }
-        assert_eq!(answer[..4], self.xid.to_be_bytes());
-        Ok((i32::from_be_bytes(answer[12..16].try_into().unwrap()), answer[16..].to_vec()))
+        assert_eq!(reply[..4], self.xid.to_be_bytes());
+        Ok((i32::from_be_bytes(reply[12..16].try_into().unwrap()), reply[16..].to_vec()))
     }
 
     fn send(&mut self, frame: &[u8]) -> std::io::Result<()> {

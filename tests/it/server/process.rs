@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * a process ends when its handle is dropped, and when this process ends;
-//! * a log line at `warn` or `error` fails the test unless the test announces it.
+//! * a log line at `warn` or `error` fails the test unless the test expects it.
 //!
 //! See also: requests to it.
 
@@ -91,33 +91,33 @@ pub struct Server {
     child: Child,
     log: Receiver<String>,
     seen: Vec<String>,
-    announced: Vec<String>,
+    expected_warnings: Vec<String>,
 }
 
 impl Server {
-    /// Starts a server and waits until it serves. `announced` has parts of the expected warnings.
-    pub fn start(dir: &Dir, config: &str, announced: &[&str]) -> Server {
-        let mut server = Server::spawn(dir, config, announced);
-        server.wait_until_it_serves();
+    /// Starts a server and waits until it serves. `expected_warnings` has parts of the expected warnings.
+    pub fn start(dir: &Dir, config: &str, expected_warnings: &[&str]) -> Server {
+        let mut server = Server::spawn(dir, config, expected_warnings);
+        server.wait_until_serving();
         server
     }
 
-    pub fn wait_until_it_serves(&mut self) {
+    pub fn wait_until_serving(&mut self) {
         self.wait_for_any(&["to=Standalone", "to=Leading", "to=Following", "to=Observing"]);
     }
 
     /// Starts a server without waiting for it.
-    pub fn spawn(dir: &Dir, config: &str, announced: &[&str]) -> Server {
-        Server::run(&mut command(dir, config), announced)
+    pub fn spawn(dir: &Dir, config: &str, expected_warnings: &[&str]) -> Server {
+        Server::run(&mut command(dir, config), expected_warnings)
     }
 
     /// Starts a server with the environment of a Kubernetes pod.
-    pub fn spawn_in_pod(dir: &Dir, config: &str, announced: &[&str]) -> Server {
-        Server::run(command(dir, config).env(IN_POD, "10.96.0.1"), announced)
+    pub fn spawn_in_pod(dir: &Dir, config: &str, expected_warnings: &[&str]) -> Server {
+        Server::run(command(dir, config).env(IN_POD, "10.96.0.1"), expected_warnings)
     }
 
     /// Starts a command that runs a server and writes its log to standard error.
-    pub fn run(command: &mut Command, announced: &[&str]) -> Server {
+    pub fn run(command: &mut Command, expected_warnings: &[&str]) -> Server {
         let mut child = command.spawn().unwrap();
         let errors = BufReader::new(child.stderr.take().unwrap());
         let (lines, log) = channel();
@@ -129,8 +129,8 @@ impl Server {
                 }
             }
         });
-        let announced = announced.iter().map(|&part| part.to_owned()).collect();
-        Server { child, log, seen: Vec::new(), announced }
+        let expected_warnings = expected_warnings.iter().map(|&part| part.to_owned()).collect();
+        Server { child, log, seen: Vec::new(), expected_warnings }
     }
 
     /// Waits for a log line with this part.
@@ -158,7 +158,10 @@ impl Server {
         self.seen.extend(self.log.iter());
         let is_odd = |line: &&String| line.contains(" WARN ") || line.contains(" ERROR ");
         for line in self.seen.iter().filter(is_odd) {
-            assert!(self.announced.iter().any(|part| line.contains(part)), "not announced: {line}");
+            assert!(
+                self.expected_warnings.iter().any(|part| line.contains(part)),
+                "unexpected log line: {line}"
+            );
         }
         status
     }
@@ -171,10 +174,10 @@ impl Server {
     }
 
     /// Repeats `attempt` until a log line contains `part`, since some lines are logged at most once a second.
-    pub fn provoke(&mut self, part: &str, mut attempt: impl FnMut()) {
-        let begun = std::time::Instant::now();
+    pub fn retry_until_logged(&mut self, part: &str, mut attempt: impl FnMut()) {
+        let started = std::time::Instant::now();
         while !self.seen.iter().any(|line| line.contains(part)) {
-            assert!(begun.elapsed() < TIMEOUT, "never logged {part:?}, but\n{}", self.seen.join("\n"));
+            assert!(started.elapsed() < TIMEOUT, "never logged {part:?}, but\n{}", self.seen.join("\n"));
             attempt();
             self.seen.extend(self.log.try_iter());
         }
@@ -192,7 +195,7 @@ impl Server {
         line.trim().strip_suffix(" kB").unwrap().parse::<u64>().unwrap() / 1_024
     }
 
-    /// Suspends the process until `go_on`.
+    /// Suspends the process until `resume`.
     pub fn pause(&self) {
         signal(self.child.id(), Signal::SIGSTOP);
         // The threads stop one after the other.
@@ -205,12 +208,12 @@ impl Server {
     }
 
     /// Resumes the process.
-    pub fn go_on(&self) {
+    pub fn resume(&self) {
         signal(self.child.id(), Signal::SIGCONT);
     }
 
     /// Waits until the server has ended by itself.
-    pub fn end(&mut self) -> ExitStatus {
+    pub fn wait_for_exit(&mut self) -> ExitStatus {
         self.child.wait().unwrap()
     }
 
@@ -247,13 +250,13 @@ impl Member {
     /// Restarts the server with other additional lines.
     pub fn restart(&mut self, more: &str) {
         assert!(self.server.stop().success());
-        let announced: Vec<&str> = self.server.announced.iter().map(String::as_str).collect();
-        self.server = Server::start(&self.dir, &format!("{}{more}", self.config), &announced);
+        let expected_warnings: Vec<&str> = self.server.expected_warnings.iter().map(String::as_str).collect();
+        self.server = Server::start(&self.dir, &format!("{}{more}", self.config), &expected_warnings);
     }
 }
 
 /// Starts `count` members, with the additional lines `more` in their configuration. Of two members the last one leads.
-pub fn spawn_members(count: usize, more: &str, announced: &[&str]) -> Vec<Member> {
+pub fn spawn_members(count: usize, more: &str, expected_warnings: &[&str]) -> Vec<Member> {
     let places: Vec<(Dir, [u16; 3])> =
         (0..count).map(|_| (Dir::new(), std::array::from_fn(|_| free_port()))).collect();
     let line = |(number, (_, [port, quorum, election])): (usize, &(Dir, [u16; 3]))| {
@@ -266,14 +269,14 @@ pub fn spawn_members(count: usize, more: &str, announced: &[&str]) -> Vec<Member
             "dataDir={}\ntickTime=2000\ninitLimit=10\nsyncLimit=15\nadmin.enableServer=false\n{lines}",
             dir.data()
         );
-        let server = Server::spawn(&dir, &format!("{config}{more}"), announced);
+        let server = Server::spawn(&dir, &format!("{config}{more}"), expected_warnings);
         Member { port, server, dir, config }
     };
     places.into_iter().enumerate().map(spawn).collect()
 }
 
 /// Starts one member of two, which has no quorum. Its client port is the first of the ports.
-pub fn lonely_member(dir: &Dir, ports: [u16; 5], more: &str) -> Server {
+pub fn spawn_member_without_quorum(dir: &Dir, ports: [u16; 5], more: &str) -> Server {
     let [client, quorum, election, far_quorum, far_election] = ports;
     dir.write("data/myid", "1\n");
     let config = format!(
@@ -288,33 +291,37 @@ pub fn lonely_member(dir: &Dir, ports: [u16; 5], more: &str) -> Server {
 }
 
 /// Exit status and output of a program that has ended.
-pub struct Said {
+pub struct ProgramOutput {
     pub status: i32,
-    pub out: String,
-    pub err: String,
+    pub stdout: String,
+    pub stderr: String,
 }
 
-impl Said {
-    pub fn of(output: Output) -> Said {
+impl ProgramOutput {
+    pub fn new(output: Output) -> ProgramOutput {
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-        Said { status: output.status.code().unwrap(), out: text(output.stdout), err: text(output.stderr) }
+        ProgramOutput {
+            status: output.status.code().unwrap(),
+            stdout: text(output.stdout),
+            stderr: text(output.stderr),
+        }
     }
 
     /// Returns standard output. Fails unless the program succeeded.
-    pub fn done(self) -> String {
-        assert_eq!(self.status, 0, "{}{}", self.out, self.err);
-        self.out
+    pub fn expect_success(self) -> String {
+        assert_eq!(self.status, 0, "{}{}", self.stdout, self.stderr);
+        self.stdout
     }
 
     /// Returns standard error. Fails unless the program ended with this status.
-    pub fn refused(self, status: i32) -> String {
-        assert_eq!(self.status, status, "{}{}", self.out, self.err);
-        self.err
+    pub fn expect_failure(self, status: i32) -> String {
+        assert_eq!(self.status, status, "{}{}", self.stdout, self.stderr);
+        self.stderr
     }
 }
 
 /// Returns the exit status and the output of a server that cannot start.
-pub fn run_to_end(dir: &Dir, config: &str) -> (Option<i32>, String) {
+pub fn run_until_exit(dir: &Dir, config: &str) -> (Option<i32>, String) {
     let output = command(dir, config).output().unwrap();
     (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
 }

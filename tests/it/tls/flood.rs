@@ -9,7 +9,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-use super::keys::Keys;
+use super::keys::TestCertificates;
 use crate::server::client::Client;
 use crate::server::process::{Dir, Server, free_port};
 
@@ -19,7 +19,7 @@ const MEMORY_MIB_MAX: u64 = 128;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the ClientHello of a client.
-fn client_hello(keys: &Keys) -> Vec<u8> {
+fn client_hello(keys: &TestCertificates) -> Vec<u8> {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let tunnel = keys.tunnel(listener.local_addr().unwrap().port(), None);
     let _client = TcpStream::connect(("127.0.0.1", tunnel.port)).unwrap();
@@ -32,7 +32,7 @@ fn client_hello(keys: &Keys) -> Vec<u8> {
 #[test]
 fn unfinished_tls_handshakes_do_not_affect_other_clients() {
     let (dir, port) = (Dir::new(), free_port());
-    let keys = Keys::new(&dir);
+    let keys = TestCertificates::new(&dir);
     let config = format!(
         "dataDir={}\nsecureClientPort={port}\nadmin.enableServer=false\nmaxClientCnxns=0\n{}",
         dir.data(),
@@ -54,10 +54,10 @@ fn unfinished_tls_handshakes_do_not_affect_other_clients() {
         let _ = socket.write_all(&hello[..stages[at % stages.len()]]);
         sockets.push(socket);
         if at % (SOCKETS / 10) == 0 {
-            let begun = Instant::now();
+            let started = Instant::now();
             assert_eq!(old.set("/a", b"old"), 0);
             assert_eq!(Client::connect(tunnel.port).set("/a", b"new"), 0);
-            assert!(begun.elapsed() < TIMEOUT, "after {at} sockets: {:?}", begun.elapsed());
+            assert!(started.elapsed() < TIMEOUT, "after {at} sockets: {:?}", started.elapsed());
         }
     }
 

@@ -22,16 +22,16 @@ pub fn within(seconds: u64) -> SystemTime {
 }
 
 /// An authority whose certificates are files in a directory.
-pub struct Keys {
+pub struct TestCertificates {
     authority: CertificateAuthority,
     dir: PathBuf,
 }
 
-impl Keys {
-    pub fn new(dir: &Dir) -> Keys {
+impl TestCertificates {
+    pub fn new(dir: &Dir) -> TestCertificates {
         let dir_name = dir.path("").display().to_string();
         let authority = CertificateAuthority::new(&dir_name, within(86_400)).unwrap();
-        let keys = Keys { authority, dir: dir.path("") };
+        let keys = TestCertificates { authority, dir: dir.path("") };
         dir.write("ca.pem", &keys.authority.certificate());
         keys
     }

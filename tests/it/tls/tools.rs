@@ -7,19 +7,19 @@
 
 use std::process::Command;
 
-use super::keys::{Keys, within};
-use crate::server::process::{Dir, Said, Server, free_port};
+use super::keys::{TestCertificates, within};
+use crate::server::process::{Dir, ProgramOutput, Server, free_port};
 
 /// Runs a tool in the directory of the keys.
-fn tool(dir: &Dir, line: &str) -> Said {
+fn tool(dir: &Dir, line: &str) -> ProgramOutput {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    Said::of(command.current_dir(dir.path("")).args(line.split(' ')).output().unwrap())
+    ProgramOutput::new(command.current_dir(dir.path("")).args(line.split(' ')).output().unwrap())
 }
 
 #[test]
 fn tools_connect_with_a_certificate_or_report_the_reason() {
     let (dir, other, port) = (Dir::new(), Dir::new(), free_port());
-    let keys = Keys::new(&dir);
+    let keys = TestCertificates::new(&dir);
     let config = format!(
         "dataDir={}\nsecureClientPort={port}\nadmin.enableServer=false\n4lw.commands.whitelist=*\n{}",
         dir.data(),
@@ -29,7 +29,7 @@ fn tools_connect_with_a_certificate_or_report_the_reason() {
 
     keys.issue("alice", within(86_400));
     dir.write("stranger.pem", &{
-        Keys::new(&other).issue("stranger", within(86_400));
+        TestCertificates::new(&other).issue("stranger", within(86_400));
         std::fs::read_to_string(other.path("stranger.pem")).unwrap()
     });
     std::fs::copy(other.path("ca.pem"), dir.path("other.pem")).unwrap();
@@ -38,23 +38,27 @@ fn tools_connect_with_a_certificate_or_report_the_reason() {
         tool(&dir, &format!("shell --server {host}:{port} --timeout 4000 {flags} {command}"))
     };
     let alice = "--tls-ca ca.pem --tls-cert alice.pem";
-    assert_eq!(on("localhost", alice, "create /a one x509:CN=alice:cdrwa").err, "Created /a\n");
-    assert_eq!(on("127.0.0.1", alice, "get /a").done(), "one\n");
+    assert_eq!(on("localhost", alice, "create /a one x509:CN=alice:cdrwa").stderr, "Created /a\n");
+    assert_eq!(on("127.0.0.1", alice, "get /a").expect_success(), "one\n");
 
     let (host, status) = (format!("localhost:{port}"), "--tls-ca ca.pem --tls-cert alice.pem --admin 0");
-    assert!(tool(&dir, &format!("status --server {host} {status}")).done().contains("standalone"));
-    let said = tool(&dir, &format!("status --server {host} --admin 0"));
-    assert!(said.out.contains("accepts only TLS"), "{}", said.out);
+    assert!(tool(&dir, &format!("status --server {host} {status}")).expect_success().contains("standalone"));
+    let output = tool(&dir, &format!("status --server {host} --admin 0"));
+    assert!(output.stdout.contains("accepts only TLS"), "{}", output.stdout);
 
-    for (host, flags, why) in [
+    for (host, flags, reason) in [
         ("localhost", "--tls-ca ca.pem", "requires a certificate"),
         ("localhost", "--tls-ca ca.pem --tls-cert stranger.pem", "does not trust the local certificate"),
         ("localhost", "--tls-ca other.pem --tls-cert alice.pem", "is not in the trust store"),
         ("127.0.0.2", alice, "does not name 127.0.0.2"),
     ] {
-        let said = on(host, flags, "get /a");
-        assert_eq!(said.status, 1, "{flags}: {}", said.err);
-        assert!(said.err.contains("ConnectionLoss") && said.err.contains(why), "{flags}: {}", said.err);
+        let output = on(host, flags, "get /a");
+        assert_eq!(output.status, 1, "{flags}: {}", output.stderr);
+        assert!(
+            output.stderr.contains("ConnectionLoss") && output.stderr.contains(reason),
+            "{flags}: {}",
+            output.stderr
+        );
     }
     assert!(server.stop().success());
 }
@@ -63,7 +67,7 @@ fn tools_connect_with_a_certificate_or_report_the_reason() {
 #[test]
 fn shell_accepts_the_certificates_that_other_tools_accept() {
     let (dir, port) = (Dir::new(), free_port());
-    let keys = Keys::new(&dir);
+    let keys = TestCertificates::new(&dir);
 
     // The server's certificate has a common name only.
     keys.issue_for("localhost", &[], within(86_400));
@@ -85,7 +89,7 @@ fn shell_accepts_the_certificates_that_other_tools_accept() {
     let mut server = Server::start(&dir, &config, &[]);
     let shell =
         format!("shell --server localhost:{port} --tls-ca ca.pem --tls-cert {stores}/member.pem whoami");
-    assert!(tool(&dir, &shell).done().contains("CN=member"));
+    assert!(tool(&dir, &shell).expect_success().contains("CN=member"));
     assert!(server.stop().success());
 }
 
@@ -109,14 +113,14 @@ fn tools_authenticate_with_a_password_file() {
         let user = format!("--sasl-user bob --sasl-password-file {password}");
         tool(&dir, &format!("shell --server 127.0.0.1:{port} --timeout 4000 {user} {command}"))
     };
-    assert_eq!(bob("right", "create /b two sasl:bob:cdrwa").err, "Created /b\n");
-    assert_eq!(bob("right", "get /b").done(), "two\n");
+    assert_eq!(bob("right", "create /b two sasl:bob:cdrwa").stderr, "Created /b\n");
+    assert_eq!(bob("right", "get /b").expect_success(), "two\n");
 
-    let said = tool(&dir, &format!("shell --server 127.0.0.1:{port} get /b"));
-    assert!(said.refused(1).contains("Insufficient permission"));
+    let output = tool(&dir, &format!("shell --server 127.0.0.1:{port} get /b"));
+    assert!(output.expect_failure(1).contains("Insufficient permission"));
     for password in ["wrong", "empty"] {
-        let refusal = bob(password, "get /b").refused(1);
-        assert_eq!(refusal, "KeeperErrorCode = AuthFailed for /\nwrong user or password\n");
+        let stderr = bob(password, "get /b").expect_failure(1);
+        assert_eq!(stderr, "KeeperErrorCode = AuthFailed for /\nwrong user or password\n");
     }
 
     assert!(server.stop().success());
