@@ -194,7 +194,7 @@ fn unusable_key_store_or_jaas_file_fails_the_start() {
     for (more, expected) in [
         ("ssl.keyStore.type=JKS\n".to_owned(), "a valid store; key store "),
         ("ssl.trustStore.location=/none.pem\n".to_owned(), "trust store /none.pem (PEM): No such file"),
-        (format!("java.security.auth.login.config={}\n", jaas.display()), "section Server asks for Kerberos"),
+        (format!("java.security.auth.login.config={}\n", jaas.display()), "section Server requires Kerberos"),
     ] {
         let config = format!("dataDir={data}\nsecureClientPort=1\n{lines}{more}");
         let (status, output) = run_until_exit(&dir, &config);
