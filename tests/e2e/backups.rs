@@ -123,7 +123,7 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// E-19: an ensemble is deleted with all of its data, and a new one with another name begins with its backup. A client that has
 /// seen later txns learns that its session has expired.
-pub async fn begun_with_backup(namespace: &str, report: &Report) -> anyhow::Result<()> {
+pub async fn restore_from_s3(namespace: &str, report: &Report) -> anyhow::Result<()> {
     apply(namespace, STORE).await?;
     apply(namespace, CLIENTS).await?;
     let backup =

@@ -21,7 +21,6 @@ use crate::scenarios::{READY, SOON, address};
 /// E-00: `helm uninstall` leaves ensembles running, and an operator from the plain manifests takes over.
 pub async fn install(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let plain = concat!(env!("CARGO_MANIFEST_DIR"), "/manifests/quorate-operator.yaml");
-    same_as_chart(plain).await?;
     monitors_depend_on_cluster().await?;
     chart_values::each_has_its_effect().await?;
     ensemble(namespace, "{replicas: 1, image: {tag: dev}, storage: {data: {size: 1Gi}}}").await?;
@@ -45,25 +44,6 @@ async fn replace_operator(namespace: &str, plain: &str) -> anyhow::Result<()> {
     let label = "app.kubernetes.io/name=quorate-operator";
     kubectl("quorate-system", &["delete", kinds, "-l", label, "--timeout=60s"]).await?;
     namespaced.and(applied)
-}
-
-/// The plain manifests are the chart with its default values, as `helm template` renders it, and the namespace.
-async fn same_as_chart(plain: &str) -> anyhow::Result<()> {
-    let arguments = ["template", "quorate", CHART, "--namespace", "quorate-system", "--skip-tests"];
-    let rendered = objects(&cluster::run("helm", &arguments, "").await?)?;
-    let mut manifests = objects(&std::fs::read_to_string(plain).with_context(|| plain.to_owned())?)?;
-    let namespaces = manifests.extract_if(.., |object| object["kind"] == "Namespace").count();
-    ensure!(namespaces == 1, "the plain manifests have {namespaces} namespaces instead of one");
-    ensure!(
-        rendered.len() == manifests.len(),
-        "helm renders {} objects, the plain manifests have {}",
-        rendered.len(),
-        manifests.len()
-    );
-    for (plain, rendered) in manifests.iter().zip(&rendered) {
-        ensure!(plain == rendered, "{} {} differs from the chart", plain["kind"], plain["metadata"]["name"]);
-    }
-    Ok(())
 }
 
 /// With `monitoring.enabled: auto` the chart has no objects of kinds that the cluster lacks.

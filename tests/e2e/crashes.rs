@@ -1,5 +1,5 @@
-//! E-08: the operator is killed after its n-th write, for every n of a scale-up and of an upgrade, or in CI for some n. Another
-//! operator completes the change, with the same result as without a crash.
+//! E-08: the operator is killed after its n-th write, for every n of a scale-up and of an upgrade. Another operator
+//! completes the change, with the same result as without a crash.
 //!
 //! In: a namespace. Out: an error if the result differs.
 //!
@@ -18,36 +18,27 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 use tokio::task::JoinSet;
 
-use crate::Coverage;
 use crate::checker::Checker;
 use crate::cluster::{self, ensemble, json, kubectl, patch, pods, settled, until, wait};
 use crate::interposer::{Interposer, NEVER};
 use crate::report::{Disruption, Report};
 use crate::scenarios::{ROLLOUT, SOON, address};
-use crate::schedule;
 
 /// The number of ensembles among which the writes of a change are divided, to test them in parallel. An upgrade has more writes
 /// than a scale-up, and takes longer.
 const SCALE_UP_LANES: u32 = 1;
 const UPGRADE_LANES: u32 = 3;
 
-/// In CI, the operator is killed only at every fifth write, and the commit determines which is the first.
-const CI_STRIDE: u32 = 5;
-
 /// Runs both changes while the cluster's own operator is scaled to 0.
-pub async fn at_every_write(namespace: &str, coverage: Coverage, report: &Report) -> anyhow::Result<()> {
-    let writes = match coverage {
-        Coverage::Ci => Writes { first: 1 + schedule::commit_number().await? % CI_STRIDE, stride: CI_STRIDE },
-        Coverage::Full => Writes { first: 1, stride: 1 },
-    };
+pub async fn at_every_write(namespace: &str, report: &Report) -> anyhow::Result<()> {
     kubectl("quorate-system", &["scale", "deployment/quorate-operator", "--replicas=0"]).await?;
-    let result = with_local_operators(namespace, writes, report).await;
+    let result = with_local_operators(namespace, report).await;
     kubectl("quorate-system", &["scale", "deployment/quorate-operator", "--replicas=2"]).await?;
     wait("quorate-system", "deployment/quorate-operator", "condition=Available", SOON).await?;
     result
 }
 
-async fn with_local_operators(namespace: &str, writes: Writes, report: &Report) -> anyhow::Result<()> {
+async fn with_local_operators(namespace: &str, report: &Report) -> anyhow::Result<()> {
     until("no operator runs", SOON, || async {
         let pods = kubectl("quorate-system", &["get", "pods", "-o", "name"]).await?;
         Ok(pods.trim().is_empty().then_some(()))
@@ -58,8 +49,7 @@ async fn with_local_operators(namespace: &str, writes: Writes, report: &Report) 
         for lane in 0..count {
             let (namespace, report) = (format!("{namespace}-{}-{lane}", change.name()), report.clone());
             lanes.spawn(async move {
-                let writes =
-                    Writes { first: writes.first + lane * writes.stride, stride: count * writes.stride };
+                let writes = Writes { first: 1 + lane, stride: count };
                 let count = kill_at_each_write(&namespace, change, writes, &report).await;
                 Ok((change, count.context(change.name())?))
             });

@@ -1,14 +1,13 @@
 //! Runs the operator and its ensembles on a real cluster, under continuous load of clients.
 //!
-//! `tests/e2e/run` starts the cluster and calls this program. Without arguments it runs the scenarios that CI runs for this
-//! commit, with `--all` every scenario, and with names (`E-02`) only these, with all their sizes. `--write` puts the results into
-//! the table in docs/contributing.md. `--list` only prints the names of the scenarios. `figures` measures and prints the rows of
-//! docs/benchmarks.md for a cluster.
+//! `tests/e2e/run` documents the arguments. It asks this program for the `--requirements` of the chosen scenarios, installs them,
+//! starts the cluster, and calls this program again to run the scenarios.
 
 mod access;
 mod apache;
 mod application;
 mod backups;
+mod catalog;
 mod cert_manager;
 mod chaos;
 mod chart_values;
@@ -32,7 +31,6 @@ mod restores;
 mod rollouts;
 mod rules;
 mod scenarios;
-mod schedule;
 mod sessions;
 mod sidecars;
 mod sizes;
@@ -43,6 +41,7 @@ mod volumes;
 mod zookeeper_chart;
 mod zookeeper_values;
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,21 +51,13 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use report::{Report, Row};
-use scenarios::{Concurrency, Scenario};
+use catalog::{FIXED_SET, SLICES};
+use report::{Outcome, Report};
+use scenarios::{Concurrency, Coverage, Scenario};
 
 /// How many scenarios with [`Concurrency::Limited`] run at once. They mostly wait for members to settle, so two cores are
 /// enough.
 const PARALLEL_MAX: usize = 3;
-
-/// The variants of a scenario that run.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Coverage {
-    /// The variants that CI runs.
-    Ci,
-    /// All variants, with every size.
-    Full,
-}
 
 fn main() -> ExitCode {
     let runtime =
@@ -81,60 +72,84 @@ fn main() -> ExitCode {
     }
 }
 
+/// Executes the command line, and returns the number of failures.
 async fn run() -> anyhow::Result<usize> {
-    let (options, names): (Vec<String>, Vec<String>) = std::env::args()
-        .skip(1)
-        .partition(|word| ["--all", "--list", "--write", "figures"].contains(&&**word));
-    let has = |option: &str| options.iter().any(|given| given == option);
-    let coverage = if has("--all") || !names.is_empty() { Coverage::Full } else { Coverage::Ci };
-    if has("--write") && coverage == Coverage::Ci {
-        bail!("--write needs --all or names, because CI runs smaller variants of some scenarios");
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let (queries, selection): (Vec<&str>, Vec<&str>) = arguments
+        .iter()
+        .map(String::as_str)
+        .partition(|word| ["--list", "--requirements", "--slices"].contains(word));
+    let is_figures = selection == ["figures"];
+    let chosen = if is_figures { Vec::new() } else { choose(&selection)? };
+    let coverage = if selection.is_empty() { Coverage::Short } else { Coverage::Full };
+
+    match queries[..] {
+        [] if is_figures => return measure_figures().await,
+        [] => return run_scenarios(chosen, coverage).await,
+        ["--slices"] => println!("{}", SLICES.len()),
+        ["--list"] => chosen.iter().for_each(|one| println!("{:<25} {}", one.name, one.description)),
+        ["--requirements"] => {
+            let requirements: BTreeSet<_> = chosen.iter().flat_map(|one| one.requirements).collect();
+            requirements.iter().for_each(|requirement| println!("{requirement:?}"));
+        }
+        _ => bail!("{} cannot be combined", queries.join(" and ")),
     }
-    let chosen = if has("figures") { Vec::new() } else { choose(&names, coverage).await? };
-    if has("--list") {
-        chosen.iter().for_each(|scenario| println!("{}", scenario.name));
-        return Ok(0);
+    Ok(0)
+}
+
+/// Returns the scenarios that the arguments select, in the order in which they should start.
+fn choose(selection: &[&str]) -> anyhow::Result<Vec<&'static Scenario>> {
+    let all = || SLICES.iter().copied().flatten();
+    let find = |name: &&str| {
+        let scenario = all().find(|scenario| scenario.name == *name);
+        scenario.with_context(|| {
+            format!("unknown scenario or option {name}; `--list --all` prints the scenarios")
+        })
+    };
+    match selection {
+        [] => FIXED_SET.iter().map(find).collect(),
+        ["--all"] => Ok(all().collect()),
+        ["--slice", number @ ..] => {
+            let number = if let [number] = number { number.parse::<usize>().ok() } else { None };
+            let slice = number.and_then(|number| SLICES.get(number.checked_sub(1)?));
+            let slice =
+                slice.with_context(|| format!("--slice takes a number from 1 to {}", SLICES.len()))?;
+            Ok(slice.iter().collect())
+        }
+        names => names.iter().map(find).collect(),
     }
-    pin_images().await.context("pin the images")?;
-    install().await.context("install the operator")?;
-    if has("figures") {
-        cluster::create_namespace("figures").await?;
-        let missed = figures::measure("figures").await?;
-        return cluster::delete_namespace("figures", Duration::from_secs(120)).await.map(|_| missed);
-    }
+}
+
+/// Prints the cluster's rows of docs/benchmarks.md, and returns how many figures exceed their limit.
+async fn measure_figures() -> anyhow::Result<usize> {
+    prepare_cluster().await?;
+    cluster::create_namespace("figures").await?;
+    let missed = figures::measure("figures").await?;
+    cluster::delete_namespace("figures", Duration::from_secs(120)).await?;
+    Ok(missed)
+}
+
+/// Runs the scenarios, prints a summary, and returns how many failed.
+async fn run_scenarios(chosen: Vec<&'static Scenario>, coverage: Coverage) -> anyhow::Result<usize> {
+    prepare_cluster().await?;
+
     let started = Instant::now();
-    let rows = tokio::select! {
-        rows = run_all(chosen, coverage) => rows,
+    let outcomes = tokio::select! {
+        outcomes = run_concurrently(chosen, coverage) => outcomes,
         () = cluster::removed() => bail!("the cluster was removed during the run"),
     };
-    let failed = rows.iter().filter(|row| row.result.is_err()).count();
-    println!("{}", report::table(&rows));
-    if has("--write") {
-        report::write(&rows)?;
-    }
-    let minutes = started.elapsed().as_secs_f64() / 60.0;
-    println!("e2e: {} passed, {failed} failed in {minutes:.1} min", rows.len() - failed);
-    Ok(failed)
+
+    outcomes.iter().for_each(|outcome| println!("{outcome}"));
+    let failed: Vec<&str> = outcomes.iter().filter(|one| !one.has_passed).map(|one| one.name).collect();
+    let names = if failed.is_empty() { String::new() } else { format!(": {}", failed.join(" ")) };
+    let (passed, minutes) = (outcomes.len() - failed.len(), started.elapsed().as_secs_f64() / 60.0);
+    println!("e2e: {passed} passed, {} failed in {minutes:.1} min{names}", failed.len());
+    Ok(failed.len())
 }
 
-/// Returns the scenarios with these names, or without names all of them or those of the current commit.
-async fn choose(names: &[String], coverage: Coverage) -> anyhow::Result<Vec<&'static Scenario>> {
-    let all: Vec<&str> = scenarios::ALL.iter().map(|scenario| scenario.name).collect();
-    if let Some(name) = names.iter().find(|name| !all.contains(&&***name)) {
-        bail!("unknown scenario {name}; expected one of: {}", all.join(" "));
-    }
-    let chosen = match coverage {
-        Coverage::Ci => schedule::of_commit(&report::durations()?).await?,
-        Coverage::Full if names.is_empty() => all,
-        Coverage::Full => names.iter().map(String::as_str).collect(),
-    };
-    Ok(scenarios::ALL.iter().filter(|scenario| chosen.contains(&scenario.name)).collect())
-}
-
-/// Runs the scenarios in parallel as far as their [`Concurrency`] allows. Exclusive scenarios are last in the list, and each of
-/// them waits for all others to end.
-async fn run_all(chosen: Vec<&'static Scenario>, coverage: Coverage) -> Vec<Row> {
-    let (mut rows, mut running) = (Vec::new(), JoinSet::new());
+/// Runs the scenarios in parallel as far as their [`Concurrency`] allows, and the exclusive ones after all others.
+async fn run_concurrently(chosen: Vec<&'static Scenario>, coverage: Coverage) -> Vec<Outcome> {
+    let (mut running, mut exclusive) = (JoinSet::new(), Vec::new());
     let permits = Arc::new(Semaphore::new(PARALLEL_MAX));
     for scenario in chosen {
         match scenario.concurrency {
@@ -144,40 +159,33 @@ async fn run_all(chosen: Vec<&'static Scenario>, coverage: Coverage) -> Vec<Row>
             Concurrency::Limited => {
                 let permit = permits.clone().acquire_owned().await.expect("the semaphore is never closed");
                 running.spawn(async move {
-                    let row = run_one(scenario, coverage).await;
+                    let outcome = run_one(scenario, coverage).await;
                     drop(permit);
-                    row
+                    outcome
                 });
             }
-            Concurrency::Exclusive => {
-                rows.extend(join(&mut running).await);
-                rows.push(run_one(scenario, coverage).await);
-            }
+            Concurrency::Exclusive => exclusive.push(scenario),
         }
     }
-    rows.extend(join(&mut running).await);
-    // Parallel scenarios end in any order, and the table has the order of the list.
-    rows.sort_by_key(|row| scenarios::ALL.iter().position(|scenario| scenario.name == row.name));
-    rows
+
+    let mut outcomes = running.join_all().await;
+    for scenario in exclusive {
+        outcomes.push(run_one(scenario, coverage).await);
+    }
+    outcomes
 }
 
-/// Waits for all running scenarios.
-async fn join(running: &mut JoinSet<Row>) -> Vec<Row> {
-    std::mem::take(running).join_all().await
-}
-
-async fn run_one(scenario: &'static Scenario, coverage: Coverage) -> Row {
+async fn run_one(scenario: &'static Scenario, coverage: Coverage) -> Outcome {
     let started = Instant::now();
     let report = Report::new(scenario.name);
     report.log("started");
-    let ended = scenarios::run(scenario.name, coverage, &report).await;
-    let time = started.elapsed();
-    let result = ended.map_err(|error| format!("{error:#}"));
-    match &result {
-        Ok(()) => report.log(format!("passed in {:.0} s", time.as_secs_f64())),
-        Err(error) => report.log(format!("FAILED after {:.0} s: {error}", time.as_secs_f64())),
-    }
-    Row { name: scenario.name, description: scenario.description, result, time, gaps: report.gaps() }
+    let result = scenario.run(coverage, &report).await;
+    report.finish(result, started.elapsed())
+}
+
+async fn prepare_cluster() -> anyhow::Result<()> {
+    pin_images().await.context("cannot pin the images")?;
+    install().await.context("cannot install the operator")
 }
 
 /// A DaemonSet that uses every image on every node. The kubelet deletes unused images when the disk is nearly full, even the

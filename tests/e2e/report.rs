@@ -1,29 +1,14 @@
-//! Reports of scenarios: lines while a scenario runs, and a row of the table in docs/contributing.md at its end.
+//! The output of a scenario, and the limits for the write gaps of its clients.
 //!
-//! In: messages, and what clients measured. Out: printed lines, and rows of the table.
-//!
-//! Invariants:
-//! * every line begins with the name of its scenario, since several run in parallel;
-//! * a scenario fails if a write gap exceeds the limit for its disruption, or if a session is lost.
-//!
-//! See also: the clients (`checker`), which scenarios a commit runs because of their durations (`schedule`).
+//! Every line begins with the name of its scenario, since several run in parallel.
 
-use std::collections::BTreeMap;
-use std::fmt::Display;
-use std::path::Path;
+use std::fmt::{self, Display};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 
 use crate::checker::Verdict;
-use crate::scenarios::ALL;
-
-/// The page with the table of the last runs, and the lines that enclose the table.
-const PAGE: &str = "docs/contributing.md";
-const MARKS: (&str, &str) = ("<!-- e2e -->\n", "<!-- end of e2e -->");
-const HEAD: &str = "| Scenario | Shows | Last run | Minutes | Longest write gap (of one client) |\n\
-                    | --- | --- | --- | --- | --- |\n";
 
 /// What happens to the members while clients write. It determines how long the clients may wait.
 #[derive(Clone, Copy)]
@@ -68,14 +53,13 @@ pub struct Report {
     gaps: Arc<Mutex<Option<(Duration, Duration)>>>,
 }
 
-/// The result of a scenario, as a row of the table.
-pub struct Row {
+/// The result of a scenario, displayed as a line of the run's summary.
+pub struct Outcome {
     pub name: &'static str,
-    pub description: &'static str,
-    pub result: Result<(), String>,
-    pub time: Duration,
-    /// The longest write gaps, or a dash if no clients ran.
-    pub gaps: String,
+    pub has_passed: bool,
+    time: Duration,
+    /// The longest write gaps of all clients and of one client, if clients ran.
+    gaps: Option<(Duration, Duration)>,
 }
 
 impl Report {
@@ -112,83 +96,24 @@ impl Report {
         Ok(())
     }
 
-    /// Returns the last column of the scenario's row.
-    pub fn gaps(&self) -> String {
-        let gaps = self.gaps.lock().unwrap_or_else(PoisonError::into_inner);
-        match *gaps {
-            None => "–".to_owned(),
-            Some((all, one)) => format!("{} ms ({} ms)", all.as_millis(), one.as_millis()),
+    /// Prints how the scenario ended, and returns its outcome.
+    pub fn finish(self, result: anyhow::Result<()>, time: Duration) -> Outcome {
+        match &result {
+            Ok(()) => self.log(format!("passed in {} s", time.as_secs())),
+            Err(error) => self.log(format!("FAILED after {} s: {error:#}", time.as_secs())),
         }
+        let gaps = *self.gaps.lock().unwrap_or_else(PoisonError::into_inner);
+        Outcome { name: self.name, has_passed: result.is_ok(), time, gaps }
     }
 }
 
-impl Row {
-    /// Returns the row as a line of the table.
-    fn line(&self, today: &str) -> String {
-        let Row { name, description, result, time, gaps } = self;
-        let failed = if result.is_ok() { "" } else { ", **failed**" };
-        let (minutes, seconds) = (time.as_secs() / 60, time.as_secs() % 60);
-        format!("| {name} | {description} | {today}{failed} | {minutes}:{seconds:02} | {gaps} |\n")
+impl Display for Outcome {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let result = if self.has_passed { "passed" } else { "FAILED" };
+        write!(out, "{result}  {:<25} {:>4} s", self.name, self.time.as_secs())?;
+        if let Some((all, one)) = self.gaps {
+            write!(out, "  longest write gap {} ms (of one client {} ms)", all.as_millis(), one.as_millis())?;
+        }
+        Ok(())
     }
-}
-
-/// Returns the results as a Markdown table.
-pub fn table(rows: &[Row]) -> String {
-    let today = today();
-    let lines: String = rows.iter().map(|row| row.line(&today)).collect();
-    format!("{HEAD}{lines}")
-}
-
-/// Replaces the rows of these scenarios in docs/contributing.md. The rows of other scenarios stay as they are.
-pub fn write(rows: &[Row]) -> anyhow::Result<()> {
-    let page = read()?;
-    let (before, table, after) = parts(&page)?;
-    let today = today();
-    let mut lines: BTreeMap<&str, String> =
-        table.lines().filter_map(|line| Some((columns(line)?[0], format!("{line}\n")))).collect();
-    lines.extend(rows.iter().map(|row| (row.name, row.line(&today))));
-    let lines: String = ALL.iter().filter_map(|scenario| lines.remove(scenario.name)).collect();
-    let page = format!("{before}{}{HEAD}{lines}{}{after}", MARKS.0, MARKS.1);
-    std::fs::write(path(), page).with_context(|| format!("write {PAGE}"))
-}
-
-/// Returns the duration of each scenario's last run, from the table in docs/contributing.md.
-pub fn durations() -> anyhow::Result<BTreeMap<String, Duration>> {
-    let page = read()?;
-    let (_, table, _) = parts(&page)?;
-    let duration = |line| {
-        let [name, _, _, time, _] = columns(line)?;
-        let (minutes, seconds) = time.split_once(':')?;
-        let seconds = minutes.parse::<u64>().ok()? * 60 + seconds.parse::<u64>().ok()?;
-        Some((name.to_owned(), Duration::from_secs(seconds)))
-    };
-    Ok(table.lines().filter_map(duration).collect())
-}
-
-/// Returns the columns of a line of the table.
-fn columns(line: &str) -> Option<[&str; 5]> {
-    let line = line.strip_prefix("| ")?.strip_suffix(" |")?;
-    line.split(" | ").collect::<Vec<_>>().try_into().ok()
-}
-
-fn path() -> std::path::PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(PAGE)
-}
-
-fn read() -> anyhow::Result<String> {
-    std::fs::read_to_string(path()).with_context(|| format!("read {PAGE}"))
-}
-
-/// Divides the page into the text before the table, the table, and the text after it.
-fn parts(page: &str) -> anyhow::Result<(&str, &str, &str)> {
-    let (before, rest) = page.split_once(MARKS.0).with_context(|| format!("no line {}", MARKS.0.trim()))?;
-    let (table, after) = rest.split_once(MARKS.1).with_context(|| format!("no line {}", MARKS.1))?;
-    Ok((before, table, after))
-}
-
-/// Returns the current date in UTC.
-fn today() -> String {
-    let date =
-        std::process::Command::new("date").args(["-u", "+%F"]).output().expect("the program date exists");
-    String::from_utf8_lossy(&date.stdout).trim().to_owned()
 }

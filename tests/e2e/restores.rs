@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use serde_json::{Value, json as object};
 
 use crate::checker::{Checker, Verdict};
@@ -17,29 +17,13 @@ use crate::cluster::{self, condition, ensemble, json, kubectl, patch, pods, sett
 use crate::plugin::plugin;
 use crate::report::{Disruption, Report};
 use crate::scenarios::{READY, ROLLOUT, SMALL, SOON, address};
-use crate::{backups, recovery, volume_restores};
 
 /// How long the operator must not start the members of an unconfirmed copy.
 const NO_PODS: Duration = Duration::from_secs(20);
 
-/// Runs the scenario with this name.
-pub async fn run(namespace: &str, name: &str, report: &Report) -> anyhow::Result<()> {
-    match name {
-        "identity-deleted" => identity_deleted(namespace, report).await,
-        "copy" => copy(namespace).await,
-        "no-secret" => without_secret(namespace, report).await,
-        "backups" => backups::scheduled(namespace, report).await,
-        "E-19" => backups::begun_with_backup(namespace, report).await,
-        "E-20" => recovery::two_disks_lost(namespace, report).await,
-        "apache-volume" => volume_restores::of_apache(namespace, report).await,
-        "bad-backups" => volume_restores::bad_input(namespace, report).await,
-        other => bail!("unknown scenario {other}"),
-    }
-}
-
 /// The identity Secret is deleted while clients write. The operator recreates it with the ensemble id from the volumes and with
 /// new passwords, which work.
-async fn identity_deleted(namespace: &str, report: &Report) -> anyhow::Result<()> {
+pub async fn identity_deleted(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensemble(namespace, &format!("{{replicas: 3, {SMALL}}}")).await?;
     settled(namespace, READY).await?;
     let id = || async { Ok::<_, anyhow::Error>(secret(namespace).await?["data"]["ensembleId"].clone()) };
@@ -58,7 +42,7 @@ async fn identity_deleted(namespace: &str, report: &Report) -> anyhow::Result<()
 
 /// The volumes and the identity of a hibernated ensemble are moved to another namespace. No member starts there before the
 /// ensemble is annotated as a copy, as its status recommends. Then it has the data and a new identity.
-async fn copy(namespace: &str) -> anyhow::Result<()> {
+pub async fn copy(namespace: &str) -> anyhow::Result<()> {
     let (copy, verdict) = copy_volumes(namespace).await?;
     let mut identity = secret(namespace).await?;
     identity["metadata"] = object!({"name": "main-identity", "labels": {"quorate.dev/ensemble": "main"}});
@@ -83,7 +67,7 @@ async fn copy(namespace: &str) -> anyhow::Result<()> {
 }
 
 /// The same without the Secret. The command in the status makes the members accept the volumes.
-async fn without_secret(namespace: &str, report: &Report) -> anyhow::Result<()> {
+pub async fn without_secret(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let (copy, verdict) = copy_volumes(namespace).await?;
     ensemble(&copy, &format!("{{replicas: 3, {SMALL}}}")).await?;
     let command = until("the status has a command", SOON, || async {

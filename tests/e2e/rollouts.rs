@@ -13,12 +13,11 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
-use crate::Coverage;
 use crate::checker::Checker;
 use crate::cluster::{self, condition, ensemble, json, kubectl, patch, pods, settled, until, wait};
 use crate::faults;
 use crate::report::{Disruption, Report};
-use crate::scenarios::{READY, ROLLOUT, SMALL, SOON, WITH_LOG, address};
+use crate::scenarios::{Coverage, READY, ROLLOUT, SMALL, SOON, WITH_LOG, address};
 
 /// Long enough for several reconciles.
 const RECONCILES: Duration = Duration::from_secs(15);
@@ -26,7 +25,7 @@ const RECONCILES: Duration = Duration::from_secs(15);
 /// E-10: a rolling upgrade with the leader at each ordinal. The two images differ only in their tag.
 pub async fn upgrade(namespace: &str, coverage: Coverage, report: &Report) -> anyhow::Result<()> {
     let runs: &[(&str, &[&str])] = match coverage {
-        Coverage::Ci => &[(SMALL, &["main-2"])],
+        Coverage::Short => &[(SMALL, &["main-2"])],
         Coverage::Full => &[(SMALL, &["main-2", "main-0", "main-1"]), (WITH_LOG, &["main-2"])],
     };
     for (number, (storage, leaders)) in runs.iter().enumerate() {

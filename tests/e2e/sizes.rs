@@ -14,24 +14,19 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-use crate::Coverage;
 use crate::chaos;
 use crate::checker::Checker;
 use crate::cluster::{self, ensemble, json, kubectl, patch, pods, settled, until, wait};
 use crate::report::{Disruption, Report};
 use crate::rollouts::make_leader;
-use crate::scenarios::{READY, ROLLOUT, SMALL, SOON, WITH_LOG, address};
-
-/// How long the objects of a settled ensemble must stay unchanged.
-const TEN_MINUTES: Duration = Duration::from_secs(600);
-/// The same in CI.
-const ONE_MINUTE: Duration = Duration::from_secs(60);
+use crate::scenarios::{Coverage, READY, ROLLOUT, SMALL, SOON, WITH_LOG, address};
 
 /// E-01: a single manifest creates an ensemble. Once it has settled, nothing more is written.
 pub async fn create(namespace: &str, coverage: Coverage, report: &Report) -> anyhow::Result<()> {
+    // `span` is how long the objects of a settled ensemble must stay unchanged.
     let (sizes, span) = match coverage {
-        Coverage::Ci => (vec![(3, SMALL)], ONE_MINUTE),
-        Coverage::Full => (vec![(3, SMALL), (1, SMALL), (5, SMALL), (3, WITH_LOG)], TEN_MINUTES),
+        Coverage::Short => (vec![(3, SMALL)], Duration::from_secs(60)),
+        Coverage::Full => (vec![(3, SMALL), (1, SMALL), (5, SMALL), (3, WITH_LOG)], Duration::from_secs(600)),
     };
     let mut waits = JoinSet::new();
     for (number, (replicas, storage)) in sizes.into_iter().enumerate() {
@@ -107,7 +102,7 @@ async fn voters(namespace: &str, count: u32) -> anyhow::Result<()> {
 /// E-02: the ensemble is scaled from 3 to 5 members. Both join as observers first, and get their votes at the same time.
 pub async fn grow(namespace: &str, coverage: Coverage, report: &Report) -> anyhow::Result<()> {
     let storages: &[&str] = match coverage {
-        Coverage::Ci => &[SMALL],
+        Coverage::Short => &[SMALL],
         Coverage::Full => &[SMALL, WITH_LOG],
     };
     for storage in storages {

@@ -15,8 +15,7 @@ use crate::report::{Disruption, Report};
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/moving");
 
 /// Runs a scenario of the script, which has limits of its own, and records the longest write that it prints.
-pub async fn run(namespace: &str, name: &str, report: &Report) -> anyhow::Result<()> {
-    let scenario = name.strip_prefix("E-32-").unwrap_or("chart");
+pub async fn migrate(namespace: &str, scenario: &str, report: &Report) -> anyhow::Result<()> {
     for line in cluster::run(SCRIPT, &[namespace, scenario], "").await?.lines() {
         report.log(line);
         let millis = line.strip_suffix(" ms").and_then(|text| text.rsplit(' ').next()?.parse().ok());

@@ -21,6 +21,8 @@ use crate::zookeeper_chart::APACHE_CHART;
 const APACHE_CLAIM: &str = "data-zk-zookeeper-0";
 const BACKUPS: &str = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: backups},
     spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}";
+/// The part of a spec that sends backups to [`BACKUPS`]. In practice only manual backups run.
+const BACKUP_TO_VOLUME: &str = "backup: {schedule: '@yearly', to: {volume: {claimName: backups}}}";
 /// Lists every file with its owner, time and checksum.
 const LISTING: &str = "find . -type f | sort | while read f; do stat -c '%u %g %a %Y' $f; md5sum $f; done";
 
@@ -49,11 +51,28 @@ pub async fn of_apache(namespace: &str, report: &Report) -> anyhow::Result<()> {
     kubectl(namespace, &["delete", "pvc", APACHE_CLAIM, "--timeout=60s"]).await.map(drop)
 }
 
+/// An ensemble is backed up to a volume and deleted. A new one is restored from that backup.
+pub async fn of_backup(namespace: &str, report: &Report) -> anyhow::Result<()> {
+    apply(namespace, BACKUPS).await?;
+    ensemble(namespace, &format!("{{replicas: 3, {SMALL}, {BACKUP_TO_VOLUME}}}")).await?;
+    settled(namespace, READY).await?;
+    let verdict = Checker::start(&address(namespace).await?).await?.end().await?;
+    plugin(namespace, "backup main").await?;
+    let manifest = plugin(namespace, "restore main --to restored").await?;
+    kubectl(namespace, &["delete", "ens/main", "--cascade=foreground", "--timeout=120s"]).await?;
+
+    apply(namespace, &manifest).await?;
+    let ready = wait(namespace, "ens/restored", "condition=Ready", ROLLOUT).await?;
+    report.log(format!("restored in {:.0} s", ready.as_secs_f64()));
+    let service = json(namespace, &["service/restored-client"]).await?;
+    let host = service["spec"]["clusterIP"].as_str().context("the Service has no address")?;
+    verdict.verify(&format!("{host}:2181")).await
+}
+
 /// A backup on a volume is restored. Each kind of bad input is named by a condition.
 pub async fn bad_input(namespace: &str, report: &Report) -> anyhow::Result<()> {
     apply(namespace, BACKUPS).await?;
-    let backup = "backup: {schedule: '@yearly', to: {volume: {claimName: backups}}}";
-    ensemble(namespace, &format!("{{replicas: 1, {SMALL}, {backup}}}")).await?;
+    ensemble(namespace, &format!("{{replicas: 1, {SMALL}, {BACKUP_TO_VOLUME}}}")).await?;
     settled(namespace, READY).await?;
     let client = connect(&address(namespace).await?).await?;
     let persistent = CreateMode::Persistent.with_acls(Acls::anyone_all());

@@ -1,0 +1,232 @@
+//! The list of all scenarios, with what each one shows, and the fixed set that runs for every commit.
+//!
+//! `E-NN` is the permanent number of a scenario; the others are named after their subject. Scenarios start in the order of the
+//! list, so the longest of a slice should come first.
+
+use crate::losses::OperatorNode;
+use crate::scenarios::{Concurrency, Requirement, Scenario};
+use crate::{
+    access, apache, application, backups, cert_manager, charts, crashes, drift, edits, faults, losses,
+    monitoring, operator_faults, outages, plugin, recovery, restores, rollouts, rules, sidecars, sizes,
+    standbys, tls, volume_restores, volumes, zookeeper_chart,
+};
+
+/// The scenarios that gate every commit, longest first. Together they must take less than ten minutes on two cores, need nothing
+/// but the cluster, and pass reliably.
+pub const FIXED_SET: &[&str] = &[
+    "E-01",            // creation
+    "zookeeper-chart", // the chart without an operator
+    "E-24",            // TLS
+    "E-10",            // a rollout
+    "E-40",            // hibernation
+    "volume-backup",   // a backup and its restore
+    "E-36",            // sidecars
+    "E-13",            // lost disks
+    "E-02",            // scaling up
+    "E-04",            // scaling down
+    "E-35",            // validation
+    "E-09",            // failover of the operator
+    "leader-off",      // a lost node
+];
+
+/// Builds the slices from entries of the form `"name", Concurrency, needs [Requirement] => call;`. An entry's doc comment becomes
+/// its description.
+macro_rules! slices {
+    (|$namespace:ident, $coverage:ident, $report:ident| $(slice {$(
+        $(#[doc = $line:literal])+
+        $name:literal, $concurrency:ident $(, needs [$($requirement:ident),+])? => $call:expr;
+    )+})+) => {
+        &[$(&[$(Scenario {
+            name: $name,
+            description: concat!($($line),+).trim_ascii(),
+            concurrency: Concurrency::$concurrency,
+            requirements: &[$($(Requirement::$requirement),+)?],
+            body: |$namespace, $coverage, $report| Box::pin($call),
+        }),+]),+]
+    };
+}
+
+/// All scenarios, in slices that take about half an hour at most, so that one still fits into an hour on a loaded machine.
+#[allow(unused_variables, reason = "not every scenario uses the coverage and the report")]
+pub const SLICES: &[&[Scenario]] = slices! {
+    |namespace, coverage, report|
+
+    // Scaling, rollouts, volumes and edits of the spec.
+    slice {
+        /// Ensembles of 1, 3 and 5 members, and of 3 with `dataLog`, become Ready; then the operator changes no object for ten
+        /// minutes, although the manifest is applied again.
+        "E-01", Unlimited => sizes::create(namespace, coverage, report);
+        /// Members are OOM-killed until the quorum is lost; correcting `resources` is enough.
+        "E-07", Limited => faults::memory(namespace, report);
+        /// A rolling upgrade replaces the leader last, whichever ordinal it has, also with `dataLog`.
+        "E-10", Limited => rollouts::upgrade(namespace, coverage, report);
+        /// Scaling from 3 to 5 members, also with `dataLog`, never commits a configuration with 4 voters.
+        "E-02", Limited => sizes::grow(namespace, coverage, report);
+        /// Scaling from 5 to 3 members works although it removes the leader.
+        "E-04", Limited => sizes::shrink_with_leader(namespace, report);
+        /// Scaling from 3 to 1 and back to 3 members keeps the PVCs.
+        "E-05", Limited => sizes::shrink_and_grow(namespace, report);
+        /// An ensemble recreated under its name has its data, if its identity Secret exists.
+        "E-06", Limited => volumes::recreated(namespace);
+        /// The rollout of an image that does not start stops after one pod; it is reverted, and a working image is rolled out.
+        "E-11", Limited => rollouts::broken_image(namespace, report);
+        /// Settings that servers can change at runtime reach them without a restart.
+        "E-12", Limited => drift::live_settings(namespace, report);
+        /// A member whose volume was wiped rejoins; after two are wiped, the third leads with its data, and the operator deletes
+        /// no PVC.
+        "E-13", Limited => losses::wiped_disks(namespace, report);
+        /// Every pod gets a new IP address; its peers reach it within 5 s.
+        "E-16", Limited => outages::new_addresses(namespace, report);
+        /// Volumes are expanded while clients write; a StorageClass that does not allow it is reported.
+        "E-17", Limited => volumes::expanded(namespace, report);
+        /// Members migrate to volumes of another StorageClass, one at a time, while clients write.
+        "storage-class", Limited => volumes::migrated(namespace, report);
+        /// Members with data get a separate log volume, one at a time, while clients write and another pod is deleted.
+        "log-volume", Limited => volumes::separate_log(namespace, report);
+        /// An ensemble with full volumes serves reads, and also writes once the volumes are expanded.
+        "E-18", Limited => volumes::full(namespace, report);
+        /// Members run under the `restricted` Pod Security Standard, and from an image with an arbitrary user id.
+        "E-29", Limited => faults::restricted(namespace, report);
+        /// `kubectl diff` shows no difference, and the operator leaves other managers' fields alone.
+        "E-34", Limited => drift::no_drift(namespace);
+        /// The API server rejects an invalid object for each validation rule, with the rule's message.
+        "E-35", Limited => rules::every_rule(namespace);
+        /// After sixty random edits, the ensemble converges on the last valid spec.
+        "E-37", Limited => drift::random_edits(namespace, report);
+        /// A hibernated ensemble resumes with 3 and with 5 members and loses no PVC, also with `whenScaled: Delete`.
+        "E-40", Limited => sizes::hibernate(namespace, report);
+        /// A pool of observers is created, scaled, upgraded before the voters, loses a pod, and is removed.
+        "observers", Limited => sizes::observers(namespace, report);
+        /// A supervised rollout waits for approval before it replaces the leader and before it completes.
+        "supervised", Limited => rollouts::supervised(namespace, report);
+        /// A paused rollout replaces no pod; a paused resource is not changed at all.
+        "paused", Limited => rollouts::paused(namespace, report);
+        /// Clients keep their sessions and write again soon after the leader's process gets SIGKILL.
+        "leader-killed", Limited => losses::leader_killed(namespace, report);
+        /// The ensemble's names are taken: foreign objects stay unchanged, and the status names them.
+        "foreign-objects", Limited => edits::foreign_objects(namespace);
+        /// Unschedulable members start once the spec is corrected.
+        "corrected-spread", Limited => edits::corrected_spread(namespace);
+        /// `whenDeleted` is changed to `Retain` while the ensemble is hibernated: the PVC is kept.
+        "corrected-retention", Limited => edits::corrected_retention(namespace);
+        /// An ensemble of two voters does not block the drain of a node.
+        "drained-pair", Limited => edits::drained_pair(namespace);
+        /// Pods get the environment variables, volumes and containers that the spec adds.
+        "pod-parts", Limited => edits::pod_parts(namespace);
+        /// The status shows the API server's quota error; raising the quota is enough.
+        "quota", Limited => edits::quota(namespace);
+    }
+
+    // The ZooKeeper chart, migrations, security, sidecars, backups and restores.
+    slice {
+        /// `helm upgrade` replaces Apache ZooKeeper in a release of Bitnami's layout, and `helm rollback` brings it back; then 5
+        /// and 3 members.
+        "zookeeper-chart-takeover", Limited, needs [ApacheImage] => zookeeper_chart::taken_over(namespace, report);
+        /// `charts/zookeeper` scales to 1, 3, 5, 3, 1 and 3 members without an operator, in an umbrella chart and with TLS.
+        "zookeeper-chart", Limited => zookeeper_chart::scaled(namespace, report);
+        /// kazoo clients with locks and watches migrate from Apache ZooKeeper in a chart, by promotion and by an exchange of
+        /// members.
+        "E-32", Limited, needs [ApacheImage, Kazoo] => standbys::migrate(namespace, "chart", report);
+        /// kazoo clients migrate from Apache ZooKeeper servers outside the cluster, and back to them.
+        "E-32-outside", Limited, needs [Kazoo] => standbys::migrate(namespace, "outside", report);
+        /// The source ensemble, in another namespace, stops without warning; its standbys serve after `--force`.
+        "E-32-forced", Limited, needs [Kazoo] => standbys::migrate(namespace, "forced", report);
+        /// TLS is enabled on every port and disabled again, while clients write.
+        "E-24", Limited => tls::enabled_and_disabled(namespace, report);
+        /// Certificates are renewed every half minute; a CA rotation waits for a frozen member.
+        "E-25", Limited => tls::renewals(namespace, report);
+        /// cert-manager issues the certificate, renews it every half minute, and issues another after its Secret is deleted.
+        "cert-manager", Limited, needs [CertManager] => cert_manager::renewals(namespace, report);
+        /// Every member has an external address, which is removed with its pod.
+        "E-28", Limited => access::outside(namespace);
+        /// Clients need a user name and a password; a new user works without a restart.
+        "users", Limited => access::users(namespace);
+        /// Sidecars serve a Job and a Deployment on loopback and end with their pods; the membership does not change.
+        "E-36", Limited => sidecars::injected(namespace, report);
+        /// A killed sidecar restarts without its application; pods that start while the ensemble is hibernated are served later.
+        "sidecar-faults", Limited => sidecars::faults(namespace, report);
+        /// Fifty pods with sidecars start at once and terminate; reads on loopback are compared with reads through the Service.
+        "sidecars-many", Limited => sidecars::many(namespace, report);
+        /// An application's StatefulSet with a member in each pod starts, is rolled out again, and loses no data.
+        "members-inside", Limited => sidecars::members_inside(namespace, report);
+        /// The operator manages members in an application's StatefulSet through a rollout, scaling to 5, 3, 0 and 3, a deleted
+        /// pod, a wiped volume and a broken release.
+        "members-managed", Limited => application::members(namespace, report);
+        /// The identity Secret is deleted, and recreated with the ensemble id from the volumes.
+        "identity-deleted", Limited => restores::identity_deleted(namespace, report);
+        /// Volumes are restored in another namespace; no member starts until the copy is confirmed and has its own identity.
+        "copy", Limited => restores::copy(namespace);
+        /// Volumes are restored in another namespace without Secrets or status; they serve after the command that the status
+        /// gives.
+        "no-secret", Limited => restores::without_secret(namespace, report);
+        /// An ensemble is deleted with its data; a new one is restored from its backup in S3, and expires the old clients'
+        /// sessions.
+        "E-19", Limited, needs [SeaweedFs] => backups::restore_from_s3(namespace, report);
+        /// A backup to a volume is restored into a new ensemble, which has every acknowledged write.
+        "volume-backup", Limited => volume_restores::of_backup(namespace, report);
+        /// The volume of an Apache ZooKeeper chart is restored into an ensemble, and is not modified.
+        "apache-volume", Limited, needs [ApacheImage] => volume_restores::of_apache(namespace, report);
+        /// A condition names a backup that is truncated, from another product or too large, and a path with two servers' data; a
+        /// good backup is restored.
+        "bad-backups", Limited => volume_restores::bad_input(namespace, report);
+        /// Scheduled and manual backups reach S3 and a volume; a failed one is reported.
+        "backups", Limited, needs [SeaweedFs] => backups::scheduled(namespace, report);
+        /// Every command of `kubectl quorate` works.
+        "plugin", Limited => plugin::every_command(namespace);
+    }
+
+    // Installation of the operator, and faults of the operator and of the API server.
+    slice {
+        /// The chart is uninstalled and ensembles keep running; an operator for one namespace and the plain manifests take over.
+        "E-00", Exclusive => charts::install(namespace, report);
+        /// The active operator is frozen, and the standby takes over.
+        "E-09", Exclusive => outages::frozen_operator(namespace, report);
+        /// A rollout completes although the API server is down for a minute.
+        "E-31", Exclusive => outages::no_api(namespace, report);
+        /// The manual's first steps work; Prometheus has data for every panel of the dashboard, and alerts only when the quorum
+        /// is lost.
+        "E-33", Exclusive, needs [Prometheus] => monitoring::first_steps(namespace, report);
+        /// An operator that cannot reach the members reports it, and restarts none of them.
+        "cut-off", Exclusive => operator_faults::cut_off(namespace, report);
+        /// The operator recovers after the API server hangs for longer than its lease lasts.
+        "frozen-api", Exclusive => operator_faults::frozen_api(namespace, report);
+        /// The operator works with an old CRD that lacks a field of the status, and updates it.
+        "old-definition", Exclusive => operator_faults::old_crd(namespace);
+        /// An upgrade of the operator restarts no member.
+        "operator-upgrade", Exclusive => operator_faults::operator_upgrade(namespace);
+        /// An ensemble and a namespace are deleted while no operator runs; PVCs are kept or deleted as specified.
+        "E-26", Exclusive => faults::deletion(namespace);
+    }
+
+    // Faults of nodes and of the network.
+    slice {
+        /// A leader that is cut off from both followers steps down; there are never two leaders.
+        "E-21", Exclusive => outages::isolated_leader(namespace, report);
+        /// Clients keep writing while every node is drained in turn.
+        "E-22", Exclusive => outages::drained(namespace, report);
+        /// A node is lost permanently; the status gives the command that moves its member to another node.
+        "E-23", Exclusive => outages::node_lost(namespace, report);
+        /// Clients keep their sessions when a node loses power that runs the leader in an application's pod, and sidecars of
+        /// other applications.
+        "sidecars-off", Exclusive => application::node_lost(namespace, report);
+        /// Two of three nodes are lost with their disks; the ensemble is recovered from the third, and a disk that returns is set
+        /// aside.
+        "E-20", Exclusive => recovery::two_disks_lost(namespace, report);
+        /// Clients keep their sessions and write again after the leader's node loses power.
+        "leader-off", Exclusive => losses::leader_off(namespace, report);
+        /// Sessions of 10 s, which one unreachable address would expire, survive a power cut of the leader's node.
+        "sessions-kept", Exclusive => losses::sessions_kept(namespace, OperatorNode::Other, report);
+        /// Sessions of 10 s survive a power cut of the node that runs both the leader and the active operator.
+        "sessions-kept-alone", Exclusive => losses::sessions_kept(namespace, OperatorNode::SameAsLeader, report);
+        /// For comparison, the sessions that Apache ZooKeeper loses in a power cut of its leader's node are counted.
+        "sessions-apache", Exclusive, needs [ApacheImage] => apache::sessions(namespace, report);
+        /// All servers are killed at once while DNS is down; they recover with every acknowledged write.
+        "E-15", Exclusive => losses::all_at_once(namespace, report);
+    }
+
+    // Crashes of the operator.
+    slice {
+        /// A scale-up and an upgrade complete if the operator is killed after its n-th write, for every n.
+        "E-08", Exclusive => crashes::at_every_write(namespace, report);
+    }
+};
