@@ -23,7 +23,7 @@ def linked():
     Macros, build scripts and tests are left out: only their results are in the program, or nothing.
     """
     targets = [word for target in TARGETS.values() for word in ("--target", target)]
-    tree = cargo("tree", "--edges", "normal,no-proc-macro", "--prefix", "depth", *targets)
+    tree = cargo("tree", "--package", "quorate", "--edges", "normal,no-proc-macro", "--prefix", "depth", *targets)
     crates, above = {}, []
     for depth, name, version in re.findall(r"^(\d+)(\S+) v(\S+)", tree, re.MULTILINE):
         crate = name, version

@@ -52,7 +52,7 @@ def build(architecture):
         CFLAGS=" ".join(f"-ffile-prefix-map={path}={name}" for path, name in paths.items()),
         SOURCE_DATE_EPOCH="0",
     )
-    command = ["cargo", "zigbuild", "--locked", "--profile", "dist", "--bin", "quorate", "--target", target]
+    command = ["cargo", "zigbuild", "--locked", "--profile", "dist", "--package", "quorate", "--target", target]
     subprocess.run(command, check=True, env=env, cwd=ROOT)
     built = target_dir / target / "dist" / "quorate"
     # Debug information names directories of the compilers. Rust's own tool removes it for all architectures.
