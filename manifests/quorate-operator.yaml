@@ -1,4 +1,4 @@
-# Written from charts/quorate by its test. Do not edit.
+# Generated from charts/quorate by manifests/render. Do not edit.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -102,21 +102,6 @@ rules:
   resourceNames: [coordinationensembles.quorate.dev]
   verbs: [patch]
 ---
-apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRoleBinding
-metadata:
-  name: quorate-operator
-  labels:
-    app.kubernetes.io/name: quorate-operator
-roleRef:
-  apiGroup: rbac.authorization.k8s.io
-  kind: ClusterRole
-  name: quorate-operator
-subjects:
-- kind: ServiceAccount
-  name: quorate-operator
-  namespace: quorate-system
----
 # Users who can view or edit a namespace can do the same with its ensembles.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -144,6 +129,21 @@ rules:
 - apiGroups: [quorate.dev]
   resources: [coordinationensembles, coordinationensembles/scale]
   verbs: [create, delete, deletecollection, patch, update]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: quorate-operator
+  labels:
+    app.kubernetes.io/name: quorate-operator
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: quorate-operator
+subjects:
+- kind: ServiceAccount
+  name: quorate-operator
+  namespace: quorate-system
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -182,6 +182,23 @@ subjects:
 - kind: ServiceAccount
   name: quorate-operator
   namespace: quorate-system
+---
+# Adds a sidecar to pods with the label quorate.dev/inject. Other pods never reach the operator, and no pod depends on it.
+apiVersion: v1
+kind: Service
+metadata:
+  name: quorate-webhook
+  namespace: quorate-system
+  labels:
+    app.kubernetes.io/name: quorate-operator
+spec:
+  selector:
+    app.kubernetes.io/name: quorate-operator
+  ports:
+  - name: webhook
+    port: 443
+    targetPort: webhook
+    appProtocol: https
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -256,23 +273,6 @@ spec:
           readOnlyRootFilesystem: true
           capabilities:
             drop: [ALL]
----
-# Adds a sidecar to pods with the label quorate.dev/inject. Other pods never reach the operator, and no pod depends on it.
-apiVersion: v1
-kind: Service
-metadata:
-  name: quorate-webhook
-  namespace: quorate-system
-  labels:
-    app.kubernetes.io/name: quorate-operator
-spec:
-  selector:
-    app.kubernetes.io/name: quorate-operator
-  ports:
-  - name: webhook
-    port: 443
-    targetPort: webhook
-    appProtocol: https
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
