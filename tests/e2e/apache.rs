@@ -1,7 +1,5 @@
 //! An ensemble of Apache ZooKeeper in a StatefulSet, and the scenario of a power cut with it, for comparison.
 //!
-//! In: an empty namespace, and the image that `tests/e2e/run` builds. Out: report lines.
-//!
 //! Invariants:
 //! * the write gap and lost sessions are reported, but no limit applies to them.
 //!
@@ -15,13 +13,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::cluster::{self, json, kubectl, until};
-use crate::losses::{GATEWAY, cut_under_sessions};
+use crate::cluster::{self, client_address, json, kubectl, until};
+use crate::losses::{GATEWAY, power_off_under_load};
 use crate::report::Report;
-use crate::scenarios::SOON;
+use crate::scenarios::CHANGE_TIMEOUT;
 
 /// Timeout for a server's reply to a four-letter word.
-const REPLY: Duration = Duration::from_secs(2);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Three servers on three nodes, with ZooKeeper's default settings and `emptyDir` volumes.
 const ENSEMBLE: &str = r#"{apiVersion: v1, kind: List, items: [
     {apiVersion: v1, kind: ConfigMap, metadata: {name: zk}, data: {zoo.cfg: "\
@@ -53,7 +51,7 @@ async fn start(namespace: &str) -> anyhow::Result<()> {
 /// The leader's node loses power while clients with sessions of 10 s write.
 pub async fn sessions(namespace: &str, report: &Report) -> anyhow::Result<()> {
     start(namespace).await?;
-    let node = until(&format!("the leader runs on another node than {GATEWAY}"), SOON, || async {
+    let node = until(&format!("the leader runs on another node than {GATEWAY}"), CHANGE_TIMEOUT, || async {
         let Some(leader) = leader(namespace).await? else { return Ok(None) };
         let node = leader["spec"]["nodeName"].as_str().context("the pod runs on no node")?.to_owned();
         if node != GATEWAY {
@@ -66,9 +64,8 @@ pub async fn sessions(namespace: &str, report: &Report) -> anyhow::Result<()> {
         Ok(None)
     })
     .await?;
-    let service = json(namespace, &["service/zk-client"]).await?;
-    let host = service["spec"]["clusterIP"].as_str().context("the Service has no address")?;
-    let stats = cut_under_sessions(&format!("{host}:2181"), &node).await?;
+    let address = client_address(namespace, "zk-client").await?;
+    let stats = power_off_under_load(&address, &node).await?;
     report.log(format!("Apache ZooKeeper: {stats}"));
     ensure!(stats.writes > 0, "no write was acknowledged");
     Ok(())
@@ -79,7 +76,7 @@ async fn leader(namespace: &str) -> anyhow::Result<Option<Value>> {
     let list = json(namespace, &["pods", "-l", "app=zk"]).await?;
     for pod in list["items"].as_array().into_iter().flatten() {
         let Some(host) = pod["status"]["podIP"].as_str() else { continue };
-        let reply = timeout(REPLY, srvr(host)).await;
+        let reply = timeout(REPLY_TIMEOUT, srvr(host)).await;
         if reply.is_ok_and(|reply| reply.is_ok_and(|reply| reply.contains("Mode: leader"))) {
             return Ok(Some(pod.clone()));
         }

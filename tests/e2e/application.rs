@@ -1,7 +1,5 @@
 //! Scenarios of an application whose pods contain the members of an ensemble.
 //!
-//! In: an empty namespace. Out: report lines, and an error if the scenario fails.
-//!
 //! Invariants:
 //! * clients write all the time, and every acknowledged write is present at the end.
 //!
@@ -15,10 +13,10 @@ use serde_json::{Value, json};
 use crate::chaos::{Frozen, freeze};
 use crate::checker::Checker;
 use crate::cluster::{apply, ensemble, json, kubectl, never, pods, settled, until, wait};
-use crate::losses::cut_leader;
+use crate::losses::power_off_leader;
 use crate::report::{Disruption, Report};
-use crate::scenarios::{READY, ROLLOUT, SMALL, SOON, address};
-use crate::sidecars::shell;
+use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, ROLLOUT_TIMEOUT, address};
+use crate::sidecars::shell_pod_template;
 
 /// Returns the StatefulSet of the application, whose containers run `quorate shell`.
 fn shop(replicas: u32, image: &str) -> Value {
@@ -49,7 +47,9 @@ const IN_SHOP: &str = "deployment: {mode: Sidecar, statefulSet: shop}";
 
 /// Waits until the committed configuration has `count` voters.
 async fn voters(namespace: &str, count: u32) -> anyhow::Result<()> {
-    wait(namespace, "ens/main", &format!("jsonpath={{.status.votingMembers}}={count}"), SOON).await.map(drop)
+    wait(namespace, "ens/main", &format!("jsonpath={{.status.votingMembers}}={count}"), CHANGE_TIMEOUT)
+        .await
+        .map(drop)
 }
 
 /// The application is rolled out again while a member hangs, scaled from 3 to 5 pods and back, loses a pod and a volume, gets a
@@ -57,19 +57,19 @@ async fn voters(namespace: &str, count: u32) -> anyhow::Result<()> {
 pub async fn members(namespace: &str, report: &Report) -> anyhow::Result<()> {
     kubectl(namespace, &["label", "namespace", namespace, "pod-security.kubernetes.io/enforce=restricted"])
         .await?;
-    ensemble(namespace, &format!("{{replicas: 3, {IN_SHOP}, {SMALL}}}")).await?;
+    ensemble(namespace, &format!("{{replicas: 3, {IN_SHOP}, {DEFAULT_STORAGE}}}")).await?;
     apply(namespace, &shop(3, "quorate:dev").to_string()).await?;
-    let took = settled(namespace, READY).await?;
+    let took = settled(namespace, READY_TIMEOUT).await?;
     report.log(format!("three pods with members settled in {:.0} s", took.as_secs_f64()));
-    wait(namespace, "pdb/main", "jsonpath={.status.currentHealthy}=3", SOON).await?;
-    wait(namespace, "pdb/main", "jsonpath={.status.disruptionsAllowed}=1", SOON).await?;
+    wait(namespace, "pdb/main", "jsonpath={.status.currentHealthy}=3", CHANGE_TIMEOUT).await?;
+    wait(namespace, "pdb/main", "jsonpath={.status.disruptionsAllowed}=1", CHANGE_TIMEOUT).await?;
     let checker = Checker::start(&address(namespace).await?).await?;
 
     // While a member hangs, no other pod may be replaced, although the StatefulSet controller alone would do it.
     let leader = json(namespace, &["ens/main"]).await?["status"]["quorum"]["leaderPod"].clone();
     let hanging = if leader == "shop-0" { "shop-1" } else { "shop-0" };
     freeze(namespace, hanging, Frozen::Yes).await?;
-    wait(namespace, &format!("pod/{hanging}"), "condition=Ready=false", SOON).await?;
+    wait(namespace, &format!("pod/{hanging}"), "condition=Ready=false", CHANGE_TIMEOUT).await?;
     kubectl(namespace, &["rollout", "restart", "statefulset/shop"]).await?;
     never(Duration::from_secs(20), || async {
         let pods = pods(namespace).await?;
@@ -79,27 +79,27 @@ pub async fn members(namespace: &str, report: &Report) -> anyhow::Result<()> {
     .context("a pod was replaced while another member hung")?;
     freeze(namespace, hanging, Frozen::No).await?;
     kubectl(namespace, &["rollout", "status", "statefulset/shop", "--timeout=300s"]).await?;
-    settled(namespace, READY).await.context("after the rollout")?;
+    settled(namespace, READY_TIMEOUT).await.context("after the rollout")?;
 
     kubectl(namespace, &["scale", "statefulset/shop", "--replicas=5"]).await?;
     kubectl(namespace, &["scale", "ens/main", "--replicas=5"]).await?;
     voters(namespace, 5).await?;
-    settled(namespace, READY).await.context("with 5 members")?;
+    settled(namespace, READY_TIMEOUT).await.context("with 5 members")?;
     let refusal = kubectl(namespace, &["scale", "statefulset/shop", "--replicas=3"]).await;
     let refusal = refusal.expect_err("the last two pods are voters").to_string();
     ensure!(refusal.contains("kubectl scale ens/main --replicas=3"), "the error has no advice: {refusal}");
     kubectl(namespace, &["scale", "ens/main", "--replicas=3"]).await?;
     voters(namespace, 3).await?;
-    settled(namespace, READY).await.context("with two observers")?;
+    settled(namespace, READY_TIMEOUT).await.context("with two observers")?;
     kubectl(namespace, &["scale", "statefulset/shop", "--replicas=3"]).await?;
-    until("two members have left", SOON, || async {
+    until("two members have left", CHANGE_TIMEOUT, || async {
         let members = json(namespace, &["ens/main"]).await?["status"]["members"].as_array().map(Vec::len);
         Ok((members == Some(3)).then_some(()))
     })
     .await?;
 
     kubectl(namespace, &["delete", "pod", "shop-2"]).await?;
-    settled(namespace, READY).await.context("after the deletion of a pod")?;
+    settled(namespace, READY_TIMEOUT).await.context("after the deletion of a pod")?;
     let disk = async || {
         let main = json(namespace, &["ens/main"]).await?;
         let member = main["status"]["members"][1].clone();
@@ -108,26 +108,26 @@ pub async fn members(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let (before, _) = disk().await?;
     kubectl(namespace, &["delete", "pvc", "data-main-member-1", "--wait=false"]).await?;
     kubectl(namespace, &["delete", "pod", "shop-1"]).await?;
-    until("the member with a new volume is in sync", ROLLOUT, || async {
+    until("the member with a new volume is in sync", ROLLOUT_TIMEOUT, || async {
         let (now, is_active) = disk().await?;
         Ok((now != before && is_active).then_some(()))
     })
     .await?;
-    settled(namespace, READY).await.context("after the loss of a volume")?;
+    settled(namespace, READY_TIMEOUT).await.context("after the loss of a volume")?;
     bad_image(namespace).await?;
-    let verdict = checker.end().await?;
+    let stats = checker.end().await?;
     kubectl(namespace, &["scale", "statefulset/shop", "--replicas=0"]).await?;
-    wait(namespace, "ens/main", "jsonpath={.status.phase}=Hibernated", SOON).await?;
+    wait(namespace, "ens/main", "jsonpath={.status.phase}=Hibernated", CHANGE_TIMEOUT).await?;
     kubectl(namespace, &["scale", "statefulset/shop", "--replicas=3"]).await?;
-    wait(namespace, "ens/main", "jsonpath={.status.phase}=Running", SOON).await?;
-    settled(namespace, READY).await.context("after hibernation")?;
-    verdict.verify(&address(namespace).await?).await.context("after hibernation")?;
-    report.judge(Disruption::Silence, &verdict)
+    wait(namespace, "ens/main", "jsonpath={.status.phase}=Running", CHANGE_TIMEOUT).await?;
+    settled(namespace, READY_TIMEOUT).await.context("after hibernation")?;
+    stats.verify(&address(namespace).await?).await.context("after hibernation")?;
+    report.check_clients(Disruption::Silence, &stats)
 }
 
 /// A node loses power, with the leader in a pod of the application, and with sidecars of another application.
 pub async fn node_lost(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    ensemble(namespace, &format!("{{replicas: 3, {IN_SHOP}, {SMALL}}}")).await?;
+    ensemble(namespace, &format!("{{replicas: 3, {IN_SHOP}, {DEFAULT_STORAGE}}}")).await?;
     let mut shop = shop(3, "quorate:dev");
     // One pod on each node.
     shop["spec"]["template"]["spec"]["topologySpreadConstraints"] = json!([{
@@ -135,22 +135,22 @@ pub async fn node_lost(namespace: &str, report: &Report) -> anyhow::Result<()> {
         "labelSelector": {"matchLabels": {"app": "shop"}},
     }]);
     apply(namespace, &shop.to_string()).await?;
-    settled(namespace, READY).await?;
-    let reader = shell("reader", &[], "Always");
+    settled(namespace, READY_TIMEOUT).await?;
+    let reader = shell_pod_template("reader", &[], "Always");
     let deployment = json!({
         "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "reader"},
         "spec": {"replicas": 6, "selector": {"matchLabels": {"app": "reader"}}, "template": reader},
     });
     apply(namespace, &deployment.to_string()).await?;
-    wait(namespace, "deployment/reader", "jsonpath={.status.readyReplicas}=6", SOON).await?;
-    report.judge(Disruption::Silence, &cut_leader(namespace).await?)?;
-    wait(namespace, "deployment/reader", "jsonpath={.status.readyReplicas}=6", SOON).await.map(drop)
+    wait(namespace, "deployment/reader", "jsonpath={.status.readyReplicas}=6", CHANGE_TIMEOUT).await?;
+    report.check_clients(Disruption::Silence, &power_off_leader(namespace).await?)?;
+    wait(namespace, "deployment/reader", "jsonpath={.status.readyReplicas}=6", CHANGE_TIMEOUT).await.map(drop)
 }
 
 /// The rollout of a broken image of the application stops after its first pod, whose member still serves.
 async fn bad_image(namespace: &str) -> anyhow::Result<()> {
     kubectl(namespace, &["set", "image", "statefulset/shop", "shop=quorate:none"]).await?;
-    until("the status names the failed container", SOON, || async {
+    until("the status names the failed container", CHANGE_TIMEOUT, || async {
         let main = json(namespace, &["ens/main"]).await?;
         let conditions = main["status"]["conditions"].as_array().cloned().unwrap_or_default();
         let accepted = conditions.into_iter().find(|condition| condition["type"] == "SpecAccepted");
@@ -158,8 +158,8 @@ async fn bad_image(namespace: &str) -> anyhow::Result<()> {
         Ok(message.contains("pod shop-2: container shop: ").then_some(()))
     })
     .await?;
-    settled(namespace, READY).await.context("with a broken image of the application")?;
+    settled(namespace, READY_TIMEOUT).await.context("with a broken image of the application")?;
     kubectl(namespace, &["set", "image", "statefulset/shop", "shop=quorate:dev"]).await?;
     kubectl(namespace, &["rollout", "status", "statefulset/shop", "--timeout=300s"]).await?;
-    settled(namespace, READY).await.context("with the previous image").map(drop)
+    settled(namespace, READY_TIMEOUT).await.context("with the previous image").map(drop)
 }

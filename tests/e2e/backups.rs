@@ -1,6 +1,4 @@
-//! Scenarios of scheduled backups, to a bucket of SeaweedFS and to a volume, and of an ensemble that begins with one.
-//!
-//! In: an empty namespace, and the image that `tests/e2e/run` builds of SeaweedFS. Out: report lines.
+//! Scenarios of scheduled backups, to a bucket of SeaweedFS and to a volume, and of restoring one.
 //!
 //! Invariants:
 //! * backups are taken while clients write.
@@ -9,14 +7,16 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 
 use crate::checker::Checker;
-use crate::cluster::{apply, condition, ensemble, json, kubectl, patch, run, settled, until, wait};
+use crate::cluster::{
+    apply, client_address, condition, ensemble, json, kubectl, patch, run, settled, until, wait,
+};
 use crate::plugin::plugin;
 use crate::report::{Disruption, Report};
-use crate::scenarios::{READY, SMALL, SOON, address};
+use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, address};
 use crate::sizes::delete_with_data;
 
 /// The store with its credentials, and a volume for other backups.
@@ -63,13 +63,13 @@ fn secret_key(key: &str) -> String {
 
 /// Waits until the store has a bucket.
 async fn start_store(namespace: &str) -> anyhow::Result<()> {
-    wait(namespace, "pod/store", "condition=Ready", SOON).await?;
+    wait(namespace, "pod/store", "condition=Ready", CHANGE_TIMEOUT).await?;
     let exec = ["--namespace", namespace, "exec", "-i", "store", "--", "/usr/local/bin/weed", "shell"];
     let created = || async {
         let output = run("kubectl", &exec, "s3.bucket.create -name backups\ns3.bucket.list\n").await;
         Ok(output.is_ok_and(|output| output.contains("backups")).then_some(()))
     };
-    until("the store has a bucket", SOON, created).await
+    until("the store has a bucket", CHANGE_TIMEOUT, created).await
 }
 
 /// Backups go to the bucket by a schedule, and to a volume after a change of the spec. A failure is reported.
@@ -77,8 +77,8 @@ pub async fn scheduled(namespace: &str, report: &Report) -> anyhow::Result<()> {
     apply(namespace, STORE).await?;
     let to = format!("{{s3: {{url: 's3://backups/main', {BUCKET}}}}}");
     let backup = format!("backup: {{schedule: '* * * * *', retain: 2, to: {to}}}");
-    ensemble(namespace, &format!("{{replicas: 3, {SMALL}, {backup}}}")).await?;
-    settled(namespace, READY).await?;
+    ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}, {backup}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     start_store(namespace).await?;
     let checker = Checker::start(&address(namespace).await?).await?;
 
@@ -87,27 +87,27 @@ pub async fn scheduled(namespace: &str, report: &Report) -> anyhow::Result<()> {
     };
     let taken = plugin(namespace, "backup main").await?;
     ensure!(taken.contains("s3://backups/main/quorate-2") && taken.contains(" nodes with "), "{taken}");
-    wait(namespace, "ens/main", "jsonpath={.status.backup.lastSuccessfulTime}", SOON).await?;
+    wait(namespace, "ens/main", "jsonpath={.status.backup.lastSuccessfulTime}", CHANGE_TIMEOUT).await?;
     plugin(namespace, "backup main").await?;
     let third = plugin(namespace, "backup main").await?;
     ensure!(third.contains("deleted s3://backups/main/quorate-2"), "old backups stay: {third}");
 
     kubectl(namespace, &["patch", "secret/store", "-p", &secret_key("wrong")]).await?;
-    until("a failed backup is reported", SOON, || healthy("False")).await?;
+    until("a failed backup is reported", CHANGE_TIMEOUT, || healthy("False")).await?;
     kubectl(namespace, &["patch", "secret/store", "-p", &secret_key("secret")]).await?;
     plugin(namespace, "backup main").await?;
-    until("the next one succeeds", SOON, || healthy("True")).await?;
+    until("the next one succeeds", CHANGE_TIMEOUT, || healthy("True")).await?;
 
     patch(namespace, r#"{"backup": {"to": {"s3": null, "volume": {"claimName": "backups"}}}}"#).await?;
     let argument = "jsonpath={.spec.jobTemplate.spec.template.spec.containers[0].args[2]}=/backup/main/";
-    wait(namespace, "cronjob/main-backup", argument, SOON).await?;
+    wait(namespace, "cronjob/main-backup", argument, CHANGE_TIMEOUT).await?;
     let taken = plugin(namespace, "backup main").await?;
     ensure!(taken.contains("/backup/main/quorate-2"), "{taken}");
     patch(namespace, r#"{"backup": null}"#).await?;
-    wait(namespace, "cronjob/main-backup", "delete", SOON).await?;
-    wait(namespace, "secret/main-backup", "delete", SOON).await?;
+    wait(namespace, "cronjob/main-backup", "delete", CHANGE_TIMEOUT).await?;
+    wait(namespace, "secret/main-backup", "delete", CHANGE_TIMEOUT).await?;
     ensure!(json(namespace, &["pvc/backups"]).await?["status"]["phase"] == "Bound", "the backups are gone");
-    report.judge(Disruption::None, &checker.end().await?)
+    report.check_clients(Disruption::None, &checker.end().await?)
 }
 
 /// A Service whose address stays the same for the old and the new ensemble.
@@ -121,18 +121,17 @@ spec: {selector: {app.kubernetes.io/name: quorate}, ports: [{port: 2181}]}
 const LONG_SESSIONS: &str = "config: {maxSessionTimeout: 300000}";
 const SESSION_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// E-19: an ensemble is deleted with all of its data, and a new one with another name begins with its backup. A client that has
+/// E-19: an ensemble is deleted with all of its data, and a new one with another name is restored from its backup. A client that has
 /// seen later txns learns that its session has expired.
 pub async fn restore_from_s3(namespace: &str, report: &Report) -> anyhow::Result<()> {
     apply(namespace, STORE).await?;
     apply(namespace, CLIENTS).await?;
     let backup =
         format!("backup: {{schedule: '@yearly', to: {{s3: {{url: 's3://backups/main', {BUCKET}}}}}}}");
-    ensemble(namespace, &format!("{{replicas: 3, {SMALL}, {LONG_SESSIONS}, {backup}}}")).await?;
-    settled(namespace, READY).await?;
+    ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}, {LONG_SESSIONS}, {backup}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     start_store(namespace).await?;
-    let service = json(namespace, &["service/clients"]).await?;
-    let address = format!("{}:2181", service["spec"]["clusterIP"].as_str().context("no address")?);
+    let address = client_address(namespace, "clients").await?;
     let client = Client::connector().with_session_timeout(SESSION_TIMEOUT).connect(&address).await?;
     let (persistent, ephemeral) = (CreateMode::Persistent, CreateMode::Ephemeral);
     let (kept, _) = client.create("/kept", b"1", &persistent.with_acls(Acls::anyone_all())).await?;
@@ -140,7 +139,7 @@ pub async fn restore_from_s3(namespace: &str, report: &Report) -> anyhow::Result
     plugin(namespace, "backup main").await?;
     // The next epoch has txns that are not in the backup.
     plugin(namespace, "transfer main").await?;
-    until("a write after the backup", SOON, || async {
+    until("a write after the backup", CHANGE_TIMEOUT, || async {
         let created = client.create("/lost", b"", &persistent.with_acls(Acls::anyone_all())).await;
         Ok(matches!(created, Ok(_) | Err(Error::NodeExists)).then_some(()))
     })
@@ -153,15 +152,15 @@ pub async fn restore_from_s3(namespace: &str, report: &Report) -> anyhow::Result
 
     kubectl(namespace, &["patch", "secret/store", "-p", &secret_key("wrong")]).await?;
     apply(namespace, &new).await?;
-    until("the status has the error", SOON, || async {
+    until("the status has the error", CHANGE_TIMEOUT, || async {
         let status = json(namespace, &["ens/other"]).await?["status"].to_string();
         Ok((status.contains("RestoreFailed") && status.contains("SignatureDoesNotMatch")).then_some(()))
     })
     .await?;
     kubectl(namespace, &["patch", "secret/store", "-p", &secret_key("secret")]).await?;
-    let ready = wait(namespace, "ens/other", "condition=Ready", SOON).await?;
+    let ready = wait(namespace, "ens/other", "condition=Ready", CHANGE_TIMEOUT).await?;
     report.log(format!("ready {:.0} s after the credentials were corrected", ready.as_secs_f64()));
-    until("the old client learns that its session has expired", SOON, || async {
+    until("the old client learns that its session has expired", CHANGE_TIMEOUT, || async {
         Ok(matches!(client.get_data("/kept").await, Err(Error::SessionExpired)).then_some(()))
     })
     .await?;

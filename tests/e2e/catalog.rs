@@ -57,15 +57,15 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// minutes, although the manifest is applied again.
         "E-01", Unlimited => sizes::create(namespace, coverage, report);
         /// Members are OOM-killed until the quorum is lost; correcting `resources` is enough.
-        "E-07", Limited => faults::memory(namespace, report);
+        "E-07", Limited => faults::out_of_memory(namespace, report);
         /// A rolling upgrade replaces the leader last, whichever ordinal it has, also with `dataLog`.
         "E-10", Limited => rollouts::upgrade(namespace, coverage, report);
         /// Scaling from 3 to 5 members, also with `dataLog`, never commits a configuration with 4 voters.
-        "E-02", Limited => sizes::grow(namespace, coverage, report);
+        "E-02", Limited => sizes::scale_up(namespace, coverage, report);
         /// Scaling from 5 to 3 members works although it removes the leader.
-        "E-04", Limited => sizes::shrink_with_leader(namespace, report);
+        "E-04", Limited => sizes::scale_down_with_leader(namespace, report);
         /// Scaling from 3 to 1 and back to 3 members keeps the PVCs.
-        "E-05", Limited => sizes::shrink_and_grow(namespace, report);
+        "E-05", Limited => sizes::scale_down_and_up(namespace, report);
         /// An ensemble recreated under its name has its data, if its identity Secret exists.
         "E-06", Limited => volumes::recreated(namespace);
         /// The rollout of an image that does not start stops after one pod; it is reverted, and a working image is rolled out.
@@ -84,7 +84,7 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// Members with data get a separate log volume, one at a time, while clients write and another pod is deleted.
         "log-volume", Limited => volumes::separate_log(namespace, report);
         /// An ensemble with full volumes serves reads, and also writes once the volumes are expanded.
-        "E-18", Limited => volumes::full(namespace, report);
+        "E-18", Limited => volumes::full_volumes(namespace, report);
         /// Members run under the `restricted` Pod Security Standard, and from an image with an arbitrary user id.
         "E-29", Limited => faults::restricted(namespace, report);
         /// `kubectl diff` shows no difference, and the operator leaves other managers' fields alone.
@@ -138,7 +138,7 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// cert-manager issues the certificate, renews it every half minute, and issues another after its Secret is deleted.
         "cert-manager", Limited, needs [CertManager] => cert_manager::renewals(namespace, report);
         /// Every member has an external address, which is removed with its pod.
-        "E-28", Limited => access::outside(namespace);
+        "E-28", Limited => access::external_addresses(namespace);
         /// Clients need a user name and a password; a new user works without a restart.
         "users", Limited => access::users(namespace);
         /// Sidecars serve a Job and a Deployment on loopback and end with their pods; the membership does not change.
@@ -146,7 +146,7 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// A killed sidecar restarts without its application; pods that start while the ensemble is hibernated are served later.
         "sidecar-faults", Limited => sidecars::faults(namespace, report);
         /// Fifty pods with sidecars start at once and terminate; reads on loopback are compared with reads through the Service.
-        "sidecars-many", Limited => sidecars::many(namespace, report);
+        "sidecars-many", Limited => sidecars::mass_start(namespace, report);
         /// An application's StatefulSet with a member in each pod starts, is rolled out again, and loses no data.
         "members-inside", Limited => sidecars::members_inside(namespace, report);
         /// The operator manages members in an application's StatefulSet through a rollout, scaling to 5, 3, 0 and 3, a deleted
@@ -182,7 +182,7 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// The active operator is frozen, and the standby takes over.
         "E-09", Exclusive => outages::frozen_operator(namespace, report);
         /// A rollout completes although the API server is down for a minute.
-        "E-31", Exclusive => outages::no_api(namespace, report);
+        "E-31", Exclusive => outages::api_outage(namespace, report);
         /// The manual's first steps work; Prometheus has data for every panel of the dashboard, and alerts only when the quorum
         /// is lost.
         "E-33", Exclusive, needs [Prometheus] => monitoring::first_steps(namespace, report);

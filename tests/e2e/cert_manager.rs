@@ -1,19 +1,17 @@
 //! The scenario of an ensemble whose certificate cert-manager issues.
 //!
-//! In: a namespace, and the image and CRDs of `tests/e2e/cert-manager/install`. Out: an error if the scenario fails.
-//!
 //! Invariants:
 //! * clients write all the time, and no pod is restarted for a certificate;
 //! * cert-manager serves this namespace only, and is deleted with it.
 //!
 //! See also: certificates of the operator's own CA (`tls`).
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 
 use crate::checker::Checker;
-use crate::cluster::{apply, condition, ensemble, json, kubectl, patch, settled, until, wait};
+use crate::cluster::{apply, condition, ensemble, kubectl, patch, service_ip, settled, until, wait};
 use crate::report::{Disruption, Report};
-use crate::scenarios::{READY, SMALL, SOON, address};
+use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, address};
 use crate::tls;
 
 /// The cert-manager Deployment, with all permissions in its namespace.
@@ -46,18 +44,20 @@ const TLS: &str = "{certificateLifetime: 1h, renewBefore: 59m30s, \
 pub async fn renewals(namespace: &str, report: &Report) -> anyhow::Result<()> {
     apply(namespace, CERT_MANAGER).await?;
     apply(namespace, ISSUER).await?;
-    wait(namespace, "issuer/company", "condition=Ready", SOON).await?;
-    ensemble(namespace, &format!("{{replicas: 3, tls: {TLS}, {SMALL}}}")).await?;
-    let time = settled(namespace, READY).await?;
+    wait(namespace, "issuer/company", "condition=Ready", CHANGE_TIMEOUT).await?;
+    ensemble(namespace, &format!("{{replicas: 3, tls: {TLS}, {DEFAULT_STORAGE}}}")).await?;
+    let time = settled(namespace, READY_TIMEOUT).await?;
     report.log(format!("ready with a certificate after {:.0} s", time.as_secs_f64()));
     let checker = Checker::start(&address(namespace).await?).await?;
     let before = tls::restarts(namespace).await?;
     let mut known = vec![tls::new_certificate(namespace, &[]).await?];
 
-    let service = json(namespace, &["service/main-client"]).await?;
-    let host = service["spec"]["clusterIP"].as_str().context("the Service has no address")?;
+    let host = service_ip(namespace, "main-client").await?;
     patch(namespace, &format!(r#"{{"tls": {{"extraSANs": [{host:?}]}}}}"#)).await?;
-    until("a client connects with TLS", SOON, || async { Ok(tls::read(namespace, host).await.ok()) }).await?;
+    until("a client connects with TLS", CHANGE_TIMEOUT, || async {
+        Ok(tls::read(namespace, &host).await.ok())
+    })
+    .await?;
     for _ in 0..2 {
         known.push(tls::new_certificate(namespace, &known).await?);
     }
@@ -65,10 +65,10 @@ pub async fn renewals(namespace: &str, report: &Report) -> anyhow::Result<()> {
 
     kubectl(namespace, &["delete", "secret/main-tls"]).await?;
     known.push(tls::new_certificate(namespace, &known).await?);
-    tls::read(namespace, host).await?;
-    wait(namespace, "ens/main", "condition=Ready", SOON).await?;
+    tls::read(namespace, &host).await?;
+    wait(namespace, "ens/main", "condition=Ready", CHANGE_TIMEOUT).await?;
     let (status, reason) = condition(namespace, "CertificatesReady").await?;
     ensure!((&*status, &*reason) == ("True", "Valid"), "certificates are {status}, {reason}");
     ensure!(tls::restarts(namespace).await? == before, "a server was restarted");
-    report.judge(Disruption::None, &checker.end().await?)
+    report.check_clients(Disruption::None, &checker.end().await?)
 }

@@ -1,7 +1,5 @@
 //! Fault injection from outside of Kubernetes: killed or frozen processes, nodes without power, network partitions.
 //!
-//! In: a pod or a node. Out: the fault, without any warning to the cluster.
-//!
 //! Invariants:
 //! * a killed process gets SIGKILL and nothing else;
 //! * no packet leaves a node that loses its power, not even the kernel's resets of its connections.
@@ -33,7 +31,7 @@ pub async fn kill_command(namespace: &str, pod: &str, word: &str) -> anyhow::Res
     let object = json(namespace, &[&format!("pod/{pod}")]).await?;
     let group = format!("/pod{}/", object["metadata"]["uid"].as_str().context("the pod has no uid")?);
     let is_target = |process: &Path| is_server(process, &group) && has_word(process, word);
-    let processes = fs::read_dir("/proc").context("read /proc")?.flatten();
+    let processes = fs::read_dir("/proc").context("cannot read /proc")?.flatten();
     let process = processes.map(|entry| entry.path()).find(|process| is_target(process));
     let process = process.with_context(|| format!("no {word} of {pod} runs on this machine"))?;
     kill(&[process.file_name().context("the process has no id")?.to_string_lossy().into_owned()]).await
@@ -71,7 +69,7 @@ fn servers(pods: &[Value]) -> anyhow::Result<Vec<String>> {
     for pod in pods {
         let (name, uid) = (&pod["metadata"]["name"], pod["metadata"]["uid"].as_str());
         let group = format!("/pod{}/", uid.context("the pod has no uid")?);
-        let processes = fs::read_dir("/proc").context("read /proc")?.flatten();
+        let processes = fs::read_dir("/proc").context("cannot read /proc")?.flatten();
         let processes = processes.map(|entry| entry.path()).filter(|process| is_server(process, &group));
         // The pod of an application also has processes that are not a server.
         let server = processes.min_by_key(|process| !has_word(process, "server"));
@@ -102,12 +100,15 @@ pub async fn cut_power(node: &str) -> anyhow::Result<()> {
     };
     // A bridge has the lowest hardware address of its ports. If that were the node's, the control plane would change its own
     // address with the cut, and all other nodes would lose the API server and DNS for 5 s. An address that was set stays.
-    let bridge = ip(&["-json", "link", "show", BRIDGE]).await.context("read the address of the bridge")?;
+    let bridge =
+        ip(&["-json", "link", "show", BRIDGE]).await.context("cannot read the address of the bridge")?;
     let bridge: Value = serde_json::from_str(&bridge)?;
     let address = bridge[0]["address"].as_str().context("the bridge has no address")?;
-    ip(&["link", "set", BRIDGE, "address", address]).await.context("keep the address of the bridge")?;
+    ip(&["link", "set", BRIDGE, "address", address])
+        .await
+        .context("cannot keep the address of the bridge")?;
     // The peer of the node's only interface is in the control plane's network namespace. Deleting it deletes both.
-    ip(&["link", "delete", node]).await.context("cut the node's link")?;
+    ip(&["link", "delete", node]).await.context("cannot cut the node's link")?;
     kube(&["kill", node]).await.map(drop)
 }
 

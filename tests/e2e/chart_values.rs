@@ -56,15 +56,15 @@ impl<'a> Effect<'a> {
             let ((kind, pointer), content) = (place.split_once(' ')?, serde_json::from_str(content).ok()?);
             Some(Effect { value, setting, kind, pointer, content })
         };
-        parse().with_context(|| format!("this is no effect: {line}"))
+        parse().with_context(|| format!("cannot parse the effect {line}"))
     }
 }
 
 /// Renders the chart with each value, and checks its effect.
-pub async fn each_has_its_effect() -> anyhow::Result<()> {
+pub async fn check_each_value() -> anyhow::Result<()> {
     let defaults =
-        std::fs::read_to_string(format!("{CHART}/values.yaml")).context("read the chart's values")?;
-    let defaults: Value = serde_yaml::from_str(&defaults).context("read the chart's values")?;
+        std::fs::read_to_string(format!("{CHART}/values.yaml")).context("cannot read the chart's values")?;
+    let defaults: Value = serde_yaml::from_str(&defaults).context("cannot read the chart's values")?;
     let effects: Vec<Effect<'_>> = EFFECTS.trim().lines().map(Effect::parse).collect::<Result<_, _>>()?;
     for value in paths(&defaults) {
         let is_tested = |tested: &str| value == tested || value.starts_with(&format!("{tested}."));

@@ -1,7 +1,5 @@
 //! The scenario of the ways to install the operator: with Helm for the cluster or for one namespace, and with plain manifests.
 //!
-//! In: an empty namespace. Out: report lines, and an error if the scenario fails.
-//!
 //! Invariants:
 //! * the operator for the whole cluster runs again at the end, even after a failure.
 //!
@@ -16,22 +14,22 @@ use crate::chart_values;
 use crate::checker::Checker;
 use crate::cluster::{self, ensemble, kubectl, patch, pods, settled, wait};
 use crate::report::{Disruption, Report};
-use crate::scenarios::{READY, SOON, address};
+use crate::scenarios::{CHANGE_TIMEOUT, READY_TIMEOUT, address};
 
 /// E-00: `helm uninstall` leaves ensembles running, and an operator from the plain manifests takes over.
 pub async fn install(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let plain = concat!(env!("CARGO_MANIFEST_DIR"), "/manifests/quorate-operator.yaml");
     monitors_depend_on_cluster().await?;
-    chart_values::each_has_its_effect().await?;
+    chart_values::check_each_value().await?;
     ensemble(namespace, "{replicas: 1, image: {tag: dev}, storage: {data: {size: 1Gi}}}").await?;
-    wait(namespace, "ens/main", "condition=Ready", READY).await?;
+    wait(namespace, "ens/main", "condition=Ready", READY_TIMEOUT).await?;
     let checker = Checker::start(&address(namespace).await?).await?;
     let replaced = replace_operator(namespace, plain).await;
     // Also after a failure, since later scenarios need the operator.
     crate::install().await?;
     replaced?;
     cluster::run("helm", &["test", "quorate", "--namespace", "quorate-system"], "").await?;
-    report.judge(Disruption::Scaling, &checker.end().await?)
+    report.check_clients(Disruption::Scaling, &checker.end().await?)
 }
 
 /// Uninstalls the chart, and runs an operator for one namespace, and then one from the plain manifests. Deletes both.
@@ -74,7 +72,7 @@ async fn monitors_depend_on_cluster() -> anyhow::Result<()> {
 /// Parses the objects of a file, and sorts them by kind and name.
 pub fn objects(yaml: &str) -> anyhow::Result<Vec<Value>> {
     let documents = serde_yaml::Deserializer::from_str(yaml).map(Value::deserialize);
-    let mut objects = documents.collect::<Result<Vec<Value>, _>>().context("read YAML")?;
+    let mut objects = documents.collect::<Result<Vec<Value>, _>>().context("cannot read YAML")?;
     objects.retain(|object| !object.is_null());
     objects.sort_by_key(|object| (object["kind"].to_string(), object["metadata"]["name"].to_string()));
     Ok(objects)
@@ -83,10 +81,10 @@ pub fn objects(yaml: &str) -> anyhow::Result<Vec<Value>> {
 async fn serve_by_plain_manifests(namespace: &str, plain: &str) -> anyhow::Result<()> {
     ensure!(pods(namespace).await?.len() == 1, "the ensemble was deleted with the chart");
     kubectl("quorate-system", &["apply", "-f", plain]).await?;
-    wait("quorate-system", "deployment/quorate-operator", "condition=Available", SOON).await?;
+    wait("quorate-system", "deployment/quorate-operator", "condition=Available", CHANGE_TIMEOUT).await?;
     kubectl(namespace, &["scale", "ens/main", "--replicas=3"]).await?;
-    wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=3", SOON).await?;
-    settled(namespace, SOON).await.map(drop)
+    wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=3", CHANGE_TIMEOUT).await?;
+    settled(namespace, CHANGE_TIMEOUT).await.map(drop)
 }
 
 /// Installs an operator for this namespace only, which has a Role and no ClusterRole.
@@ -106,11 +104,11 @@ async fn serve_one_namespace(namespace: &str) -> anyhow::Result<()> {
     ];
     cluster::run("helm", &install, "").await?;
     let serve = async {
-        wait(namespace, "deployment/quorate-operator", "condition=Available", SOON).await?;
+        wait(namespace, "deployment/quorate-operator", "condition=Available", CHANGE_TIMEOUT).await?;
         cluster::run("helm", &["test", "quorate", "--namespace", namespace], "").await?;
         // A change that needs the operator, but restarts no member.
         patch(namespace, r#"{"rollout": {"settleSeconds": 5}}"#).await?;
-        settled(namespace, SOON).await.map(drop)
+        settled(namespace, CHANGE_TIMEOUT).await.map(drop)
     };
     let served = serve.await.context("with an operator for one namespace");
     cluster::run("helm", &["uninstall", "quorate", "--namespace", namespace, "--wait"], "").await?;

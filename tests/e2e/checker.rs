@@ -69,13 +69,13 @@ impl WriteGap {
 }
 
 impl Observations {
-    fn verdict(&self) -> anyhow::Result<Verdict> {
+    fn stats(&self) -> anyhow::Result<ClientStats> {
         ensure!(self.inconsistencies.is_empty(), "inconsistencies: {}", self.inconsistencies.join("; "));
         ensure!(self.writes > 0, "nothing was written");
         if !self.lost.is_empty() {
             println!("    lost sessions: {}", self.lost.join("; "));
         }
-        Ok(Verdict {
+        Ok(ClientStats {
             writes: self.writes,
             gap: self.all.longest,
             client_gap: self.each.iter().map(|gap| gap.longest).max().unwrap_or_default(),
@@ -96,7 +96,7 @@ pub struct Checker {
 
 /// The result of the clients of one [`Checker`].
 #[derive(Debug)]
-pub struct Verdict {
+pub struct ClientStats {
     /// The number of acknowledged writes.
     pub writes: u64,
     /// The longest time in which no client had a write acknowledged.
@@ -111,25 +111,25 @@ pub struct Verdict {
     acknowledged: [u64; WRITERS],
 }
 
-impl Verdict {
+impl ClientStats {
     /// Reads every key again, and fails if an acknowledged write is missing.
     pub async fn verify(&self, address: &str) -> anyhow::Result<()> {
         let client = connect(address).await?;
-        client.sync("/e2e/keys").await.context("sync before reading")?;
+        client.sync("/e2e/keys").await.context("cannot sync before reading")?;
         for (number, acknowledged) in self.acknowledged.iter().enumerate() {
             let path = format!("/e2e/keys/{number}");
-            let (data, _) = client.get_data(&path).await.with_context(|| format!("read {path}"))?;
+            let (data, _) = client.get_data(&path).await.with_context(|| format!("cannot read {path}"))?;
             let found: u64 =
-                String::from_utf8_lossy(&data).parse().with_context(|| format!("parse {path}"))?;
+                String::from_utf8_lossy(&data).parse().with_context(|| format!("cannot parse {path}"))?;
             ensure!(found >= *acknowledged, "{path} is {found}, but {acknowledged} was acknowledged");
         }
         Ok(())
     }
 }
 
-impl fmt::Display for Verdict {
+impl fmt::Display for ClientStats {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Verdict { writes, gap, client_gap, lost, .. } = self;
+        let ClientStats { writes, gap, client_gap, lost, .. } = self;
         let (gap, client) = (gap.as_millis(), client_gap.as_millis());
         write!(out, "{writes} writes, longest gap {gap} ms (of one client {client} ms), {lost} sessions lost")
     }
@@ -143,7 +143,7 @@ impl Checker {
         for path in ["/e2e", "/e2e/keys", "/e2e/ephemerals", "/e2e/queue"] {
             match first.create(path, b"", &persistent).await {
                 Ok(_) | Err(Error::NodeExists) => {}
-                Err(error) => return Err(error).with_context(|| format!("create {path}")),
+                Err(error) => return Err(error).with_context(|| format!("cannot create {path}")),
             }
         }
         // The keys of a previous checker start again at 0, because an old, higher number could hide that writes were lost.
@@ -153,7 +153,7 @@ impl Checker {
                 Err(Error::NodeExists) => first.set_data(&path, b"0", None).await.map(drop),
                 created => created.map(drop),
             }
-            .with_context(|| format!("reset {path}"))?;
+            .with_context(|| format!("cannot reset {path}"))?;
         }
         let observations = Arc::<Mutex<Observations>>::default();
         let (stop, mut tasks) = (CancellationToken::new(), JoinSet::new());
@@ -163,7 +163,7 @@ impl Checker {
         }
         for number in 0..EPHEMERALS {
             let client = connect(address).await?;
-            tasks.spawn(hold(
+            tasks.spawn(keep_ephemeral_node(
                 client,
                 format!("/e2e/ephemerals/{number}"),
                 observations.clone(),
@@ -173,7 +173,7 @@ impl Checker {
         for _ in 0..WATCHERS {
             let client = connect(address).await?;
             // Its member may not have applied the reset yet, and a watcher would see the number of the previous checker.
-            client.sync("/e2e/keys").await.context("sync before watching")?;
+            client.sync("/e2e/keys").await.context("cannot sync before watching")?;
             tasks.spawn(watch(client, observations.clone(), stop.clone()));
         }
         tasks.spawn(queue(connect(address).await?, observations.clone(), stop.clone()));
@@ -187,7 +187,7 @@ impl Checker {
     }
 
     /// Stops all clients, and reads their keys again. Fails if they have observed an inconsistency.
-    pub async fn end(mut self) -> anyhow::Result<Verdict> {
+    pub async fn end(mut self) -> anyhow::Result<ClientStats> {
         {
             // Before the clients stop, since the time that they need to stop is no gap.
             let (mut observations, now) = (lock(&self.observations), Instant::now());
@@ -196,11 +196,11 @@ impl Checker {
         }
         self.stop.cancel();
         while let Some(ended) = self.tasks.join_next().await {
-            ended.context("a client's task")??;
+            ended.context("a client panicked")??;
         }
-        let verdict = lock(&self.observations).verdict()?;
-        verdict.verify(&self.address).await?;
-        Ok(verdict)
+        let stats = lock(&self.observations).stats()?;
+        stats.verify(&self.address).await?;
+        Ok(stats)
     }
 }
 
@@ -218,7 +218,7 @@ pub async fn connect(address: &str) -> anyhow::Result<Client> {
         match connector.connect(address).await {
             Ok(client) => return Ok(client),
             Err(error) if attempts == CONNECT_ATTEMPTS => {
-                return Err(error).with_context(|| format!("connect to {address}"));
+                return Err(error).with_context(|| format!("cannot connect to {address}"));
             }
             Err(_) => attempts += 1,
         }
@@ -294,14 +294,14 @@ async fn write(
 }
 
 /// Keeps a session with an ephemeral node, and checks at the end that the node still exists and belongs to the session.
-async fn hold(
+async fn keep_ephemeral_node(
     client: Client,
     path: String,
     observations: Arc<Mutex<Observations>>,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let ephemeral = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
-    client.create(&path, b"", &ephemeral).await.with_context(|| format!("create {path}"))?;
+    client.create(&path, b"", &ephemeral).await.with_context(|| format!("cannot create {path}"))?;
     let mut states = client.state_watcher();
     loop {
         let state = tokio::select! {

@@ -28,7 +28,7 @@ pub async fn run(program: &str, arguments: &[&str], input: &str) -> anyhow::Resu
         .stderr(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
-        .with_context(|| format!("start {program}"))?;
+        .with_context(|| format!("cannot start {program}"))?;
     let mut stdin = child.stdin.take().context("stdin is not a pipe")?;
     stdin.write_all(input.as_bytes()).await?;
     drop(stdin);
@@ -76,6 +76,19 @@ pub async fn patch(namespace: &str, spec: &str) -> anyhow::Result<()> {
 pub async fn json(namespace: &str, object: &[&str]) -> anyhow::Result<Value> {
     let text = kubectl(namespace, &[&["get"], object, &["-o", "json"]].concat()).await?;
     Ok(serde_json::from_str(&text)?)
+}
+
+/// Returns the cluster IP of a Service.
+pub async fn service_ip(namespace: &str, name: &str) -> anyhow::Result<String> {
+    let service = json(namespace, &["service", name]).await?;
+    let ip =
+        service["spec"]["clusterIP"].as_str().with_context(|| format!("the Service {name} has no IP"))?;
+    Ok(ip.to_owned())
+}
+
+/// Returns the address of the client port of a Service.
+pub async fn client_address(namespace: &str, service: &str) -> anyhow::Result<String> {
+    Ok(format!("{}:2181", service_ip(namespace, service).await?))
 }
 
 /// Waits until `object` meets `condition` in the syntax of `kubectl wait` (`condition=Ready`, `jsonpath=…`, `delete`).

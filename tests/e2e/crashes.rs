@@ -1,8 +1,6 @@
 //! E-08: the operator is killed after its n-th write, for every n of a scale-up and of an upgrade. Another operator
 //! completes the change, with the same result as without a crash.
 //!
-//! In: a namespace. Out: an error if the result differs.
-//!
 //! Invariants:
 //! * the cluster's own operator runs again at the end;
 //! * every created pod is counted, also one that was deleted again.
@@ -22,7 +20,7 @@ use crate::checker::Checker;
 use crate::cluster::{self, ensemble, json, kubectl, patch, pods, settled, until, wait};
 use crate::interposer::{Interposer, NEVER};
 use crate::report::{Disruption, Report};
-use crate::scenarios::{ROLLOUT, SOON, address};
+use crate::scenarios::{CHANGE_TIMEOUT, ROLLOUT_TIMEOUT, address};
 
 /// The number of ensembles among which the writes of a change are divided, to test them in parallel. An upgrade has more writes
 /// than a scale-up, and takes longer.
@@ -34,12 +32,12 @@ pub async fn at_every_write(namespace: &str, report: &Report) -> anyhow::Result<
     kubectl("quorate-system", &["scale", "deployment/quorate-operator", "--replicas=0"]).await?;
     let result = with_local_operators(namespace, report).await;
     kubectl("quorate-system", &["scale", "deployment/quorate-operator", "--replicas=2"]).await?;
-    wait("quorate-system", "deployment/quorate-operator", "condition=Available", SOON).await?;
+    wait("quorate-system", "deployment/quorate-operator", "condition=Available", CHANGE_TIMEOUT).await?;
     result
 }
 
 async fn with_local_operators(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    until("no operator runs", SOON, || async {
+    until("no operator runs", CHANGE_TIMEOUT, || async {
         let pods = kubectl("quorate-system", &["get", "pods", "-o", "name"]).await?;
         Ok(pods.trim().is_empty().then_some(()))
     })
@@ -57,7 +55,7 @@ async fn with_local_operators(namespace: &str, report: &Report) -> anyhow::Resul
     }
     let mut killed = BTreeMap::new();
     while let Some(ended) = lanes.join_next().await {
-        let ended: anyhow::Result<(Change, u32)> = ended.context("the task of a lane")?;
+        let ended: anyhow::Result<(Change, u32)> = ended.context("a lane panicked")?;
         let (change, count) = ended?;
         *killed.entry(change.name()).or_insert(0) += count;
     }
@@ -104,7 +102,7 @@ async fn kill_at_each_write(
     let mut survivor = interposer.operator(NEVER)?;
     // A short wait between two restarts saves time, since the wait itself is not tested here.
     ensemble(namespace, "{replicas: 3, storage: {data: {size: 1Gi}}, rollout: {settleSeconds: 1}}").await?;
-    settled(namespace, SOON).await?;
+    settled(namespace, CHANGE_TIMEOUT).await?;
     for (round, fatal) in (writes.first..).step_by(writes.stride as usize).enumerate() {
         survivor.kill().await?;
         let created = PodWatch::start(namespace).await?;
@@ -130,24 +128,24 @@ async fn kill_at_each_write(
                 _ = survivor.wait() => survivor = interposer.operator(NEVER)?,
             }
         }
-        let verdict = checker.end().await?;
-        report.judge(Disruption::Restarts, &verdict)?;
-        let seen = &verdict.memberships;
+        let stats = checker.end().await?;
+        report.check_clients(Disruption::Restarts, &stats)?;
+        let seen = &stats.memberships;
         ensure!(seen.iter().all(|(voters, _)| *voters != 4), "a configuration had four voters: {seen:?}");
         check(namespace, change, created).await.with_context(crash)?;
         if let Change::ScaleUp = change {
             kubectl(namespace, &["scale", "ens/main", "--replicas=3"]).await?;
-            wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=3", SOON).await?;
-            until("only three pods are left", SOON, || async {
+            wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=3", CHANGE_TIMEOUT).await?;
+            until("only three pods are left", CHANGE_TIMEOUT, || async {
                 Ok((pods(namespace).await?.len() == 3).then_some(()))
             })
             .await?;
-            settled(namespace, SOON).await?;
+            settled(namespace, CHANGE_TIMEOUT).await?;
         }
         if !was_killed {
             survivor.kill().await?;
             // The namespace must be deletable without an operator.
-            cluster::delete_namespace(namespace, SOON).await?;
+            cluster::delete_namespace(namespace, CHANGE_TIMEOUT).await?;
             return Ok(round as u32);
         }
     }
@@ -166,9 +164,9 @@ async fn start_change(namespace: &str, change: Change, round: usize) -> anyhow::
 
 async fn wait_for_change(namespace: &str, change: Change) -> anyhow::Result<()> {
     if let Change::ScaleUp = change {
-        wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=5", SOON).await?;
+        wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=5", CHANGE_TIMEOUT).await?;
     }
-    settled(namespace, ROLLOUT).await.map(drop)
+    settled(namespace, ROLLOUT_TIMEOUT).await.map(drop)
 }
 
 /// Checks that no pod was created needlessly: an upgrade creates each of the three pods once, and a scale-up only the two new
@@ -220,7 +218,7 @@ impl PodWatch {
             .stdout(Stdio::piped())
             .kill_on_drop(true)
             .spawn()
-            .context("start kubectl")?;
+            .context("cannot start kubectl")?;
         let mut lines = BufReader::new(watch.stdout.take().context("stdout is not a pipe")?).lines();
         let seen = Arc::<Mutex<BTreeSet<String>>>::default();
         let mut before = BTreeSet::new();

@@ -1,7 +1,5 @@
 //! Scenarios of changes to the spec: dynamic settings, tools that compare manifests, random edits.
 //!
-//! In: an empty namespace. Out: report lines, and an error if the scenario fails.
-//!
 //! Invariants:
 //! * after any edits, a valid spec is still reached, and no edit crashes the operator.
 //!
@@ -15,10 +13,10 @@ use serde_json::{Value, json};
 use crate::checker::Checker;
 use crate::cluster::{self, ensemble, json, kubectl, patch, pods, settled, until, versions, wait};
 use crate::report::{Disruption, Report};
-use crate::scenarios::{READY, ROLLOUT, SMALL, SOON, address};
+use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, ROLLOUT_TIMEOUT, address};
 
 /// Long enough for several reconciles.
-const RECONCILES: Duration = Duration::from_secs(25);
+const SEVERAL_RECONCILES: Duration = Duration::from_secs(25);
 const EDITS: usize = 60;
 /// The seed of the random edits. It is fixed, so that a failure can be repeated.
 const SEED: u64 = 20_261_222;
@@ -40,12 +38,12 @@ const EXCLUDED_FIELDS: [&str; 12] = [
 
 /// E-12: settings that servers can change at runtime reach them without a restart.
 pub async fn live_settings(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    ensemble(namespace, &format!("{{replicas: 3, {SMALL}}}")).await?;
-    settled(namespace, READY).await?;
+    ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     let (before, checker) = (restarts(namespace).await?, Checker::start(&address(namespace).await?).await?);
     patch(namespace, r#"{"config": {"maxClientConnections": 977}, "logging": {"level": "debug"}}"#).await?;
     let patched = std::time::Instant::now();
-    until("every member has the new settings", SOON, || async {
+    until("every member has the new settings", CHANGE_TIMEOUT, || async {
         for pod in pods(namespace).await? {
             let name = pod["metadata"]["name"].as_str().context("the pod has no name")?;
             let path = format!("/api/v1/namespaces/{namespace}/pods/{name}:8080/proxy/v1/config");
@@ -58,9 +56,9 @@ pub async fn live_settings(namespace: &str, report: &Report) -> anyhow::Result<(
     })
     .await?;
     report.log(format!("all members had the settings after {:.0} s", patched.elapsed().as_secs_f64()));
-    settled(namespace, SOON).await?;
+    settled(namespace, CHANGE_TIMEOUT).await?;
     ensure!(restarts(namespace).await? == before, "a pod was replaced or restarted");
-    report.judge(Disruption::None, &checker.end().await?)
+    report.check_clients(Disruption::None, &checker.end().await?)
 }
 
 /// Returns the uid and the number of restarts of each pod.
@@ -76,7 +74,7 @@ pub async fn no_drift(namespace: &str) -> anyhow::Result<()> {
     let root = env!("CARGO_MANIFEST_DIR");
     let manifest = std::fs::read_to_string(format!("{root}/manifests/ensemble.yaml"))?;
     cluster::apply(namespace, &manifest).await?;
-    settled(namespace, READY).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     cluster::run("kubectl", &["--namespace", namespace, "diff", "-f", "-"], &manifest)
         .await
         .context("kubectl diff")?;
@@ -84,9 +82,9 @@ pub async fn no_drift(namespace: &str) -> anyhow::Result<()> {
                  metadata: {name: main, labels: {team: blue}}\nspec: {logging: {level: warn}}\n";
     let apply = ["--namespace", namespace, "apply", "--server-side", "--field-manager=gitops", "-f", "-"];
     cluster::run("kubectl", &apply, other).await?;
-    settled(namespace, SOON).await?;
+    settled(namespace, CHANGE_TIMEOUT).await?;
     let before = versions(namespace).await?;
-    cluster::never(RECONCILES, || async {
+    cluster::never(SEVERAL_RECONCILES, || async {
         let now = versions(namespace).await?;
         Ok((now != before).then_some(now))
     })
@@ -101,13 +99,13 @@ pub async fn no_drift(namespace: &str) -> anyhow::Result<()> {
 
 /// E-37: random fields get random values. Whatever the API server accepts, the valid spec that follows is reached.
 pub async fn random_edits(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    let base = format!("{{replicas: 3, {SMALL}}}");
+    let base = format!("{{replicas: 3, {DEFAULT_STORAGE}}}");
     ensemble(namespace, &base).await?;
-    settled(namespace, READY).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     let definition = json("default", &["crd/coordinationensembles.quorate.dev"]).await?;
     let schema = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
     let mut fields = Vec::new();
-    leaves(schema, &mut Vec::new(), &mut fields);
+    collect_leaf_fields(schema, &mut Vec::new(), &mut fields);
     ensure!(fields.len() > 15, "random edits have only {} fields", fields.len());
     let (mut state, mut accepted) = (SEED, 0);
     for _ in 0..EDITS {
@@ -126,8 +124,8 @@ pub async fn random_edits(namespace: &str, report: &Report) -> anyhow::Result<()
     let spec: Value = serde_yaml::from_str(&base)?;
     let replace = json!([{"op": "replace", "path": "/spec", "value": spec}]).to_string();
     kubectl(namespace, &["patch", "ens/main", "--type=json", "-p", &replace]).await?;
-    settled(namespace, ROLLOUT).await?;
-    wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=3", SOON).await?;
+    settled(namespace, ROLLOUT_TIMEOUT).await?;
+    wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=3", CHANGE_TIMEOUT).await?;
     let operators = json("quorate-system", &["pods"]).await?;
     for pod in operators["items"].as_array().into_iter().flatten() {
         let restarts = &pod["status"]["containerStatuses"][0]["restartCount"];
@@ -139,13 +137,13 @@ pub async fn random_edits(namespace: &str, report: &Report) -> anyhow::Result<()
 }
 
 /// Collects the path and the schema of every field that is a number, a boolean or a string.
-fn leaves(schema: &Value, path: &mut Vec<String>, found: &mut Vec<(Vec<String>, Value)>) {
+fn collect_leaf_fields(schema: &Value, path: &mut Vec<String>, found: &mut Vec<(Vec<String>, Value)>) {
     match schema["properties"].as_object() {
         Some(fields) => {
             for (name, schema) in fields.iter().filter(|(name, _)| !EXCLUDED_FIELDS.contains(&name.as_str()))
             {
                 path.push(name.clone());
-                leaves(schema, path, found);
+                collect_leaf_fields(schema, path, found);
                 path.pop();
             }
         }

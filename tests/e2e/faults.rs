@@ -1,7 +1,5 @@
 //! Scenarios of memory limits, of deletion while no operator runs, and of the `restricted` Pod Security Standard.
 //!
-//! In: an empty namespace. Out: report lines, and an error if the scenario fails.
-//!
 //! Invariants:
 //! * the operator runs again at the end, even after a failure.
 //!
@@ -18,10 +16,10 @@ use zookeeper_client::{Acls, CreateMode, Error};
 use crate::checker::{Checker, connect};
 use crate::cluster::{self, ensemble, json, kubectl, patch, pods, settled, until, wait};
 use crate::report::{Disruption, Report};
-use crate::scenarios::{READY, SOON, address};
+use crate::scenarios::{CHANGE_TIMEOUT, READY_TIMEOUT, address};
 
 /// Timeout for an ensemble to serve again after its memory limit was raised.
-const RECOVERY: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Makes the pod `leader` transfer leadership to the server with the id `to`, through its admin API.
 pub async fn transfer(namespace: &str, leader: &str, to: &Value) -> anyhow::Result<()> {
@@ -33,26 +31,26 @@ pub async fn transfer(namespace: &str, leader: &str, to: &Value) -> anyhow::Resu
     let body = serde_json::json!({ "to": to });
     let access = AdminClient::plain(&format!("{host}:8080"), &token);
     let reply = quorate::operator::admin_client::command(access, "/v1/transfer", body).await;
-    reply.context("transfer leadership")
+    reply.context("cannot transfer leadership")
 }
 
 /// E-07: the memory limit is enough for an empty tree only. The members are OOM-killed until `resources` is corrected.
-pub async fn memory(namespace: &str, report: &Report) -> anyhow::Result<()> {
+pub async fn out_of_memory(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensemble(namespace, "{replicas: 3, storage: {data: {size: 1Gi}}, resources: {limits: {memory: 48Mi}}}")
         .await?;
-    wait(namespace, "ens/main", "condition=Ready", READY).await?;
+    wait(namespace, "ens/main", "condition=Ready", READY_TIMEOUT).await?;
     let acknowledged = fill(namespace).await?;
-    wait(namespace, "ens/main", "condition=QuorumLost", SOON).await?;
+    wait(namespace, "ens/main", "condition=QuorumLost", CHANGE_TIMEOUT).await?;
     ensure!(
         oom_killed(&pods(namespace).await?) >= 2,
         "the quorum was lost, but not because of the memory limit"
     );
     patch(namespace, r#"{"resources": {"limits": {"memory": "1Gi"}}}"#).await?;
-    let time = wait(namespace, "ens/main", "condition=Available", RECOVERY).await?;
+    let time = wait(namespace, "ens/main", "condition=Available", RECOVERY_TIMEOUT).await?;
     report.log(format!("available {:.1} s after the limit was raised", time.as_secs_f64()));
-    settled(namespace, SOON).await?;
+    settled(namespace, CHANGE_TIMEOUT).await?;
     let client = connect(&address(namespace).await?).await?;
-    client.sync("/").await.context("sync before reading")?;
+    client.sync("/").await.context("cannot sync before reading")?;
     for number in acknowledged {
         let stat = client.check_stat(&format!("/large-{number}")).await?;
         ensure!(stat.is_some_and(|stat| stat.data_length == 512 * 1024), "node {number} is missing");
@@ -101,34 +99,36 @@ fn oom_killed(pods: &[Value]) -> usize {
 /// E-26: an ensemble and a namespace are deleted while no operator runs. PVCs are kept or deleted as `retention` says.
 pub async fn deletion(namespace: &str) -> anyhow::Result<()> {
     ensemble(namespace, "{replicas: 3, storage: {data: {size: 1Gi}}}").await?;
-    wait(namespace, "ens/main", "condition=Ready", READY).await?;
-    let verdict = Checker::start(&address(namespace).await?).await?.end().await?;
+    wait(namespace, "ens/main", "condition=Ready", READY_TIMEOUT).await?;
+    let stats = Checker::start(&address(namespace).await?).await?.end().await?;
     let other = format!("{namespace}-deleted");
     cluster::create_namespace(&other).await?;
     ensemble(&other, "{replicas: 1, storage: {data: {size: 1Gi}, retention: {whenDeleted: Delete}}}").await?;
-    wait(&other, "ens/main", "condition=Ready", READY).await?;
+    wait(&other, "ens/main", "condition=Ready", READY_TIMEOUT).await?;
     kubectl("quorate-system", &["scale", "deployment/quorate-operator", "--replicas=0"]).await?;
     let deleted = delete_both(namespace, &other).await;
     kubectl("quorate-system", &["scale", "deployment/quorate-operator", "--replicas=2"]).await?;
-    wait("quorate-system", "deployment/quorate-operator", "condition=Available", SOON).await?;
+    wait("quorate-system", "deployment/quorate-operator", "condition=Available", CHANGE_TIMEOUT).await?;
     deleted?;
     // The identity Secret was kept with the PVCs, so the recreated ensemble has its data.
     ensemble(namespace, "{replicas: 3, storage: {data: {size: 1Gi}}}").await?;
-    settled(namespace, READY).await?;
-    verdict.verify(&address(namespace).await?).await
+    settled(namespace, READY_TIMEOUT).await?;
+    stats.verify(&address(namespace).await?).await
 }
 
 async fn delete_both(namespace: &str, other: &str) -> anyhow::Result<()> {
-    until("no operator runs", SOON, || async {
+    until("no operator runs", CHANGE_TIMEOUT, || async {
         let pods = kubectl("quorate-system", &["get", "pods", "-o", "name"]).await?;
         Ok(pods.trim().is_empty().then_some(()))
     })
     .await?;
     for (namespace, kept) in [(namespace, 3), (other, 0)] {
         kubectl(namespace, &["delete", "ens/main", "--timeout=60s"]).await?;
-        until("the pods are gone", SOON, || async { Ok(pods(namespace).await?.is_empty().then_some(())) })
-            .await?;
-        until("PVCs are kept or deleted as specified", SOON, || async {
+        until("the pods are gone", CHANGE_TIMEOUT, || async {
+            Ok(pods(namespace).await?.is_empty().then_some(()))
+        })
+        .await?;
+        until("PVCs are kept or deleted as specified", CHANGE_TIMEOUT, || async {
             let claims = kubectl(namespace, &["get", "pvc", "-o", "name"]).await?;
             Ok((claims.lines().count() == kept).then_some(()))
         })
@@ -142,10 +142,10 @@ pub async fn restricted(namespace: &str, report: &Report) -> anyhow::Result<()> 
     let level = "pod-security.kubernetes.io/enforce=restricted";
     kubectl(namespace, &["label", "namespace", namespace, level]).await?;
     ensemble(namespace, "{replicas: 3, image: {tag: anyone}, storage: {data: {size: 1Gi}}}").await?;
-    wait(namespace, "ens/main", "condition=Ready", READY).await?;
+    wait(namespace, "ens/main", "condition=Ready", READY_TIMEOUT).await?;
     for pod in pods(namespace).await? {
         let user = &pod["spec"]["securityContext"]["runAsUser"];
         ensure!(user.is_null(), "the pod sets runAsUser to {user}");
     }
-    report.judge(Disruption::None, &Checker::start(&address(namespace).await?).await?.end().await?)
+    report.check_clients(Disruption::None, &Checker::start(&address(namespace).await?).await?.end().await?)
 }

@@ -9,10 +9,10 @@
 
 use std::time::Duration;
 
-use crate::checker::{Checker, Verdict};
+use crate::checker::{Checker, ClientStats};
 use crate::cluster::{ensemble, kubectl, patch, settled, wait};
-use crate::losses::{cut_leader, kill_leader};
-use crate::scenarios::{ROLLOUT, SOON, address};
+use crate::losses::{kill_leader, power_off_leader};
+use crate::scenarios::{CHANGE_TIMEOUT, ROLLOUT_TIMEOUT, address};
 
 /// Limit for the time from `kubectl apply` to Ready.
 const READY_LIMIT: Duration = Duration::from_secs(30);
@@ -25,37 +25,37 @@ const POWER_CUT_GAP_LIMIT: Duration = Duration::from_secs(6);
 pub async fn measure(namespace: &str) -> anyhow::Result<usize> {
     let mut missed = 0;
     ensemble(namespace, "{replicas: 3}").await?;
-    let time = wait(namespace, "ens/main", "condition=Ready", SOON).await?;
+    let time = wait(namespace, "ens/main", "condition=Ready", CHANGE_TIMEOUT).await?;
     println!("| Apply to Ready, three members, cluster of three nodes | {:.1} s |", time.as_secs_f64());
     missed += usize::from(time > READY_LIMIT);
-    settled(namespace, SOON).await?;
+    settled(namespace, CHANGE_TIMEOUT).await?;
 
     let checker = Checker::start(&address(namespace).await?).await?;
     kubectl(namespace, &["scale", "ens/main", "--replicas=5"]).await?;
-    wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=5", SOON).await?;
-    settled(namespace, SOON).await?;
+    wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=5", CHANGE_TIMEOUT).await?;
+    settled(namespace, CHANGE_TIMEOUT).await?;
     missed += row("growth from 3 to 5 (E-02)", GAP_LIMIT, &checker.end().await?);
     kubectl(namespace, &["scale", "ens/main", "--replicas=3"]).await?;
-    wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=3", SOON).await?;
-    settled(namespace, SOON).await?;
+    wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=3", CHANGE_TIMEOUT).await?;
+    settled(namespace, CHANGE_TIMEOUT).await?;
 
     let checker = Checker::start(&address(namespace).await?).await?;
     patch(namespace, r#"{"image": {"tag": "next"}}"#).await?;
-    settled(namespace, ROLLOUT).await?;
+    settled(namespace, ROLLOUT_TIMEOUT).await?;
     missed += row("rolling upgrade (E-10)", GAP_LIMIT, &checker.end().await?);
 
     missed += row("SIGKILL of the leader's process", GAP_LIMIT, &kill_leader(namespace).await?);
-    missed += row("power cut of the leader's node", POWER_CUT_GAP_LIMIT, &cut_leader(namespace).await?);
+    missed += row("power cut of the leader's node", POWER_CUT_GAP_LIMIT, &power_off_leader(namespace).await?);
     Ok(missed)
 }
 
 /// Prints a row. Returns 1 if the write gap exceeds `limit` or a session was lost, and 0 otherwise.
-fn row(what: &str, limit: Duration, verdict: &Verdict) -> usize {
+fn row(what: &str, limit: Duration, stats: &ClientStats) -> usize {
     println!(
         "| Longest write gap, sessions lost: {what} | {} ms, {} (one client at most {} ms) |",
-        verdict.gap.as_millis(),
-        verdict.lost,
-        verdict.client_gap.as_millis()
+        stats.gap.as_millis(),
+        stats.lost,
+        stats.client_gap.as_millis()
     );
-    usize::from(verdict.gap > limit || verdict.lost > 0)
+    usize::from(stats.gap > limit || stats.lost > 0)
 }

@@ -62,7 +62,7 @@ impl Interposer {
             .stdout(Stdio::piped())
             .kill_on_drop(true)
             .spawn()
-            .context("start kubectl proxy")?;
+            .context("cannot start kubectl proxy")?;
         let mut lines = BufReader::new(proxy.stdout.take().context("stdout is not a pipe")?).lines();
         let line = lines.next_line().await?.context("kubectl proxy printed no address")?;
         let upstream = line.rsplit(' ').next().context("kubectl proxy printed no address")?.to_owned();
@@ -79,7 +79,7 @@ impl Interposer {
              clusters: [{{name: it, cluster: {{server: 'http://{address}'}}}}]\nusers: [{{name: it, user: {{}}}}]\n\
              contexts: [{{name: it, context: {{cluster: it, user: it, namespace: {namespace}}}}}]\n"
         );
-        std::fs::write(&kubeconfig, text).context("write the kubeconfig")?;
+        std::fs::write(&kubeconfig, text).context("cannot write the kubeconfig")?;
         Ok(Interposer { namespace: namespace.to_owned(), writes, kubeconfig, _proxy: proxy, _tasks: tasks })
     }
 
@@ -88,10 +88,12 @@ impl Interposer {
         self.writes.done.store(0, Ordering::SeqCst);
         self.writes.fatal.store(fatal, Ordering::SeqCst);
         let log = self.kubeconfig.with_extension("log");
-        let log = File::options().create(true).append(true).open(log).context("open the operator's log")?;
+        let log =
+            File::options().create(true).append(true).open(log).context("cannot open the operator's log")?;
         // The names of members are known only to the cluster's DNS server.
         let resolver = self.kubeconfig.with_extension("resolv.conf");
-        std::fs::write(&resolver, format!("nameserver {CLUSTER_DNS}\n")).context("write a resolv.conf")?;
+        std::fs::write(&resolver, format!("nameserver {CLUSTER_DNS}\n"))
+            .context("cannot write a resolv.conf")?;
         Command::new("unshare")
             .args(["--mount", "sh", "-c", "mount --bind \"$0\" /etc/resolv.conf && exec \"$@\""])
             .arg(&resolver)
@@ -103,13 +105,13 @@ impl Interposer {
             .stdout(log)
             .kill_on_drop(true)
             .spawn()
-            .context("start the operator")
+            .context("cannot start the operator")
     }
 
     /// Waits for the fatal write, and kills the operator.
     pub async fn kill_at_fatal_write(&self, mut operator: Child) -> anyhow::Result<()> {
         self.writes.fatal_done.notified().await;
-        operator.kill().await.context("kill the operator")
+        operator.kill().await.context("cannot kill the operator")
     }
 }
 
@@ -173,11 +175,13 @@ fn limit_to_namespace(uri: &Uri, namespace: &str) -> anyhow::Result<Uri> {
         return Ok(uri.clone());
     };
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-    format!("{group}/namespaces/{namespace}/{kind}{query}").parse().context("limit a path to one namespace")
+    format!("{group}/namespaces/{namespace}/{kind}{query}")
+        .parse()
+        .context("cannot limit a path to one namespace")
 }
 
 async fn forward(request: Request<Incoming>, route: &Route) -> anyhow::Result<Response<Body>> {
-    let stream = TcpStream::connect(&route.upstream).await.context("connect to kubectl proxy")?;
+    let stream = TcpStream::connect(&route.upstream).await.context("cannot connect to kubectl proxy")?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let (mut head, body) = request.into_parts();
     head.uri = limit_to_namespace(&head.uri, &route.namespace)?;

@@ -1,7 +1,5 @@
 //! The scenario of the manual's first steps, with Prometheus.
 //!
-//! In: an empty namespace, and Debian's `prometheus`. Out: report lines, and an error if the scenario fails.
-//!
 //! Invariants:
 //! * Prometheus scrapes the targets that the chart's PodMonitors select, and evaluates the chart's alerts;
 //! * at the end the operator runs without monitors, as for all other scenarios, even after a failure.
@@ -20,12 +18,12 @@ use tokio::time::Instant;
 use crate::chaos::{Frozen, freeze};
 use crate::cluster::{self, json, kubectl, run, until};
 use crate::report::Report;
-use crate::scenarios::SOON;
+use crate::scenarios::CHANGE_TIMEOUT;
 
 /// Limit for the time from `helm install` to an ensemble that Prometheus scrapes, with the images already on the nodes.
-const FIRST_STEPS: Duration = Duration::from_secs(120);
+const FIRST_STEPS_LIMIT: Duration = Duration::from_secs(120);
 /// Timeout for the alert about a lost quorum. It fires one minute after the operator has noticed the loss.
-const ALERT: Duration = Duration::from_secs(150);
+const ALERT_TIMEOUT: Duration = Duration::from_secs(150);
 /// The address of the scenario's Prometheus.
 const PROMETHEUS: &str = "127.0.0.1:19090";
 
@@ -37,7 +35,7 @@ pub async fn first_steps(namespace: &str, report: &Report) -> anyhow::Result<()>
     for (kind, plural) in KINDS {
         cluster::apply("default", &crd(kind, plural).to_string()).await?;
         let name = format!("crd/{plural}.monitoring.coreos.com");
-        cluster::wait("default", &name, "condition=Established", SOON).await?;
+        cluster::wait("default", &name, "condition=Established", CHANGE_TIMEOUT).await?;
     }
     run("helm", &["uninstall", "quorate", "--namespace", "quorate-system", "--wait"], "").await?;
     let monitored = monitored(namespace, report).await;
@@ -76,19 +74,19 @@ async fn monitored(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let _prometheus = prometheus(&folder).await?;
     let targets_up =
         format!("count(up{{namespace=\"{namespace}\"}} == 1) == 3 and on() quorate_operator_acting == 1");
-    until("members and operator are scraped", SOON, || async {
+    until("members and operator are scraped", CHANGE_TIMEOUT, || async {
         Ok((!query(&targets_up).await.unwrap_or_default().is_empty()).then_some(()))
     })
     .await?;
     let time = started.elapsed();
     report.log(format!("installed, secured and scraped after {:.0} s", time.as_secs_f64()));
-    ensure!(time < FIRST_STEPS, "the first steps took {time:?}");
+    ensure!(time < FIRST_STEPS_LIMIT, "the first steps took {time:?}");
     panels(namespace).await?;
     ensure!(alerts().await?.is_empty(), "alerts of a healthy ensemble: {:?}", alerts().await?);
     for pod in ["main-0", "main-1"] {
         freeze(namespace, pod, Frozen::Yes).await?;
     }
-    let alerted = until("the alert about the lost quorum fires", ALERT, || async {
+    let alerted = until("the alert about the lost quorum fires", ALERT_TIMEOUT, || async {
         let alerts = alerts().await?;
         Ok(alerts.iter().any(|name| name == "QuorateQuorumLost").then_some(alerts))
     })
@@ -151,7 +149,7 @@ async fn prometheus(folder: &Path) -> anyhow::Result<Child> {
         .stderr(log)
         .kill_on_drop(true)
         .spawn()
-        .context("start prometheus")
+        .context("cannot start prometheus")
 }
 
 /// Returns the name that Prometheus' service discovery gives to a pod's label.
@@ -241,7 +239,7 @@ async fn panels(namespace: &str) -> anyhow::Result<()> {
             let text = target["expr"].as_str().context("a panel has no query")?;
             let text = text.replace("$namespace", namespace).replace("$ensemble", "main");
             let text = text.replace("$__rate_interval", "20s");
-            until(&format!("panel {} has data: {text}", panel["title"]), SOON, || async {
+            until(&format!("panel {} has data: {text}", panel["title"]), CHANGE_TIMEOUT, || async {
                 Ok((!query(&text).await?.is_empty()).then_some(()))
             })
             .await?;

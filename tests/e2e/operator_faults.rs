@@ -1,7 +1,5 @@
 //! Scenarios of an operator that cannot reach the members or the API server, finds an old CRD, or is upgraded.
 //!
-//! In: an empty namespace. Out: report lines, and an error if the scenario fails.
-//!
 //! Invariants:
 //! * clients and members are not affected;
 //! * the operator is installed as by the chart at the end, even after a failure.
@@ -17,14 +15,14 @@ use crate::chaos::{self, Isolation};
 use crate::checker::Checker;
 use crate::cluster::{self, ensemble, json, kube, kubectl, patch, pods, settled, until, wait};
 use crate::report::{Disruption, Report};
-use crate::scenarios::{READY, SMALL, SOON, address};
+use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, address};
 
 /// The namespace of the operator.
-const OPERATOR: &str = "quorate-system";
+const OPERATOR_NAMESPACE: &str = "quorate-system";
 /// Long enough for several reconciles.
-const RECONCILES: Duration = Duration::from_secs(15);
+const SEVERAL_RECONCILES: Duration = Duration::from_secs(15);
 /// How long the API server hangs: longer than the lease lasts.
-const API_FROZEN: Duration = Duration::from_secs(20);
+const API_FREEZE: Duration = Duration::from_secs(20);
 /// The CRD. Helm installs it with the chart, and does not change it in an upgrade.
 const CRD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/charts/quorate/crds/coordinationensembles.yaml");
 
@@ -34,10 +32,10 @@ async fn uids(namespace: &str) -> anyhow::Result<Vec<Value>> {
 
 /// An operator that cannot reach the members reports it, and restarts none of them.
 pub async fn cut_off(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    ensemble(namespace, &format!("{{replicas: 3, {SMALL}}}")).await?;
-    settled(namespace, READY).await?;
+    ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     let (before, checker) = (uids(namespace).await?, Checker::start(&address(namespace).await?).await?);
-    let list = json(OPERATOR, &["pods"]).await?;
+    let list = json(OPERATOR_NAMESPACE, &["pods"]).await?;
     let operators = list["items"].as_array().cloned().unwrap_or_default();
     let mut isolated = Ok(());
     for operator in &operators {
@@ -51,15 +49,15 @@ pub async fn cut_off(namespace: &str, report: &Report) -> anyhow::Result<()> {
     }
     isolated.and(connected)?;
     reported?;
-    settled(namespace, SOON).await?;
+    settled(namespace, CHANGE_TIMEOUT).await?;
     ensure!(uids(namespace).await? == before, "a pod was replaced");
-    report.judge(Disruption::None, &checker.end().await?)
+    report.check_clients(Disruption::None, &checker.end().await?)
 }
 
 /// Waits until the conditions are unknown, and checks that the message names the port that is not reachable.
 async fn reports_unknown(namespace: &str) -> anyhow::Result<()> {
     for condition in ["Available=Unknown", "QuorumLost=Unknown"] {
-        wait(namespace, "ens/main", &format!("condition={condition}"), SOON).await?;
+        wait(namespace, "ens/main", &format!("condition={condition}"), CHANGE_TIMEOUT).await?;
     }
     let main = json(namespace, &["ens/main"]).await?;
     let conditions = main["status"]["conditions"].as_array().cloned().unwrap_or_default();
@@ -71,24 +69,24 @@ async fn reports_unknown(namespace: &str) -> anyhow::Result<()> {
 
 /// The API server hangs for longer than the lease lasts; afterwards an operator becomes active again.
 pub async fn frozen_api(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    ensemble(namespace, &format!("{{replicas: 1, {SMALL}}}")).await?;
-    settled(namespace, READY).await?;
+    ensemble(namespace, &format!("{{replicas: 1, {DEFAULT_STORAGE}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     let checker = Checker::start(&address(namespace).await?).await?;
     kube(&["freeze", "kube-apiserver"]).await?;
     let frozen = Instant::now();
-    let has_expired = || async { Ok((frozen.elapsed() > API_FROZEN).then_some(())) };
-    let expired = until("the lease has expired", API_FROZEN * 2, has_expired).await;
+    let has_expired = || async { Ok((frozen.elapsed() > API_FREEZE).then_some(())) };
+    let expired = until("the lease has expired", API_FREEZE * 2, has_expired).await;
     kube(&["resume", "kube-apiserver"]).await?;
     expired?;
-    until("the API server replies", SOON, || async {
+    until("the API server replies", CHANGE_TIMEOUT, || async {
         Ok(json(namespace, &["ens/main"]).await.ok().map(drop))
     })
     .await?;
     kubectl(namespace, &["scale", "ens/main", "--replicas=3"]).await?;
-    let time = wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=3", SOON).await?;
+    let time = wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=3", CHANGE_TIMEOUT).await?;
     report.log(format!("three voters {:.1} s after the API server was resumed", time.as_secs_f64()));
-    settled(namespace, SOON).await?;
-    report.judge(Disruption::Scaling, &checker.end().await?)
+    settled(namespace, CHANGE_TIMEOUT).await?;
+    report.check_clients(Disruption::Scaling, &checker.end().await?)
 }
 
 /// The CRD lacks a field that the operator writes: the operator works, and adds the field to the CRD.
@@ -103,21 +101,22 @@ async fn with_old_crd(namespace: &str) -> anyhow::Result<()> {
     let field = "/spec/versions/0/schema/openAPIV3Schema/properties/status/properties/endpoints";
     let removal = format!("[{{\"op\": \"remove\", \"path\": {field:?}}}]");
     kubectl("default", &["patch", name, "--type=json", "-p", &removal]).await?;
-    kubectl(OPERATOR, &["rollout", "restart", "deployment/quorate-operator"]).await?;
-    kubectl(OPERATOR, &["rollout", "status", "deployment/quorate-operator", "--timeout=120s"]).await?;
-    ensemble(namespace, &format!("{{replicas: 3, {SMALL}}}")).await?;
-    settled(namespace, READY).await?;
+    kubectl(OPERATOR_NAMESPACE, &["rollout", "restart", "deployment/quorate-operator"]).await?;
+    kubectl(OPERATOR_NAMESPACE, &["rollout", "status", "deployment/quorate-operator", "--timeout=120s"])
+        .await?;
+    ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     let is_back = || async {
         let crd = json("default", &[name]).await?;
         Ok((!crd.pointer(field).unwrap_or(&Value::Null).is_null()).then_some(()))
     };
-    until("the CRD has the field again", SOON, is_back).await
+    until("the CRD has the field again", CHANGE_TIMEOUT, is_back).await
 }
 
 /// A new image of the operator restarts no member until the spec of the ensemble names that image, too.
 pub async fn operator_upgrade(namespace: &str) -> anyhow::Result<()> {
-    ensemble(namespace, &format!("{{replicas: 3, {SMALL}}}")).await?;
-    settled(namespace, READY).await?;
+    ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     let result = with_next_operator(namespace).await;
     crate::install().await?;
     result
@@ -127,15 +126,17 @@ async fn with_next_operator(namespace: &str) -> anyhow::Result<()> {
     let before = uids(namespace).await?;
     let deployment = "deployment/quorate-operator";
     let chart = concat!(env!("CARGO_MANIFEST_DIR"), "/charts/quorate");
-    let upgrade = ["upgrade", "quorate", chart, "--namespace", OPERATOR, "--set", "image.tag=next"];
+    let upgrade = ["upgrade", "quorate", chart, "--namespace", OPERATOR_NAMESPACE, "--set", "image.tag=next"];
     cluster::run("helm", &upgrade, "").await?;
-    kubectl(OPERATOR, &["rollout", "status", deployment, "--timeout=120s"]).await?;
-    cluster::never(RECONCILES, || async {
+    kubectl(OPERATOR_NAMESPACE, &["rollout", "status", deployment, "--timeout=120s"]).await?;
+    cluster::never(SEVERAL_RECONCILES, || async {
         Ok((uids(namespace).await? != before).then_some("a member was restarted with the operator"))
     })
     .await?;
-    wait(namespace, "ens/main", "condition=Ready", SOON).await?;
+    wait(namespace, "ens/main", "condition=Ready", CHANGE_TIMEOUT).await?;
     patch(namespace, r#"{"image": {"tag": "next"}}"#).await?;
-    until("a member is restarted", SOON, || async { Ok((uids(namespace).await? != before).then_some(())) })
-        .await
+    until("a member is restarted", CHANGE_TIMEOUT, || async {
+        Ok((uids(namespace).await? != before).then_some(()))
+    })
+    .await
 }

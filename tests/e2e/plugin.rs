@@ -1,7 +1,5 @@
 //! The scenario of the kubectl plugin, with an ensemble of three members.
 //!
-//! In: an empty namespace. Out: an error if a command does not print or change what it should.
-//!
 //! Invariants:
 //! * the plugin finds the cluster as kubectl does, with $KUBECONFIG.
 //!
@@ -10,7 +8,7 @@
 use anyhow::{Context as _, ensure};
 
 use crate::cluster::{self, ensemble, json, settled, wait};
-use crate::scenarios::{READY, SMALL, SOON};
+use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT};
 
 /// Runs a command of the plugin, and returns its output.
 pub async fn plugin(namespace: &str, line: &str) -> anyhow::Result<String> {
@@ -21,8 +19,8 @@ pub async fn plugin(namespace: &str, line: &str) -> anyhow::Result<String> {
 
 /// Every command of the plugin prints or changes what it should.
 pub async fn every_command(namespace: &str) -> anyhow::Result<()> {
-    ensemble(namespace, &format!("{{replicas: 3, {SMALL}}}")).await?;
-    wait(namespace, "ens/main", "condition=Ready", READY).await?;
+    ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
+    wait(namespace, "ens/main", "condition=Ready", READY_TIMEOUT).await?;
     let text = plugin(namespace, "status main").await?;
     ensure!(text.contains("Healthy") && text.contains("main-2"), "status: {text}");
     ensure!(
@@ -41,7 +39,7 @@ pub async fn every_command(namespace: &str) -> anyhow::Result<()> {
     let follower = follower.and_then(|member| member["pod"].as_str()).context("no member is a follower")?;
     plugin(namespace, &format!("transfer main --to {follower}")).await?;
     let leads = format!("jsonpath={{.status.quorum.leaderPod}}={follower}");
-    wait(namespace, "ens/main", &leads, SOON).await?;
+    wait(namespace, "ens/main", &leads, CHANGE_TIMEOUT).await?;
 
     let token = json(namespace, &["secret/main-identity"]).await?["data"]["adminToken"].to_string();
     let report = plugin(namespace, "report main").await?;
@@ -54,7 +52,7 @@ pub async fn every_command(namespace: &str) -> anyhow::Result<()> {
 
     let before = json(namespace, &["pod/main-0"]).await?["metadata"]["uid"].clone();
     plugin(namespace, "rollout restart main").await?;
-    settled(namespace, READY).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     ensure!(json(namespace, &["pod/main-0"]).await?["metadata"]["uid"] != before, "no member was restarted");
     let rollout = plugin(namespace, "rollout status main").await?;
     ensure!(rollout.starts_with("Done: 3 of 3"), "rollout: {rollout}");

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 
-use crate::checker::Verdict;
+use crate::checker::ClientStats;
 
 /// What happens to the members while clients write. It determines how long the clients may wait.
 #[derive(Clone, Copy)]
@@ -72,16 +72,16 @@ impl Report {
         println!("  {}: {text}", self.name);
     }
 
-    /// Prints and records a verdict. Fails if a write gap is too long for `disruption`, or a session was lost.
-    pub fn judge(&self, disruption: Disruption, verdict: &Verdict) -> anyhow::Result<()> {
-        self.log(verdict);
-        let judged = self.judge_gaps(disruption, verdict.gap, verdict.client_gap);
-        ensure!(verdict.lost == 0, "{} sessions were lost", verdict.lost);
+    /// Prints and records the clients' stats. Fails if a write gap is too long for `disruption`, or a session was lost.
+    pub fn check_clients(&self, disruption: Disruption, stats: &ClientStats) -> anyhow::Result<()> {
+        self.log(stats);
+        let judged = self.check_gaps(disruption, stats.gap, stats.client_gap);
+        ensure!(stats.lost == 0, "{} sessions were lost", stats.lost);
         judged
     }
 
     /// Records the longest write gaps of all clients and of one client, and fails if one is too long for `disruption`.
-    pub fn judge_gaps(&self, disruption: Disruption, all: Duration, one: Duration) -> anyhow::Result<()> {
+    pub fn check_gaps(&self, disruption: Disruption, all: Duration, one: Duration) -> anyhow::Result<()> {
         {
             let mut gaps = self.gaps.lock().unwrap_or_else(PoisonError::into_inner);
             let (longest, longest_of_one) = gaps.unwrap_or_default();

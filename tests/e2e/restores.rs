@@ -1,7 +1,5 @@
 //! Scenarios of an ensemble's identity: a deleted identity Secret, and volumes that are restored in another namespace.
 //!
-//! In: an empty namespace. Out: report lines, and an error if the scenario fails.
-//!
 //! Invariants:
 //! * no volume is deleted, and no acknowledged write is lost.
 //!
@@ -12,65 +10,65 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json as object};
 
-use crate::checker::{Checker, Verdict};
+use crate::checker::{Checker, ClientStats};
 use crate::cluster::{self, condition, ensemble, json, kubectl, patch, pods, settled, until, wait};
 use crate::plugin::plugin;
 use crate::report::{Disruption, Report};
-use crate::scenarios::{READY, ROLLOUT, SMALL, SOON, address};
+use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, ROLLOUT_TIMEOUT, address};
 
 /// How long the operator must not start the members of an unconfirmed copy.
-const NO_PODS: Duration = Duration::from_secs(20);
+const OBSERVATION_TIME: Duration = Duration::from_secs(20);
 
 /// The identity Secret is deleted while clients write. The operator recreates it with the ensemble id from the volumes and with
 /// new passwords, which work.
 pub async fn identity_deleted(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    ensemble(namespace, &format!("{{replicas: 3, {SMALL}}}")).await?;
-    settled(namespace, READY).await?;
+    ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     let id = || async { Ok::<_, anyhow::Error>(secret(namespace).await?["data"]["ensembleId"].clone()) };
     let before = id().await?;
     let checker = Checker::start(&address(namespace).await?).await?;
     kubectl(namespace, &["delete", "secret/main-identity"]).await?;
-    until("the Secret is recreated", SOON, || async { Ok(id().await.ok()) }).await?;
+    until("the Secret is recreated", CHANGE_TIMEOUT, || async { Ok(id().await.ok()) }).await?;
     ensure!(id().await? == before, "the new Secret has another ensemble id");
     // Scaling needs the new password, so it must wait until the members have restarted.
     patch(namespace, r#"{"replicas": 5}"#).await?;
-    settled(namespace, ROLLOUT).await?;
-    let verdict = checker.end().await?;
-    report.judge(Disruption::Restarts, &verdict)?;
-    verdict.verify(&address(namespace).await?).await
+    settled(namespace, ROLLOUT_TIMEOUT).await?;
+    let stats = checker.end().await?;
+    report.check_clients(Disruption::Restarts, &stats)?;
+    stats.verify(&address(namespace).await?).await
 }
 
 /// The volumes and the identity of a hibernated ensemble are moved to another namespace. No member starts there before the
 /// ensemble is annotated as a copy, as its status recommends. Then it has the data and a new identity.
 pub async fn copy(namespace: &str) -> anyhow::Result<()> {
-    let (copy, verdict) = copy_volumes(namespace).await?;
+    let (copy, stats) = copy_volumes(namespace).await?;
     let mut identity = secret(namespace).await?;
     identity["metadata"] = object!({"name": "main-identity", "labels": {"quorate.dev/ensemble": "main"}});
     cluster::apply(&copy, &identity.to_string()).await?;
-    ensemble(&copy, &format!("{{replicas: 3, {SMALL}}}")).await?;
-    until("the operator recognizes the copy", SOON, || async {
+    ensemble(&copy, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
+    until("the operator recognizes the copy", CHANGE_TIMEOUT, || async {
         let spec = condition(&copy, "SpecAccepted").await.unwrap_or_default();
         Ok((spec == ("False".to_owned(), "CopiedIdentity".to_owned())).then_some(()))
     })
     .await?;
-    cluster::never(NO_PODS, || async { Ok(pods(&copy).await?.into_iter().next()) }).await?;
+    cluster::never(OBSERVATION_TIME, || async { Ok(pods(&copy).await?.into_iter().next()) }).await?;
     let original = format!("quorate.dev/copy-of={namespace}/main");
     kubectl(&copy, &["annotate", "ens/main", &original]).await?;
-    wait(&copy, "ens/main", "condition=Ready", SOON).await?;
-    verdict.verify(&address(&copy).await?).await?;
+    wait(&copy, "ens/main", "condition=Ready", CHANGE_TIMEOUT).await?;
+    stats.verify(&address(&copy).await?).await?;
     let id = |secret: &Value| secret["data"]["ensembleId"].clone();
     ensure!(
         id(&secret(&copy).await?) != id(&secret(namespace).await?),
         "the copy has the ensemble id of the original"
     );
-    cluster::delete_namespace(&copy, SOON).await.map(drop)
+    cluster::delete_namespace(&copy, CHANGE_TIMEOUT).await.map(drop)
 }
 
 /// The same without the Secret. The command in the status makes the members accept the volumes.
 pub async fn without_secret(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    let (copy, verdict) = copy_volumes(namespace).await?;
-    ensemble(&copy, &format!("{{replicas: 3, {SMALL}}}")).await?;
-    let command = until("the status has a command", SOON, || async {
+    let (copy, stats) = copy_volumes(namespace).await?;
+    ensemble(&copy, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
+    let command = until("the status has a command", CHANGE_TIMEOUT, || async {
         let message = r#"jsonpath={.status.conditions[?(@.type=="Ready")].message}"#;
         let message = kubectl(&copy, &["get", "ens/main", "-o", message]).await?;
         Ok(message.split_once("kubectl annotate ").map(|(_, rest)| format!("annotate {rest}")))
@@ -80,37 +78,38 @@ pub async fn without_secret(namespace: &str, report: &Report) -> anyhow::Result<
         kubectl(&copy, &["get", "pods,pvc", "-o", "wide"]).await? + &plugin(&copy, "status main").await?;
     let command = command.context(state)?;
     cluster::run("kubectl", &command.split(' ').collect::<Vec<_>>(), "").await?;
-    let ready = wait(&copy, "ens/main", "condition=Ready", ROLLOUT).await?;
+    let ready = wait(&copy, "ens/main", "condition=Ready", ROLLOUT_TIMEOUT).await?;
     report.log(format!("ready {:.0} s after the command", ready.as_secs_f64()));
-    verdict.verify(&address(&copy).await?).await?;
+    stats.verify(&address(&copy).await?).await?;
     let epoch = json(&copy, &["ens/main"]).await?["status"]["highestEpochSeen"].take();
     ensure!(
         epoch.as_i64() > Some(1_000_000),
         "clients of the original may have seen later epochs than {epoch}"
     );
     patch(&copy, r#"{"replicas": 1}"#).await?;
-    settled(&copy, SOON).await?;
-    cluster::delete_namespace(&copy, SOON).await.map(drop)
+    settled(&copy, CHANGE_TIMEOUT).await?;
+    cluster::delete_namespace(&copy, CHANGE_TIMEOUT).await.map(drop)
 }
 
 /// Fills an ensemble, hibernates it, and moves its volumes to a new namespace. Returns that, and the acknowledged writes.
-async fn copy_volumes(namespace: &str) -> anyhow::Result<(String, Verdict)> {
-    ensemble(namespace, &format!("{{replicas: 3, {SMALL}}}")).await?;
-    settled(namespace, READY).await?;
+async fn copy_volumes(namespace: &str) -> anyhow::Result<(String, ClientStats)> {
+    ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     // After a change of the membership, the volumes also contain the members' addresses, which are wrong in the other namespace.
     patch(namespace, r#"{"replicas": 1}"#).await?;
-    settled(namespace, SOON).await?;
+    settled(namespace, CHANGE_TIMEOUT).await?;
     patch(namespace, r#"{"replicas": 3}"#).await?;
-    settled(namespace, SOON).await?;
-    let verdict = Checker::start(&address(namespace).await?).await?.end().await?;
+    settled(namespace, CHANGE_TIMEOUT).await?;
+    let stats = Checker::start(&address(namespace).await?).await?.end().await?;
     patch(namespace, r#"{"replicas": 0}"#).await?;
-    until("no pod is left", SOON, || async { Ok(pods(namespace).await?.is_empty().then_some(())) }).await?;
+    until("no pod is left", CHANGE_TIMEOUT, || async { Ok(pods(namespace).await?.is_empty().then_some(())) })
+        .await?;
     let copy = format!("{namespace}-copy");
     cluster::create_namespace(&copy).await?;
     for ordinal in 0..3 {
         move_volume(namespace, &copy, &format!("data-main-{ordinal}")).await?;
     }
-    Ok((copy, verdict))
+    Ok((copy, stats))
 }
 
 async fn secret(namespace: &str) -> anyhow::Result<Value> {

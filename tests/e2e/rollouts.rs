@@ -1,7 +1,5 @@
 //! Scenarios of rollouts: an upgrade, an image that does not start, supervised and paused rollouts.
 //!
-//! In: an empty namespace. Out: report lines, and an error if the scenario fails.
-//!
 //! Invariants:
 //! * clients write during every rollout.
 //!
@@ -17,27 +15,31 @@ use crate::checker::Checker;
 use crate::cluster::{self, condition, ensemble, json, kubectl, patch, pods, settled, until, wait};
 use crate::faults;
 use crate::report::{Disruption, Report};
-use crate::scenarios::{Coverage, READY, ROLLOUT, SMALL, SOON, WITH_LOG, address};
+use crate::scenarios::{
+    CHANGE_TIMEOUT, Coverage, DEFAULT_STORAGE, READY_TIMEOUT, ROLLOUT_TIMEOUT, STORAGE_WITH_LOG, address,
+};
 
 /// Long enough for several reconciles.
-const RECONCILES: Duration = Duration::from_secs(15);
+const SEVERAL_RECONCILES: Duration = Duration::from_secs(15);
 
 /// E-10: a rolling upgrade with the leader at each ordinal. The two images differ only in their tag.
 pub async fn upgrade(namespace: &str, coverage: Coverage, report: &Report) -> anyhow::Result<()> {
     let runs: &[(&str, &[&str])] = match coverage {
-        Coverage::Short => &[(SMALL, &["main-2"])],
-        Coverage::Full => &[(SMALL, &["main-2", "main-0", "main-1"]), (WITH_LOG, &["main-2"])],
+        Coverage::Short => &[(DEFAULT_STORAGE, &["main-2"])],
+        Coverage::Full => {
+            &[(DEFAULT_STORAGE, &["main-2", "main-0", "main-1"]), (STORAGE_WITH_LOG, &["main-2"])]
+        }
     };
     for (number, (storage, leaders)) in runs.iter().enumerate() {
         let namespace = format!("{namespace}-{number}");
         cluster::create_namespace(&namespace).await?;
         ensemble(&namespace, &format!("{{replicas: 3, {storage}}}")).await?;
-        settled(&namespace, READY).await?;
+        settled(&namespace, READY_TIMEOUT).await?;
         for (leader, tag) in leaders.iter().zip(["next", "dev", "next"]) {
-            make_leader(&namespace, leader).await?;
+            transfer_leadership(&namespace, leader).await?;
             upgrade_once(&namespace, leader, tag, report).await?;
         }
-        cluster::delete_namespace(&namespace, SOON).await?;
+        cluster::delete_namespace(&namespace, CHANGE_TIMEOUT).await?;
     }
     Ok(())
 }
@@ -47,9 +49,9 @@ async fn upgrade_once(namespace: &str, leader: &str, tag: &str, report: &Report)
     let checker = Checker::start(&address(namespace).await?).await?;
     let before = uids(&pods(namespace).await?);
     patch(namespace, &format!("{{\"image\": {{\"tag\": {tag:?}}}}}")).await?;
-    let time = settled(namespace, ROLLOUT).await?;
+    let time = settled(namespace, ROLLOUT_TIMEOUT).await?;
     report.log(format!("leader {leader}: rolled out in {:.1} s", time.as_secs_f64()));
-    report.judge(Disruption::Restarts, &checker.end().await?)?;
+    report.check_clients(Disruption::Restarts, &checker.end().await?)?;
     let after = pods(namespace).await?;
     ensure!(uids(&after).iter().all(|uid| !before.contains(uid)), "a pod was not replaced");
     let order = order(&after);
@@ -87,7 +89,7 @@ pub async fn leader(namespace: &str) -> anyhow::Result<String> {
 }
 
 /// Transfers leadership to a pod, through the admin API of the current leader, and waits until the status shows it.
-pub async fn make_leader(namespace: &str, pod: &str) -> anyhow::Result<()> {
+pub async fn transfer_leadership(namespace: &str, pod: &str) -> anyhow::Result<()> {
     let leader = leader(namespace).await?;
     if leader != pod {
         let main = json(namespace, &["ens/main"]).await?;
@@ -96,17 +98,19 @@ pub async fn make_leader(namespace: &str, pod: &str) -> anyhow::Result<()> {
         let id = member.with_context(|| format!("{pod} is not a member"))?["id"].clone();
         faults::transfer(namespace, &leader, &id).await?;
     }
-    wait(namespace, "ens/main", &format!("jsonpath={{.status.quorum.leaderPod}}={pod}"), SOON).await.map(drop)
+    wait(namespace, "ens/main", &format!("jsonpath={{.status.quorum.leaderPod}}={pod}"), CHANGE_TIMEOUT)
+        .await
+        .map(drop)
 }
 
 /// E-11: the rollout of an image that crash-loops stops after one pod, and other pods are recreated with the stable template.
 pub async fn broken_image(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    ensemble(namespace, &format!("{{replicas: 3, {SMALL}}}")).await?;
-    wait(namespace, "ens/main", "condition=Ready", READY).await?;
+    ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
+    wait(namespace, "ens/main", "condition=Ready", READY_TIMEOUT).await?;
     let checker = Checker::start(&address(namespace).await?).await?;
     patch(namespace, r#"{"image": {"repository": "docker.io/quorate-kube/tools", "tag": "1"}}"#).await?;
-    wait(namespace, "ens/main", "jsonpath={.status.rollout.stage}=Stalled", SOON).await?;
-    wait(namespace, "ens/main", "condition=Degraded", SOON).await?;
+    wait(namespace, "ens/main", "jsonpath={.status.rollout.stage}=Stalled", CHANGE_TIMEOUT).await?;
+    wait(namespace, "ens/main", "condition=Degraded", CHANGE_TIMEOUT).await?;
     let (_, reason) = condition(namespace, "Degraded").await?;
     ensure!(reason == "RolloutStalled", "the reason is {reason}");
     let broken = |pod: &Value| {
@@ -114,55 +118,56 @@ pub async fn broken_image(namespace: &str, report: &Report) -> anyhow::Result<()
     };
     let now = pods(namespace).await?;
     ensure!(now.iter().filter(|pod| broken(pod)).count() == 1, "not exactly one pod has the broken image");
-    report.judge(Disruption::Restarts, &checker.end().await?)?;
+    report.check_clients(Disruption::Restarts, &checker.end().await?)?;
     // Without this pod the quorum is lost, so no clients run until the pod is back.
     let healthy = now.iter().find(|pod| !broken(pod)).context("every pod has the broken image")?;
     let name = healthy["metadata"]["name"].as_str().context("the pod has no name")?;
     kubectl(namespace, &["delete", &format!("pod/{name}")]).await?;
-    let back = until("the pod is back", SOON, || async {
+    let back = until("the pod is back", CHANGE_TIMEOUT, || async {
         let pod = pods(namespace).await?.into_iter().find(|pod| pod["metadata"]["name"] == name);
         Ok(pod.filter(|pod| pod["metadata"]["uid"] != healthy["metadata"]["uid"]))
     })
     .await?;
     ensure!(!broken(&back), "the pod was recreated with the broken image");
-    wait(namespace, &format!("pod/{name}"), "condition=Ready", SOON).await?;
+    wait(namespace, &format!("pod/{name}"), "condition=Ready", CHANGE_TIMEOUT).await?;
     let checker = Checker::start(&address(namespace).await?).await?;
     patch(namespace, r#"{"image": {"repository": null, "tag": "dev"}}"#).await?;
-    let time = settled(namespace, SOON).await?;
+    let time = settled(namespace, CHANGE_TIMEOUT).await?;
     report.log(format!("reverted: settled after {:.1} s", time.as_secs_f64()));
     patch(namespace, r#"{"image": {"tag": "next"}}"#).await?;
-    settled(namespace, ROLLOUT).await?;
-    report.judge(Disruption::Restarts, &checker.end().await?)
+    settled(namespace, ROLLOUT_TIMEOUT).await?;
+    report.check_clients(Disruption::Restarts, &checker.end().await?)
 }
 
 /// A supervised rollout waits for approval before it replaces the leader, and again before the new template becomes the stable
 /// one.
 pub async fn supervised(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    ensemble(namespace, &format!("{{replicas: 3, rollout: {{mode: Supervised}}, {SMALL}}}")).await?;
-    settled(namespace, READY).await?;
+    ensemble(namespace, &format!("{{replicas: 3, rollout: {{mode: Supervised}}, {DEFAULT_STORAGE}}}"))
+        .await?;
+    settled(namespace, READY_TIMEOUT).await?;
     let leader = leader(namespace).await?;
     let checker = Checker::start(&address(namespace).await?).await?;
     let before = by_name(&pods(namespace).await?);
     patch(namespace, r#"{"image": {"tag": "next"}}"#).await?;
-    let first = approval(namespace, None).await?;
+    let first = wait_for_approval_request(namespace, None).await?;
     let now = by_name(&pods(namespace).await?);
     let kept: Vec<&String> = now.keys().filter(|name| now.get(*name) == before.get(*name)).collect();
     ensure!(kept == [&leader], "pods that were not replaced: {kept:?} instead of the leader {leader}");
     ensure!(keeps_pods(namespace).await?, "the rollout did not wait for approval");
     kubectl(namespace, &["annotate", "--overwrite", "ens/main", &first]).await?;
-    let last = approval(namespace, Some(&first)).await?;
+    let last = wait_for_approval_request(namespace, Some(&first)).await?;
     let now = by_name(&pods(namespace).await?);
     ensure!(now.get(&leader) != before.get(&leader), "the leader was not replaced");
     let (status, _) = condition(namespace, "RolloutComplete").await?;
     ensure!(status == "False", "the rollout completed without approval");
     kubectl(namespace, &["annotate", "--overwrite", "ens/main", &last]).await?;
-    settled(namespace, SOON).await?;
-    report.judge(Disruption::Restarts, &checker.end().await?)
+    settled(namespace, CHANGE_TIMEOUT).await?;
+    report.check_clients(Disruption::Restarts, &checker.end().await?)
 }
 
 /// Waits until the rollout needs another approval than `given`, and returns the annotation that approves it.
-async fn approval(namespace: &str, given: Option<&str>) -> anyhow::Result<String> {
-    until("the rollout waits for approval", ROLLOUT, || async {
+async fn wait_for_approval_request(namespace: &str, given: Option<&str>) -> anyhow::Result<String> {
+    until("the rollout waits for approval", ROLLOUT_TIMEOUT, || async {
         let rollout = json(namespace, &["ens/main"]).await?["status"]["rollout"].clone();
         let is_waiting = rollout["stage"] == "WaitingForApproval";
         let mut words = rollout["message"].as_str().unwrap_or_default().split_whitespace();
@@ -184,17 +189,17 @@ async fn keeps_pods(namespace: &str) -> anyhow::Result<bool> {
         let now = by_name(&pods(namespace).await?);
         Ok((now != before).then_some(now))
     };
-    Ok(cluster::never(RECONCILES, changed).await.is_ok())
+    Ok(cluster::never(SEVERAL_RECONCILES, changed).await.is_ok())
 }
 
 /// `rollout.mode: Paused` holds back new templates, but not scaling. The annotation `paused` holds back every change.
 pub async fn paused(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    ensemble(namespace, &format!("{{replicas: 1, {SMALL}}}")).await?;
-    settled(namespace, READY).await?;
+    ensemble(namespace, &format!("{{replicas: 1, {DEFAULT_STORAGE}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     let checker = Checker::start(&address(namespace).await?).await?;
     patch(namespace, r#"{"rollout": {"mode": "Paused"}, "image": {"tag": "next"}, "replicas": 3}"#).await?;
-    wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=3", SOON).await?;
-    wait(namespace, "ens/main", "condition=MembershipInSync", SOON).await?;
+    wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=3", CHANGE_TIMEOUT).await?;
+    wait(namespace, "ens/main", "condition=MembershipInSync", CHANGE_TIMEOUT).await?;
     let (status, reason) = condition(namespace, "RolloutComplete").await?;
     ensure!(status == "False" && reason == "Paused", "RolloutComplete is {status}, {reason}");
     ensure!(keeps_pods(namespace).await?, "a paused rollout replaced a pod");
@@ -202,15 +207,15 @@ pub async fn paused(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let image = |pod: &Value| pod["spec"]["containers"][0]["image"].as_str().unwrap_or_default().to_owned();
     ensure!(now.iter().all(|pod| image(pod).ends_with(":dev")), "a paused rollout changed a pod's image");
     patch(namespace, r#"{"rollout": {"mode": "Automatic"}}"#).await?;
-    settled(namespace, ROLLOUT).await?;
+    settled(namespace, ROLLOUT_TIMEOUT).await?;
     kubectl(namespace, &["annotate", "ens/main", "quorate.dev/paused=true"]).await?;
-    wait(namespace, "ens/main", "condition=Paused", SOON).await?;
+    wait(namespace, "ens/main", "condition=Paused", CHANGE_TIMEOUT).await?;
     patch(namespace, r#"{"image": {"tag": "dev"}, "replicas": 1}"#).await?;
     ensure!(keeps_pods(namespace).await?, "the pods of a paused resource were changed");
     let main = json(namespace, &["ens/main"]).await?;
     ensure!(main["status"]["votingMembers"] == 3, "a paused resource lost a voter");
     kubectl(namespace, &["annotate", "ens/main", "quorate.dev/paused-"]).await?;
-    wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=1", SOON).await?;
-    settled(namespace, ROLLOUT).await?;
-    report.judge(Disruption::Outage, &checker.end().await?)
+    wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=1", CHANGE_TIMEOUT).await?;
+    settled(namespace, ROLLOUT_TIMEOUT).await?;
+    report.check_clients(Disruption::Outage, &checker.end().await?)
 }

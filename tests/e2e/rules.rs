@@ -1,7 +1,5 @@
 //! E-35: the validation rules of the CRD, with one invalid object for each.
 //!
-//! In: an empty namespace. Out: an error if the API server accepts an object, or rejects it without the message of the rule.
-//!
 //! Invariants:
 //! * every rule of the CRD is tested.
 //!
@@ -13,7 +11,7 @@ use anyhow::{Context as _, bail, ensure};
 use quorate::operator::crd::RULES;
 
 use crate::cluster::{ensemble, kubectl, run, settled};
-use crate::scenarios::READY;
+use crate::scenarios::READY_TIMEOUT;
 
 /// The id of a rule, the spec of the existing ensemble (empty for none), and the spec that breaks the rule.
 const CASES: &[(&str, &str, &str)] = &[
@@ -86,7 +84,7 @@ pub async fn every_rule(namespace: &str) -> anyhow::Result<()> {
 /// R20 rejects smaller volumes only for an ensemble that exists. A new ensemble may adopt volumes that are larger than its spec.
 async fn shrink(namespace: &str) -> anyhow::Result<()> {
     ensemble(namespace, "{replicas: 1, storage: {data: {size: 2Gi}, dataLog: {size: 2Gi}}}").await?;
-    settled(namespace, READY).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     for smaller in
         ["{data: {size: 1Gi}, dataLog: {size: 2Gi}}", "{data: {size: 2Gi}, dataLog: {size: 2000M}}"]
     {
@@ -95,7 +93,7 @@ async fn shrink(namespace: &str) -> anyhow::Result<()> {
     kubectl(namespace, &["delete", "ens/main"]).await?;
     // The volumes are kept, and are larger than in this spec.
     ensemble(namespace, "{replicas: 1, storage: {data: {size: 1Gi}, dataLog: {size: 1Gi}}}").await?;
-    settled(namespace, READY).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     kubectl(namespace, &["delete", "ens/main"]).await.map(drop)
 }
 

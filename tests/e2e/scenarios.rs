@@ -3,21 +3,19 @@
 use std::pin::Pin;
 use std::time::Duration;
 
-use anyhow::Context as _;
-
-use crate::cluster::{self, json};
+use crate::cluster;
 use crate::report::Report;
 
 /// Timeout for a new ensemble to become Ready: three times the limit that `figures` checks.
-pub const READY: Duration = Duration::from_secs(90);
+pub const READY_TIMEOUT: Duration = Duration::from_secs(90);
 /// Timeout for a single change, such as a scaling step or the restart of a member.
-pub const SOON: Duration = Duration::from_secs(180);
+pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(180);
 /// Timeout for a rollout to all members.
-pub const ROLLOUT: Duration = Duration::from_secs(400);
+pub const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(400);
 /// The storage of most ensembles. The size has no effect, because the cluster's volumes are directories.
-pub const SMALL: &str = "storage: {data: {size: 1Gi}}";
+pub const DEFAULT_STORAGE: &str = "storage: {data: {size: 1Gi}}";
 /// The same with a separate volume for the log.
-pub const WITH_LOG: &str = "storage: {data: {size: 1Gi}, dataLog: {size: 1Gi}}";
+pub const STORAGE_WITH_LOG: &str = "storage: {data: {size: 1Gi}, dataLog: {size: 1Gi}}";
 
 /// Which scenarios may run at the same time.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,13 +70,11 @@ impl Scenario {
         let namespace = self.name.to_lowercase();
         cluster::create_namespace(&namespace).await?;
         (self.body)(&namespace, coverage, report).await?;
-        cluster::delete_namespace(&namespace, SOON).await.map(drop)
+        cluster::delete_namespace(&namespace, CHANGE_TIMEOUT).await.map(drop)
     }
 }
 
-/// Returns the address of the client Service.
+/// Returns the address of the client Service of the ensemble `main`.
 pub async fn address(namespace: &str) -> anyhow::Result<String> {
-    let service = json(namespace, &["service/main-client"]).await?;
-    let host = service["spec"]["clusterIP"].as_str().context("the Service has no address")?.to_owned();
-    Ok(format!("{host}:2181"))
+    cluster::client_address(namespace, "main-client").await
 }

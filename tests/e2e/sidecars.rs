@@ -1,7 +1,5 @@
 //! Scenarios of sidecars in the pods of applications.
 //!
-//! In: an empty namespace. Out: report lines, and an error if the scenario fails.
-//!
 //! Invariants:
 //! * sidecars never change the membership.
 //!
@@ -18,10 +16,10 @@ use crate::chaos::kill_command;
 use crate::checker::{Checker, connect};
 use crate::cluster::{apply, condition, ensemble, json, kubectl, never, settled, until, wait};
 use crate::report::{Disruption, Report};
-use crate::scenarios::{READY, ROLLOUT, SMALL, SOON, address};
+use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, ROLLOUT_TIMEOUT, address};
 
 /// Returns a pod template with sidecar injection, whose only container runs `quorate shell` with `command`.
-pub fn shell(name: &str, command: &[&str], restarts: &str) -> Value {
+pub fn shell_pod_template(name: &str, command: &[&str], restarts: &str) -> Value {
     let args: Vec<&str> =
         ["shell", "-server", "$(ZOOKEEPER_CONNECT)"].iter().chain(command).copied().collect();
     let security = json!({
@@ -42,34 +40,36 @@ pub fn shell(name: &str, command: &[&str], restarts: &str) -> Value {
 pub async fn injected(namespace: &str, report: &Report) -> anyhow::Result<()> {
     kubectl(namespace, &["label", "namespace", namespace, "pod-security.kubernetes.io/enforce=restricted"])
         .await?;
-    ensemble(namespace, &format!("{{replicas: 3, {SMALL}}}")).await?;
-    settled(namespace, READY).await?;
+    ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     let checker = Checker::start(&address(namespace).await?).await?;
     let before = json(namespace, &["ens/main"]).await?["status"]["members"].as_array().map(Vec::len);
 
     let job = json!({
         "apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "writer"},
-        "spec": {"backoffLimit": 0, "template": shell("writer", &["create", "/from-a-job", "hello"], "Never")},
+        "spec": {"backoffLimit": 0, "template": shell_pod_template("writer", &["create", "/from-a-job", "hello"], "Never")},
     });
     let started = Instant::now();
     apply(namespace, &job.to_string()).await?;
-    wait(namespace, "job/writer", "condition=Complete", SOON).await.context("wait for the Job")?;
+    wait(namespace, "job/writer", "condition=Complete", CHANGE_TIMEOUT)
+        .await
+        .context("the Job did not complete")?;
     report.log(format!("a Job with a sidecar took {:.0} s", started.elapsed().as_secs_f64()));
     let (data, _) = connect(&address(namespace).await?).await?.get_data("/from-a-job").await?;
     ensure!(data == b"hello", "the Job wrote {data:?}");
 
-    let reader = shell("reader", &[], "Always");
+    let reader = shell_pod_template("reader", &[], "Always");
     let deployment = json!({
         "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "reader"},
         "spec": {"replicas": 10, "selector": {"matchLabels": {"app": "reader"}}, "template": reader},
     });
     apply(namespace, &deployment.to_string()).await?;
     let started = Instant::now();
-    wait(namespace, "deployment/reader", "jsonpath={.status.readyReplicas}=10", SOON).await?;
+    wait(namespace, "deployment/reader", "jsonpath={.status.readyReplicas}=10", CHANGE_TIMEOUT).await?;
     report.log(format!("10 pods with sidecars were ready in {:.0} s", started.elapsed().as_secs_f64()));
-    wait(namespace, "ens/main", "jsonpath={.status.sidecars.count}=10", SOON).await?;
+    wait(namespace, "ens/main", "jsonpath={.status.sidecars.count}=10", CHANGE_TIMEOUT).await?;
     kubectl(namespace, &["scale", "deployment/reader", "--replicas=0"]).await?;
-    until("the pods are gone", SOON, || async {
+    until("the pods are gone", CHANGE_TIMEOUT, || async {
         let pods = kubectl(namespace, &["get", "pods", "-l", "app=reader", "-o", "name"]).await?;
         Ok(pods.trim().is_empty().then_some(()))
     })
@@ -77,7 +77,7 @@ pub async fn injected(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let after = json(namespace, &["ens/main"]).await?["status"]["members"].as_array().map(Vec::len);
     ensure!(after == before, "the number of members changed from {before:?} to {after:?}");
 
-    let mut taken = shell("taken", &["ls", "/"], "Never");
+    let mut taken = shell_pod_template("taken", &["ls", "/"], "Never");
     taken["spec"]["containers"][0]["ports"] = json!([{"containerPort": 2181}]);
     taken["metadata"]["name"] = json!("taken");
     (taken["apiVersion"], taken["kind"]) = (json!("v1"), json!("Pod"));
@@ -85,7 +85,7 @@ pub async fn injected(namespace: &str, report: &Report) -> anyhow::Result<()> {
         apply(namespace, &taken.to_string()).await.expect_err("the pod uses the sidecar's port").to_string();
     ensure!(error.contains("quorate.dev/inject-port"), "the error does not name the annotation: {error}");
     ensure!(condition(namespace, "Ready").await?.0 == "True", "the ensemble is not ready");
-    report.judge(Disruption::None, &checker.end().await?)
+    report.check_clients(Disruption::None, &checker.end().await?)
 }
 
 /// A killed sidecar restarts without its application. A hibernated ensemble delays the start of pods with sidecars by a minute
@@ -98,22 +98,26 @@ pub async fn faults(namespace: &str, report: &Report) -> anyhow::Result<()> {
         "apiVersion": "v1", "kind": "LimitRange", "metadata": {"name": "small"}, "spec": {"limits": limits},
     });
     apply(namespace, &limits.to_string()).await?;
-    ensemble(namespace, &format!("{{replicas: 3, resources: {{limits: {{memory: 1Gi}}}}, {SMALL}}}")).await?;
-    settled(namespace, READY).await?;
-    let reader = shell("reader", &[], "Always");
+    ensemble(
+        namespace,
+        &format!("{{replicas: 3, resources: {{limits: {{memory: 1Gi}}}}, {DEFAULT_STORAGE}}}"),
+    )
+    .await?;
+    settled(namespace, READY_TIMEOUT).await?;
+    let reader = shell_pod_template("reader", &[], "Always");
     let deployment = json!({
         "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "reader"},
         "spec": {"replicas": 1, "selector": {"matchLabels": {"app": "reader"}}, "template": reader},
     });
     apply(namespace, &deployment.to_string()).await?;
-    wait(namespace, "deployment/reader", "jsonpath={.status.readyReplicas}=1", SOON).await?;
+    wait(namespace, "deployment/reader", "jsonpath={.status.readyReplicas}=1", CHANGE_TIMEOUT).await?;
     let pod = || async {
         let pods = json(namespace, &["pods", "-l", "app=reader"]).await?;
         Ok::<_, anyhow::Error>(pods["items"][0].clone())
     };
     let name = pod().await?["metadata"]["name"].as_str().context("the Deployment has no pod")?.to_owned();
     kill_command(namespace, &name, "sidecar").await?;
-    until("the sidecar has restarted", SOON, || async {
+    until("the sidecar has restarted", CHANGE_TIMEOUT, || async {
         let status = pod().await?["status"]["initContainerStatuses"][0].clone();
         Ok((status["restartCount"] == 1 && status["started"] == true).then_some(()))
     })
@@ -123,9 +127,9 @@ pub async fn faults(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensure!(application["restartCount"] == 0, "the application was restarted");
 
     kubectl(namespace, &["scale", "ens/main", "--replicas=0"]).await?;
-    wait(namespace, "ens/main", "jsonpath={.status.phase}=Hibernated", SOON).await?;
+    wait(namespace, "ens/main", "jsonpath={.status.phase}=Hibernated", CHANGE_TIMEOUT).await?;
     // The application is a second sidecar that gets its data from the first: it starts, although the ensemble is unreachable.
-    let mut waiting = shell("waiting", &[], "Always");
+    let mut waiting = shell_pod_template("waiting", &[], "Always");
     waiting["spec"]["containers"][0]["args"] = json!([
         "sidecar",
         "--ensemble=$(ZOOKEEPER_CONNECT)",
@@ -137,21 +141,21 @@ pub async fn faults(namespace: &str, report: &Report) -> anyhow::Result<()> {
     waiting["metadata"]["name"] = json!("waiting");
     let started = Instant::now();
     apply(namespace, &waiting.to_string()).await?;
-    wait(namespace, "pod/waiting", "condition=Ready", SOON)
+    wait(namespace, "pod/waiting", "condition=Ready", CHANGE_TIMEOUT)
         .await
-        .context("start a pod while the ensemble is hibernated")?;
+        .context("cannot start a pod while the ensemble is hibernated")?;
     report.log(format!(
         "a pod was ready after {:.0} s while the ensemble was hibernated",
         started.elapsed().as_secs_f64()
     ));
     kubectl(namespace, &["scale", "ens/main", "--replicas=3"]).await?;
-    settled(namespace, READY).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     let job = json!({
         "apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "writer"},
-        "spec": {"backoffLimit": 0, "template": shell("writer", &["create", "/later", "x"], "Never")},
+        "spec": {"backoffLimit": 0, "template": shell_pod_template("writer", &["create", "/later", "x"], "Never")},
     });
     apply(namespace, &job.to_string()).await?;
-    wait(namespace, "job/writer", "condition=Complete", SOON).await?;
+    wait(namespace, "job/writer", "condition=Complete", CHANGE_TIMEOUT).await?;
     Ok(())
 }
 
@@ -164,12 +168,12 @@ async fn exceed_memory(namespace: &str, pod: &str) -> anyhow::Result<()> {
     for number in 0..150 {
         client.create(&format!("/large-{number}"), &data, &persistent).await?;
     }
-    until("the sidecar forwards its clients", SOON, || async {
+    until("the sidecar forwards its clients", CHANGE_TIMEOUT, || async {
         let log = kubectl(namespace, &["logs", pod, "-c", "quorate-sidecar"]).await?;
         Ok(log.contains("only proxying clients for an hour").then_some(()))
     })
     .await?;
-    let reads = reads(namespace, pod, "127.0.0.1:2181").await?;
+    let reads = measure_reads(namespace, pod, "127.0.0.1:2181").await?;
     ensure!(reads.at_members > 100, "the members received only {} packets", reads.at_members);
     for number in 0..150 {
         client.delete(&format!("/large-{number}"), None).await?;
@@ -181,13 +185,13 @@ async fn exceed_memory(namespace: &str, pod: &str) -> anyhow::Result<()> {
 }
 
 /// The number of pods with sidecars that start at once.
-const MANY: u32 = 50;
+const SIDECAR_PODS: u32 = 50;
 
 /// Many pods with sidecars start at once. Writes continue, the membership does not change, and reads on loopback reach no
 /// member.
-pub async fn many(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    ensemble(namespace, &format!("{{replicas: 3, {SMALL}}}")).await?;
-    settled(namespace, READY).await?;
+pub async fn mass_start(namespace: &str, report: &Report) -> anyhow::Result<()> {
+    ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     let service = address(namespace).await?;
     let is_unready = || async {
         let (status, reason) = condition(namespace, "Ready").await?;
@@ -197,21 +201,21 @@ pub async fn many(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let deployment = json!({
         "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "reader"},
         "spec": {
-            "replicas": MANY, "selector": {"matchLabels": {"app": "reader"}}, "template": shell("reader", &[], "Always"),
+            "replicas": SIDECAR_PODS, "selector": {"matchLabels": {"app": "reader"}}, "template": shell_pod_template("reader", &[], "Always"),
         },
     });
     apply(namespace, &deployment.to_string()).await?;
-    let ready = format!("jsonpath={{.status.readyReplicas}}={MANY}");
+    let ready = format!("jsonpath={{.status.readyReplicas}}={SIDECAR_PODS}");
     let started = Instant::now();
-    let during = write_rate(&service, wait(namespace, "deployment/reader", &ready, ROLLOUT)).await?;
+    let during = write_rate(&service, wait(namespace, "deployment/reader", &ready, ROLLOUT_TIMEOUT)).await?;
     report.log(format!(
-        "{MANY} pods were ready after {:.0} s; {during:.0} writes/s meanwhile, {before:.0} before",
+        "{SIDECAR_PODS} pods were ready after {:.0} s; {during:.0} writes/s meanwhile, {before:.0} before",
         started.elapsed().as_secs_f64()
     ));
     let pods = json(namespace, &["pods", "-l", "app=reader"]).await?;
     let pod = pods["items"][0]["metadata"]["name"].as_str().context("the Deployment has no pod")?.to_owned();
-    let local = reads(namespace, &pod, "127.0.0.1:2181").await?;
-    let remote = reads(namespace, &pod, "main-client:2181").await?;
+    let local = measure_reads(namespace, &pod, "127.0.0.1:2181").await?;
+    let remote = measure_reads(namespace, &pod, "main-client:2181").await?;
     for (path, reads) in [("on loopback", &local), ("through the Service", &remote)] {
         let Reads { rate, p50_ms, at_members } = reads;
         report
@@ -220,7 +224,7 @@ pub async fn many(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensure!(local.at_members * 10 < remote.at_members, "reads on loopback reach the members");
     ensure!(local.p50_ms < remote.p50_ms, "reads on loopback are slower than through the Service");
     kubectl(namespace, &["scale", "deployment/reader", "--replicas=0"]).await?;
-    wait(namespace, "ens/main", "jsonpath={.status.sidecars.count}=0", SOON).await?;
+    wait(namespace, "ens/main", "jsonpath={.status.sidecars.count}=0", CHANGE_TIMEOUT).await?;
     let members = json(namespace, &["ens/main"]).await?["status"]["members"].as_array().map(Vec::len);
     ensure!(members == Some(3), "the ensemble has {members:?} members instead of 3");
     Ok(())
@@ -232,9 +236,9 @@ async fn write_rate<T>(service: &str, meanwhile: impl Future<Output = T>) -> any
     let started = Instant::now();
     meanwhile.await;
     let span = started.elapsed();
-    let verdict = checker.end().await?;
-    ensure!(verdict.lost == 0, "{} sessions were lost", verdict.lost);
-    Ok(verdict.writes as f64 / span.as_secs_f64())
+    let stats = checker.end().await?;
+    ensure!(stats.lost == 0, "{} sessions were lost", stats.lost);
+    Ok(stats.writes as f64 / span.as_secs_f64())
 }
 
 /// The result of one client that reads without pause.
@@ -247,7 +251,7 @@ struct Reads {
 }
 
 /// Runs `quorate bench` in a pod of an application, against `server`.
-async fn reads(namespace: &str, pod: &str, server: &str) -> anyhow::Result<Reads> {
+async fn measure_reads(namespace: &str, pod: &str, server: &str) -> anyhow::Result<Reads> {
     let received = async || {
         let mut sum = 0;
         for member in crate::cluster::pods(namespace).await? {
@@ -278,7 +282,7 @@ async fn reads(namespace: &str, pod: &str, server: &str) -> anyhow::Result<Reads
 pub async fn members_inside(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/manifests/application-with-members.yaml");
     kubectl(namespace, &["apply", "-f", manifest]).await?;
-    wait(namespace, "statefulset/shop", "jsonpath={.status.readyReplicas}=3", READY).await?;
+    wait(namespace, "statefulset/shop", "jsonpath={.status.readyReplicas}=3", READY_TIMEOUT).await?;
     let addresses = || async {
         let pods = json(namespace, &["pods"]).await?;
         let pods = pods["items"].as_array().cloned().unwrap_or_default();
@@ -296,7 +300,7 @@ pub async fn members_inside(namespace: &str, report: &Report) -> anyhow::Result<
     report.log(format!("the rollout of three pods took {:.0} s", started.elapsed().as_secs_f64()));
     let client = connect(&addresses().await?).await?;
     for number in 0..100 {
-        client.get_data(&format!("/kept-{number}")).await.context("read an acknowledged node")?;
+        client.get_data(&format!("/kept-{number}")).await.context("cannot read an acknowledged node")?;
     }
     Ok(())
 }

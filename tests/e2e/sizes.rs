@@ -1,7 +1,5 @@
 //! Scenarios of scaling: ensembles that are created, scaled up and down, and hibernated, and pools of observers.
 //!
-//! In: an empty namespace. Out: report lines, and an error if the scenario fails.
-//!
 //! Invariants:
 //! * clients write during every change of the membership, except for hibernation.
 //!
@@ -18,15 +16,20 @@ use crate::chaos;
 use crate::checker::Checker;
 use crate::cluster::{self, ensemble, json, kubectl, patch, pods, settled, until, wait};
 use crate::report::{Disruption, Report};
-use crate::rollouts::make_leader;
-use crate::scenarios::{Coverage, READY, ROLLOUT, SMALL, SOON, WITH_LOG, address};
+use crate::rollouts::transfer_leadership;
+use crate::scenarios::{
+    CHANGE_TIMEOUT, Coverage, DEFAULT_STORAGE, READY_TIMEOUT, ROLLOUT_TIMEOUT, STORAGE_WITH_LOG, address,
+};
 
 /// E-01: a single manifest creates an ensemble. Once it has settled, nothing more is written.
 pub async fn create(namespace: &str, coverage: Coverage, report: &Report) -> anyhow::Result<()> {
     // `span` is how long the objects of a settled ensemble must stay unchanged.
     let (sizes, span) = match coverage {
-        Coverage::Short => (vec![(3, SMALL)], Duration::from_secs(60)),
-        Coverage::Full => (vec![(3, SMALL), (1, SMALL), (5, SMALL), (3, WITH_LOG)], Duration::from_secs(600)),
+        Coverage::Short => (vec![(3, DEFAULT_STORAGE)], Duration::from_secs(60)),
+        Coverage::Full => (
+            vec![(3, DEFAULT_STORAGE), (1, DEFAULT_STORAGE), (5, DEFAULT_STORAGE), (3, STORAGE_WITH_LOG)],
+            Duration::from_secs(600),
+        ),
     };
     let mut waits = JoinSet::new();
     for (number, (replicas, storage)) in sizes.into_iter().enumerate() {
@@ -37,11 +40,11 @@ pub async fn create(namespace: &str, coverage: Coverage, report: &Report) -> any
         waits.spawn(async move {
             ensure_unchanged(&namespace, span).await.with_context(|| spec.clone())?;
             report.log(format!("{spec}: nothing was written in {} s", span.as_secs()));
-            cluster::delete_namespace(&namespace, SOON).await.map(drop)
+            cluster::delete_namespace(&namespace, CHANGE_TIMEOUT).await.map(drop)
         });
     }
     while let Some(ended) = waits.join_next().await {
-        ended.context("join a task")??;
+        ended.context("cannot join a task")??;
     }
     Ok(())
 }
@@ -50,7 +53,7 @@ pub async fn create(namespace: &str, coverage: Coverage, report: &Report) -> any
 /// applies the same manifest again.
 async fn create_one(namespace: &str, spec: &str, report: &Report) -> anyhow::Result<()> {
     ensemble(namespace, spec).await?;
-    let time = wait(namespace, "ens/main", "condition=Ready", READY).await?;
+    let time = wait(namespace, "ens/main", "condition=Ready", READY_TIMEOUT).await?;
     report.log(format!("{spec}: ready after {:.1} s", time.as_secs_f64()));
     let main = json(namespace, &["ens/main"]).await?;
     ensure!(
@@ -69,7 +72,7 @@ async fn create_one(namespace: &str, spec: &str, report: &Report) -> anyhow::Res
 /// Fails if an object of the ensemble is written to within `span`.
 async fn ensure_unchanged(namespace: &str, span: Duration) -> anyhow::Result<()> {
     // Kubernetes still updates endpoints and PVCs for a moment after the pods are ready.
-    until("no object changes", SOON, || async {
+    until("no object changes", CHANGE_TIMEOUT, || async {
         let first = cluster::versions(namespace).await?;
         let second = cluster::versions(namespace).await?;
         Ok((first == second).then_some(()))
@@ -94,26 +97,27 @@ async fn scale(namespace: &str, replicas: u32) -> anyhow::Result<()> {
 }
 
 /// Waits until the committed configuration has `count` voters and the ensemble has settled.
-async fn voters(namespace: &str, count: u32) -> anyhow::Result<()> {
-    wait(namespace, "ens/main", &format!("jsonpath={{.status.votingMembers}}={count}"), SOON).await?;
-    settled(namespace, SOON).await.map(drop)
+async fn wait_for_voters(namespace: &str, count: u32) -> anyhow::Result<()> {
+    wait(namespace, "ens/main", &format!("jsonpath={{.status.votingMembers}}={count}"), CHANGE_TIMEOUT)
+        .await?;
+    settled(namespace, CHANGE_TIMEOUT).await.map(drop)
 }
 
 /// E-02: the ensemble is scaled from 3 to 5 members. Both join as observers first, and get their votes at the same time.
-pub async fn grow(namespace: &str, coverage: Coverage, report: &Report) -> anyhow::Result<()> {
+pub async fn scale_up(namespace: &str, coverage: Coverage, report: &Report) -> anyhow::Result<()> {
     let storages: &[&str] = match coverage {
-        Coverage::Short => &[SMALL],
-        Coverage::Full => &[SMALL, WITH_LOG],
+        Coverage::Short => &[DEFAULT_STORAGE],
+        Coverage::Full => &[DEFAULT_STORAGE, STORAGE_WITH_LOG],
     };
     for storage in storages {
         ensemble(namespace, &format!("{{replicas: 3, {storage}}}")).await?;
-        wait(namespace, "ens/main", "condition=Ready", READY).await?;
+        wait(namespace, "ens/main", "condition=Ready", READY_TIMEOUT).await?;
         let checker = Checker::start(&address(namespace).await?).await?;
         scale(namespace, 5).await?;
-        voters(namespace, 5).await?;
-        let verdict = checker.end().await?;
-        report.judge(Disruption::Scaling, &verdict)?;
-        let seen = &verdict.memberships;
+        wait_for_voters(namespace, 5).await?;
+        let stats = checker.end().await?;
+        report.check_clients(Disruption::Scaling, &stats)?;
+        let seen = &stats.memberships;
         ensure!(seen.iter().all(|(voters, _)| *voters != 4), "a configuration had four voters: {seen:?}");
         ensure!(
             seen.contains(&(3, 2)) && seen.contains(&(5, 0)),
@@ -125,15 +129,15 @@ pub async fn grow(namespace: &str, coverage: Coverage, report: &Report) -> anyho
 }
 
 /// E-04: the ensemble is scaled from 5 to 3 members, and the leader is removed.
-pub async fn shrink_with_leader(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    ensemble(namespace, &format!("{{replicas: 5, {SMALL}}}")).await?;
-    wait(namespace, "ens/main", "condition=Ready", READY).await?;
+pub async fn scale_down_with_leader(namespace: &str, report: &Report) -> anyhow::Result<()> {
+    ensemble(namespace, &format!("{{replicas: 5, {DEFAULT_STORAGE}}}")).await?;
+    wait(namespace, "ens/main", "condition=Ready", READY_TIMEOUT).await?;
     // Scaling down removes the member with the highest id first.
-    make_leader(namespace, "main-4").await?;
+    transfer_leadership(namespace, "main-4").await?;
     let checker = Checker::start(&address(namespace).await?).await?;
     scale(namespace, 3).await?;
-    voters(namespace, 3).await?;
-    report.judge(Disruption::Scaling, &checker.end().await?)?;
+    wait_for_voters(namespace, 3).await?;
+    report.check_clients(Disruption::Scaling, &checker.end().await?)?;
     let claims = kubectl(namespace, &["get", "pvc", "-l", "quorate.dev/detached=true", "-o", "name"]).await?;
     ensure!(claims.lines().count() == 2, "not two detached PVCs: {claims}");
     Ok(())
@@ -141,20 +145,20 @@ pub async fn shrink_with_leader(namespace: &str, report: &Report) -> anyhow::Res
 
 /// E-05: the ensemble is scaled from 3 to 1 and back to 3 members. The PVCs of removed members are kept, and these members must
 /// not form a quorum of their own when they come back.
-pub async fn shrink_and_grow(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    ensemble(namespace, &format!("{{replicas: 3, {SMALL}}}")).await?;
-    wait(namespace, "ens/main", "condition=Ready", READY).await?;
-    let disks = disks(namespace).await?;
+pub async fn scale_down_and_up(namespace: &str, report: &Report) -> anyhow::Result<()> {
+    ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
+    wait(namespace, "ens/main", "condition=Ready", READY_TIMEOUT).await?;
+    let disks = pvc_uids(namespace).await?;
     let checker = Checker::start(&address(namespace).await?).await?;
     for size in [1, 3] {
         scale(namespace, size).await?;
-        voters(namespace, size).await?;
+        wait_for_voters(namespace, size).await?;
     }
-    let verdict = checker.end().await?;
-    report.judge(Disruption::Scaling, &verdict)?;
-    let seen = &verdict.memberships;
+    let stats = checker.end().await?;
+    report.check_clients(Disruption::Scaling, &stats)?;
+    let seen = &stats.memberships;
     ensure!(seen.iter().all(|(voters, _)| *voters != 2), "a configuration had two voters: {seen:?}");
-    ensure!(self::disks(namespace).await? == disks, "a PVC was not kept");
+    ensure!(self::pvc_uids(namespace).await? == disks, "a PVC was not kept");
     Ok(())
 }
 
@@ -164,18 +168,20 @@ pub async fn hibernate(namespace: &str, report: &Report) -> anyhow::Result<()> {
     for (retention, size) in [("{}", 3), ("{whenScaled: Delete}", 5)] {
         let spec = format!("{{replicas: 3, storage: {{data: {{size: 1Gi}}, retention: {retention}}}}}");
         ensemble(namespace, &spec).await?;
-        wait(namespace, "ens/main", "condition=Ready", READY).await?;
-        let before = disks(namespace).await?;
-        let verdict = Checker::start(&address(namespace).await?).await?.end().await?;
+        wait(namespace, "ens/main", "condition=Ready", READY_TIMEOUT).await?;
+        let before = pvc_uids(namespace).await?;
+        let stats = Checker::start(&address(namespace).await?).await?.end().await?;
         scale(namespace, 0).await?;
-        wait(namespace, "ens/main", "jsonpath={.status.phase}=Hibernated", SOON).await?;
-        until("no pod is left", SOON, || async { Ok(pods(namespace).await?.is_empty().then_some(())) })
-            .await?;
-        ensure!(disks(namespace).await? == before, "hibernation deleted a PVC");
+        wait(namespace, "ens/main", "jsonpath={.status.phase}=Hibernated", CHANGE_TIMEOUT).await?;
+        until("no pod is left", CHANGE_TIMEOUT, || async {
+            Ok(pods(namespace).await?.is_empty().then_some(()))
+        })
+        .await?;
+        ensure!(pvc_uids(namespace).await? == before, "hibernation deleted a PVC");
         scale(namespace, size).await?;
-        voters(namespace, size).await?;
-        verdict.verify(&address(namespace).await?).await.context("after hibernation")?;
-        let after = disks(namespace).await?;
+        wait_for_voters(namespace, size).await?;
+        stats.verify(&address(namespace).await?).await.context("after hibernation")?;
+        let after = pvc_uids(namespace).await?;
         let kept = before.iter().all(|(name, uid)| after.get(name) == Some(uid));
         ensure!(kept && after.len() == size as usize, "PVCs before {before:?} and after {after:?}");
         report.log(format!("retention {retention}: resumed with {size} members"));
@@ -185,7 +191,7 @@ pub async fn hibernate(namespace: &str, report: &Report) -> anyhow::Result<()> {
 }
 
 /// Returns the uid of each PVC, by name.
-async fn disks(namespace: &str) -> anyhow::Result<BTreeMap<String, String>> {
+async fn pvc_uids(namespace: &str) -> anyhow::Result<BTreeMap<String, String>> {
     let list = json(namespace, &["pvc"]).await?;
     let claims = list["items"].as_array().into_iter().flatten();
     Ok(claims
@@ -195,25 +201,25 @@ async fn disks(namespace: &str) -> anyhow::Result<BTreeMap<String, String>> {
 
 /// A pool of observers is created, scaled up, upgraded before the voters, loses a pod with its volume, and is removed.
 pub async fn observers(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    ensemble(namespace, &format!("{{replicas: 3, {SMALL}}}")).await?;
-    wait(namespace, "ens/main", "condition=Ready", READY).await?;
+    ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
+    wait(namespace, "ens/main", "condition=Ready", READY_TIMEOUT).await?;
     let checker = Checker::start(&address(namespace).await?).await?;
     for count in [1, 2] {
         patch(namespace, &format!("{{\"observers\": {{\"replicas\": {count}}}}}")).await?;
-        ready_observers(namespace, count).await?;
+        wait_for_observers(namespace, count).await?;
     }
     // A killed observer restarts with its data. A deleted pod loses its volume, so the new pod starts without data.
     chaos::kill_server(namespace, "main-observers-0").await?;
-    until("the observer has restarted", SOON, || async {
+    until("the observer has restarted", CHANGE_TIMEOUT, || async {
         let pod = json(namespace, &["pod/main-observers-0"]).await?;
         Ok((pod["status"]["containerStatuses"][0]["restartCount"] == 1).then_some(()))
     })
     .await?;
-    ready_observers(namespace, 2).await?;
+    wait_for_observers(namespace, 2).await?;
     kubectl(namespace, &["delete", "pod/main-observers-1"]).await?;
-    ready_observers(namespace, 2).await?;
+    wait_for_observers(namespace, 2).await?;
     patch(namespace, r#"{"image": {"tag": "next"}}"#).await?;
-    settled(namespace, ROLLOUT).await?;
+    settled(namespace, ROLLOUT_TIMEOUT).await?;
     let (first, last): (Vec<Value>, Vec<Value>) = pods(namespace)
         .await?
         .into_iter()
@@ -222,12 +228,12 @@ pub async fn observers(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let is_in_order = first.iter().map(made).max() <= last.iter().map(made).min();
     ensure!(first.len() == 2 && is_in_order, "an observer was replaced after a voter");
     patch(namespace, r#"{"observers": {"replicas": 0}}"#).await?;
-    wait(namespace, "ens/main", "jsonpath={.status.observerReplicas}=0", SOON).await?;
-    settled(namespace, SOON).await?;
+    wait(namespace, "ens/main", "jsonpath={.status.observerReplicas}=0", CHANGE_TIMEOUT).await?;
+    settled(namespace, CHANGE_TIMEOUT).await?;
     ensure!(pods(namespace).await?.len() == 3, "an observer's pod was not deleted");
-    let verdict = checker.end().await?;
-    report.judge(Disruption::Restarts, &verdict)?;
-    let seen = &verdict.memberships;
+    let stats = checker.end().await?;
+    report.check_clients(Disruption::Restarts, &stats)?;
+    let seen = &stats.memberships;
     ensure!(seen.iter().all(|(voters, _)| *voters == 3), "the number of voters changed: {seen:?}");
     ensure!(
         [1, 2, 0].iter().all(|count| seen.contains(&(3, *count))),
@@ -236,7 +242,8 @@ pub async fn observers(namespace: &str, report: &Report) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn ready_observers(namespace: &str, count: u32) -> anyhow::Result<()> {
-    wait(namespace, "ens/main", &format!("jsonpath={{.status.readyObservers}}={count}"), SOON).await?;
-    settled(namespace, SOON).await.map(drop)
+async fn wait_for_observers(namespace: &str, count: u32) -> anyhow::Result<()> {
+    wait(namespace, "ens/main", &format!("jsonpath={{.status.readyObservers}}={count}"), CHANGE_TIMEOUT)
+        .await?;
+    settled(namespace, CHANGE_TIMEOUT).await.map(drop)
 }

@@ -1,9 +1,7 @@
-//! E-32 and its relatives: an application moves to an ensemble that follows another one, and takes over from it.
-//!
-//! In: an empty namespace, and the image that `tests/e2e/run` builds. Out: report lines.
+//! The E-32 scenarios: an application migrates to standbys that follow a source ensemble and are then promoted.
 //!
 //! Invariants:
-//! * the followed servers have no setting for it.
+//! * the servers of the source ensemble need no setting for the migration.
 //!
 //! See also: the steps, with kazoo clients (`tests/e2e/moving`), the same without Kubernetes (`tests/conformance/moving`).
 
@@ -20,7 +18,7 @@ pub async fn migrate(namespace: &str, scenario: &str, report: &Report) -> anyhow
         report.log(line);
         let millis = line.strip_suffix(" ms").and_then(|text| text.rsplit(' ').next()?.parse().ok());
         let longest = Duration::from_millis(millis.unwrap_or(0));
-        report.judge_gaps(Disruption::Outage, longest, longest)?;
+        report.check_gaps(Disruption::Outage, longest, longest)?;
     }
     Ok(())
 }

@@ -1,7 +1,5 @@
 //! Scenarios of TLS: enabling and disabling it, renewed certificates, a CA rotation.
 //!
-//! In: an empty namespace. Out: report lines, and an error if the scenario fails.
-//!
 //! Invariants:
 //! * clients write all the time, and no pod is restarted for a certificate.
 //!
@@ -15,25 +13,29 @@ use zookeeper_client::{Client, TlsOptions};
 
 use crate::chaos::{Frozen, freeze};
 use crate::checker::Checker;
-use crate::cluster::{condition, ensemble, json, kubectl, never, patch, pods, settled, until, wait};
+use crate::cluster::{
+    condition, ensemble, json, kubectl, never, patch, pods, service_ip, settled, until, wait,
+};
 use crate::report::{Disruption, Report};
-use crate::scenarios::{READY, ROLLOUT, SMALL, SOON, address};
+use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, ROLLOUT_TIMEOUT, address};
 
 /// How long a CA rotation is observed to wait for a frozen member.
-const ROTATION_WAITS: Duration = Duration::from_secs(15);
+const OBSERVATION_TIME: Duration = Duration::from_secs(15);
 
 /// E-24: TLS is enabled and disabled again while clients write.
 pub async fn enabled_and_disabled(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    ensemble(namespace, &format!("{{replicas: 3, tls: {{quorum: Disabled, client: Disabled}}, {SMALL}}}"))
-        .await?;
-    settled(namespace, READY).await?;
+    ensemble(
+        namespace,
+        &format!("{{replicas: 3, tls: {{quorum: Disabled, client: Disabled}}, {DEFAULT_STORAGE}}}"),
+    )
+    .await?;
+    settled(namespace, READY_TIMEOUT).await?;
     let checker = Checker::start(&address(namespace).await?).await?;
-    let service = json(namespace, &["service/main-client"]).await?;
-    let host = service["spec"]["clusterIP"].as_str().context("the Service has no address")?.to_owned();
+    let host = service_ip(namespace, "main-client").await?;
     // This machine does not use the cluster's DNS, so the certificate needs the Service's IP address.
     patch(namespace, &format!(r#"{{"tls": {{"quorum": null, "client": null, "extraSANs": [{host:?}]}}}}"#))
         .await?;
-    let time = settled(namespace, ROLLOUT).await?;
+    let time = settled(namespace, ROLLOUT_TIMEOUT).await?;
     report.log(format!("TLS on every port after {:.0} s", time.as_secs_f64()));
     ensure_phase(namespace, "Required").await?;
     for pod in pods(namespace).await? {
@@ -47,17 +49,17 @@ pub async fn enabled_and_disabled(namespace: &str, report: &Report) -> anyhow::R
     }
     read(namespace, &host).await?;
     patch(namespace, r#"{"tls": {"quorum": "Disabled", "client": "Disabled"}}"#).await?;
-    let time = settled(namespace, ROLLOUT).await?;
+    let time = settled(namespace, ROLLOUT_TIMEOUT).await?;
     report.log(format!("TLS disabled after {:.0} s", time.as_secs_f64()));
     ensure_phase(namespace, "Disabled").await?;
-    report.judge(Disruption::Restarts, &checker.end().await?)
+    report.check_clients(Disruption::Restarts, &checker.end().await?)
 }
 
 /// E-25: certificates with a lifetime of ten minutes are renewed after thirty seconds. A CA rotation waits for every member.
 pub async fn renewals(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let tls = "tls: {certificateLifetime: 10m, renewBefore: 9m30s, caOverlap: 5s}";
-    ensemble(namespace, &format!("{{replicas: 3, {tls}, {SMALL}}}")).await?;
-    settled(namespace, READY).await?;
+    ensemble(namespace, &format!("{{replicas: 3, {tls}, {DEFAULT_STORAGE}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     let checker = Checker::start(&address(namespace).await?).await?;
     let before = restarts(namespace).await?;
     let mut known = Vec::new();
@@ -67,25 +69,27 @@ pub async fn renewals(namespace: &str, report: &Report) -> anyhow::Result<()> {
     report.log("three certificates in a row were in use on every port");
     freeze(namespace, "main-0", Frozen::Yes).await?;
     patch(namespace, r#"{"tls": {"renewCAAt": "now"}}"#).await?;
-    until("members trust two CAs", SOON, || async { Ok((trusted_cas(namespace).await? == 2).then_some(())) })
-        .await?;
+    until("members trust two CAs", CHANGE_TIMEOUT, || async {
+        Ok((trusted_cas(namespace).await? == 2).then_some(()))
+    })
+    .await?;
     // The previous CA must stay trusted until the frozen member trusts the next one, too.
     let is_over = || async {
         Ok((trusted_cas(namespace).await? != 2)
             .then_some("the CA rotation did not wait for the frozen member"))
     };
-    let waited = never(ROTATION_WAITS, is_over).await;
+    let waited = never(OBSERVATION_TIME, is_over).await;
     freeze(namespace, "main-0", Frozen::No).await?;
     waited?;
-    until("members trust only one CA", SOON, || async {
+    until("members trust only one CA", CHANGE_TIMEOUT, || async {
         Ok((trusted_cas(namespace).await? == 1).then_some(()))
     })
     .await?;
-    wait(namespace, "ens/main", "condition=Ready", SOON).await?;
+    wait(namespace, "ens/main", "condition=Ready", CHANGE_TIMEOUT).await?;
     let (status, reason) = condition(namespace, "CertificatesReady").await?;
     ensure!((&*status, &*reason) == ("True", "Valid"), "certificates are {status}, {reason}");
     ensure!(restarts(namespace).await? == before, "a server was restarted");
-    report.judge(Disruption::Silence, &checker.end().await?)
+    report.check_clients(Disruption::Silence, &checker.end().await?)
 }
 
 /// Reads a key of the checker with TLS, as a client that trusts the CA from the discovery ConfigMap.
@@ -94,14 +98,14 @@ pub async fn read(namespace: &str, host: &str) -> anyhow::Result<()> {
     let ca = map["data"]["caCertificate"].as_str().context("the ConfigMap has no CA certificate")?;
     let options = TlsOptions::new().with_pem_ca(ca)?;
     let client = Client::connector().with_tls(options).secure_connect(&format!("{host}:2281")).await;
-    let (data, _) = client.context("connect with TLS")?.get_data("/e2e/keys/0").await?;
+    let (data, _) = client.context("cannot connect with TLS")?.get_data("/e2e/keys/0").await?;
     ensure!(!data.is_empty(), "/e2e/keys/0 is empty");
     Ok(())
 }
 
 /// Waits until every port of every member has the same certificate and it is not in `known`. Returns its fingerprint.
 pub async fn new_certificate(namespace: &str, known: &[Value]) -> anyhow::Result<Value> {
-    until("every member has a new certificate", SOON, || async {
+    until("every member has a new certificate", CHANGE_TIMEOUT, || async {
         let mut shown = Vec::new();
         for pod in pods(namespace).await? {
             shown.extend(

@@ -1,20 +1,18 @@
-//! Scenarios of ensembles that begin with the data on a volume: that of Apache ZooKeeper, backups, and bad input.
-//!
-//! In: an empty namespace. Out: report lines.
+//! Scenarios of ensembles that are restored from a volume: Apache ZooKeeper's data, backups, and bad input.
 //!
 //! Invariants:
 //! * no file on the volume changes.
 //!
 //! See also: backups in a bucket (`backups`).
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use zookeeper_client::{Acls, CreateMode};
 
 use crate::checker::{Checker, connect};
-use crate::cluster::{apply, ensemble, json, kubectl, run, settled, until, wait};
+use crate::cluster::{apply, client_address, ensemble, json, kubectl, run, settled, until, wait};
 use crate::plugin::plugin;
 use crate::report::Report;
-use crate::scenarios::{READY, ROLLOUT, SMALL, SOON, address};
+use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, ROLLOUT_TIMEOUT, address};
 use crate::zookeeper_chart::APACHE_CHART;
 
 /// The volume of the first server of the chart.
@@ -30,22 +28,21 @@ const LISTING: &str = "find . -type f | sort | while read f; do stat -c '%u %g %
 pub async fn of_apache(namespace: &str, report: &Report) -> anyhow::Result<()> {
     run("helm", &["install", "zk", APACHE_CHART, "-n", namespace, "--set", "replicaCount=3", "--wait"], "")
         .await?;
-    let service = json(namespace, &["service/zk-zookeeper"]).await?;
-    let old = format!("{}:2181", service["spec"]["clusterIP"].as_str().context("no address")?);
-    until("ZooKeeper serves", SOON, || async { Ok(connect(&old).await.ok()) }).await?;
-    let verdict = Checker::start(&old).await?.end().await?;
+    let old = client_address(namespace, "zk-zookeeper").await?;
+    until("ZooKeeper serves", CHANGE_TIMEOUT, || async { Ok(connect(&old).await.ok()) }).await?;
+    let stats = Checker::start(&old).await?.end().await?;
     run("helm", &["uninstall", "zk", "-n", namespace, "--wait", "--cascade=foreground"], "").await?;
     let before = on_volume(namespace, APACHE_CLAIM, LISTING).await?;
 
     let restore = format!("bootstrap: {{restore: {{from: {{volume: {{claimName: {APACHE_CLAIM}}}}}}}}}");
-    ensemble(namespace, &format!("{{replicas: 3, {SMALL}, {restore}}}")).await?;
-    let ready = wait(namespace, "ens/main", "condition=Ready", ROLLOUT).await?;
+    ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}, {restore}}}")).await?;
+    let ready = wait(namespace, "ens/main", "condition=Ready", ROLLOUT_TIMEOUT).await?;
     let status = json(namespace, &["ens/main"]).await?["status"].take();
     ensure!(status["votingMembers"] == 3, "ready with {} voters", status["votingMembers"]);
     let found = message(namespace, "main", "Initialized").await?;
     report.log(format!("ready after {:.0} s: {found}", ready.as_secs_f64()));
     ensure!(found.contains("found the data of a server in /restore/data;"), "{found}");
-    verdict.verify(&address(namespace).await?).await?;
+    stats.verify(&address(namespace).await?).await?;
     ensure!(on_volume(namespace, APACHE_CLAIM, LISTING).await? == before, "files on the volume have changed");
     // A PVC is not deleted while a pod uses it.
     kubectl(namespace, &["delete", "pvc", APACHE_CLAIM, "--timeout=60s"]).await.map(drop)
@@ -54,26 +51,24 @@ pub async fn of_apache(namespace: &str, report: &Report) -> anyhow::Result<()> {
 /// An ensemble is backed up to a volume and deleted. A new one is restored from that backup.
 pub async fn of_backup(namespace: &str, report: &Report) -> anyhow::Result<()> {
     apply(namespace, BACKUPS).await?;
-    ensemble(namespace, &format!("{{replicas: 3, {SMALL}, {BACKUP_TO_VOLUME}}}")).await?;
-    settled(namespace, READY).await?;
-    let verdict = Checker::start(&address(namespace).await?).await?.end().await?;
+    ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}, {BACKUP_TO_VOLUME}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
+    let stats = Checker::start(&address(namespace).await?).await?.end().await?;
     plugin(namespace, "backup main").await?;
     let manifest = plugin(namespace, "restore main --to restored").await?;
     kubectl(namespace, &["delete", "ens/main", "--cascade=foreground", "--timeout=120s"]).await?;
 
     apply(namespace, &manifest).await?;
-    let ready = wait(namespace, "ens/restored", "condition=Ready", ROLLOUT).await?;
+    let ready = wait(namespace, "ens/restored", "condition=Ready", ROLLOUT_TIMEOUT).await?;
     report.log(format!("restored in {:.0} s", ready.as_secs_f64()));
-    let service = json(namespace, &["service/restored-client"]).await?;
-    let host = service["spec"]["clusterIP"].as_str().context("the Service has no address")?;
-    verdict.verify(&format!("{host}:2181")).await
+    stats.verify(&client_address(namespace, "restored-client").await?).await
 }
 
 /// A backup on a volume is restored. Each kind of bad input is named by a condition.
 pub async fn bad_input(namespace: &str, report: &Report) -> anyhow::Result<()> {
     apply(namespace, BACKUPS).await?;
-    ensemble(namespace, &format!("{{replicas: 1, {SMALL}, {BACKUP_TO_VOLUME}}}")).await?;
-    settled(namespace, READY).await?;
+    ensemble(namespace, &format!("{{replicas: 1, {DEFAULT_STORAGE}, {BACKUP_TO_VOLUME}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     let client = connect(&address(namespace).await?).await?;
     let persistent = CreateMode::Persistent.with_acls(Acls::anyone_all());
     client.create("/kept", b"from the volume", &persistent).await?;
@@ -112,13 +107,13 @@ pub async fn bad_input(namespace: &str, report: &Report) -> anyhow::Result<()> {
             format!("ens/{name}"),
             r#"jsonpath={.status.conditions[?(@.type=="Ready")].reason}=RestoreFailed"#,
         );
-        wait(namespace, &resource, failed, SOON).await?;
+        wait(namespace, &resource, failed, CHANGE_TIMEOUT).await?;
         let text = message(namespace, name, "Stalled").await?;
         report.log(&text);
         ensure!(text.contains(expected), "{name}: {text}");
         kubectl(namespace, &["delete", &resource]).await?;
     }
-    wait(namespace, "ens/good", "condition=Ready", SOON).await?;
+    wait(namespace, "ens/good", "condition=Ready", CHANGE_TIMEOUT).await?;
     let data = plugin(namespace, "shell good get /kept").await?;
     ensure!(data.contains("from the volume"), "{data}");
     ensure!(on_volume(namespace, "backups", LISTING).await? == before, "files on the volume have changed");
@@ -142,7 +137,7 @@ async fn on_volume(namespace: &str, claim: &str, script: &str) -> anyhow::Result
     let pod =
         serde_json::json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "tools"}, "spec": spec});
     apply(namespace, &pod.to_string()).await?;
-    wait(namespace, "pod/tools", "jsonpath={.status.phase}=Succeeded", SOON).await?;
+    wait(namespace, "pod/tools", "jsonpath={.status.phase}=Succeeded", CHANGE_TIMEOUT).await?;
     let output = kubectl(namespace, &["logs", "tools"]).await?;
     kubectl(namespace, &["delete", "pod/tools"]).await?;
     Ok(output)

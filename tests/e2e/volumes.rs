@@ -1,7 +1,5 @@
 //! Scenarios of volumes: kept after their ensemble is deleted, expanded, migrated, full.
 //!
-//! In: an empty namespace. Out: report lines, and an error if the scenario fails.
-//!
 //! Invariants:
 //! * no pod is replaced when its volumes are expanded.
 //!
@@ -14,29 +12,29 @@ use zookeeper_client::{Acls, CreateMode};
 use crate::checker::{Checker, connect};
 use crate::cluster::{self, condition, ensemble, json, kubectl, patch, pods, settled, until, wait};
 use crate::report::{Disruption, Report};
-use crate::scenarios::{READY, ROLLOUT, SMALL, SOON, address};
+use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, ROLLOUT_TIMEOUT, address};
 
 /// Storage whose volumes have a real size limit, and can be expanded while they are mounted.
-const LIMITED: &str = "storage: {data: {size: 300Mi, storageClassName: limited}, \
+const LIMITED_STORAGE: &str = "storage: {data: {size: 300Mi, storageClassName: limited}, \
                        dataLog: {size: 300Mi, storageClassName: limited}}";
 
 /// E-06: an ensemble that is recreated under its name has its data, if its identity Secret exists. Without the Secret, the
 /// status reports foreign volumes until the Secret is restored.
 pub async fn recreated(namespace: &str) -> anyhow::Result<()> {
-    let spec = format!("{{replicas: 3, {SMALL}}}");
+    let spec = format!("{{replicas: 3, {DEFAULT_STORAGE}}}");
     ensemble(namespace, &spec).await?;
-    settled(namespace, READY).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     let client = connect(&address(namespace).await?).await?;
     client.create("/kept", b"data", &CreateMode::Persistent.with_acls(Acls::anyone_all())).await?;
     let identity = kubectl(namespace, &["get", "secret/main-identity", "-o", "yaml"]).await?;
     delete(namespace).await?;
     ensemble(namespace, &spec).await?;
-    settled(namespace, READY).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     has_data(namespace).await.context("recreated with its identity")?;
     delete(namespace).await?;
     kubectl(namespace, &["delete", "secret/main-identity"]).await?;
     ensemble(namespace, &spec).await?;
-    until("the status reports volumes of another ensemble", SOON, || async {
+    until("the status reports volumes of another ensemble", CHANGE_TIMEOUT, || async {
         let (status, reason) = condition(namespace, "StorageHealthy").await.unwrap_or_default();
         Ok((status == "False" && reason == "StorageForeign").then_some(()))
     })
@@ -48,7 +46,7 @@ pub async fn recreated(namespace: &str) -> anyhow::Result<()> {
         identity.lines().filter(|line| !line.contains("resourceVersion:")).collect::<Vec<_>>().join("\n");
     kubectl(namespace, &["delete", "secret/main-identity"]).await?;
     cluster::apply(namespace, &identity).await?;
-    settled(namespace, SOON).await?;
+    settled(namespace, CHANGE_TIMEOUT).await?;
     has_data(namespace).await.context("after its identity was restored")
 }
 
@@ -65,12 +63,12 @@ async fn has_data(namespace: &str) -> anyhow::Result<()> {
 /// E-17: volumes are expanded while clients write. If the StorageClass does not allow it, the status says so, and setting the
 /// old size again resolves that.
 pub async fn expanded(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    ensemble(namespace, &format!("{{replicas: 3, {LIMITED}}}")).await?;
-    settled(namespace, READY).await?;
+    ensemble(namespace, &format!("{{replicas: 3, {LIMITED_STORAGE}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     let checker = Checker::start(&address(namespace).await?).await?;
     let before = uids(namespace).await?;
     patch(namespace, r#"{"storage": {"data": {"size": "600Mi"}, "dataLog": {"size": "500Mi"}}}"#).await?;
-    let time = settled(namespace, SOON).await?;
+    let time = settled(namespace, CHANGE_TIMEOUT).await?;
     report.log(format!("six volumes were expanded in {:.0} s", time.as_secs_f64()));
     for pod in pods(namespace).await? {
         let free = metric(&pod, "disk_free_bytes").await?;
@@ -81,7 +79,7 @@ pub async fn expanded(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let size = &set["spec"]["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"];
     ensure!(size == "600Mi", "the StatefulSet's template has the size {size}");
     ensure!(uids(namespace).await? == before, "a pod was replaced");
-    report.judge(Disruption::None, &checker.end().await?)?;
+    report.check_clients(Disruption::None, &checker.end().await?)?;
     not_expandable(&format!("{namespace}-fixed")).await
 }
 
@@ -97,37 +95,37 @@ async fn not_expandable(namespace: &str) -> anyhow::Result<()> {
         &format!("{{replicas: 1, storage: {{data: {{size: 1Gi, storageClassName: {namespace}}}}}}}"),
     )
     .await?;
-    settled(namespace, READY).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     patch(namespace, r#"{"storage": {"data": {"size": "2Gi"}}}"#).await?;
-    wait(namespace, "ens/main", "condition=StorageHealthy=False", SOON).await?;
+    wait(namespace, "ens/main", "condition=StorageHealthy=False", CHANGE_TIMEOUT).await?;
     let (_, reason) = condition(namespace, "StorageHealthy").await?;
     ensure!(reason == "NotExpandable", "the reason is {reason}");
     patch(namespace, r#"{"storage": {"data": {"size": "1Gi"}}}"#).await?;
-    settled(namespace, SOON).await?;
-    cluster::delete_namespace(namespace, SOON).await?;
+    settled(namespace, CHANGE_TIMEOUT).await?;
+    cluster::delete_namespace(namespace, CHANGE_TIMEOUT).await?;
     kubectl("default", &["delete", &format!("storageclass/{namespace}")]).await.map(drop)
 }
 
 /// Members migrate to volumes of another StorageClass while clients write.
 pub async fn migrated(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    ensemble(namespace, &format!("{{replicas: 3, {SMALL}}}")).await?;
-    settled(namespace, READY).await?;
+    ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     let checker = Checker::start(&address(namespace).await?).await?;
     patch(namespace, r#"{"storage": {"data": {"storageClassName": "limited"}}}"#).await?;
-    let time = settled(namespace, ROLLOUT).await?;
+    let time = settled(namespace, ROLLOUT_TIMEOUT).await?;
     report.log(format!("three members migrated in {:.0} s", time.as_secs_f64()));
     let claims = json(namespace, &["pvc"]).await?;
     let is_migrated = |claim: &Value| claim["spec"]["storageClassName"] == "limited";
     let claims = claims["items"].as_array().context("kubectl listed no PVCs")?;
     ensure!(claims.len() == 3 && claims.iter().all(is_migrated), "a PVC was not migrated: {claims:?}");
-    report.judge(Disruption::Restarts, &checker.end().await?)
+    report.check_clients(Disruption::Restarts, &checker.end().await?)
 }
 
 /// Members with data get a separate log volume while clients write. The last pod is deleted meanwhile, and has to be recreated,
 /// although the StatefulSet controller creates no pod while an earlier one waits for its volume.
 pub async fn separate_log(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    ensemble(namespace, &format!("{{replicas: 5, {SMALL}}}")).await?;
-    settled(namespace, READY).await?;
+    ensemble(namespace, &format!("{{replicas: 5, {DEFAULT_STORAGE}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     let checker = Checker::start(&address(namespace).await?).await?;
     patch(namespace, r#"{"storage": {"dataLog": {"size": "1Gi"}}}"#).await?;
     let logs = || async {
@@ -138,21 +136,23 @@ pub async fn separate_log(namespace: &str, report: &Report) -> anyhow::Result<()
         };
         Ok::<_, anyhow::Error>(pods.iter().filter(has_log).count())
     };
-    until("the first member has a log volume", ROLLOUT, || async { Ok((logs().await? > 0).then_some(())) })
-        .await?;
+    until("the first member has a log volume", ROLLOUT_TIMEOUT, || async {
+        Ok((logs().await? > 0).then_some(()))
+    })
+    .await?;
     kubectl(namespace, &["delete", "pod/main-4", "--wait=false"]).await?;
-    let time = settled(namespace, ROLLOUT).await?;
+    let time = settled(namespace, ROLLOUT_TIMEOUT).await?;
     report.log(format!("five members got a log volume in {:.0} s", time.as_secs_f64()));
     ensure!(logs().await? == 5, "a member has no log volume");
-    report.judge(Disruption::Restarts, &checker.end().await?)
+    report.check_clients(Disruption::Restarts, &checker.end().await?)
 }
 
 /// E-18: an ensemble with full volumes serves reads. After its volumes are expanded it serves writes, and has every
 /// acknowledged one.
-pub async fn full(namespace: &str, report: &Report) -> anyhow::Result<()> {
+pub async fn full_volumes(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let storage = "storage: {data: {size: 300Mi, storageClassName: limited}}";
     ensemble(namespace, &format!("{{replicas: 3, {storage}}}")).await?;
-    settled(namespace, READY).await?;
+    settled(namespace, READY_TIMEOUT).await?;
     let before = uids(namespace).await?;
     let client = connect(&address(namespace).await?).await?;
     let data = vec![7; 512 * 1024];
@@ -165,11 +165,11 @@ pub async fn full(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensure!((50..1_000).contains(&written), "{written} nodes of 512 KiB were written to 300 MiB");
     report.log(format!("full after {written} nodes of 512 KiB"));
     let reader = connect(&address(namespace).await?).await?;
-    let (read, _) = reader.get_data("/full-0").await.context("read from a full ensemble")?;
+    let (read, _) = reader.get_data("/full-0").await.context("cannot read from a full ensemble")?;
     ensure!(read == data, "/full-0 holds something else");
     patch(namespace, r#"{"storage": {"data": {"size": "900Mi"}}}"#).await?;
-    settled(namespace, SOON).await?;
-    until("writes are served again", SOON, || async {
+    settled(namespace, CHANGE_TIMEOUT).await?;
+    until("writes are served again", CHANGE_TIMEOUT, || async {
         let client = connect(&address(namespace).await?).await?;
         Ok(client.create("/more", &data, &persistent).await.ok().map(drop))
     })

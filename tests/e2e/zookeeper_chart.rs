@@ -1,8 +1,6 @@
 //! Scenarios of `charts/zookeeper`, the ensemble without an operator: as a part of an umbrella chart, with 1 to 5 members, and
 //! as the successor of a release with Apache ZooKeeper.
 //!
-//! In: an empty namespace, and the images that `tests/e2e/run` builds. Out: report lines, and an error if a scenario fails.
-//!
 //! Invariants:
 //! * clients write all the time.
 //!
@@ -15,9 +13,9 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
 use crate::checker::{Checker, connect};
-use crate::cluster::{apply, json, kubectl, run, wait};
+use crate::cluster::{apply, client_address, json, kubectl, run, wait};
 use crate::report::{Disruption, Report};
-use crate::scenarios::{READY, ROLLOUT, SOON};
+use crate::scenarios::{CHANGE_TIMEOUT, READY_TIMEOUT, ROLLOUT_TIMEOUT};
 use crate::zookeeper_values;
 
 pub const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/charts/zookeeper");
@@ -40,79 +38,79 @@ const PINNED_IMAGE: &str = r#"{
 
 /// The chart as a dependency of an application's chart, with TLS: 1, 3, 5, 3, 1 and 3 members, the last with their old disks.
 pub async fn scaled(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    zookeeper_values::each_has_an_effect().await?;
+    zookeeper_values::check_each_value().await?;
     let shop = umbrella_chart().await?;
     let install = ["install", "shop", &shop, "-n", namespace, "-f", "-", "--render-subchart-notes"];
     let notes = run("helm", &install, APPLICATION_VALUES).await?;
     for expected in ["heapSize: the server has no Java heap", "zookeeperRoot: unknown"] {
         ensure!(notes.contains(expected), "the notes lack {expected:?}: {notes}");
     }
-    ready(namespace, "shop-zookeeper", 1).await?;
-    let address = address(namespace, "shop-zookeeper").await?;
+    wait_for_ready_pods(namespace, "shop-zookeeper", 1).await?;
+    let address = client_address(namespace, "shop-zookeeper").await?;
     let checker = Checker::start(&address).await?;
     for members in [3, 5, 3, 1, 3] {
         let started = Instant::now();
         let count = format!("zookeeper.replicaCount={members}");
         upgrade(namespace, "shop", &shop, &["--set", &count]).await?;
-        ready(namespace, "shop-zookeeper", members).await?;
+        wait_for_ready_pods(namespace, "shop-zookeeper", members).await?;
         let voters = voters(&address).await?;
         ensure!(voters == members, "the ensemble has {voters} voters instead of {members}");
         report.log(format!("{members} members after {:.0} s", started.elapsed().as_secs_f64()));
     }
     read_with_tls(namespace).await?;
-    let verdict = checker.end().await?;
-    let odd = verdict.memberships.iter().all(|(voters, observers)| voters % 2 == 1 && *observers == 0);
-    ensure!(odd, "there were other memberships than those of the upgrades: {:?}", verdict.memberships);
-    report.judge(Disruption::Scaling, &verdict)
+    let stats = checker.end().await?;
+    let odd = stats.memberships.iter().all(|(voters, observers)| voters % 2 == 1 && *observers == 0);
+    ensure!(odd, "there were other memberships than those of the upgrades: {:?}", stats.memberships);
+    report.check_clients(Disruption::Scaling, &stats)
 }
 
 /// A release with three Apache members is upgraded to the chart, rolled back and upgraded again. Then it gets 5 and 3 members.
 pub async fn taken_over(namespace: &str, report: &Report) -> anyhow::Result<()> {
     apply(namespace, PINNED_IMAGE).await?;
     run("helm", &["install", "zk", APACHE_CHART, "-n", namespace, "--set", "replicaCount=3"], "").await?;
-    ready(namespace, "zk-zookeeper", 3).await?;
-    let address = address(namespace, "zk-zookeeper").await?;
+    wait_for_ready_pods(namespace, "zk-zookeeper", 3).await?;
+    let address = client_address(namespace, "zk-zookeeper").await?;
     let volumes = volumes(namespace).await?;
     let checker = Checker::start(&address).await?;
     let started = Instant::now();
     upgrade(namespace, "zk", CHART, &["--set", "image.tag=dev"]).await?;
-    rolled_out(namespace, "quorate:dev").await?;
+    wait_for_rollout(namespace, "quorate:dev").await?;
     report.log(format!("Quorate on all pods after {:.0} s", started.elapsed().as_secs_f64()));
     // When the old leader goes, Apache ZooKeeper takes longer to follow the next one than the limit for a rollout allows.
-    report.judge(Disruption::Silence, &checker.end().await?)?;
+    report.check_clients(Disruption::Silence, &checker.end().await?)?;
     let checker = Checker::start(&address).await?;
     let started = Instant::now();
     run("helm", &["rollback", "zk", "1", "-n", namespace], "").await?;
-    rolled_out(namespace, "zookeeper:e2e").await?;
+    wait_for_rollout(namespace, "zookeeper:e2e").await?;
     report.log(format!("Apache ZooKeeper on all pods after {:.0} s", started.elapsed().as_secs_f64()));
     // The probe of the old chart does not wait until a member is in sync.
-    report.judge(Disruption::Outage, &checker.end().await?)?;
+    report.check_clients(Disruption::Outage, &checker.end().await?)?;
     ensure!(self::volumes(namespace).await? == volumes, "the members have other volumes than {volumes:?}");
     upgrade(namespace, "zk", CHART, &["--set", "image.tag=dev"]).await?;
-    rolled_out(namespace, "quorate:dev").await?;
+    wait_for_rollout(namespace, "quorate:dev").await?;
     let checker = Checker::start(&address).await?;
     let refused = upgrade(namespace, "zk", CHART, &["--set", "replicaCount=5"]).await;
     ensure!(refused.is_err(), "the number of members changed in the first upgrade after the takeover");
     upgrade(namespace, "zk", CHART, &[]).await?;
-    rolled_out(namespace, "quorate:dev").await?;
+    wait_for_rollout(namespace, "quorate:dev").await?;
     for members in [5, 3] {
         upgrade(namespace, "zk", CHART, &["--set", &format!("replicaCount={members}")]).await?;
-        ready(namespace, "zk-zookeeper", members).await?;
+        wait_for_ready_pods(namespace, "zk-zookeeper", members).await?;
         let voters = voters(&address).await?;
         ensure!(voters == members, "the ensemble has {voters} voters instead of {members}");
     }
-    report.judge(Disruption::Restarts, &checker.end().await?)
+    report.check_clients(Disruption::Restarts, &checker.end().await?)
 }
 
 /// Creates the chart of an application that depends on the chart, and returns its path.
 async fn umbrella_chart() -> anyhow::Result<String> {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("shop");
-    std::fs::create_dir_all(&folder).context("create the application's chart")?;
+    std::fs::create_dir_all(&folder).context("cannot create the application's chart")?;
     let text = format!(
         "{{apiVersion: v2, name: shop, version: 1.0.0, dependencies: [\
          {{name: zookeeper, version: 0.2.0, repository: \"file://{CHART}\", condition: zookeeper.enabled}}]}}"
     );
-    std::fs::write(folder.join("Chart.yaml"), text).context("write the application's chart")?;
+    std::fs::write(folder.join("Chart.yaml"), text).context("cannot write the application's chart")?;
     let folder = folder.to_str().context("the path is not UTF-8")?.to_owned();
     run("helm", &["dependency", "update", &folder], "").await?;
     Ok(folder)
@@ -125,17 +123,23 @@ async fn upgrade(namespace: &str, release: &str, chart: &str, values: &[&str]) -
 }
 
 /// Waits until a StatefulSet has exactly this number of pods, all of them ready.
-async fn ready(namespace: &str, name: &str, members: usize) -> anyhow::Result<()> {
+async fn wait_for_ready_pods(namespace: &str, name: &str, members: usize) -> anyhow::Result<()> {
     let set = format!("statefulset/{name}");
     for field in ["replicas", "readyReplicas"] {
-        wait(namespace, &set, &format!("jsonpath={{.status.{field}}}={members}"), READY.max(SOON)).await?;
+        wait(
+            namespace,
+            &set,
+            &format!("jsonpath={{.status.{field}}}={members}"),
+            READY_TIMEOUT.max(CHANGE_TIMEOUT),
+        )
+        .await?;
     }
     Ok(())
 }
 
 /// Waits for the rollout of the release `zk`, and checks that every pod runs this image.
-async fn rolled_out(namespace: &str, image: &str) -> anyhow::Result<()> {
-    let limit = format!("--timeout={}s", ROLLOUT.as_secs());
+async fn wait_for_rollout(namespace: &str, image: &str) -> anyhow::Result<()> {
+    let limit = format!("--timeout={}s", ROLLOUT_TIMEOUT.as_secs());
     kubectl(namespace, &["rollout", "status", "statefulset/zk-zookeeper", &limit]).await?;
     let pods = json(namespace, &["pods", "-l", "app.kubernetes.io/component=zookeeper"]).await?;
     let images =
@@ -145,16 +149,9 @@ async fn rolled_out(namespace: &str, image: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the address of a release's Service for clients.
-async fn address(namespace: &str, name: &str) -> anyhow::Result<String> {
-    let service = json(namespace, &["service", name]).await?;
-    let host = service["spec"]["clusterIP"].as_str().context("the Service has no address")?;
-    Ok(format!("{host}:2181"))
-}
-
 /// Returns the number of voters in the committed membership.
 async fn voters(address: &str) -> anyhow::Result<usize> {
-    let (text, ..) = connect(address).await?.get_config().await.context("read the membership")?;
+    let (text, ..) = connect(address).await?.get_config().await.context("cannot read the membership")?;
     Ok(String::from_utf8_lossy(&text).lines().filter(|line| line.contains(":participant")).count())
 }
 

@@ -40,10 +40,10 @@ const TESTED_ELSEWHERE: &[&str] = &[
 ];
 
 /// Renders the chart with each value changed, and compares the objects.
-pub async fn each_has_an_effect() -> anyhow::Result<()> {
+pub async fn check_each_value() -> anyhow::Result<()> {
     let defaults =
-        std::fs::read_to_string(format!("{CHART}/values.yaml")).context("read the chart's values")?;
-    let defaults: Value = serde_yaml::from_str(&defaults).context("read the chart's values")?;
+        std::fs::read_to_string(format!("{CHART}/values.yaml")).context("cannot read the chart's values")?;
+    let defaults: Value = serde_yaml::from_str(&defaults).context("cannot read the chart's values")?;
     let (base, contents): (Value, Value) = (serde_yaml::from_str(BASE)?, serde_yaml::from_str(CONTENTS)?);
     let before = render(&[]).await?;
     for path in paths(&defaults).into_iter().filter(|path| !TESTED_ELSEWHERE.contains(&&**path)) {
