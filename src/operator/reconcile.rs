@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use super::apply::{self, ActionExecutor};
 use super::cache::ObjectReader;
 use super::controller::{ReconcileContext, ReconcileError};
-use super::crd::{CoordinationEnsemble, EnsembleStatus};
+use super::crd::{CoordinationEnsemble, EnsemblePhase, EnsembleStatus, OpenEnum};
 use super::desired_state::DesiredState;
 use super::identity::GeneratedSecrets;
 use super::ignored_restart::ignored_restart;
@@ -438,7 +438,12 @@ pub async fn report_unreadable(
         "observedGeneration": meta.generation,
         "lastTransitionTime": status::now(now_ms()),
     });
-    merge_status(context, meta, json!({"status": {"phase": "Failed", "conditions": [condition]}})).await
+    merge_status(
+        context,
+        meta,
+        json!({"status": {"phase": OpenEnum::from(EnsemblePhase::Failed), "conditions": [condition]}}),
+    )
+    .await
 }
 
 /// Changes some fields of a status.

@@ -24,8 +24,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 
 use super::crd::{
-    EffectiveStatus, EndpointsStatus, EnsembleStatus, MemberStatus, OperationStatus, QuorumStatus,
-    RolloutStatus, SidecarsStatus, StorageStatus, VersionStatus,
+    EffectiveStatus, EndpointsStatus, EnsemblePhase, EnsembleStatus, MemberPool, MemberState, MemberStatus,
+    OperationKind, OperationStatus, QuorumStatus, RolloutStatus, SidecarsStatus, StorageStatus,
+    VersionStatus,
 };
 use super::desired_state::{DesiredState, Pool};
 use super::member_report::{ServingState, StartMode};
@@ -50,7 +51,7 @@ pub fn status(desired: &DesiredState, observed: &ObservedState, plan: &Plan, now
     let view = EnsembleView::new(desired, observed, now_ms).expect("the identity can be used");
     let quorum = conditions::quorum(&view);
     // `since` survives in the status, so that the duration of an outage outlasts a restart of the operator.
-    let since = if old.quorum.state == quorum.name() { old.quorum.since.clone() } else { None };
+    let since = if old.quorum.state == quorum.health() { old.quorum.since.clone() } else { None };
     let members = members(&view);
     let of = |pool: Pool| observed.pods.iter().filter(move |pod| pod.pool == pool);
     let is_ready = |pod: &&PodSummary| pod.ready_since_ms.is_some();
@@ -58,7 +59,7 @@ pub fn status(desired: &DesiredState, observed: &ObservedState, plan: &Plan, now
 
     let mut status = EnsembleStatus {
         observed_generation: Some(desired.generation),
-        phase: phase(&view, plan, quorum).to_owned(),
+        phase: phase(&view, plan, quorum).into(),
         ensemble_id: match &observed.identity {
             SecretContent::Valid(identity) => identity.ensemble_id.clone(),
             // The operator rebuilds a lost Secret with this id.
@@ -75,11 +76,10 @@ pub fn status(desired: &DesiredState, observed: &ObservedState, plan: &Plan, now
         members,
         version: version(&view, plan),
         rollout: rollout(&view, plan),
-        operation: plan
-            .progress
-            .operation
-            .clone()
-            .unwrap_or_else(|| OperationStatus { kind: "None".to_owned(), ..OperationStatus::default() }),
+        operation: plan.progress.operation.clone().unwrap_or_else(|| OperationStatus {
+            kind: OperationKind::None.into(),
+            ..OperationStatus::default()
+        }),
         storage: StorageStatus {
             data: desired.data.size.clone(),
             data_log: desired.data_log.as_ref().map(|log| log.size.clone()).unwrap_or_default(),
@@ -168,8 +168,8 @@ pub fn invalid_status(
     status.observed_generation = Some(generation);
 
     // A running ensemble keeps its phase: its members still serve with the last valid spec.
-    if status.phase.is_empty() || status.phase == "Pending" {
-        status.phase = "Failed".to_owned();
+    if status.phase.is_empty() || status.phase == EnsemblePhase::Pending {
+        status.phase = EnsemblePhase::Failed.into();
     }
 
     let ready = if reason == "Invalid" { "SpecInvalid" } else { "Unknown" };
@@ -202,25 +202,25 @@ pub(super) fn now(now_ms: i64) -> Time {
     Time(Timestamp::from_second(now_ms.div_euclid(1000)).unwrap_or(Timestamp::UNIX_EPOCH))
 }
 
-fn phase(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> &'static str {
+fn phase(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> EnsemblePhase {
     if view.observed.orders.pause.is_some() {
-        "Paused"
+        EnsemblePhase::Paused
     } else if conditions::is_copy(view) {
-        "Pending"
+        EnsemblePhase::Pending
     } else if view.desired.size == 0 {
-        "Hibernated"
+        EnsemblePhase::Hibernated
     } else if plan::identity::is_unknown(view.observed) {
-        "Pending"
+        EnsemblePhase::Pending
     } else if view.is_bootstrapping() {
-        "Bootstrapping"
+        EnsemblePhase::Bootstrapping
     } else if quorum == QuorumState::Lost {
-        "Recovering"
+        EnsemblePhase::Recovering
     } else if quorum == QuorumState::Starting || plan.progress.membership_difference.is_some() {
-        "Scaling"
+        EnsemblePhase::Scaling
     } else if plan.progress.rollout.stage != RolloutStage::Done {
-        "Updating"
+        EnsemblePhase::Updating
     } else {
-        "Running"
+        EnsemblePhase::Running
     }
 }
 
@@ -231,7 +231,7 @@ fn quorum_status(view: &EnsembleView<'_>, quorum: QuorumState, since: Time) -> Q
     let leader = view.leader;
     let pod = leader.and_then(|leader| view.pod_of(leader.id));
     QuorumStatus {
-        state: quorum.name().to_owned(),
+        state: quorum.health().into(),
         required: required as i32,
         synced: synced as i32,
         can_lose: synced.saturating_sub(required) as i32,
@@ -253,7 +253,11 @@ fn members(view: &EnsembleView<'_>) -> Vec<MemberStatus> {
 fn member(view: &EnsembleView<'_>, id: ServerId) -> MemberStatus {
     let pod = view.pod_of(id);
     let report = view.reports.get(&id);
-    let pool = view.desired.locate(id);
+    let pool = match view.desired.locate(id) {
+        Some((Pool::Voters, _)) => MemberPool::Voters,
+        Some((Pool::Observers, _)) => MemberPool::Observers,
+        None => MemberPool::External,
+    };
     let voting = view.members.is_voter(id);
     let desired_voting = view.desired.voter_ids().contains(&id);
     let synced = view.is_in_sync(id);
@@ -268,31 +272,36 @@ fn member(view: &EnsembleView<'_>, id: ServerId) -> MemberStatus {
     // The first match wins: a failure explains more than the membership, and the membership more than the progress.
     let failure = pod.and_then(|pod| messages::fault(view, pod));
     let (state, message) = match (&failure, report) {
-        (Some(why), _) => ("Failed", why.clone()),
-        (None, _) if !is_member && !view.is_bootstrapping() => ("Leaving", "not in the config".to_owned()),
-        (None, Some(report)) if report.service == ServingState::Draining => ("Draining", String::new()),
-        (None, _) if synced && voting == desired_voting => ("Active", String::new()),
-        (None, _) if synced => ("CatchingUp", "waiting for its vote".to_owned()),
+        (Some(why), _) => (MemberState::Failed, why.clone()),
+        (None, _) if !is_member && !view.is_bootstrapping() => {
+            (MemberState::Leaving, "not in the config".to_owned())
+        }
+        (None, Some(report)) if report.service == ServingState::Draining => {
+            (MemberState::Draining, String::new())
+        }
+        (None, _) if synced && voting == desired_voting => (MemberState::Active, String::new()),
+        (None, _) if synced => (MemberState::CatchingUp, "waiting for its vote".to_owned()),
         (None, Some(report)) if report.start == StartMode::Join || view.has_incomplete_disk(id) => (
-            "Joining",
+            MemberState::Joining,
             "its disk is empty or incomplete: it has no vote until a leader has filled the disk".to_owned(),
         ),
-        (None, Some(_)) => ("CatchingUp", String::new()),
-        (None, None) => {
-            ("Joining", pod.map_or_else(|| "no pod".to_owned(), |pod| state_of(&pod.condition).to_owned()))
-        }
+        (None, Some(_)) => (MemberState::CatchingUp, String::new()),
+        (None, None) => (
+            MemberState::Joining,
+            pod.map_or_else(|| "no pod".to_owned(), |pod| state_of(&pod.condition).to_owned()),
+        ),
     };
 
     MemberStatus {
         id: id.0,
         pod: pod.map(|pod| pod.name.clone()).unwrap_or_default(),
-        pool: pool.map_or("External".to_owned(), |(pool, _)| format!("{pool:?}")),
+        pool: pool.into(),
         role,
         voting,
         desired_voting,
         ready: pod.is_some_and(|pod| pod.ready_since_ms.is_some()),
         synced,
-        state: state.to_owned(),
+        state: state.into(),
         incarnation: view.incarnation(id).unwrap_or_default(),
         node: pod.map(|pod| pod.node.clone()).unwrap_or_default(),
         version: report.map(|report| report.version.clone()).unwrap_or_default(),

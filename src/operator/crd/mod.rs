@@ -18,6 +18,7 @@ mod settings;
 #[allow(clippy::duplicated_attributes, reason = "each printed column is one attribute")]
 mod spec;
 mod status;
+mod status_enums;
 mod storage;
 mod tls;
 
@@ -39,6 +40,9 @@ pub use spec::{
 pub use status::{
     BackupStatus, EffectiveStatus, EndpointsStatus, EnsembleStatus, MemberStatus, OperationStatus,
     OperatorStatus, PinnedStatus, QuorumStatus, RolloutStatus, SidecarsStatus, StorageStatus, VersionStatus,
+};
+pub use status_enums::{
+    EnsemblePhase, MemberPool, MemberState, OpenEnum, OperationKind, OperationStep, QuorumHealth,
 };
 pub use storage::{Retention, RetentionSpec, StorageSpec, VolumeSpec, VolumeType};
 pub use tls::{

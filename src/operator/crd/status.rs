@@ -10,6 +10,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::spec::is_default;
+use super::status_enums::{
+    EnsemblePhase, MemberPool, MemberState, OpenEnum, OperationKind, OperationStep, QuorumHealth,
+};
 use super::tls::TlsStatus;
 
 /// The observed state of an ensemble.
@@ -20,8 +23,8 @@ pub struct EnsembleStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// Summary: Pending, Bootstrapping, Running, Scaling, Updating, Recovering, Hibernated, Paused or Failed.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub phase: String,
+    #[serde(skip_serializing_if = "OpenEnum::is_empty")]
+    pub phase: OpenEnum<EnsemblePhase>,
     /// Identity of the ensemble, which is also stored on the disk of every member.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub ensemble_id: String,
@@ -124,8 +127,8 @@ pub struct SidecarsStatus {
 #[serde(rename_all = "camelCase", default)]
 pub struct QuorumStatus {
     /// Healthy, AtRisk, Lost, Unknown or None (hibernated).
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub state: String,
+    #[serde(skip_serializing_if = "OpenEnum::is_empty")]
+    pub state: OpenEnum<QuorumHealth>,
     /// Number of voters required for a quorum.
     pub required: i32,
     /// Number of voters that are in sync.
@@ -161,8 +164,8 @@ pub struct MemberStatus {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub pod: String,
     /// Voters or Observers; External for a server that the operator did not add.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub pool: String,
+    #[serde(skip_serializing_if = "OpenEnum::is_empty")]
+    pub pool: OpenEnum<MemberPool>,
     /// Leader, Follower, Observer, Looking, Down or Unknown.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub role: String,
@@ -175,8 +178,8 @@ pub struct MemberStatus {
     /// Whether the member is in sync according to the leader.
     pub synced: bool,
     /// Joining, CatchingUp, Active, Draining, Leaving or Failed.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub state: String,
+    #[serde(skip_serializing_if = "OpenEnum::is_empty")]
+    pub state: OpenEnum<MemberState>,
     /// Identity of the disk, as last reported.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub incarnation: String,
@@ -238,11 +241,11 @@ pub struct RolloutStatus {
 #[serde(rename_all = "camelCase", default)]
 pub struct OperationStatus {
     /// None, Bootstrap, AddMembers, RemoveMembers or MigrateStorage.
-    #[serde(rename = "type", skip_serializing_if = "String::is_empty")]
-    pub kind: String,
+    #[serde(rename = "type", skip_serializing_if = "OpenEnum::is_empty")]
+    pub kind: OpenEnum<OperationKind>,
     /// The current step.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub step: String,
+    #[serde(skip_serializing_if = "OpenEnum::is_empty")]
+    pub step: OpenEnum<OperationStep>,
     /// Server ids of the affected members.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub member_ids: Vec<i64>,

@@ -10,6 +10,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::spec::{DurationString, is_default};
+use super::status_enums::OpenEnum;
+use crate::desired_state::PeerTlsMode;
 
 /// TLS between members and for clients, and the certificates.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
@@ -138,8 +140,8 @@ pub struct CertManagerIssuer {
 pub struct TlsStatus {
     /// TLS between members: Disabled, Accepting (connects without TLS, accepts both), Connecting (connects with TLS,
     /// accepts both) or Required.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub phase: String,
+    #[serde(skip_serializing_if = "OpenEnum::is_empty")]
+    pub phase: OpenEnum<PeerTlsMode>,
     /// SHA-1 fingerprints of the certificates that members trust.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ca_fingerprints: Vec<String>,

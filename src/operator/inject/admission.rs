@@ -16,7 +16,7 @@ use super::resources::SidecarResources;
 use super::sidecar::{Sidecar, has_sidecar, inject_sidecar};
 use crate::base::{MemberRole, properties};
 use crate::crd::{ClientTls, CoordinationEnsemble};
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{DesiredState, PeerTlsMode, Pool};
 use crate::plan::supports_tls;
 use crate::render;
 use crate::validate::{Defaults, validate};
@@ -128,8 +128,10 @@ async fn sidecar_patch(
     // 254+ Unless TLS between members is disabled, the sidecar needs the guests' certificate.
     check_version(client, name).await?;
     let (ensemble, desired) = ensemble(request, name, client, defaults).await?;
-    let has_certificate =
-        ensemble.status.as_ref().is_some_and(|status| !["", "Disabled"].contains(&status.tls.phase.as_str()));
+    let has_certificate = ensemble
+        .status
+        .as_ref()
+        .is_some_and(|status| !status.tls.phase.is_empty() && status.tls.phase != PeerTlsMode::Disabled);
     let certificate = if has_certificate { render::guests_name(&desired) } else { String::new() };
     let resources = SidecarResources::read(&pod, ensemble.annotations())?;
     let sidecar = Sidecar { port: port(&pod)?, certificate, resources, ..sidecar(&desired)? };

@@ -15,7 +15,8 @@ use super::rollout::RolloutPlan;
 use super::view::EnsembleView;
 use super::{membership, recovery};
 use crate::base::{EnsembleConfig, Member, MemberRole, ServerId, Zxid};
-use crate::desired_state::{DesiredState, Pool};
+use crate::crd::MemberState;
+use crate::desired_state::{DesiredState, PeerTlsMode, Pool};
 use crate::identity::{Bootstrap, Identity, any_disk_of, assigned_version};
 use crate::member_report::{MemberReport, StartMode};
 use crate::object::{ObjectKey, ObjectKind};
@@ -226,7 +227,7 @@ fn rebuilt(desired: &DesiredState, observed: &ObservedState) -> Option<Identity>
     // Losing the Secret must not change the default of TLS, so any trace of certificates keeps it on.
     let has_certificates = observed.certificates.pair().is_some()
         || observed.pods.iter().any(|pod| pod.has_certificates)
-        || observed.status.tls.phase != "Disabled";
+        || observed.status.tls.phase != PeerTlsMode::Disabled;
 
     // The passwords are lost for good. `rebuilt` marks the new ones, and makes the members restart with them.
     let voters = members.voters().map(|voter| voter.id).collect();
@@ -261,7 +262,7 @@ fn ensemble_id(observed: &ObservedState) -> Option<String> {
 
 /// Returns the members in the status, for a rebuild without reports; `None` if the status has no voters.
 fn members_of_status(desired: &DesiredState, observed: &ObservedState) -> Option<EnsembleConfig> {
-    let members = observed.status.members.iter().filter(|member| member.state != "Leaving");
+    let members = observed.status.members.iter().filter(|member| member.state != MemberState::Leaving);
     let members = members.filter_map(|member| {
         let role = if member.voting { MemberRole::Participant } else { MemberRole::Observer };
         Some((ServerId(member.id), desired.member_of(ServerId(member.id), role)?))

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::PodTemplateSpec;
 use super::action::{PlanAction, RolloutStage};
 use super::view::EnsembleView;
 use super::{membership, objects, restart_gate, tls, version};
-use crate::crd::RolloutMode;
+use crate::crd::{QuorumHealth, RolloutMode};
 use crate::desired_state::{DesiredState, MEMBERS_MAX, Pool, voters_of};
 use crate::observed_state::ObservedState;
 use crate::render;
@@ -48,7 +48,7 @@ pub fn replace_blocker(
     let id = desired.id(Pool::Voters, ordinal);
 
     let quorum = &observed.status.quorum;
-    let since = quorum.since.as_ref().filter(|_| quorum.state == "Lost");
+    let since = quorum.since.as_ref().filter(|_| quorum.state == QuorumHealth::Lost);
     let is_lost = since.is_some_and(|since| now_ms - since.0.as_millisecond() > QUORUM_RETURNS_MS);
 
     // Without a leader, every running member may be needed to restore the quorum, unless that takes too long. A member that is

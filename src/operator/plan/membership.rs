@@ -14,7 +14,7 @@ use super::repair::is_unschedulable;
 use super::view::EnsembleView;
 use super::{identity, volume_migration};
 use crate::base::{EnsembleConfig, MemberRole, ServerId};
-use crate::crd::{OperationStatus, VolumeType};
+use crate::crd::{OperationKind, OperationStatus, OperationStep, VolumeType};
 use crate::desired_state::{Pool, voters_of};
 use crate::identity::any_disk_of;
 use crate::member_report::MemberReport;
@@ -96,8 +96,8 @@ pub fn decide(view: &EnsembleView<'_>) -> MembershipPlan {
     if view.is_bootstrapping() {
         let text = "waiting for the first members to elect a leader";
         let operation = OperationStatus {
-            kind: "Bootstrap".to_owned(),
-            step: "WaitingForFirstLeader".to_owned(),
+            kind: OperationKind::Bootstrap.into(),
+            step: OperationStep::WaitingForFirstLeader.into(),
             member_ids: view.members.members.keys().map(|id| id.0).collect(),
             ..OperationStatus::default()
         };
@@ -190,15 +190,15 @@ impl MembershipDiff {
         !self.leaving.is_empty() || !self.demoted.is_empty()
     }
 
-    fn operation(&self, view: &EnsembleView<'_>, step: &str) -> OperationStatus {
+    fn operation(&self, view: &EnsembleView<'_>, step: OperationStep) -> OperationStatus {
         let (kind, ids) = if self.is_leave() {
-            ("RemoveMembers", [&self.leaving[..], &self.demoted[..]].concat())
+            (OperationKind::RemoveMembers, [&self.leaving[..], &self.demoted[..]].concat())
         } else {
-            ("AddMembers", [&self.new[..], &self.candidates[..]].concat())
+            (OperationKind::AddMembers, [&self.new[..], &self.candidates[..]].concat())
         };
         OperationStatus {
-            kind: kind.to_owned(),
-            step: step.to_owned(),
+            kind: kind.into(),
+            step: step.into(),
             member_ids: ids.iter().map(|id| id.0).collect(),
             from_config_version: view.members.version.to_string(),
             message: String::new(),
@@ -209,7 +209,10 @@ impl MembershipDiff {
     fn wait(&self, view: &EnsembleView<'_>, code: &'static str, text: impl Into<String>) -> MembershipPlan {
         let text = text.into();
         MembershipPlan {
-            operation: Some(OperationStatus { message: text.clone(), ..self.operation(view, "Waiting") }),
+            operation: Some(OperationStatus {
+                message: text.clone(),
+                ..self.operation(view, OperationStep::Waiting)
+            }),
             scale_blocker: Some(Reason::new(code, text.clone())),
             difference: Some(Reason::new("ChangePending", text)),
             ..MembershipPlan::default()
@@ -217,8 +220,8 @@ impl MembershipDiff {
     }
 
     /// Returns a plan that executes a step of the change.
-    fn act(&self, view: &EnsembleView<'_>, step: &str, actions: Vec<PlanAction>) -> MembershipPlan {
-        let text = format!("{step} in progress");
+    fn act(&self, view: &EnsembleView<'_>, step: OperationStep, actions: Vec<PlanAction>) -> MembershipPlan {
+        let text = format!("{step:?} in progress");
         MembershipPlan { actions, ..MembershipPlan::in_progress(self.operation(view, step), text) }
     }
 }
@@ -234,8 +237,8 @@ fn has_set(view: &EnsembleView<'_>, id: ServerId) -> bool {
 fn migrating_storage(view: &EnsembleView<'_>, id: ServerId) -> MembershipPlan {
     let text = format!("migrating the volumes of server {id} to another storage class");
     let operation = OperationStatus {
-        kind: "MigrateStorage".to_owned(),
-        step: "ReplacingVolumes".to_owned(),
+        kind: OperationKind::MigrateStorage.into(),
+        step: OperationStep::ReplacingVolumes.into(),
         member_ids: vec![id.0],
         from_config_version: view.members.version.to_string(),
         message: text.clone(),
@@ -284,7 +287,7 @@ fn leave(view: &EnsembleView<'_>, leader: &MemberReport, change: &MembershipDiff
         let text = format!("transferring leadership from server {from}, which is leaving, to server {to}");
         let reason = Reason::new("LeaderLeaves", text);
         let action = PlanAction::TransferLeadership { from, epoch: leader.epoch, to, reason };
-        return change.act(view, "HandOver", vec![action]);
+        return change.act(view, OperationStep::HandOver, vec![action]);
     }
 
     // Clients move while their server still serves. An unreachable member is removed without a drain.
@@ -303,7 +306,7 @@ fn leave(view: &EnsembleView<'_>, leader: &MemberReport, change: &MembershipDiff
     };
     let reason = Reason::new("RemovingMembers", text);
     actions.push(reconfigure(view, &change.demoted, MemberRole::Observer, &change.leaving, reason));
-    change.act(view, "Reconfigure", actions)
+    change.act(view, OperationStep::Reconfigure, actions)
 }
 
 /// Adds all new members as observers in one reconfig.
@@ -315,7 +318,11 @@ fn join(view: &EnsembleView<'_>, change: &MembershipDiff) -> MembershipPlan {
     // Observers do not count for the quorum, so this is harmless even if their pods never start. The pods follow the config.
     let text = format!("adding servers {} as observers", list(&change.new));
     let reason = Reason::new("AddingMembers", text);
-    change.act(view, "Join", vec![reconfigure(view, &change.new, MemberRole::Observer, &[], reason)])
+    change.act(
+        view,
+        OperationStep::Join,
+        vec![reconfigure(view, &change.new, MemberRole::Observer, &[], reason)],
+    )
 }
 
 /// Promotes all new members that are in sync in one reconfig, once the others have caught up or are too late.
@@ -358,7 +365,11 @@ fn promote(view: &EnsembleView<'_>, change: &MembershipDiff) -> MembershipPlan {
 
     let text = format!("promoting servers {} to voters: they are in sync", list(&chosen));
     let reason = Reason::new("Promoting", text);
-    change.act(view, "Promote", vec![reconfigure(view, &chosen, MemberRole::Participant, &[], reason)])
+    change.act(
+        view,
+        OperationStep::Promote,
+        vec![reconfigure(view, &chosen, MemberRole::Participant, &[], reason)],
+    )
 }
 
 /// Returns the reconfig that gives the servers `join` this role, and removes the servers `leave`.

@@ -11,7 +11,7 @@ use super::action::{PlanAction, PodRemoval, Reason};
 use super::view::EnsembleView;
 use super::{disruption, log_volume, recovery};
 use crate::base::ServerId;
-use crate::crd::VolumeType;
+use crate::crd::{QuorumHealth, VolumeType};
 use crate::observed_state::{NodeReadiness, PodState, PodSummary};
 
 /// Age at which an unschedulable pod has failed; a younger one may still get a node.
@@ -129,7 +129,7 @@ fn pod_blocking_scheduling<'a>(view: &EnsembleView<'a>) -> Option<(&'a PodSummar
     let quorum = &view.observed.status.quorum;
     // Members that start for the first time, or after hibernation, have no quorum to lose.
     let nobody_serves = view.observed.pods.iter().all(|pod| pod.ready_since_ms.is_none());
-    let since = quorum.since.as_ref().filter(|_| quorum.state == "Lost" || nobody_serves);
+    let since = quorum.since.as_ref().filter(|_| quorum.state == QuorumHealth::Lost || nobody_serves);
     let is_lost = since.is_some_and(|since| view.now_ms - since.0.as_millisecond() > ELECTION_MS);
     let keeps_disk = view.desired.data.kind == VolumeType::Persistent || view.is_bootstrapping();
     let is_moving = view.observed.pods.iter().any(|pod| pod.condition == PodState::Terminating);

@@ -37,6 +37,15 @@ pub struct RolloutPlan {
     pub is_target_proven: bool,
 }
 
+/// A step of a supervised rollout that needs approval.
+#[derive(Clone, Copy)]
+enum ApprovalStep {
+    /// The restart of the leader.
+    Leader,
+    /// Making the target template the stable one, from which every new pod is created.
+    Final,
+}
+
 /// Plans the next step of the rollout.
 pub fn decide(view: &EnsembleView<'_>, membership: &MembershipPlan) -> RolloutPlan {
     if let Some(application) = &view.desired.application {
@@ -101,7 +110,7 @@ fn candidate<'a>(
 /// The leader is restarted directly if the spec disables transfers, or if too many were refused.
 fn restart_leader(view: &EnsembleView<'_>, leader: &MemberReport, pod: &PodSummary) -> RolloutPlan {
     let id = leader.id;
-    if let Some(annotation) = missing_approval(view, "leader") {
+    if let Some(annotation) = missing_approval(view, ApprovalStep::Leader) {
         let text = format!(
             "only the leader, server {id}, has the old template; to restart it, annotate the resource with {annotation}"
         );
@@ -208,7 +217,7 @@ fn soak(view: &EnsembleView<'_>) -> RolloutPlan {
         return failed.unwrap_or_else(|| no_action(RolloutStage::Soak, None, text));
     }
 
-    if let Some(annotation) = missing_approval(view, "final") {
+    if let Some(annotation) = missing_approval(view, ApprovalStep::Final) {
         let text = format!(
             "all members have the new template; to complete the rollout, annotate the resource with {annotation}"
         );
@@ -245,9 +254,12 @@ pub fn missing_ordinals(view: &EnsembleView<'_>, pool: Pool) -> Vec<u32> {
     (0..replicas).filter(is_gone).collect()
 }
 
-/// Returns the annotation that approves a step of a supervised rollout: `leader` for the restart of the leader, or `final` for
-/// creating every new pod from the target template. `None` if the step is approved or needs no approval.
-fn missing_approval(view: &EnsembleView<'_>, step: &str) -> Option<String> {
+/// Returns the annotation that approves a step of a supervised rollout; `None` if it is approved or needs no approval.
+fn missing_approval(view: &EnsembleView<'_>, step: ApprovalStep) -> Option<String> {
+    let step = match step {
+        ApprovalStep::Leader => "leader",
+        ApprovalStep::Final => "final",
+    };
     let approval = format!("{step}-{}", view.templates(Pool::Voters).target_hash);
     let is_missing = view.desired.rollout.mode == RolloutMode::Supervised
         && view.observed.orders.approved.as_ref() != Some(&approval);

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::crd::{CoordinationEnsemble, PinnedStatus, RolloutMode};
+use crate::crd::{CoordinationEnsemble, EnsemblePhase, PinnedStatus, RolloutMode};
 use crate::desired_state::UpgradePolicy;
 use crate::validate::{Defaults, pinned};
 
@@ -59,7 +59,8 @@ impl UpgradeState {
             .conditions
             .iter()
             .any(|condition| condition.type_ == "Ready" && condition.status == "True");
-        let is_paused = resource.spec.rollout.mode == Some(RolloutMode::Paused) || status.phase == "Paused";
+        let is_paused =
+            resource.spec.rollout.mode == Some(RolloutMode::Paused) || status.phase == EnsemblePhase::Paused;
         let is_rolling = status.rollout.target_hash != status.rollout.stable_hash;
 
         // A resource needs an upgrade if it would be validated with another version once its status pins none.

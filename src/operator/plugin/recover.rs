@@ -18,7 +18,7 @@ use super::Print;
 use super::cluster::Cluster;
 use crate::base::Zxid;
 use crate::base::recovery::{DiskEvidence, RecoveryOrder, choose, describe, next_epoch, possible_loss};
-use crate::crd::{CoordinationEnsemble, EnsembleStatus};
+use crate::crd::{CoordinationEnsemble, EnsembleStatus, MemberPool, QuorumHealth};
 use crate::member_report::{DiskState, MemberReport};
 use crate::plan::recovery::highest_epoch;
 use crate::render::RECOVER;
@@ -49,7 +49,7 @@ pub(super) async fn run(cluster: &Cluster, name: &str, mode: Mode, print: &Print
     print(&format!("{}{}\n", describe(&disks), silent.concat()))?;
     let best = choose(&disks).map_err(|reason| anyhow!("not recovered: {reason}"))?;
     let state = &status.quorum.state;
-    ensure!(state == "Lost", "not recovered: the state of the quorum is {state}, not Lost");
+    ensure!(*state == QuorumHealth::Lost, "not recovered: the state of the quorum is {state}, not Lost");
     let seen = i64::from_str_radix(status.highest_zxid_seen.trim_start_matches("0x"), 16).unwrap_or(0);
     print(&format!("{}\n", possible_loss(&disks, best, Zxid(seen))))?;
     if mode == Mode::DryRun {
@@ -98,7 +98,7 @@ async fn reports(
         let report = MemberReport::parse(report.ok()?.ok()?.to_string().as_bytes()).ok()?;
         (report.ensemble_id.as_ref() == Some(&status.ensemble_id)).then_some(report)
     };
-    let members: Vec<_> = status.members.iter().filter(|member| member.pool == "Voters").collect();
+    let members: Vec<_> = status.members.iter().filter(|member| member.pool == MemberPool::Voters).collect();
     let replies = futures_util::future::join_all(members.iter().map(|member| ask(&member.pod))).await;
     let (mut reports, mut silent) = (Vec::new(), Vec::new());
     for (member, reply) in members.into_iter().zip(replies) {

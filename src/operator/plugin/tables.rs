@@ -62,7 +62,7 @@ pub(super) fn ensembles(ensembles: &[CoordinationEnsemble], namespace: &str) -> 
             status.quorum.can_lose.to_string(),
             or_dash(&status.quorum.leader_pod),
             or_dash(&status.version.current),
-            if status.phase.is_empty() { "Pending".to_owned() } else { status.phase },
+            if status.phase.is_empty() { "Pending".to_owned() } else { status.phase.to_string() },
         ]
     };
     let lines: Vec<_> = std::iter::once(head.map(str::to_owned)).chain(ensembles.iter().map(line)).collect();

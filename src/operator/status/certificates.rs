@@ -95,7 +95,7 @@ pub(super) fn condition(view: &EnsembleView<'_>) -> NewCondition {
 }
 
 pub(super) fn status(view: &EnsembleView<'_>) -> TlsStatus {
-    let phase = format!("{:?}", view.desired.tls.map_or(PeerTlsMode::Disabled, |tls| tls.members));
+    let phase = view.desired.tls.map_or(PeerTlsMode::Disabled, |tls| tls.members).into();
     let Some(pair) = view.observed.certificates.pair().filter(|_| tls::is_in_use(view)) else {
         return TlsStatus { phase, ..TlsStatus::default() };
     };

@@ -11,7 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use super::{backup, certificates, condition, degraded, disks, messages, now, ready, restore, source};
 use crate::base::ServerId;
-use crate::crd::RolloutMode;
+use crate::crd::{QuorumHealth, RolloutMode};
 use crate::installation;
 use crate::observed_state::{ObservedState, PodState, PodSummary};
 use crate::plan::{
@@ -56,13 +56,14 @@ pub(super) enum QuorumState {
 }
 
 impl QuorumState {
-    pub(super) fn name(self) -> &'static str {
+    /// Returns the value of `status.quorum.state`.
+    pub(super) fn health(self) -> QuorumHealth {
         match self {
-            QuorumState::Healthy => "Healthy",
-            QuorumState::AtRisk => "AtRisk",
-            QuorumState::Lost => "Lost",
-            QuorumState::Unknown | QuorumState::Starting => "Unknown",
-            QuorumState::Hibernated => "None",
+            QuorumState::Healthy => QuorumHealth::Healthy,
+            QuorumState::AtRisk => QuorumHealth::AtRisk,
+            QuorumState::Lost => QuorumHealth::Lost,
+            QuorumState::Unknown | QuorumState::Starting => QuorumHealth::Unknown,
+            QuorumState::Hibernated => QuorumHealth::None,
         }
     }
 }

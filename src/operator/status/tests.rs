@@ -45,7 +45,7 @@ fn ready_members_behind_a_network_policy_are_unknown_and_not_lost() {
             assert!(condition.message.contains(part), "{part:?} in {}", condition.message);
         }
     }
-    assert_eq!(scene.tell().quorum.state, "Unknown");
+    assert_eq!(&scene.tell().quorum.state[..], "Unknown");
 }
 
 #[test]

@@ -11,6 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 
 use super::world::World;
+use crate::crd::QuorumHealth;
 use crate::desired_state::{MEMBERS_MAX, Pool};
 use crate::member_report::Role;
 use crate::observed_state::ObservedState;
@@ -48,7 +49,7 @@ fn running_members_are_kept_while_a_lost_quorum_may_return() {
     for report in observed.reports.values_mut() {
         (report.role, report.leader) = (Role::Looking, None);
     }
-    "Lost".clone_into(&mut observed.status.quorum.state);
+    observed.status.quorum.state = QuorumHealth::Lost.into();
     for (minutes, expected) in [(1, vec![0, 2]), (6, vec![])] {
         let since = Timestamp::from_millisecond(world.now_ms - minutes * 60_000).expect("a time in range");
         observed.status.quorum.since = Some(Time(since));
