@@ -101,7 +101,7 @@ spec:
                     type: array
                 type: object
                 x-kubernetes-validations:
-                - message: 'the scheme sasl needs clientSasl: set it to Optional or Required'
+                - message: the sasl scheme requires clientSasl to be Optional or Required
                   rule: '!has(self.enforceSchemes) || !self.enforceSchemes.exists(s, s == ''sasl'') || (has(self.clientSasl) && self.clientSasl != ''Disabled'')'
               backup:
                 description: 'Scheduled backups. Default: none.'

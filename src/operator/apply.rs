@@ -50,9 +50,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The API server rejected a call, or did not reply.
-    #[error("{what}: {error}")]
+    #[error("cannot {what}: {error}")]
     Api {
-        /// The attempted call.
+        /// The attempted call, as it follows "cannot": `delete Service main-client`.
         what: String,
         /// The error of the client.
         error: Box<kube::Error>,
@@ -61,7 +61,7 @@ pub enum Error {
     #[error("{0}")]
     Server(String),
     /// The leader refuses to transfer its leadership.
-    #[error("server {0} does not transfer leadership: {1}")]
+    #[error("cannot transfer leadership from server {0}: {1}")]
     TransferRefused(ServerId, String),
     /// The object was created after the ensemble was observed.
     #[error(
@@ -69,7 +69,7 @@ pub enum Error {
     )]
     AlreadyExists(ObjectKey),
     /// A certificate could not be issued.
-    #[error("certificates: {0}")]
+    #[error("cannot update the certificates: {0}")]
     Certificate(String),
     /// The state that the action was planned for has changed. The next plan decides again.
     #[error("postponed: {0}")]

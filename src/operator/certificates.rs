@@ -231,13 +231,14 @@ impl CaSecret {
     /// Issues a certificate by the current CA. It expires no later than the CA.
     fn issue(&self, order: &CertificateSpec, now_ms: i64) -> Result<TlsSecret, String> {
         let authority = CertificateAuthority::from_pem(&self.current.issued)
-            .map_err(|error| format!("read the CA: {error}"))?;
+            .map_err(|error| format!("cannot read the CA: {error}"))?;
         let hosts: Vec<&str> = order.names.iter().map(String::as_str).collect();
         let until = moment(now_ms + order.lifetime.0.cast_signed()).min(moment(self.current.until_ms));
         // The time gives each certificate of a CA another serial number.
         let request =
             CertificateRequest { name: &order.name, hosts: &hosts, serial: now_ms.unsigned_abs(), until };
-        let own = authority.issue(&request).map_err(|error| format!("issue a certificate: {error}"))?;
+        let own =
+            authority.issue(&request).map_err(|error| format!("cannot issue a certificate: {error}"))?;
         TlsSecret::new(own, self.trusted(), self.current.fingerprint.clone())
     }
 }
@@ -265,7 +266,7 @@ impl TlsSecret {
 
     fn new(own: IssuedCertificate, trusted: String, issuer: String) -> Result<TlsSecret, String> {
         let own_certificate = first(&own.certificate).map_err(|reason| format!("tls.crt: {reason}"))?;
-        let readable = |_| "tls.crt cannot be read".to_owned();
+        let readable = |_| "cannot parse tls.crt".to_owned();
 
         // 852+ The tags of GeneralName in X.509: 2 is a DNS name, 7 an IP address.
         let validity = certificate::validity(&own_certificate).map_err(readable)?;
@@ -315,7 +316,7 @@ fn new_authority(order: &CertificateSpec, now_ms: i64) -> Result<CaCertificate, 
     // Java finds an issuer by its name, so two CAs that are trusted at the same time need different names.
     let name = format!("{} authority {}", order.name, now_ms / 1000);
     let authority = CertificateAuthority::new(&name, moment(now_ms) + AUTHORITY_LIFETIME);
-    let authority = authority.map_err(|error| format!("create a CA: {error}"))?;
+    let authority = authority.map_err(|error| format!("cannot create a CA: {error}"))?;
     CaCertificate::new(authority.to_pem())
 }
 

@@ -65,14 +65,14 @@ const LEASE_LOST: i32 = 1;
 #[derive(Clone, Debug, clap::Args)]
 pub struct OperatorArgs {
     /// Server image for ensembles without spec.image, as REPOSITORY:TAG. Default: $QUORATE_IMAGE
-    #[arg(long, help_heading = "Defaults of ensembles")]
+    #[arg(long, help_heading = "Ensemble defaults")]
     pub image: Option<String>,
     /// Pull policy of that image: Always, IfNotPresent or Never. Default: $QUORATE_IMAGE_PULL_POLICY, else Kubernetes' default
-    #[arg(long, help_heading = "Defaults of ensembles")]
+    #[arg(long, help_heading = "Ensemble defaults")]
     pub image_pull_policy: Option<String>,
     /// Upgrade policy for ensembles without spec.version: Pinned keeps their version, InTurn upgrades them to the
     /// operator's version, one at a time. Default: $QUORATE_UPGRADES, else Pinned
-    #[arg(long, help_heading = "Defaults of ensembles")]
+    #[arg(long, help_heading = "Ensemble defaults")]
     pub upgrades: Option<String>,
     /// Namespace of the lease. Default: the namespace of the operator's pod, else default
     #[arg(long, help_heading = "Lease")]
@@ -140,17 +140,20 @@ enum ExitReason {
 
 /// Runs the operator until SIGTERM, or until the lease is lost.
 pub fn run(args: OperatorArgs) -> anyhow::Result<()> {
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the runtime")?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .context("cannot start the runtime")?;
 
     if args.check {
         return runtime.block_on(async {
-            let config = kube::Config::infer().await.context("find the API server")?;
-            let clients = KubeClients::new(&config).context("prepare the connection to the API server")?;
+            let config = kube::Config::infer().await.context("cannot find the API server")?;
+            let clients =
+                KubeClients::new(&config).context("cannot prepare the connection to the API server")?;
             let state = check::run(&clients.calls, &lease_namespace(&args, &config))
                 .await
                 .map_err(anyhow::Error::msg)?;
-            std::io::stdout().write_all(state.as_bytes()).context("write to standard output")
+            std::io::stdout().write_all(state.as_bytes()).context("cannot write to standard output")
         });
     }
 
@@ -160,7 +163,7 @@ pub fn run(args: OperatorArgs) -> anyhow::Result<()> {
         .with_target("quorate", args.log_level)
         .with_target("quorate_operator", args.log_level);
     let lines = tracing_subscriber::fmt::layer().json().with_filter(targets);
-    tracing_subscriber::registry().with(lines).try_init().context("start logging")?;
+    tracing_subscriber::registry().with(lines).try_init().context("cannot start logging")?;
 
     match runtime.block_on(run_operator(args))? {
         ExitReason::Shutdown => Ok(()),
@@ -183,8 +186,8 @@ async fn run_operator(args: OperatorArgs) -> anyhow::Result<ExitReason> {
         tasks.spawn(health.clone().serve(listener, stop.clone()));
     }
 
-    let config = kube::Config::infer().await.context("find the API server")?;
-    let clients = KubeClients::new(&config).context("prepare the connection to the API server")?;
+    let config = kube::Config::infer().await.context("cannot find the API server")?;
+    let clients = KubeClients::new(&config).context("cannot prepare the connection to the API server")?;
     let clients = KubeClients { namespaces: args.watch_namespaces.clone(), ..clients };
     // The guard runs in every replica: the active one may be lost together with a member's node.
     tasks.spawn(endpoint_guard::run(clients.clone()));
@@ -261,7 +264,7 @@ async fn listen(port: u16) -> anyhow::Result<tokio::net::TcpListener> {
         // The node has no IPv6.
         Err(_) => tokio::net::TcpListener::bind(("0.0.0.0", port))
             .await
-            .with_context(|| format!("listen on port {port}")),
+            .with_context(|| format!("cannot listen on port {port}")),
     }
 }
 
@@ -301,7 +304,7 @@ async fn controller(context: Arc<ReconcileContext>, stop: CancellationToken) {
     select_all(passes)
         .for_each(|pass| async move {
             if let Err(error) = pass {
-                tracing::debug!(%error, "reconcile");
+                tracing::debug!(%error, "controller error");
             }
         })
         .await;
@@ -323,7 +326,7 @@ async fn reconcile(
         Ok(resource) => resource,
         Err(invalid) => {
             let written = reconcile::report_unreadable(&context, &invalid.metadata, &invalid.error).await;
-            written.map_err(|error| ReconcileError(error.to_string()))?;
+            written.map_err(|error| ReconcileError(format!("cannot write the status: {error}")))?;
             return Ok(Action::await_change());
         }
     };

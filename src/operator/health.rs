@@ -162,7 +162,7 @@ impl Health {
             async move {
                 let reply = |request: Request<Incoming>| ready(health.answer(request.uri().path()));
                 let served = http_server::serve(stream, reply).await;
-                served.unwrap_or_else(|error| tracing::debug!(%error, "health connection"));
+                served.unwrap_or_else(|error| tracing::debug!(%error, "health connection failed"));
             }
         };
         tokio::select! {

@@ -105,7 +105,7 @@ async fn reconcile(
     }
 
     let api = resources(context, &cached.metadata);
-    let live = api.get_opt(&cached.name_any()).await.map_err(ReconcileError::new)?;
+    let live = api.get_opt(&cached.name_any()).await.map_err(cannot("read the resource"))?;
     // Deleted, and perhaps recreated under the same name: the watch delivers the new resource.
     let is_same = |live: &CoordinationEnsemble| {
         live.uid() == cached.uid() && live.metadata.deletion_timestamp.is_none()
@@ -155,7 +155,7 @@ async fn restore_pin(
     }
     let key = ObjectKey { kind: ObjectKind::Secret, name: render::identity_name_of(&resource.name_any()) };
     let secret = reader.get(&resource.namespace().unwrap_or_default(), &key).await;
-    let secret = secret.map_err(ReconcileError::new)?;
+    let secret = secret.map_err(cannot("read the identity Secret"))?;
     let is_own = |secret: &DynamicObject| secret.labels().get(ENSEMBLE) == Some(&resource.name_any());
     let pinned = secret.filter(is_own).and_then(|secret| secret.annotations().get(PINNED).cloned());
     if let Some(pinned) = pinned.and_then(|text| serde_json::from_str(&text).ok()) {
@@ -199,9 +199,9 @@ async fn evaluate(
     };
 
     // Planning is pure, so it gets its random values from here, whether it needs a new identity or not.
-    let generated = generate_secrets().map_err(ReconcileError::new)?;
+    let generated = generate_secrets().map_err(cannot("read random bytes"))?;
     let observed = observe(reader, &resource, &desired, memo.memory.clone(), generated).await;
-    let mut observed = observed.map_err(ReconcileError::new)?;
+    let mut observed = observed.map_err(cannot("read the objects of the ensemble"))?;
     observed.refusals.extend(memo.refusals.values().cloned());
 
     let (desired, storage) = plan::effective_state(&desired, &observed);
@@ -320,7 +320,7 @@ fn record_api_error(memo: &mut ReconcileState, action: &PlanAction, outcome: &Re
             if let kube::Error::Api(status) = &**error
                 && !status.is_conflict()
             {
-                let refusal = format!("{what}: {}", status.message);
+                let refusal = format!("cannot {what}: {}", status.message);
                 if memo.refusals.get(&object) != Some(&refusal) {
                     tracing::warn!(%refusal, "write rejected by the API server; retrying");
                 }
@@ -480,6 +480,11 @@ fn resources(context: &ReconcileContext, meta: &ObjectMeta) -> Api<CoordinationE
 /// Returns the `resourceVersion` as a number, which grows with each write of a resource; 0 if it is not a number.
 fn version(meta: &ObjectMeta) -> u64 {
     meta.resource_version.as_ref().and_then(|version| version.parse().ok()).unwrap_or(0)
+}
+
+/// Returns a conversion of an error to one that names the failed step.
+fn cannot<E: std::fmt::Display>(step: &'static str) -> impl FnOnce(E) -> ReconcileError {
+    move |error| ReconcileError::new(format!("cannot {step}: {error}"))
 }
 
 fn now_ms() -> i64 {

@@ -43,7 +43,9 @@ pub async fn reconfigure(
         let options = TlsOptions::new().with_pem_ca(&pair.trusted)?;
         options.with_pem_identity(&pair.own.certificate, &pair.own.key)
     });
-    let tls = tls.transpose().map_err(|error: zookeeper_client::Error| format!("certificate: {error}"))?;
+    let tls = tls
+        .transpose()
+        .map_err(|error: zookeeper_client::Error| format!("cannot load the members' certificate: {error}"))?;
 
     let step = async {
         let connector = Client::connector()
@@ -60,17 +62,15 @@ pub async fn reconfigure(
             Some(tls) => connector.with_tls(tls).secure_connect(address).await,
             None => connector.connect(address).await,
         };
-        let client = client.map_err(|error| format!("connect to {address}: {error}"))?;
+        let client = client.map_err(|error| format!("cannot connect to {address}: {error}"))?;
 
         let update = EnsembleUpdate::Incremental {
             joinings: joinings.iter().map(String::as_str),
             leavings: leavings.iter().map(String::as_str),
         };
         let answer = client.update_ensemble(update, Some(from.0)).await;
-        answer.map(drop).map_err(|error| format!("reconfig from version {:x}: {error}", from.0))
+        answer.map(drop).map_err(|error| format!("cannot reconfigure from version {:x}: {error}", from.0))
     };
 
-    tokio::time::timeout(TIMEOUT, step)
-        .await
-        .map_err(|_| format!("reconfig at {address}: no reply in time"))?
+    tokio::time::timeout(TIMEOUT, step).await.map_err(|_| format!("reconfig at {address} timed out"))?
 }

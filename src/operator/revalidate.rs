@@ -36,7 +36,10 @@ pub async fn revalidate(performer: &ActionExecutor<'_>, action: &PlanAction) -> 
     }
 
     if started.elapsed() > VALID_FOR {
-        return Err(Error::StaleState(format!("confirming the action took over {} s", VALID_FOR.as_secs())));
+        return Err(Error::StaleState(format!(
+            "revalidating the action took longer than {} s",
+            VALID_FOR.as_secs()
+        )));
     }
     Ok(observed)
 }

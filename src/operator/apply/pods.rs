@@ -172,6 +172,6 @@ fn removed<T>(
             Err(Error::StaleState(status.message.clone()))
         }
         Ok(Err(error)) => Err(api_error(&format!("{verb} {name}"))(error)),
-        Err(_) => Err(Error::StaleState(format!("no reply from the API server to {verb} {name}"))),
+        Err(_) => Err(Error::StaleState(format!("cannot {verb} {name}: no reply from the API server"))),
     }
 }

@@ -173,7 +173,7 @@ pub const RULES: &[Rule] = &[
         id: "R28",
         at: "spec.auth",
         rule: "!has(self.enforceSchemes) || !self.enforceSchemes.exists(s, s == 'sasl') || (has(self.clientSasl) && self.clientSasl != 'Disabled')",
-        message: "the scheme sasl needs clientSasl: set it to Optional or Required",
+        message: "the sasl scheme requires clientSasl to be Optional or Required",
     },
     Rule {
         id: "R29",

@@ -75,7 +75,10 @@ pub async fn review(review: &Value, client: &Client, defaults: &Defaults) -> Val
 
 /// Fails if the version of the cluster does not support sidecars.
 pub async fn check_version(client: &Client, ensemble: &str) -> Result<(), String> {
-    let version = client.apiserver_version().await.map_err(|error| format!("read the version: {error}"))?;
+    let version = client
+        .apiserver_version()
+        .await
+        .map_err(|error| format!("cannot read the Kubernetes version: {error}"))?;
     let minor = version.minor.trim_end_matches(|c: char| !c.is_ascii_digit()).parse::<u32>();
     if minor.is_ok_and(|minor| minor < MINOR_MIN) {
         return Err(format!(
@@ -95,12 +98,12 @@ pub async fn ensemble(
 ) -> Result<(CoordinationEnsemble, DesiredState), String> {
     let namespace = request["namespace"].as_str().unwrap_or("default");
     let found = Api::<CoordinationEnsemble>::namespaced(client.clone(), namespace).get_opt(name).await;
-    let found = found.map_err(|error| format!("read the ensemble {name}: {error}"))?;
+    let found = found.map_err(|error| format!("cannot read the ensemble {name}: {error}"))?;
     let ensemble = found.ok_or_else(|| {
         format!("no CoordinationEnsemble {name} in the namespace {namespace}; correct the label, or create the ensemble first")
     })?;
-    let desired =
-        validate(&ensemble, defaults).map_err(|refusal| format!("the ensemble {name}: {refusal}"))?;
+    let desired = validate(&ensemble, defaults)
+        .map_err(|refusal| format!("the ensemble {name} is invalid: {refusal}"))?;
     Ok((ensemble, desired))
 }
 

@@ -64,7 +64,7 @@ pub async fn create(
 
     // The template comes from the ConfigMap, not from the spec: the plan decides there whether new pods get the target or
     // the stable one.
-    let failed = |error: kube::Error| format!("read the objects of {name}: {error}");
+    let failed = |error: kube::Error| format!("cannot read the objects of {name}: {error}");
     let sets = Api::<StatefulSet>::namespaced(client.clone(), &desired.namespace);
     let set = sets.get(application).await.map_err(failed)?;
     pod_management_error(&set).map_or(Ok(()), Err)?;

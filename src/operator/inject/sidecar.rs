@@ -123,7 +123,10 @@ pub fn inject_sidecar(pod: &mut Value, sidecar: &Sidecar) -> Result<(), String> 
     let is_free = |probe: &i32| {
         *probe != i32::from(sidecar.port) && ports(pod).all(|(_, taken)| taken != i64::from(*probe))
     };
-    let probe_port = (PROBE_PORT..PROBE_PORT + 100).find(is_free).ok_or("the pod has too many ports")?;
+    let last = PROBE_PORT + 99;
+    let probe_port = (PROBE_PORT..=last)
+        .find(is_free)
+        .ok_or_else(|| format!("no free port for the sidecar's probes from {PROBE_PORT} to {last}"))?;
 
     connect_to(pod, i32::from(sidecar.port))?;
     add_container(pod, sidecar.container(probe_port));

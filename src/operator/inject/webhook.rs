@@ -95,11 +95,11 @@ impl Webhook {
     async fn serve_connection(&self, stream: TcpStream, tls: &TlsContext) {
         let stream = match timeout(HANDSHAKE, tls.accept(stream, &[])).await {
             Ok(Ok(stream)) => stream,
-            Ok(Err(error)) => return tracing::debug!(%error, "webhook connection"),
+            Ok(Err(error)) => return tracing::debug!(%error, "webhook TLS handshake failed"),
             Err(_) => return,
         };
         let served = http_server::serve(stream, |request| self.reply(request)).await;
-        served.unwrap_or_else(|error| tracing::debug!(%error, "webhook connection"));
+        served.unwrap_or_else(|error| tracing::debug!(%error, "webhook connection failed"));
     }
 
     async fn reply(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {

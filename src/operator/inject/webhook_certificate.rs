@@ -40,7 +40,7 @@ const LEFT: Duration = Duration::from_secs(60 * 86_400);
 /// Returns the existing certificate if it is valid for long enough, or issues a new one.
 pub async fn load_or_issue(client: &Client, namespace: &str) -> Result<IssuedCertificate, String> {
     let api = Api::<Secret>::namespaced(client.clone(), namespace);
-    let failed = |error: kube::Error| format!("Secret {namespace}/{SECRET}: {error}");
+    let failed = |error: kube::Error| format!("cannot access Secret {namespace}/{SECRET}: {error}");
     let known = api.get_opt(SECRET).await.map_err(failed)?;
     if let Some(issued) = known.as_ref().and_then(valid_certificate) {
         return Ok(issued);
@@ -54,7 +54,7 @@ pub async fn load_or_issue(client: &Client, namespace: &str) -> Result<IssuedCer
         ));
     }
 
-    let issued = make(namespace).map_err(|error| format!("issue a certificate: {error}"))?;
+    let issued = make(namespace).map_err(|error| format!("cannot issue a certificate: {error}"))?;
     let secret = json!({
         "metadata": {
             "name": SECRET,
@@ -86,7 +86,8 @@ pub async fn load_or_issue(client: &Client, namespace: &str) -> Result<IssuedCer
 /// Adds the CA of the certificate to the webhook configuration, if that exists.
 pub async fn publish_ca_bundle(client: &Client, issued: &IssuedCertificate) -> Result<(), String> {
     let api = Api::<MutatingWebhookConfiguration>::all(client.clone());
-    let failed = |error: kube::Error| format!("MutatingWebhookConfiguration {CONFIGURATION}: {error}");
+    let failed =
+        |error: kube::Error| format!("cannot update MutatingWebhookConfiguration {CONFIGURATION}: {error}");
     let Some(known) = api.get_opt(CONFIGURATION).await.map_err(failed)? else { return Ok(()) };
     let webhooks = known.webhooks.iter().flatten();
     let trusted = |webhook: &MutatingWebhook| {

@@ -41,7 +41,7 @@ pub fn decide(view: &EnsembleView<'_>) -> Vec<PlanAction> {
     }
 
     let restart = |(pod, why): (&PodSummary, String)| {
-        let text = format!("replacing pod {} by one from the latest template: {why}", pod.name);
+        let text = format!("replacing pod {} with one from the latest template: {why}", pod.name);
         disruption::restart(view, pod, PodRemoval::DeleteNow, Reason::new("ReplacingPod", text))
     };
     pods.into_iter().map(restart).collect()
@@ -96,7 +96,7 @@ fn unretried_pods<'a>(view: &EnsembleView<'a>) -> Vec<(&'a PodSummary, String)> 
         |pod: &PodSummary| matches!(&pod.condition, PodState::Unschedulable(why) if why.contains(REPELLED));
     let is_forgotten =
         |pod: &&PodSummary| was_repelled(pod) && !view.is_outdated(pod) && pod.created_ms < newest_ms;
-    let why = |pod| (pod, "it was kept from its node by a pod that has been replaced since".to_owned());
+    let why = |pod| (pod, "the pod whose anti-affinity blocked its scheduling has been replaced".to_owned());
     pods.iter().filter(is_forgotten).map(why).collect()
 }
 
@@ -139,6 +139,9 @@ fn pod_blocking_scheduling<'a>(view: &EnsembleView<'a>) -> Option<(&'a PodSummar
 
     let waiting = view.observed.pods.iter().find(|pod| is_unschedulable(pod))?;
     let is_idle = |pod: &&PodSummary| pod.condition == PodState::Running && pod.ready_since_ms.is_none();
-    let why = format!("there is no quorum, and it may keep pod {} from being scheduled", waiting.name);
+    let why = format!(
+        "quorum is lost, and this outdated pod may be preventing pod {} from being scheduled",
+        waiting.name
+    );
     view.outdated().find(is_idle).map(|pod| (pod, why))
 }

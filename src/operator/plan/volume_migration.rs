@@ -31,7 +31,7 @@ pub fn migration_blocker(
         }
         // While one member is migrated, at least two others must have the data.
         Some(_) if matches!(desired.voters, 1 | 2) => {
-            "fewer than 3 voters cannot migrate; set replicas to 3, and back after the migration".to_owned()
+            "volume migration needs at least 3 voters; scale to 3, migrate, then scale back".to_owned()
         }
         Some(_) => return None,
     };
@@ -93,7 +93,7 @@ pub fn decide(view: &EnsembleView<'_>) -> Vec<PlanAction> {
     }
 
     let delete = |claim: &PvcSummary| {
-        let text = format!("replacing PVC {} by one of another storage class", claim.name);
+        let text = format!("replacing PVC {} with one of another storage class", claim.name);
         objects::delete_claim(claim, Reason::new("MovingVolumes", text))
     };
     let is_due = |claim: &&PvcSummary| {
