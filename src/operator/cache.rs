@@ -337,6 +337,7 @@ mod tests {
             .await
             .1
             .expect("the API server takes every object");
+
         mock.put(
             "/api/v1/namespaces/shop/pods/zk-0",
             json!({
@@ -349,6 +350,7 @@ mod tests {
             mock.object("/apis/apps/v1/namespaces/shop/statefulsets/zk").expect("the reconcile created it");
         set["spec"]["replicas"] = json!(1);
         mock.put("/apis/apps/v1/namespaces/shop/statefulsets/zk", set);
+
         // The operator's own cache holds replies from before the identity was created.
         let clients = KubeClients::new(&mock.config()).expect("the configuration is complete");
         let cache = Cache::start(&clients);
@@ -358,6 +360,7 @@ mod tests {
             let observed = observe(cache.reader(), resource, &desired, PlanState::default(), fresh).await;
             observed.expect("the API server replies")
         };
+
         let idle = async {
             loop {
                 mock.take_requests();
@@ -373,6 +376,7 @@ mod tests {
             observe(&operator.client, &resource, &desired, PlanState::default(), GeneratedSecrets::default())
                 .await;
         assert_eq!(cached, live.expect("the API server replies"));
+
         // A watch reports a change.
         mock.remove("/api/v1/namespaces/shop/pods/zk-0");
         let gone = async {

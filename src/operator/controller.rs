@@ -560,9 +560,11 @@ mod tests {
             "metadata": {"labels": {"quorate.dev/ensemble": "zk", "quorate.dev/pool": "voters"}},
         });
         mock.put("/api/v1/namespaces/shop/persistentvolumeclaims/data-zk-0", claim);
+
         for kind in ["nodes", "storageclasses"] {
             mock.plant("*", kind, Fault::Refuse(ApiStatus::new(403, "Forbidden", "there is no ClusterRole")));
         }
+
         let made = async {
             while mock.object("/apis/apps/v1/namespaces/shop/statefulsets/zk").is_none() {
                 tokio::task::yield_now().await;
@@ -572,6 +574,7 @@ mod tests {
             end = run_with_lease(context.clone(), CancellationToken::new()) => panic!("the operator ends: {end:?}"),
             made = tokio::time::timeout(Duration::from_secs(30), made) => made.expect("shop is served"),
         }
+
         assert_eq!(context.health.ensembles().len(), 1, "the metrics have it");
         let served =
             ["/namespaces/shop/", "/namespaces/mill/", "/namespaces/quorate-system/", "/storageclasses"];

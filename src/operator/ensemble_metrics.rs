@@ -86,6 +86,7 @@ mod tests {
         let lost = json!({"readyReplicas": 1, "quorum": {"state": "Lost"}, "rollout": {"stage": "Repair"},
                           "conditions": [condition]});
         let ensembles = [ensemble("main", lost), ensemble("new", json!(null))];
+
         let text = TextEncoder::new().encode_to_string(&gather(ensembles.iter())).expect("it is text");
         for line in [
             r#"quorate_ensemble_condition{condition="QuorumLost",ensemble="main",namespace="shop"} 1"#,

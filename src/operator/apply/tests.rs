@@ -110,10 +110,12 @@ async fn foreign_objects_are_not_modified() {
             mock.put(BUDGET, json!({"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "spec": {}})),
         ),
     ];
+
     let mut memo = ReconcileState::default();
     for _ in 0..3 {
         (memo, _) = reconcile::run(&operator, &resource, memo).await;
     }
+
     for (path, object) in &theirs {
         assert_eq!(mock.object(path).as_ref(), Some(object));
     }
@@ -142,11 +144,13 @@ async fn pvc_owner_is_updated_even_if_expansion_is_rejected() {
             "spec": {"resources": {"requests": {"storage": "1Gi"}}}, "status": {"phase": "Bound"},
         }),
     );
+
     let planned = look(&operator, &resource).await;
     let write = write_of(&planned.2, "PersistentVolumeClaim data-zk-0");
     // Only server-side applies have this parameter.
     mock.plant("patch", "force=true", Fault::Refuse(ApiStatus::new(403, "Forbidden", "exceeded quota")));
     let refused = perform(&operator, &planned, write).await;
+
     assert!(matches!(refused, Err(Error::Api { .. })), "{refused:?}");
     let claim = mock.object(CLAIM).expect("it stays");
     assert_eq!(claim["metadata"]["ownerReferences"], json!(null), "the ensemble would delete it");
@@ -241,15 +245,18 @@ async fn eviction_respects_an_applicable_disruption_budget() {
         let uid = mock.object(POD).and_then(|pod| pod["metadata"]["uid"].as_str().map(str::to_owned));
         executor.evict("zk-0", Preconditions { uid, resource_version: None }, &params).await
     };
+
     let refusal = "Cannot evict pod as it would violate the pod's disruption budget.";
     mock.plant("create", "/eviction", Fault::Refuse(ApiStatus::new(429, "TooManyRequests", refusal)));
     let refused = evict(false).await.expect_err("the budget is used up");
     assert!(refused.to_string().contains(refusal), "{refused}");
+
     mock.heal();
     evict(true).await.expect("the budget allows it");
     assert!(mock.object(POD).is_some(), "a dry run");
     evict(false).await.expect("the budget allows it");
     assert_eq!(mock.object(POD), None);
+
     crashing_pod(&mock);
     let refusal =
         "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.";

@@ -67,8 +67,10 @@ async fn member_is_injected_from_the_reconciled_template() {
     let image = json!({"pullSecrets": ["registry"]});
     let resource = ensemble(&mock, json!({"replicas": 3, "deployment": deployment, "image": image}));
     let before = application(&mock, "Parallel");
+
     let early = created(&mock, pod("shop-1", MEMBER)).await.expect_err("there is no template yet");
     assert!(early.contains("retries by itself"), "{early}");
+
     for _ in 0..3 {
         reconcile::run(&operator, &resource, ReconcileState::default())
             .await
@@ -80,6 +82,7 @@ async fn member_is_injected_from_the_reconciled_template() {
     for claim in ["data-zk-member-0", "data-zk-member-2"] {
         assert!(mock.object(&format!("/api/v1/namespaces/shop/persistentvolumeclaims/{claim}")).is_some());
     }
+
     let made = created(&mock, pod("shop-1", MEMBER)).await.expect("it has room for a member");
     let member = &made["spec"]["initContainers"][0];
     assert_eq!((&member["name"], &member["restartPolicy"]), (&json!("quorate-member"), &json!("Always")));
@@ -88,12 +91,14 @@ async fn member_is_injected_from_the_reconciled_template() {
     assert!(volumes.contains(&json!({"name": "data", "emptyDir": {}})), "the application's own stays");
     let claim = json!({"claimName": "data-zk-member-1"});
     assert!(volumes.iter().any(|volume| volume["persistentVolumeClaim"] == claim), "{volumes:?}");
+
     // The operator recognizes the injected member in the pod.
     let made: Pod = serde_json::from_value(made).expect("it is a pod");
     let desired = validate(&resource, &operator.defaults).expect("the spec is valid");
     let fact = pod_summary::summary(&desired, &made).expect("it is a pod of the ensemble");
     assert_eq!((fact.ordinal, fact.has_certificates, fact.secure_client), (1, true, Some(2281)));
     assert!(fact.settings.starts_with("live-") && !fact.template_hash.is_empty(), "{fact:?}");
+
     // A support bundle contains no part of the application.
     let shown = serde_json::to_value(member::without_application(made)).expect("pods serialize to JSON");
     assert_eq!(shown["spec"]["containers"], json!([]));
@@ -150,6 +155,7 @@ async fn scale_down_of_voting_pods_is_rejected() {
     let member = |id: i64| json!({"id": id, "voting": id <= 4});
     resource["status"] = json!({"members": (1..=5).map(member).collect::<Vec<_>>()});
     mock.put(ENSEMBLE, resource);
+
     let scaled = async |set: &str, replicas: u32| {
         let spec = |replicas: u32| json!({"spec": {"replicas": replicas}});
         let request = json!({
@@ -159,6 +165,7 @@ async fn scale_down_of_voting_pods_is_rejected() {
         });
         replied(&mock, request).await.map(drop)
     };
+
     let refusal = scaled("shop", 3).await.expect_err("server 4 has a vote");
     assert!(
         refusal.contains("pods shop-3 have") && refusal.contains("kubectl scale ens/zk --replicas=3"),

@@ -361,8 +361,10 @@ fn standbys_that_lose_the_source_are_reported() {
     let serve = |scene: &mut StatusFixture, state| {
         scene.observed.reports.values_mut().for_each(|report| report.service = state);
     };
+
     serve(&mut scene, ServingState::Serving);
     assert_eq!(scene.says("SourceConnected"), ("True".to_owned(), "Following".to_owned()));
+
     let report = |scene: &mut StatusFixture, source: SourceReport| {
         scene.observed.reports.values_mut().for_each(|report| report.source = Some(source.clone()));
     };
@@ -378,10 +380,12 @@ fn standbys_that_lose_the_source_are_reported() {
             && lagging.message.contains("8 s")
     );
     assert_eq!(scene.condition("SourceSettingsAgree").message, "tickTime differs");
+
     serve(&mut scene, ServingState::Closed);
     let lost = scene.condition("SourceConnected");
     assert_eq!((&*lost.status, &*lost.reason), ("False", "SourceLost"));
     assert!(lost.message.contains("promote main --force"), "{}", lost.message);
+
     report(&mut scene, SourceReport { is_connected: true, ..SourceReport::default() });
     assert_eq!(scene.says("SourceConnected"), ("False".to_owned(), "TooFewMembers".to_owned()));
     assert!(condition(&StatusFixture::settled().tell(), "SourceConnected").is_none());

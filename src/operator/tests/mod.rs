@@ -177,6 +177,7 @@ async fn kubectl_rollout_restart_gets_one_hint_with_the_working_command() {
     let resource = ensemble(&mock, json!({}));
     let mut memo = ReconcileState::default();
     let set = "/apis/apps/v1/namespaces/shop/statefulsets/zk";
+
     for minutes_ago in [60, 0] {
         for _ in 0..3 {
             memo = reconcile::run(&operator, &resource, memo).await.0;
@@ -190,6 +191,7 @@ async fn kubectl_rollout_restart_gets_one_hint_with_the_working_command() {
     for _ in 0..3 {
         memo = reconcile::run(&operator, &resource, memo).await.0;
     }
+
     let events = mock.paths().into_iter().filter_map(|path| mock.object(&path));
     let answers: Vec<Value> = events.filter(|event| event["reason"] == "RestartIgnored").collect();
     assert_eq!(answers.len(), 1, "an old command is no news: {answers:?}");

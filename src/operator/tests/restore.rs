@@ -55,6 +55,7 @@ async fn objects_without_a_controller_are_adopted_without_a_restart() {
     ensemble(&mock, spec.clone());
     pass(&mock, &operator).await;
     pass(&mock, &operator).await;
+
     let is_owned = |path: &String| {
         mock.object(path).is_some_and(|object| object["metadata"]["ownerReferences"].is_array())
     };
@@ -62,6 +63,7 @@ async fn objects_without_a_controller_are_adopted_without_a_restart() {
     assert!(owned.len() >= 8, "{owned:?}");
     let template = |mock: &Mock| mock.object(STATEFUL_SET).expect("it stays")["spec"]["template"].clone();
     let before = template(&mock);
+
     replace_resource(&mock, spec);
     let uid = mock.object(ENSEMBLE).expect("it was created again")["metadata"]["uid"].clone();
     let is_adopted = |path: &String| {
@@ -69,6 +71,7 @@ async fn objects_without_a_controller_are_adopted_without_a_restart() {
         object["metadata"]["ownerReferences"][0]["uid"] == uid
     };
     pass_until(&mock, &operator, || owned.iter().all(is_adopted)).await;
+
     let resource = mock.object(ENSEMBLE).expect("the operator never deletes it");
     assert_eq!(template(&mock), before);
     let status = serde_json::from_value(resource["status"].clone()).expect("the pass wrote it");
@@ -81,6 +84,7 @@ async fn retained_objects_have_no_argo_cd_tracking_label() {
     let operator = operator(&mock).await;
     ensemble(&mock, json!({"replicas": 3}));
     pass(&mock, &operator).await;
+
     let labels = json!({"quorate.dev/ensemble": "zk", "quorate.dev/pool": "voters", INSTANCE: "zk"});
     let claim = "/api/v1/namespaces/shop/persistentvolumeclaims/data-zk-0";
     // The PVC as the StatefulSet controller creates it, and the Secret as an earlier operator created it.
@@ -94,11 +98,13 @@ async fn retained_objects_have_no_argo_cd_tracking_label() {
     let mut secret = mock.object(IDENTITY).expect("the pass created it");
     secret["metadata"]["labels"] = labels;
     mock.put(IDENTITY, secret);
+
     pass(&mock, &operator).await;
     for path in [claim, IDENTITY] {
         let labels = &mock.object(path).expect("it stays")["metadata"]["labels"];
         assert_eq!((&labels["quorate.dev/ensemble"], labels.get(INSTANCE)), (&json!("zk"), None), "{path}");
     }
+
     mock.take_requests();
     pass(&mock, &operator).await;
     let writes = mock.take_requests().into_iter().filter(|seen| seen.verb == "patch");

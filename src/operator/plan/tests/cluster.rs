@@ -72,6 +72,7 @@ impl World {
         let sets = self.sets.clone();
         self.pods.retain(|pod| sets.get(&pod.pool).is_some_and(|set| pod.ordinal < set.replicas));
         self.end_claims();
+
         for (pool, set) in &sets {
             let has_log = set.claims.iter().any(|(volume, ..)| volume == "datalog");
             for ordinal in 0..set.replicas {
@@ -83,13 +84,16 @@ impl World {
                 }
             }
         }
+
         for index in 0..self.pods.len() {
             self.schedule(index);
             self.start(index);
         }
+
         self.read_files();
         self.check_old_disks();
         self.elect();
+
         for pod in &mut self.pods {
             let id = self.desired.id(pod.pool, pod.ordinal);
             let serves = pod.condition == PodState::Running
@@ -160,6 +164,7 @@ impl World {
             self.claims.insert(name.clone(), claim);
             self.own(&ObjectKey { kind: ObjectKind::PersistentVolumeClaim, name }, None);
         }
+
         let start_ms =
             START_MS * (1 + self.hostility.as_mut().map_or(0, |it| it.dice.below(12).cast_signed()));
         self.placements.insert(uid.clone(), Placement { start_ms, ..Placement::of(&set.template) });
@@ -196,12 +201,14 @@ impl World {
         if !pod.node.is_empty() {
             return;
         }
+
         let is_alone = |pod: &PodSummary| self.placements[&pod.uid].is_alone;
         // After a pod has ended, the scheduler retries only pods whose own affinity terms concern it.
         let was_repelled = pod.condition == PodState::Unschedulable(REPELLED.to_owned());
         if was_repelled && !is_alone(pod) && self.now_ms - pod.created_ms < SCHEDULER_FLUSH_MS {
             return;
         }
+
         let neighbours = |node: &String| {
             let pods = self.pods.iter().filter(|other| other.node == *node && other.pool == pod.pool);
             pods.collect::<Vec<_>>()
@@ -212,6 +219,7 @@ impl World {
         };
         let nodes = (1..=self.nodes).map(|number| format!("node-{number}")).filter(is_free);
         let node = nodes.min_by_key(|node| neighbours(node).len());
+
         let classes = self.sets[&pod.pool].claims.iter().map(|(.., class)| class.as_deref());
         let is_stranded = classes.into_iter().any(|class| class == Some(NO_CLASS));
         let claims: Vec<String> =
@@ -227,11 +235,13 @@ impl World {
             self.pods[index].condition = PodState::Unschedulable(refusal.to_owned());
             return;
         };
+
         for claim in claims {
             let claim = self.claims.get_mut(&claim).expect("it was just found");
             claim.binding = PvcPhase::Bound;
             claim.capacity.clone_from(&claim.requested);
         }
+
         let pod = &mut self.pods[index];
         let placement = self.placements.get_mut(&pod.uid).expect("made with the pod");
         placement.since_ms = self.now_ms;
@@ -252,6 +262,7 @@ impl World {
         if pod.condition != PodState::Starting || !is_due {
             return;
         }
+
         let id = self.desired.id(pod.pool, pod.ordinal);
         let is_apart = self.disks.get(&id).is_some_and(|disk| disk.is_log_apart);
         if is_apart && !pod.has_log_claim {
@@ -259,10 +270,12 @@ impl World {
             pod.condition = PodState::Stuck("CrashLoopBackOff".to_owned(), why);
             return;
         }
+
         // The kubelet does not start the pod without the Secret.
         let Some(identity) = &self.identity else { return };
         pod.condition = PodState::Running;
         self.made += 1;
+
         let is_retired = |disk: &Disk| {
             identity.retired.contains(&disk.incarnation) || identity.retired.contains(&format!("id={id}"))
         };
@@ -297,6 +310,7 @@ impl World {
             up.iter().copied().filter(|id| self.disks.get(id).is_some_and(|disk| disk.level)).collect();
         let may_lead = |id: &ServerId| level.contains(id) && self.members.is_voter(*id);
         let has_quorum = self.members.is_quorum(&level);
+
         match self.leader {
             Some((id, _, _)) if may_lead(&id) && has_quorum => {}
             Some(_) | None if has_quorum => {

@@ -38,6 +38,7 @@ fn actions(desired: &DesiredState, observed: &ObservedState) -> Vec<PlanAction> 
 fn no_member_starts_on_copied_disks() {
     let (desired, mut observed, mut identity) = restored();
     assert_eq!(identity.ensemble.as_deref(), Some("coord/main"));
+
     // Earlier operators did not record the ensemble, so the addresses of the members identify it.
     for recorded in [identity.ensemble.clone(), None] {
         identity.ensemble = recorded;
@@ -46,9 +47,11 @@ fn no_member_starts_on_copied_disks() {
         let [PlanAction::Apply(object)] = &stops[..] else { panic!("{stops:?}") };
         assert_eq!((object.kind, &object.json["spec"]["replicas"]), (ObjectKind::StatefulSet, &0.into()));
     }
+
     observed.sets.clear();
     observed.orders.copy_of = Some("coord/other".to_owned());
     assert_eq!(actions(&desired, &observed), []);
+
     let plan = plan(&desired, "", &observed, NOW_MS);
     let status = status(&desired, &observed, &plan, NOW_MS);
     assert_eq!((&status.phase[..], &status.quorum.state[..]), ("Pending", "None"), "no quorum is lost");
@@ -65,6 +68,7 @@ fn confirmed_copy_becomes_a_separate_ensemble() {
     let (desired, mut observed, original) = restored();
     observed.sets.clear();
     observed.orders.copy_of = Some("coord/main".to_owned());
+
     let actions = actions(&desired, &observed);
     let [PlanAction::Apply(first), ..] = &actions[..] else { panic!("{actions:?}") };
     let identity = crate::tests::tls::read(first, &mut Certificates::default()).expect("it comes first");
@@ -72,6 +76,7 @@ fn confirmed_copy_becomes_a_separate_ensemble() {
     assert_eq!(identity.former_ids, [original.ensemble_id.as_str()], "members accept the disks");
     assert_ne!(identity.super_password, original.super_password);
     assert_eq!((identity.ensemble.as_deref(), identity.bootstrap), (Some("test/main"), None));
+
     let key = ObjectKey { kind: ObjectKind::ConfigMap, name: "main-config".to_owned() };
     let written = actions.iter().find_map(|action| match action {
         PlanAction::Apply(object) if object.key() == key => Some(object.json.to_string()),
@@ -80,6 +85,7 @@ fn confirmed_copy_becomes_a_separate_ensemble() {
     let settings = written.expect("the members' addresses have changed");
     assert!(settings.contains("server.1=main-0.main-peers.test.svc.") && !settings.contains(".coord.svc."));
     assert!(settings.contains("version=") && identity.members.version > original.members.version);
+
     let has_members = |action: &PlanAction| match action {
         PlanAction::Apply(object) => object.key().kind == ObjectKind::StatefulSet,
         _ => false,

@@ -24,10 +24,12 @@ fn story(seed: u64) -> Vec<String> {
         "run 30".to_owned(),
         format!("hostile {seed}"),
     ];
+
     for _ in 0..4 + dice.below(6) {
         lines.push(if dice.below(4) == 0 { tls(&mut dice) } else { edit(&mut dice) });
         lines.push(format!("pass {}", 10 + dice.below(90)));
     }
+
     lines.push("calm".to_owned());
     lines.push("resume".to_owned());
     lines.push(format!(

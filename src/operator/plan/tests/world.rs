@@ -251,6 +251,7 @@ impl World {
         if std::mem::take(&mut self.is_stirred) {
             self.second();
         }
+
         let end_ms = self.now_ms + i64::from(seconds) * 1_000;
         while self.now_ms < end_ms {
             let plan = self.pass();
@@ -263,12 +264,14 @@ impl World {
             }
             self.wait(&plan);
         }
+
         let (plan, _) = self.plan();
         let progress = plan.progress;
         let reasons = [progress.scale_blocker, progress.membership_difference];
         let reasons = reasons.into_iter().flatten().map(|reason| reason.code);
         let reasons: BTreeSet<&str> = reasons.collect();
         let stage = progress.rollout.stage;
+
         // The hash changes with every field of the pod template, so the trace does not contain it.
         let hash = |word: &&str| word.starts_with("quorate.dev/approved=");
         let message = progress.rollout.message;
@@ -313,6 +316,7 @@ impl World {
         if self.hostility.is_some() {
             return self.hostile_pass();
         }
+
         let (plan, observed) = self.plan();
         let disturbing = |action: &&PlanAction| match action {
             PlanAction::Reconfigure { .. } | PlanAction::TransferLeadership { .. } => true,
@@ -326,11 +330,13 @@ impl World {
             | PlanAction::ShedConnections { .. } => false,
         };
         assert!(plan.actions.iter().filter(disturbing).count() <= 1, "{:?}", plan.actions);
+
         let (desired, _) = effective_state(&self.desired, &observed);
         self.status = status(&desired, &observed, &plan, self.now_ms);
         // Without reports from the members, no plan may disrupt them.
         let disturbs = plan.actions.iter().any(|action| disturbing(&action));
         assert!(self.network == Network::Open || !disturbs, "members are out of reach: {:?}", plan.actions);
+
         self.memory = plan.memory.clone();
         for action in &plan.actions {
             self.perform(action, &desired, &observed);

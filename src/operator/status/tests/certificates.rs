@@ -29,6 +29,7 @@ fn missing_or_invalid_user_secret_is_reported_with_its_keys() {
         message,
         "Secret own does not exist yet: store a certificate with tls.crt, tls.key and ca.crt in Secret own"
     );
+
     let good = StatusFixture::settled()
         .observed
         .certificates

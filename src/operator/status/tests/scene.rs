@@ -66,6 +66,7 @@ impl StatusFixture {
             orders: ControlAnnotations::default(),
             memory: PlanState::default(),
         };
+
         let spec = serde_yaml::from_str(spec).expect("a test's spec is YAML");
         StatusFixture { spec, observed, generation: 1, now_ms: 10 * DAY_MS }
     }
@@ -140,6 +141,7 @@ impl StatusFixture {
                 | PlanAction::ShedConnections { .. }
                 | PlanAction::RestartPod { .. } => Vec::new(),
             });
+
             let objects: Vec<ManagedObject> = objects.collect();
             if objects.is_empty() {
                 return;
@@ -156,6 +158,7 @@ impl StatusFixture {
             }
             json["metadata"]["resourceVersion"] = "1".into();
         }
+
         if object.kind == ObjectKind::StatefulSet {
             let set: StatefulSet = typed(json.clone());
             let spec = set.spec.expect("a set has a spec");
@@ -170,6 +173,7 @@ impl StatusFixture {
             let pool = if object.key().name == "main" { Pool::Voters } else { Pool::Observers };
             self.observed.sets.insert(pool, summary);
         }
+
         assert_ne!(object.key().kind, ObjectKind::PersistentVolumeClaim, "no test changes a claim");
         self.observed.objects.insert(object.key(), json);
     }
@@ -181,6 +185,7 @@ impl StatusFixture {
             EnsembleView::new(&desired, &self.observed, self.now_ms).expect("the identity can be used");
         let templates = view.templates(Pool::Voters);
         let name = desired.pod_name(Pool::Voters, ordinal);
+
         let pod = PodSummary {
             name: name.clone(),
             uid: format!("uid-{ordinal}"),
@@ -202,6 +207,7 @@ impl StatusFixture {
             last_termination: None,
             last_lines: String::new(),
         };
+
         let report = MemberReport {
             ensemble_id: Some(view.identity.ensemble_id.clone()),
             incarnation: Some(format!("disk-{ordinal}")),
@@ -225,6 +231,7 @@ impl StatusFixture {
             disk: DiskState::Complete,
             source: None,
         };
+
         let claim = PvcSummary {
             name: format!("data-{name}"),
             uid: format!("claim-{ordinal}"),
@@ -237,6 +244,7 @@ impl StatusFixture {
             resize_error: String::new(),
             is_recoverable: true,
         };
+
         self.observed.claims.retain(|other| other.name != claim.name);
         self.observed.claims.push(claim);
         self.observed.pods.retain(|pod| pod.name != name);

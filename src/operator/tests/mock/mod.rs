@@ -87,6 +87,7 @@ impl Mock {
             version: watch::Sender::new(0),
             address: listener.local_addr().expect("a bound socket has an address"),
         };
+
         let server = mock.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -183,6 +184,7 @@ impl Mock {
         let verb = target.verb(&head.method, &query);
         let seen = RecordedRequest { verb: verb.to_owned(), path: head.uri.path().to_owned() };
         self.lock().requests.push(seen.clone());
+
         let url = head.uri.to_string();
         let is_meant = |(verb, path, _): &&(String, String, Fault)| {
             (verb == "*" || *verb == seen.verb) && url.contains(path.as_str())
@@ -201,6 +203,7 @@ impl Mock {
                 Fault::Add(fields) => merge::merge(&mut body, &fields),
             }
         }
+
         let accept = head.headers.get("accept").and_then(|accept| accept.to_str().ok()).unwrap_or_default();
         let shape = if accept.contains("as=PartialObjectMetadata") { Shape::Metadata } else { Shape::Whole };
         let selector = query.get("labelSelector").cloned().unwrap_or_default();
@@ -210,6 +213,7 @@ impl Mock {
         if let Some(reply) = self.discovery(&target) {
             return Ok(answer(StatusCode::OK, &reply));
         }
+
         let write = match head.headers.get("content-type").and_then(|kind| kind.to_str().ok()) {
             Some("application/apply-patch+yaml") => {
                 Write::Apply { manager: query.get("fieldManager").cloned().unwrap_or_default() }
@@ -231,6 +235,7 @@ impl Mock {
                 _ => Err(ApiStatus::new(405, "MethodNotAllowed", "the server does not allow this method")),
             }
         };
+
         self.announce();
         let created = if head.method == Method::POST { StatusCode::CREATED } else { StatusCode::OK };
         Ok(outcome.map_or_else(|refusal| refuse(&refusal), |object| answer(created, &object)))

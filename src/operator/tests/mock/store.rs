@@ -199,6 +199,7 @@ impl Store {
                 Write::Apply { .. } | Write::Merge => return Err(ApiStatus::not_found(target)),
             },
         }
+
         let mut patch = patch.clone();
         let subresource = target.subresource.as_ref().map(|name| format!("/{name}")).unwrap_or_default();
         if subresource.is_empty() {
@@ -206,6 +207,7 @@ impl Store {
         } else {
             patch = json!({"status": patch["status"]});
         }
+
         let mut object = old.clone().unwrap_or_else(|| json!({}));
         match write {
             Write::Merge => merge::merge(&mut object, &patch),
@@ -254,6 +256,7 @@ impl Store {
                 (known, _) => known.clone(),
             };
         }
+
         if old.as_ref() == Some(&object) {
             return object;
         }
@@ -261,6 +264,7 @@ impl Store {
             let generation = meta["generation"].as_i64().unwrap_or(0);
             object["metadata"]["generation"] = json!(generation + 1);
         }
+
         object["metadata"]["resourceVersion"] = json!((self.version + 1).to_string());
         self.objects.insert(target.path.clone(), object.clone());
         self.record(if old.is_some() { "MODIFIED" } else { "ADDED" }, target, object.clone());

@@ -105,11 +105,13 @@ impl World {
             }
             self.members.members.insert(member.id, member.clone());
         }
+
         self.members.members.retain(|id, _| !leave.contains(id));
         self.moving.retain(|id| !leave.contains(id));
         self.members.version = Zxid(self.members.version.0 + 1);
         let level = self.up().into_iter().filter(|id| self.disks[id].level).collect();
         assert!(self.members.is_quorum(&level), "members leave, and the others are no quorum");
+
         // All running servers store the new config, including those that are removed.
         for (_, disk) in
             self.disks.iter_mut().filter(|(id, disk)| running.contains(id) && disk.config.is_some())
@@ -126,6 +128,7 @@ impl World {
             let is_bound = claim.binding == PvcPhase::Bound;
             assert!(!is_bound || !self.members.is_voter(id), "the disk of voter {id} is deleted");
         }
+
         self.objects.remove(object);
         self.edited.remove(object);
         match object.kind {
@@ -213,6 +216,7 @@ impl World {
             | ObjectKind::CronJob
             | ObjectKind::Certificate => {}
         }
+
         self.objects.insert(object.key(), json);
     }
 

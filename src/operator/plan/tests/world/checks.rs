@@ -76,6 +76,7 @@ impl World {
         if let Some(key) = self.edited.first() {
             return Some(format!("{:?} {} was edited", key.kind, key.name));
         }
+
         let desired = &self.desired;
         let ids = |votes: bool| -> BTreeSet<ServerId> {
             self.members.members.keys().copied().filter(|id| self.members.is_voter(*id) == votes).collect()
@@ -86,6 +87,7 @@ impl World {
         if self.pods.len() as u32 != desired.size + desired.observers {
             return Some(format!("there are {} pods", self.pods.len()));
         }
+
         let is_as_asked = |claim: &PvcSummary| {
             let class = desired.requested_class(claim.volume());
             class.is_none() || claim.class.as_ref() == class || claim.attachment == PvcUsage::Detached
@@ -93,10 +95,12 @@ impl World {
         if desired.voters > 2 && !self.claims.values().all(is_as_asked) {
             return Some("a claim has another class".to_owned());
         }
+
         let lacks_log = |pod: &&PodSummary| pod.pool == Pool::Voters && !pod.has_log_claim;
         if let Some(pod) = self.pods.iter().find(lacks_log).filter(|_| desired.data_log.is_some()) {
             return Some(format!("pod {} has no volume for the log", pod.name));
         }
+
         let is_well = |pod: &PodSummary| {
             pod.ready_since_ms.is_some() && pod.template_hash == self.wanted_hash(pod.pool)
         };

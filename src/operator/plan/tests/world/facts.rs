@@ -66,6 +66,7 @@ impl World {
         if self.network == Network::Cut {
             return reports;
         }
+
         for pod in self.pods.iter().filter(|pod| pod.condition == PodState::Running) {
             let id = self.desired.id(pod.pool, pod.ordinal);
             let disk = &self.disks[&id];
@@ -78,6 +79,7 @@ impl World {
             };
             let synced =
                 if role == Role::Leader { up.iter().map(|id| (*id, 0)).collect() } else { BTreeMap::new() };
+
             let report = MemberReport {
                 ensemble_id: Some(self.ensemble_id.clone()).filter(|id| !id.is_empty()),
                 incarnation: Some(disk.incarnation.clone()),

@@ -47,6 +47,7 @@ impl World {
         known.past.insert(0, now.clone());
         known.past.truncate(PAST);
         let age = known.dice.below(known.past.len() as u64) as usize;
+
         // Status, memory and annotations are never outdated.
         let old = ObservedState {
             status: now.status,
@@ -60,11 +61,13 @@ impl World {
             self.memory = seen.memory.clone();
             return seen;
         }
+
         let observed = self.observe();
         let (desired, storage) = effective_state(&self.desired, &observed);
         let plan = plan(&desired, &storage, &observed, self.now_ms);
         self.status = status(&desired, &observed, &plan, self.now_ms);
         self.memory = plan.memory.clone();
+
         for action in &plan.actions {
             // Time passes between the observation and each action.
             (0..self.roll(3)).for_each(|_| self.second());
@@ -88,6 +91,7 @@ impl World {
                 break;
             }
         }
+
         self.check();
         plan
     }
@@ -119,6 +123,7 @@ impl World {
         if self.roll(20) == 0 {
             self.confirm_copy();
         }
+
         let pods = self.pods.len() as u64;
         if pods == 0 {
             return;
@@ -127,6 +132,7 @@ impl World {
             let index = self.roll(pods) as usize;
             self.pods[index].name.clone()
         };
+
         let index = self.roll(100);
         match self.roll(40) {
             0 | 1 => self.kill(&name),
