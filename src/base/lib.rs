@@ -17,7 +17,6 @@ pub mod reconfig;
 pub mod recovery;
 pub mod rng;
 pub mod sasl;
-mod table;
 pub mod time;
 pub mod wire;
 
@@ -29,5 +28,4 @@ pub use durable::{
 };
 pub use ensemble_config::{Address, EnsembleConfig, EnsembleConfigError, Member, MemberRole, PeerAddress};
 pub use id::{ConnId, Epoch, LinkId, ServerId, SessionId, Zxid};
-pub use table::table;
 pub use time::{LogThrottle, Millis, Now};

@@ -14,12 +14,12 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use serde_json::json;
 
-use super::output::{StdoutError, report_failure, say};
+use super::output::{StdoutError, Terminal, report_failure, say};
+use quorate_admin::backup::stopped_server::{DataDirs, find};
 use quorate_base::{ServerId, properties};
 use quorate_server::Failure;
 use quorate_server::config::{ConfigError, HostInputs, RawConfig, check};
 use quorate_storage::offline::{ExistingData, initialize, purge};
-use quorate_storage::restore::{misplaced_snapshots, misplaced_warning};
 use quorate_storage::{Error, FileSystem, Layout, Options};
 
 /// Returns the given directory; by default the one with this name in the user's data directory, which is `quorate` in
@@ -97,23 +97,15 @@ pub struct InitArgs {
 }
 
 impl DataDirArgs {
-    /// Returns the arguments for these directories.
-    pub fn of(data_dir: PathBuf, data_log_dir: Option<PathBuf>) -> DataDirArgs {
-        DataDirArgs { config: None, data_dir: Some(data_dir), data_log_dir }
-    }
-
     /// Returns whether the command line has any of these arguments.
     pub fn are_given(&self) -> bool {
         self.config.is_some() || self.data_dir.is_some()
     }
 
-    /// Returns the same arguments with the directories below `--data-dir` that `find` returns, if that has no data itself.
-    pub fn search(
-        mut self,
-        find: impl FnOnce(&Path) -> anyhow::Result<(PathBuf, Option<PathBuf>)>,
-    ) -> anyhow::Result<DataDirArgs> {
+    /// Returns the same arguments with the directories of the server below `--data-dir`, if that has no data itself.
+    pub fn search(mut self) -> anyhow::Result<DataDirArgs> {
         if let Some(data) = self.data_dir.as_ref().filter(|data| !data.join("version-2").is_dir()) {
-            let (data, log) = find(data)?;
+            let DataDirs { data, log } = find(data, &Terminal::Full)?;
             (self.data_dir, self.data_log_dir) = (Some(data), self.data_log_dir.or(log));
         }
         Ok(self)
@@ -148,12 +140,7 @@ impl DataDirArgs {
                 return Err(missing("command line", "--data-dir", "a directory, or --config with a zoo.cfg"));
             }
         };
-        let mut layout = Layout::in_dir(&data, ServerId(0));
-        layout.log_dir = log.unwrap_or(data);
-        for file in misplaced_snapshots(&FileSystem, &layout) {
-            eprintln!("quorate: {}", misplaced_warning(&layout, &file));
-        }
-        Ok((layout, options))
+        Ok((DataDirs { data, log }.layout(&Terminal::Full), options))
     }
 }
 

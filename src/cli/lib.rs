@@ -10,7 +10,6 @@
 // `println!` panics if it cannot write; `output` does not.
 #![deny(clippy::print_stdout)]
 
-mod admin_client;
 pub mod bench;
 pub mod command_line;
 pub mod connect_string;
@@ -25,7 +24,6 @@ pub mod output;
 pub mod password;
 pub mod promote;
 pub mod recover;
-pub mod session_tunnel;
 pub mod shell;
 pub mod sidecar;
 pub mod snapshot;

@@ -18,11 +18,11 @@ use serde_json::{Value, json};
 use super::data_dirs::{DataDirArgs, OutputFormat, check_files};
 use super::log_repair::{CutArgs, FixArgs, cut, fix};
 use super::output::{StdoutError, report_failure, say};
+use quorate_admin::date::text as date;
+use quorate_admin::snapshot::replay;
 use quorate_base::Zxid;
 use quorate_core::proto::Acl;
 use quorate_core::tree::{CreateKind, DeleteReason, SetDataReason, Tree, Txn, TxnBody};
-use quorate_server::net::client::four_letter::date::text as date;
-use quorate_server::recovery::replay;
 use quorate_storage::FileSystem;
 use quorate_storage::inspect::{
     LogSummary, LoggedTxn, RecoveryPreview, check_log, preview_recovery, read_log,

@@ -13,8 +13,8 @@ use std::fmt::Arguments;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
+use quorate_admin::environment::Console;
 use quorate_server::Failure;
-use quorate_storage as storage;
 
 /// A command could not write to standard output.
 #[derive(Debug, thiserror::Error)]
@@ -25,6 +25,37 @@ impl StdoutError {
     /// Returns whether the reader has closed the pipe, as `head` does, so that no error message is needed.
     pub fn is_broken_pipe(&self) -> bool {
         self.0.kind() == io::ErrorKind::BrokenPipe
+    }
+}
+
+/// The administrator has pressed Ctrl-C.
+#[derive(Debug, thiserror::Error)]
+#[error("interrupted")]
+pub struct Interrupted;
+
+/// The console of a procedure: standard input, output and error.
+#[derive(Clone, Copy, Debug)]
+pub enum Terminal {
+    Full,
+    /// Drops the progress, so that standard output is free for a result that a program reads.
+    WarningsOnly,
+}
+
+impl Console for Terminal {
+    fn print(&self, line: &str) -> anyhow::Result<()> {
+        match self {
+            Terminal::Full => Ok(print_line(format_args!("{line}"))?),
+            Terminal::WarningsOnly => Ok(()),
+        }
+    }
+
+    fn warn(&self, line: &str) {
+        eprintln!("quorate: {line}");
+    }
+
+    fn read_line(&self) -> io::Result<String> {
+        let mut line = String::new();
+        io::stdin().read_line(&mut line).map(|_| line)
     }
 }
 
@@ -47,16 +78,19 @@ pub fn print(text: &[u8]) -> Result<(), StdoutError> {
 
 /// Prints why a command failed, and returns its exit code.
 pub fn report_error(error: anyhow::Error) -> ExitCode {
-    let failure = error.downcast().or_else(|error| error.downcast::<storage::Error>().map(Failure::Storage));
-    match failure {
-        Ok(failure) => report_failure(failure),
-        Err(error) => {
-            if !error.downcast_ref().is_some_and(StdoutError::is_broken_pipe) {
-                eprintln!("quorate: {error:#}");
-            }
-            ExitCode::FAILURE
-        }
+    if error.is::<Interrupted>() {
+        return ExitCode::from(crate::INTERRUPTED);
     }
+    if error.downcast_ref().is_some_and(StdoutError::is_broken_pipe) {
+        return ExitCode::FAILURE;
+    }
+    report_failure(to_failure(error))
+}
+
+/// Returns the message and the exit code of an error.
+pub fn to_failure(error: anyhow::Error) -> Failure {
+    let failure = error.downcast().or_else(|error| error.downcast().map(Failure::Storage));
+    failure.unwrap_or_else(|error| Failure::Unexpected(format!("{error:#}")))
 }
 
 /// Prints why files cannot be used, and returns the exit code that a server would have.

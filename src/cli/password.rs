@@ -5,7 +5,7 @@
 //! Invariants:
 //! * the password is not shown, and the terminal's settings are restored, also after Ctrl-C.
 //!
-//! See also: passwords in files (`transport`, `admin_client`).
+//! See also: passwords in files (`transport`).
 
 use std::io;
 

@@ -8,12 +8,8 @@
 //!
 //! See also: reading files (`storage::inspect`), logs (`log`), comparing (`snapshot_diff`), copies (`backup`).
 
-mod aws_settings;
 mod backup;
 mod backup_folder;
-mod object_store;
-mod restore_steps;
-mod stopped_server;
 
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -30,11 +26,11 @@ use super::data_dirs::{OutputFormat, check_files};
 use super::log::acl_json;
 use super::output::{StdoutError, say};
 use super::snapshot_diff::{self, DiffArgs};
+use quorate_admin::date::text as date;
+use quorate_admin::snapshot::{Loaded, SubtreeSize, load, load_checked, node, paths, sums};
 use quorate_base::{Compression, Zxid};
-use quorate_core::tree::{NodeKind, NodeRef, Tree};
-use quorate_server::net::client::four_letter::date::text as date;
-use quorate_storage::inspect::{SnapshotSummary, check_snapshot, read_snapshot};
-use quorate_storage::{Error, FileSystem};
+use quorate_core::tree::{NodeKind, Tree};
+use quorate_storage::inspect::SnapshotSummary;
 
 /// Arguments of `quorate snapshot`.
 #[derive(Debug, clap::Args)]
@@ -151,12 +147,6 @@ struct StatArgs {
     form: OutputFormat,
 }
 
-/// A snapshot with its tree.
-pub(super) struct Loaded {
-    pub(super) summary: SnapshotSummary,
-    pub(super) tree: Tree,
-}
-
 /// Runs `quorate snapshot`.
 pub fn run(args: &SnapshotArgs) -> anyhow::Result<ExitCode> {
     match &args.command {
@@ -178,44 +168,6 @@ pub fn run(args: &SnapshotArgs) -> anyhow::Result<ExitCode> {
         SnapshotCommand::Prune(args) => backup_folder::prune(args),
         SnapshotCommand::Diff(args) => snapshot_diff::run(args),
     }
-}
-
-/// Reads a snapshot and builds its tree.
-pub(super) fn load(path: &Path) -> Result<Loaded, Error> {
-    let (summary, body) = read_snapshot(&FileSystem, path)?;
-    let zxid = summary.zxid.or(summary.last_processed).unwrap_or(Zxid::ZERO);
-    match Tree::from_body(zxid, body, summary.digest) {
-        Ok(tree) => Ok(Loaded { summary, tree }),
-        Err(error) => {
-            let what = format!("valid checksums, but unreadable sessions, ACLs or nodes: {error}");
-            Err(Error::Damaged { path: path.to_owned(), offset: 0, what })
-        }
-    }
-}
-
-/// Like [`load`], but first validates the file in bounded memory, before the tree is built.
-fn load_checked(path: &Path) -> Result<Loaded, Error> {
-    check_snapshot(&FileSystem, path)?;
-    load(path)
-}
-
-/// Returns every path, parents before children, siblings by name.
-pub(super) fn paths(tree: &Tree, top: &str) -> Vec<String> {
-    let mut paths = Vec::new();
-    let mut waiting = vec![top.to_owned()];
-    while let Some(path) = waiting.pop() {
-        let node = tree.node(&path).expect("paths come from the tree");
-        let mut names: Vec<&str> = node.children().collect();
-        names.sort_unstable_by(|a, b| b.cmp(a));
-        let base = if path == "/" { "" } else { &path };
-        waiting.extend(names.into_iter().map(|name| format!("{base}/{name}")));
-        paths.push(path);
-    }
-    paths
-}
-
-fn node<'a>(tree: &'a Tree, path: &str) -> NodeRef<'a> {
-    tree.node(path).expect("paths come from the tree")
 }
 
 fn dump(out: &mut dyn Write, loaded: &Loaded, args: &DumpArgs) -> io::Result<()> {
@@ -278,10 +230,9 @@ fn dump_json(out: &mut dyn Write, loaded: &Loaded) -> io::Result<()> {
 
 fn show_checked(path: &Path, loaded: &Loaded, form: OutputFormat) -> Result<(), StdoutError> {
     let Loaded { summary, tree } = loaded;
-    // A digest mismatch in a fuzzy snapshot means nothing: only a replay of the log can verify it.
-    let is_fuzzy = tree.fuzzy_until().is_some() || tree.is_digest_unverified();
     if form.json {
-        let mut value = json!({"file": path, "whole": true, "nodes": tree.node_count(), "fuzzy": is_fuzzy});
+        let mut value =
+            json!({"file": path, "whole": true, "nodes": tree.node_count(), "fuzzy": loaded.is_fuzzy()});
         if let (Some(value), serde_json::Value::Object(more)) = (value.as_object_mut(), as_value(summary)) {
             value.extend(more);
         }
@@ -323,33 +274,6 @@ fn as_value(summary: &SnapshotSummary) -> serde_json::Value {
 /// Returns the number of levels between the root and a path.
 pub(super) fn level(path: &str) -> usize {
     path.trim_end_matches('/').matches('/').count()
-}
-
-/// The number of a node's descendants, and the bytes of data in the node and all of them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub(super) struct SubtreeSize {
-    pub(super) descendants: u64,
-    pub(super) bytes: u64,
-}
-
-/// Returns the sums of all nodes of [`paths`], in its order.
-pub(super) fn sums(tree: &Tree, paths: &[String]) -> Vec<SubtreeSize> {
-    let mut sums = vec![SubtreeSize::default(); paths.len()];
-    // Descendants follow their node in `paths`. Going backwards, the totals of every child are complete before they are
-    // added to its parent.
-    let mut open: Vec<usize> = Vec::new();
-    for index in (0..paths.len()).rev() {
-        let own = node(tree, &paths[index]);
-        let mut sum = SubtreeSize { descendants: 0, bytes: own.data().map_or(0, <[u8]>::len) as u64 };
-        for _ in 0..own.child_count() {
-            let child = sums[open.pop().expect("children come before their parent here")];
-            sum.descendants += child.descendants + 1;
-            sum.bytes += child.bytes;
-        }
-        sums[index] = sum;
-        open.push(index);
-    }
-    sums
 }
 
 fn stat(loaded: &Loaded, args: &StatArgs) -> anyhow::Result<ExitCode> {
@@ -422,21 +346,6 @@ mod tests {
 
     fn sample(name: &str) -> PathBuf {
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data/zookeeper-3.9.5").join(name)
-    }
-
-    #[test]
-    fn sums_are_of_whole_subtrees() {
-        let loaded = load(&sample("standalone/version-2/snapshot.95")).expect("it is whole");
-        let paths = paths(&loaded.tree, "/");
-        assert_eq!(paths.len(), loaded.tree.node_count());
-        assert!(paths.windows(2).all(|pair| pair[1] != "/"), "parents come first");
-        let sums = sums(&loaded.tree, &paths);
-        assert_eq!(sums[0].descendants, loaded.tree.node_count() as u64 - 1);
-        for (path, sum) in paths.iter().zip(&sums) {
-            assert_eq!(sum.descendants, node(&loaded.tree, path).descendant_count(), "{path}");
-        }
-        let below = super::paths(&loaded.tree, "/seq");
-        assert!(below.len() > 5 && below[1..].iter().all(|path| path.starts_with("/seq/")));
     }
 
     #[test]

@@ -17,7 +17,8 @@ use serde_json::json;
 
 use super::data_dirs::OutputFormat;
 use super::output::{StdoutError, say};
-use super::snapshot::{SubtreeSize, level, load, paths, sums};
+use super::snapshot::level;
+use quorate_admin::snapshot::{SubtreeSize, load, paths, sums};
 use quorate_core::tree::{NodeRef, Tree};
 
 /// Arguments of `quorate snapshot diff`.

@@ -1,33 +1,19 @@
-//! Connections from tools to servers, with optional TLS and SASL.
-//!
-//! In: flags, or zkCli's file for a client configuration. Out: connections, and options for the client library.
+//! Flags for connections to servers: TLS, SASL, admin ports and their credentials.
 //!
 //! Invariants:
-//! * a password is read from a file or a hidden prompt, never from the command line;
-//! * a server gets no request if its certificate does not name the requested host.
+//! * a password is read from a file or a hidden prompt, never from the command line.
 //!
-//! See also: the admin port's credentials (`snapshot::admin_client`).
+//! See also: the connections themselves (`admin::transport`, `admin::admin_port`).
 
+use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
 
-use anyhow::{Context as _, bail};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
-use zookeeper_client::{Client as Session, Connector, Error, SaslOptions};
+use anyhow::Context as _;
+use quorate_admin::admin_port::{AdminPort, Credential, Login};
+use quorate_admin::transport::Transport;
+use quorate_security::{Secret, StoreSettings};
 
 use super::password::prompt_password;
-use super::session_tunnel::SessionTunnel;
-use quorate_base::properties;
-use quorate_security::certificate::Host;
-use quorate_security::jaas::{self, DIGEST_MODULE};
-use quorate_security::sasl::{Client, SaslService};
-use quorate_security::{Protocol, Secret, StoreFormat, StoreSettings, TlsContext, TlsSettings};
-use quorate_server::net::stream::AnyStream;
-
-/// Timeout for closing a session.
-const CLOSE_WAIT: Duration = Duration::from_secs(2);
 
 /// Flags for TLS.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -58,22 +44,6 @@ pub struct TransportArgs {
     pub sasl_password_file: Option<PathBuf>,
 }
 
-/// The TLS context and the SASL credentials for connections to servers.
-#[derive(Clone, Default)]
-pub struct Transport {
-    /// `None` for plain connections.
-    tls: Option<Arc<TlsContext>>,
-    /// User and password; `None` without SASL.
-    user: Option<(String, Secret)>,
-}
-
-impl std::fmt::Debug for Transport {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let user = self.user.as_ref().map(|(user, _)| user);
-        f.debug_struct("Transport").field("tls", &self.has_tls()).field("user", &user).finish()
-    }
-}
-
 /// Servers, and the transport to them.
 #[derive(Clone, Debug)]
 pub struct Targets {
@@ -94,7 +64,7 @@ impl TransportArgs {
                 Some((user.clone(), Secret::new(password)))
             }
         };
-        Ok(Transport { user, ..self.tls.read()? })
+        Ok(self.tls.read()?.with_user(user))
     }
 }
 
@@ -104,8 +74,7 @@ impl TlsArgs {
         let Some(trusted) = &self.tls_ca else { return Ok(Transport::default()) };
         let own =
             |path: &PathBuf| StoreSettings { key_file: self.tls_key.clone(), ..StoreSettings::pem(path) };
-        let (key_store, trust_store) = (self.tls_cert.as_ref().map(own), Some(StoreSettings::pem(trusted)));
-        Transport::new(TlsSettings { key_store, trust_store, ..TlsSettings::default() }, None)
+        Transport::of_pem(trusted, self.tls_cert.as_ref().map(own))
     }
 }
 
@@ -115,196 +84,38 @@ fn first_line(file: &Path) -> anyhow::Result<Secret> {
     Ok(Secret::new(text.lines().next().unwrap_or_default()))
 }
 
-impl Transport {
-    /// Creates a transport with TLS. It has a client certificate if the settings have a key store.
-    fn new(settings: TlsSettings, user: Option<(String, Secret)>) -> anyhow::Result<Transport> {
-        if settings.trust_store.is_none() {
-            bail!("TLS needs a trust store");
-        }
-        Ok(Transport { tls: Some(Arc::new(TlsContext::load(settings)?)), user })
-    }
+/// A list of admin ports.
+pub type AdminPorts = Box<[AdminPort]>;
 
-    /// Creates a transport with TLS that trusts the certificate authorities of this system.
-    pub fn of_system() -> anyhow::Result<Transport> {
-        let mut authorities = rustls_native_certs::load_native_certs().certs;
-        if authorities.is_empty() {
-            // The image has no files but this program.
-            authorities = webpki_root_certs::TLS_SERVER_ROOT_CERTS.to_vec();
-        }
-        let tls = TlsContext::of_authorities(authorities).context("read the certificate authorities")?;
-        Ok(Transport { tls: Some(Arc::new(tls)), user: None })
-    }
-
-    /// Reads zkCli's file: the properties of ZooKeeper's Java client.
-    pub fn in_file(file: &Path) -> anyhow::Result<Transport> {
-        let text = std::fs::read(file).with_context(|| format!("read {}", file.display()))?;
-        let properties = properties::parse(&properties::decode_text(text));
-        let properties = properties.with_context(|| format!("read {}", file.display()))?;
-        let value = |key: &str| {
-            let named = properties.iter().rev().find(|one| one.key.trim_start_matches("zookeeper.") == key);
-            named.map(|one| one.value.trim().to_owned()).filter(|value| !value.is_empty())
-        };
-        let is = |key: &str, word: &str| value(key).is_some_and(|value| value.eq_ignore_ascii_case(word));
-        let user = match value("java.security.auth.login.config") {
-            Some(jaas) if !is("sasl.client", "false") => {
-                let section = value("sasl.clientconfig").unwrap_or_else(|| "Client".to_owned());
-                Some(user_in(Path::new(&jaas), &section)?)
-            }
-            _ => None,
-        };
-        if !is("client.secure", "true") {
-            return Ok(Transport { tls: None, user });
-        }
-        let store = |name: &str| -> anyhow::Result<Option<StoreSettings>> {
-            let Some(path) = value(&format!("ssl.{name}.location")).map(PathBuf::from) else {
-                return Ok(None);
-            };
-            let kind = value(&format!("ssl.{name}.type"));
-            let format = kind.as_deref().map_or_else(|| StoreFormat::of(&path), StoreFormat::named);
-            let format = format.with_context(|| format!("ssl.{name}.type is not PEM, PKCS12 or JKS"))?;
-            Ok(Some(StoreSettings {
-                path,
-                key_file: None,
-                format,
-                password: value(&format!("ssl.{name}.password")).map(Secret::new),
-                password_file: value(&format!("ssl.{name}.passwordPath")).map(PathBuf::from),
-            }))
-        };
-        if is("ssl.hostnameVerification", "false") {
-            bail!("ssl.hostnameVerification=false is not supported: the certificate must name the server");
-        }
-        let mut settings = TlsSettings {
-            key_store: store("keyStore")?,
-            trust_store: store("trustStore")?,
-            ..TlsSettings::default()
-        };
-        // Without `enabledProtocols`, ZooKeeper's client allows only the version in `protocol`. Versions before 1.2 are
-        // ignored; if no other is named, the default versions apply.
-        let names = value("ssl.enabledProtocols").or_else(|| value("ssl.protocol")).unwrap_or_default();
-        let protocols: Vec<_> = names.split(',').filter_map(|name| Protocol::named(name.trim())).collect();
-        if !protocols.is_empty() {
-            settings.protocols = protocols;
-        }
-        Transport::new(settings, user)
-    }
-
-    /// Returns whether connections have TLS.
-    pub fn has_tls(&self) -> bool {
-        self.tls.is_some()
-    }
-
-    /// Connects to a server, `host:port`.
-    pub async fn connect(&self, server: &str) -> anyhow::Result<AnyStream> {
-        let stream = TcpStream::connect(server).await.with_context(|| format!("connect to {server}"))?;
-        stream.set_nodelay(true)?;
-        let host = server.rsplit_once(':').map_or(server, |(host, _)| host).trim_matches(['[', ']']);
-        self.encrypt(stream, host).await.with_context(|| format!("connect to {server} with TLS"))
-    }
-
-    /// Encrypts a connection to this host, if connections have TLS.
-    pub async fn encrypt(&self, stream: TcpStream, host: &str) -> anyhow::Result<AnyStream> {
-        Ok(match &self.tls {
-            None => Box::new(stream),
-            Some(tls) => Box::new(tls.connect(stream, &[Host::parse(host)]).await?),
-        })
-    }
-
-    /// Returns a new SASL client; `None` if there is no user.
-    pub fn exchange(&self) -> Option<Client> {
-        self.user.as_ref().map(|(user, password)| Client::new(SaslService::Clients, user, password.clone()))
-    }
-
-    /// Opens a session of the client library. With TLS, the session lasts only as long as the returned tunnel.
-    pub async fn open(
-        &self,
-        mut connector: Connector,
-        servers: &str,
-    ) -> Result<(Session, Option<SessionTunnel>), Error> {
-        if let Some((user, password)) = &self.user {
-            connector =
-                connector.with_sasl(SaslOptions::digest_md5(user.clone(), password.reveal().to_owned()));
-        }
-        if !self.has_tls() {
-            return Ok((connector.connect(servers).await?, None));
-        }
-        let tunnel = SessionTunnel::open(servers, self).await;
-        let tunnel = tunnel.map_err(|error| Error::UnexpectedError(format!("{error:#}")))?;
-        let connector = connector.with_tls(tunnel.options.clone());
-        let session = connector.secure_connect(&tunnel.servers).await?;
-        Ok((session, Some(tunnel)))
-    }
+/// Parses `host:port,…`.
+pub fn parse_ports(text: &str) -> Result<AdminPorts, String> {
+    let ports = text.split(',').map(str::trim).filter(|port| !port.is_empty()).map(str::parse);
+    let ports = ports.collect::<Result<AdminPorts, String>>()?;
+    if ports.is_empty() { Err("no admin port given; expected host:port,…".to_owned()) } else { Ok(ports) }
 }
 
-/// Returns whether a request has failed without a reply, so that it may have taken effect. The client reports a connection that
-/// was reset or has timed out with an error of its own.
-pub fn is_without_reply(error: &Error) -> bool {
-    use Error::{ClientClosed, ConnectionLoss, Custom, NoHosts, SessionExpired, Timeout};
-    matches!(error, ClientClosed | ConnectionLoss | Custom(_) | NoHosts | SessionExpired | Timeout)
+/// Reads the credential in the file that a flag names.
+pub fn read_credential(file: &Option<PathBuf>) -> anyhow::Result<Option<Credential>> {
+    file.as_deref().map(Credential::in_file).transpose()
 }
 
-/// Closes a session, and waits until the server has confirmed it. A dead server must not block the program.
-pub async fn close(session: Session) {
-    let mut states = session.state_watcher();
-    drop(session);
-    // The client's task ends with its last request.
-    let closed = async { while !states.changed().await.is_terminated() {} };
-    let _ = timeout(CLOSE_WAIT, closed).await;
+/// Returns these ports with a transport and a credential. Without a credential, they prompt for one if there is a terminal.
+pub fn admin_ports(
+    ports: &[AdminPort],
+    transport: &Transport,
+    credential: Option<Credential>,
+) -> Vec<AdminPort> {
+    let login = match credential {
+        Some(credential) => Login::Given(credential),
+        None if io::stdin().is_terminal() => Login::Prompt(prompt_credential),
+        None => Login::ByAddress,
+    };
+    ports.iter().map(|port| port.with(transport, &login)).collect()
 }
 
-/// Returns the user in a section of a JAAS file.
-fn user_in(file: &Path, section: &str) -> anyhow::Result<(String, Secret)> {
-    let text = std::fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?;
-    let modules = jaas::section(&text, section).with_context(|| format!("read {}", file.display()))?;
-    jaas::login(&modules).with_context(|| {
-        format!("{}: section {section} has no {DIGEST_MODULE} with username and password", file.display())
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_request_whose_connection_is_reset_has_no_reply() {
-        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        let server = async {
-            let (mut stream, _) = listener.accept().await.unwrap();
-            let length = stream.read_u32().await.unwrap();
-            stream.read_exact(&mut vec![0; length as usize]).await.unwrap();
-            let mut session = quorate_base::wire::Writer::new();
-            session.i32(37).i32(0).i32(30_000).i64(1).i32(16).raw(&[0; 16]).bool(false);
-            stream.write_all(&session.finish()).await.unwrap();
-            let mut ping = [0; 12];
-            stream.read_exact(&mut ping).await.unwrap();
-            stream.write_all(&[&16_i32.to_be_bytes(), &ping[4..8], &[0; 12]].concat()).await.unwrap();
-            // A socket that is closed with unread bytes resets its connection.
-            stream.read_u8().await.unwrap();
-        };
-        let client = async { Session::connect(&address).await.unwrap().get_data("/").await.unwrap_err() };
-        let ((), error) = tokio::join!(server, client);
-        assert!(is_without_reply(&error) && !is_without_reply(&Error::NoAuth), "{error:?}");
-        assert_ne!(error, Error::ConnectionLoss, "the client no longer has an error of its own for this");
-    }
-
-    #[test]
-    fn a_client_configuration_limits_the_versions_of_tls() {
-        let file = std::env::temp_dir().join(format!("quorate-client-{}.properties", std::process::id()));
-        let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/stores");
-        for (line, protocols) in [
-            ("", vec![Protocol::Tls12, Protocol::Tls13]),
-            ("zookeeper.ssl.protocol=TLSv1.3", vec![Protocol::Tls13]),
-            ("zookeeper.ssl.enabledProtocols=TLSv1.1,TLSv1.2", vec![Protocol::Tls12]),
-            ("zookeeper.ssl.protocol=TLS", vec![Protocol::Tls12, Protocol::Tls13]),
-        ] {
-            let text = format!(
-                "zookeeper.client.secure=true\nzookeeper.ssl.trustStore.location={stores}/authority.pem\n{line}\n"
-            );
-            std::fs::write(&file, text).expect("a file");
-            let tls = Transport::in_file(&file).expect("a good file").tls.expect("TLS is on");
-            assert_eq!(tls.settings().protocols, protocols, "{line}");
-        }
-        std::fs::remove_file(file).expect("it was written");
-    }
+fn prompt_credential(host: &str) -> anyhow::Result<Credential> {
+    let prompt = format!("USER:PASSWORD for {host}, of a user with all permissions on /: ");
+    let line = prompt_password(&prompt).context("read a password")?;
+    eprintln!();
+    Credential::parse(&line)
 }

@@ -11,12 +11,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
 use hyper::{Method, Request, StatusCode};
-use hyper_util::rt::TokioIo;
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use super::certificates::Certificates;
@@ -24,6 +21,7 @@ use super::desired_state::DesiredState;
 use super::member_report::MemberReport;
 use super::observed_state::PodSummary;
 use super::pod_summary;
+use crate::admin::http::{self, AnyStream};
 use crate::security::TlsContext;
 use crate::security::certificate::Host;
 
@@ -121,47 +119,30 @@ async fn call(
     if let AdminCredentials::Token(token) = &access.proof {
         request = request.header("authorization", format!("Bearer {token}"));
     }
+
     let exchange = async {
-        let request = request.body(Full::new(body)).map_err(|error| connection_error(&error))?;
-        let stream = TcpStream::connect(&access.address).await.map_err(|error| connection_error(&error))?;
-        match &access.proof {
-            AdminCredentials::Token(_) => exchange(stream, request).await,
-            AdminCredentials::Certificate(tls, host) => {
-                let stream = tls.connect(stream, std::slice::from_ref(host)).await;
-                exchange(stream.map_err(|error| connection_error(&error))?, request).await
-            }
+        let request = request.body(body).map_err(connection_error)?;
+        let reply = http::send(connect(&access).await?, request).await.map_err(connection_error)?;
+        let status = reply.head.status;
+        let body = reply.bytes(ANSWER_BYTES_MAX).await.map_err(connection_error)?;
+        if !status.is_success() {
+            return Err(Error::Refused(status, String::from_utf8_lossy(&body).trim().to_owned()));
         }
+        Ok(body)
     };
     tokio::time::timeout(limit, exchange).await.map_err(|_| Error::Timeout)?
 }
 
-fn connection_error(error: &dyn std::fmt::Display) -> Error {
-    Error::Connection(error.to_string())
+async fn connect(access: &AdminClient) -> Result<AnyStream, Error> {
+    let stream = TcpStream::connect(&access.address).await.map_err(connection_error)?;
+    Ok(match &access.proof {
+        AdminCredentials::Token(_) => Box::new(stream),
+        AdminCredentials::Certificate(tls, host) => {
+            Box::new(tls.connect(stream, std::slice::from_ref(host)).await.map_err(connection_error)?)
+        }
+    })
 }
 
-async fn exchange<S>(stream: S, request: Request<Full<Bytes>>) -> Result<Bytes, Error>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = handshake.map_err(|error| connection_error(&error))?;
-    let talk = async {
-        let response = sender.send_request(request).await.map_err(|error| connection_error(&error))?;
-        let status = response.status();
-        let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| connection_error(&error))?.to_bytes();
-        if status.is_success() {
-            Ok(body)
-        } else {
-            Err(Error::Refused(status, String::from_utf8_lossy(&body).trim().to_owned()))
-        }
-    };
-    // hyper reads and writes only while the connection is polled, so poll it together with the request.
-    let mut connection = std::pin::pin!(connection);
-    let mut talk = std::pin::pin!(talk);
-    tokio::select! {
-        answer = &mut talk => return answer,
-        ended = &mut connection => ended.map_err(|error| connection_error(&error))?,
-    }
-    talk.await
+fn connection_error(error: impl std::fmt::Display) -> Error {
+    Error::Connection(error.to_string())
 }

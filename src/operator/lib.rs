@@ -50,6 +50,7 @@ pub mod validate;
 
 pub use controller::{OperatorArgs, run};
 
+use quorate_admin as admin;
 use quorate_base as base;
 use quorate_security as security;
 

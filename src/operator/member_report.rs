@@ -1,17 +1,13 @@
-//! The report of a member: the document of `GET /v1/member`.
+//! The report of a member, as the operator needs it: the document of `GET /v1/member` with its values validated.
 //!
-//! In: JSON from the admin port. Out: a [`MemberReport`].
-//!
-//! Invariants:
-//! * unknown fields are ignored, so that servers may be newer than the operator.
-//!
-//! See also: fetching it (`observe`), the decisions that use it (`plan`).
+//! See also: the document (`admin::report`), fetching it (`observe`), the decisions that use it (`plan`).
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use crate::admin::report::{MemberDocument, PortCertificate, SourceReport, parse_zxid};
 use crate::base::{EnsembleConfig, ServerId, Zxid};
 use crate::desired_state::PeerTlsMode;
 
@@ -58,24 +54,6 @@ pub struct MemberReport {
     pub source: Option<SourceReport>,
 }
 
-/// What a server knows about the ensemble that it follows or has followed.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct SourceReport {
-    /// Whether the server is in sync with that ensemble. It serves only if a majority of the members is.
-    pub is_connected: bool,
-    /// Number of transactions that the server lacks.
-    pub lag: u64,
-    /// Time since it last had all of them; `None` if it has not had them since its start.
-    pub age_seconds: Option<u64>,
-    /// Why it cannot connect to each member.
-    pub errors: Vec<String>,
-    /// One sentence for each setting that differs.
-    pub differences: Vec<String>,
-    /// After the promotion: the number of client connections there.
-    pub clients: Option<u64>,
-}
-
 /// Whether the disk of a server has all transactions that the server has acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskState {
@@ -86,29 +64,6 @@ pub enum DiskState {
         /// Voters that do not answer, but whose disks may have the data. Empty if there is a leader.
         missing_voters: Vec<ServerId>,
     },
-}
-
-/// The certificates on one kind of port.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct PortCertificate {
-    /// Kind of port: `members`, `clients`, `admin` or `metrics`.
-    pub ports: String,
-    /// Accepted connections: `Plain`, `Both` or `Tls`.
-    #[serde(default)]
-    pub accepts: String,
-    /// Whether the server uses TLS for its own connections to members.
-    #[serde(default)]
-    pub connects_with_tls: bool,
-    /// Fingerprint of the server's certificate.
-    #[serde(default)]
-    pub fingerprint: Option<String>,
-    /// Fingerprints of the trusted certificates.
-    #[serde(default)]
-    pub trusted: Vec<String>,
-    /// Why newer files are not used; `None` if they are.
-    #[serde(default)]
-    pub refused_files: Option<String>,
 }
 
 /// Role of a server in its ensemble.
@@ -146,77 +101,19 @@ pub enum ServingState {
     Closed,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Document {
-    ensemble_id: Option<String>,
-    incarnation: Option<String>,
-    #[serde(default)]
-    start_mode: String,
-    id: i64,
-    role: String,
-    #[serde(default)]
-    serving: bool,
-    #[serde(default)]
-    draining: bool,
-    leader_id: Option<i64>,
-    #[serde(default)]
-    epoch: i64,
-    leader_since_seconds: Option<u64>,
-    last_zxid: String,
-    /// Empty if it is unknown. Older servers do not report it.
-    last_txn_time: Option<String>,
-    restored: Option<String>,
-    config: Configuration,
-    pending_config_version: Option<String>,
-    #[serde(default)]
-    synced: Vec<SyncedServer>,
-    #[serde(default)]
-    connections: u64,
-    #[serde(default)]
-    version: String,
-    #[serde(default)]
-    certificates: Vec<PortCertificate>,
-    #[serde(default)]
-    disk: DiskReport,
-    source: Option<SourceReport>,
-}
-
-/// State of the disk. Older servers report neither field.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct DiskReport {
-    complete: Option<bool>,
-    missing_voters: Option<Vec<i64>>,
-}
-
-#[derive(Deserialize)]
-struct Configuration {
-    version: String,
-    content: String,
-}
-
-#[derive(Deserialize)]
-struct SyncedServer {
-    id: i64,
-    lag: u64,
-}
-
 impl MemberReport {
     /// Parses the document. Errors name the field.
     pub fn parse(json: &[u8]) -> Result<MemberReport, String> {
-        let document: Document = serde_json::from_slice(json).map_err(|error| error.to_string())?;
-        let mut members = EnsembleConfig::parse(&document.config.content)
-            .map_err(|error| format!("config.content: {error}"))?;
-        members.version = zxid("config.version", &document.config.version)?;
+        let document: MemberDocument = serde_json::from_slice(json).map_err(|error| error.to_string())?;
+        let members = document.members()?;
         let pending = document.pending_config_version.as_deref();
         let start = choice("startMode", &document.start_mode)?;
-        let (id, leader) = (ServerId(document.id), document.leader_id.map(ServerId));
+
         Ok(MemberReport {
-            disk: document.disk.state(id, start, leader, &members),
+            disk: disk_state(&document, start, &members),
             ensemble_id: document.ensemble_id,
             incarnation: document.incarnation,
-            id,
+            id: ServerId(document.id),
             role: choice("role", &document.role)?,
             start,
             service: match (document.draining, document.serving) {
@@ -224,16 +121,16 @@ impl MemberReport {
                 (false, true) => ServingState::Serving,
                 (false, false) => ServingState::Closed,
             },
-            leader,
-            epoch: u32::try_from(document.epoch).unwrap_or(0),
+            leader: document.leader_id.map(ServerId),
+            epoch: document.epoch,
             leader_since_seconds: document.leader_since_seconds,
-            last_zxid: zxid("lastZxid", &document.last_zxid)?,
+            last_zxid: parse_zxid("lastZxid", &document.last_zxid)?,
             can_recover: document.last_txn_time.is_some(),
             last_txn_time: document.last_txn_time.filter(|time| !time.is_empty()),
             restored: document.restored,
             members,
-            pending: pending.map(|text| zxid("pendingConfigVersion", text)).transpose()?,
-            synced: document.synced.iter().map(|level| (ServerId(level.id), level.lag)).collect(),
+            pending: pending.map(|text| parse_zxid("pendingConfigVersion", text)).transpose()?,
+            synced: document.synced.iter().map(|server| (ServerId(server.id), server.lag)).collect(),
             connections: document.connections,
             version: document.version,
             certificates: document.certificates,
@@ -250,38 +147,25 @@ impl MemberReport {
     }
 }
 
-impl DiskReport {
-    /// Returns the state of the disk.
-    ///
-    /// An older server reports only that it started with an empty disk. Without a leader, it waits for all other voters.
-    fn state(
-        self,
-        id: ServerId,
-        start: StartMode,
-        leader: Option<ServerId>,
-        members: &EnsembleConfig,
-    ) -> DiskState {
-        let is_complete = self.complete.unwrap_or(start != StartMode::Join || leader.is_some());
-        if is_complete || start == StartMode::Bootstrap {
-            return DiskState::Complete;
-        }
-        let others = || members.voters().map(|voter| voter.id).filter(|voter| *voter != id).collect();
-        let missing = self.missing_voters.map(|ids| ids.into_iter().map(ServerId).collect());
-        DiskState::Incomplete { missing_voters: missing.unwrap_or_else(others) }
+/// Returns the state of the disk.
+fn disk_state(document: &MemberDocument, start: StartMode, members: &EnsembleConfig) -> DiskState {
+    // An older server reports only that it started with an empty disk. A leader has filled that disk.
+    let is_filled = start != StartMode::Join || document.leader_id.is_some();
+    if document.disk.complete.unwrap_or(is_filled) || start == StartMode::Bootstrap {
+        return DiskState::Complete;
     }
+
+    // Without a leader, an older server waits for all other voters.
+    let missing_voters = match &document.disk.missing_voters {
+        Some(ids) => ids.iter().copied().map(ServerId).collect(),
+        None => members.voters().map(|voter| voter.id).filter(|voter| voter.0 != document.id).collect(),
+    };
+    DiskState::Incomplete { missing_voters }
 }
 
 /// Parses the name of a variant.
 fn choice<T: DeserializeOwned>(field: &str, name: &str) -> Result<T, String> {
     serde_json::from_value(name.into()).map_err(|_| format!("{field}: {name:?} is not known"))
-}
-
-fn zxid(field: &str, text: &str) -> Result<Zxid, String> {
-    let digits = text.strip_prefix("0x").unwrap_or(text);
-    // Before the first transaction the zxid is -1, which is written as ffffffffffffffff.
-    let number = u64::from_str_radix(digits, 16)
-        .map_err(|_| format!("{field}: {text:?} is not a hexadecimal number"))?;
-    Ok(Zxid(number.cast_signed()))
 }
 
 #[cfg(test)]

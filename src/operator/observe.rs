@@ -34,7 +34,7 @@ use super::observed_state::{
 use super::render::{self, DETACHED, ENSEMBLE, EXTERNAL, MEMBER, MOVING_VOLUMES, STABLE_TEMPLATE};
 use super::secret::SecretContent;
 use super::{application_issues, ownership, pod_diagnostics, pod_summary, quantity};
-use crate::base::recovery::RecoveryOrder;
+use crate::admin::recovery::RecoveryOrder;
 
 /// Returns the observed state of an ensemble.
 pub async fn observe(

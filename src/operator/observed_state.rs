@@ -16,8 +16,8 @@ use super::identity::{GeneratedSecrets, Identity};
 use super::member_report::MemberReport;
 use super::object::{ObjectKey, Objects};
 use super::secret::SecretContent;
+use crate::admin::recovery::RecoveryOrder;
 use crate::base::ServerId;
-use crate::base::recovery::RecoveryOrder;
 
 /// Observed state of an ensemble and its cluster.
 #[derive(Clone, Debug, PartialEq)]

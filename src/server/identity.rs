@@ -20,7 +20,7 @@ use super::log_volume::{self, LogVolume};
 use super::recovery::begin_epoch;
 use crate::config::{Config, IdentityFiles};
 use crate::net::admin::DiskInfo;
-use quorate_base::recovery::RecoveryOrder;
+use quorate_admin::recovery::RecoveryOrder;
 use quorate_base::{ServerId, SourceRecord};
 use quorate_storage::disk::{FileSystem, replace_file};
 use quorate_storage::{Layout, membership_files, source_record};

@@ -11,7 +11,7 @@
 //! * no session continues: its client may believe that it holds a lock whose node is not in the backup;
 //! * if the restore fails, the server stops, since with an empty disk it could elect a leader without the data.
 //!
-//! See also: the restore itself (`storage::restore`), stores of backups (`cli::snapshot`).
+//! See also: the restore itself (`storage::restore`), stores of backups (`admin::backup`).
 
 use std::process::Stdio;
 
@@ -21,6 +21,7 @@ use tracing::info;
 use super::exit::Failure;
 use super::identity::{DiskIdentity, StartMode, establish};
 use crate::config::{Config, ServerMode};
+use quorate_admin::report::RestoreReport;
 use quorate_base::Epoch;
 use quorate_storage::restore::accept_epoch;
 use quorate_storage::{FileSystem, Layout, mark_incomplete};
@@ -56,30 +57,47 @@ fn assigned_epoch(config: &Config) -> Epoch {
 /// Restores a backup to the data directories. Returns where it was found, and what it holds.
 async fn run(config: &Config, backup: &str) -> Result<String, Failure> {
     info!(backup, "new disk: restoring the backup");
-    let failed = |reason: &str| {
-        let reason = reason.lines().next_back().unwrap_or_default().trim_start_matches("quorate: ");
-        let cause =
-            if reason.contains("No space left") { "the volume is too small for the backup: " } else { "" };
+
+    // The operator looks for "cannot restore" in the last line of the log, so the message must be one line.
+    let failed = |cause: &str, reason: &str| {
+        let reason = reason.lines().next_back().unwrap_or_default();
         Failure::Unexpected(format!("cannot restore {backup}: {cause}{reason}"))
     };
-    // A process of its own, whose memory is free again when the server loads the data.
-    let program = std::env::current_exe().map_err(|error| failed(&error.to_string()))?;
-    let mut command = Command::new(program);
-    command.args(["snapshot", "restore", backup, "--min-epoch", &assigned_epoch(config).to_string()]);
+    match run_process(config, backup).await {
+        Ok(RestoreReport::Restored(result)) => {
+            info!(result, "backup restored");
+            Ok(result)
+        }
+        Ok(RestoreReport::Failed { reason, is_disk_full: true }) => {
+            Err(failed("the volume is too small for the backup: ", &reason))
+        }
+        Ok(RestoreReport::Failed { reason, is_disk_full: false }) | Err(reason) => Err(failed("", &reason)),
+    }
+}
+
+/// Runs the restore in a process of its own, whose memory is free again when the server loads the data. Returns its report, or why
+/// there is none.
+async fn run_process(config: &Config, backup: &str) -> Result<RestoreReport, String> {
+    let mut command = Command::new(std::env::current_exe().map_err(|error| error.to_string())?);
+    command.args([
+        "snapshot",
+        "restore",
+        backup,
+        "--report",
+        "--min-epoch",
+        &assigned_epoch(config).to_string(),
+    ]);
     command.arg("--end-sessions").arg("--data-dir").arg(&config.data_dir);
     if config.data_log_dir != config.data_dir {
         command.arg("--data-log-dir").arg(&config.data_log_dir);
     }
     // A container may have no other directory that can be written.
     command.env("TMPDIR", &config.data_dir).stdin(Stdio::null()).kill_on_drop(true);
-    let output = command.output().await.map_err(|error| failed(&error.to_string()))?;
-    if !output.status.success() {
-        let reason = String::from_utf8_lossy(&output.stderr);
-        return Err(failed(&if reason.is_empty() { output.status.to_string() } else { reason.into_owned() }));
-    }
-    let lines = String::from_utf8_lossy(&output.stdout);
-    let result = lines.lines().filter(|line| line.starts_with("found ") || line.contains(" holds "));
-    let result = result.collect::<Vec<_>>().join("; ");
-    info!(result, "backup restored");
-    Ok(result)
+    let output = command.output().await.map_err(|error| error.to_string())?;
+
+    // A process without a report has crashed or was killed, perhaps for lack of memory.
+    serde_json::from_slice(&output.stdout).map_err(|_| match &output.stderr[..] {
+        [] => output.status.to_string(),
+        message => String::from_utf8_lossy(message).into_owned(),
+    })
 }

@@ -7,7 +7,7 @@
 //! * no file is deleted;
 //! * the kept disk has no log of earlier epochs, so a member that returns gets a whole snapshot, and keeps its own files.
 //!
-//! See also: the choice of the disk (`base::recovery`), the command (`cli::recover`), orders (`identity`).
+//! See also: the choice of the disk (`admin::recovery`), orders (`identity`).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,67 +18,70 @@ use super::load::load;
 use super::membership::{layout_of, preview};
 use super::{ServerArgs, settings};
 use crate::config::{ConfigError, ServerMode};
-use crate::net::client::four_letter::date::compact;
-use quorate_base::recovery::{DiskEvidence, next_members};
+use quorate_admin::date::compact;
+use quorate_admin::recovery::DiskEvidence;
+use quorate_admin::recovery::procedure::{MemberFiles, StoppedMember};
+use quorate_admin::snapshot::replay;
 use quorate_base::{EnsembleConfig, Epoch, Zxid};
-use quorate_core::tree::{Tree, Txn};
-use quorate_storage::inspect::{RecoveryPreview, preview_recovery};
+use quorate_core::tree::Tree;
+use quorate_storage::inspect::preview_recovery;
 use quorate_storage::restore::{BackupInfo, restore};
 use quorate_storage::{FileSystem, Layout, Options, lock_dirs, store_membership};
 
-/// A stopped member on this machine.
-pub struct StoppedMember {
-    pub disk: DiskEvidence,
-    /// The highest epoch that it has accepted.
-    pub accepted: Epoch,
-    /// The lines that its configuration lacks for a membership with one voter.
-    pub missing_lines: Vec<&'static str>,
-    layout: Layout,
+/// The directories of a stopped member.
+pub struct MemberDirs(Layout);
+
+/// Reads the configuration of a stopped member, and its disk.
+pub fn read_member(file: &Path) -> Result<StoppedMember<MemberDirs>, Failure> {
+    let loaded = load(&ServerArgs { config: Some(file.to_owned()), ..ServerArgs::default() })?;
+    let ServerMode::Ensemble(mode) = &loaded.config.mode else {
+        let expected = "the server.N lines of an ensemble: a standalone server needs no quorum";
+        return Err(ConfigError::new(file.display().to_string(), "", None, expected).into());
+    };
+
+    let layout = layout_of(&loaded);
+    let found = preview_recovery(&FileSystem, &layout, &Options::default(), &Tree::contents())?;
+    let (epochs, is_complete) = (found.epochs, found.is_complete);
+    let tree = replay(found);
+    let disk = DiskEvidence {
+        id: mode.id,
+        place: layout.data_dir.display().to_string(),
+        is_complete: is_complete && tree.zxid() > Zxid::ZERO,
+        has_leader: false,
+        epoch: epochs.current.max(tree.zxid().epoch()),
+        last: tree.zxid(),
+        time: tree.last_txn_ms().map(compact),
+        members: preview(&layout, &settings::of_replica(&loaded, None, None)),
+    };
+
+    // A single voter must not start as a standalone server, and only a reconfig gives the others their votes back.
+    let lines = [
+        (loaded.config.changes.reconfig_enabled, "reconfigEnabled=true"),
+        (!mode.standalone_enabled, "standaloneEnabled=false"),
+    ];
+    Ok(StoppedMember {
+        accepted: epochs.accepted.max(disk.epoch),
+        disk,
+        config_file: file.to_owned(),
+        missing_lines: lines.into_iter().filter(|(is_set, _)| !is_set).map(|(_, line)| line).collect(),
+        files: MemberDirs(layout),
+    })
 }
 
-impl StoppedMember {
-    /// Reads the configuration of a member, and its disk.
-    pub fn read(file: &Path) -> Result<StoppedMember, Failure> {
-        let loaded = load(&ServerArgs { config: Some(file.to_owned()), ..ServerArgs::default() })?;
-        let ServerMode::Ensemble(mode) = &loaded.config.mode else {
-            let expected = "the server.N lines of an ensemble: a standalone server needs no quorum";
-            return Err(ConfigError::new(file.display().to_string(), "", None, expected).into());
-        };
-        let layout = layout_of(&loaded);
-        let found = preview_recovery(&FileSystem, &layout, &Options::default(), &Tree::contents())?;
-        let (epochs, is_complete) = (found.epochs, found.is_complete);
-        let tree = replay(found);
-        let disk = DiskEvidence {
-            id: mode.id,
-            place: layout.data_dir.display().to_string(),
-            is_complete: is_complete && tree.zxid() > Zxid::ZERO,
-            has_leader: false,
-            epoch: epochs.current.max(tree.zxid().epoch()),
-            last: tree.zxid(),
-            time: tree.last_txn_ms().map(compact),
-            members: preview(&layout, &settings::of_replica(&loaded, None, None)),
-        };
-        let lines = [
-            (loaded.config.changes.reconfig_enabled, "reconfigEnabled=true"),
-            (!mode.standalone_enabled, "standaloneEnabled=false"),
-        ];
-        let missing_lines = lines.into_iter().filter(|(is_set, _)| !is_set).map(|(_, line)| line).collect();
-        Ok(StoppedMember { accepted: epochs.accepted.max(disk.epoch), disk, missing_lines, layout })
+impl MemberFiles for MemberDirs {
+    type Error = Failure;
+
+    fn begin_epoch(&self, epoch: Epoch) -> Result<(), Failure> {
+        begin_epoch(&self.0, epoch)
     }
 
-    /// Makes this member the only voter, in this epoch. Returns the new membership.
-    pub fn keep(&self, epoch: Epoch) -> Result<EnsembleConfig, Failure> {
-        // First, since with the new membership alone it would lead in an epoch that the lost members may have used.
-        begin_epoch(&self.layout, epoch)?;
-        let members = next_members(&self.disk.members, self.disk.id, epoch);
-        store_membership(&self.layout, &members)?;
-        Ok(members)
+    fn store_membership(&self, members: &EnsembleConfig) -> Result<(), Failure> {
+        Ok(store_membership(&self.0, members)?)
     }
 
-    /// Sets the data of this member aside, so that it starts with an empty disk.
-    pub fn retire(&self) -> Result<(), Failure> {
-        let _locks = lock_dirs(&FileSystem, &self.layout)?;
-        quarantine_data(&self.layout, "another disk was recovered")
+    fn retire(&self) -> Result<(), Failure> {
+        let _locks = lock_dirs(&FileSystem, &self.0)?;
+        quarantine_data(&self.0, "another disk was recovered")
     }
 }
 
@@ -90,13 +93,4 @@ pub(super) fn begin_epoch(layout: &Layout, epoch: Epoch) -> Result<(), Failure> 
     let restored = restore(Arc::new(FileSystem), layout, copy, |out| image.write_body(out))?;
     tracing::warn!(last = %tree.zxid(), first = %restored.zxid, "recovery: this disk continues in a new epoch");
     Ok(())
-}
-
-/// Returns the tree that a start would build.
-pub fn replay(found: RecoveryPreview<Tree>) -> Tree {
-    let mut tree = found.snapshot.map_or_else(Tree::new, |snapshot| snapshot.body);
-    for (_, txn) in found.txns {
-        tree.apply(&Txn::decode(txn).expect("txns are validated when they are read"));
-    }
-    tree
 }

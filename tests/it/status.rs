@@ -5,7 +5,7 @@
 //! Invariants:
 //! * the exit status tells whether there is a quorum.
 //!
-//! See also: answers of Apache's servers (`cli::status::server_info`).
+//! See also: answers of Apache's servers (`admin::status::server_info`).
 
 use std::net::TcpListener;
 use std::process::Command;

@@ -20,11 +20,11 @@ use tokio::time::timeout;
 use super::load::LoadState;
 use super::mix::Operation;
 use super::request::{Template, framed};
-use crate::transport::Transport;
+use quorate_admin::http::AnyStream;
+use quorate_admin::transport::Transport;
 use quorate_base::wire::{Reader, Writer};
 use quorate_core::proto::frame::next_frame;
 use quorate_core::proto::{ErrorCode, Op};
-use quorate_server::net::stream::AnyStream;
 
 /// Session timeout, longer than any pause between requests.
 const SESSION_MS: i32 = 30_000;

@@ -24,7 +24,8 @@ use super::nodes::Nodes;
 use super::request::{ParentPaths, Template};
 use super::worker::{self, ClientWorkload, HostProvider};
 use crate::connect_string::ConnectString;
-use crate::transport::{Targets, Transport};
+use crate::transport::Targets;
+use quorate_admin::transport::Transport;
 
 /// Default number of connections: a server accepts 60 from one address (`maxClientCnxns`), and other clients on this
 /// machine need some of them.

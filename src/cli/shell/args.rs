@@ -18,7 +18,8 @@ use super::command_table::{COMMANDS, CommandSpec};
 use super::connection::Connection;
 use super::screen::{ColorWhen, Screen};
 use crate::connect_string::ConnectString;
-use crate::transport::{Transport, TransportArgs};
+use crate::transport::TransportArgs;
+use quorate_admin::transport::Transport;
 
 /// Arguments of `quorate shell`.
 #[derive(Clone, Debug, clap::Args)]

@@ -17,8 +17,8 @@ use super::screen::Screen;
 use super::watches::Watches;
 use super::zkcli_format::{Event, error_on};
 use crate::connect_string::ConnectString;
-use crate::session_tunnel::SessionTunnel;
-use crate::transport::{Transport, close};
+use quorate_admin::session_tunnel::SessionTunnel;
+use quorate_admin::transport::{Transport, close};
 
 /// How long an interactive command waits for the session to reconnect: longer than an election takes.
 const RECONNECT_WAIT: Duration = Duration::from_secs(5);

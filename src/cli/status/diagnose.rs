@@ -8,16 +8,18 @@
 //! See also: the failure itself (`shell`).
 
 use anyhow::anyhow;
+use quorate_admin::status::members::{Admin, all_of, survey};
+use quorate_admin::status::query::{AdminPortChoice, ask};
+use quorate_admin::status::server_info::{UnavailableReason, WAIT};
+use quorate_admin::status::table;
+use quorate_admin::transport::Transport;
+use quorate_base::Address;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::members::{Admin, all_of, survey};
-use super::query::{AdminPortChoice, UnavailableReason, WAIT, ask};
-use super::{block_on, table};
+use super::block_on;
 use crate::bench::connection::Connection;
 use crate::connect_string::ConnectString;
-use crate::transport::Transport;
-use quorate_base::Address;
 
 /// Returns why no session can be opened: a line for each server.
 pub fn why_unreachable(servers: &ConnectString, transport: &Transport) -> String {

@@ -6,24 +6,20 @@
 //! * it works with every server that supports ZooKeeper's four-letter words;
 //! * the exit code is 0 with a quorum and 1 without one.
 //!
-//! See also: details of one server (its admin port), changes.
+//! See also: the queries and the table (`admin::status`).
 
 pub mod diagnose;
-pub mod members;
-pub mod overview;
-pub mod query;
-pub mod server_info;
-pub mod table;
 
 use std::process::ExitCode;
 
 use anyhow::Context as _;
+use quorate_admin::status::members::{self, Admin};
+use quorate_admin::status::query::AdminPortChoice;
+use quorate_admin::status::table;
 
 use super::connect_string::{ConnectString, ConnectStringError};
 use super::output;
 use super::transport::TransportArgs;
-use members::Admin;
-use query::AdminPortChoice;
 
 const NOTES: &str = "\
 One server is enough: the others are found from the membership. The exit code is 1 if there is no quorum.

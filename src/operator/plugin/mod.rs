@@ -24,6 +24,7 @@ use anyhow::Context as _;
 use k8s_openapi::jiff::Timestamp;
 use serde_json::json;
 
+use crate::admin::recovery::Mode;
 pub use args::PluginArgs;
 use args::{Command, RolloutCommand};
 use cluster::Cluster;
@@ -72,7 +73,7 @@ async fn perform(cluster: &Cluster, command: Command, print: &Print) -> anyhow::
             print(&backup::restored(&cluster.ensemble(&name).await?, &to, file)?)?;
         }
         Command::Recover { name, dry_run } => {
-            let mode = if dry_run { recover::Mode::DryRun } else { recover::Mode::Recover };
+            let mode = if dry_run { Mode::DryRun } else { Mode::Recover };
             recover::run(cluster, &name, mode, print).await?;
         }
         Command::Shell { name, arguments } => return cluster.shell(&name, &arguments).await,

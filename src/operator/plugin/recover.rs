@@ -5,7 +5,7 @@
 //! Invariants:
 //! * the command changes only the resource, and only after the confirmation.
 //!
-//! See also: the choice (`base::recovery`), applying the order (`plan::recovery`).
+//! See also: the choice (`admin::recovery`), applying the order (`plan::recovery`).
 
 use std::time::Duration;
 
@@ -16,8 +16,9 @@ use tokio::time::timeout;
 
 use super::Print;
 use super::cluster::Cluster;
+use crate::admin::recovery::{DiskEvidence, Mode, RecoveryOrder, choose, describe, possible_loss};
 use crate::base::Zxid;
-use crate::base::recovery::{DiskEvidence, RecoveryOrder, choose, describe, next_epoch, possible_loss};
+use crate::base::recovery::next_epoch;
 use crate::crd::{CoordinationEnsemble, EnsembleStatus, MemberPool, QuorumHealth};
 use crate::member_report::{DiskState, MemberReport};
 use crate::plan::recovery::highest_epoch;
@@ -28,13 +29,6 @@ use crate::status::condition;
 const REPORT_WAIT: Duration = Duration::from_secs(5);
 /// How long the command waits for the ensemble to serve again.
 const SERVING_WAIT: Duration = Duration::from_secs(300);
-
-/// What the command may do.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mode {
-    DryRun,
-    Recover,
-}
 
 /// Runs the command.
 pub(super) async fn run(cluster: &Cluster, name: &str, mode: Mode, print: &Print) -> anyhow::Result<()> {

@@ -11,7 +11,8 @@
 use std::collections::BTreeSet;
 
 use super::conditions::{FOLLOWING, NewCondition};
-use crate::member_report::{MemberReport, ServingState, SourceReport};
+use crate::admin::report::SourceReport;
+use crate::member_report::{MemberReport, ServingState};
 use crate::plan::EnsembleView;
 
 /// Age up to which a member's data counts as current. Members check once a second.

@@ -7,10 +7,10 @@ mod scene;
 use scene::StatusFixture;
 
 use super::{condition, invalid_status};
+use crate::admin::report::SourceReport;
 use crate::base::{MemberRole, ServerId, Zxid};
 use crate::desired_state::Pool;
 use crate::member_report::ServingState;
-use crate::member_report::SourceReport;
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observed_state::{NodeReadiness, PodState};
 

@@ -6,10 +6,10 @@
 
 use k8s_openapi::api::core::v1::Secret;
 
+use crate::admin::report::PortCertificate;
 use crate::certificates::{CaSecret, Certificates, TlsSecret};
 use crate::desired_state::PeerTlsMode;
 use crate::identity::Identity;
-use crate::member_report::PortCertificate;
 use crate::object::{ManagedObject, typed};
 use crate::render;
 use crate::secret::SecretContent;
@@ -40,7 +40,7 @@ pub fn reported(settings: &str, pair: Option<&TlsSecret>) -> Vec<PortCertificate
         connects_with_tls: link.ssl_flags().0,
         fingerprint: Some(pair.fingerprint.clone()),
         trusted: pair.trusted_fingerprints.clone(),
-        refused_files: None,
+        ..PortCertificate::default()
     };
     let members = (link != PeerTlsMode::Disabled).then(|| port("members", link));
     members.into_iter().chain([port("admin", PeerTlsMode::Accepting)]).collect()

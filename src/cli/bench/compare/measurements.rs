@@ -24,7 +24,7 @@ use crate::bench::load::{Load, LoadArgs, LoadPhase, LoadState};
 use crate::bench::measured::LoadResult;
 use crate::bench::nodes::make;
 use crate::bench::request::{Template, digits};
-use crate::transport::Transport;
+use quorate_admin::transport::Transport;
 
 /// Duration of the mixed load before the first measurement, which lets a JVM compile the hot code.
 const MIXED: Duration = Duration::from_secs(10);

@@ -1,7 +1,8 @@
 //! Tests of the order to continue with one disk, and of ensembles that begin with restored data.
 
 use super::world::World;
-use crate::base::recovery::{RecoveryOrder, next_epoch};
+use crate::admin::recovery::RecoveryOrder;
+use crate::base::recovery::next_epoch;
 use crate::base::{Epoch, ServerId};
 use crate::desired_state::DesiredState;
 use crate::identity::Identity;

@@ -12,13 +12,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
+use crate::admin::report::PortCertificate;
 use crate::apply::update_certificates;
 use crate::base::{ServerId, Zxid};
 use crate::certificates::Certificates;
 use crate::crd::{CoordinationEnsemble, EnsembleSpec, EnsembleStatus};
 use crate::desired_state::{DesiredState, Pool};
 use crate::identity::GeneratedSecrets;
-use crate::member_report::{DiskState, MemberReport, PortCertificate, Role, ServingState, StartMode};
+use crate::member_report::{DiskState, MemberReport, Role, ServingState, StartMode};
 use crate::object::{ManagedObject, ObjectKey, ObjectKind, typed};
 use crate::observe::claim_size;
 use crate::observed_state::{

@@ -22,6 +22,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Request, Response, StatusCode};
+use quorate_admin::report::StandbyReport;
 use serde_json::{Value, json};
 
 use self::authorization::CommandLimits;
@@ -95,7 +96,7 @@ pub struct Commands {
     /// Decodes the file that `restore` uploads.
     pub read_snapshot: ReadSnapshot,
     /// The settings that a standby reports; `None` for other servers.
-    pub standby_settings: Option<Value>,
+    pub standby_settings: Option<StandbyReport>,
 }
 
 /// Decodes a snapshot file into its last zxid and its body. The error describes the damage.

@@ -403,7 +403,7 @@ async fn metrics(context: &AdminContext) -> HttpResponse {
 async fn member(context: &AdminContext) -> Result<HttpResponse, Refusal> {
     let clients = started(context)?;
     let report = clients.context.loop_handle.status().await.ok_or_else(loop_stalled)?;
-    Ok(json_answer(StatusCode::OK, &member_report(context, &report, &clients)))
+    Ok(json_answer(StatusCode::OK, &json!(member_report(context, &report, &clients))))
 }
 
 /// Serves `POST /v1/transfer`: transfers leadership, and replies with the new leader.

@@ -1,50 +1,26 @@
-//! The document of `GET /v1/member`: the state of one member, and its view of the others.
+//! Fills the document of `GET /v1/member` from the status of the event loop, the certificates and the disk.
 //!
-//! In: the status of the event loop, certificates, the disk. Out: JSON, for the operator and for administrators.
-//!
-//! Invariants:
-//! * a field keeps its name and meaning; new fields may be added.
-//!
-//! See also: serving it (`http`).
+//! See also: its keys (`admin::report`), serving it (`http`).
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use quorate_admin::report::{
+    ConfigReport, DiskReport, MemberDocument, PeerReport, PortCertificate, RefusedServer, RefusingLeader,
+    SourceReport, SyncedServer,
+};
 
 use super::http::AdminContext;
-use crate::net::client::four_letter::date::compact;
 use crate::net::client::port::ClientPort;
 use crate::net::peer_monitor::PeerStatus;
 use crate::net::status_report::StatusReport;
 use crate::net::tls::PortTls;
+use quorate_admin::date::compact;
 use quorate_base::{MemberRole, ServerId};
 use quorate_zab::RefusedMember;
 use quorate_zab::effects::ServerState;
 
-/// Returns an entry of `peers` in `GET /v1/member`.
-fn peer_report(PeerStatus { id, outage }: &PeerStatus) -> Value {
-    let outage = outage.as_ref();
-    json!({
-        "id": id.0,
-        "reachable": outage.is_none(),
-        "awaySeconds": outage.map(|outage| outage.span.0 / 1000),
-        "reason": outage.map(|outage| &outage.reason),
-    })
-}
-
-/// Returns an entry of `refused` in `GET /v1/member`. Epoch and zxid are null if the member has not voted for itself.
-fn refused(member: &RefusedMember) -> Value {
-    let (epoch, last) = member.reported.unzip();
-    json!({
-        "id": member.id.0,
-        "acceptedEpoch": member.accepted.0,
-        "epoch": epoch.map(|epoch| epoch.0),
-        "lastZxid": last.map(|last| last.to_string()),
-    })
-}
-
 /// Returns the document of `GET /v1/member`.
-pub fn member_report(context: &AdminContext, report: &StatusReport, clients: &ClientPort) -> Value {
+pub fn member_report(context: &AdminContext, report: &StatusReport, clients: &ClientPort) -> MemberDocument {
     let (replica, zab) = (&report.replica, &report.replica.zab);
     let role = match zab.status {
         ServerState::Leading(_) | ServerState::Standalone => "Leader",
@@ -61,97 +37,114 @@ pub fn member_report(context: &AdminContext, report: &StatusReport, clients: &Cl
         | ServerState::Joining(_)
         | ServerState::Standalone => zab.epochs.current,
     };
-    let refused_by =
-        zab.refusal.map(|refusal| json!({"leaderId": refusal.leader.0, "epoch": refusal.epoch.0}));
-    let disk = context.disk.get();
-    let has_leader = zab.status.is_serving();
-    json!({
-        "apiVersion": 1,
-        "ensembleId": disk.map(|disk| &disk.ensemble_id),
-        "incarnation": disk.map(|disk| &disk.incarnation),
-        "startMode": disk.map_or("Plain", |disk| disk.start_mode),
-        "id": report.id.0,
-        "role": role,
-        "serving": has_leader,
-        "draining": clients.is_draining(),
-        "leaderId": report.leader().filter(|_| has_leader).map(|leader| leader.0),
-        "epoch": epoch.0,
-        "acceptedEpoch": zab.epochs.accepted.0,
-        "leaderSinceSeconds": has_leader.then_some(report.status_age.0 / 1000),
-        "lastZxid": zab.last_logged.to_string(),
-        "lastTxnTime": replica.last_txn_ms.map(compact).unwrap_or_default(),
-        "restored": disk.and_then(|disk| disk.restored.as_ref()),
-        "appliedZxid": replica.zxid.to_string(),
-        "config": {
-            "version": replica.ensemble.version.to_string(),
-            "content": replica.ensemble.lines().join("\n"), "source": format!("{:?}", replica.membership_source),
+    let (disk, has_leader) = (context.disk.get(), zab.status.is_serving());
+
+    MemberDocument {
+        api_version: 1,
+        ensemble_id: disk.map(|disk| disk.ensemble_id.clone()),
+        incarnation: disk.map(|disk| disk.incarnation.clone()),
+        start_mode: disk.map_or("Plain", |disk| disk.start_mode).to_owned(),
+        id: report.id.0,
+        role: role.to_owned(),
+        serving: has_leader,
+        draining: clients.is_draining(),
+        leader_id: report.leader().filter(|_| has_leader).map(|leader| leader.0),
+        epoch: epoch.0,
+        accepted_epoch: zab.epochs.accepted.0,
+        leader_since_seconds: has_leader.then_some(report.status_age.0 / 1000),
+        last_zxid: zab.last_logged.to_string(),
+        last_txn_time: Some(replica.last_txn_ms.map(compact).unwrap_or_default()),
+        restored: disk.and_then(|disk| disk.restored.clone()),
+        applied_zxid: replica.zxid.to_string(),
+        config: ConfigReport {
+            version: replica.ensemble.version.to_string(),
+            content: replica.ensemble.lines().join("\n"),
+            source: format!("{:?}", replica.membership_source),
         },
-        "pendingConfigVersion": replica.ensemble_proposed.as_ref().map(|ensemble| ensemble.version.to_string()),
-        "synced": synced(report),
-        "refusedBy": refused_by,
-        "refused": zab.refused.iter().map(refused).collect::<Vec<_>>(),
-        "peers": report.peers.iter().map(peer_report).collect::<Vec<_>>(),
-        "disk": {
-            "room": format!("{:?}", replica.disk_space),
-            "complete": zab.has_vote,
-            "missingVoters": zab.missing.iter().map(|id| id.0).collect::<Vec<_>>(),
-            "freeBytes": clients.context.stats.disk_free.value(),
-            "reserveBytes": clients.context.stats.disk_reserve.value(),
+        pending_config_version: replica.ensemble_proposed.as_ref().map(|next| next.version.to_string()),
+        synced: synced(report),
+        refused_by: zab.refusal.map(|by| RefusingLeader { leader_id: by.leader.0, epoch: by.epoch.0 }),
+        refused: zab.refused.iter().map(refused).collect(),
+        peers: report.peers.iter().map(peer_report).collect(),
+        disk: DiskReport {
+            room: Some(format!("{:?}", replica.disk_space)),
+            complete: Some(zab.has_vote),
+            missing_voters: Some(zab.missing.iter().map(|id| id.0).collect()),
+            free_bytes: Some(clients.context.stats.disk_free.value()),
+            reserve_bytes: Some(clients.context.stats.disk_reserve.value()),
         },
-        "certificates": context.tls.each().into_iter().filter_map(certificate_report).collect::<Vec<_>>(),
-        "source": source_report(report),
-        "pendingSyncs": zab.pending_syncs,
-        "connections": clients.count(),
-        "version": env!("CARGO_PKG_VERSION"),
-        "uptimeSeconds": context.health.uptime().0 / 1000,
-    })
+        certificates: context.tls.each().into_iter().filter_map(certificate_report).collect(),
+        source: source_report(report),
+        pending_syncs: zab.pending_syncs,
+        connections: clients.count() as u64,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        uptime_seconds: context.health.uptime().0 / 1000,
+    }
 }
 
-/// Returns `synced` in `GET /v1/member`: a leader and the learners that are in sync with it. Empty on other servers.
-fn synced(report: &StatusReport) -> Vec<Value> {
+/// Returns a leader and the learners that are in sync with it. Empty on other servers.
+fn synced(report: &StatusReport) -> Vec<SyncedServer> {
     let (ensemble, zab) = (&report.replica.ensemble, &report.replica.zab);
     if !matches!(zab.status, ServerState::Leading(_) | ServerState::Standalone) {
         return Vec::new();
     }
+
     let role_of = |id: ServerId| match ensemble.members.get(&id).map(|member| member.role) {
         Some(MemberRole::Participant) => "Follower",
         Some(MemberRole::Observer) | None => "Observer",
     };
-    let mut synced = vec![json!({"id": report.id.0, "role": "Leader", "lag": 0})];
-    for learner in zab.peers.iter().filter(|learner| learner.synced) {
-        synced.push(json!({"id": learner.id.0, "role": role_of(learner.id), "lag": learner.lag}));
+    let entry = |id: ServerId, role: &str, lag| SyncedServer { id: id.0, role: role.to_owned(), lag };
+    let learners = zab.peers.iter().filter(|learner| learner.synced);
+    let learners = learners.map(|learner| entry(learner.id, role_of(learner.id), learner.lag));
+    std::iter::once(entry(report.id, "Leader", 0)).chain(learners).collect()
+}
+
+fn refused(member: &RefusedMember) -> RefusedServer {
+    RefusedServer {
+        id: member.id.0,
+        accepted_epoch: member.accepted.0,
+        epoch: member.reported.map(|(epoch, _)| epoch.0),
+        last_zxid: member.reported.map(|(_, last)| last.to_string()),
     }
-    synced
 }
 
-/// Returns `source` in `GET /v1/member`: null unless this server follows another ensemble, or has followed one.
-fn source_report(report: &StatusReport) -> Option<Value> {
+fn peer_report(PeerStatus { id, outage }: &PeerStatus) -> PeerReport {
+    PeerReport {
+        id: id.0,
+        reachable: outage.is_none(),
+        away_seconds: outage.as_ref().map(|outage| outage.span.0 / 1000),
+        reason: outage.as_ref().map(|outage| outage.reason.clone()),
+    }
+}
+
+/// Returns `None` unless this server follows another ensemble, or has followed one.
+fn source_report(report: &StatusReport) -> Option<SourceReport> {
     let Some(standby) = report.replica.zab.standby else {
-        return report.source.clients.map(|clients| json!({"clients": clients}));
+        return Some(SourceReport { clients: Some(report.source.clients?), ..SourceReport::default() });
     };
-    let age_seconds = standby.age.map(|age| age.0 / 1000);
-    Some(json!({
-        "isConnected": standby.is_connected,
-        "lag": standby.lag,
-        "ageSeconds": age_seconds,
-        "differences": report.source.differences,
-        "errors": report.source_errors,
-    }))
+    Some(SourceReport {
+        is_connected: standby.is_connected,
+        lag: standby.lag,
+        age_seconds: standby.age.map(|age| age.0 / 1000),
+        errors: report.source_errors.clone(),
+        differences: report.source.differences.clone(),
+        clients: None,
+    })
 }
 
-/// Returns an entry of `certificates` in `GET /v1/member`, or `None` for a port without a certificate.
-fn certificate_report((port, tls): (&str, &Arc<PortTls>)) -> Option<Value> {
+/// Returns `None` for a port without a certificate.
+fn certificate_report((port, tls): (&str, &Arc<PortTls>)) -> Option<PortCertificate> {
     // The operator compares all of these with its own CA, which is not that of the followed ensemble.
     let days_left = tls.days_left().filter(|_| port != "source")?;
     let security = tls.security();
     let stores = security.tls.as_ref()?;
-    Some(json!({
-        "ports": port,
-        "accepts": format!("{:?}", security.accepts),
-        "connectsWithTls": security.dials_tls,
-        "fingerprint": stores.fingerprint(),
-        "trusted": stores.trusted(),
-        "daysLeft": days_left,
-        "refusedFiles": tls.problem(),
-    }))
+    Some(PortCertificate {
+        ports: port.to_owned(),
+        accepts: format!("{:?}", security.accepts),
+        connects_with_tls: security.dials_tls,
+        fingerprint: stores.fingerprint(),
+        trusted: stores.trusted(),
+        days_left,
+        refused_files: tls.problem(),
+    })
 }

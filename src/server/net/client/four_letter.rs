@@ -9,7 +9,6 @@
 //! See also: reading the word and writing its reply (`connection`), the lists themselves (`connection_lists`).
 
 pub mod config;
-pub mod date;
 mod listing;
 
 use std::fmt::Write as _;

@@ -5,11 +5,12 @@
 //! Invariants:
 //! * a server that has never followed another ensemble refuses both commands.
 //!
-//! See also: what a promotion is (`zab::standby`), the order of the steps (`cli::promote`).
+//! See also: what a promotion is (`zab::standby`), the order of the steps (`admin::promote`).
 
 use std::collections::BTreeSet;
 
 use hyper::StatusCode;
+use quorate_admin::report::{StandbyPhase, StandbyReport};
 use serde_json::{Value, json};
 use tracing::info;
 
@@ -24,9 +25,11 @@ use quorate_zab::{PromotionError, PromotionStep};
 /// Maximum length of a promotion's id.
 const ID_BYTES_MAX: usize = 64;
 
-/// Returns the settings that a standby reports; `None` for servers without a source.
-pub fn standby_settings(config: &Config) -> Option<Value> {
+/// Returns the part of a standby's report that comes from its settings; `None` for servers without a source.
+pub fn standby_settings(config: &Config) -> Option<StandbyReport> {
     let (Some(_), ServerMode::Ensemble(mode)) = (&config.source, &config.mode) else { return None };
+
+    // For an exchange, the standbys and the source must be able to form one ensemble.
     let security = &config.security;
     let is_own_plain = !security.connects_with_tls && security.member_sasl.is_none();
     let has_same_security = security
@@ -39,24 +42,27 @@ pub fn standby_settings(config: &Config) -> Option<Value> {
         (!has_same_security)
             .then_some("the standbys have other TLS or SASL among themselves than the followed servers")
     };
-    Some(json!({
-        "future_members": mode.members.lines(),
-        "future_voters": mode.members.voters().map(|member| member.id.0).collect::<Vec<i64>>(),
-        "client_port": config.client.as_ref().map(|client| client.port),
-        "secure_client_port": security.secure_client.as_ref().map(|client| client.port),
-        "source_clients": config.source_clients.iter().map(Address::to_string).collect::<Vec<String>>(),
-        "skips_acls": config.access.skip_acl,
-        "no_exchange": no_exchange,
-    }))
+
+    Some(StandbyReport {
+        future_members: mode.members.lines(),
+        future_voters: mode.members.voters().map(|member| member.id.0).collect(),
+        client_port: config.client.as_ref().map(|client| client.port),
+        secure_client_port: security.secure_client.as_ref().map(|client| client.port),
+        source_clients: config.source_clients.iter().map(Address::to_string).collect(),
+        skips_acls: config.access.skip_acl,
+        no_exchange: no_exchange.map(str::to_owned),
+        ..StandbyReport::default()
+    })
 }
 
 /// Returns the state of a standby: its last txn, and all sessions of the source. Those of its own clients are listed apart.
 pub(super) fn standby(
-    settings: Option<&Value>,
+    settings: Option<&StandbyReport>,
     report: &StatusReport,
     clients: &ClientPort,
 ) -> CommandResult {
-    let mut fields = settings.cloned().ok_or(PromotionError::NoStandby.to_string())?;
+    let settings = settings.cloned().ok_or(PromotionError::NoStandby.to_string())?;
+
     let activities = clients.entries().into_iter().map(|(_, entry)| entry.connection_stats.activity());
     let connected: BTreeSet<SessionId> = activities.filter_map(|activity| activity.session()).collect();
     let is_elsewhere = |session: &SessionId| !connected.contains(session);
@@ -65,22 +71,25 @@ pub(super) fn standby(
         .service
         .tree
         .read(|tree| tree.sessions().keys().copied().filter(is_elsewhere).collect::<Vec<SessionId>>());
+
     let zab = &report.replica.zab;
-    fields["id"] = json!(report.id.0);
-    fields["phase"] = json!(match zab.standby {
-        Some(standby) if standby.has_joined => "joined",
-        Some(_) => "following",
-        None => "promoted",
-    });
-    fields["is_connected"] = json!(zab.standby.is_some_and(|standby| standby.is_connected));
-    fields["is_serving"] = json!(report.status().is_serving());
-    fields["last_zxid"] = json!(zab.last_logged.0);
-    fields["last_proposed"] = json!(zab.standby.map_or(0, |standby| standby.last_proposed.0));
-    fields["age_ms"] = json!(zab.standby.and_then(|standby| standby.age).map(|age| age.0));
-    fields["differences"] = json!(report.source.differences);
-    fields["sessions_here"] = connected.iter().map(|session| session.0).collect();
-    fields["sessions_elsewhere"] = elsewhere.iter().map(|session| session.0).collect();
-    Ok(fields)
+    Ok(json!(StandbyReport {
+        id: report.id.0,
+        phase: match zab.standby {
+            Some(standby) if standby.has_joined => StandbyPhase::Joined,
+            Some(_) => StandbyPhase::Following,
+            None => StandbyPhase::Promoted,
+        },
+        is_connected: zab.standby.is_some_and(|standby| standby.is_connected),
+        is_serving: report.status().is_serving(),
+        last_zxid: zab.last_logged.0,
+        last_proposed: zab.standby.map_or(0, |standby| standby.last_proposed.0),
+        age_ms: zab.standby.and_then(|standby| standby.age).map(|age| age.0),
+        differences: report.source.differences.clone(),
+        sessions_here: connected.iter().map(|session| session.0).collect(),
+        sessions_elsewhere: elsewhere.iter().map(|session| session.0).collect(),
+        ..settings
+    }))
 }
 
 /// Announces the promotion `?id=ID`, joins the source with `?join=true` and undoes that with `?join=false`, or promotes this

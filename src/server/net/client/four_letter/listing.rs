@@ -10,10 +10,10 @@
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
 
-use super::date;
 use crate::net::client::connection_lists::{self, ConnectionInfo, Detail, ListTooLong};
 use crate::net::client::port::ClientPort;
 use crate::net::status_report::Expiries;
+use quorate_admin::date;
 use quorate_base::{Millis, Now};
 
 const TAKES: &str = "writing to a string cannot fail";

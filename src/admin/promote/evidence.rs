@@ -1,100 +1,45 @@
 //! The evidence for a promotion: the servers of the source, the standbys, and the sessions that have not moved.
 //!
-//! In: reports of the standbys, four-letter words of the source. Out: text, and the checks before a promotion.
-//!
 //! Invariants:
 //! * collecting changes nothing, and a source that does not reply is no error.
-//!
-//! See also: the report of a standby (`net::admin::commands`), the promotion itself (`promote`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use anyhow::{bail, ensure};
-use serde::Deserialize;
+use quorate_base::{Address, SessionId, Zxid};
 
-use crate::status::members::all_of;
-use crate::status::query::{self, AdminPortChoice, ServerReply};
-use crate::transport::Transport;
-use quorate_base::{Address, SessionId, Zxid, table};
+use super::network::Network;
+use crate::report::{StandbyPhase, StandbyReport};
+use crate::status::server_info::ServerReply;
+use crate::table;
 
 /// Maximum number of listed sessions.
 const LISTED_MAX: usize = 20;
 
-/// A standby, as its admin port reports it.
-#[derive(Clone, Debug, Default, Deserialize)]
-pub struct Standby {
-    pub id: i64,
-    pub phase: StandbyPhase,
-    /// Whether it is in sync with its source.
-    is_connected: bool,
-    pub is_serving: bool,
-    pub last_zxid: i64,
-    /// The last proposal that the source has announced to it.
-    last_proposed: i64,
-    /// Time since it last had every txn of the source; `None` if it has not had them since its start.
-    age_ms: Option<u64>,
-    /// The `server.N` lines of the new ensemble; none for a standalone server.
-    pub future_members: Vec<String>,
-    /// The ids of those with a vote.
-    pub future_voters: BTreeSet<i64>,
-    pub client_port: Option<u16>,
-    pub secure_client_port: Option<u16>,
-    /// The client ports of the source.
-    source_clients: Vec<String>,
-    /// Whether it has `skipACL=yes`.
-    pub skips_acls: bool,
-    /// Why its settings allow no exchange of members; `None` if they do.
-    pub no_exchange: Option<String>,
-    /// Its settings that differ from those of the source.
-    differences: Vec<String>,
-    /// Sessions whose clients are connected to this standby.
-    sessions_here: BTreeSet<i64>,
-    /// All other sessions of the source.
-    sessions_elsewhere: BTreeSet<i64>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum StandbyPhase {
-    #[default]
-    Following,
-    /// It has joined the source for an exchange of members.
-    Joined,
-    Promoted,
-}
-
 pub struct Evidence {
     /// At least one.
-    pub standbys: Vec<Standby>,
+    pub standbys: Vec<StandbyReport>,
     source: Vec<ServerReply>,
     /// The sessions without a connection to a standby, each with the address of its client if the source shows it.
     elsewhere: BTreeMap<SessionId, Option<String>>,
 }
 
-impl Standby {
-    pub fn has_data(&self) -> bool {
-        self.last_zxid > 0
-    }
-}
-
 impl Evidence {
     /// Queries the source of these standbys.
-    pub async fn collect(standbys: Vec<Standby>, transport: &Transport) -> Evidence {
+    pub async fn collect(standbys: Vec<StandbyReport>, network: &impl Network) -> Evidence {
         let addresses = standbys[0].source_clients.iter().filter_map(|text| Address::parse(text).ok());
-        // In parallel, since each server of a lost source takes a timeout.
-        let ask = |address| query::ask(address, AdminPortChoice::Skip, transport.clone());
-        let source = all_of(addresses.collect(), ask).await;
+        let source = network.query(addresses.collect()).await;
+
         let mut connections = Vec::new();
         for server in source.iter().filter(|server| server.fault.is_none()) {
-            connections
-                .extend(sessions_in(&query::send_word(server, "cons", transport).await.unwrap_or_default()));
+            connections.extend(sessions_in(&network.connections(server).await.unwrap_or_default()));
         }
         Evidence::new(standbys, source, connections)
     }
 
     fn new(
-        standbys: Vec<Standby>,
+        standbys: Vec<StandbyReport>,
         source: Vec<ServerReply>,
         connections: Vec<(SessionId, String)>,
     ) -> Evidence {
@@ -174,8 +119,9 @@ impl Evidence {
     pub fn check_force(&self) -> anyhow::Result<()> {
         self.check_members()?;
         let voters = &self.standbys[0].future_voters;
-        let counts =
-            |standby: &&Standby| standby.has_data() && (voters.is_empty() || voters.contains(&standby.id));
+        let counts = |standby: &&StandbyReport| {
+            standby.has_data() && (voters.is_empty() || voters.contains(&standby.id))
+        };
         let (found, needed) = (self.standbys.iter().filter(counts).count(), voters.len() / 2 + 1);
         ensure!(
             found >= needed,
@@ -285,9 +231,9 @@ fn sessions_in(cons: &str) -> Vec<(SessionId, String)> {
 mod tests {
     use super::*;
 
-    fn standbys() -> Vec<Standby> {
+    fn standbys() -> Vec<StandbyReport> {
         let lines = (100..103).map(|id| format!("server.{id}=new{id}:2888:3888;2181")).collect::<Vec<_>>();
-        let standby = |id: i64| Standby {
+        let standby = |id: i64| StandbyReport {
             id,
             is_connected: true,
             is_serving: true,
@@ -296,16 +242,16 @@ mod tests {
             future_voters: (100..103).collect(),
             sessions_here: [id].into(),
             sessions_elsewhere: (100..103).filter(|session| *session != id).collect(),
-            ..Standby::default()
+            ..StandbyReport::default()
         };
         (100..103).map(standby).collect()
     }
 
-    fn evidence(standbys: &[Standby]) -> Evidence {
+    fn evidence(standbys: &[StandbyReport]) -> Evidence {
         Evidence::new(standbys.to_vec(), Vec::new(), Vec::new())
     }
 
-    fn refusal(standbys: &[Standby]) -> Option<String> {
+    fn refusal(standbys: &[StandbyReport]) -> Option<String> {
         let evidence = evidence(standbys);
         evidence.check_standbys().and_then(|()| evidence.check_clients()).err().map(|error| error.to_string())
     }
@@ -313,7 +259,7 @@ mod tests {
     #[test]
     fn only_a_whole_ensemble_with_all_clients_is_promoted() {
         let is_refused =
-            |standbys: &[Standby], text| refusal(standbys).is_some_and(|error| error.contains(text));
+            |standbys: &[StandbyReport], text| refusal(standbys).is_some_and(|error| error.contains(text));
         let whole = standbys();
         assert_eq!(refusal(&whole), None);
         assert!(is_refused(&whole[..2], "server 102 of the new ensemble is missing"));
@@ -329,7 +275,7 @@ mod tests {
         busy.iter_mut().for_each(|standby| standby.sessions_elsewhere.extend([7]));
         assert!(is_refused(&busy, "1 of the sessions, such as 0x7,"));
         assert_eq!(
-            refusal(&[Standby { is_connected: true, is_serving: true, ..Standby::default() }]),
+            refusal(&[StandbyReport { is_connected: true, is_serving: true, ..StandbyReport::default() }]),
             None,
             "a standalone server"
         );

@@ -1,7 +1,5 @@
 //! Files in a bucket of an S3-compatible store.
 //!
-//! In: `s3://BUCKET/PATH`, and files. Out: signed HTTP requests, and their results.
-//!
 //! Invariants:
 //! * an object appears only once it is complete, and is read back before `write` succeeds;
 //! * a request is repeated if the store or the connection fails, but not if the store refuses it.
@@ -14,19 +12,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::body::{Bytes, Incoming};
+use hyper::body::Bytes;
 use hyper::header::{ETAG, HOST};
-use hyper::http::response::Parts;
 use hyper::{Method, Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
 use rusty_s3::actions::{CreateMultipartUpload, ListObjectsV2};
 use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::aws_settings::AwsSettings;
-use crate::transport::{TlsArgs, Transport};
+use crate::http::{self, Reply};
+use crate::transport::Transport;
 
 /// Size of the parts in which a file is sent. A file may have 10,000 of them.
 const PART_BYTES: u64 = 64 << 20;
@@ -54,13 +49,6 @@ pub struct Object {
     pub bytes: u64,
 }
 
-/// A response, and the task that receives its body.
-struct Reply {
-    head: Parts,
-    body: Incoming,
-    connection: JoinSet<hyper::Result<()>>,
-}
-
 /// Why a request failed.
 enum RequestError {
     /// The store or the connection failed, which may pass.
@@ -85,7 +73,7 @@ impl ObjectStore {
         let endpoint = endpoint.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));
         let transport = match authorities {
             _ if endpoint.starts_with("http://") => Transport::default(),
-            Some(file) => TlsArgs { tls_ca: Some(file), ..TlsArgs::default() }.read()?,
+            Some(file) => Transport::of_pem(&file, None)?,
             None => Transport::of_system()?,
         };
         let url = endpoint.parse().with_context(|| format!("{endpoint} is not a URL"))?;
@@ -116,21 +104,11 @@ impl ObjectStore {
     }
 
     /// Passes the content of an object to `take`, piece by piece.
-    pub async fn read(
-        &self,
-        key: &str,
-        mut take: impl FnMut(&[u8]) -> anyhow::Result<()>,
-    ) -> anyhow::Result<()> {
+    pub async fn read(&self, key: &str, take: impl FnMut(&[u8]) -> anyhow::Result<()>) -> anyhow::Result<()> {
         let action = self.bucket.get_object(Some(&self.credentials), key);
-        let mut reply = self.request(&action, Bytes::new()).await.with_context(|| format!("read {key}"))?;
-        while let Some(frame) =
-            timeout(WAIT, reply.body.frame()).await.context("no more data within the timeout")?
-        {
-            if let Ok(piece) = frame.with_context(|| format!("read {key}"))?.into_data() {
-                take(&piece)?;
-            }
-        }
-        Ok(())
+        let context = format!("read {key}");
+        let reply = self.request(&action, Bytes::new()).await.with_context(|| context.clone())?;
+        reply.stream(WAIT, &context, take).await
     }
 
     /// Creates an object with the content of a file.
@@ -190,7 +168,7 @@ impl ObjectStore {
         let action = self.bucket.complete_multipart_upload(credentials, key, upload, tags());
         let reply = self.request(&action, action.clone().body().into()).await?;
         // A store may report success before it knows the outcome, and then send an error.
-        let text = reply.text().await?;
+        let text = text_of(reply).await?;
         ensure!(!text.contains("<Error>"), "{}", refusal(&text));
         Ok(())
     }
@@ -202,7 +180,7 @@ impl ObjectStore {
     }
 
     async fn text<'a>(&self, action: &impl S3Action<'a>) -> anyhow::Result<String> {
-        self.request(action, Bytes::new()).await?.text().await
+        text_of(self.request(action, Bytes::new()).await?).await
     }
 
     /// Sends a request until it succeeds or is refused, at most four times.
@@ -227,7 +205,7 @@ impl ObjectStore {
         if status.is_success() {
             return Ok(reply);
         }
-        let text = reply.text().await.map_err(RequestError::Failed)?;
+        let text = text_of(reply).await.map_err(RequestError::Failed)?;
         let error = anyhow::anyhow!("the store replied {status}: {}", refusal(&text));
         let may_pass = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
         Err(if may_pass { RequestError::Failed(error) } else { RequestError::Refused(error) })
@@ -237,25 +215,18 @@ impl ObjectStore {
         let authority = uri.authority().context("the URL has no host")?.clone();
         let port = authority.port_u16().unwrap_or(if self.transport.has_tls() { 443 } else { 80 });
         let stream = self.transport.connect(&format!("{}:{port}", authority.host())).await?;
-        let (mut sender, receiver) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        let mut connection = JoinSet::new();
-        connection.spawn(receiver);
+
         let target = uri.path_and_query().map_or("/", |target| target.as_str());
         let request = Request::builder().method(method).uri(target).header(HOST, authority.as_str());
-        let (head, body) = sender.send_request(request.body(Full::new(body))?).await?.into_parts();
-        Ok(Reply { head, body, connection })
+        Ok(http::send(stream, request.body(body)?).await?)
     }
 }
 
-impl Reply {
-    /// Reads the body as text.
-    async fn text(self) -> anyhow::Result<String> {
-        let body = timeout(WAIT, Limited::new(self.body, TEXT_BYTES_MAX).collect()).await;
-        drop(self.connection);
-        let body = body.context("no more data within the timeout")?;
-        let body = body.map_err(|error| anyhow::anyhow!("read the response: {error}"))?;
-        Ok(String::from_utf8_lossy(&body.to_bytes()).into_owned())
-    }
+/// Reads the body of a reply as text.
+async fn text_of(reply: Reply) -> anyhow::Result<String> {
+    let body = timeout(WAIT, reply.bytes(TEXT_BYTES_MAX)).await.context("no more data within the timeout")?;
+    let body = body.map_err(|error| anyhow::anyhow!("read the response: {error}"))?;
+    Ok(String::from_utf8_lossy(&body).into_owned())
 }
 
 /// Returns code and message of an error in XML, or the text itself.

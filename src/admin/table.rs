@@ -1,13 +1,6 @@
 //! Formats text tables for the terminal.
-//!
-//! In: rows of cells. Out: text.
-//!
-//! Invariants:
-//! * a column is as wide as its widest cell; columns are separated by two spaces; lines have no trailing spaces.
-//!
-//! See also: the content of the cells.
 
-/// Formats rows with the same number of cells.
+/// Formats rows. A column is as wide as its widest cell, two spaces separate columns, and no line ends in a space.
 pub fn table<const COLUMNS: usize>(lines: &[[String; COLUMNS]]) -> String {
     let width = |column: usize| lines.iter().map(|line| line[column].chars().count()).max().unwrap_or(0);
     let widths: [usize; COLUMNS] = std::array::from_fn(width);

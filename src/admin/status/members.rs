@@ -11,15 +11,15 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use quorate_base::{Address, EnsembleConfig, Member, PeerAddress, ServerId};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use zookeeper_client::Client;
 
 use super::overview::{AddressSource, EnsembleOverview, Row};
-use super::query::{AdminPortChoice, ServerReply, UnavailableReason, WAIT, ask, ask_admin, resolve};
-use super::server_info::{Role, ServerInfo, read_membership};
+use super::query::{AdminPortChoice, ask, ask_admin, resolve};
+use super::server_info::{Role, ServerInfo, ServerReply, UnavailableReason, WAIT, read_membership};
 use crate::transport::{Transport, close};
-use quorate_base::{Address, EnsembleConfig, Member, PeerAddress, ServerId};
 
 /// Timeout of a session that reads the membership: short, in case the session cannot be closed.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(5);

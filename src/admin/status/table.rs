@@ -10,12 +10,12 @@
 
 use std::collections::BTreeMap;
 
+use quorate_base::MemberRole;
 use serde_json::{Value, json};
 
 use super::overview::{EnsembleOverview, Row};
-use super::query::UnavailableReason;
-use super::server_info::{Role, ServerInfo};
-use quorate_base::{MemberRole, table};
+use super::server_info::{Role, ServerInfo, UnavailableReason};
+use crate::table;
 
 const HEAD: [&str; 10] =
     ["ID", "ADDRESS", "ROLE", "VERSION", "EPOCH", "LAST ZXID", "LAG", "CONNECTIONS", "DISK", "STATE"];

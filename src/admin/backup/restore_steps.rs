@@ -7,19 +7,19 @@
 //! * every member gets the same epoch, above every earlier one: the backup wins each election against an old tree;
 //! * a command contains a data directory only if the member itself reported it.
 //!
-//! See also: performing the steps (`backup`).
+//! See also: performing the steps (`restore`).
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use serde_json::Value;
-
-use crate::admin_client::AdminPort;
-use crate::status::members::{Admin, survey};
 use quorate_base::{Address, EnsembleConfig, Epoch, MemberRole, Zxid};
 use quorate_storage::restore::epoch_after;
+use serde_json::Value;
+
+use crate::admin_port::AdminPort;
+use crate::status::members::{Admin, survey};
 
 /// An ensemble, as reported by some of its members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,21 +1,74 @@
 //! The state of one server, parsed from its four-letter words or its admin port.
 //!
-//! In: texts of `srvr`, `conf` and `mntr`, the document of `/v1/member`. Out: [`ServerInfo`].
-//!
 //! Invariants:
 //! * an unknown value is `None`, never a guess.
 //!
 //! See also: querying (`query`), comparing servers (`overview`).
 
-use serde_json::Value;
+use std::net::SocketAddr;
+use std::time::Duration;
 
-use super::query::UnavailableReason;
 use quorate_base::{Address, EnsembleConfig, Epoch, ServerId, Zxid};
 
+use crate::report::MemberDocument;
+
+/// Timeout for all requests to one server.
+pub const WAIT: Duration = Duration::from_secs(2);
 /// The reply to every word while a server has no leader.
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 /// The end of the reply to a word that `4lw.commands.whitelist` does not contain.
 const NOT_ALLOWED: &str = "is not executed because it is not in the whitelist.";
+
+/// The result of querying one server.
+#[derive(Clone, Debug)]
+pub struct ServerReply {
+    /// The address as written.
+    pub address: Address,
+    /// The resolved addresses; empty for an unknown host.
+    pub sockets: Vec<SocketAddr>,
+    /// The server's state, as far as known even if it is not serving.
+    pub info: ServerInfo,
+    /// Why it is not serving; `None` if it is.
+    pub fault: Option<UnavailableReason>,
+}
+
+/// Why a server is not serving, as seen by a client.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UnavailableReason {
+    /// The host name cannot be resolved.
+    #[error("unknown host")]
+    UnknownHost,
+    /// The host refuses the connection: nothing listens on the port.
+    #[error("connection refused")]
+    Refused,
+    /// There is no route to the server.
+    #[error("{0}")]
+    Unreachable(String),
+    /// No response within the timeout.
+    #[error("no answer within {} s", WAIT.as_secs())]
+    Silent,
+    /// The server closes connections without a reply.
+    #[error("closes connections without a reply")]
+    Closes,
+    /// The server answers neither with TLS nor without.
+    #[error("TLS: {0}")]
+    Tls(String),
+    /// The server accepts only TLS, which was not used.
+    #[error("accepts only TLS, see --tls-ca")]
+    TlsOnly,
+    /// The port belongs to another kind of server.
+    #[error("not a client port of ZooKeeper")]
+    Foreign,
+    /// The membership does not contain the server's client port.
+    #[error("client port unknown, specify it with --server")]
+    PortUnknown,
+    /// The server runs without a leader.
+    #[error("no quorum")]
+    NoQuorum,
+    /// The server runs without a leader, in read-only mode.
+    #[error("no quorum, reads only")]
+    ReadsOnly,
+}
 
 /// The role of a server in its ensemble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +124,8 @@ impl Role {
         }
     }
 
-    fn parse(name: &str) -> Option<Role> {
+    /// Parses ZooKeeper's name of a role.
+    pub fn parse(name: &str) -> Option<Role> {
         let all =
             [Role::Leader, Role::Follower, Role::Observer, Role::Standalone, Role::ReadOnly, Role::Looking];
         all.into_iter().find(|role| role.name() == name)
@@ -137,29 +191,28 @@ impl ServerInfo {
         }
     }
 
-    /// Parses the document of `/v1/member`; `None` if it is something else.
-    pub fn of_report(report: &Value) -> Option<ServerInfo> {
-        let zxid = |value: &Value| value.as_str().and_then(zxid_of);
-        let epoch = |value: &Value| Some(Epoch(u32::try_from(value.as_u64()?).ok()?));
-        let (id, config) = (report["id"].as_i64().map(ServerId)?, &report["config"]);
-        let ensemble = read_membership(config["content"].as_str()?)?;
-        let ensemble = EnsembleConfig { version: zxid(&config["version"])?, ..ensemble };
+    /// Returns the values in the document of `/v1/member`; `None` if it has no membership, or an unknown role.
+    pub fn of_report(report: &MemberDocument) -> Option<ServerInfo> {
+        let ensemble = read_membership(&report.config.content)?;
+        let ensemble = EnsembleConfig { version: zxid_of(&report.config.version)?, ..ensemble };
+
+        // A standalone server reports itself as the leader of an empty membership.
         let is_alone = ensemble.members.is_empty();
-        let role = match report["role"].as_str()? {
+        let role = match &*report.role {
             "Leader" if is_alone => Role::Standalone,
             role => Role::parse(&role.to_lowercase())?,
         };
-        let (disk, refused_by) = (&report["disk"], &report["refusedBy"]);
+
         Some(ServerInfo {
-            id: (!is_alone).then_some(id),
+            id: (!is_alone).then_some(ServerId(report.id)),
             role: Some(role),
-            version: report["version"].as_str().map(|version| format!("quorate {version}")),
-            epoch: epoch(&report["epoch"]),
-            zxid: zxid(&report["lastZxid"]),
-            connections: report["connections"].as_u64(),
-            disk_free_bytes: disk["freeBytes"].as_u64(),
-            disk_is_low: disk["room"].as_str().is_some_and(|room| room != "Enough"),
-            refused_by: refused_by["leaderId"].as_i64().map(ServerId).zip(epoch(&refused_by["epoch"])),
+            version: Some(format!("quorate {}", report.version)),
+            epoch: Some(Epoch(report.epoch)),
+            zxid: zxid_of(&report.last_zxid),
+            connections: Some(report.connections),
+            disk_free_bytes: report.disk.free_bytes,
+            disk_is_low: report.disk.room.as_ref().is_some_and(|room| room != "Enough"),
+            refused_by: report.refused_by.as_ref().map(|by| (ServerId(by.leader_id), Epoch(by.epoch))),
             ensemble: Some(ensemble),
             ..ServerInfo::default()
         })
@@ -300,7 +353,7 @@ mod tests {
             "id": id, "role": "Follower", "version": "0.1.0", "epoch": 2, "lastZxid": "0x100000005",
             "connections": 4, "disk": {"freeBytes": 10, "room": "Low"}, "config": {"content": content, "version": "0x0"},
         });
-        ServerInfo::of_report(&report).expect("it is a report")
+        ServerInfo::of_report(&serde_json::from_value(report).unwrap()).expect("it is a report")
     }
 
     #[test]

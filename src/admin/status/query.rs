@@ -1,7 +1,5 @@
 //! Queries one server on its client port and its admin port.
 //!
-//! In: an address. Out: a [`ServerReply`]: [`ServerInfo`], and an [`UnavailableReason`] if the server is not serving.
-//!
 //! Invariants:
 //! * a reply is ready within [`WAIT`], whatever the server does;
 //! * at most one connection to a server is open at a time, so that it can be subtracted from the reported number.
@@ -12,18 +10,19 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use hyper::body::Bytes;
+use hyper::header::HOST;
+use hyper::{Request, StatusCode};
+use quorate_base::Address;
+use quorate_security::HandshakeError;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, timeout_at};
 
-use super::server_info::ServerInfo;
+use super::server_info::{ServerInfo, ServerReply, UnavailableReason, WAIT};
+use crate::http::{self, AnyStream};
 use crate::transport::Transport;
-use quorate_base::Address;
-use quorate_security::HandshakeError;
-use quorate_server::net::stream::AnyStream;
 
-/// Timeout for all requests to one server.
-pub const WAIT: Duration = Duration::from_secs(2);
 /// Timeout for the admin port, whose packets firewalls often drop.
 const ADMIN_WAIT: Duration = Duration::from_millis(500);
 /// The default of `admin.serverPort`.
@@ -31,61 +30,10 @@ const USUAL_PORT: u16 = 8080;
 /// The distance from a client port to the admin port in `quorate local`.
 const LOCAL_DISTANCE: u16 = 300;
 /// Maximum size of a response, far above that of memberships and metrics.
-const ANSWER_BYTES_MAX: u64 = 1 << 20;
-
-/// Why a server is not serving, as seen by a client.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum UnavailableReason {
-    /// The host name cannot be resolved.
-    #[error("unknown host")]
-    UnknownHost,
-    /// The host refuses the connection: nothing listens on the port.
-    #[error("connection refused")]
-    Refused,
-    /// There is no route to the server.
-    #[error("{0}")]
-    Unreachable(String),
-    /// No response within the timeout.
-    #[error("no answer within {} s", WAIT.as_secs())]
-    Silent,
-    /// The server closes connections without a reply.
-    #[error("closes connections without a reply")]
-    Closes,
-    /// The server answers neither with TLS nor without.
-    #[error("TLS: {0}")]
-    Tls(String),
-    /// The server accepts only TLS, which was not used.
-    #[error("accepts only TLS, see --tls-ca")]
-    TlsOnly,
-    /// The port belongs to another kind of server.
-    #[error("not a client port of ZooKeeper")]
-    Foreign,
-    /// The membership does not contain the server's client port.
-    #[error("client port unknown, specify it with --server")]
-    PortUnknown,
-    /// The server runs without a leader.
-    #[error("no quorum")]
-    NoQuorum,
-    /// The server runs without a leader, in read-only mode.
-    #[error("no quorum, reads only")]
-    ReadsOnly,
-}
+const ANSWER_BYTES_MAX: usize = 1 << 20;
 
 /// The first byte of the reply of a TLS port to plain bytes.
 const TLS_ALERT: u8 = 0x15;
-
-/// The result of querying one server.
-#[derive(Clone, Debug)]
-pub struct ServerReply {
-    /// The address as written.
-    pub address: Address,
-    /// The resolved addresses; empty for an unknown host.
-    pub sockets: Vec<SocketAddr>,
-    /// The server's state, as far as known even if it is not serving.
-    pub info: ServerInfo,
-    /// Why it is not serving; `None` if it is.
-    pub fault: Option<UnavailableReason>,
-}
 
 /// Where to find a server's admin port, which reports more than its client port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -201,37 +149,42 @@ impl Target<'_> {
 
     /// Queries the admin port; `None` if this is not an admin port of Quorate.
     async fn report(&self) -> Option<ServerInfo> {
-        let request = b"GET /v1/member HTTP/1.0\r\nHost: quorate\r\n\r\n";
-        let answer = self.exchange(request).await.ok()?;
-        let (head, body) = answer.split_once("\r\n\r\n")?;
-        if head.split(' ').nth(1)? != "200" {
-            return None;
-        }
-        ServerInfo::of_report(&serde_json::from_str(body).ok()?)
+        let fetch = async {
+            let (stream, _) = self.open().await.ok()?;
+            let request = Request::get("/v1/member").header(HOST, "quorate").body(Bytes::new()).ok()?;
+            let reply = http::send(stream, request).await.ok();
+            reply.filter(|reply| reply.head.status == StatusCode::OK)?.bytes(ANSWER_BYTES_MAX).await.ok()
+        };
+        let body = timeout_at(self.deadline, fetch).await.ok()??;
+        ServerInfo::of_report(&serde_json::from_slice(&body).ok()?)
     }
 
-    /// Sends a request, and returns everything received until it is closed.
+    /// Connects, with TLS if the port has it. Also returns what it means if the server sends no reply.
+    async fn open(&self) -> Result<(AnyStream, UnavailableReason), UnavailableReason> {
+        Ok(match self.transport.encrypt(connect(self.sockets).await?, self.host).await {
+            Ok(stream) => (stream, UnavailableReason::Closes),
+            // The membership contains ports without TLS. The request has no secrets, so it may be sent in plain text.
+            Err(error) => {
+                (Box::new(connect(self.sockets).await?), UnavailableReason::Tls(format!("{error:#}")))
+            }
+        })
+    }
+
+    /// Sends a four-letter word, and returns everything received until the connection is closed.
     async fn exchange(&self, request: &[u8]) -> Result<String, UnavailableReason> {
         let exchange = async {
-            let stream = connect(self.sockets).await?;
-            let (mut stream, mut silence): (AnyStream, UnavailableReason) =
-                match self.transport.encrypt(stream, self.host).await {
-                    Ok(stream) => (stream, UnavailableReason::Closes),
-                    // The membership contains ports without TLS. The request has no secrets, so it may be sent in
-                    // plain text.
-                    Err(error) => {
-                        (Box::new(connect(self.sockets).await?), UnavailableReason::Tls(format!("{error:#}")))
-                    }
-                };
+            let (mut stream, mut silence) = self.open().await?;
+
             let mut answer = Vec::new();
             // Errors are ignored, since the response may arrive before a reset.
             let _ = stream.write_all(request).await;
-            if let Err(error) = stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await
+            if let Err(error) = stream.take(ANSWER_BYTES_MAX as u64).read_to_end(&mut answer).await
                 && error.kind() == ErrorKind::InvalidData
             {
                 // Servers with TLS 1.3 check a client's certificate after the client's end of the handshake.
                 silence = UnavailableReason::Tls(HandshakeError::from(error).to_string());
             }
+
             match answer.first() {
                 Some(&TLS_ALERT) if silence == UnavailableReason::Closes => Err(UnavailableReason::TlsOnly),
                 None | Some(&TLS_ALERT) => Err(silence),

@@ -1,7 +1,5 @@
 //! A tunnel that connects sessions of the client library to servers with TLS.
 //!
-//! In: servers, and the [`Transport`] to them. Out: local ports that forward to these servers.
-//!
 //! Invariants:
 //! * server certificates are checked by `security`, so that sessions accept the same servers as the other
 //!   tools: the client library rejects certificates without alternative names, those of version 1, and
@@ -15,14 +13,14 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
+use quorate_security::TlsContext;
+use quorate_security::authority::{CertificateAuthority, CertificateRequest};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use zookeeper_client::TlsOptions;
 
-use super::transport::Transport;
-use quorate_security::TlsContext;
-use quorate_security::authority::{CertificateAuthority, CertificateRequest};
+use crate::transport::Transport;
 
 /// Validity of the ports' certificate: longer than a session lasts.
 const VALIDITY: Duration = Duration::from_secs(10 * 365 * 86_400);
@@ -63,7 +61,7 @@ async fn accept(listener: TcpListener, tls: Arc<TlsContext>, transport: Transpor
     let mut relays = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
         // A failed relay closes its connection, and the client library tries the next server.
-        // `status::diagnose` finds the reason.
+        // The command line finds the reason with requests of its own.
         while relays.try_join_next().is_some() {}
         relays.spawn(relay(stream, Arc::clone(&tls), transport.clone(), server.clone()));
     }

@@ -9,9 +9,9 @@
 
 use std::collections::BTreeSet;
 
-use super::query::{ServerReply, UnavailableReason};
-use super::server_info::Role;
 use quorate_base::{EnsembleConfig, ServerId};
+
+use super::server_info::{Role, ServerReply, UnavailableReason};
 
 /// The state of one server.
 #[derive(Clone, Debug)]

@@ -1,0 +1,296 @@
+//! A client for the admin port, which has the same HTTP commands in Quorate and Apache ZooKeeper.
+//!
+//! Invariants:
+//! * every call has a timeout, and a JSON response a size limit;
+//! * a refusal is reported with the setting or the credential that would allow the command.
+
+use std::path::Path;
+use std::str::FromStr;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use hyper::body::Bytes;
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
+use hyper::{Method, Request, StatusCode};
+use serde_json::Value;
+use tokio::time::timeout;
+
+use crate::http::{self, Reply};
+use crate::recovery::procedure::RunningMember;
+use crate::status::server_info::Role;
+use crate::transport::Transport;
+
+/// Timeout for connecting.
+const CONNECT_WAIT: Duration = Duration::from_secs(5);
+/// Timeout for responses from the server's memory.
+const ANSWER_WAIT: Duration = Duration::from_secs(10);
+/// Timeout for responses that require writing or reading a snapshot, which takes minutes with a large tree on a slow
+/// disk.
+const COPY_WAIT: Duration = Duration::from_secs(3_600);
+/// Maximum pause between two chunks of a file.
+const PIECE_WAIT: Duration = Duration::from_secs(60);
+/// Maximum size of a JSON response: enough for the connection list of a busy server.
+const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+/// The address of ZooKeeper's HTTP commands on a server.
+#[derive(Clone, Debug)]
+pub struct AdminPort {
+    /// `host:port`.
+    pub host: String,
+    /// The path prefix of the commands, `admin.commandURL`.
+    url: String,
+    /// Whether it was written with `https://`.
+    is_https: bool,
+    pub transport: Transport,
+    pub login: Login,
+}
+
+/// The source of the credential for commands that need one.
+#[derive(Clone, Debug)]
+pub enum Login {
+    /// The scheme `ip`, which authenticates by the client's address.
+    ByAddress,
+    /// The scheme `ip`; if the server refuses that, the credential that this function returns for the server's address.
+    Prompt(fn(&str) -> anyhow::Result<Credential>),
+    Given(Credential),
+}
+
+impl FromStr for AdminPort {
+    type Err = String;
+
+    /// Parses `host:port[/commands]`, optionally with `http://` or `https://`.
+    fn from_str(text: &str) -> Result<AdminPort, String> {
+        let is_https = text.trim().starts_with("https://");
+        let plain =
+            text.trim().trim_start_matches("https://").trim_start_matches("http://").trim_end_matches('/');
+        let (host, url) = plain.split_at(plain.find('/').unwrap_or(plain.len()));
+        let port = host.rsplit_once(':').filter(|(name, _)| !name.is_empty()).map(|(_, port)| port);
+        if port.and_then(|port| port.parse::<u16>().ok()).is_none_or(|port| port == 0) {
+            return Err(
+                "expected host:port, followed by admin.commandURL if that is not /commands".to_owned()
+            );
+        }
+        let url = if url.is_empty() { "/commands" } else { url };
+        Ok(AdminPort {
+            host: host.to_owned(),
+            url: url.to_owned(),
+            is_https,
+            transport: Transport::default(),
+            login: Login::ByAddress,
+        })
+    }
+}
+
+/// The value of an `Authorization` header.
+#[derive(Clone)]
+pub struct Credential(String);
+
+impl std::fmt::Debug for Credential {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Credential").finish_non_exhaustive()
+    }
+}
+
+impl Credential {
+    /// Reads a credential from the first line of a file.
+    pub fn in_file(path: &Path) -> anyhow::Result<Credential> {
+        let text = std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
+        let parsed = Credential::parse(text.lines().next().unwrap_or_default());
+        parsed.with_context(|| format!("the first line of {}", path.display()))
+    }
+
+    /// Parses `digest user:password`, only `user:password`, `Bearer token`, or only the token.
+    pub fn parse(line: &str) -> anyhow::Result<Credential> {
+        let line = line.trim();
+        // A password may contain spaces, and a scheme never contains a colon.
+        let named = line.split_once(' ').filter(|(scheme, _)| !scheme.contains(':'));
+        // A scheme without a secret is a mistake, not a token.
+        let is_token = !line.contains(':') && line != "digest" && line != "Bearer";
+        let (scheme, secret) = named.unwrap_or((if is_token { "Bearer" } else { "digest" }, line));
+        if secret.is_empty() || (scheme == "digest" && !secret.contains(':')) {
+            bail!("expected digest USER:PASSWORD or Bearer TOKEN");
+        }
+        Ok(Credential(format!("{scheme} {}", secret.trim())))
+    }
+
+    /// Returns scheme and secret of a user, as clients send them; `None` for the admin token.
+    pub fn of_client(&self) -> Option<(&str, &str)> {
+        self.0.split_once(' ').filter(|(scheme, _)| *scheme != "Bearer")
+    }
+}
+
+impl AdminPort {
+    /// Returns the same port with this transport and this login.
+    pub fn with(&self, transport: &Transport, login: &Login) -> AdminPort {
+        AdminPort { transport: transport.clone(), login: login.clone(), ..self.clone() }
+    }
+
+    /// Runs a command that needs no credential. An error if the server is not serving.
+    pub async fn ask(&self, name: &str) -> anyhow::Result<Value> {
+        let ask = async {
+            let reply = self.send(self.request(Method::GET, name).body(Bytes::new())?, ANSWER_WAIT).await?;
+            let (status, fields) = (reply.head.status, fields_of(reply).await?);
+            ensure!(status.is_success(), "unexpected response status {status}");
+            Ok(fields)
+        };
+        ask.await.with_context(|| format!("ask {} for {name}", self.host))
+    }
+
+    /// Returns the role of the server; `None` unless it replies and serves.
+    pub async fn server_state(&self) -> Option<Role> {
+        Role::parse(self.ask("server_stats").await.ok()?["server_stats"]["server_state"].as_str()?)
+    }
+
+    /// Returns what `GET /v1/member` says about the disk of the server.
+    pub async fn running_member(&self) -> anyhow::Result<RunningMember> {
+        let report = AdminPort { url: "/v1".to_owned(), ..self.clone() }.ask("member").await?;
+        let report = serde_json::from_value(report).ok();
+        report.and_then(|report| RunningMember::of_report(&self.host, report)).with_context(|| {
+            format!("{} does not report its disk: stop it, and name its configuration file", self.host)
+        })
+    }
+
+    /// Runs a command that needs a credential.
+    pub async fn order(&self, method: Method, name: &str) -> anyhow::Result<Value> {
+        let order = async {
+            let reply = self.send_authorized(self.request(method, name).body(Bytes::new())?).await?;
+            result_of(name, reply).await
+        };
+        // The query may have the id of a promotion, which is a secret.
+        let name = name.split('?').next().unwrap_or_default();
+        order.await.with_context(|| format!("{name} on {}", self.host))
+    }
+
+    /// Downloads a new snapshot, and passes each chunk to `take`.
+    pub async fn snapshot(&self, take: impl FnMut(&[u8]) -> anyhow::Result<()>) -> anyhow::Result<()> {
+        let download = async {
+            let request = self.request(Method::GET, "snapshot?streaming=true").body(Bytes::new())?;
+            let reply = self.send_authorized(request).await?;
+
+            // A server that does not serve sends its error with the status 200, too.
+            if reply.head.status != StatusCode::OK || !reply.head.headers.contains_key("snapshot_size") {
+                return Err(refusal("snapshot", reply).await);
+            }
+            reply.stream(PIECE_WAIT, "receive the snapshot", take).await
+        };
+        download.await.with_context(|| format!("take a snapshot of {}", self.host))
+    }
+
+    /// Restores a snapshot on a running standalone server.
+    pub async fn restore(&self, snapshot: Bytes) -> anyhow::Result<()> {
+        let upload = async {
+            let request =
+                self.request(Method::POST, "restore").header(CONTENT_TYPE, "application/octet-stream");
+            result_of("restore", self.send_authorized(request.body(snapshot)?).await?).await.map(drop)
+        };
+        upload.await.with_context(|| format!("restore on {}", self.host))
+    }
+
+    fn request(&self, method: Method, name: &str) -> hyper::http::request::Builder {
+        Request::builder().method(method).uri(format!("{}/{name}", self.url)).header(HOST, &self.host)
+    }
+
+    /// Sends a request with a credential, and returns a reply that does not refuse it. Prompts at most once.
+    async fn send_authorized(&self, mut request: Request<Bytes>) -> anyhow::Result<Reply> {
+        let by_address = Credential("ip".to_owned());
+        let (mut credential, mut prompt) = match &self.login {
+            Login::ByAddress => (by_address, None),
+            Login::Prompt(prompt) => (by_address, Some(prompt)),
+            Login::Given(credential) => (credential.clone(), None),
+        };
+
+        loop {
+            let value = credential.0.parse().context("the credential is not a valid header value")?;
+            request.headers_mut().insert(AUTHORIZATION, value);
+            let reply = self.send(request.clone(), COPY_WAIT).await?;
+            if !matches!(reply.head.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+                return Ok(reply);
+            }
+
+            let prompt = prompt.take().context(
+                "all permissions on / are required: use --auth-file with a file that contains digest USER:PASSWORD, or \
+                 Bearer TOKEN with the admin token",
+            )?;
+            credential = prompt(&self.host)?;
+        }
+    }
+
+    /// Sends one request. The head of the reply must arrive within `wait`.
+    async fn send(&self, request: Request<Bytes>, wait: Duration) -> anyhow::Result<Reply> {
+        ensure!(!self.is_https || self.transport.has_tls(), "https needs --tls-ca");
+        let stream = timeout(CONNECT_WAIT, self.transport.connect(&self.host)).await;
+        let stream = stream.context("connection timed out")??;
+
+        timeout(wait, http::send(stream, request)).await.context("response timed out")?.context("no response")
+    }
+}
+
+/// Returns the fields of the reply to the command `name`, or why the server has refused it.
+async fn result_of(name: &str, reply: Reply) -> anyhow::Result<Value> {
+    if reply.head.status != StatusCode::OK {
+        return Err(refusal(name, reply).await);
+    }
+    fields_of(reply).await
+}
+
+/// Returns why the server has refused the command `name`. ZooKeeper often sends only a status.
+async fn refusal(name: &str, reply: Reply) -> anyhow::Error {
+    let status = reply.head.status;
+    let fields = json_of(reply).await.unwrap_or_default();
+    match (fields["error"].as_str(), status) {
+        (Some(error), _) => anyhow!("{error}"),
+        (None, StatusCode::TOO_MANY_REQUESTS) => {
+            anyhow!(
+                "rate limit: the last one was less than admin.rateLimiterIntervalInMS ago (default 5 minutes)"
+            )
+        }
+        (None, StatusCode::SERVICE_UNAVAILABLE) => anyhow!("disabled by admin.{name}.enabled=false"),
+        (None, status) => anyhow!("unexpected response status {status}: is this the admin port?"),
+    }
+}
+
+/// Returns the fields of a reply, or the error in them.
+async fn fields_of(reply: Reply) -> anyhow::Result<Value> {
+    let fields = json_of(reply).await?;
+    match fields["error"].as_str() {
+        Some(error) => bail!("{error}"),
+        None => Ok(fields),
+    }
+}
+
+async fn json_of(reply: Reply) -> anyhow::Result<Value> {
+    let body = timeout(ANSWER_WAIT, reply.bytes(ANSWER_BYTES_MAX)).await.context("response timed out")?;
+    let body = body.map_err(|error| anyhow!("read the response: {error}"))?;
+    serde_json::from_slice(&body).context("the response is not JSON: is this the admin port?")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_admin_port_may_have_another_url() {
+        let read = |text: &str| text.parse::<AdminPort>().map(|port| (port.host, port.url));
+        let port = |host: &str, url: &str| Ok((host.to_owned(), url.to_owned()));
+        assert_eq!(read("zk1:8080"), port("zk1:8080", "/commands"));
+        assert_eq!(read("http://[::1]:8080/"), port("[::1]:8080", "/commands"));
+        assert_eq!(read("https://zk1:8080"), port("zk1:8080", "/commands"));
+        assert_eq!(read("zk1:8080/zk/admin/"), port("zk1:8080", "/zk/admin"));
+        for text in ["", "zk1", ":8080", "zk1:x", "zk1:0"] {
+            assert!(read(text).is_err(), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn a_credential_has_a_scheme() {
+        let read = |line: &str| Credential::parse(line).map(|credential| credential.0).ok();
+        assert_eq!(read("digest super:a b\n").as_deref(), Some("digest super:a b"));
+        assert_eq!(read("super:a b").as_deref(), Some("digest super:a b"));
+        assert_eq!(read("Bearer a:b c").as_deref(), Some("Bearer a:b c"));
+        assert_eq!(read("x509 CN=a").as_deref(), Some("x509 CN=a"));
+        assert_eq!(read("0123abc").as_deref(), Some("Bearer 0123abc"));
+        for line in ["", "digest super", "digest "] {
+            assert_eq!(read(line), None, "{line:?}");
+        }
+    }
+}

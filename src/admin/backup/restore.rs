@@ -1,0 +1,199 @@
+//! Restores a backup on a stopped server, or on a running standalone one.
+//!
+//! Invariants:
+//! * the tree of a running member of an ensemble is never replaced, neither of Quorate nor of Apache ZooKeeper.
+//!
+//! See also: the steps for an ensemble (`restore_steps`).
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fs, io};
+
+use anyhow::{Context as _, bail, ensure};
+use hyper::body::Bytes;
+use quorate_base::Epoch;
+use quorate_storage::copy::{UNCOMPRESSED_BYTES_MAX, uncompressed};
+use quorate_storage::restore::{BackupInfo, restore};
+use quorate_storage::{Error, FileSystem, Layout};
+
+use super::folder::{BackupFolder, LocalFile, TempFile};
+use super::object_store::split_url;
+use super::restore_steps::RestoreSteps;
+use super::stopped_server;
+use crate::admin_port::AdminPort;
+use crate::environment::Console;
+use crate::snapshot::{Loaded, load_checked};
+
+/// The choices of the administrator for a stopped server. They must be the same for every member.
+#[derive(Clone, Copy, Debug)]
+pub struct RestoreOptions {
+    /// First epoch after the restore; `None` for the next multiple of 1,000.
+    pub epoch: Option<Epoch>,
+    /// Without `epoch`: the first epoch, unless the backup or the server has reached it.
+    pub epoch_min: Epoch,
+    /// End the sessions of the backup, and delete their ephemeral nodes.
+    pub end_sessions: bool,
+}
+
+/// The result of a restore on running servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreOutcome {
+    Restored,
+    /// Nothing was restored, since the servers are an ensemble. The steps for that were printed.
+    StepsPrinted,
+}
+
+/// A backup whose content is in a local file.
+pub struct Backup {
+    /// Its path or URL, for messages.
+    path: PathBuf,
+    local: LocalFile,
+    /// The line that says where it was found; `None` if the administrator has named a local file.
+    origin: Option<String>,
+}
+
+impl Backup {
+    /// Fetches the backup in a file or an object, the newest one in a folder, or the data of a stopped server below a directory.
+    pub async fn fetch(path: &Path, console: &dyn Console) -> anyhow::Result<Backup> {
+        if let Some((folder, name)) = BackupFolder::of_backup(path).await? {
+            let path = folder.path_of(&name);
+            let origin = format!("found {}", path.display());
+            console.print(&origin)?;
+            return Ok(Backup { path, local: folder.local(&name).await?, origin: Some(origin) });
+        }
+        if !path.is_dir() {
+            return Ok(Backup {
+                path: path.to_owned(),
+                local: LocalFile::Own(path.to_owned()),
+                origin: None,
+            });
+        }
+
+        let copy = TempFile::of(&std::env::temp_dir().join("backup.gz"), "copy")?;
+        let found = stopped_server::find(path, console)?;
+        found.save(&copy.0, console)?;
+        Ok(Backup { path: path.to_owned(), local: LocalFile::Copy(copy), origin: Some(found.origin()) })
+    }
+
+    /// Builds the tree, and checks that a server could begin with it alone.
+    pub fn load(&self, console: &dyn Console) -> Result<Loaded, Error> {
+        // The name of a temporary copy would mean nothing to the administrator.
+        let damaged = |offset, what| Error::Damaged { path: self.path.clone(), offset, what };
+        let loaded = match load_checked(self.local.path()) {
+            Err(Error::Damaged { offset, what, .. }) => return Err(damaged(offset, what)),
+            loaded => loaded?,
+        };
+
+        let pending = loaded.tree.acl_pending_count();
+        if pending > 0 {
+            let what = format!("{pending} ACLs of its nodes are missing, and only the log after it has them");
+            return Err(damaged(0, what));
+        }
+        if loaded.is_fuzzy() {
+            console.warn(&format!(
+                "{} is a fuzzy snapshot, which contains its last txns only in part; a backup by `quorate snapshot save` from a \
+                 Quorate server is exact",
+                self.path.display()
+            ));
+        }
+        Ok(loaded)
+    }
+
+    /// Replaces the history in the directories of a stopped server. Returns where the backup was found, and what it holds.
+    pub fn restore_stopped(
+        &self,
+        mut loaded: Loaded,
+        layout: &Layout,
+        options: RestoreOptions,
+        console: &dyn Console,
+    ) -> anyhow::Result<String> {
+        let last = loaded.last_zxid();
+        if options.end_sessions {
+            loaded.tree.end_sessions(last);
+        }
+
+        let image = loaded.tree.image();
+        let RestoreOptions { epoch, epoch_min, .. } = options;
+        let info = BackupInfo { digest: image.digest(), last, epoch, epoch_min };
+        let restored = restore(Arc::new(FileSystem), layout, info, |out| image.write_body(out))?;
+
+        let holds = format!("{} holds {}", restored.snapshot.display(), loaded.contents());
+        console.print(&holds)?;
+        for path in &restored.renamed {
+            console.print(&format!("kept: {}", path.display()))?;
+        }
+        if epoch.is_none() {
+            console.print(&format!(
+                "if this server is a member of an ensemble, restore every other member with --epoch {} before starting any",
+                restored.zxid.epoch()
+            ))?;
+        }
+        Ok(self.origin.as_ref().map_or(String::new(), |origin| format!("{origin}; ")) + &holds)
+    }
+
+    /// Restores a running standalone server. For members of an ensemble, prints the steps instead.
+    pub async fn restore_running(
+        &self,
+        loaded: Loaded,
+        ports: &[AdminPort],
+        console: &dyn Console,
+    ) -> anyhow::Result<RestoreOutcome> {
+        // Frees the tree, since the whole file may be read into memory below.
+        let (holds, epoch) = (loaded.contents(), loaded.last_zxid().epoch());
+        drop(loaded);
+
+        if let Some(ensemble) = RestoreSteps::ask(ports).await? {
+            // The commands are run in other directories.
+            let path = match split_url(&self.path.to_string_lossy()) {
+                Some(_) => self.path.clone(),
+                None => std::path::absolute(&self.path).unwrap_or_else(|_| self.path.clone()),
+            };
+            console.print(&ensemble.steps(&path, epoch))?;
+            return Ok(RestoreOutcome::StepsPrinted);
+        }
+        let [port] = ports else {
+            bail!("standalone servers are restored one at a time; give one with --admin")
+        };
+
+        let file = self.local.path();
+        let content = fs::read(file).and_then(|content| uncompressed(&Bytes::from(content)));
+        let content = content.with_context(|| format!("read {}", file.display()))?;
+        ensure!(
+            content.len() as u64 <= UNCOMPRESSED_BYTES_MAX,
+            "{} is too large for a running server; stop the server, and restore with --config",
+            file.display()
+        );
+
+        port.restore(content).await?;
+        console.print(&format!("{} holds {holds}; its clients reconnect", port.host))?;
+        Ok(RestoreOutcome::Restored)
+    }
+}
+
+/// Returns whether a restore has failed for lack of free space, for a temporary copy or for the data itself.
+pub fn is_disk_full(error: &anyhow::Error) -> bool {
+    let cause = match error.downcast_ref() {
+        Some(Error::Io { source, .. }) => Some(&**source),
+        Some(_) | None => error.downcast_ref::<io::Error>(),
+    };
+    cause.is_some_and(|cause| cause.kind() == io::ErrorKind::StorageFull)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_disk_is_recognized_by_kind_and_not_by_text() {
+        let of_download = |kind| anyhow::Error::new(io::Error::from(kind)).context("write").context("read");
+        let of_data = |kind| {
+            let source = Arc::new(io::Error::from(kind));
+            anyhow::Error::new(Error::Io { doing: "write", path: PathBuf::new(), source })
+        };
+        for error in [of_download, of_data] {
+            assert!(is_disk_full(&error(io::ErrorKind::StorageFull)));
+            assert!(!is_disk_full(&error(io::ErrorKind::PermissionDenied)));
+        }
+        assert!(!is_disk_full(&anyhow::anyhow!("the store replied 507: No space left on device")));
+    }
+}

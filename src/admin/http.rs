@@ -1,0 +1,69 @@
+//! The HTTP client of the tools and the operator: one request on one connection.
+//!
+//! The caller connects and sets the timeouts, since TLS and the time that a reply may take differ for each of them.
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::Request;
+use hyper::body::{Bytes, Incoming};
+use hyper::http::response::Parts;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+/// A connection, with or without TLS.
+pub type AnyStream = Box<dyn Stream>;
+
+/// Bytes in both directions.
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+/// A reply whose body is not read yet. Dropping it closes the connection.
+pub struct Reply {
+    pub head: Parts,
+    body: Incoming,
+    /// The task that does the I/O: hyper reads and writes only while its connection is polled.
+    _connection: JoinSet<hyper::Result<()>>,
+}
+
+/// Sends a request, and waits for the head of the reply.
+pub async fn send(stream: AnyStream, request: Request<Bytes>) -> hyper::Result<Reply> {
+    let (mut sender, io) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    let mut connection = JoinSet::new();
+    connection.spawn(io);
+
+    let (head, body) = sender.send_request(request.map(Full::new)).await?.into_parts();
+    Ok(Reply { head, body, _connection: connection })
+}
+
+impl Reply {
+    /// Reads the whole body. Returns an error if it has more than `bytes_max` bytes.
+    pub async fn bytes(
+        mut self,
+        bytes_max: usize,
+    ) -> Result<Bytes, Box<dyn std::error::Error + Send + Sync>> {
+        Ok(Limited::new(&mut self.body, bytes_max).collect().await?.to_bytes())
+    }
+
+    /// Passes a body of any size to `take`, chunk by chunk. The peer may pause for `pause_max` between two chunks.
+    /// `context` is the message for a connection that breaks.
+    pub async fn stream(
+        mut self,
+        pause_max: Duration,
+        context: &str,
+        mut take: impl FnMut(&[u8]) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        while let Some(frame) =
+            timeout(pause_max, self.body.frame()).await.context("no more data within the timeout")?
+        {
+            if let Ok(chunk) = frame.with_context(|| context.to_owned())?.into_data() {
+                take(&chunk)?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,34 @@
+//! Administration of servers: the reports of the admin port, its client, and the procedures of promotion, recovery, backup
+//! and restore.
+//!
+//! Invariants:
+//! * a procedure has no terminal and no clock of its own: the caller passes them (`environment`);
+//! * without features this crate has no socket, file or runtime, so a simulator can run promotions and recoveries.
+//!
+//! See also: arguments and exit codes (`cli`), the other side of the admin port (the server's `net::admin`).
+
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+// A procedure runs on its caller's thread, so its futures need not be `Send`.
+#![allow(async_fn_in_trait)]
+
+#[cfg(feature = "tools")]
+pub mod admin_port;
+#[cfg(feature = "tools")]
+pub mod backup;
+pub mod date;
+pub mod environment;
+#[cfg(feature = "http")]
+pub mod http;
+pub mod promote;
+pub mod recovery;
+pub mod report;
+#[cfg(feature = "tools")]
+pub mod session_tunnel;
+#[cfg(feature = "files")]
+pub mod snapshot;
+pub mod status;
+mod table;
+#[cfg(feature = "tools")]
+pub mod transport;
+
+pub use table::table;

@@ -1,0 +1,169 @@
+//! The exchange of members: the standbys join their source without a vote, and one reconfig gives them the votes of its members.
+//!
+//! Invariants:
+//! * the reconfig goes to the source's own client port, which checks the user. A standby would vouch for its own `super`;
+//! * if the source refuses the reconfig, the standbys follow it as before.
+//!
+//! See also: a standby that joins (`zab::standby`), the promotion without a reconfig (`promote`).
+
+use anyhow::ensure;
+use quorate_base::{Millis, ServerId};
+use quorate_zab::PromotionStep;
+
+use super::evidence::Evidence;
+use super::network::{Network, RequestError, SourceSession, StandbyPort};
+use super::{INTERVAL, Promotion, WAIT};
+use crate::environment::Clock;
+use crate::report::StandbyPhase;
+
+/// A version that no membership has. With it a reconfig changes nothing, and its error shows whether one would be allowed.
+const NO_VERSION: i64 = 1;
+/// How long a standby may take to join the source: an election round and a short synchronization.
+const JOIN_WAIT: Millis = Millis(10_000);
+/// Pause before a reconfig is sent again.
+const RETRY_PAUSE: Millis = Millis(500);
+
+/// Why the members are not exchanged.
+type NoExchange = String;
+
+impl<N: Network, C: Clock> Promotion<'_, N, C> {
+    /// Exchanges the members if the source and the standbys allow it.
+    pub(super) async fn exchange(&self, evidence: &Evidence) -> anyhow::Result<Result<(), NoExchange>> {
+        let session = match self.connect(evidence).await {
+            Ok(session) => session,
+            Err(reason) => return Ok(Err(reason)),
+        };
+
+        // The source has no command that shows `skipACL`, but then a session without a user passes any ACL.
+        let skips_acls = session.is_config_read_only().await && session.may_write_config().await;
+        if skips_acls && !evidence.standbys[0].skips_acls {
+            self.console.print(
+                "setting: skipACL is no here, and yes there, so ACLs may refuse clients after the promotion",
+            )?;
+        }
+
+        let allowed = self.check_reconfig(&session, evidence).await;
+        session.close().await;
+        if allowed.is_err() {
+            return Ok(allowed);
+        }
+        if self.options.dry_run {
+            self.console.print(
+                "ready: one reconfig would exchange the members, and clients of the followed ensemble would go on",
+            )?;
+            return Ok(Ok(()));
+        }
+
+        let exchanged = self.join_and_reconfigure(evidence).await?;
+        match &exchanged {
+            Ok(started) => self.finish(*started, evidence).await?,
+            Err(_) => self.send_to_all(&PromotionStep::Follow).await?,
+        }
+        Ok(exchanged.map(drop))
+    }
+
+    /// Opens a session at the source, without a user.
+    async fn connect(&self, evidence: &Evidence) -> Result<N::Session, NoExchange> {
+        let servers = evidence.serving_addresses();
+        if servers.is_empty() {
+            return Err(
+                "no client port of the followed ensemble replies; see quorate.follow.clients".to_owned()
+            );
+        }
+        let opened = self.network.open(&servers.join(",")).await;
+        opened.map_err(|error| format!("cannot open a session at the followed ensemble: {error}"))
+    }
+
+    /// Checks that the administrator, the source and the standbys allow the reconfig. Changes nothing.
+    async fn check_reconfig(&self, session: &N::Session, evidence: &Evidence) -> Result<(), NoExchange> {
+        if self.options.no_reconfig {
+            return Err("--no-reconfig is given".to_owned());
+        }
+
+        match session.reconfigure(&evidence.standbys[0].future_members, NO_VERSION).await {
+            Ok(()) | Err(RequestError::Temporary(_)) => {}
+            Err(RequestError::ReconfigDisabled(_)) => {
+                return Err("the followed ensemble has no reconfigEnabled=true".to_owned());
+            }
+            Err(RequestError::NoReply(error) | RequestError::Refused(error)) => {
+                return Err(format!("the followed ensemble refuses a reconfig: {error}"));
+            }
+        }
+        if let Some(reason) = evidence.standbys.iter().find_map(|standby| standby.no_exchange.clone()) {
+            return Err(reason);
+        }
+
+        // A reconfig checks the version before the ACL, so the attempt above says nothing about the user.
+        let reason = match (session.may_write_config().await, self.network.has_source_user()) {
+            (true, _) => return Ok(()),
+            (false, true) => "the user in --source-auth-file may not reconfigure the followed ensemble",
+            (false, false) => {
+                "the followed ensemble allows a reconfig, but needs a user in --source-auth-file"
+            }
+        };
+        Err(reason.to_owned())
+    }
+
+    /// Lets the standbys join, and sends the reconfig until it has promoted them. Returns when it was first sent.
+    async fn join_and_reconfigure(&self, evidence: &Evidence) -> anyhow::Result<Result<Millis, NoExchange>> {
+        // One at a time: a standby closes its connections when it joins, and its clients need another one.
+        for port in self.ports {
+            if let Err(reason) = self.join(port).await? {
+                return Ok(Err(reason));
+            }
+        }
+
+        let started = self.clock.now();
+        loop {
+            // The source may have lost its leader before or after the commit, so only the standbys show the result.
+            let outcome = self.try_reconfig(evidence).await;
+            let sent = self.clock.now();
+            while self.elapsed(sent) < RETRY_PAUSE {
+                if self.standbys().await?.iter().any(|standby| standby.phase == StandbyPhase::Promoted) {
+                    self.console.print(
+                        "one reconfig has exchanged the members. The old ones have no vote, and still serve their clients",
+                    )?;
+                    return Ok(Ok(started));
+                }
+                self.clock.wait(INTERVAL).await;
+            }
+
+            if let Err(RequestError::ReconfigDisabled(error) | RequestError::Refused(error)) = outcome {
+                return Ok(Err(format!("the followed ensemble refuses the reconfig: {error}")));
+            }
+            ensure!(
+                self.elapsed(started) < WAIT,
+                "the followed ensemble has not committed the reconfig; see the logs of its servers, and run this command again"
+            );
+        }
+    }
+
+    /// Lets a standby join the source, and waits until it serves again.
+    async fn join(&self, port: &N::Port) -> anyhow::Result<Result<(), NoExchange>> {
+        if let Err(error) = port.send(&PromotionStep::Join).await {
+            return Ok(Err(format!("{error:#}")));
+        }
+
+        let started = self.clock.now();
+        while !port.report().await?.is_serving {
+            if self.elapsed(started) > JOIN_WAIT {
+                return Ok(Err(format!(
+                    "{} cannot join the followed ensemble. It must reach the quorum and election ports in its server.N lines",
+                    port.host()
+                )));
+            }
+            self.clock.wait(INTERVAL).await;
+        }
+        Ok(Ok(()))
+    }
+
+    /// Sends the reconfig, unless the membership of the source shows that an earlier one was committed.
+    async fn try_reconfig(&self, evidence: &Evidence) -> Result<(), RequestError> {
+        let session = self.connect(evidence).await.map_err(RequestError::NoReply)?;
+        let (members, standby) = (session.membership().await?, &evidence.standbys[0]);
+        if members.members.contains_key(&ServerId(standby.id)) {
+            return Ok(());
+        }
+        session.reconfigure(&standby.future_members, members.version.0).await
+    }
+}

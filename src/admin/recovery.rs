@@ -1,0 +1,216 @@
+//! The decision to continue with one disk after an ensemble has lost its quorum for good.
+//!
+//! Invariants:
+//! * no disk is chosen while the ensemble has a leader, or can elect one;
+//! * a disk is said to have every acknowledged write only if every quorum includes a complete disk that was read.
+//!
+//! See also: the commands (`procedure` for `quorate recover`, the operator's `plugin::recover`), the next epoch
+//! (`base::recovery`).
+
+pub mod procedure;
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use quorate_base::{EnsembleConfig, Epoch, MemberRole, ServerId, Zxid};
+
+use crate::table;
+
+/// What a recovery may do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// Only show the disks.
+    DryRun,
+    Recover,
+}
+
+/// What one disk holds.
+#[derive(Clone, Debug)]
+pub struct DiskEvidence {
+    pub id: ServerId,
+    /// Where it is: a pod, a host or a directory.
+    pub place: String,
+    /// Whether it has every txn that its server has acknowledged.
+    pub is_complete: bool,
+    /// Whether its server runs and has a leader.
+    pub has_leader: bool,
+    /// The last epoch whose history it has.
+    pub epoch: Epoch,
+    /// The last txn in its log.
+    pub last: Zxid,
+    /// Time of the last txn; `None` if it has none after its snapshot.
+    pub time: Option<String>,
+    /// The last membership that it knows.
+    pub members: EnsembleConfig,
+}
+
+/// The order to continue with one disk, as a line in the file of retired disks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecoveryOrder {
+    /// The ensemble whose other disks are retired.
+    pub ensemble_id: String,
+    /// Incarnation of the disk that is kept.
+    pub kept: String,
+    /// The epoch in which that disk continues.
+    pub epoch: Epoch,
+}
+
+impl RecoveryOrder {
+    /// Parses a line; `None` if it is no order.
+    pub fn parse(line: &str) -> Option<RecoveryOrder> {
+        let [ensemble, kept, epoch] = line.split_whitespace().collect::<Vec<_>>()[..] else { return None };
+        Some(RecoveryOrder {
+            ensemble_id: ensemble.strip_prefix("ensemble=")?.to_owned(),
+            kept: kept.strip_prefix("keep=")?.to_owned(),
+            epoch: Some(Epoch(epoch.strip_prefix("epoch=")?.parse().ok()?)).filter(|it| *it < Epoch::MAX)?,
+        })
+    }
+}
+
+impl fmt::Display for RecoveryOrder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ensemble={} keep={} epoch={}", self.ensemble_id, self.kept, self.epoch)
+    }
+}
+
+impl DiskEvidence {
+    /// The order of histories, as in an election. An incomplete disk may lack the initial history of its epoch.
+    fn rank(&self) -> (Epoch, Zxid, bool) {
+        (if self.is_complete { self.epoch } else { self.last.epoch() }, self.last, self.is_complete)
+    }
+}
+
+/// Returns a table of the disks.
+pub fn describe(disks: &[DiskEvidence]) -> String {
+    let head = ["SERVER", "DISK", "STATE", "EPOCH", "LAST ZXID", "WRITTEN"].map(str::to_owned);
+    let row = |disk: &DiskEvidence| {
+        let state = if disk.is_complete { "complete" } else { "being filled" };
+        let time = disk.time.clone().unwrap_or("unknown".to_owned());
+        [
+            disk.id.to_string(),
+            disk.place.clone(),
+            state.to_owned(),
+            disk.epoch.to_string(),
+            disk.last.to_string(),
+            time,
+        ]
+    };
+    table(&std::iter::once(head).chain(disks.iter().map(row)).collect::<Vec<_>>())
+}
+
+/// Returns the disk with the latest history, or why none may continue alone.
+pub fn choose(disks: &[DiskEvidence]) -> Result<&DiskEvidence, String> {
+    let mut ids = BTreeSet::new();
+    if let Some(disk) = disks.iter().find(|disk| !ids.insert(disk.id)) {
+        return Err(format!("two disks belong to server {}: name one of them", disk.id));
+    }
+    if let Some(disk) = disks.iter().find(|disk| disk.has_leader) {
+        return Err(format!("server {} has a leader, so the quorum is not lost", disk.id));
+    }
+    let best = disks.iter().filter(|disk| disk.last > Zxid::ZERO).max_by_key(|disk| (disk.rank(), disk.id));
+    let best = best.ok_or("no disk with data is left: restore a backup")?;
+    let complete = disks.iter().filter(|disk| disk.is_complete).map(|disk| disk.id).collect();
+    if best.members.is_quorum(&complete) {
+        return Err(
+            "these disks are a quorum: their servers elect a leader once they run and reach each other"
+                .to_owned(),
+        );
+    }
+    Ok(best)
+}
+
+/// Returns what the kept disk lacks, as a sentence. `seen` is the highest zxid that any member is known to have had.
+pub fn possible_loss(disks: &[DiskEvidence], kept: &DiskEvidence, seen: Zxid) -> String {
+    let is_read = |id: &ServerId| disks.iter().any(|disk| disk.id == *id && disk.is_complete);
+    let unread: BTreeSet<ServerId> =
+        kept.members.voters().map(|voter| voter.id).filter(|id| !is_read(id)).collect();
+    let DiskEvidence { id, last, .. } = kept;
+    if !kept.members.is_quorum(&unread) {
+        return format!("Server {id} has every acknowledged write: no quorum could do without these disks.");
+    }
+    let unread: Vec<String> = unread.iter().map(ServerId::to_string).collect();
+    let mut text = format!(
+        "Server {id} has the latest data that is left. Writes after {last} may be missing: servers {} could acknowledge them alone.",
+        unread.join(", ")
+    );
+    if seen > *last {
+        text += &format!(" One of them had txns up to {seen}.");
+    }
+    text
+}
+
+/// Returns the membership in which only the kept disk votes. The others observe until their new disks are filled.
+///
+/// Its version is above those of earlier epochs, and below that of the next `reconfig`.
+pub fn next_members(members: &EnsembleConfig, kept: ServerId, epoch: Epoch) -> EnsembleConfig {
+    let mut members = members.members.clone();
+    for member in members.values_mut() {
+        member.role = if member.id == kept { MemberRole::Participant } else { MemberRole::Observer };
+    }
+    EnsembleConfig { members, version: Zxid::new(epoch, u32::MAX), ..EnsembleConfig::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a complete disk of an ensemble with this many voters.
+    fn disk(voters: i64, id: i64, epoch: u32, last: i64) -> DiskEvidence {
+        let lines: String = (1..=voters).map(|id| format!("server.{id}=zk{id}:2888:3888\n")).collect();
+        DiskEvidence {
+            id: ServerId(id),
+            place: format!("zk{id}"),
+            is_complete: true,
+            has_leader: false,
+            epoch: Epoch(epoch),
+            last: Zxid(last),
+            time: None,
+            members: EnsembleConfig::parse(&lines).expect("valid lines"),
+        }
+    }
+
+    #[test]
+    fn the_latest_history_is_kept() {
+        let kept = |disks: &[DiskEvidence]| choose(disks).expect("there is no quorum").id.0;
+        assert_eq!(kept(&[disk(5, 1, 2, 0x2_0000_0009), disk(5, 2, 2, 0x2_0000_0008)]), 1);
+        // The leader of epoch 3 has discarded 0x200000009.
+        assert_eq!(kept(&[disk(5, 1, 2, 0x2_0000_0009), disk(5, 2, 3, 0x2_0000_0008)]), 2);
+        let filling = DiskEvidence { is_complete: false, ..disk(3, 2, 3, 0x1_0000_0001) };
+        assert_eq!(kept(&[disk(3, 1, 2, 0x2_0000_0009), filling]), 1);
+    }
+
+    #[test]
+    fn nothing_is_chosen_if_the_ensemble_needs_no_help_or_has_no_data() {
+        let follower = DiskEvidence { has_leader: true, ..disk(3, 1, 1, 5) };
+        for (disks, reason) in [
+            (vec![follower], "has a leader"),
+            (vec![disk(3, 1, 1, 5), disk(3, 2, 1, 4)], "are a quorum"),
+            (vec![disk(3, 1, 1, 5), disk(3, 1, 1, 4)], "two disks"),
+            (vec![disk(3, 1, 0, 0)], "restore a backup"),
+            (vec![], "restore a backup"),
+        ] {
+            let error = choose(&disks).expect_err(reason);
+            assert!(error.contains(reason), "{error}");
+        }
+    }
+
+    #[test]
+    fn no_loss_is_promised_only_if_the_other_voters_are_no_quorum() {
+        let loss = |disks: &[DiskEvidence], seen| possible_loss(disks, &disks[0], Zxid(seen));
+        assert!(loss(&[disk(4, 1, 1, 5), disk(4, 2, 1, 4)], 0).contains("has every acknowledged write"));
+        let filling = DiskEvidence { is_complete: false, ..disk(4, 2, 1, 4) };
+        assert!(
+            loss(&[disk(4, 1, 1, 5), filling], 5).ends_with("servers 2, 3, 4 could acknowledge them alone.")
+        );
+        assert!(loss(&[disk(3, 1, 1, 5)], 9).ends_with("One of them had txns up to 0x9."));
+    }
+
+    #[test]
+    fn an_order_is_read_as_it_is_written() {
+        let order = RecoveryOrder { ensemble_id: "e".to_owned(), kept: "d".to_owned(), epoch: Epoch(1003) };
+        assert_eq!(RecoveryOrder::parse(&order.to_string()), Some(order));
+        for other in ["id=3", "", "ensemble=e keep=d epoch=x", "ensemble=e keep=d epoch=4000000000"] {
+            assert_eq!(RecoveryOrder::parse(other), None, "{other}");
+        }
+    }
+}

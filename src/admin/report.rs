@@ -1,0 +1,306 @@
+//! The JSON documents that a server writes, and that the operator and the tools read.
+//!
+//! Invariants:
+//! * a key keeps its name and meaning; new keys may be added;
+//! * readers accept older and newer servers: they ignore unknown keys, use a default for missing ones, and get names such as
+//!   roles as strings, so that each decides whether it can do without one that it does not know.
+
+use std::collections::BTreeSet;
+
+use quorate_base::{EnsembleConfig, Zxid};
+use serde::{Deserialize, Serialize, Serializer};
+
+/// The document of `GET /v1/member`: the state of one member, and its view of the others.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct MemberDocument {
+    pub api_version: u32,
+    /// Ensemble id on its disk; `None` if the disk has none yet.
+    pub ensemble_id: Option<String>,
+    /// Identity of its disk; `None` if the disk has none yet.
+    pub incarnation: Option<String>,
+    /// `Bootstrap`, `Join`, `Resume` or `Plain`.
+    pub start_mode: String,
+    pub id: i64,
+    /// `Leader`, `Follower`, `Observer` or `Looking`.
+    pub role: String,
+    pub serving: bool,
+    pub draining: bool,
+    pub leader_id: Option<i64>,
+    pub epoch: u32,
+    pub accepted_epoch: u32,
+    pub leader_since_seconds: Option<u64>,
+    pub last_zxid: String,
+    /// Empty if it is unknown; `None` from an older server.
+    pub last_txn_time: Option<String>,
+    /// The backup that the server has restored at its start, and what it holds.
+    pub restored: Option<String>,
+    pub applied_zxid: String,
+    pub config: ConfigReport,
+    /// Version of a proposed membership that is not committed yet.
+    pub pending_config_version: Option<String>,
+    /// On a leader: itself, and the learners that are in sync with it.
+    pub synced: Vec<SyncedServer>,
+    pub refused_by: Option<RefusingLeader>,
+    pub refused: Vec<RefusedServer>,
+    pub peers: Vec<PeerReport>,
+    pub disk: DiskReport,
+    pub certificates: Vec<PortCertificate>,
+    /// `None` unless the server follows another ensemble, or has followed one.
+    #[serde(serialize_with = "serialize_source")]
+    pub source: Option<SourceReport>,
+    pub pending_syncs: usize,
+    pub connections: u64,
+    pub version: String,
+    pub uptime_seconds: u64,
+}
+
+/// The committed membership.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ConfigReport {
+    pub version: String,
+    /// The `server.N` lines.
+    pub content: String,
+    /// `Alone`, `Configuration` or `Stored`.
+    pub source: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SyncedServer {
+    pub id: i64,
+    pub role: String,
+    /// Number of the leader's txns that it lacks.
+    pub lag: u64,
+}
+
+/// The leader that refuses the history of this server.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RefusingLeader {
+    pub leader_id: i64,
+    pub epoch: u32,
+}
+
+/// A member whose history this leader refuses. Epoch and zxid are `None` if the member has not voted for itself.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RefusedServer {
+    pub id: i64,
+    pub accepted_epoch: u32,
+    pub epoch: Option<u32>,
+    pub last_zxid: Option<String>,
+}
+
+/// Whether another member is reachable, and if not, for how long and why.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PeerReport {
+    pub id: i64,
+    pub reachable: bool,
+    pub away_seconds: Option<u64>,
+    pub reason: Option<String>,
+}
+
+/// The state of the disk. Only older servers leave a value out.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct DiskReport {
+    /// `Enough`, `Low` or `Scarce`.
+    pub room: Option<String>,
+    /// Whether it has every txn that the server has acknowledged.
+    pub complete: Option<bool>,
+    /// Voters that do not reply, but whose disks may have the txns that this one lacks.
+    pub missing_voters: Option<Vec<i64>>,
+    pub free_bytes: Option<u64>,
+    pub reserve_bytes: Option<u64>,
+}
+
+/// The certificates on one kind of port.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PortCertificate {
+    /// Kind of port: `members`, `clients`, `admin` or `metrics`.
+    pub ports: String,
+    /// Accepted connections: `Plain`, `Both` or `Tls`.
+    pub accepts: String,
+    /// Whether the server uses TLS for its own connections to members.
+    pub connects_with_tls: bool,
+    /// Fingerprint of the server's certificate.
+    pub fingerprint: Option<String>,
+    /// Fingerprints of the trusted certificates.
+    pub trusted: Vec<String>,
+    pub days_left: i64,
+    /// Why newer files are not used; `None` if they are.
+    pub refused_files: Option<String>,
+}
+
+/// What a server knows about the ensemble that it follows or has followed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct SourceReport {
+    /// Whether the server is in sync with that ensemble. It serves only if a majority of the members is.
+    pub is_connected: bool,
+    /// Number of txns that the server lacks.
+    pub lag: u64,
+    /// Time since it last had all of them; `None` if it has not had them since its start.
+    pub age_seconds: Option<u64>,
+    /// Why it cannot connect to each member.
+    pub errors: Vec<String>,
+    /// One sentence for each setting that differs.
+    pub differences: Vec<String>,
+    /// After the promotion: the number of client connections there.
+    #[serde(skip_serializing)]
+    pub clients: Option<u64>,
+}
+
+/// The reply to the command `standby`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct StandbyReport {
+    pub id: i64,
+    pub phase: StandbyPhase,
+    /// Whether it is in sync with its source.
+    pub is_connected: bool,
+    pub is_serving: bool,
+    pub last_zxid: i64,
+    /// The last proposal that the source has announced to it.
+    pub last_proposed: i64,
+    /// Time since it last had every txn of the source; `None` if it has not had them since its start.
+    pub age_ms: Option<u64>,
+    /// The `server.N` lines of the new ensemble; none for a standalone server.
+    pub future_members: Vec<String>,
+    /// The ids of those with a vote.
+    pub future_voters: BTreeSet<i64>,
+    pub client_port: Option<u16>,
+    pub secure_client_port: Option<u16>,
+    /// The client ports of the source.
+    pub source_clients: Vec<String>,
+    /// Whether it has `skipACL=yes`.
+    pub skips_acls: bool,
+    /// Why its settings allow no exchange of members; `None` if they do.
+    pub no_exchange: Option<String>,
+    /// Its settings that differ from those of the source.
+    pub differences: Vec<String>,
+    /// Sessions whose clients are connected to this standby.
+    pub sessions_here: BTreeSet<i64>,
+    /// All other sessions of the source.
+    pub sessions_elsewhere: BTreeSet<i64>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum StandbyPhase {
+    #[default]
+    Following,
+    /// It has joined the source for an exchange of members.
+    Joined,
+    Promoted,
+}
+
+/// The result of the process that restores a backup for a starting server. Both are the same program.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum RestoreReport {
+    /// Where the backup was found, and what it holds.
+    Restored(String),
+    Failed {
+        reason: String,
+        is_disk_full: bool,
+    },
+}
+
+impl MemberDocument {
+    /// Returns the committed membership with its version. An error names the key.
+    pub fn members(&self) -> Result<EnsembleConfig, String> {
+        let members = EnsembleConfig::parse(&self.config.content)
+            .map_err(|error| format!("config.content: {error}"))?;
+        Ok(EnsembleConfig { version: parse_zxid("config.version", &self.config.version)?, ..members })
+    }
+}
+
+impl StandbyReport {
+    pub fn has_data(&self) -> bool {
+        self.last_zxid > 0
+    }
+}
+
+/// Parses the zxid under this key of a document. An error names the key.
+pub fn parse_zxid(key: &str, text: &str) -> Result<Zxid, String> {
+    // Before the first txn the zxid is -1, which is written as ffffffffffffffff.
+    let number = u64::from_str_radix(text.strip_prefix("0x").unwrap_or(text), 16);
+    let number = number.map_err(|_| format!("{key}: {text:?} is not a hexadecimal number"))?;
+    Ok(Zxid(number.cast_signed()))
+}
+
+/// Writes `clients` alone after the promotion, when the other fields have no meaning, and all others before it.
+fn serialize_source<S: Serializer>(source: &Option<SourceReport>, serializer: S) -> Result<S::Ok, S::Error> {
+    match source.as_ref().and_then(|source| source.clients) {
+        Some(clients) => serializer.collect_map([("clients", clients)]),
+        None => source.serialize(serializer),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::de::DeserializeOwned;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    const MEMBER: &str = r#"{
+        "apiVersion": 1, "ensembleId": "blue", "incarnation": "9c1d", "startMode": "Resume", "id": 1, "role": "Leader",
+        "serving": true, "draining": false, "leaderId": 1, "epoch": 14, "acceptedEpoch": 15, "leaderSinceSeconds": 12,
+        "lastZxid": "0xe00000a21", "lastTxnTime": "20261122T193942Z", "restored": null, "appliedZxid": "0xe00000a20",
+        "config": {"version": "0x100000003", "content": "server.1=a:2888:3888:participant", "source": "Stored"},
+        "pendingConfigVersion": null, "synced": [{"id": 1, "role": "Leader", "lag": 0}],
+        "refusedBy": {"leaderId": 2, "epoch": 3},
+        "refused": [{"id": 3, "acceptedEpoch": 1000, "epoch": null, "lastZxid": null}],
+        "peers": [{"id": 2, "reachable": false, "awaySeconds": 4, "reason": "connection refused"}],
+        "disk": {"room": "Low", "complete": true, "missingVoters": [], "freeBytes": 10, "reserveBytes": 20},
+        "certificates": [{"ports": "members", "accepts": "Both", "connectsWithTls": true, "fingerprint": "ab",
+            "trusted": ["cd"], "daysLeft": -3, "refusedFiles": null}],
+        "source": {"isConnected": true, "lag": 2, "ageSeconds": null, "differences": [], "errors": ["no route"]},
+        "pendingSyncs": 0, "connections": 118, "version": "0.2.0", "uptimeSeconds": 77}"#;
+
+    fn assert_round_trip<T: Serialize + DeserializeOwned>(json: &Value) {
+        assert_eq!(json!(T::deserialize(json).unwrap()), *json);
+    }
+
+    #[test]
+    fn member_document_keeps_its_keys_and_nulls() {
+        let mut json: Value = serde_json::from_str(MEMBER).unwrap();
+        assert_round_trip::<MemberDocument>(&json);
+
+        for source in [json!({"clients": 0}), Value::Null] {
+            json["source"] = source;
+            assert_round_trip::<MemberDocument>(&json);
+        }
+    }
+
+    #[test]
+    fn standby_report_keeps_its_keys_and_nulls() {
+        assert_round_trip::<StandbyReport>(&json!({
+            "id": 100, "phase": "joined", "is_connected": true, "is_serving": false, "last_zxid": 5, "last_proposed": 6,
+            "age_ms": null, "future_members": ["server.100=a:2888:3888"], "future_voters": [100], "client_port": 2181,
+            "secure_client_port": null, "source_clients": ["b:2181"], "skips_acls": false, "no_exchange": null,
+            "differences": [], "sessions_here": [-1, 7], "sessions_elsewhere": [],
+        }));
+    }
+
+    #[test]
+    fn documents_of_older_and_newer_servers_are_read() {
+        let older = r#"{"apiVersion": 1, "ensembleId": null, "incarnation": null, "startMode": "Plain", "id": 2,
+            "role": "Looking", "serving": false, "draining": false, "leaderId": null, "epoch": 0, "acceptedEpoch": 0,
+            "leaderSinceSeconds": null, "lastZxid": "0xffffffffffffffff", "appliedZxid": "0x0",
+            "config": {"version": "0x0", "content": ""}, "pendingConfigVersion": null, "synced": [],
+            "disk": {"room": "Enough", "freeBytes": 1, "reserveBytes": 2}, "pendingSyncs": 0, "connections": 0,
+            "version": "0.1.0", "uptimeSeconds": 1}"#;
+        let older: MemberDocument = serde_json::from_str(older).unwrap();
+        assert_eq!((older.id, older.disk.complete, older.last_txn_time), (2, None, None));
+        assert_eq!(parse_zxid("lastZxid", &older.last_zxid), Ok(Zxid::NONE));
+
+        let newer = MEMBER.replace("Leader", "Witness").replace("\"lag\"", "\"zone\": {}, \"lag\"");
+        let newer: MemberDocument = serde_json::from_str(&newer).unwrap();
+        assert_eq!((&*newer.role, newer.members().unwrap().version), ("Witness", Zxid(0x1_0000_0003)));
+    }
+}

@@ -1,0 +1,9 @@
+//! The state of an ensemble of Quorate or Apache ZooKeeper, from four-letter words and admin ports.
+
+#[cfg(feature = "tools")]
+pub mod members;
+pub mod overview;
+#[cfg(feature = "tools")]
+pub mod query;
+pub mod server_info;
+pub mod table;
