@@ -94,9 +94,10 @@ impl std::fmt::Debug for Credential {
 impl Credential {
     /// Reads a credential from the first line of a file.
     pub fn in_file(path: &Path) -> anyhow::Result<Credential> {
-        let text = std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
+        let text =
+            std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
         let parsed = Credential::parse(text.lines().next().unwrap_or_default());
-        parsed.with_context(|| format!("the first line of {}", path.display()))
+        parsed.with_context(|| format!("cannot use the first line of {}", path.display()))
     }
 
     /// Parses `digest user:password`, only `user:password`, `Bearer token`, or only the token.
@@ -133,7 +134,7 @@ impl AdminPort {
             ensure!(status.is_success(), "unexpected response status {status}");
             Ok(fields)
         };
-        ask.await.with_context(|| format!("ask {} for {name}", self.host))
+        ask.await.with_context(|| format!("cannot ask {} for {name}", self.host))
     }
 
     /// Returns the role of the server; `None` unless it replies and serves.
@@ -158,7 +159,7 @@ impl AdminPort {
         };
         // The query may have the id of a promotion, which is a secret.
         let name = name.split('?').next().unwrap_or_default();
-        order.await.with_context(|| format!("{name} on {}", self.host))
+        order.await.with_context(|| format!("cannot run {name} on {}", self.host))
     }
 
     /// Downloads a new snapshot, and passes each chunk to `take`.
@@ -171,9 +172,9 @@ impl AdminPort {
             if reply.head.status != StatusCode::OK || !reply.head.headers.contains_key("snapshot_size") {
                 return Err(refusal("snapshot", reply).await);
             }
-            reply.stream(PIECE_WAIT, "receive the snapshot", take).await
+            reply.stream(PIECE_WAIT, "cannot receive the snapshot", take).await
         };
-        download.await.with_context(|| format!("take a snapshot of {}", self.host))
+        download.await.with_context(|| format!("cannot take a snapshot of {}", self.host))
     }
 
     /// Restores a snapshot on a running standalone server.
@@ -183,7 +184,7 @@ impl AdminPort {
                 self.request(Method::POST, "restore").header(CONTENT_TYPE, "application/octet-stream");
             result_of("restore", self.send_authorized(request.body(snapshot)?).await?).await.map(drop)
         };
-        upload.await.with_context(|| format!("restore on {}", self.host))
+        upload.await.with_context(|| format!("cannot restore on {}", self.host))
     }
 
     fn request(&self, method: Method, name: &str) -> hyper::http::request::Builder {
@@ -260,7 +261,7 @@ async fn fields_of(reply: Reply) -> anyhow::Result<Value> {
 
 async fn json_of(reply: Reply) -> anyhow::Result<Value> {
     let body = timeout(ANSWER_WAIT, reply.bytes(ANSWER_BYTES_MAX)).await.context("response timed out")?;
-    let body = body.map_err(|error| anyhow!("read the response: {error}"))?;
+    let body = body.map_err(|error| anyhow!("cannot read the response: {error}"))?;
     serde_json::from_slice(&body).context("the response is not JSON: is this the admin port?")
 }
 

@@ -49,7 +49,8 @@ impl SessionTunnel {
 
         let (mut ports, mut tasks) = (Vec::new(), JoinSet::new());
         for server in servers.split(',') {
-            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.context("open a local port")?;
+            let listener =
+                TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.context("cannot open a local port")?;
             ports.push(listener.local_addr()?.to_string());
             tasks.spawn(accept(listener, Arc::clone(&tls), transport.clone(), server.to_owned()));
         }

@@ -63,15 +63,16 @@ impl Transport {
             // The image has no files but this program.
             authorities = webpki_root_certs::TLS_SERVER_ROOT_CERTS.to_vec();
         }
-        let tls = TlsContext::of_authorities(authorities).context("read the certificate authorities")?;
+        let tls =
+            TlsContext::of_authorities(authorities).context("cannot read the certificate authorities")?;
         Ok(Transport { tls: Some(Arc::new(tls)), user: None })
     }
 
     /// Reads zkCli's file: the properties of ZooKeeper's Java client.
     pub fn in_file(file: &Path) -> anyhow::Result<Transport> {
-        let text = std::fs::read(file).with_context(|| format!("read {}", file.display()))?;
+        let text = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
         let properties = properties::parse(&properties::decode_text(text));
-        let properties = properties.with_context(|| format!("read {}", file.display()))?;
+        let properties = properties.with_context(|| format!("cannot read {}", file.display()))?;
         let value = |key: &str| {
             let named = properties.iter().rev().find(|one| one.key.trim_start_matches("zookeeper.") == key);
             named.map(|one| one.value.trim().to_owned()).filter(|value| !value.is_empty())
@@ -132,10 +133,11 @@ impl Transport {
 
     /// Connects to a server, `host:port`.
     pub async fn connect(&self, server: &str) -> anyhow::Result<AnyStream> {
-        let stream = TcpStream::connect(server).await.with_context(|| format!("connect to {server}"))?;
+        let stream =
+            TcpStream::connect(server).await.with_context(|| format!("cannot connect to {server}"))?;
         stream.set_nodelay(true)?;
         let host = server.rsplit_once(':').map_or(server, |(host, _)| host).trim_matches(['[', ']']);
-        self.encrypt(stream, host).await.with_context(|| format!("connect to {server} with TLS"))
+        self.encrypt(stream, host).await.with_context(|| format!("cannot connect to {server} with TLS"))
     }
 
     /// Encrypts a connection to this host, if connections have TLS.
@@ -190,8 +192,8 @@ pub async fn close(session: Session) {
 
 /// Returns the user in a section of a JAAS file.
 fn user_in(file: &Path, section: &str) -> anyhow::Result<(String, Secret)> {
-    let text = std::fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?;
-    let modules = jaas::section(&text, section).with_context(|| format!("read {}", file.display()))?;
+    let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let modules = jaas::section(&text, section).with_context(|| format!("cannot read {}", file.display()))?;
     jaas::login(&modules).with_context(|| {
         format!("{}: section {section} has no {DIGEST_MODULE} with username and password", file.display())
     })

@@ -169,7 +169,7 @@ pub fn run(args: &LocalArgs) -> anyhow::Result<ExitCode> {
     drop(locks);
 
     let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().context("start tokio")?;
+        tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start tokio")?;
     runtime.block_on(supervise(args, &members, keys.as_ref()))
 }
 
@@ -177,7 +177,7 @@ pub fn run(args: &LocalArgs) -> anyhow::Result<ExitCode> {
 /// directory.
 fn data_dir(args: &LocalArgs) -> anyhow::Result<PathBuf> {
     let data = super::data_dirs::given_or_default(args.data.as_deref(), "local")?;
-    std::path::absolute(&data).with_context(|| format!("find {}", data.display()))
+    std::path::absolute(&data).with_context(|| format!("cannot find {}", data.display()))
 }
 
 fn members(args: &LocalArgs, data: &Path) -> anyhow::Result<Vec<Member>> {
@@ -221,7 +221,7 @@ fn lock(members: &[Member]) -> Result<Vec<Box<dyn DiskLock>>, quorate_storage::E
 fn write_files(members: &[Member], keys: Option<&LocalCertificates>) -> anyhow::Result<()> {
     for member in members {
         let dir = member.data_dir();
-        fs::create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;
+        fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
         write_file(&dir.join("myid"), &format!("{}\n", member.id))?;
         write_file(&member.config, &zoo_cfg(member, members, &dir, keys))?;
     }
@@ -229,7 +229,7 @@ fn write_files(members: &[Member], keys: Option<&LocalCertificates>) -> anyhow::
 }
 
 fn write_file(path: &Path, text: &str) -> anyhow::Result<()> {
-    fs::write(path, text).with_context(|| format!("write {}", path.display()))
+    fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
 }
 
 fn zoo_cfg(member: &Member, members: &[Member], data: &Path, keys: Option<&LocalCertificates>) -> String {
@@ -276,7 +276,7 @@ async fn supervise(
     members: &[Member],
     keys: Option<&LocalCertificates>,
 ) -> anyhow::Result<ExitCode> {
-    let listen = |kind, name: &str| signal(kind).with_context(|| format!("listen for {name}"));
+    let listen = |kind, name: &str| signal(kind).with_context(|| format!("cannot listen for {name}"));
     let mut interrupt = listen(SignalKind::interrupt(), "SIGINT")?;
     let mut terminate = listen(SignalKind::terminate(), "SIGTERM")?;
     let mut start_all = listen(SignalKind::user_defined1(), "SIGUSR1")?;
@@ -293,7 +293,7 @@ async fn supervise(
             _ = interrupt.recv() => SupervisorEvent::Stop,
             _ = terminate.recv() => SupervisorEvent::Stop,
             _ = start_all.recv() => SupervisorEvent::StartAll,
-            Some(ended) = ensemble.running.join_next() => SupervisorEvent::Ended(ended.context("wait for a member")?),
+            Some(ended) = ensemble.running.join_next() => SupervisorEvent::Ended(ended.context("cannot wait for a member")?),
             () = sleep_until(soonest.unwrap_or_else(Instant::now)), if soonest.is_some() => SupervisorEvent::StartDue,
             () = all_serve(members), if !is_told => SupervisorEvent::AllServe,
         };
@@ -390,18 +390,18 @@ struct MemberProcesses<'a> {
 impl MemberProcesses<'_> {
     fn start(&mut self, member: &Member) -> anyhow::Result<()> {
         let log = fs::File::options().create(true).append(true).open(&member.log);
-        let log = log.with_context(|| format!("open {}", member.log.display()))?;
-        let program = std::env::current_exe().context("find this program")?;
+        let log = log.with_context(|| format!("cannot open {}", member.log.display()))?;
+        let program = std::env::current_exe().context("cannot find this program")?;
 
         let mut child = Command::new(program)
             .args(["server", "--stop-with-stdin", "--config"])
             .arg(&member.config)
             .stdin(Stdio::piped())
-            .stdout(log.try_clone().context("share the log")?)
+            .stdout(log.try_clone().context("cannot share the log")?)
             .stderr(log)
             .kill_on_drop(true)
             .spawn()
-            .with_context(|| format!("start member {}", member.id))?;
+            .with_context(|| format!("cannot start member {}", member.id))?;
 
         // The member stops when its standard input closes, so it cannot outlive this process, even after SIGKILL.
         let id = member.id;

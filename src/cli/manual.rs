@@ -102,7 +102,7 @@ pub fn man(args: &ManArgs, mut program: Command) -> anyhow::Result<ExitCode> {
     match &args.dir {
         None => output::print(&page(program, &args.command)?)?,
         Some(dir) => {
-            fs::create_dir_all(dir).with_context(|| format!("create {}", dir.display()))?;
+            fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
             program.build();
             write_pages(&program, dir)?;
         }
@@ -113,7 +113,8 @@ pub fn man(args: &ManArgs, mut program: Command) -> anyhow::Result<ExitCode> {
 /// Writes the pages of a command and its subcommands, such as `quorate-log-cut.1`.
 fn write_pages(command: &Command, dir: &Path) -> anyhow::Result<()> {
     let page = Man::new(command.clone());
-    page.generate_to(dir).with_context(|| format!("write {}", dir.join(page.get_filename()).display()))?;
+    page.generate_to(dir)
+        .with_context(|| format!("cannot write {}", dir.join(page.get_filename()).display()))?;
     let mut subcommands = command.get_subcommands().filter(|sub| sub.get_name() != "help");
     subcommands.try_for_each(|sub| write_pages(sub, dir))
 }
@@ -129,7 +130,7 @@ fn page(mut program: Command, path: &[String]) -> anyhow::Result<Vec<u8>> {
         command = found;
     }
     let mut page = Vec::new();
-    Man::new(command).render(&mut page).context("write the page")?;
+    Man::new(command).render(&mut page).context("cannot write the page")?;
     Ok(page)
 }
 

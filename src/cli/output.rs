@@ -18,7 +18,7 @@ use quorate_server::Failure;
 
 /// A command could not write to standard output.
 #[derive(Debug, thiserror::Error)]
-#[error("write to standard output")]
+#[error("cannot write to standard output")]
 pub struct StdoutError(#[source] pub io::Error);
 
 impl StdoutError {

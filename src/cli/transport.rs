@@ -60,7 +60,7 @@ impl TransportArgs {
             (Some(user), Some(file)) => Some((user.clone(), first_line(file)?)),
             (Some(user), None) => {
                 let password =
-                    prompt_password(&format!("Password for {user}: ")).context("read a password")?;
+                    prompt_password(&format!("Password for {user}: ")).context("cannot read a password")?;
                 Some((user.clone(), Secret::new(password)))
             }
         };
@@ -80,7 +80,7 @@ impl TlsArgs {
 
 /// Returns the first line of a file with a password.
 fn first_line(file: &Path) -> anyhow::Result<Secret> {
-    let text = std::fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?;
+    let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
     Ok(Secret::new(text.lines().next().unwrap_or_default()))
 }
 
@@ -115,7 +115,7 @@ pub fn admin_ports(
 
 fn prompt_credential(host: &str) -> anyhow::Result<Credential> {
     let prompt = format!("USER:PASSWORD for {host}, of a user with all permissions on /: ");
-    let line = prompt_password(&prompt).context("read a password")?;
+    let line = prompt_password(&prompt).context("cannot read a password")?;
     eprintln!();
     Credential::parse(&line)
 }

@@ -333,7 +333,7 @@ fn colours_are_printed_on_request() {
 fn missing_client_config_file_is_reported() {
     let output = program(&["shell", "-client-configuration", "client.cfg", "ls", "/"]);
     assert_eq!((output.status, output.stdout.as_str()), (1, ""));
-    assert!(output.stderr.starts_with("quorate: read client.cfg: No such file"), "{}", output.stderr);
+    assert!(output.stderr.starts_with("quorate: cannot read client.cfg: No such file"), "{}", output.stderr);
 }
 
 #[test]

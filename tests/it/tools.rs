@@ -262,7 +262,7 @@ fn closed_stdout_does_not_panic() {
         };
 
         let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
-        let reason = "quorate: write to standard output: No space left on device (os error 28)\n";
+        let reason = "quorate: cannot write to standard output: No space left on device (os error 28)\n";
         assert_eq!(run(full.into()), (Some(1), reason.to_owned()), "{tool:?}");
 
         let (reader, closed) = std::io::pipe().unwrap();

@@ -67,7 +67,7 @@ impl AwsSettings {
 fn section(file: &Path, profile: &str) -> anyhow::Result<BTreeMap<String, String>> {
     let text = match std::fs::read_to_string(file) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
-        text => text.with_context(|| format!("read {}", file.display()))?,
+        text => text.with_context(|| format!("cannot read {}", file.display()))?,
     };
     let mut is_chosen = false;
     let mut keys = BTreeMap::new();

@@ -141,8 +141,8 @@ impl BackupFolder {
     pub async fn backups(&self) -> anyhow::Result<Vec<StoredBackup>> {
         let mut backups = match self {
             BackupFolder::Directory(directory) => {
-                let entries =
-                    fs::read_dir(directory).with_context(|| format!("read {}", directory.display()))?;
+                let entries = fs::read_dir(directory)
+                    .with_context(|| format!("cannot read {}", directory.display()))?;
                 let entries = entries.filter_map(Result::ok);
                 let backup = |entry: fs::DirEntry| {
                     let bytes = entry.metadata().ok()?.len();
@@ -169,7 +169,7 @@ impl BackupFolder {
     pub async fn add(&self, whole: &Path, name: &str) -> anyhow::Result<()> {
         match self {
             BackupFolder::Directory(directory) => {
-                fs::rename(whole, directory.join(name)).with_context(|| format!("create {name}"))?;
+                fs::rename(whole, directory.join(name)).with_context(|| format!("cannot create {name}"))?;
                 sync_directory(directory)
             }
             BackupFolder::Bucket(store, _, folder) => store.write(whole, &key(folder, name)).await,
@@ -182,7 +182,7 @@ impl BackupFolder {
             BackupFolder::Directory(directory) => Ok(LocalFile::Own(directory.join(name))),
             BackupFolder::Bucket(store, _, folder) => {
                 let copy = TempFile::of(&self.workplace().join(name), "copy")?;
-                let in_file = || format!("write {}", copy.0.display());
+                let in_file = || format!("cannot write {}", copy.0.display());
                 let mut out = File::create(&copy.0).with_context(in_file)?;
                 store.read(&key(folder, name), |piece| out.write_all(piece).with_context(in_file)).await?;
                 Ok(LocalFile::Copy(copy))
@@ -193,7 +193,7 @@ impl BackupFolder {
     async fn remove(&self, name: &str) -> anyhow::Result<()> {
         match self {
             BackupFolder::Directory(directory) => {
-                fs::remove_file(directory.join(name)).with_context(|| format!("delete {name}"))
+                fs::remove_file(directory.join(name)).with_context(|| format!("cannot delete {name}"))
             }
             BackupFolder::Bucket(store, _, folder) => store.delete(&key(folder, name)).await,
         }
@@ -239,7 +239,7 @@ fn key(folder: &str, name: &str) -> String {
 
 /// Makes the names in a directory durable.
 pub(super) fn sync_directory(dir: &Path) -> anyhow::Result<()> {
-    File::open(dir).and_then(|dir| dir.sync_all()).with_context(|| format!("sync {}", dir.display()))
+    File::open(dir).and_then(|dir| dir.sync_all()).with_context(|| format!("cannot sync {}", dir.display()))
 }
 
 #[cfg(test)]

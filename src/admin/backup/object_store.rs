@@ -91,7 +91,7 @@ impl ObjectStore {
             if let Some(token) = next {
                 action.with_continuation_token(token);
             }
-            let text = self.text(&action).await.context("list the bucket")?;
+            let text = self.text(&action).await.context("cannot list the bucket")?;
             let page = ListObjectsV2::parse_response(&text).context("the store sent an invalid list")?;
             objects.extend(
                 page.contents.into_iter().map(|one| Object { key: one.key, bytes: one.size.unwrap_or(0) }),
@@ -106,7 +106,7 @@ impl ObjectStore {
     /// Passes the content of an object to `take`, piece by piece.
     pub async fn read(&self, key: &str, take: impl FnMut(&[u8]) -> anyhow::Result<()>) -> anyhow::Result<()> {
         let action = self.bucket.get_object(Some(&self.credentials), key);
-        let context = format!("read {key}");
+        let context = format!("cannot read {key}");
         let reply = self.request(&action, Bytes::new()).await.with_context(|| context.clone())?;
         reply.stream(WAIT, &context, take).await
     }
@@ -115,7 +115,7 @@ impl ObjectStore {
     pub async fn write(&self, file: &Path, key: &str) -> anyhow::Result<()> {
         let credentials = Some(&self.credentials);
         let text = self.text(&self.bucket.create_multipart_upload(credentials, key)).await;
-        let text = text.with_context(|| format!("write {key}"))?;
+        let text = text.with_context(|| format!("cannot write {key}"))?;
         let upload =
             CreateMultipartUpload::parse_response(&text).context("the store sent an invalid reply")?;
         let sent = self.write_parts(file, key, upload.upload_id()).await;
@@ -124,13 +124,13 @@ impl ObjectStore {
             let abort = self.bucket.abort_multipart_upload(credentials, key, upload.upload_id());
             drop(self.request(&abort, Bytes::new()).await);
         }
-        sent.with_context(|| format!("write {key}"))?;
+        sent.with_context(|| format!("cannot write {key}"))?;
         let checked = self.compare(key, file).await;
         if checked.is_err() {
             // The first error is the one to report.
             drop(self.delete(key).await);
         }
-        checked.with_context(|| format!("check {key}"))
+        checked.with_context(|| format!("cannot check {key}"))
     }
 
     /// Checks that an object has the content of a file.
@@ -176,7 +176,7 @@ impl ObjectStore {
     /// Deletes an object.
     pub async fn delete(&self, key: &str) -> anyhow::Result<()> {
         let action = self.bucket.delete_object(Some(&self.credentials), key);
-        self.request(&action, Bytes::new()).await.map(drop).with_context(|| format!("delete {key}"))
+        self.request(&action, Bytes::new()).await.map(drop).with_context(|| format!("cannot delete {key}"))
     }
 
     async fn text<'a>(&self, action: &impl S3Action<'a>) -> anyhow::Result<String> {
@@ -225,7 +225,7 @@ impl ObjectStore {
 /// Reads the body of a reply as text.
 async fn text_of(reply: Reply) -> anyhow::Result<String> {
     let body = timeout(WAIT, reply.bytes(TEXT_BYTES_MAX)).await.context("no more data within the timeout")?;
-    let body = body.map_err(|error| anyhow::anyhow!("read the response: {error}"))?;
+    let body = body.map_err(|error| anyhow::anyhow!("cannot read the response: {error}"))?;
     Ok(String::from_utf8_lossy(&body).into_owned())
 }
 

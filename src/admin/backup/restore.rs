@@ -157,7 +157,7 @@ impl Backup {
 
         let file = self.local.path();
         let content = fs::read(file).and_then(|content| uncompressed(&Bytes::from(content)));
-        let content = content.with_context(|| format!("read {}", file.display()))?;
+        let content = content.with_context(|| format!("cannot read {}", file.display()))?;
         ensure!(
             content.len() as u64 <= UNCOMPRESSED_BYTES_MAX,
             "{} is too large for a running server; stop the server, and restore with --config",

@@ -43,7 +43,7 @@ impl NewBackup {
     pub fn begin(target: &Path, options: SaveOptions) -> anyhow::Result<NewBackup> {
         let path = target.to_string_lossy();
         if path.ends_with('/') && split_url(&path).is_none() {
-            fs::create_dir_all(target).with_context(|| format!("create {path}"))?;
+            fs::create_dir_all(target).with_context(|| format!("cannot create {path}"))?;
         }
 
         let folder = BackupFolder::open(target)?;
@@ -124,7 +124,7 @@ impl NewBackup {
         };
         if linked.is_err() {
             refuse_existing(file, self.options)?;
-            fs::rename(whole, file).with_context(|| format!("create {}", file.display()))?;
+            fs::rename(whole, file).with_context(|| format!("cannot create {}", file.display()))?;
         }
 
         sync_directory(file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new(".")))
@@ -133,7 +133,7 @@ impl NewBackup {
 
 /// Writes a new snapshot of this server to a file.
 async fn receive(port: &AdminPort, file: &Path) -> anyhow::Result<()> {
-    let in_file = || format!("write {}", file.display());
+    let in_file = || format!("cannot write {}", file.display());
     let mut out = File::create(file).with_context(in_file)?;
     port.snapshot(|chunk| out.write_all(chunk).with_context(in_file)).await
 }

@@ -100,7 +100,7 @@ impl Network for RemoteNetwork {
         close(client).await;
 
         let written = written.or_else(|error| if is_without_reply(&error) { Ok(()) } else { Err(error) });
-        written.with_context(|| format!("write {PROMOTION_PATH} to the followed ensemble"))
+        written.with_context(|| format!("cannot write {PROMOTION_PATH} to the followed ensemble"))
     }
 
     async fn open(&self, servers: &str) -> Result<RemoteSession, RequestError> {

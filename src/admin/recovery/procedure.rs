@@ -96,7 +96,7 @@ pub fn recover(
         "Server {id} becomes the only voter. Keep the lost members stopped until it runs: together they could elect a leader.\n\
          To continue, type its id:"
     ))?;
-    let confirmation = console.read_line().context("read the confirmation")?;
+    let confirmation = console.read_line().context("cannot read the confirmation")?;
     ensure!(confirmation.trim() == id.to_string(), "not recovered: the confirmation is not {id}");
 
     // The epoch comes first. With the new membership alone, the member would lead in an epoch that the lost ones may have used.

@@ -35,14 +35,15 @@ impl LocalCertificates {
         if keys.file("client.pem").exists() {
             return Ok(keys);
         }
-        std::fs::create_dir_all(&keys.dir).with_context(|| format!("create {}", keys.dir.display()))?;
+        std::fs::create_dir_all(&keys.dir)
+            .with_context(|| format!("cannot create {}", keys.dir.display()))?;
         let until = SystemTime::now() + VALID;
-        let authority =
-            CertificateAuthority::new("quorate local", until).context("create a certificate authority")?;
+        let authority = CertificateAuthority::new("quorate local", until)
+            .context("cannot create a certificate authority")?;
         keys.write("ca.pem", &authority.certificate())?;
         for (serial, name) in [(1, "member"), (2, "client")] {
             let issued = authority.issue(&CertificateRequest { name, hosts: HOSTS, serial, until });
-            let issued = issued.with_context(|| format!("issue a certificate for {name}"))?;
+            let issued = issued.with_context(|| format!("cannot issue a certificate for {name}"))?;
             keys.write(&format!("{name}.pem"), &(issued.key + &issued.certificate))?;
         }
         Ok(keys)
@@ -56,7 +57,7 @@ impl LocalCertificates {
         let path = self.file(name);
         let file = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&path);
         let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
-        written.with_context(|| format!("write {}", path.display()))
+        written.with_context(|| format!("cannot write {}", path.display()))
     }
 
     /// Returns the settings of a member: TLS between members, and connections with or without TLS on the client and

@@ -150,7 +150,7 @@ pub(super) fn call<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::
         tokio::select! {
             done = work => done,
             pressed = tokio::signal::ctrl_c() => {
-                pressed.context("listen for Ctrl-C")?;
+                pressed.context("cannot listen for Ctrl-C")?;
                 Err(Interrupted.into())
             }
         }

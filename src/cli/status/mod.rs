@@ -70,7 +70,7 @@ pub fn run(args: &StatusArgs) -> anyhow::Result<ExitCode> {
 /// Runs a task on this thread, without waiting for unfinished name lookups.
 pub(super) fn block_on<T>(task: impl Future<Output = T>) -> anyhow::Result<T> {
     let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().context("start tasks")?;
+        tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start tasks")?;
     let result = runtime.block_on(task);
     runtime.shutdown_background();
     Ok(result)

@@ -30,7 +30,7 @@ pub(super) async fn take(cluster: &Cluster, name: &str, print: &Print) -> anyhow
         bail!("{name} has no spec.backup, which names the folder; `quorate snapshot save` needs none");
     }
     let schedules = Api::<CronJob>::namespaced(cluster.client.clone(), &cluster.namespace);
-    let schedule = schedules.get_opt(&format!("{name}-backup")).await.context("read the CronJob")?;
+    let schedule = schedules.get_opt(&format!("{name}-backup")).await.context("cannot read the CronJob")?;
     let schedule =
         schedule.with_context(|| format!("the operator has not created the CronJob {name}-backup yet"))?;
     let template = schedule.spec.clone().unwrap_or_default().job_template;
@@ -39,9 +39,9 @@ pub(super) async fn take(cluster: &Cluster, name: &str, print: &Print) -> anyhow
     metadata.owner_references = schedule.controller_owner_ref(&()).map(|owner| vec![owner]);
     let job = Job { metadata, spec: template.spec, status: None };
     let jobs = Api::<Job>::namespaced(cluster.client.clone(), &cluster.namespace);
-    let job = jobs.create(&PostParams::default(), &job).await.context("create the Job")?.name_any();
+    let job = jobs.create(&PostParams::default(), &job).await.context("cannot create the Job")?.name_any();
     let ended = await_condition(jobs, &job, |job: Option<&Job>| outcome(job).is_some());
-    let ended = ended.await.context("wait for the Job")?;
+    let ended = ended.await.context("cannot wait for the Job")?;
     print(&log(cluster, &job).await?)?;
     match outcome(ended.as_ref()) {
         Some("Complete") => Ok(()),
@@ -62,10 +62,10 @@ fn outcome(job: Option<&Job>) -> Option<&str> {
 async fn log(cluster: &Cluster, job: &str) -> anyhow::Result<String> {
     let pods = Api::<Pod>::namespaced(cluster.client.clone(), &cluster.namespace);
     let own = ListParams::default().labels(&format!("batch.kubernetes.io/job-name={job}"));
-    let pods_of_job = pods.list(&own).await.context("list the pods of the Job")?.items;
+    let pods_of_job = pods.list(&own).await.context("cannot list the pods of the Job")?.items;
     let last = pods_of_job.iter().max_by_key(|pod| pod.creation_timestamp());
     let Some(pod) = last else { return Ok(String::new()) };
-    pods.logs(&pod.name_any(), &LogParams::default()).await.context("read the log of the Job")
+    pods.logs(&pod.name_any(), &LogParams::default()).await.context("cannot read the log of the Job")
 }
 
 /// Returns an ensemble with the same spec that begins with a backup of this one.
@@ -91,7 +91,7 @@ pub(super) fn restored(
         "spec": without_empty(json!(spec)),
     });
     let note = format!("# Has no spec.backup yet: the folder of {name} must not be used by two ensembles.\n");
-    Ok(note + &serde_yaml::to_string(&resource).context("write the ensemble")?)
+    Ok(note + &serde_yaml::to_string(&resource).context("cannot write the ensemble")?)
 }
 
 /// Removes empty objects, which stand for defaults.

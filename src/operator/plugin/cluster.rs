@@ -39,18 +39,18 @@ pub(super) struct Cluster {
 impl Cluster {
     pub(super) async fn find(namespace: Option<String>, context: Option<String>) -> anyhow::Result<Cluster> {
         let config = match &context {
-            None => Config::infer().await.map_err(|error| anyhow!("find the cluster: {error}"))?,
+            None => Config::infer().await.map_err(|error| anyhow!("cannot find the cluster: {error}"))?,
             Some(name) => {
                 let options =
                     KubeConfigOptions { context: Some(name.clone()), ..KubeConfigOptions::default() };
-                let file = Kubeconfig::read().context("read the kubeconfig")?;
+                let file = Kubeconfig::read().context("cannot read the kubeconfig")?;
                 Config::from_custom_kubeconfig(file, &options)
                     .await
-                    .with_context(|| format!("use the context {name}"))?
+                    .with_context(|| format!("cannot use the context {name}"))?
             }
         };
         let namespace = namespace.unwrap_or_else(|| config.default_namespace.clone());
-        let client = Client::try_from(config).context("prepare the connection to the API server")?;
+        let client = Client::try_from(config).context("cannot prepare the connection to the API server")?;
         Ok(Cluster { client, namespace, context })
     }
 
@@ -59,20 +59,20 @@ impl Cluster {
     }
 
     pub(super) async fn ensemble(&self, name: &str) -> anyhow::Result<CoordinationEnsemble> {
-        let found = self.ensembles().get_opt(name).await.context("read the ensemble")?;
+        let found = self.ensembles().get_opt(name).await.context("cannot read the ensemble")?;
         found.with_context(|| format!("no ensemble {name} in the namespace {}", self.namespace))
     }
 
     pub(super) async fn change(&self, name: &str, patch: Value) -> anyhow::Result<()> {
         self.ensemble(name).await?;
         let changed = self.ensembles().patch(name, &PatchParams::default(), &Patch::Merge(&patch)).await;
-        changed.map(drop).with_context(|| format!("change the ensemble {name}"))
+        changed.map(drop).with_context(|| format!("cannot change the ensemble {name}"))
     }
 
     pub(super) async fn list(&self, form: &PrintFlags, print: &Print) -> anyhow::Result<()> {
         let text = async || -> anyhow::Result<String> {
             let ensembles =
-                self.ensembles().list(&ListParams::default()).await.context("list ensembles")?.items;
+                self.ensembles().list(&ListParams::default()).await.context("cannot list ensembles")?.items;
             Ok(match form.output {
                 None => tables::ensembles(&ensembles, &self.namespace),
                 Some(_) => tables::as_json(&ensembles)?,
@@ -86,7 +86,7 @@ impl Cluster {
         let mut changes =
             std::pin::pin!(watcher(self.ensembles(), watcher::Config::default()).default_backoff());
         while let Some(change) = changes.next().await {
-            change.context("watch ensembles")?;
+            change.context("cannot watch ensembles")?;
             let now = text().await?;
             if now != last {
                 print(&now)?;
@@ -119,7 +119,7 @@ impl Cluster {
         }
         let one = watcher::Config::default().fields(&format!("metadata.name={name}"));
         let mut changes = std::pin::pin!(watcher(self.ensembles(), one).default_backoff().applied_objects());
-        while let Some(ensemble) = changes.try_next().await.context("watch the ensemble")? {
+        while let Some(ensemble) = changes.try_next().await.context("cannot watch the ensemble")? {
             let now = text(&ensemble)?;
             if now != last {
                 print(&format!("\n{now}"))?;
@@ -146,10 +146,10 @@ impl Cluster {
         };
         let secrets = Api::<Secret>::namespaced(self.client.clone(), &self.namespace);
         let secret =
-            secrets.get(&format!("{name}-identity")).await.context("read the ensemble's identity")?;
+            secrets.get(&format!("{name}-identity")).await.context("cannot read the ensemble's identity")?;
         let token = secret.data.and_then(|mut data| data.remove("adminToken")).map(|bytes| bytes.0);
-        let token =
-            String::from_utf8(token.unwrap_or_default()).context("read the token for the admin port")?;
+        let token = String::from_utf8(token.unwrap_or_default())
+            .context("cannot read the token for the admin port")?;
         let port = ensemble.spec.network.ports.admin;
         let forward = Forward::open(self, &format!("pod/{leader}"), port).await?;
         let order = json!({"to": id});
@@ -169,7 +169,7 @@ impl Cluster {
     pub(super) async fn running_member(&self, name: &str) -> anyhow::Result<String> {
         let pods = Api::<Pod>::namespaced(self.client.clone(), &self.namespace);
         let own = ListParams::default().labels(&format!("{ENSEMBLE}={name}"));
-        let pods = pods.list(&own).await.context("list the pods of the ensemble")?.items;
+        let pods = pods.list(&own).await.context("cannot list the pods of the ensemble")?.items;
         let runs = |pod: &&Pod| {
             let mut containers =
                 pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
@@ -205,7 +205,7 @@ impl Cluster {
         let needs_tls = spec.tls.client == Some(ClientTls::Required);
         let port = if needs_tls { ports.secure_client } else { ports.client };
         let forward = Forward::open(self, &format!("service/{name}-client"), port).await?;
-        let program = std::env::current_exe().context("find this program")?;
+        let program = std::env::current_exe().context("cannot find this program")?;
         let mut shell = tokio::process::Command::new(program);
         // Under the name of the plugin, the program would take `shell` for this command of the plugin.
         let server = if needs_tls { forward.certified_address() } else { forward.address() };
@@ -215,17 +215,18 @@ impl Cluster {
         if let Some(file) = &issuers {
             shell.arg("--tls-ca").arg(file.path());
         }
-        let status = shell.args(arguments).status().await.context("start the shell")?;
+        let status = shell.args(arguments).status().await.context("cannot start the shell")?;
         Ok(exit_code(status))
     }
 
     /// Writes the CAs of the members' certificate to a file for the shell.
     async fn issuers(&self, name: &str) -> anyhow::Result<TemporaryFile> {
         let configs = Api::<ConfigMap>::namespaced(self.client.clone(), &self.namespace);
-        let discovery = configs.get(&format!("{name}-discovery")).await.context("read the addresses")?;
+        let discovery =
+            configs.get(&format!("{name}-discovery")).await.context("cannot read the addresses")?;
         let issuers = discovery.data.and_then(|mut data| data.remove("caCertificate"));
         let issuers = issuers.with_context(|| format!("the members of {name} have no certificate yet"))?;
-        TemporaryFile::create(&issuers).context("write the CA certificates for the shell")
+        TemporaryFile::create(&issuers).context("cannot write the CA certificates for the shell")
     }
 }
 

@@ -34,10 +34,10 @@ impl Forward {
         }
         command.args([target, &format!(":{port}")]);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
-        let mut kubectl = command.spawn().context("run kubectl port-forward")?;
-        let output = kubectl.stdout.take().context("read the output of kubectl")?;
+        let mut kubectl = command.spawn().context("cannot run kubectl port-forward")?;
+        let output = kubectl.stdout.take().context("cannot read the output of kubectl")?;
         let (mut output, mut line) = (BufReader::new(output), String::new());
-        output.read_line(&mut line).await.context("read the output of kubectl")?;
+        output.read_line(&mut line).await.context("cannot read the output of kubectl")?;
         let Some(port) = local_port(&line) else {
             bail!("kubectl cannot forward a port to {target}");
         };

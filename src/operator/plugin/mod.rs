@@ -33,8 +33,10 @@ pub type Print = dyn Fn(&str) -> anyhow::Result<()>;
 
 /// Runs a command of the plugin.
 pub fn run(args: PluginArgs, print: &Print) -> anyhow::Result<ExitCode> {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().context("start the runtime")?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .context("cannot start the runtime")?;
     runtime.block_on(async {
         let cluster = Cluster::find(args.namespace, args.context).await?;
         perform(&cluster, args.command, print).await

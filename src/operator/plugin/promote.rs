@@ -66,7 +66,7 @@ pub(super) async fn run(
     }));
     // The password reaches the pod through standard input, which no list of processes shows.
     let input = match &flags.source_auth_file {
-        Some(file) => File::open(file).with_context(|| format!("read {}", file.display()))?.into(),
+        Some(file) => File::open(file).with_context(|| format!("cannot read {}", file.display()))?.into(),
         None => Stdio::null(),
     };
     let mut kubectl = cluster.exec(&cluster.running_member(name).await?, "promote");
@@ -76,7 +76,7 @@ pub(super) async fn run(
         .stdin(input)
         .status()
         .await
-        .context("run kubectl exec")?;
+        .context("cannot run kubectl exec")?;
     if let Some(SourceSet { name, namespace, .. }) = stopped.filter(|_| status.success() && !flags.dry_run) {
         let sets = Api::<StatefulSet>::namespaced(cluster.client.clone(), &namespace);
         let scale = Patch::Merge(json!({"spec": {"replicas": 0}}));
@@ -126,7 +126,7 @@ async fn check_stop(
     let set = sets
         .get(name)
         .await
-        .with_context(|| format!("read {wanted} in the namespace {}", source.namespace))?;
+        .with_context(|| format!("cannot read {wanted} in the namespace {}", source.namespace))?;
     check_set(&set, source).with_context(|| format!("--stop {wanted}"))?;
     Ok(source.clone())
 }

@@ -61,7 +61,7 @@ pub(super) async fn run(cluster: &Cluster, name: &str, mode: Mode, print: &Print
          To continue, type the name of the ensemble:\n"
     ))?;
     let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer).context("read the confirmation")?;
+    std::io::stdin().read_line(&mut answer).context("cannot read the confirmation")?;
     ensure!(answer.trim() == name, "not recovered: the confirmation is not {name}");
 
     let epoch =
@@ -71,8 +71,10 @@ pub(super) async fn run(cluster: &Cluster, name: &str, mode: Mode, print: &Print
     let serving = timeout(SERVING_WAIT, await_condition(cluster.ensembles(), name, is_available)).await;
     let serving =
         serving.with_context(|| format!("{name} does not serve yet; see `kubectl quorate status {name}`"))?;
-    let status =
-        serving.context("watch the ensemble")?.and_then(|ensemble| ensemble.status).unwrap_or_default();
+    let status = serving
+        .context("cannot watch the ensemble")?
+        .and_then(|ensemble| ensemble.status)
+        .unwrap_or_default();
     ensure!(status.ensemble_id != order.ensemble_id, "not recovered: the quorum has returned by itself");
     print(&format!(
         "{name} serves again. The other members get their votes when their disks are filled.\n\

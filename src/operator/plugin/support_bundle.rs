@@ -59,7 +59,7 @@ pub(super) async fn write(cluster: &Cluster, name: &str, print: &Print) -> anyho
     }
     print(&document(&json!({"kind": "Events", "items": events(cluster, name).await?}))?)?;
     let api: Api<Pod> = Api::namespaced(cluster.client.clone(), &cluster.namespace);
-    let pods = api.list(&of(name)).await.context("list the pods")?.items;
+    let pods = api.list(&of(name)).await.context("cannot list the pods")?.items;
     for pod in pods {
         let container = Some(member::container_of(&pod).to_owned());
         let pod = member::without_application(pod);
@@ -102,11 +102,11 @@ pub(super) async fn events(cluster: &Cluster, name: &str) -> anyhow::Result<Vec<
     for resource in KINDS.iter().map(|kind| kind.resource()).chain([pod]) {
         let api: Api<DynamicObject> =
             Api::namespaced_with(cluster.client.clone(), &cluster.namespace, &resource);
-        let objects = api.list_metadata(&of(name)).await.context("list the ensemble's objects")?;
+        let objects = api.list_metadata(&of(name)).await.context("cannot list the ensemble's objects")?;
         names.extend(objects.items.iter().map(kube::ResourceExt::name_any));
     }
     let api: Api<Event> = Api::namespaced(cluster.client.clone(), &cluster.namespace);
-    let mut events = api.list(&ListParams::default()).await.context("list events")?.items;
+    let mut events = api.list(&ListParams::default()).await.context("cannot list events")?.items;
     events.retain(|event| event.involved_object.name.as_ref().is_some_and(|name| names.contains(name)));
     events.sort_by_key(tables::last_seen);
     Ok(events)
@@ -117,12 +117,12 @@ fn missing(what: &str, error: &kube::Error) -> anyhow::Result<String> {
 }
 
 fn document(object: &impl Serialize) -> anyhow::Result<String> {
-    let mut object = serde_json::to_value(object).context("write an object")?;
+    let mut object = serde_json::to_value(object).context("cannot write an object")?;
     if let Some(metadata) = object["metadata"].as_object_mut() {
         metadata.remove("managedFields");
     }
     hide(&mut object);
-    let text = serde_yaml::to_string(&object).context("write an object")?;
+    let text = serde_yaml::to_string(&object).context("cannot write an object")?;
     Ok(format!("---\n{text}"))
 }
 
