@@ -78,11 +78,14 @@ pub struct DiskIdentity {
 pub fn establish(config: &Config, layout: &Layout) -> Result<Option<DiskIdentity>, Failure> {
     let Some(files) = &config.identity else { return Ok(None) };
     let (ensemble_id, former_ids) = read_ensemble_ids(&files.ensemble_id)?;
+
     let path = config.data_dir.join(FILE);
     let mut content = content(&config.data_dir)?.max(content(&config.data_log_dir)?);
     let log_identity = log_volume::identity(config)?;
+    // A copied or recovered disk gets the current ensemble id before the ids are compared.
     let stored = read_current(&path, &ensemble_id, &former_ids)?;
     let (stored, recovery) = apply_recovery(stored, &ensemble_id, files, layout)?;
+
     // Why the data on this disk must not be used.
     let stale = match (&stored, &log_identity) {
         (Some(_), _) if recovery.is_some() => recovery,
@@ -97,9 +100,11 @@ pub fn establish(config: &Config, layout: &Layout) -> Result<Option<DiskIdentity
         }
         (None, Some(log_identity)) if self::content(&config.data_dir)? == DataContent::None => {
             check(log_identity, &ensemble_id, config)?;
+
             // The log without its snapshots is not a complete history.
             Some("the data volume is new, but the log volume is not")
         }
+        // Data of unknown origin is neither used nor moved: someone must decide what it is.
         (None, _) if content != DataContent::None => {
             return Err(Failure::WrongEnsemble(format!(
                 "{} holds data but no identity, so it is not known to belong to the ensemble {ensemble_id:?}: \
@@ -115,11 +120,14 @@ pub fn establish(config: &Config, layout: &Layout) -> Result<Option<DiskIdentity
         quarantine_data(layout, reason)?;
         content = DataContent::None;
     }
+
     let mut identity = match stored {
         Some(stored) if stale.is_none() => stored,
         _ => create(ensemble_id, config, path, stale)?,
     };
     log_volume::record_volume(&mut identity, log_identity.as_ref(), config)?;
+
+    // Choose the start mode. The token counts only for a disk that has never seen the ensemble's data.
     let bootstrap_voters = bootstrap_voters(files)?;
     let is_new = !identity.initialised && !identity.is_behind;
     identity.mode = match content {
@@ -131,6 +139,7 @@ pub fn establish(config: &Config, layout: &Layout) -> Result<Option<DiskIdentity
         }
         DataContent::EmptyTree | DataContent::None => StartMode::Join,
     };
+
     if identity.mode == StartMode::Bootstrap {
         identity.electorate = bootstrap_voters;
     } else {
@@ -329,8 +338,8 @@ fn read_current(
     Ok(stored)
 }
 
-/// Applies the order for a disk from before a recovery. The disk that it keeps gets a new epoch and the current ensemble id.
-/// Returns the identity, and for any other such disk why its data must not be used.
+/// Applies the recovery order, if there is one for this disk. The disk that the order keeps gets a new epoch and the
+/// current ensemble id. Returns the identity and, for every other disk, why its data must not be used.
 fn apply_recovery(
     stored: Option<DiskIdentity>,
     ensemble_id: &str,
@@ -338,11 +347,13 @@ fn apply_recovery(
     layout: &Layout,
 ) -> Result<(Option<DiskIdentity>, Option<&'static str>), Failure> {
     let Some(mut stored) = stored else { return Ok((None, None)) };
+
     let text = read_optional(files.retired.as_deref())?;
     let mut orders = text.lines().filter_map(RecoveryOrder::parse);
     match orders.find(|order| order.ensemble_id == stored.ensemble_id && order.ensemble_id != ensemble_id) {
         None => Ok((Some(stored), None)),
         Some(order) if order.kept == stored.incarnation => {
+            // The epoch comes before the new id, so that an interrupted start finds the order again.
             begin_epoch(layout, order.epoch)?;
             (stored.ensemble_id, stored.initialised, stored.is_behind) =
                 (ensemble_id.to_owned(), true, false);
@@ -364,9 +375,11 @@ fn parse(path: &Path, text: &str) -> Result<DiskIdentity, Failure> {
         let missing = || format!("{}: expected a line {key}=…, found {text:?}", path.display());
         line.map(str::to_owned).ok_or_else(|| Failure::InvalidData(missing()))
     };
+
     let id = value("id")?;
     let id =
         id.parse().map_err(|_| Failure::InvalidData(format!("{}: id={id} is no number", path.display())))?;
+
     Ok(DiskIdentity {
         ensemble_id: value("ensembleId")?,
         incarnation: value("incarnation")?,

@@ -1,7 +1,5 @@
 //! `quorate status`, run as a program on ensembles with missing members.
 //!
-//! In: members that run, are killed, or never were there. Out: the table, and the exit status.
-//!
 //! Invariants:
 //! * the exit status tells whether there is a quorum.
 //!
@@ -36,6 +34,7 @@ fn status_discovers_all_members_and_shows_a_dead_one() {
     members.iter_mut().for_each(|member| member.server.wait_until_serving());
     let addresses: Vec<String> = members.iter().map(|member| format!("127.0.0.1:{}", member.port)).collect();
     let one = ["--server", &addresses[0], "--admin", "0"];
+
     let (table, code) = status(&one);
     assert_eq!(code, 0, "{table}");
     let found = rows(&table);
@@ -104,11 +103,13 @@ fn status_lists_members_of_a_single_host_zoo_cfg_and_an_extra_server() {
         ports[0],
         members.collect::<String>()
     );
+
     let mut member = Server::spawn(&dir, &config, &["member unreachable"]);
     member.wait_for(&format!(":{}", ports[0]));
     let (other_dir, port) = (Dir::new(), free_port());
     let config = format!("dataDir={}\nclientPort={port}\nadmin.enableServer=false\n", other_dir.data());
     let mut outsider = Server::start(&other_dir, &config, &[]);
+
     let addresses = [ports[0], ports[1], ports[2], port].map(|port| format!("127.0.0.1:{port}"));
     let (table, code) = status(&["--server", &addresses.join(","), "--admin", &format!("127.0.0.1:{admin}")]);
     let found = rows(&table);
@@ -120,6 +121,7 @@ fn status_lists_members_of_a_single_host_zoo_cfg_and_an_extra_server() {
     assert_eq!(shown, named, "{table}");
     assert_eq!((found[0][..2].to_vec(), found[3][0]), (vec!["1", &addresses[0]], "-"), "{table}");
     assert!(table.contains("serves, but is not a member\n"), "{table}");
+
     member.kill();
     assert!(outsider.stop().success());
 }

@@ -1,7 +1,5 @@
 //! One connection to a server, with a session of its own.
 //!
-//! In: a server, requests. Out: replies, each with its latency.
-//!
 //! Invariants:
 //! * replies are matched with requests in order, since a server replies to a session in order;
 //! * buffered requests leave in one write.
@@ -88,6 +86,7 @@ impl Connection {
         let (received, out) = (BytesMut::new(), BytesMut::new());
         let mut connection = Connection { stream, received, out, sent: VecDeque::new(), xid: 0 };
         let mut request = Writer::new();
+
         // A ConnectRequest: protocol version, last zxid, timeout, session id, password.
         request.i32(0).i64(0).i32(SESSION_MS).i64(0).buffer(Some(&[0; 16]));
         connection.write(&framed(&request.finish())).await?;
@@ -96,6 +95,7 @@ impl Connection {
         response.i32("protocolVersion")?;
         ensure!(response.i32("timeOut")? > 0, "{server} refused the session");
         connection.authenticate(transport).await.with_context(|| format!("authenticate on {server}"))?;
+
         // Frees the buffer of the handshake, which an idle session does not need.
         connection.received = BytesMut::new();
         Ok(connection)
@@ -155,6 +155,8 @@ impl Connection {
                 self.append(sent, template, [number, 0]);
             }
             self.flush().await?;
+
+            // Wait for one reply, and take all others that have arrived with it.
             let mut frame = Some(self.frame().await?);
             while let Some(arrived) = frame {
                 if let ServerFrame::Reply { error, .. } = self.take(arrived)? {

@@ -1,7 +1,5 @@
 //! A load: connections that send requests without a pause, and their results.
 //!
-//! In: [`LoadArgs`]. Out: [`LoadResult`].
-//!
 //! Invariants:
 //! * each connection keeps a fixed number of requests in flight, so that the servers determine the rate;
 //! * nodes created by a load are removed at its end.
@@ -170,6 +168,8 @@ impl Load {
         let (servers, keys) = (Arc::clone(&nodes.servers), u64::from(args.keys));
         let data = vec![b'x'; args.size as usize];
         nodes.fill(&data).await?;
+
+        // Open every session before any of them sends, so that the load begins on all connections together.
         let state = LoadState::new();
         let (mut open, mut silent) = (Vec::new(), BTreeMap::new());
         for number in 0..u64::from(args.connections) {
@@ -186,12 +186,15 @@ impl Load {
             let work = ClientWorkload::new(args.mix.clone(), Arc::new(templates), keys, pipeline, number);
             open.push((connection, route, work));
         }
+
         for (server, error) in silent {
             let reason = error.root_cause();
             eprintln!(
                 "quorate bench: {server} opened no session ({reason}); using the next server for its share of the load"
             );
         }
+
+        // The watches are in place before the first write.
         let (mut running, watch) = (JoinSet::new(), Template::watch(&nodes.keys()));
         for number in 0..u64::from(args.watchers) {
             let (mut route, key) = (HostProvider::new(&servers, number), number % keys);
@@ -201,6 +204,7 @@ impl Load {
             watcher.bulk(&watch, std::iter::once(key), &[]).await.context("watch")?;
             running.spawn(worker::watch(watcher, route, (watch.clone(), key), Arc::clone(&state)));
         }
+
         for (connection, route, work) in open {
             running.spawn(worker::load(connection, route, work, Arc::clone(&state)));
         }

@@ -1,7 +1,5 @@
 //! The arguments of `quorate shell`.
 //!
-//! In: a command line, also in zkCli's form. Out: [`ShellArgs`].
-//!
 //! Invariants:
 //! * all arguments after the first word belong to the shell command.
 //!
@@ -103,6 +101,7 @@ pub fn translate_zkcli_options(args: Vec<OsString>) -> Vec<OsString> {
         ("-waitforconnection", "--wait-for-connection"),
         ("-client-configuration", "--client-configuration"),
     ];
+
     match args.get(1).and_then(|command| command.to_str()) {
         Some("shell") => {}
         Some("status") => {
@@ -111,6 +110,8 @@ pub fn translate_zkcli_options(args: Vec<OsString>) -> Vec<OsString> {
         }
         _ => return args,
     }
+
+    // The value of an option must not be taken for the first word of a command.
     let shell = ShellArgs::augment_args(clap::Command::new("shell"));
     let with_value = shell.get_opts().filter(|option| option.get_action().takes_values());
     let with_value = with_value.flat_map(|option| {
@@ -118,6 +119,7 @@ pub fn translate_zkcli_options(args: Vec<OsString>) -> Vec<OsString> {
         long.map(|name| format!("--{name}")).into_iter().chain(short.map(|name| format!("-{name}")))
     });
     let with_value: Vec<String> = with_value.collect();
+
     let mut adopted = Vec::new();
     let mut args = args.into_iter().peekable();
     adopted.extend(args.by_ref().take(2));
@@ -138,6 +140,7 @@ pub fn translate_zkcli_options(args: Vec<OsString>) -> Vec<OsString> {
         adopted.push(arg);
         adopted.extend(args.next_if(|_| takes_value));
     }
+
     adopted.extend(args);
     adopted
 }

@@ -1,7 +1,5 @@
 //! The session of a shell, which may be closed and opened again.
 //!
-//! In: servers. Out: a client, its watches and credentials.
-//!
 //! Invariants:
 //! * credentials and watches end with their session.
 //!

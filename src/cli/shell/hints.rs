@@ -1,8 +1,6 @@
 //! Advice for interactive users, in addition to zkCli's texts: probable mistakes in a command, and reasons for its
 //! failure.
 //!
-//! In: a command, its failure, the servers. Out: sentences.
-//!
 //! Invariants:
 //! * scripts get only zkCli's texts and exit codes.
 //!
@@ -101,6 +99,7 @@ pub fn hint_for_error(
         Ok(_) => return None,
         Err(failure) => failure,
     };
+
     let text = match failure.code.as_deref() {
         Some("ConnectionLoss") if verb == Verb::Reconfig => {
             "a reconfig that removes the leader closes all connections: `config` shows whether it took effect"

@@ -1,7 +1,5 @@
 //! Formats results and errors like ZooKeeper's zkCli.
 //!
-//! In: stats, ACLs, watch events and errors of a client. Out: text, without a line break at its end.
-//!
 //! Invariants:
 //! * output that scripts read has the format of zkCli 3.9.
 //!
@@ -190,6 +188,7 @@ pub fn error(error: &Error, path: &str) -> CommandError {
         // The client's error type is non-exhaustive. Other errors are shown with the client's own message.
         other => return format!("{other}: {path}").into(),
     };
+
     failure(code, path)
 }
 

@@ -1,7 +1,5 @@
 //! The measurements of one round.
 //!
-//! In: a [`Group`] of rows, a product, a place. Out: a value for each row.
-//!
 //! Invariants:
 //! * each group starts a fresh ensemble, and stops it at its end;
 //! * a value records whether a snapshot was taken during the measurement, and whether the host disturbed it.
@@ -160,24 +158,29 @@ async fn once(running: &Running, args: LoadArgs, time: Duration) -> anyhow::Resu
 
 async fn loads(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(Row, Value)>> {
     let running = Running::start(product, place).await?;
+    // Warm up with all kinds of operations, so that a JVM has compiled its hot code.
     let mixed = LoadArgs { server: running.hosts(), ..load("read=4,set=2,create=1,delete=1", 64, 16) };
     let mut mixed = Load::start(&mixed).await?;
     mixed.pass(MIXED).await?;
     mixed.stop().await?;
+
     let mut found = Vec::new();
     let reads = cell(&running, load("read", 64, 16)).await?;
     found.push((Row::Reads, reads.rate()));
     found.push((Row::CpuPerRead, reads.cpu_us()));
+
     found.push((Row::Sets, cell(&running, load("set", 64, 16)).await?.rate()));
     found.push((Row::Creates, cell(&running, load("create", 64, 16)).await?.rate()));
     let mostly_reads = cell(&running, load("read=9,set=1", 64, 16)).await?;
     found.push((Row::MostlyReads, mostly_reads.rate()));
     found.push((Row::MostlyReadsP99, mostly_reads.latency_ms(0.99)));
+
     found.extend(lone_writer(&running, THOROUGH).await?);
     found.push((Row::SetsPipelined, cell(&running, load("set", 1, 16)).await?.rate()));
     let watched = LoadArgs { keys: 1, watchers: 1_000, ..load("set", 1, 16) };
     let watched = cell(&running, watched).await?;
     found.push((Row::Events, watched.value(watched.measured.event_rate())));
+
     running.stop().await?;
     Ok(found)
 }
@@ -238,6 +241,7 @@ async fn open(hosts: &str, count: u64) -> anyhow::Result<Vec<Connection>> {
 
 async fn sessions(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(Row, Value)>> {
     let running = Running::start(product, place).await?;
+
     // The first sessions cost a server additional memory, which is not part of the result.
     for connection in open(&running.hosts(), PARALLEL_CONNECTIONS).await? {
         connection.close().await?;
@@ -295,15 +299,18 @@ async fn tree(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(R
     let mut running = Running::start(product, place).await?;
     fill(&running.hosts(), 1_000).await?;
     settle(&running).await?;
+
     let without = |number: f64| Value { number, has_snapshot: false, is_disturbed: false };
     let during = |number: f64| Value { has_snapshot: true, ..without(number) };
     let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
     let filled = mib(running.rss_bytes()?);
     let (stall_ms, peak) = during_snapshot(&running).await?;
+
     let restart = running.restart().await?;
     settle(&running).await?;
     let restarted = mib(running.rss_bytes()?);
     running.stop().await?;
+
     Ok(vec![
         (Row::Filled, without(filled)),
         (Row::SnapshotPeak, during(mib(peak) / filled)),
@@ -321,12 +328,15 @@ async fn during_snapshot(running: &Running) -> anyhow::Result<(f64, u64)> {
     };
     let before = names(&running.snapshots()?);
     let is_new = |files: &BTreeSet<(PathBuf, u64)>| names(files).iter().any(|path| !before.contains(path));
+
     let mut load = Load::start(&LoadArgs { server: running.hosts(), ..load("set", 16, 4) }).await?;
     let (begun, mut peak) = (Instant::now(), 0);
     let mut is_taken = false;
     let mut last = (running.snapshot_files()?, Instant::now());
+
     // The maximum latency since the last change of the files belongs to the snapshot if they change again.
     let (mut stall, mut since) = (Duration::ZERO, Duration::ZERO);
+
     while !is_taken || last.1.elapsed() < WHOLE_AFTER {
         ensure!(begun.elapsed() < SNAPSHOT_WAIT, "no snapshot was taken within {SNAPSHOT_WAIT:?}");
         load.pass(LOOK_EVERY).await?;
@@ -342,6 +352,7 @@ async fn during_snapshot(running: &Running) -> anyhow::Result<(f64, u64)> {
         }
         is_taken = is_taken || is_new(&running.snapshots()?);
     }
+
     load.stop().await?;
     Ok((stall.as_secs_f64() * 1e3, peak))
 }
@@ -350,11 +361,15 @@ async fn during_snapshot(running: &Running) -> anyhow::Result<(f64, u64)> {
 async fn scale(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(Row, Value)>> {
     let running = Running::start(product, place).await?;
     let beside = Baseline { product, place: EnsembleSetup { dir: place.dir.join("small"), ..*place } };
+
     // A million children below one parent: the keys.
     let mut found = beside.loss(&running, 1_000_000, [Row::WideReads, Row::WideCreates]).await?;
+
     fill(&running.hosts(), 4_000).await?;
     settle(&running).await?;
     found.extend(beside.loss(&running, KEYS, [Row::LargeReads, Row::LargeCreates]).await?);
+
+    // Set the watches, and keep their sessions alive during the measurement.
     let state = LoadState::new();
     let mut kept = JoinSet::new();
     for (number, mut connection) in (0..).zip(open(&running.hosts(), WATCHING).await?) {
@@ -363,6 +378,7 @@ async fn scale(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(
         kept.spawn(keep(connection, Arc::clone(&state)));
     }
     found.extend(beside.loss(&running, KEYS, [Row::WatchedReads, Row::WatchedCreates]).await?);
+
     state.enter(LoadPhase::Stopped);
     join(kept, "a session's task").await?;
     running.stop().await?;

@@ -1,7 +1,5 @@
 //! Four-letter words: commands in the first four bytes of a connection.
 //!
-//! In: a word, and the state of the server. Out: a text, after which the connection is closed.
-//!
 //! Invariants:
 //! * a reply is identical to ZooKeeper's, except for the version;
 //! * the reply to a word that is not allowed says so.
@@ -94,6 +92,7 @@ pub async fn answer(word: FourLetterWord, argument: &[u8], clients: &ClientPort)
     if !clients.context.four_letter.allows(word.name()) {
         return format!("{} is not executed because it is not in the whitelist.\n", word.name());
     }
+
     match word {
         FourLetterWord::Ruok => "imok".to_owned(),
         FourLetterWord::Envi => {
@@ -188,6 +187,7 @@ fn figures(report: &StatusReport, clients: &ClientPort) -> String {
         report.mode(),
         report.node_count()
     );
+
     if let ServerState::Leading(_) = report.status() {
         let [last, min, max] = stats.proposal_sizes.all();
         writeln!(text, "Proposal sizes last/min/max: {last}/{min}/{max}")

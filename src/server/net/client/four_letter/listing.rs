@@ -1,7 +1,5 @@
 //! The four-letter words that list connections, sessions, ephemeral nodes and watches.
 //!
-//! In: lists of connections, sessions, nodes and watches. Out: texts in ZooKeeper's format.
-//!
 //! Invariants:
 //! * a list that would be too long is replaced by one line that says so.
 //!
@@ -38,12 +36,14 @@ fn write_session(text: &mut String, connection: &ConnectionInfo) {
     let crate::net::client::connection_stats::ConnectionKind::Session(granted) = activity.kind else {
         return;
     };
+
     let (session, timeout) = (granted.session.0, granted.timeout.0);
     let (operation, since) = (activity.operation(), connection.since.wall_ms);
     write!(text, ",sid=0x{session:x},lop={operation},est={since},to={timeout}").expect(TAKES);
     if let Some(latest) = activity.latest.filter(|latest| latest.xid >= 0) {
         write!(text, ",lcxid=0x{:x}", latest.xid).expect(TAKES);
     }
+
     let zxid = activity.latest.map_or(-1, |latest| latest.zxid.0);
     let latency = &activity.latency;
     write!(
@@ -62,6 +62,7 @@ fn write_session(text: &mut String, connection: &ConnectionInfo) {
 /// decides.
 pub fn dump(clients: &ClientPort, expiries: Option<Expiries>, now: Now) -> String {
     let mut text = "SessionTracker dump:\n".to_owned();
+
     match expiries {
         Some(expiries) => {
             let sets = expiries.into_iter().map(|(at, sessions)| {
@@ -77,6 +78,7 @@ pub fn dump(clients: &ClientPort, expiries: Option<Expiries>, now: Now) -> Strin
             }
         }
     }
+
     text.push_str("ephemeral nodes dump:\n");
     match connection_lists::ephemerals(clients) {
         Ok(ephemerals) => {
@@ -87,6 +89,7 @@ pub fn dump(clients: &ClientPort, expiries: Option<Expiries>, now: Now) -> Strin
         }
         Err(error @ ListTooLong) => writeln!(text, "{error}").expect(TAKES),
     }
+
     text.push_str("Connections dump:\n");
     let mut sets: BTreeMap<Millis, Vec<String>> = BTreeMap::new();
     for connection in connection_lists::connections(clients) {
