@@ -377,8 +377,9 @@ fn parse(path: &Path, text: &str) -> Result<DiskIdentity, Failure> {
     };
 
     let id = value("id")?;
-    let id =
-        id.parse().map_err(|_| Failure::InvalidData(format!("{}: id={id} is no number", path.display())))?;
+    let id = id
+        .parse()
+        .map_err(|_| Failure::InvalidData(format!("{}: id={id} is not a number", path.display())))?;
 
     Ok(DiskIdentity {
         ensemble_id: value("ensembleId")?,

@@ -173,7 +173,7 @@ impl Load {
     pub async fn stop(mut self) -> anyhow::Result<()> {
         self.stop.cancel();
         while let Some(ended) = self.clients.join_next().await {
-            ended.context("a client's task")??;
+            ended.context("a client task failed")??;
         }
         Ok(())
     }

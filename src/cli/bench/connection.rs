@@ -90,11 +90,15 @@ impl Connection {
         // A ConnectRequest: protocol version, last zxid, timeout, session id, password.
         request.i32(0).i64(0).i32(SESSION_MS).i64(0).buffer(Some(&[0; 16]));
         connection.write(&framed(&request.finish())).await?;
-        let response = connection.frame().await.with_context(|| format!("open a session on {server}"))?;
+        let response =
+            connection.frame().await.with_context(|| format!("cannot open a session on {server}"))?;
         let mut response = Reader::new(response);
         response.i32("protocolVersion")?;
         ensure!(response.i32("timeOut")? > 0, "{server} refused the session");
-        connection.authenticate(transport).await.with_context(|| format!("authenticate on {server}"))?;
+        connection
+            .authenticate(transport)
+            .await
+            .with_context(|| format!("cannot authenticate on {server}"))?;
 
         // Frees the buffer of the handshake, which an idle session does not need.
         connection.received = BytesMut::new();
@@ -111,7 +115,7 @@ impl Connection {
                 Some(ErrorCode::AuthFailed) => anyhow::anyhow!("wrong user or password"),
                 _ => anyhow::anyhow!("the server replied with {}", name_of(error)),
             })?;
-            let answer = Reader::new(answer).buffer("token")?.context("the server has no SASL")?;
+            let answer = Reader::new(answer).buffer("token")?.context("the server does not support SASL")?;
             token = exchange.step(&answer).map_err(anyhow::Error::msg)?;
         }
         Ok(())
@@ -213,7 +217,7 @@ impl Connection {
 
     /// Decodes a frame, and matches a reply with its request.
     pub fn take(&mut self, mut frame: Bytes) -> anyhow::Result<ServerFrame> {
-        ensure!(frame.len() >= REPLY_HEADER_BYTES, "reply of only {} bytes", frame.len());
+        ensure!(frame.len() >= REPLY_HEADER_BYTES, "reply too short: {} bytes", frame.len());
         let (xid, _zxid, error) = (frame.get_i32(), frame.get_i64(), frame.get_i32());
         if xid == EVENT_XID {
             return Ok(ServerFrame::Event);
@@ -223,8 +227,8 @@ impl Connection {
     }
 
     pub async fn close(mut self) -> anyhow::Result<()> {
-        let closed = self.request(Op::CloseSession, |body| body).await.context("close the session")?;
-        closed.map(drop).map_err(|error| anyhow::anyhow!("close the session: {}", name_of(error)))
+        let closed = self.request(Op::CloseSession, |body| body).await.context("cannot close the session")?;
+        closed.map(drop).map_err(|error| anyhow::anyhow!("cannot close the session: {}", name_of(error)))
     }
 
     /// Registers a request as in flight, and returns its xid.
@@ -245,8 +249,8 @@ pub fn name_of(error: i32) -> String {
 pub async fn keep(mut connection: Connection, state: Arc<LoadState>) -> anyhow::Result<()> {
     let third = Duration::from_millis(u64::from(SESSION_MS.unsigned_abs()) / 3);
     while timeout(third, state.stopped()).await.is_err() {
-        let done = connection.request(Op::Ping, |body| body).await.context("ping")?;
-        done.map_err(|error| anyhow::anyhow!("ping: {}", name_of(error)))?;
+        let done = connection.request(Op::Ping, |body| body).await.context("ping failed")?;
+        done.map_err(|error| anyhow::anyhow!("ping failed: {}", name_of(error)))?;
     }
     connection.close().await
 }

@@ -201,7 +201,7 @@ impl Load {
             let opened = route.open().await;
             let connected = u64::from(args.connections) + number;
             let (mut watcher, _) = opened.map_err(|error| args.explain_refusal(error, connected))?;
-            watcher.bulk(&watch, std::iter::once(key), &[]).await.context("watch")?;
+            watcher.bulk(&watch, std::iter::once(key), &[]).await.context("cannot set a watch")?;
             running.spawn(worker::watch(watcher, route, (watch.clone(), key), Arc::clone(&state)));
         }
 
@@ -217,7 +217,7 @@ impl Load {
             () = tokio::time::sleep(time) => return Ok(()),
             ended = self.running.join_next() => ended,
         };
-        ended.context("the load has no clients")?.context("a client's task")??;
+        ended.context("the load has no clients")?.context("a client task failed")??;
         anyhow::bail!("a client stopped before the end of the load")
     }
 
@@ -252,7 +252,7 @@ impl Load {
         self.state.enter(LoadPhase::Stopped);
         let mut counts = Counts::default();
         while let Some(ended) = self.running.join_next().await {
-            counts.add(&ended.context("a client's task")??);
+            counts.add(&ended.context("a client task failed")??);
         }
         self.nodes.remove().await?;
         Ok(LoadResult { counts, time, longest })

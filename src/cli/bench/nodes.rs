@@ -143,7 +143,7 @@ pub async fn make(connection: &mut Connection, path: &str, flags: i32) -> anyhow
         Acl::encode_list(&Acl::open(), body);
         body.i32(flags)
     });
-    let made = made.await?.map_err(|error| anyhow!("create {path}: {}", name_of(error)))?;
+    let made = made.await?.map_err(|error| anyhow!("cannot create {path}: {}", name_of(error)))?;
     let path = Reader::new(made).string("path")?.context("the reply to create has no path")?;
     ensure!(path.starts_with('/'), "the reply to create has the invalid path {path:?}");
     Ok(path)

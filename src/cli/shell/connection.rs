@@ -59,7 +59,9 @@ impl Connection {
         self.tunnel = tunnel;
         let client = match self.servers.chroot.as_str() {
             "" => client,
-            chroot => client.chroot(chroot).map_err(|_| format!("the chroot {chroot} is not a path"))?,
+            chroot => {
+                client.chroot(chroot).map_err(|_| format!("the chroot {chroot} is not a valid path"))?
+            }
         };
         self.watches = Some(Watches::new(&client, self.screen.clone()));
         self.current.send_replace(Some(client));

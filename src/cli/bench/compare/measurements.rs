@@ -208,7 +208,7 @@ fn share(hand: u64, count: u64) -> impl Iterator<Item = u64> {
     (hand..count).step_by(usize::try_from(PARALLEL_CONNECTIONS).expect("a small number"))
 }
 
-/// Waits for all tasks, and returns their results. `what` names a task in an error.
+/// Waits for all tasks, and returns their results. `what` is the message for a task that fails.
 async fn join<T: 'static>(
     mut tasks: JoinSet<anyhow::Result<T>>,
     what: &'static str,
@@ -236,7 +236,7 @@ async fn open(hosts: &str, count: u64) -> anyhow::Result<Vec<Connection>> {
             anyhow::Ok(open)
         });
     }
-    Ok(join(hands, "a task that connects").await?.into_iter().flatten().collect())
+    Ok(join(hands, "a connect task failed").await?.into_iter().flatten().collect())
 }
 
 async fn sessions(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(Row, Value)>> {
@@ -255,7 +255,7 @@ async fn sessions(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Ve
     let grown = running.rss_bytes()?.saturating_sub(rss);
     let has_snapshot = running.snapshots()? != before;
     state.enter(LoadPhase::Stopped);
-    join(kept, "a session's task").await?;
+    join(kept, "a session task failed").await?;
     running.stop().await?;
     let number = grown as f64 / SESSIONS as f64 / 1_024.0;
     Ok(vec![(Row::Session, Value { number, has_snapshot, is_disturbed: false })])
@@ -279,7 +279,7 @@ async fn fill(hosts: &str, parents: u64) -> anyhow::Result<()> {
             connection.close().await
         });
     }
-    join(hands, "a task that fills").await.map(drop)
+    join(hands, "a task that creates nodes failed").await.map(drop)
 }
 
 /// Waits until no snapshot is being written.
@@ -374,13 +374,13 @@ async fn scale(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(
     let mut kept = JoinSet::new();
     for (number, mut connection) in (0..).zip(open(&running.hosts(), WATCHING).await?) {
         let watch = Template::watch(&format!("/bench/{}", digits(number)));
-        connection.bulk(&watch, 0..WATCHES / WATCHING, &[]).await.context("watch")?;
+        connection.bulk(&watch, 0..WATCHES / WATCHING, &[]).await.context("cannot set a watch")?;
         kept.spawn(keep(connection, Arc::clone(&state)));
     }
     found.extend(beside.loss(&running, KEYS, [Row::WatchedReads, Row::WatchedCreates]).await?);
 
     state.enter(LoadPhase::Stopped);
-    join(kept, "a session's task").await?;
+    join(kept, "a session task failed").await?;
     running.stop().await?;
     Ok(found)
 }
