@@ -1,4 +1,5 @@
 """zk.py HOSTS get|ls PATH: prints the data of a node, or its children, one on each line. Retries if the connection is lost."""
+import logging
 import sys
 from pathlib import Path
 
@@ -9,6 +10,9 @@ kit.in_venv()
 
 from kazoo.client import KazooClient  # noqa: E402
 from kazoo.exceptions import NoNodeError  # noqa: E402
+
+# kazoo warns of each lost connection, which is expected here.
+logging.getLogger("kazoo").setLevel(logging.ERROR)
 
 hosts, command, path = sys.argv[1:]
 client = KazooClient(hosts, command_retry={"max_tries": 8})
