@@ -3,7 +3,7 @@
 //! Invariants:
 //! * a sentence names the setting, and contains no data of nodes and no id of an ACL.
 //!
-//! See also: when this runs (`source_monitor`), `skipACL`, which only a write can show (`cli::promote`).
+//! See also: when this runs (`source_monitor`), `skipACL`, which only a write can show (`admin::promote`).
 
 use std::collections::BTreeSet;
 

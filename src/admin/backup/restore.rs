@@ -188,7 +188,7 @@ mod tests {
         let of_download = |kind| anyhow::Error::new(io::Error::from(kind)).context("write").context("read");
         let of_data = |kind| {
             let source = Arc::new(io::Error::from(kind));
-            anyhow::Error::new(Error::Io { doing: "write", path: PathBuf::new(), source })
+            anyhow::Error::new(Error::Io { operation: "write", path: PathBuf::new(), source })
         };
         for error in [of_download, of_data] {
             assert!(is_disk_full(&error(io::ErrorKind::StorageFull)));

@@ -8,7 +8,7 @@
 //! * a pause ends within `syncLimit`, at worst by closing the connections, as after the loss of any leader;
 //! * only the id that an administrator has announced to the standby promotes it, so that no client of the source can.
 //!
-//! See also: the protocol (`zab::standby`), the command that writes the txn (`cli::promote`).
+//! See also: the protocol (`zab::standby`), the command that writes the txn (`admin::promote`).
 
 use tracing::{info, warn};
 

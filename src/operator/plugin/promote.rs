@@ -6,7 +6,7 @@
 //! * only a StatefulSet whose pods are in `bootstrap.follow.servers` is stopped, and only after the promotion;
 //! * stopping deletes no volume.
 //!
-//! See also: the promotion itself (`cli::promote`).
+//! See also: the promotion itself (`admin::promote`).
 
 use std::collections::BTreeSet;
 use std::fs::File;
