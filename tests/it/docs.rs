@@ -452,6 +452,27 @@ fn tests_of_the_guarantees_exist() {
 }
 
 #[test]
+fn code_map_has_every_crate_with_its_dependencies() {
+    let page = Page::read("docs/internals/architecture.md");
+    let table = page.text.lines().skip_while(|line| !line.starts_with("| Crate |")).skip(2);
+    let rows = table.take_while(|line| line.starts_with('|'));
+    let documented: BTreeMap<String, BTreeSet<String>> = rows
+        .map(|row| (quoted(cell(row, 0)).collect(), quoted(cell(row, 2)).map(str::to_owned).collect()))
+        .collect();
+
+    let dependencies = |manifest: &String| {
+        let text = source(manifest);
+        let section = text.lines().skip_while(|line| *line != "[dependencies]").skip(1);
+        let own = section
+            .take_while(|line| !line.starts_with('['))
+            .filter_map(|line| line.strip_prefix("quorate-"));
+        let names = own.map(|line| line.chars().take_while(char::is_ascii_lowercase).collect()).collect();
+        (manifest.split('/').nth(1).unwrap().to_owned(), names)
+    };
+    assert_eq!(documented, files("src", "/Cargo.toml").iter().map(dependencies).collect());
+}
+
+#[test]
 fn source_files_in_the_internals_exist() {
     let pages: Vec<Page> = files("docs/internals", ".md").iter().map(|path| Page::read(path)).collect();
     let named = pages.iter().flat_map(Page::lines).filter(|line| line.block.is_none());
