@@ -1,0 +1,56 @@
+# shellcheck shell=bash
+# Functions with which the test scripts install third-party programs. Each does nothing if its result is there, and is safe to
+# call from two processes.
+tools_home=${XDG_CACHE_HOME:-$HOME/.cache}/quorate-tools
+
+# skip REASON: ends a script that cannot run on this machine. `tests/run` counts the status 77 as skipped.
+skip() { echo "skipped: $*" >&2; exit 77; }
+
+# locked NAME COMMAND...: runs a command while no other process runs one under this name.
+locked() {
+  mkdir -p "$tools_home/locks"
+  (flock 9; "${@:2}" 9>&-) 9>"$tools_home/locks/$1"
+}
+
+# install_packages PACKAGE...: installs the Debian packages that are missing.
+install_packages() {
+  local missing=() sudo=() package
+  for package; do
+    [ "$(dpkg-query -Wf '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] || missing+=("$package")
+  done
+  [ ${#missing[@]} -gt 0 ] || return 0
+  command -v apt-get >/dev/null || skip "no apt-get to install ${missing[*]}"
+  if [ "$(id -u)" != 0 ]; then
+    command -v sudo >/dev/null || skip "neither root nor sudo to install ${missing[*]}"
+    sudo=(sudo)
+  fi
+  locked apt "${sudo[@]}" apt-get update -q >/dev/null
+  locked apt "${sudo[@]}" env DEBIAN_FRONTEND=noninteractive \
+    apt-get -o DPkg::Lock::Timeout=600 install -qy --no-install-recommends "${missing[@]}" >/dev/null
+}
+
+# need COMMAND[:PACKAGE]...: installs the Debian package of each missing command; by default it has the command's name.
+need() {
+  local one
+  for one; do command -v "${one%%:*}" >/dev/null || install_packages "${one##*:}"; done
+}
+
+# need_seaweedfs: puts `weed`, the S3 store of the tests of backups, on the PATH.
+need_seaweedfs() {
+  local version=4.18
+  local prefix=$tools_home/seaweedfs-$version
+  if [ ! -x "$prefix/bin/weed" ]; then
+    command -v micromamba >/dev/null || skip "no micromamba to install SeaweedFS from conda-forge"
+    locked conda micromamba create -qy -p "$prefix" -c conda-forge "seaweedfs=$version"
+  fi
+  export PATH=$PATH:$prefix/bin
+}
+
+# need_go: installs Go, which since version 1.21 downloads the toolchain that a go.mod asks for. Debian 12 has only 1.19.
+need_go() {
+  local version
+  export PATH=$PATH:/usr/local/go/bin GOTOOLCHAIN=auto
+  need go:golang-go
+  version=$(go env GOVERSION)
+  printf '%s\n' go1.21 "$version" | sort -CV || skip "Go 1.21 or newer is required, but $(command -v go) is $version"
+}
