@@ -1,4 +1,6 @@
-# Runs the tests that need nothing beside the project.
+# Runs `tests/run` on Debian, in a privileged container: some tests mount file systems or make network namespaces.
+#
+# It omits `e2e`: the cluster of tests/kube needs the machine itself, with version 1 control groups.
 name: tests
 
 on:
@@ -14,18 +16,22 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  quick:
+  tests:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
+      - uses: ./.github/actions/setup
       - uses: actions/cache@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
         with:
           path: |
-            ~/.cargo/registry
+            /usr/local/cargo/registry
+            ~/.cache/quorate-tools
             target
           key: tests-${{ hashFiles('Cargo.lock') }}
-      - run: tests/run --quick
+      - run: tests/run --omit e2e

@@ -1,0 +1,18 @@
+name: setup
+description: Installs Go and micromamba, the two programs that tests/run cannot install on Debian 12.
+runs:
+  using: composite
+  steps:
+    # The checkout belongs to another user than the container's root.
+    - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      shell: bash
+    - run: rustup component add clippy rustfmt
+      shell: bash
+    - uses: actions/setup-go@924ae3a1cded613372ab5595356fb5720e22ba16 # v6.5.0
+      with:
+        go-version-file: tests/kube/controlplane/go.mod
+        cache-dependency-path: tests/kube/controlplane/go.sum
+    - uses: mamba-org/setup-micromamba@add3a49764cedee8ee24e82dfde87f5bc2914462 # v2.0.7
+      with:
+        micromamba-binary-path: /usr/local/bin/micromamba
+        init-shell: none
