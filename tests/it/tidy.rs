@@ -103,7 +103,7 @@ const EXCEPTIONS: &[(&str, &str, &str, &str)] = &[
     ("words", "tests/it/tidy.rs", "", "contains the words that it searches for"),
     ("words", "tests/it/full_disk.rs", "#[ignore", "needs root, and has its own part of `tests/run`"),
     ("phrases", "tests/it/tidy", "", "contains the phrases that it searches for"),
-    ("phrases", "docs/contributing.md", "", "the glossary lists them"),
+    ("phrases", "docs/internals/style.md", "", "the glossary lists them"),
     ("machine", "tests/it/tidy.rs", "", "contains the paths that it searches for"),
     ("sleep", "tests/kube/", "", "polls a component until it is up, and pauses before restarting one"),
     ("sleep", "tests/e2e/sessions.rs", "", "the pause of ZooKeeper's client before it connects again"),

@@ -5,7 +5,7 @@
 //! Invariants:
 //! * a phrase inside a longer word is allowed.
 //!
-//! See also: the words to use instead (the glossary in `docs/contributing.md`).
+//! See also: the words to use instead (the glossary in `docs/internals/style.md`).
 
 use super::source::{Source, Violation};
 
