@@ -243,9 +243,9 @@ mod tests {
             (port(PortKind::Client), "zoo.cfg:1: clientPort=1: expected a port", 20),
             (port(PortKind::Election), "/c/dynamic: server.3=h:7: expected a port", 14),
             (port(PortKind::Admin), "default: admin.serverPort=7: expected a port", 4),
-            (file("/c/dynamic"), "zoo.cfg:4: dynamicConfigFile=/c/dynamic: expected a file", 2),
+            (file("/c/dynamic"), "zoo.cfg:4: dynamicConfigFile=/c/dynamic: expected a readable file", 2),
             (file("/d/myid"), "zoo.cfg:2: dataDir=/d: expected a directory", 3),
-            (file("/elsewhere"), "read /elsewhere: ", 2),
+            (file("/elsewhere"), "cannot read /elsewhere: ", 2),
             (locked("/d/log/x"), "zoo.cfg:3: dataLogDir=/d/log: expected a directory", 21),
         ] {
             let named = failure.with_setting(&raw, ServerId(3));
