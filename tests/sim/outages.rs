@@ -194,7 +194,7 @@ impl World {
     }
 
     /// Changes one byte of a tree in memory.
-    fn corrupt_tree(&mut self, slot: Slot) {
+    pub fn corrupt_tree(&mut self, slot: Slot) {
         let Some(running) = &self.servers[slot.0].running else { return };
         let delta = running.replica.service().tree.write(|tree| {
             let mut body = tree.image().to_body().to_vec();

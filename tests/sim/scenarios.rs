@@ -13,16 +13,19 @@ mod foreign_disks;
 mod memberships;
 mod service;
 mod standbys;
+mod wrong_trees;
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use quorate_base::Zxid;
 use quorate_core::replica::Event;
+use quorate_core::replica::prepare::Switch;
 use quorate_core::session::SessionMode;
 use quorate_zab::effects::ServerState;
 
 use crate::faults::{FaultKind, FaultPlan, FrozenLeader, Growth};
+use crate::files::EmptyDisk;
 use crate::nemesis::Crash;
 use crate::network::{Side, Slot};
 use crate::queue::Micros;
@@ -166,6 +169,15 @@ impl World {
             }
         }
         panic!("the scenario never reaches the point where a leader has a tail: nobody writes to it in time");
+    }
+
+    /// Replaces a server's disk by an empty one, so that it joins like a new server.
+    fn wipe_disk(&mut self, slot: Slot) {
+        self.crash(slot, Crash::Kill);
+        let seed = self.rng.next_u64();
+        self.servers[slot.0].replace_disk(seed, EmptyDisk::IsFilledFirst);
+        self.invariants.on_disk_replaced(&mut self.observed, slot);
+        self.start(slot);
     }
 
     fn status(&self, slot: Slot) -> Option<ServerState> {
@@ -541,4 +553,58 @@ fn damaged_file_is_detected_and_restored_from_peers() {
     }
     // A flipped bit may be in a file that no start reads, so a single variant may find nothing.
     assert!(replaced.get() > 0 || !tier::is_ci(), "no start found damage");
+}
+
+#[test]
+fn vote_is_withdrawn_when_its_candidate_loses_its_disk() {
+    for variant in variants(6) {
+        // With a long limit, voters that wait for their candidate are too late.
+        let setup = Setup { servers: 5, init_limit_ticks: 50, ..setup_of(5, variant) };
+        run_with_setup(setup, "lost candidate", variant, |world| {
+            // One server adopts the vote for the longest log. Two of five are no quorum, so that round goes on.
+            let (candidate, _, others) = world.leave_uncommitted_tail();
+            world.start(candidate);
+            world.start(others[0]);
+            world.run_for_ms(100);
+
+            world.wipe_disk(candidate);
+            world.run_for_ms(100);
+            others.iter().for_each(|slot| world.start(*slot));
+            world.run_for_ms(700);
+            assert!(world.leader().is_some(), "liveness: the vote for a lost log delays the election");
+        });
+    }
+}
+
+#[test]
+fn snapshot_of_a_leader_that_was_read_only_has_no_uncommitted_txn() {
+    for variant in variants(4) {
+        let (local_sessions, read_only) = (SessionMode::LocalUpgrading, Switch::On);
+        let setup = Setup {
+            local_sessions,
+            read_only,
+            commit_log_count: 20,
+            snapshot_every: 40,
+            ..setup_of(3, variant)
+        };
+        run_with_setup(setup, "snapshot after read-only mode", variant, |world| {
+            // One server falls so far behind that it needs a snapshot.
+            let (_, others) = world.await_service();
+            let lagging = others[0];
+            world.crash(lagging, Crash::Kill);
+            (0..5).for_each(|_| drop(world.await_service()));
+
+            // Alone after its restart, the former leader shows readers its whole log.
+            let (leader, _, _) = world.leave_uncommitted_tail();
+            world.start(leader);
+            world.wait_until("it is in read-only mode", |world| {
+                world.servers[leader.0].running.as_ref().is_some_and(|running| running.is_read_only)
+            });
+
+            let snapshots = world.syncs.snapshots;
+            world.start(lagging);
+            world.await_service();
+            assert!(world.syncs.snapshots > snapshots, "no snapshot was sent");
+        });
+    }
 }

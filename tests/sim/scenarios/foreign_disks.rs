@@ -9,7 +9,6 @@
 //! See also: disks that are replaced by empty ones, one at a time (`disks`).
 
 use super::{run_scenario, setup_of};
-use crate::files::EmptyDisk;
 use crate::invariants::Invariants;
 use crate::nemesis::Crash;
 use crate::network::Slot;
@@ -63,15 +62,6 @@ impl World {
     }
 }
 
-/// Replaces a server's disk by an empty one, so that it joins like a new server.
-fn wipe_disk(world: &mut World, slot: Slot) {
-    world.crash(slot, Crash::Kill);
-    let seed = world.rng.next_u64();
-    world.servers[slot.0].replace_disk(seed, EmptyDisk::IsFilledFirst);
-    world.invariants.on_disk_replaced(&mut world.observed, slot);
-    world.start(slot);
-}
-
 #[test]
 fn disk_of_a_former_ensemble_is_refused() {
     for variant in variants(12) {
@@ -118,7 +108,7 @@ fn disk_of_a_former_ensemble_is_refused() {
             }
 
             world.await_service();
-            wipe_disk(world, old); // as its log message recommends
+            world.wipe_disk(old); // as its log message recommends
             world.await_service();
         });
     }
@@ -152,7 +142,7 @@ fn disk_that_missed_a_restore_is_refused() {
             }
 
             world.await_service();
-            wipe_disk(world, old);
+            world.wipe_disk(old);
             world.await_service();
         });
     }

@@ -49,15 +49,20 @@ impl World {
         running.iter().for_each(|slot| self.start(*slot));
     }
 
-    /// Adds the two servers that are not members.
-    fn grow(&mut self) {
-        self.await_service();
+    /// Waits until the two servers that are not members follow the leader.
+    fn await_newcomers(&mut self) {
         let follows = |world: &World, slot: Slot| {
             matches!(world.status(slot), Some(ServerState::Following(..) | ServerState::Observing(..)))
         };
         self.wait_until("the newcomers follow", |world| {
             [Slot(3), Slot(4)].iter().all(|slot| follows(world, *slot))
         });
+    }
+
+    /// Adds the two servers that are not members.
+    fn grow(&mut self) {
+        self.await_service();
+        self.await_newcomers();
         let lines = [4, 5].map(|id| Setup::line(ServerId(id)));
         for _ in 0..20 {
             if self.observed.ensemble().voters().count() < 5 {
@@ -206,6 +211,37 @@ fn configured_membership_wins_when_reconfig_is_disabled() {
             let configured = world.setup.ensemble().lines().join(" ");
             assert!(found == configured, "membership: {configured} is configured, and {found} is effective");
             world.start(slot);
+        });
+    }
+}
+
+#[test]
+fn member_with_an_uncommitted_reconfig_follows_a_leader_of_the_old_membership() {
+    for variant in variants(6) {
+        run_growth_scenario("uncommitted reconfig", variant, |world| {
+            let (leader, others) = world.await_service();
+            let (members, newcomers) = others.split_at(2);
+            world.await_newcomers();
+
+            // Only the leader logs a reconfig that replaces both other members.
+            let joining = [4, 5].map(|id| Setup::line(ServerId(id))).join(",");
+            let leaving = [0, 1].map(|index| world.servers[members[index].0].id.to_string()).join(",");
+            world.clients[0].workload.enqueue(Request::Reconfig { joining, leaving });
+            world.wait_until("the leader proposes the reconfig", |world| {
+                world.observed.server(leader).written.txns.last().is_some_and(|txn| txn.ensemble().is_some())
+            });
+            others.iter().for_each(|slot| world.crash(*slot, Crash::Kill));
+            world.run_for_ms(50);
+            world.crash(leader, Crash::Kill);
+
+            // The newcomers stay down, so the next leader has no quorum of the proposed membership.
+            members.iter().for_each(|slot| world.start(*slot));
+            world.await_service();
+            world.start(leader);
+            world.wait_until("the former leader follows", |world| {
+                matches!(world.status(leader), Some(ServerState::Following(..)))
+            });
+            newcomers.iter().for_each(|slot| world.start(*slot));
         });
     }
 }
