@@ -21,8 +21,9 @@ install_packages() {
   [ ${#missing[@]} -gt 0 ] || return 0
   command -v apt-get >/dev/null || skip "no apt-get to install ${missing[*]}"
   if [ "$(id -u)" != 0 ]; then
-    command -v sudo >/dev/null || skip "neither root nor sudo to install ${missing[*]}"
-    sudo=(sudo)
+    # The parts of tests/run are in the background, where a prompt for a password would stop them.
+    sudo=(sudo --non-interactive)
+    "${sudo[@]}" true 2>/dev/null || skip "installing ${missing[*]} needs root, or sudo without a prompt: run sudo -v first"
   fi
   locked apt "${sudo[@]}" apt-get update -q >/dev/null
   locked apt "${sudo[@]}" env DEBIAN_FRONTEND=noninteractive \
