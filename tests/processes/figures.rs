@@ -15,8 +15,8 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-use crate::ensemble::{Ensemble, free_ports, leader_of, mode};
-use crate::{fresh_directory, idle};
+use crate::ensemble::{free_ports, leader_of, mode};
+use crate::fresh_directory;
 
 /// Number of elections that are measured.
 const ELECTIONS: usize = 20;
@@ -32,46 +32,7 @@ pub async fn run(program: &Path) -> anyhow::Result<()> {
         elections[0].as_millis(),
         elections[ELECTIONS - 1].as_millis()
     );
-
-    let (sessions, bytes) = idle::measure(program).await?;
-    println!("| Memory of an idle session, of {sessions} | {:.1} KiB |", bytes as f64 / 1024.0);
-
-    for size in [1, 3] {
-        let members = if size == 1 { "one member" } else { "three members" };
-        let dir = fresh_directory("figures")?;
-        let ensemble = Ensemble::start(program, &dir, size).await?;
-        for (mix, name) in [("read", "Reads"), ("set", "Sets of 100 bytes")] {
-            let measured = bench(program, &ensemble.hosts(), mix).await?;
-            println!("| {name}, 64 connections × 16, {members} | {measured} |");
-        }
-    }
     Ok(())
-}
-
-/// Returns the last line of the output of `quorate bench`.
-async fn bench(program: &Path, hosts: &str, mix: &str) -> anyhow::Result<String> {
-    let output = Command::new(program)
-        .args([
-            "bench",
-            "--connections",
-            "64",
-            "--pipeline",
-            "16",
-            "--server",
-            hosts,
-            "--size",
-            "100",
-            "--mix",
-            mix,
-        ])
-        .output()
-        .await
-        .context("cannot run bench")?;
-
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    ensure!(output.status.success(), "bench: {text}{}", String::from_utf8_lossy(&output.stderr));
-    let line = text.lines().last().context("bench printed nothing")?;
-    Ok(line.to_owned())
 }
 
 /// Returns the times from `kill -9` of the leader of `quorate local` to the next leader, ascending.

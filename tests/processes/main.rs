@@ -4,8 +4,7 @@
 //! minute of kills of a single member, a minute in which three members move to TLS, the start of a hundred guests, half
 //! a minute of kills of the leader, and a minute in which members are killed, frozen and emptied in turn. `… -- turns`
 //! runs only the last one, for three minutes; `… -- secured` only the move to TLS; `… -- guests` measures what two
-//! hundred guests cost the members; `… -- figures` measures elections and throughput, and prints rows for the table in
-//! the docs.
+//! hundred guests cost the members; `… -- figures` measures elections, and prints a row for the table in the docs.
 
 mod alone;
 mod ensemble;
