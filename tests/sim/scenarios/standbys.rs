@@ -5,7 +5,7 @@
 //! Invariants:
 //! * a scenario that does not reach its point fails.
 //!
-//! See also: standbys under the faults of every seed (`setup`), with real sockets (`tests/it/standbys`).
+//! See also: standbys under the faults of every seed (`setup`), with real sockets (`tests/it/standbys.rs`).
 
 mod client;
 mod world;
