@@ -10,8 +10,8 @@
 use super::edits::{edit, fails, pick, seeds};
 use crate::base::rng::Rng;
 
-/// Seeds of a plain `cargo test`. `tests/run --all` adds new ones.
-const SEEDS: std::ops::Range<u64> = 0..12;
+/// Seeds of a plain `cargo test`. `tests/run operator-model` runs more.
+const SEEDS: std::ops::Range<u64> = 0..2;
 
 /// Returns the lines of a story.
 fn story(seed: u64) -> Vec<String> {

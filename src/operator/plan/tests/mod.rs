@@ -30,20 +30,27 @@ use world::{Network, World};
 #[test]
 fn plan_scripts_match_golden_files() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/scripts/plan");
-    let mut stories = 0;
-    for entry in fs::read_dir(folder).expect("the scripts are there") {
-        let path = entry.expect("a folder can be read").path();
-        let script = fs::read_to_string(&path).expect("a script can be read");
-        let (story, expected) = script.split_once("---\n").unwrap_or((&script, ""));
-        let trace = run(story);
-        if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
-            fs::write(&path, format!("{story}---\n{trace}")).expect("a script can be written");
-        } else {
-            assert!(expected == trace, "{}:\n--- expected\n{expected}--- actual\n{trace}", path.display());
+    let entries = fs::read_dir(folder).expect("the scripts are there");
+    let paths: Vec<_> = entries.map(|entry| entry.expect("a folder can be read").path()).collect();
+    assert!(paths.len() >= 8, "scripts are missing");
+
+    // On one thread, the scripts would take longer than all other tests of this crate together.
+    std::thread::scope(|scope| {
+        for path in &paths {
+            scope.spawn(|| check_script(path));
         }
-        stories += 1;
+    });
+}
+
+fn check_script(path: &std::path::Path) {
+    let script = fs::read_to_string(path).expect("a script can be read");
+    let (story, expected) = script.split_once("---\n").unwrap_or((&script, ""));
+    let trace = run(story);
+    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+        fs::write(path, format!("{story}---\n{trace}")).expect("a script can be written");
+    } else {
+        assert!(expected == trace, "{}:\n--- expected\n{expected}--- actual\n{trace}", path.display());
     }
-    assert!(stories >= 8, "scripts are missing");
 }
 
 #[test]
