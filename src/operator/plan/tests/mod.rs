@@ -1,6 +1,7 @@
 //! Runs the scripts in `tests/scripts/plan`. Each is a story of specs, faults and time, followed by the trace of its plans.
 //!
 //! In: scripts. Out: traces, which must match the text below `---`; `UPDATE_GOLDENFILES=1` writes them instead.
+//! `QUORATE_PLAN_SCRIPT=growth` runs only that script.
 //!
 //! Invariants:
 //! * the same observed state gives the same plan, with at most one disruptive action;
@@ -30,6 +31,10 @@ use world::{Network, World};
 #[test]
 fn plan_scripts_match_golden_files() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/scripts/plan");
+    if let Ok(name) = std::env::var("QUORATE_PLAN_SCRIPT") {
+        return check_script(format!("{folder}/{name}.txt").as_ref());
+    }
+
     let entries = fs::read_dir(folder).expect("the scripts are there");
     let paths: Vec<_> = entries.map(|entry| entry.expect("a folder can be read").path()).collect();
     assert!(paths.len() >= 8, "scripts are missing");
