@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 
-use super::{ByteChunks, EnsembleConfig, Epoch, ServerId, Zxid};
+use super::{ByteChunks, DiskState, EnsembleConfig, Epoch, OldFiles, Zxid};
 
 /// The number of a write, from 1 in each process. Writes become durable in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -23,21 +23,6 @@ pub struct Epochs {
     pub accepted: Epoch,
     /// The last epoch whose initial history is on this disk (`currentEpoch`). Never decreases.
     pub current: Epoch,
-}
-
-/// A record that this disk may lack txns that its server has acknowledged: the disk was emptied, has lost its log or a part of
-/// it, or has a history that the ensemble does not have. The server has no vote until a leader has replaced the history.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct IncompleteHistory {
-    /// The leader that is replacing the history, or has refused it.
-    pub leader: ServerId,
-    /// The epoch of that leader. Below the current epoch of the disk if the leader has refused the history.
-    pub epoch: Epoch,
-}
-
-impl IncompleteHistory {
-    /// Data was lost on this disk, and no leader is replacing it yet.
-    pub const LOST: IncompleteHistory = IncompleteHistory { leader: ServerId::NOBODY, epoch: Epoch(0) };
 }
 
 /// A record that this disk has, or has had, the data of another ensemble, its source.
@@ -73,8 +58,7 @@ pub enum Write {
     Epochs(Epochs),
     /// Removes every txn above this zxid from the log. Never below the newest snapshot.
     Truncate(Zxid),
-    /// Replaces the whole history with a snapshot from the leader. Older logs and snapshots are removed once it is
-    /// durable.
+    /// Replaces the whole history with a snapshot from the leader.
     Replace {
         /// The last txn included in the snapshot.
         zxid: Zxid,
@@ -82,6 +66,8 @@ pub enum Write {
         body: Bytes,
         /// Digest of the tree at `zxid`.
         digest: u64,
+        /// What happens to older logs and snapshots once it is durable.
+        old: OldFiles,
     },
     /// Replaces the stored membership.
     Ensemble {
@@ -90,8 +76,8 @@ pub enum Write {
         /// Text of a proposed membership that is not committed yet; `None` if there is none.
         proposed: Option<String>,
     },
-    /// Records that the history is incomplete, so that the server has no vote. `None` removes the record.
-    Incomplete(Option<IncompleteHistory>),
+    /// Replaces the state of the disk, once all earlier txns are durable.
+    State(DiskState),
     /// Replaces the record about a followed ensemble.
     Source(SourceRecord),
 }
@@ -141,6 +127,9 @@ pub enum DiskSpace {
 /// Checks whether a txn with this zxid can be applied.
 pub type CheckTxn = fn(Zxid, &Bytes) -> Result<(), String>;
 
+/// Applies txns to a copy of a snapshot's tree, or to the empty tree. An error describes the first digest that differs.
+pub type VerifyDigests<T> = fn(Option<&T>, &[(Zxid, Bytes)]) -> Result<(), String>;
+
 /// Decodes snapshots and txns for `storage`, to which they are opaque. At a start, the snapshot is decoded to `T` while the
 /// log is still being read.
 #[derive(Clone, Debug)]
@@ -150,6 +139,7 @@ pub struct StateDecoder<T> {
     pub read: fn(RecoveredSnapshot) -> Result<T, String>,
     /// Validates each txn of the log.
     pub check: CheckTxn,
+    pub verify: VerifyDigests<T>,
 }
 
 impl StateDecoder<ByteChunks> {
@@ -159,6 +149,7 @@ impl StateDecoder<ByteChunks> {
             empty: Bytes::from_static(empty),
             read: |snapshot| Ok(snapshot.body),
             check: |_, _| Ok(()),
+            verify: |_, _| Ok(()),
         }
     }
 }
@@ -183,15 +174,16 @@ pub struct Recovered<T = ByteChunks> {
     pub snapshot: Option<RecoveredSnapshot<T>>,
     /// Every txn after the snapshot, in order and without a gap inside an epoch. All of them can be applied.
     pub txns: Vec<(Zxid, Bytes)>,
-    /// Whether the server may vote. `false` for an empty disk without a vote: its zxid is -1 until it has synced from a
-    /// leader.
-    pub may_vote: bool,
+    /// The stored state, or the damage that this start has found.
+    pub state: DiskState,
+    /// On a damaged disk, the last txn that it is known to have had; otherwise 0.
+    pub reached: Zxid,
     /// Text of the stored membership; `None` if there is only that of the configuration file.
     pub ensemble_current: Option<String>,
     /// Text of the stored proposed membership; `None` if there is none.
     pub ensemble_proposed: Option<String>,
-    /// Whether the history is incomplete; then the server has no vote.
-    pub incomplete: Option<IncompleteHistory>,
+    /// The version of a later stored membership that is missing or unreadable; `None` if there is none.
+    pub ensemble_lost: Option<Zxid>,
     /// The record about a followed ensemble; `None` if this disk has never had the data of one.
     pub source: Option<SourceRecord>,
 }
@@ -201,7 +193,7 @@ impl<T> Recovered<T> {
     pub fn last_zxid(&self) -> Zxid {
         let of_snapshot = self.snapshot.as_ref().map(|snapshot| snapshot.zxid);
         let of_log = self.txns.last().map(|(zxid, _)| *zxid);
-        let empty = if self.may_vote { Zxid::ZERO } else { Zxid::NONE };
+        let empty = if self.state.condition.is_whole() { Zxid::ZERO } else { Zxid::NONE };
         of_log.or(of_snapshot).unwrap_or(empty)
     }
 }

@@ -6,8 +6,10 @@
 mod address;
 pub mod byte_chunks;
 mod digest_algorithm;
+mod disk_state;
 pub mod durable;
 pub mod ensemble_config;
+mod history;
 pub mod id;
 pub mod metrics;
 pub mod path;
@@ -22,10 +24,12 @@ pub mod wire;
 
 pub use byte_chunks::ByteChunks;
 pub use digest_algorithm::DigestAlgorithm;
+pub use disk_state::{DiskCondition, DiskState, DiskSummary, OldFiles};
 pub use durable::{
-    CheckTxn, Compression, DiskSpace, Epochs, IncompleteHistory, LogPosition, Recovered, RecoveredSnapshot,
+    CheckTxn, Compression, DiskSpace, Epochs, LogPosition, Recovered, RecoveredSnapshot,
     SourceRecord, StateDecoder, TxnBatch, Write, WriteSeq,
 };
 pub use ensemble_config::{Address, EnsembleConfig, EnsembleConfigError, Member, MemberRole, PeerAddress};
+pub use history::{Branch, Continuity, HistoryId, Lineage, Origin};
 pub use id::{ConnId, Epoch, LinkId, ServerId, SessionId, Zxid};
 pub use time::{LogThrottle, Millis, Now};

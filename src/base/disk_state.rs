@@ -1,0 +1,115 @@
+//! The state of a disk: whether it has everything that its server has acknowledged, and which history.
+//!
+//! See also: the transitions (`docs/internals/disks.md`), the proof (`quorate-storage`), the vote (`quorate-zab`).
+
+use std::fmt;
+
+use crate::{Epoch, Lineage, ServerId, Zxid};
+
+/// Whether a disk has every txn that its server has acknowledged, and if not, why.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub enum DiskCondition {
+    /// It has. Only such a disk has a vote.
+    #[default]
+    Whole,
+    /// It has no data, and may replace a disk that had. Never stored.
+    Empty,
+    /// Its log was declared temporary, and is gone.
+    LogLost,
+    /// It has the backup that an ensemble begins with, but another disk may have later writes.
+    Restored,
+    /// Its files are intact, but may lack txns: a leader is filling it, or its log was cut.
+    Incomplete,
+    /// Files are missing or unreadable.
+    Damaged,
+    /// Its tree contradicts the digest in a txn.
+    WrongTree,
+    /// The ensemble of this leader does not continue its history. While `epoch` is below the current epoch of the disk, the
+    /// server cannot join.
+    Foreign { leader: ServerId, epoch: Epoch },
+}
+
+/// The stored state of a disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub struct DiskState {
+    pub condition: DiskCondition,
+    /// `None` if no Quorate leader has named the history.
+    pub lineage: Option<Lineage>,
+}
+
+/// A disk, as other servers compare it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskSummary {
+    pub condition: DiskCondition,
+    /// Its current epoch.
+    pub epoch: Epoch,
+    /// The last txn that it has, or is known to have had; 0 for none.
+    pub last: Zxid,
+}
+
+/// What happens to the files of a history that a snapshot replaces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OldFiles {
+    /// They are deleted: the new history continues them.
+    Deleted,
+    /// They become `superseded-N.*`, of which only a few copies stay: the new history may continue them.
+    Superseded,
+    /// They become `replaced-N.*`: the new history does not continue them.
+    Replaced,
+    /// They move to `damaged-N`.
+    Damaged,
+}
+
+impl DiskCondition {
+    pub fn is_whole(self) -> bool {
+        self == DiskCondition::Whole
+    }
+
+    /// Returns the name in reports and files.
+    pub fn name(self) -> &'static str {
+        match self {
+            DiskCondition::Whole => "Whole",
+            DiskCondition::Empty => "Empty",
+            DiskCondition::LogLost => "LogLost",
+            DiskCondition::Restored => "Restored",
+            DiskCondition::Incomplete => "Incomplete",
+            DiskCondition::Damaged => "Damaged",
+            DiskCondition::WrongTree => "WrongTree",
+            DiskCondition::Foreign { .. } => "Foreign",
+        }
+    }
+
+    /// Parses the text that `Display` writes.
+    pub fn parse(text: &str) -> Option<DiskCondition> {
+        use DiskCondition::{Damaged, Empty, Foreign, Incomplete, LogLost, Restored, Whole, WrongTree};
+        if let ["Foreign", leader, epoch] = text.split(' ').collect::<Vec<_>>()[..] {
+            return Some(Foreign { leader: ServerId(leader.parse().ok()?), epoch: Epoch(epoch.parse().ok()?) });
+        }
+        let plain = [Whole, Empty, LogLost, Restored, Incomplete, Damaged, WrongTree];
+        plain.into_iter().find(|condition| condition.name() == text)
+    }
+}
+
+impl fmt::Display for DiskCondition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())?;
+        if let DiskCondition::Foreign { leader, epoch } = self {
+            write!(f, " {leader} {epoch}")?;
+        }
+        Ok(())
+    }
+}
+
+impl DiskSummary {
+    /// Returns the order of histories, as in an election. A disk that is not whole may lack the initial history of its
+    /// current epoch, so only its txns count.
+    pub fn rank(&self) -> (Epoch, Zxid) {
+        (if self.condition.is_whole() { self.epoch } else { self.last.epoch() }, self.last)
+    }
+}
+
+impl fmt::Display for DiskSummary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} up to {} in epoch {}", self.condition.name(), self.last, self.epoch)
+    }
+}

@@ -1,0 +1,195 @@
+//! The identity of a history of txns, and whether one history continues another.
+//!
+//! Invariants:
+//! * a missing id means unknown, never foreign;
+//! * two disks with the same id differ only in txns that one has not received yet, or that were never committed.
+//!
+//! See also: the origins (`docs/internals/disks.md`).
+
+use std::fmt;
+
+use crate::rng::Rng;
+use crate::{Epoch, Zxid};
+
+/// The id of a history. It changes with a restore, a recovery and a promotion.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HistoryId(pub u64);
+
+/// The point at which a history has left another one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Branch {
+    /// `None` if the other history had no id.
+    pub predecessor: Option<HistoryId>,
+    /// The last txn that both have.
+    pub zxid: Zxid,
+}
+
+/// How a history began.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// With the empty tree of a new ensemble.
+    Empty,
+    /// It had txns before a leader gave it an id, and may have another id on other disks.
+    Unknown,
+    /// With a backup, which has no id.
+    Restore,
+    Recovery(Branch),
+    Promotion(Branch),
+}
+
+/// The id of a history, and its origin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Lineage {
+    pub id: HistoryId,
+    /// The last epoch before the first leader with this id.
+    pub epoch: Epoch,
+    pub origin: Origin,
+}
+
+/// Whether another history has every committed txn of a disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Continuity {
+    Continues,
+    /// The other history has left that of the disk before its last txn.
+    Branched,
+    Foreign,
+    /// The ids do not decide it.
+    Unknown,
+}
+
+impl HistoryId {
+    /// Returns an id that is the same wherever it is derived from the same numbers.
+    pub fn derive(parts: impl IntoIterator<Item = u64>) -> HistoryId {
+        HistoryId(parts.into_iter().fold(0, |hash, part| Rng::new(hash ^ part).next_u64()))
+    }
+
+    fn parse(text: &str) -> Option<HistoryId> {
+        u64::from_str_radix(text, 16).ok().map(HistoryId)
+    }
+}
+
+impl Lineage {
+    /// Returns where this history has left its predecessor; `None` if it has none.
+    pub fn branch(&self) -> Option<Branch> {
+        match self.origin {
+            Origin::Recovery(branch) | Origin::Promotion(branch) => Some(branch),
+            Origin::Empty | Origin::Unknown | Origin::Restore => None,
+        }
+    }
+
+    /// Parses the text that `Display` writes.
+    pub fn parse(text: &str) -> Option<Lineage> {
+        let branch = |predecessor: &str, zxid: &str| {
+            let predecessor = if predecessor == "-" { None } else { Some(HistoryId::parse(predecessor)?) };
+            let zxid = u64::from_str_radix(zxid.strip_prefix("0x")?, 16).ok()?;
+            Some(Branch { predecessor, zxid: Zxid(zxid.cast_signed()) })
+        };
+
+        let words: Vec<&str> = text.split(' ').collect();
+        let [id, epoch, origin @ ..] = &words[..] else { return None };
+        let origin = match origin {
+            ["empty"] => Origin::Empty,
+            ["unknown"] => Origin::Unknown,
+            ["restore"] => Origin::Restore,
+            ["recovery", predecessor, zxid] => Origin::Recovery(branch(predecessor, zxid)?),
+            ["promotion", predecessor, zxid] => Origin::Promotion(branch(predecessor, zxid)?),
+            _ => return None,
+        };
+        Some(Lineage { id: HistoryId::parse(id)?, epoch: Epoch(epoch.parse().ok()?), origin })
+    }
+
+    /// Returns whether a leader may have given this id to `other`, since its own disk had none.
+    fn may_rename(&self, other: &Lineage) -> bool {
+        self.origin == Origin::Unknown && self.epoch >= other.epoch
+    }
+}
+
+impl Continuity {
+    /// Compares the history of a disk whose last txn is `last` with another one.
+    pub fn of(own: Option<Lineage>, last: Zxid, other: Option<Lineage>) -> Continuity {
+        if last <= Zxid::ZERO {
+            return Continuity::Continues;
+        }
+        let (Some(own), Some(other)) = (own, other) else { return Continuity::Unknown };
+
+        match other.branch().filter(|branch| branch.predecessor == Some(own.id)) {
+            _ if own.id == other.id => Continuity::Continues,
+            Some(branch) if last <= branch.zxid => Continuity::Continues,
+            Some(_) => Continuity::Branched,
+            None if own.may_rename(&other) || other.may_rename(&own) => Continuity::Unknown,
+            None => Continuity::Foreign,
+        }
+    }
+}
+
+impl fmt::Display for HistoryId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+impl fmt::Display for Branch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.predecessor {
+            Some(predecessor) => write!(f, "{predecessor} {}", self.zxid),
+            None => write!(f, "- {}", self.zxid),
+        }
+    }
+}
+
+impl fmt::Display for Lineage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {} ", self.id, self.epoch)?;
+        match self.origin {
+            Origin::Empty => f.write_str("empty"),
+            Origin::Unknown => f.write_str("unknown"),
+            Origin::Restore => f.write_str("restore"),
+            Origin::Recovery(branch) => write!(f, "recovery {branch}"),
+            Origin::Promotion(branch) => write!(f, "promotion {branch}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lineage(id: u64, epoch: u32, origin: Origin) -> Option<Lineage> {
+        Some(Lineage { id: HistoryId(id), epoch: Epoch(epoch), origin })
+    }
+
+    fn from(predecessor: u64) -> Branch {
+        Branch { predecessor: Some(HistoryId(predecessor)), zxid: Zxid(50) }
+    }
+
+    #[test]
+    fn successor_continues_a_disk_only_up_to_its_branch() {
+        let (own, successor) = (lineage(1, 0, Origin::Empty), lineage(2, 1_000, Origin::Recovery(from(1))));
+        assert_eq!(Continuity::of(own, Zxid(99), own), Continuity::Continues);
+        assert_eq!(Continuity::of(own, Zxid(50), successor), Continuity::Continues);
+        assert_eq!(Continuity::of(own, Zxid(51), successor), Continuity::Branched);
+        assert_eq!(Continuity::of(successor, Zxid(9), own), Continuity::Foreign);
+    }
+
+    #[test]
+    fn missing_or_later_id_is_unknown_and_never_foreign() {
+        let (first, named) = (lineage(1, 0, Origin::Empty), lineage(2, 7, Origin::Unknown));
+        for (own, other) in [(None, first), (first, None), (first, named), (named, first)] {
+            assert_eq!(Continuity::of(own, Zxid(9), other), Continuity::Unknown, "{own:?} {other:?}");
+        }
+        assert_eq!(Continuity::of(named, Zxid(9), lineage(3, 1_000, Origin::Restore)), Continuity::Foreign);
+        assert_eq!(Continuity::of(first, Zxid(9), lineage(3, 0, Origin::Empty)), Continuity::Foreign);
+        assert_eq!(Continuity::of(first, Zxid::ZERO, None), Continuity::Continues);
+    }
+
+    #[test]
+    fn lineage_round_trips_as_text() {
+        let unnamed = Branch { predecessor: None, ..from(0) };
+        let branches = [Origin::Recovery(from(u64::MAX)), Origin::Promotion(unnamed)];
+        for origin in [Origin::Empty, Origin::Unknown, Origin::Restore].into_iter().chain(branches) {
+            let text = lineage(7, 3, origin).unwrap().to_string();
+            assert_eq!(Lineage::parse(&text), lineage(7, 3, origin), "{text}");
+        }
+        assert_eq!(Lineage::parse("7 3 recovery"), None);
+    }
+}
