@@ -83,7 +83,10 @@ impl DiskCondition {
     pub fn parse(text: &str) -> Option<DiskCondition> {
         use DiskCondition::{Damaged, Empty, Foreign, Incomplete, LogLost, Restored, Whole, WrongTree};
         if let ["Foreign", leader, epoch] = text.split(' ').collect::<Vec<_>>()[..] {
-            return Some(Foreign { leader: ServerId(leader.parse().ok()?), epoch: Epoch(epoch.parse().ok()?) });
+            return Some(Foreign {
+                leader: ServerId(leader.parse().ok()?),
+                epoch: Epoch(epoch.parse().ok()?),
+            });
         }
         let plain = [Whole, Empty, LogLost, Restored, Incomplete, Damaged, WrongTree];
         plain.into_iter().find(|condition| condition.name() == text)

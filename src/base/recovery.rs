@@ -1,18 +1,105 @@
-//! The jump of the epoch after a recovery, by which servers recognize a history that may lack their txns.
+//! The recovery of an ensemble without a quorum of whole disks: whether it may start by itself, and its epoch.
 //!
-//! See also: the choice of the disk (`admin::recovery`).
+//! Invariants:
+//! * a recovery starts by itself only if every acknowledged txn that any disk is known to have had is on the winner's.
+//!
+//! See also: collecting the reports (`quorate-zab`), an administrator's recovery (`admin::recovery`).
 
-use crate::Epoch;
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{DiskCondition, DiskSummary, Epoch, ServerId, Zxid};
 
 /// Distance from the highest known epoch to that of a recovered disk. Lost members may have had further elections.
 const EPOCHS_APART: u32 = 1_000;
+
+/// What the disks of all voters, and those of some observers, allow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The disk of this voter continues.
+    Continue(ServerId),
+    /// Only an administrator may decide, since no voter's disk may win, or another disk has reached later txns. The server
+    /// is the one with the latest txns.
+    NeedsCommand(ServerId),
+    NoData,
+}
 
 /// Returns the epoch in which a disk continues, if `highest` is the highest one that any member is known to have had.
 pub fn next_epoch(highest: Epoch) -> Epoch {
     Epoch(highest.0.saturating_add(EPOCHS_APART))
 }
 
-/// Returns whether a history in the epoch `new` may have begun without the txns of one that ends in `old`.
-pub fn is_new_beginning(old: Epoch, new: Epoch) -> bool {
-    new.0.saturating_sub(old.0) >= EPOCHS_APART / 2
+/// Returns the voter with the best of the disks that may win a recovery; `None` if there is no such disk.
+pub fn best_voter(disks: &BTreeMap<ServerId, DiskSummary>, voters: &BTreeSet<ServerId>) -> Option<ServerId> {
+    let may_win = |disk: &DiskSummary| match disk.condition {
+        // A disk that has never been in an epoch may be that of a new ensemble, and then proves nothing about this one.
+        DiskCondition::Whole => disk.last > Zxid::ZERO || disk.epoch > Epoch(0),
+        DiskCondition::LogLost | DiskCondition::Restored => true,
+        // No other voter could have the txns that an administrator has cut.
+        DiskCondition::Incomplete => voters.len() == 1,
+        DiskCondition::Empty
+        | DiskCondition::Damaged
+        | DiskCondition::WrongTree
+        | DiskCondition::Foreign { .. } => false,
+    };
+    let candidates = disks.iter().filter(|(id, disk)| voters.contains(id) && may_win(disk));
+    candidates.max_by_key(|(id, disk)| (disk.rank(), **id)).map(|(id, _)| *id)
+}
+
+/// Decides about a recovery, once every voter has reported its disk.
+pub fn assess(disks: &BTreeMap<ServerId, DiskSummary>, voters: &BTreeSet<ServerId>) -> Verdict {
+    let winner = best_voter(disks, voters);
+    let is_later = |disk: &DiskSummary| match winner.map(|winner| disks[&winner]) {
+        // The txns of another history are no reason to wait: its files are set aside.
+        Some(_) if matches!(disk.condition, DiskCondition::Foreign { .. }) => false,
+        // The start of an epoch is not a txn, and a later epoch has voided the uncommitted txns of earlier ones.
+        Some(best) => disk.last > best.last && disk.last.counter() > 0 && disk.rank() > best.rank(),
+        None => disk.last > Zxid::ZERO,
+    };
+
+    let latest = disks.iter().filter(|(_, disk)| is_later(disk)).max_by_key(|(id, disk)| (disk.rank(), **id));
+    match (latest, winner) {
+        (Some((id, _)), _) => Verdict::NeedsCommand(*id),
+        (None, Some(winner)) => Verdict::Continue(winner),
+        (None, None) => Verdict::NoData,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use DiskCondition::{Damaged, Empty, Foreign, Incomplete, LogLost, Whole, WrongTree};
+
+    /// Assesses the disks of servers 1, 2, …, with their last txns in epoch 1. The first three are voters.
+    fn verdict(disks: &[(DiskCondition, u32)]) -> Verdict {
+        let summary = |(condition, counter): &(DiskCondition, u32)| {
+            let last = if *counter == 0 { Zxid::ZERO } else { Zxid::new(Epoch(1), *counter) };
+            DiskSummary { condition: *condition, epoch: last.epoch(), last }
+        };
+        let disks: BTreeMap<ServerId, DiskSummary> =
+            (1..).map(ServerId).zip(disks.iter().map(summary)).collect();
+        assess(&disks, &disks.keys().copied().take(3).collect())
+    }
+
+    #[test]
+    fn recovery_starts_by_itself_only_with_a_whole_or_temporary_winner() {
+        assert_eq!(verdict(&[(Whole, 9), (Empty, 0), (Damaged, 9)]), Verdict::Continue(ServerId(1)));
+        assert_eq!(verdict(&[(LogLost, 4), (LogLost, 7), (Empty, 0)]), Verdict::Continue(ServerId(2)));
+        assert_eq!(verdict(&[(Incomplete, 4)]), Verdict::Continue(ServerId(1)));
+        assert_eq!(
+            verdict(&[(Damaged, 9), (WrongTree, 8), (Incomplete, 3)]),
+            Verdict::NeedsCommand(ServerId(1))
+        );
+        assert_eq!(verdict(&[(Whole, 0), (Empty, 0), (Empty, 0)]), Verdict::NoData);
+    }
+
+    #[test]
+    fn later_txns_on_any_disk_of_the_same_history_need_the_command() {
+        assert_eq!(verdict(&[(Whole, 5), (Empty, 0), (Damaged, 6)]), Verdict::NeedsCommand(ServerId(3)));
+        assert_eq!(
+            verdict(&[(Whole, 5), (Empty, 0), (Empty, 0), (Whole, 6)]),
+            Verdict::NeedsCommand(ServerId(4))
+        );
+        let foreign = Foreign { leader: ServerId(1), epoch: Epoch(1) };
+        assert_eq!(verdict(&[(Whole, 5), (Empty, 0), (foreign, 6)]), Verdict::Continue(ServerId(1)));
+    }
 }

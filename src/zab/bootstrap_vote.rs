@@ -21,7 +21,7 @@
 //! * the decision not to vote is permanent with a token: `server::identity` stores it on disk.
 //!
 //! See also: reading the token (`server::identity`), the votes themselves (`election`), an ensemble whose data is on too
-//! few disks (`recovery_vote`).
+//! few disks (`recovery`).
 
 use std::collections::BTreeSet;
 
@@ -59,37 +59,36 @@ impl Zab {
         let is_blank = ctx.history.last() == Zxid::ZERO && ctx.epochs.current == Epoch(0);
         let mut awaited = ctx.membership.voters();
         awaited.retain(|id| *id != ctx.id() && token.is_none_or(|listed| listed.contains(id)));
-        if ctx.may_vote && is_blank && !awaited.is_empty() {
+        if ctx.disk.is_whole() && is_blank && !awaited.is_empty() {
             if !ctx.is_following() {
                 info!(?awaited, "empty disk: asking the other servers for data before voting");
             }
-            ctx.may_vote = false;
             let until = token.map(|_| ctx.now.mono + TOKEN_WAIT);
-            ctx.first_vote = BootstrapVote::Deferred { awaited, until };
+            ctx.disk.defer_vote(BootstrapVote::Deferred { awaited, until });
         }
     }
 
     /// Whether a peer has reported that the ensemble has data, so that the token no longer applies to this disk.
     pub fn is_bootstrap_vote_revoked(&self) -> bool {
-        matches!(self.ctx.first_vote, BootstrapVote::Revoked)
+        matches!(self.ctx.disk.bootstrap, BootstrapVote::Revoked)
     }
 }
 
 impl ZabContext {
     /// Evaluates a peer's notification. Returns whether this server votes from now on.
     pub(super) fn on_bootstrap_notification(&mut self, from: ServerId, notification: &Notification) -> bool {
-        let BootstrapVote::Deferred { awaited, until } = &mut self.first_vote else { return false };
+        let BootstrapVote::Deferred { awaited, until } = &mut self.disk.bootstrap else { return false };
 
         // A vote may carry another server's zxid, so a txn in either the vote or the sender's disk proves that data
         // exists.
         let last =
-            notification.history.map_or(notification.vote.zxid, |disk| disk.last.max(notification.vote.zxid));
+            notification.disk().map_or(notification.vote.zxid, |disk| disk.last.max(notification.vote.zxid));
         if last > Zxid::ZERO {
             warn!(
                 %from, zxid = %last,
                 "the ensemble has data and this disk is empty: not voting until synced from a leader"
             );
-            self.first_vote = BootstrapVote::Revoked;
+            self.disk.bootstrap = BootstrapVote::Revoked;
             return false;
         }
 
@@ -104,7 +103,7 @@ impl ZabContext {
         }
         let is_last = awaited.is_empty();
         if is_last {
-            self.allow_bootstrap_vote();
+            self.disk.allow_vote();
         } else {
             // The peer may have started after this server's last notification, and needs one.
             self.notify(from, PeerState::Looking, self.own_vote());
@@ -114,17 +113,12 @@ impl ZabContext {
 
     /// Whether the time limit for silent servers has passed, so that this server votes from now on.
     pub(super) fn on_bootstrap_tick(&mut self) -> bool {
-        let BootstrapVote::Deferred { awaited, until } = &self.first_vote else { return false };
+        let BootstrapVote::Deferred { awaited, until } = &self.disk.bootstrap else { return false };
         let is_over = until.is_some_and(|until| self.now.mono >= until);
         if is_over {
             warn!(silent = ?awaited, "voting with an empty disk although some servers listed in the bootstrap token are silent");
-            self.allow_bootstrap_vote();
+            self.disk.allow_vote();
         }
         is_over
-    }
-
-    fn allow_bootstrap_vote(&mut self) {
-        self.first_vote = BootstrapVote::Allowed;
-        self.may_vote = true;
     }
 }

@@ -11,9 +11,11 @@ mod extension;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use self::extension::{SNAPSHOT_REQUEST, mark, put_mark, space_identity, space_of};
+use self::extension::{
+    SNAPSHOT_REQUEST, lineage_identity, lineage_of, mark, put_mark, space_identity, space_of,
+};
 
-use super::packet::{AuthId, ForwardedRequest, Packet, PrevTxn, Proposal};
+use super::packet::{AuthId, ForwardedRequest, Packet, PrevTxn, Proposal, QuorateExtension};
 use super::snapshot_scanner::SnapshotScanner;
 use quorate_base::wire::{DecodeError, Reader, Writer};
 use quorate_base::{Epoch, ServerId, SessionId, Zxid};
@@ -260,7 +262,9 @@ fn from_leader(record: QuorumPacket) -> Result<Option<Packet>, DecodeError> {
             if version < PROTOCOL_VERSION {
                 return Err(DecodeError::Unknown { field: "protocol version", value: i64::from(version) });
             }
-            Packet::LeaderInfo { epoch: epoch("epoch", record.zxid.0 >> 32)?, mark: mark(&mut reader) }
+            let lineage = record.identities.iter().find_map(lineage_of);
+            let mark = mark(&mut reader).map(|mark| QuorateExtension { lineage, ..mark });
+            Packet::LeaderInfo { epoch: epoch("epoch", record.zxid.0 >> 32)?, mark }
         }
         DIFF => Packet::Diff(record.zxid, anchor(record.data)),
         TRUNC => Packet::Trunc(record.zxid, anchor(record.data)),
@@ -340,7 +344,8 @@ pub fn encode(packet: &Packet, out: &mut BytesMut) {
         Packet::LeaderInfo { epoch, mark } => {
             data.i32(PROTOCOL_VERSION);
             put_mark(&mut data, mark);
-            put(out, LEADER_INFO, Zxid::new(*epoch, 0), Some(&data.bytes));
+            let identity = mark.as_ref().and_then(|mark| mark.lineage).map(lineage_identity);
+            put_with(out, LEADER_INFO, Zxid::new(*epoch, 0), Some(&data.bytes), identity);
         }
         Packet::AckEpoch { current, last } => {
             data.i32(current.map_or(-1, |epoch| i32::try_from(epoch.0).expect("an epoch has 31 bits")));
@@ -380,10 +385,7 @@ pub fn encode(packet: &Packet, out: &mut BytesMut) {
             put(out, PING, *zxid, Some(&data.bytes));
         }
         Packet::SpaceReport(space) => {
-            out.put_i32(PING);
-            out.put_i64(Zxid::NONE.0);
-            put_buffer(out, Some(&[]));
-            put_identities(&[space_identity(*space)], out);
+            put_with(out, PING, Zxid::NONE, Some(&[]), Some(space_identity(*space)))
         }
         Packet::Request(request) => put_request(request, out),
         Packet::Revalidate { session, timeout_ms } => {
@@ -434,10 +436,18 @@ fn put_anchored(out: &mut BytesMut, kind: i32, zxid: Zxid, anchor: Option<PrevTx
 }
 
 fn put(out: &mut BytesMut, kind: i32, zxid: Zxid, data: Option<&[u8]>) {
+    put_with(out, kind, zxid, data, None);
+}
+
+/// Encodes a record, with an identity that carries an extension.
+fn put_with(out: &mut BytesMut, kind: i32, zxid: Zxid, data: Option<&[u8]>, identity: Option<AuthId>) {
     out.put_i32(kind);
     out.put_i64(zxid.0);
     put_buffer(out, data);
-    out.put_i32(-1);
+    match identity {
+        Some(identity) => put_identities(&[identity], out),
+        None => out.put_i32(-1),
+    }
 }
 
 fn put_request(request: &ForwardedRequest, out: &mut BytesMut) {

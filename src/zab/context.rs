@@ -6,22 +6,22 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::bootstrap_vote::BootstrapVote;
+use super::disk::OwnDisk;
 use super::effects::{Effects, ServerState, ZabEvent};
-use super::follower::{MasterSearch, SnapshotRetry};
+use super::follower::MasterSearch;
 use super::guests::LEND_AHEAD_MS;
 use super::log_tail::LogTail;
 use super::membership::{Membership, membership_of};
 use super::packet::{Packet, QuorateExtension};
 use super::pause_monitor::PauseMonitor;
-use super::recovery_vote::{ROUND_WITHOUT_VOTE, RecoveryVote};
+use super::recovery::Recovery;
 use super::settings::{Settings, Standing};
 use super::standby::Standby;
-use super::vote::{Notification, PeerState, Vote, raw_epoch};
+use super::vote::{Vote, raw_epoch};
 use quorate_base::rng::Rng;
 use quorate_base::{
-    EnsembleConfig, Epoch, Epochs, IncompleteHistory, LinkId, LogThrottle, MemberRole, Millis, Now, ServerId,
-    SessionId, Write, Zxid,
+    EnsembleConfig, Epoch, Epochs, LinkId, LogThrottle, MemberRole, Millis, Now, ServerId, SessionId, Write,
+    Zxid,
 };
 
 /// How long an accepted link may wait until this server has a role.
@@ -80,17 +80,8 @@ pub(super) struct ZabContext {
     pub(super) epoch_min: Epoch,
     /// `None` unless this server follows another ensemble, or has joined it without a vote.
     pub(super) standby: Option<Standby>,
-    /// Whether this disk's history counts in elections: `false` for an empty or a refused one, until it is replaced by
-    /// a leader's.
-    pub(super) may_vote: bool,
-    /// Whether an empty disk may vote because of a bootstrap token.
-    pub(super) first_vote: BootstrapVote,
-    /// The leader that refused or is replacing the history of this disk; `None` if there is none.
-    pub(super) incomplete: Option<IncompleteHistory>,
-    /// Whether a quorum followed the leader before this server did.
-    pub(super) is_leader_established: bool,
-    /// The vote of a server without one of its own.
-    pub(super) recovery: RecoveryVote,
+    pub(super) disk: OwnDisk,
+    pub(super) recovery: Recovery,
     pub(super) history: LogTail,
     pub(super) membership: Membership,
     /// The election's logical clock.
@@ -103,9 +94,6 @@ pub(super) struct ZabContext {
     pub(super) hint: Option<DesignatedLeader>,
     /// The search for an observer master.
     pub(super) search: MasterSearch,
-    /// Whether to report zxid 0 to request a snapshot, since this disk cannot be truncated where a leader required it.
-    pub(super) needs_snapshot: bool,
-    pub(super) snapshot_retry: SnapshotRetry,
     /// The time in the next session ids that are assigned to a guest, in ms.
     pub(super) next_id_range_ms: i64,
     /// When this server may bring further guests in sync.
@@ -137,11 +125,8 @@ impl ZabContext {
             epochs,
             epoch_min: Epoch(0),
             standby: None,
-            may_vote: true,
-            first_vote: BootstrapVote::Allowed,
-            incomplete: None,
-            is_leader_established: false,
-            recovery: RecoveryVote::default(),
+            disk: OwnDisk::default(),
+            recovery: Recovery::default(),
             history,
             membership,
             round: 0,
@@ -150,8 +135,6 @@ impl ZabContext {
             lost_leader: None,
             hint: None,
             search: MasterSearch::default(),
-            needs_snapshot: false,
-            snapshot_retry: SnapshotRetry::default(),
             next_id_range_ms: now.wall_ms + LEND_AHEAD_MS,
             next_guest_sync_at: Millis(0),
             syncs: VecDeque::new(),
@@ -193,15 +176,31 @@ impl ZabContext {
     pub(super) fn extension(&self) -> QuorateExtension {
         let sessions = (self.settings.standing == Standing::Guest).then_some(SessionId::NONE);
         QuorateExtension {
-            ensemble_id: self.settings.ensemble_id.clone(),
+            ensemble_id: self.ensemble_id().cloned(),
             sessions,
+            lineage: self.disk.lineage(),
             ..QuorateExtension::default()
         }
     }
 
+    /// The id of the ensemble that this server replicates from. That of a standby's source is unknown.
+    fn ensemble_id(&self) -> Option<&String> {
+        self.settings.ensemble_id.as_ref().filter(|_| !self.is_following())
+    }
+
+    /// This server's relationship to the ensemble that it replicates from.
+    pub(super) fn standing(&self) -> Standing {
+        if self.is_following() { Standing::Standby } else { self.settings.standing }
+    }
+
+    /// Whether followers serve observers. The port of a standby's own ensemble is not that of its source.
+    pub(super) fn has_observer_masters(&self) -> bool {
+        self.settings.observer_bytes_max.is_some() && self.standby.is_none()
+    }
+
     /// Whether a peer belongs to another ensemble: both servers have an ensemble id, and they differ.
     pub(super) fn is_other_ensemble(&self, mark: Option<&QuorateExtension>) -> bool {
-        match (mark.and_then(|mark| mark.ensemble_id.as_ref()), &self.settings.ensemble_id) {
+        match (mark.and_then(|mark| mark.ensemble_id.as_ref()), self.ensemble_id()) {
             (Some(theirs), Some(ours)) => theirs != ours,
             (None, _) | (_, None) => false,
         }
@@ -242,7 +241,7 @@ impl ZabContext {
             self.effects.emit(ZabEvent::Deliver(due));
         }
         let delivered = self.history.delivered();
-        while self.syncs.pop_front_if(|after| *after <= delivered).is_some() {
+        while self.has_standby_quorum() && self.syncs.pop_front_if(|after| *after <= delivered).is_some() {
             self.effects.emit(ZabEvent::SyncCompleted);
         }
     }
@@ -258,6 +257,14 @@ impl ZabContext {
         self.syncs.clear();
         self.history.pin(None);
         self.standby.iter_mut().for_each(|standby| standby.quorum.stop_waiting());
+    }
+
+    /// Ends the current role: closes its links, and reports that this server has no leader.
+    pub(super) fn leave_role(&mut self) {
+        self.drop_links(None);
+        self.stop_serving();
+        self.recovery.set_mandate(None);
+        self.set_status(ServerState::Looking);
     }
 
     pub(super) fn write_epochs(&mut self) -> quorate_base::WriteSeq {
@@ -300,44 +307,6 @@ impl ZabContext {
         let is_cut = self.membership.proposed().is_some_and(|proposed| proposed.version > zxid);
         if is_cut && self.membership.withdraw() {
             self.write_ensemble();
-        }
-    }
-
-    /// This server's vote for itself, based on the history on its disk.
-    pub(super) fn own_vote(&self) -> Vote {
-        let unknown = i64::MIN;
-        let zxid = if self.has_vote() { self.history.last() } else { Zxid::NONE };
-        let epoch = raw_epoch(self.disk_history().epoch);
-        let round = if self.has_vote() { self.round } else { ROUND_WITHOUT_VOTE };
-        match self.membership.current().role(self.id()) {
-            // Votes are ordered by epoch first. A server with a refused history must not win, so its vote has neither
-            // its id nor its epoch.
-            Some(MemberRole::Participant) if self.incomplete.is_some() && !self.has_vote() => {
-                Vote { leader: ServerId::NOBODY, zxid, round, epoch: unknown }
-            }
-            Some(MemberRole::Participant) => Vote { leader: self.id(), zxid, round, epoch },
-            None if !self.settings.observer => Vote { leader: ServerId::NOBODY, zxid, round, epoch },
-            Some(MemberRole::Observer) | None => {
-                Vote { leader: ServerId::NOBODY, zxid: Zxid(unknown), round: self.round, epoch: unknown }
-            }
-        }
-    }
-
-    /// Sends a notification with the text of the committed membership.
-    pub(super) fn notify(&mut self, peer: ServerId, state: PeerState, vote: Vote) {
-        // A server that missed a reconfig adopts the membership from a notification.
-        let config = Some(self.membership.current().to_string());
-        let history = Some(self.disk_history());
-        self.effects.vote(peer, Notification { state, vote, version: 2, config, history });
-    }
-
-    /// Outside an election, replies to the notification of a server that is looking for a leader or has no vote.
-    pub(super) fn reply_to_vote(&mut self, from: ServerId, state: PeerState, notification: &Notification) {
-        if !self.membership.is_voter(from) {
-            // As in Apache ZooKeeper, a server without a vote gets the current round instead of that of the vote.
-            self.notify(from, state, Vote { round: self.round, ..self.vote });
-        } else if notification.state == PeerState::Looking {
-            self.notify(from, state, self.vote);
         }
     }
 

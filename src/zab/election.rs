@@ -16,14 +16,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use tracing::{debug, info, warn};
 
 use super::context::ZabContext;
-use super::effects::ServerState;
 use super::follower::Follower;
 use super::leader::Leader;
 use super::machine::ZabRole;
 use super::settings::Standing;
 use super::standalone::Standalone;
 use super::vote::{Notification, PeerState, Vote};
-use quorate_base::{EnsembleConfig, Epoch, Millis, ServerId, WriteSeq, Zxid};
+use quorate_base::{DiskCondition, Epoch, Millis, ServerId, WriteSeq, Zxid};
 
 /// Maximum plausible round. Rounds count up from 1 in memory. Adopting an absurdly high one would exhaust the counter.
 const ROUND_MAX: i64 = 1 << 48;
@@ -42,10 +41,22 @@ const NON_VOTER_DELAY_MS: u64 = 200;
 /// The role of a server without a leader.
 #[derive(Debug)]
 pub(super) struct Looking {
-    /// This write must be durable before the server votes.
-    drained: WriteSeq,
-    begin_at: Millis,
+    pub(super) pause: Pause,
     campaign: Option<Campaign>,
+}
+
+/// The time between two roles.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Pause {
+    /// The last write of the previous role. A server reports only what a restart would find on its disk.
+    drained: WriteSeq,
+    pub(super) until: Millis,
+}
+
+impl Pause {
+    pub(super) fn is_over(&self, ctx: &ZabContext) -> bool {
+        ctx.effects.is_synced(self.drained) && ctx.now.mono >= self.until
+    }
 }
 
 /// One round of votes.
@@ -102,16 +113,10 @@ impl Looking {
 
     /// Like [`start`](Self::start), with a pause before the first vote.
     pub(super) fn start_after(ctx: &mut ZabContext, pause: Millis) -> Looking {
-        ctx.drop_links(None);
-        ctx.stop_serving();
-        ctx.end_recovery_vote();
-        ctx.set_status(ServerState::Looking);
+        ctx.leave_role();
         let delay = if ctx.is_voter() { 0 } else { ctx.rng.below(NON_VOTER_DELAY_MS) };
-        Looking {
-            drained: ctx.effects.written(),
-            begin_at: ctx.now.mono + pause + Millis(delay),
-            campaign: None,
-        }
+        let pause = Pause { drained: ctx.effects.written(), until: ctx.now.mono + pause + Millis(delay) };
+        Looking { pause, campaign: None }
     }
 
     pub(super) fn on_entry(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
@@ -124,17 +129,15 @@ impl Looking {
 
     /// Begins the round once all writes are durable.
     fn begin(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
-        // A vote must describe what a restart would find on the disk, so it waits for the writes of the previous role.
-        let is_ready = ctx.effects.is_synced(self.drained) && ctx.now.mono >= self.begin_at;
-        if self.campaign.is_some() || !is_ready {
+        if self.campaign.is_some() || !self.pause.is_over(ctx) {
             return None;
         }
 
-        if ctx.settings.standing != Standing::Member {
-            // No member counts its vote. A guest gets its txns from any member, and a standby finds the leader by connecting.
+        if ctx.standing() == Standing::Guest {
+            // No member counts its vote, and it gets its txns from any of them.
             return Some(ZabRole::Following(Box::new(Follower::start(ctx, ServerId::NOBODY))));
         }
-        if ctx.epoch_min > Epoch(0) && ctx.is_alone() {
+        if ctx.epoch_min > Epoch(0) && ctx.is_alone() && ctx.disk.is_usable() {
             // A promoted standby without other members.
             return Some(ZabRole::Standalone(Standalone::start(ctx)));
         }
@@ -143,9 +146,10 @@ impl Looking {
         let own_vote = ctx.own_vote();
         let hint = ctx.hint.filter(|hint| ctx.now.mono < hint.until).map(|hint| hint.vote);
 
-        // A server votes for itself at first. Exceptions: the best disk if too few are complete, and the successor
+        // A server votes for itself at first. Exceptions: the winner of a recovery, and the successor
         // after a transfer of leadership.
-        let proposal = ctx.recovery.vote.or(hint).map_or(own_vote, |vote| Vote { round: ctx.round, ..vote });
+        let proposal =
+            ctx.recovery.mandate().or(hint).map_or(own_vote, |vote| Vote { round: ctx.round, ..vote });
         let mut campaign = Campaign {
             own_vote: proposal,
             proposal,
@@ -191,7 +195,7 @@ impl Looking {
 
     pub(super) fn next_deadline(&self, now: Millis) -> Millis {
         match &self.campaign {
-            None => self.begin_at.max(now + Millis(1)),
+            None => self.pause.until.max(now + Millis(1)),
             Some(campaign) => campaign.decide_at.unwrap_or(campaign.resend_at).min(campaign.resend_at),
         }
     }
@@ -203,8 +207,8 @@ impl Looking {
         from: ServerId,
         notification: Notification,
     ) -> Option<ZabRole> {
-        // A notification may remove what keeps this server from voting: a deferred first vote, an outdated membership, or
-        // a missing report of another disk.
+        // A notification may remove what keeps this server from voting: a deferred first vote, or a missing report of
+        // another disk.
         if ctx.on_bootstrap_notification(from, &notification) {
             *self = Looking::start(ctx);
             if let Some(next) = self.begin(ctx) {
@@ -212,12 +216,7 @@ impl Looking {
             }
         }
 
-        // With other members, the votes collected so far were counted against the wrong quorum.
-        if self.adopt_membership(ctx, &notification) {
-            return Some(ZabRole::Looking(Looking::start(ctx)));
-        }
-
-        ctx.on_disk_report(from, &notification);
+        ctx.recovery.on_report(ctx.now.mono, from, &notification);
         if let Some(next) = self.vote_for_recovery(ctx) {
             return Some(next);
         }
@@ -238,7 +237,9 @@ impl Looking {
         if !ctx.membership.is_voter(from) {
             // The sender would reply to a round older than its own, and get this reply again, without end.
             let round = campaign.proposal.round.max(notification.vote.round);
-            ctx.notify(from, PeerState::Looking, Vote { round, ..campaign.proposal });
+            if notification.state == PeerState::Looking {
+                ctx.notify(from, PeerState::Looking, Vote { round, ..campaign.proposal });
+            }
             return None;
         }
 
@@ -269,26 +270,19 @@ impl Looking {
         }
     }
 
-    /// Begins a round with a vote for the best history of all disks, if too few of them are complete.
-    fn vote_for_recovery(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
-        let vote = ctx.find_recovery_vote()?;
-        *self = Looking::start(ctx);
-        ctx.recovery.vote = Some(vote);
-        self.begin(ctx)
+    /// Sends the current vote to one server, if the round has begun.
+    pub(super) fn repeat_vote(&self, ctx: &mut ZabContext, peer: ServerId) {
+        if let Some(campaign) = &self.campaign {
+            ctx.notify(peer, PeerState::Looking, campaign.proposal);
+        }
     }
 
-    /// Adopts a newer membership from a notification. Returns whether its members differ.
-    fn adopt_membership(&mut self, ctx: &mut ZabContext, notification: &Notification) -> bool {
-        let Some(text) = &notification.config else { return false };
-        let Ok(ensemble) = EnsembleConfig::parse(text) else { return false };
-        let previous = ctx.membership.current().clone();
-        ctx.activate(ensemble);
-        let now = ctx.membership.current();
-        let has_changed = EnsembleConfig { version: previous.version, ..now.clone() } != previous;
-        if has_changed {
-            info!(version = %now.version, "adopting a newer membership from a vote");
-        }
-        has_changed
+    /// Begins a round with a vote for the winner of a recovery, if this server gets a mandate for it.
+    fn vote_for_recovery(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
+        let vote = ctx.assess_recovery()?;
+        *self = Looking::start(ctx);
+        ctx.recovery.set_mandate(Some(vote));
+        self.begin(ctx)
     }
 }
 
@@ -332,7 +326,9 @@ impl Campaign {
     /// vote was received.
     fn has_outdated_candidate(&self, from: ServerId, notification: &Notification) -> bool {
         let is_candidate = from == self.proposal.leader && notification.state == PeerState::Looking;
-        is_candidate && notification.history.is_some_and(|disk| disk.last < self.proposal.zxid)
+        let is_wrong = notification.disk().is_some_and(|disk| disk.condition == DiskCondition::WrongTree);
+        let is_shorter = notification.history.is_some_and(|disk| disk.last < self.proposal.zxid);
+        is_candidate && (is_wrong || is_shorter)
     }
 
     /// Counts the vote of a server that is looking for a leader. If that vote is better, this server proposes the same
@@ -410,7 +406,7 @@ impl Campaign {
         if vote.round == ctx.round && is_current {
             self.received.insert(from, ballot);
             if is_established(ctx, &self.received, ballot, Compare::Leader) {
-                return Some(self.follow_established(ctx, vote));
+                return Some(self.decide(ctx, vote));
             }
         }
         self.established.insert(from, ballot);
@@ -418,22 +414,16 @@ impl Campaign {
         // Others may still follow this server as it was before its restart.
         if !is_me && is_established(ctx, &self.established, ballot, Compare::LeaderAndEpoch) {
             ctx.round = vote.round;
-            return Some(self.follow_established(ctx, vote));
+            return Some(self.decide(ctx, vote));
         }
         None
-    }
-
-    fn follow_established(&self, ctx: &mut ZabContext, vote: Vote) -> ZabRole {
-        let role = self.decide(ctx, vote);
-        ctx.is_leader_established = true;
-        role
     }
 
     fn decide(&self, ctx: &mut ZabContext, vote: Vote) -> ZabRole {
         info!(round = ctx.round, leader = %vote.leader, zxid = %vote.zxid, "elected");
         ctx.vote = vote;
         ctx.hint = None;
-        ctx.is_leader_established = false;
+        ctx.recovery.on_elected();
         if vote.leader == ctx.id() {
             ZabRole::Leading(Box::new(Leader::start(ctx)))
         } else {

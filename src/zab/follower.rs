@@ -18,7 +18,6 @@ mod observers;
 mod requests;
 mod sync;
 mod sync_source;
-mod wrong_tree;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -28,7 +27,6 @@ use self::fuzzy_snapshot::FuzzySnapshot;
 use self::inform::FeedTrigger;
 use self::observers::Observers;
 pub(super) use self::sync_source::MasterSearch;
-pub(super) use self::wrong_tree::SnapshotRetry;
 use super::context::ZabContext;
 use super::effects::{SendOrder, ServerState};
 use super::election::Looking;
@@ -39,7 +37,7 @@ use super::membership::membership_of;
 use super::packet::{Packet, Proposal};
 use super::source_lag::SourcePhase;
 use super::vote::{Notification, PeerState, Vote};
-use quorate_base::{EnsembleConfig, Epoch, LinkId, MemberRole, Millis, ServerId, SessionId, Zxid};
+use quorate_base::{EnsembleConfig, Epoch, Lineage, LinkId, MemberRole, Millis, ServerId, SessionId, Zxid};
 
 /// Initial pause between two attempts to connect. It doubles each time.
 const REDIAL_MS: Millis = Millis(50);
@@ -56,6 +54,8 @@ pub(super) struct Follower {
     epoch: Epoch,
     /// Whether the leader runs Quorate, according to its extension.
     quorate: bool,
+    /// The leader's history; `None` if it has no id.
+    lineage: Option<Lineage>,
     /// When the last packet from the leader arrived, or the first attempt to connect began.
     last_received: Millis,
     last_keep_alive: Millis,
@@ -123,6 +123,7 @@ impl Follower {
             link: None,
             epoch: Epoch(0),
             quorate: false,
+            lineage: None,
             last_received: now,
             last_keep_alive: now,
             phase: FollowerPhase::Connecting { attempts: 1, again_at: None },
@@ -133,8 +134,9 @@ impl Follower {
         }
     }
 
-    pub(super) fn on_entry(&mut self, _shared: &mut ZabContext) -> Option<ZabRole> {
-        None
+    /// Connects to the same leader again, which does not have to be found by votes.
+    pub(super) fn rejoin(&self, ctx: &mut ZabContext) -> ZabRole {
+        ZabRole::Following(Box::new(Follower::start(ctx, self.leader)))
     }
 
     /// The state that this server reports on the election port.
@@ -175,7 +177,8 @@ impl Follower {
 
         let greeting = Packet::LearnerInfo {
             observer: self.observer_master.is_some(),
-            accepted: ctx.epochs.accepted,
+            // A leader chooses an epoch above those that its learners report, and a standby must not affect its source.
+            accepted: if ctx.is_following() { Epoch(0) } else { ctx.epochs.accepted },
             id: Some(ctx.learner_id()),
             config_version: Some(ctx.membership.current().version),
             mark: Some(ctx.extension()),
@@ -256,9 +259,9 @@ impl Follower {
 
         self.keep_alive(ctx);
 
-        // A standby whose txns have waited too long for the other standbys stops serving before it delivers them.
+        // A standby that has waited too long for the other standbys stops serving before it delivers their txns.
         let is_live = self.is_in_broadcast();
-        if is_live && ctx.release_overdue_txns() && self.is_serving() {
+        if is_live && (ctx.release_overdue_txns() || ctx.has_lost_standby_quorum()) && self.is_serving() {
             return Some(ZabRole::Looking(Looking::start(ctx)));
         }
 
@@ -296,7 +299,7 @@ impl Follower {
     /// together are one step.
     pub(super) fn finish_step(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
         self.acknowledge(ctx);
-        self.after_commit(ctx).or_else(|| self.request_tree(ctx))
+        self.after_commit(ctx)
     }
 
     /// Acknowledges the proposals that are durable, each with its own packet. Once an ACK has left, no crash may remove the
@@ -355,9 +358,6 @@ impl Follower {
     /// Processes a packet of the broadcast phase.
     fn on_live_packet(&mut self, ctx: &mut ZabContext, packet: Packet) -> Option<ZabRole> {
         match packet {
-            // This server is about to request the leader's tree, which must contain every txn in this log. See
-            // `request_tree`.
-            Packet::Proposal(_) if self.is_tree_due(ctx) => None,
             Packet::Proposal(proposal) => {
                 if proposal.zxid.epoch() != self.epoch || !ctx.history.may_follow(proposal.zxid) {
                     return Some(self.resync(ctx, "gap between two proposals"));

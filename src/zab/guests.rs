@@ -96,7 +96,7 @@ impl ZabContext {
 
     /// Connects to the source of a server without a vote. Only members use the observer master port.
     pub(super) fn dial_source(&mut self, source: ServerId) {
-        match self.settings.standing {
+        match self.standing() {
             Standing::Member => self.effects.dial_master(source),
             Standing::Guest | Standing::Standby => self.effects.dial(source),
         }

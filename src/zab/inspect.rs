@@ -1,12 +1,13 @@
 //! A copy of the protocol's state for metrics, admin commands and tests.
 
 use super::context::ZabContext;
+use super::disk::LeaderEpoch;
 use super::effects::ServerState;
 use super::machine::Zab;
 use super::packet::Proposal;
 use super::standby::StandbyStatus;
 use super::vote::Vote;
-use quorate_base::{Epoch, Epochs, IncompleteHistory, LinkId, ServerId, Zxid};
+use quorate_base::{DiskCondition, DiskSummary, Epoch, Epochs, Lineage, LinkId, ServerId, Zxid};
 
 /// A learner, as seen by its leader or observer master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,18 +69,27 @@ pub struct ZabStatus {
     pub leader_quorate: bool,
     /// The voter to which leadership is being transferred; `None` without a transfer.
     pub transferring: Option<ServerId>,
-    /// The refusal of this disk's history; `None` if there is none, or while a leader is replacing the history.
-    pub refusal: Option<IncompleteHistory>,
+    pub disk: DiskSummary,
+    /// The history on this disk; `None` if it has no id.
+    pub lineage: Option<Lineage>,
+    /// Why this server does not serve, with the remedy; `None` if it only waits for an election or a synchronization.
+    pub waiting: Option<String>,
+    /// The leader that this server cannot join with the history on its disk.
+    pub refusal: Option<LeaderEpoch>,
     /// Whether the disk has everything that this server has acknowledged; a voter whose disk is empty or incomplete has
     /// no vote.
     pub has_vote: bool,
-    /// Without a vote and a leader: the voters whose disks may have the data, and that have not reported.
+    /// Without a quorum of whole disks: the voters whose disks may have the data, and that have not reported.
     pub missing: Vec<ServerId>,
     /// Leader: the refused members.
     pub refused: Vec<RefusedMember>,
 }
 
 impl Zab {
+    pub fn disk_condition(&self) -> DiskCondition {
+        self.ctx.disk.condition()
+    }
+
     /// Txns that are durable but not delivered: without a leader it is unknown whether they are committed.
     pub fn undelivered(&self) -> impl Iterator<Item = &Proposal> {
         let history = &self.ctx.history;
@@ -100,15 +110,18 @@ impl ZabStatus {
             round: ctx.round,
             source: None,
             standby: None,
-            has_observer_port: ctx.settings.observer_bytes_max.is_some(),
+            has_observer_port: ctx.has_observer_masters(),
             peers: Vec::new(),
             outstanding: 0,
             pending_syncs: 0,
             leader_quorate: false,
             transferring: None,
+            disk: ctx.disk_summary(),
+            lineage: ctx.disk.lineage(),
+            waiting: ctx.waiting_reason(),
             refusal: ctx.refusal(),
             has_vote: ctx.has_vote() || !ctx.is_voter(),
-            missing: ctx.recovery.missing.iter().copied().collect(),
+            missing: ctx.recovery.missing(),
             refused: Vec::new(),
         }
     }

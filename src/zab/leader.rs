@@ -30,7 +30,7 @@ use super::learner_feed::LearnerType;
 use super::machine::ZabRole;
 use super::packet::Packet;
 use super::vote::{Notification, PeerState};
-use quorate_base::{Epoch, LinkId, Millis, ServerId, WriteSeq, Zxid};
+use quorate_base::{DiskCondition, Epoch, Lineage, LinkId, Millis, ServerId, WriteSeq, Zxid};
 
 /// Maximum number of connected learners, including those without a vote. Further ones are refused.
 const LEARNERS_MAX: usize = 1_024;
@@ -46,6 +46,8 @@ pub(super) struct Leader {
     since: Millis,
     /// The new epoch; 0 until it is determined.
     epoch: Epoch,
+    /// The history that it continues; `None` until the epoch is determined.
+    lineage: Option<Lineage>,
     /// This server's current epoch and last zxid when it became leader. No counted learner may have more.
     summary: (Epoch, Zxid),
     learners: BTreeMap<LinkId, LearnerHandler>,
@@ -107,8 +109,8 @@ impl Leader {
             phase: LeaderPhase::Discovery,
             since: now,
             epoch: Epoch(0),
-            // An incomplete disk may lack the initial history of its current epoch, which does not count then.
-            summary: (ctx.disk_history().epoch, ctx.history.last()),
+            lineage: None,
+            summary: ctx.disk_summary().rank(),
             learners: BTreeMap::new(),
             promised: BTreeSet::from([ctx.id()]),
             promised_max: ctx.epochs.accepted,
@@ -358,10 +360,6 @@ impl Leader {
         ctx.effects.send(link, Packet::Ping(zxid), SendOrder::InOrder);
     }
 
-    pub(super) fn on_digest_mismatch(&mut self, ctx: &mut ZabContext) -> ZabRole {
-        self.step_down(ctx, "this tree does not match the digest of its own txn")
-    }
-
     /// Gives up leadership without a successor.
     fn step_down(&mut self, ctx: &mut ZabContext, reason: &str) -> ZabRole {
         info!(epoch = %self.epoch, reason, "giving up leadership");
@@ -381,8 +379,15 @@ impl Leader {
         // Only a vote for itself has the voter's own history. `on_later_promise` needs it.
         let is_own = vote.leader == from || vote.leader == ServerId::NOBODY;
         if notification.state == PeerState::Looking && is_own && ctx.membership.is_voter(from) {
-            let epoch = Epoch(u32::try_from(vote.epoch).unwrap_or(0));
-            self.voter_summaries.insert(from, Some((epoch, vote.zxid)).filter(|_| vote.leader == from));
+            let summary = match notification.report.as_ref().map(|report| report.disk.condition) {
+                None | Some(DiskCondition::Whole) => {
+                    (vote.leader == from).then_some((vote.as_disk().epoch, vote.zxid))
+                }
+                Some(DiskCondition::Foreign { .. }) => None,
+                // It cannot win an election, so a new epoch for its sake is harmless.
+                Some(_) => Some((Epoch(0), Zxid::NONE)),
+            };
+            self.voter_summaries.insert(from, summary);
         }
 
         // Before the epoch is established, waiting for a voter that has moved on to another election would take all of

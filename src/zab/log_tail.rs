@@ -144,9 +144,8 @@ impl LogTail {
         self.committed = self.committed.min(to);
     }
 
-    /// Replaces the history with a leader's snapshot, whose tree is installed.
-    pub(super) fn replace(&mut self, fx: &mut Effects, zxid: Zxid, body: Bytes, digest: u64) {
-        let seq = fx.write(Write::Replace { zxid, body, digest });
+    /// Replaces the history with the snapshot at `zxid`, whose tree is installed, and which the write `seq` stores.
+    pub(super) fn replace(&mut self, zxid: Zxid, seq: WriteSeq) {
         self.entries.clear();
         (self.bytes, self.delivered_count) = (0, 0);
         // The tree is installed already, but the disk still has the old history.

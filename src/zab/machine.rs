@@ -4,11 +4,12 @@
 //! * one struct owns the epochs and the positions of log, commit and delivery, so that they change consistently;
 //! * nothing here blocks or reads a clock.
 //!
-//! See also: the roles (`election`, `leader`, `follower`, `standalone`), the tree and sessions (`replica`).
+//! See also: the roles (`election`, `leader`, `follower`, `standby_role`, `standalone`), the tree and sessions (`replica`).
 
 use bytes::Bytes;
 
 use super::context::{LinkKind, PendingLinkTimeout, ZabContext};
+use super::disk::OwnDisk;
 use super::effects::{Effect, ServerState};
 use super::election::Looking;
 use super::follower::Follower;
@@ -19,9 +20,11 @@ use super::membership::{Membership, membership_of};
 use super::packet::{Packet, Proposal};
 use super::settings::{Settings, ZabRecovered};
 use super::standalone::Standalone;
+use super::standby_role::StandbyRole;
 use super::vote::{Notification, PeerState};
 use quorate_base::{
-    EnsembleConfig, Epochs, LinkId, Millis, Now, ServerId, SessionId, TxnBatch, WriteSeq, Zxid,
+    DiskCondition, EnsembleConfig, Epochs, HistoryId, Lineage, LinkId, Millis, Now, OldFiles, Origin,
+    ServerId, SessionId, TxnBatch, Write, WriteSeq, Zxid,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +46,8 @@ pub enum Input {
     Progress(LinkId),
     /// A packet arrived on a link.
     Packet(LinkId, Packet),
+    /// A connection to this server was established on the election port.
+    PeerConnected(ServerId),
     /// A notification arrived on the election port.
     Vote(ServerId, Notification),
     /// All writes up to this one are durable.
@@ -58,6 +63,30 @@ pub(super) enum ZabRole {
     Leading(Box<Leader>),
     /// A learner, with or without a vote.
     Following(Box<Follower>),
+    /// Follows another ensemble, which does not know it.
+    Standby(StandbyRole),
+}
+
+impl ZabRole {
+    /// The link to the server that this one gets its txns from; `None` if it has no such server.
+    pub(super) fn follower(&self) -> Option<&Follower> {
+        match self {
+            ZabRole::Following(follower) | ZabRole::Standby(StandbyRole::Connected(follower)) => {
+                Some(follower)
+            }
+            ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Leading(_) | ZabRole::Standby(_) => None,
+        }
+    }
+
+    /// See [`follower`](Self::follower).
+    pub(super) fn follower_mut(&mut self) -> Option<&mut Follower> {
+        match self {
+            ZabRole::Following(follower) | ZabRole::Standby(StandbyRole::Connected(follower)) => {
+                Some(follower)
+            }
+            ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Leading(_) | ZabRole::Standby(_) => None,
+        }
+    }
 }
 
 /// The protocol on one server: its role, and the state that every role needs.
@@ -86,12 +115,10 @@ impl Zab {
         let membership = Membership::new(current, proposed.filter(is_in_log), settings.reconfig);
 
         let mut ctx = ZabContext::new(settings, now, recovered.epochs, history, membership, seed);
-        ctx.may_vote = recovered.may_vote && recovered.incomplete.is_none();
-        ctx.needs_snapshot = recovered.incomplete.is_some();
-        ctx.incomplete = recovered.incomplete;
+        ctx.disk = OwnDisk::new(recovered.state, recovered.reached);
 
         let pause = ctx.recover_standby(recovered.source);
-        if ctx.is_alone() {
+        if ctx.is_alone() && ctx.disk.is_usable() {
             return Zab { role: ZabRole::Standalone(Standalone::start(&mut ctx)), ctx };
         }
 
@@ -102,7 +129,7 @@ impl Zab {
         }
 
         let role = ZabRole::Looking(Looking::start_after(&mut ctx, pause));
-        Zab { ctx, role }
+        Zab { role: if ctx.is_following() { StandbyRole::of(role) } else { role }, ctx }
     }
 
     /// Processes one input. [`Zab::finish_step`] must follow.
@@ -115,16 +142,19 @@ impl Zab {
                 self.on_observer_up(link);
                 None
             }
-            Input::DialFailed(server) => match &mut self.role {
-                ZabRole::Following(follower) => follower.on_dial_failed(&mut self.ctx, server),
-                ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Leading(_) => None,
-            },
+            Input::DialFailed(server) => {
+                self.role.follower_mut().and_then(|it| it.on_dial_failed(&mut self.ctx, server))
+            }
             Input::LinkDown(link) => self.on_link_down(link),
             Input::Progress(link) => {
                 self.on_progress(link);
                 None
             }
             Input::Packet(link, packet) => self.on_packet(link, packet),
+            Input::PeerConnected(peer) => {
+                self.report_to(peer);
+                None
+            }
             Input::Vote(from, notification) => self.on_vote(from, notification),
             Input::Synced(seq) => self.on_synced(seq),
             Input::LogRead(link, part) => {
@@ -143,9 +173,8 @@ impl Zab {
     pub fn finish_step(&mut self, now: Now) {
         self.ctx.set_now(now);
         let next = match &mut self.role {
-            ZabRole::Standalone(_) | ZabRole::Looking(_) => None,
             ZabRole::Leading(leader) => leader.finish_step(&mut self.ctx),
-            ZabRole::Following(follower) => follower.finish_step(&mut self.ctx),
+            role => role.follower_mut().and_then(|follower| follower.finish_step(&mut self.ctx)),
         };
         self.enter(next);
     }
@@ -153,12 +182,12 @@ impl Zab {
     /// Enters a role, and further ones that follow from it at once, as in an ensemble with one voter.
     pub(super) fn enter(&mut self, mut next: Option<ZabRole>) {
         while let Some(role) = next {
-            self.role = role;
+            self.role = if self.ctx.is_following() { StandbyRole::of(role) } else { role };
             next = match &mut self.role {
-                ZabRole::Standalone(_) => None,
+                ZabRole::Standalone(_) | ZabRole::Following(_) => None,
                 ZabRole::Looking(looking) => looking.on_entry(&mut self.ctx),
                 ZabRole::Leading(leader) => leader.on_entry(&mut self.ctx),
-                ZabRole::Following(follower) => follower.on_entry(&mut self.ctx),
+                ZabRole::Standby(standby) => standby.search(&mut self.ctx),
             };
         }
     }
@@ -166,16 +195,16 @@ impl Zab {
     fn on_tick(&mut self) -> Option<ZabRole> {
         let undecided = match &self.role {
             ZabRole::Looking(_) => PendingLinkTimeout::Normal,
-            ZabRole::Following(_) => PendingLinkTimeout::Short,
+            ZabRole::Following(_) | ZabRole::Standby(_) => PendingLinkTimeout::Short,
             ZabRole::Standalone(_) | ZabRole::Leading(_) => PendingLinkTimeout::None,
         };
         self.ctx.expire_links(undecided);
-        self.ctx.inquire();
         match &mut self.role {
             ZabRole::Standalone(_) => None,
             ZabRole::Looking(looking) => looking.on_tick(&mut self.ctx),
             ZabRole::Leading(leader) => leader.on_tick(&mut self.ctx),
             ZabRole::Following(follower) => follower.on_tick(&mut self.ctx),
+            ZabRole::Standby(standby) => standby.on_tick(&mut self.ctx),
         }
     }
 
@@ -183,17 +212,13 @@ impl Zab {
         self.ctx.add_link(link, if dialed.is_some() { LinkKind::Dialed } else { LinkKind::Accepted });
         match (&mut self.role, dialed) {
             // The learner may know before this server that this server is the next leader: the link waits.
-            (ZabRole::Looking(_) | ZabRole::Following(_), None) => {}
+            (ZabRole::Looking(_) | ZabRole::Following(_) | ZabRole::Standby(_), None) => {}
             (ZabRole::Leading(leader), None) => leader.on_link_up(&mut self.ctx, link),
-            (ZabRole::Following(follower), Some(server)) => {
-                follower.on_link_up(&mut self.ctx, link, server);
-            }
-
-            // This role serves no learners, or the link was opened for an earlier role.
-            (ZabRole::Standalone(_), None)
-            | (ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Leading(_), Some(_)) => {
-                self.ctx.drop_link(link);
-            }
+            (ZabRole::Standalone(_), None) => self.ctx.drop_link(link),
+            (role, Some(server)) => match role.follower_mut() {
+                Some(follower) => follower.on_link_up(&mut self.ctx, link, server),
+                None => self.ctx.drop_link(link), // it was opened for an earlier role
+            },
         }
         None
     }
@@ -202,9 +227,9 @@ impl Zab {
     /// relieve the leader.
     fn on_observer_up(&mut self, link: LinkId) {
         self.ctx.add_link(link, LinkKind::Observer);
-        match &mut self.role {
-            ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Leading(_) => self.ctx.drop_link(link),
-            ZabRole::Following(follower) => follower.on_observer_up(&mut self.ctx, link),
+        match self.role.follower_mut() {
+            None => self.ctx.drop_link(link),
+            Some(follower) => follower.on_observer_up(&mut self.ctx, link),
         }
     }
 
@@ -215,18 +240,16 @@ impl Zab {
             return None;
         }
         match &mut self.role {
-            ZabRole::Standalone(_) | ZabRole::Looking(_) => None,
             ZabRole::Leading(leader) => leader.on_link_down(&mut self.ctx, link),
-            ZabRole::Following(follower) => follower.on_link_down(&mut self.ctx, link),
+            role => role.follower_mut()?.on_link_down(&mut self.ctx, link),
         }
     }
 
     fn on_progress(&mut self, link: LinkId) {
         let now = self.ctx.now.mono;
         match &mut self.role {
-            ZabRole::Standalone(_) | ZabRole::Looking(_) => {}
             ZabRole::Leading(leader) => leader.on_progress(now, link),
-            ZabRole::Following(follower) => follower.on_progress(now, link),
+            role => role.follower_mut().into_iter().for_each(|follower| follower.on_progress(now, link)),
         }
     }
 
@@ -234,38 +257,40 @@ impl Zab {
         if !self.ctx.is_live(link) {
             return None;
         }
-        match &mut self.role {
-            ZabRole::Standalone(_) => None,
-            ZabRole::Looking(_) => {
-                self.ctx.store_first_packet(link, packet);
-                None
-            }
-            ZabRole::Leading(leader) => leader.on_packet(&mut self.ctx, link, packet),
-            ZabRole::Following(follower) if follower.is_link(link) => {
-                follower.on_packet(&mut self.ctx, packet)
-            }
-            ZabRole::Following(follower) => {
-                follower.on_learner_packet(&mut self.ctx, link, packet);
-                None
-            }
+        if let ZabRole::Leading(leader) = &mut self.role {
+            return leader.on_packet(&mut self.ctx, link, packet);
         }
+        match self.role.follower_mut() {
+            Some(follower) if follower.is_link(link) => return follower.on_packet(&mut self.ctx, packet),
+            Some(follower) => follower.on_learner_packet(&mut self.ctx, link, packet),
+            None => self.ctx.store_first_packet(link, packet),
+        }
+        None
     }
 
     /// Processes a notification. A server with a leader replies to those that look for one, since they join it only
     /// with the votes of a quorum.
     fn on_vote(&mut self, from: ServerId, notification: Notification) -> Option<ZabRole> {
-        // Standbys report their disks on the election port. Such a report is not a vote, and must not reach a role.
+        // The message of a standby is not a vote. A promoted member replies to its inquiry.
         self.ctx.on_standby_report(from, &notification);
-        if notification.is_standby_report() {
+        if self.ctx.is_from_standby(from, &notification) {
+            if notification.state == PeerState::Looking && self.ctx.standby.is_none() {
+                self.report_to(from);
+            }
             return None;
         }
 
-        if self.ctx.is_following() {
-            return self.ctx.on_standby_vote(from, &notification);
+        match &self.role {
+            ZabRole::Standalone(_) => return None,
+            ZabRole::Standby(_) => return self.ctx.on_member_report(from, &notification),
+            ZabRole::Looking(_) | ZabRole::Leading(_) | ZabRole::Following(_) => {}
+        }
+        if let Some(next) = self.on_report(from, &notification) {
+            return Some(next);
         }
 
         match &mut self.role {
-            ZabRole::Standalone(_) => None,
+            ZabRole::Standalone(_) | ZabRole::Standby(_) => None,
             ZabRole::Looking(looking) => looking.on_vote(&mut self.ctx, from, notification),
             ZabRole::Leading(leader) => {
                 self.ctx.reply_to_vote(from, PeerState::Leading, &notification);
@@ -290,6 +315,7 @@ impl Zab {
             ZabRole::Looking(looking) => looking.on_synced(&mut self.ctx),
             ZabRole::Leading(leader) => leader.on_synced(&mut self.ctx),
             ZabRole::Following(_) => None,
+            ZabRole::Standby(standby) => standby.search(&mut self.ctx),
         }
     }
 
@@ -322,7 +348,7 @@ impl Zab {
         match &self.role {
             ZabRole::Standalone(_) => Standalone::next_zxid(&self.ctx),
             ZabRole::Leading(leader) => leader.next_zxid(&self.ctx),
-            ZabRole::Looking(_) | ZabRole::Following(_) => None,
+            ZabRole::Looking(_) | ZabRole::Following(_) | ZabRole::Standby(_) => None,
         }
     }
 
@@ -330,7 +356,11 @@ impl Zab {
     pub fn restore(&mut self, now: Now, zxid: Zxid, body: Bytes, digest: u64) {
         assert!(matches!(self.role, ZabRole::Standalone(_)), "a member's history belongs to its ensemble");
         self.ctx.set_now(now);
-        self.ctx.history.replace(&mut self.ctx.effects, zxid, body, digest);
+        self.ctx.set_lineage(None);
+        let seq = self.ctx.effects.write(Write::Replace { zxid, body, digest, old: OldFiles::Replaced });
+        self.ctx.history.replace(zxid, seq);
+        let id = HistoryId::derive([digest, zxid.0.cast_unsigned()]);
+        self.ctx.set_lineage(Some(Lineage { id, epoch: zxid.epoch(), origin: Origin::Restore }));
     }
 
     /// Whether the whole history is durable on this server.
@@ -345,7 +375,9 @@ impl Zab {
         match &mut self.role {
             ZabRole::Standalone(_) => Standalone::propose(&mut self.ctx, proposal),
             ZabRole::Leading(leader) => leader.propose(&mut self.ctx, proposal),
-            ZabRole::Looking(_) | ZabRole::Following(_) => unreachable!("only a leader has a next zxid"),
+            ZabRole::Looking(_) | ZabRole::Following(_) | ZabRole::Standby(_) => {
+                unreachable!("only a leader has a next zxid")
+            }
         }
     }
 
@@ -355,8 +387,9 @@ impl Zab {
         match &mut self.role {
             ZabRole::Standalone(_) => self.ctx.complete_sync(self.ctx.history.last()),
             ZabRole::Leading(leader) => leader.add_sync(&mut self.ctx, None),
-            ZabRole::Following(follower) => follower.sync(&mut self.ctx, session, cxid, path),
-            ZabRole::Looking(_) => {}
+            role => {
+                role.follower_mut().into_iter().for_each(|it| it.sync(&mut self.ctx, session, cxid, path))
+            }
         }
     }
 
@@ -386,39 +419,41 @@ impl Zab {
         match &mut self.role {
             ZabRole::Leading(leader) => leader.on_snapshot_sent(&mut self.ctx, link, zxid),
             ZabRole::Following(follower) => follower.on_snapshot_sent(&mut self.ctx, link, zxid),
-            ZabRole::Standalone(_) | ZabRole::Looking(_) => {}
+            ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Standby(_) => {}
         }
     }
 
     /// Learner: whether the tree received last must be kept, although it is not installed yet. See
     /// `ZabEvent::ApplyToSnapshot`.
     pub fn is_completing(&self) -> bool {
-        matches!(&self.role, ZabRole::Following(follower) if follower.is_completing())
+        self.role.follower().is_some_and(Follower::is_completing)
     }
 
     /// Learner: reports for `ZabEvent::InstallSnapshot` that the tree is installed, with these bytes and this digest.
     pub fn on_installed(&mut self, now: Now, body: Bytes, digest: u64) {
         self.ctx.set_now(now);
-        let next = match &mut self.role {
-            ZabRole::Following(follower) => follower.on_installed(&mut self.ctx, body, digest),
-            ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Leading(_) => None,
-        };
+        let next =
+            self.role.follower_mut().and_then(|follower| follower.on_installed(&mut self.ctx, body, digest));
         self.enter(next);
     }
 
-    /// Reacts to a digest mismatch between this tree and a txn: a learner requests the leader's tree, a leader steps
-    /// down. Other roles ignore it: a standalone server has no other copy of the tree.
+    /// Reacts to a digest mismatch between this tree and a txn: the server stops serving and voting until a leader has
+    /// replaced the tree. A standalone server has no other copy, so its next start refuses the data.
     pub fn on_digest_mismatch(&mut self, now: Now) {
         self.ctx.set_now(now);
-        let next = match &mut self.role {
-            ZabRole::Following(follower) => {
-                follower.on_digest_mismatch(&mut self.ctx);
-                None
-            }
-            ZabRole::Leading(leader) => Some(leader.on_digest_mismatch(&mut self.ctx)),
-            ZabRole::Standalone(_) | ZabRole::Looking(_) => None,
+        if matches!(self.role, ZabRole::Standalone(_))
+            || self.ctx.disk.condition() == DiskCondition::WrongTree
+        {
+            return;
+        }
+        let pause = self.ctx.on_wrong_tree();
+
+        // A follower returns within a tick, so that its leader keeps the quorum.
+        let next = match self.role.follower() {
+            Some(follower) if pause == Millis(0) => follower.rejoin(&mut self.ctx),
+            Some(_) | None => ZabRole::Looking(Looking::start_after(&mut self.ctx, pause)),
         };
-        self.enter(next);
+        self.enter(Some(next));
     }
 
     /// The committed membership.
@@ -439,6 +474,7 @@ impl Zab {
             ZabRole::Standalone(_) => now + self.ctx.settings.tick,
             ZabRole::Looking(looking) => looking.next_deadline(now),
             ZabRole::Following(follower) => follower.next_deadline(now).min(now + interval),
+            ZabRole::Standby(standby) => standby.next_deadline(now).min(now + interval),
             ZabRole::Leading(_) => now + interval,
         }
     }
@@ -453,9 +489,8 @@ impl Zab {
     pub fn inspect(&self) -> ZabStatus {
         let mut status = ZabStatus { standby: self.standby_status(), ..ZabStatus::of(&self.ctx) };
         match &self.role {
-            ZabRole::Standalone(_) | ZabRole::Looking(_) => {}
             ZabRole::Leading(leader) => leader.inspect(&self.ctx, &mut status),
-            ZabRole::Following(follower) => follower.inspect(&mut status),
+            role => role.follower().into_iter().for_each(|follower| follower.inspect(&mut status)),
         }
         status
     }

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use quorate_base::{DiskSpace, Epoch, ServerId, SessionId, Zxid};
+use quorate_base::{DiskSpace, Epoch, Lineage, ServerId, SessionId, Zxid};
 
 /// A proposed txn. The protocol decodes only its header, reconfigs, and the txn that promotes standbys.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +64,8 @@ pub struct QuorateExtension {
     pub sessions: Option<SessionId>,
     /// For a guest: the ensemble's requirements for clients, which are opaque here.
     pub client_policy: Option<Bytes>,
+    /// The history of a leader or an observer master, in LEADERINFO; `None` if it has no id.
+    pub lineage: Option<Lineage>,
 }
 
 /// A packet on the quorum port, with its type number in Apache ZooKeeper.
@@ -96,8 +98,8 @@ pub enum Packet {
         /// The last zxid in its log.
         last: Zxid,
     },
-    /// ACKEPOCH (18) from a Quorate server whose log is complete, but whose tree differs from the leader's. It counts
-    /// like any other. A Quorate leader replies with SNAP, older ones and Apache ZooKeeper ignore the request.
+    /// ACKEPOCH (18) from a Quorate server that is counted, but needs the leader's tree. Apache ZooKeeper reads it like any
+    /// other.
     AckEpochForSnapshot {
         current: Epoch,
         /// The last zxid in its log.

@@ -1,14 +1,14 @@
 //! The protocol's initial input: settings, and the state recovered from disk.
 //!
 //! Invariants:
-//! * only the promotion of a standby changes settings while a server runs.
+//! * settings do not change while a server runs.
 //!
 //! See also: the text of a `zoo.cfg` and its defaults (`config`), reading the disk (`storage`).
 
 use bytes::Bytes;
 
 use super::membership::Reconfig;
-use quorate_base::{EnsembleConfig, Epochs, IncompleteHistory, Millis, ServerId, SourceRecord, Zxid};
+use quorate_base::{DiskState, EnsembleConfig, Epochs, Millis, ServerId, SourceRecord, Zxid};
 
 /// Default memory limit for txns kept for joining learners, in bytes: enough for the seconds that sending most trees
 /// takes, even under heavy load.
@@ -94,12 +94,12 @@ pub enum Standing {
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct ZabRecovered {
     pub epochs: Epochs,
-    /// Whether this server may vote; `false` for an empty disk without a vote.
-    pub may_vote: bool,
+    pub state: DiskState,
+    /// The last txn that a damaged disk is known to have had.
+    pub reached: Zxid,
     /// The zxid of the recovered snapshot; 0 for an empty tree.
     pub snapshot_zxid: Zxid,
     /// Every txn after the snapshot.
     pub txns: Vec<(Zxid, Bytes)>,
-    pub incomplete: Option<IncompleteHistory>,
     pub source: Option<SourceRecord>,
 }

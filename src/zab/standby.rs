@@ -7,7 +7,7 @@
 //! | promotion | an announced txn in the source's history. All standbys deliver txns up to it, and no later one | jumps |
 //! | exchange | the standbys join the source without a vote, and a reconfig gives them the votes | continues |
 //! | force | an administrator, since the source is lost | jumps |
-//! | missed promotion | another member of its own ensemble has a leader already | that leader's |
+//! | missed promotion | reports of its own ensemble | that of the others |
 //!
 //! Invariants:
 //! * the source never counts a standby: it introduces itself as an observer, under an id that no member can have, and
@@ -21,8 +21,10 @@
 //! members in turn. Votes would be misleading: a member that looks for a leader names its former one to servers that it does
 //! not know, and that one may be dead.
 //!
-//! See also: the search (`follower::sync_source`), the lag (`source_lag`), the quorum among standbys (`standby_quorum`),
+//! See also: its role while it follows (`standby_role`), the search (`follower::sync_source`), the lag (`source_lag`), the quorum among standbys (`standby_quorum`),
 //! clients during a promotion (`replica::promotion`).
+
+use std::collections::BTreeSet;
 
 use tracing::{error, info, warn};
 
@@ -33,13 +35,11 @@ use super::follower::{Follower, MasterSearch};
 use super::machine::{Zab, ZabRole};
 use super::membership::{Membership, Reconfig, txn_body};
 use super::packet::Proposal;
-use super::settings::{Settings, Standing};
 use super::source_lag::SourceLag;
 use super::standby_quorum::{NO_VOTE, StandbyQuorum};
-use super::vote::{DiskHistory, Notification, PeerState, raw_epoch};
-use quorate_base::{
-    EnsembleConfig, Epoch, IncompleteHistory, Millis, Now, ServerId, SourceRecord, Write, Zxid,
-};
+use super::standby_role::SourceCheck;
+use super::vote::{Notification, PeerRole, PeerState, raw_epoch};
+use quorate_base::{DiskCondition, EnsembleConfig, Epoch, Millis, Now, ServerId, SourceRecord, Write, Zxid};
 
 /// The node that promotes standbys. Its data is the id of the promotion.
 pub const PROMOTION_PATH: &str = "/zookeeper/promoted";
@@ -80,6 +80,8 @@ pub enum PromotionError {
     NoStandby,
     #[error("this standby has never been in sync with the followed ensemble")]
     NoData,
+    #[error("the tree of this standby contradicts the digests in its txns")]
+    WrongTree,
     #[error("this standby is not connected to the followed ensemble, or that one has no reconfig")]
     NotConnected,
     #[error("this standby has no reconfigEnabled=true, or no server.N lines")]
@@ -108,8 +110,12 @@ pub struct StandbyStatus {
 /// The state of a standby until it has left its source.
 #[derive(Debug)]
 pub(super) struct Standby {
-    /// The settings of this server as a member.
-    member: Settings,
+    /// Whether it has joined its source for an exchange of members.
+    has_joined: bool,
+    /// Whether its disk was empty at the start, and has not served since.
+    is_new: bool,
+    /// The voters of its own ensemble that have reported a promotion.
+    promoted_peers: BTreeSet<ServerId>,
     /// The membership of its own ensemble.
     pub(super) own: EnsembleConfig,
     /// The ids of announced promotions, oldest first.
@@ -119,6 +125,7 @@ pub(super) struct Standby {
     /// The membership of the source at the last synchronization; `None` before that, and for ZooKeeper 3.4.
     source_members: Option<EnsembleConfig>,
     next_inquiry: Millis,
+    pub(super) check: SourceCheck,
     pub(super) lag: SourceLag,
     pub(super) quorum: StandbyQuorum,
 }
@@ -141,7 +148,7 @@ impl Zab {
             }
             PromotionStep::Join if !is_following => return Ok(()),
             PromotionStep::Join => {
-                if standby.member.reconfig == Reconfig::Disabled || standby.member.is_alone(&standby.own) {
+                if ctx.settings.reconfig == Reconfig::Disabled || ctx.settings.is_alone(&standby.own) {
                     return Err(PromotionError::FixedMembership);
                 }
                 let source = standby.source_members.clone().filter(|_| is_serving);
@@ -150,7 +157,7 @@ impl Zab {
                 ctx.effects.emit(ZabEvent::Ensemble(ctx.membership.current().clone()));
             }
             PromotionStep::Follow if is_following => return Ok(()),
-            PromotionStep::Follow if standby.member.source.is_none() => {
+            PromotionStep::Follow if ctx.settings.source.is_none() => {
                 return Err(PromotionError::NoStandby);
             }
             // It may have acknowledged that reconfig, and then the source counts on it.
@@ -162,6 +169,9 @@ impl Zab {
                 ctx.write_following();
             }
             PromotionStep::Force if ctx.epochs.current == Epoch(0) => return Err(PromotionError::NoData),
+            PromotionStep::Force if ctx.disk.condition() == DiskCondition::WrongTree => {
+                return Err(PromotionError::WrongTree);
+            }
             PromotionStep::Force => {
                 if !is_following {
                     ctx.write_following(); // the source's members are no peers any more
@@ -170,7 +180,7 @@ impl Zab {
             }
         }
 
-        // The step has changed settings and membership, so the current role and its links no longer apply.
+        // The step has changed the membership, so the current role and its links no longer apply.
         let looking = Looking::start(&mut self.ctx);
         self.enter(Some(ZabRole::Looking(looking)));
         Ok(())
@@ -185,7 +195,7 @@ impl Zab {
     pub fn standby_status(&self) -> Option<StandbyStatus> {
         let ctx = &self.ctx;
         let (lag, has_joined) = (&ctx.standby.as_ref()?.lag, !ctx.is_following());
-        let is_connected = matches!(&self.role, ZabRole::Following(follower) if follower.is_in_broadcast());
+        let is_connected = self.role.follower().is_some_and(Follower::is_in_broadcast);
         // A learner that the source knows is dropped if it lags, so it sends no probes.
         let is_in_sync = has_joined && is_connected;
         Some(StandbyStatus {
@@ -246,34 +256,29 @@ impl ZabContext {
         let has_peers = self.membership.voters().iter().any(|voter| *voter != self.id());
         self.become_standby(promotions);
         self.follow_source();
+        self.standby.iter_mut().for_each(|standby| standby.check.recovered = self.history.last());
         if has_peers { INQUIRY_WAIT } else { Millis(0) }
     }
 
     fn become_standby(&mut self, promotions: Vec<String>) {
         self.standby = Some(Standby {
-            member: self.settings.clone(),
+            has_joined: false,
+            is_new: self.history.last() <= Zxid::ZERO,
+            promoted_peers: BTreeSet::new(),
             own: self.membership.current().clone(),
             promotions,
             promotion_txn: None,
             source_members: None,
             next_inquiry: self.now.mono,
+            check: SourceCheck::default(),
             lag: SourceLag::default(),
             quorum: StandbyQuorum::default(),
         });
     }
 
-    /// Takes the settings of an observer of the source, whose members it knows only by their addresses.
+    /// Observes the source, whose members it knows only by their addresses.
     fn follow_source(&mut self) {
-        let Some(standby) = &self.standby else { return };
-        self.settings = Settings {
-            standing: Standing::Standby,
-            reconfig: Reconfig::Disabled,
-            observer: true,
-            observer_bytes_max: None,
-            // The source has another identity, and would refuse this one.
-            ensemble_id: None,
-            ..standby.member.clone()
-        };
+        self.standby.iter_mut().for_each(|standby| standby.has_joined = false);
         let source = self.settings.source.clone().expect("only a server with a source follows");
         self.membership = Membership::new(source, None, Reconfig::Disabled);
         self.search = MasterSearch::default();
@@ -281,11 +286,8 @@ impl ZabContext {
 
     /// Takes the source's membership, in which this server has no vote.
     fn join_source(&mut self, current: EnsembleConfig, proposed: Option<EnsembleConfig>) {
-        let Some(standby) = &self.standby else { return };
+        self.standby.iter_mut().for_each(|standby| standby.has_joined = true);
         info!(members = %current.lines().join(" "), "joining the followed ensemble without a vote");
-        // A leader counts only the acknowledgements of its own learners, so this server uses no observer master.
-        self.settings =
-            Settings { reconfig: Reconfig::Enabled, observer_bytes_max: None, ..standby.member.clone() };
         let proposed = proposed.filter(|proposed| proposed.version <= self.history.last());
         self.membership = Membership::new(current, proposed, Reconfig::Enabled);
         self.load_proposed_from_log();
@@ -297,7 +299,6 @@ impl ZabContext {
         let Some(standby) = self.standby.take() else { return };
         info!(%epoch, "promoted: not following another ensemble any more");
         self.effects.write(Write::Source(SourceRecord::Left(epoch)));
-        self.settings = standby.member;
         self.membership = Membership::new(standby.own.clone(), None, self.settings.reconfig);
         self.search = MasterSearch::default();
         self.promise(epoch, standby.own);
@@ -336,15 +337,15 @@ impl ZabContext {
             return;
         }
         self.effects.write(self.membership.write());
-        if let Some(standby) = self.standby.take() {
+        if self.standby.take().is_some() {
             info!("promoted: a reconfig has made this server a member");
-            self.settings = standby.member;
-            self.effects.write(Write::Source(SourceRecord::Left(current.version.epoch())));
+            self.epoch_min = current.version.epoch();
+            self.effects.write(Write::Source(SourceRecord::Left(self.epoch_min)));
         }
     }
 
     pub(super) fn is_following(&self) -> bool {
-        self.settings.standing == Standing::Standby
+        self.standby.as_ref().is_some_and(|standby| !standby.has_joined)
     }
 
     /// The id under which this server introduces itself to a leader.
@@ -378,46 +379,80 @@ impl ZabContext {
         Some(ZabRole::Looking(Looking::start(self)))
     }
 
-    /// Asks the voters of its own ensemble for their leader. Only those that are promoted reply.
+    /// Asks the voters of its own ensemble for their state. Only those that are promoted reply.
     pub(super) fn inquire(&mut self) {
-        let (now, own_id, is_following) = (self.now.mono, self.id(), self.is_following());
-        let is_due = |standby: &&mut Standby| is_following && now >= standby.next_inquiry;
-        let Some(standby) = self.standby.as_mut().filter(is_due) else { return };
-        standby.next_inquiry = now + INQUIRY_INTERVAL;
-        standby.quorum.defer_report(now);
+        let (now, own_id, is_serving) = (self.now.mono, self.id(), self.status().is_serving());
+        let Some(standby) = &mut self.standby else { return };
 
-        // The notification of an empty disk without a vote: this one has no part in the history of that ensemble.
-        let history = Some(DiskHistory { is_complete: false, epoch: Epoch(0), last: Zxid::ZERO });
-        for voter in standby.own.voters().filter(|voter| voter.id != own_id) {
-            let config = Some(standby.own.to_string());
-            self.effects.vote(
-                voter.id,
-                Notification { state: PeerState::Looking, vote: NO_VOTE, version: 2, config, history },
-            );
+        // It has been part of a quorum of standbys, which no longer exists after a promotion.
+        standby.is_new &= !is_serving;
+        if now >= standby.next_inquiry {
+            standby.next_inquiry = now + INQUIRY_INTERVAL;
+            let voters: Vec<ServerId> =
+                standby.own.voters().map(|voter| voter.id).filter(|id| *id != own_id).collect();
+            voters.into_iter().for_each(|voter| self.send_inquiry(voter));
         }
     }
 
-    /// Leaves the source if a notification shows that the other standbys were promoted, and have a leader. An ensemble that
-    /// began with empty disks by mistake has neither the epoch of a promotion nor the membership of an exchange.
-    pub(super) fn on_standby_vote(&mut self, from: ServerId, notification: &Notification) -> Option<ZabRole> {
-        let has_leader = matches!(notification.state, PeerState::Following | PeerState::Leading);
-        self.standby.as_ref().filter(|standby| has_leader && standby.own.is_voter(from))?;
-        let members = EnsembleConfig::parse(notification.config.as_deref()?).ok()?;
-
-        let epoch = match self.epoch_after_source() {
-            epoch if notification.vote.epoch > raw_epoch(epoch) => epoch,
-            _ if members.version.counter() > 0 && members.members.contains_key(&self.id()) => {
-                members.version.epoch()
-            }
-            _ => return None,
+    /// Asks one peer for its state. To earlier releases this is a notification without a vote and without a disk.
+    pub(super) fn send_inquiry(&mut self, peer: ServerId) {
+        let report = Some(self.own_report(PeerRole::Standby));
+        let Some(standby) = self.standby.as_mut().filter(|standby| standby.own.members.contains_key(&peer))
+        else {
+            return;
         };
+        standby.quorum.defer_report(self.now.mono);
+        let (state, config) = (PeerState::Looking, Some(standby.own.to_string()));
+        self.effects
+            .vote(peer, Notification { state, vote: NO_VOTE, version: 2, config, history: None, report });
+    }
 
-        warn!(peer = %from, "the other standbys were promoted without this one: replacing its data by theirs");
+    /// Leaves the source if a member's notification shows that the other standbys were promoted.
+    pub(super) fn on_member_report(
+        &mut self,
+        from: ServerId,
+        notification: &Notification,
+    ) -> Option<ZabRole> {
+        let (epoch, has_had_leader) = self.promotion_in(notification)?;
+        let is_serving = self.status().is_serving();
+        let standby = self.standby.as_mut().filter(|standby| standby.own.is_voter(from))?;
+        standby.promoted_peers.insert(from);
+
+        // A single peer may have left by mistake. And the txn of an announced promotion is on its way, with which the clients
+        // keep their connections.
+        let expects_txn = is_serving && !standby.promotions.is_empty();
+        if !has_had_leader && (expects_txn || !standby.own.is_quorum(&standby.promoted_peers)) {
+            return None;
+        }
 
         // This disk may be a new one of a server that has acknowledged txns there, or have txns that only the source has.
-        self.revoke_vote(IncompleteHistory::LOST);
+        warn!(peer = %from, "the other standbys were promoted without this one: joining them");
+        if has_had_leader || standby.is_new {
+            self.give_up_vote(DiskCondition::Incomplete);
+        }
         self.leave_source(epoch);
         Some(ZabRole::Looking(Looking::start(self)))
+    }
+
+    /// The epoch at which the sender has left the source, and whether it has had a leader since; `None` unless it is promoted.
+    fn promotion_in(&self, notification: &Notification) -> Option<(Epoch, bool)> {
+        if let Some(report) = &notification.report
+            && let PeerRole::Promoted(epoch) = report.role
+        {
+            return Some((epoch, report.disk.epoch >= epoch));
+        }
+
+        // An earlier release shows it only by its leader: with the epoch of a promotion, or the membership of an exchange.
+        let members =
+            EnsembleConfig::parse(notification.config.as_deref().filter(|_| notification.has_leader())?)
+                .ok()?;
+        match self.epoch_after_source() {
+            epoch if notification.vote.epoch > raw_epoch(epoch) => Some((epoch, true)),
+            _ if members.version.counter() > 0 && members.members.contains_key(&self.id()) => {
+                Some((members.version.epoch(), true))
+            }
+            _ => None,
+        }
     }
 }
 

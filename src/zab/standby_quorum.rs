@@ -6,6 +6,7 @@
 //! Invariants:
 //! * while a standby serves, a quorum of standbys has every txn that it has delivered. So every forced promotion keeps them,
 //!   and a standby that has missed the promotion acknowledges no more writes;
+//! * a sync completes only while a quorum reports, so a standby that has missed the promotion completes none;
 //! * txns wait for a quorum no longer than `syncLimit`. Then the standby stops serving, but keeps following.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use tracing::warn;
 
 use super::context::ZabContext;
-use super::recovery_vote::ROUND_WITHOUT_VOTE;
-use super::vote::{DiskHistory, Notification, PeerState, Vote};
+use super::disk::ROUND_WITHOUT_VOTE;
+use super::vote::{DiskHistory, Notification, PeerRole, PeerState, Vote};
 use quorate_base::{EnsembleConfig, Epoch, Millis, ServerId, Zxid};
 
 /// The vote in the notifications of a standby. It counts in no election.
@@ -22,11 +23,15 @@ pub(super) const NO_VOTE: Vote =
     Vote { leader: ServerId::NOBODY, zxid: Zxid::NONE, round: ROUND_WITHOUT_VOTE, epoch: 0 };
 /// Interval at which a report is repeated. The election port sends only the newest notification, so one may get lost.
 const REPORT_INTERVAL: Millis = Millis(250);
+/// Age up to which a report shows that its sender still follows the source.
+const RECENT: Millis = Millis(1_000);
 
 #[derive(Debug, Default)]
 pub(super) struct StandbyQuorum {
     /// The last committed txn on the disk of each standby, this one included.
     stored: BTreeMap<ServerId, Zxid>,
+    /// When each of them has last reported.
+    reported_at: BTreeMap<ServerId, Millis>,
     /// The last txn that a quorum has; `None` before a quorum has reported.
     confirmed: Option<Zxid>,
     /// Txns up to this one have waited too long, and are delivered while this server does not serve.
@@ -46,8 +51,9 @@ impl StandbyQuorum {
         self.pending = None;
     }
 
-    fn record(&mut self, standbys: &EnsembleConfig, id: ServerId, last: Zxid) {
+    fn record(&mut self, standbys: &EnsembleConfig, id: ServerId, last: Zxid, now: Millis) {
         self.stored.insert(id, last);
+        self.reported_at.insert(id, now);
         let is_on_quorum = |zxid: &Zxid| {
             let holders = self.stored.iter().filter(|(_, stored)| *stored >= zxid).map(|(id, _)| *id);
             standbys.is_quorum(&holders.collect::<BTreeSet<ServerId>>())
@@ -61,8 +67,8 @@ impl StandbyQuorum {
 }
 
 impl Notification {
-    /// Whether this is a standby's report of its disk.
-    pub(super) fn is_standby_report(&self) -> bool {
+    /// Whether this is a standby's report of its stored txns.
+    fn is_standby_report(&self) -> bool {
         self.state == PeerState::Observing && self.vote == NO_VOTE
     }
 }
@@ -77,15 +83,45 @@ impl ZabContext {
         (!self.membership.proposed().is_some_and(is_exchange)).then_some(&standby.quorum)
     }
 
+    /// Whether a notification comes from a standby, and so is no vote. Earlier releases do not report their role.
+    pub(super) fn is_from_standby(&self, from: ServerId, notification: &Notification) -> bool {
+        match &notification.report {
+            Some(report) => report.role == PeerRole::Standby,
+            None => {
+                notification.is_standby_report()
+                    || notification.vote == NO_VOTE && self.membership.current().is_voter(from)
+            }
+        }
+    }
+
+    /// Whether a quorum of the standbys has reported at a time that satisfies `is_recent`; `true` if none is needed.
+    fn has_reports(&self, is_recent: impl Fn(Millis) -> bool) -> bool {
+        let (Some(quorum), Some(standby)) = (self.standby_quorum(), &self.standby) else { return true };
+        standby.own.is_quorum(
+            &quorum.reported_at.iter().filter(|(_, at)| is_recent(**at)).map(|(id, _)| *id).collect(),
+        )
+    }
+
+    /// Whether a quorum of the standbys still follows the source, so that none of them can have later writes.
+    pub(super) fn has_standby_quorum(&self) -> bool {
+        self.has_reports(|at| self.now.mono.since(at) <= RECENT)
+    }
+
+    /// Whether too few standbys have reported for `syncLimit`, so that this one must stop serving.
+    pub(super) fn has_lost_standby_quorum(&self) -> bool {
+        !self.has_reports(|at| self.idle_time(at) <= self.sync_limit().max(RECENT))
+    }
+
     /// The last txn that may be delivered; `None` if there is no such limit.
     pub(super) fn delivery_limit(&self) -> Option<Zxid> {
         self.standby_quorum().map(|quorum| quorum.released.max(quorum.confirmed.unwrap_or_default()))
     }
 
-    /// Whether clients must not see the tree, since it has txns that no quorum of standbys has.
+    /// Whether clients must not see the tree, since it has txns that no quorum of standbys has, or none reports.
     pub(super) fn is_ahead_of_standbys(&self) -> bool {
         let delivered = self.history.delivered();
-        self.standby_quorum().is_some_and(|quorum| !quorum.has_confirmed(delivered.max(quorum.released)))
+        let is_ahead = |quorum: &StandbyQuorum| !quorum.has_confirmed(delivered.max(quorum.released));
+        self.standby_quorum().is_some_and(is_ahead) || !self.has_standby_quorum()
     }
 
     /// Reports to the other standbys which committed txns are on this disk. This server is in sync with a leader of `epoch`.
@@ -101,14 +137,14 @@ impl ZabContext {
             return;
         }
 
-        standby.quorum.record(&standby.own, own_id, last);
+        standby.quorum.record(&standby.own, own_id, last, now);
         standby.quorum.defer_report(now);
 
         let history = Some(DiskHistory { is_complete: true, epoch, last });
-        for id in standby.own.members.keys().filter(|id| **id != own_id) {
-            let state = PeerState::Observing;
-            self.effects.vote(*id, Notification { state, vote: NO_VOTE, version: 2, config: None, history });
-        }
+        let peers: Vec<ServerId> = standby.own.members.keys().copied().filter(|id| *id != own_id).collect();
+        let (state, report) = (PeerState::Observing, Some(self.own_report(PeerRole::Standby)));
+        let notification = Notification { state, vote: NO_VOTE, version: 2, config: None, history, report };
+        peers.into_iter().for_each(|id| self.effects.vote(id, notification.clone()));
     }
 
     /// Records what another standby has on its disk. Its first vote after a promotion may have replaced its last report.
@@ -123,7 +159,7 @@ impl ZabContext {
         if let Some(disk) =
             notification.history.filter(|disk| counts && disk.is_complete && disk.last < promotion)
         {
-            standby.quorum.record(&standby.own, from, disk.last);
+            standby.quorum.record(&standby.own, from, disk.last, self.now.mono);
         }
     }
 

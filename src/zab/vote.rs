@@ -5,12 +5,10 @@
 //!
 //! See also: deciding elections (`election`), connections (`net::election`).
 
-use std::fmt;
-
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use quorate_base::wire::{DecodeError, Reader, Writer};
-use quorate_base::{Address, Epoch, ServerId, Zxid};
+use quorate_base::{Address, DiskCondition, DiskSummary, EnsembleConfig, Epoch, Lineage, ServerId, Zxid};
 
 /// Maximum size of a frame after the initial message, in bytes.
 pub const FRAME_BYTES_MAX: usize = 524_288;
@@ -22,8 +20,9 @@ const HELLO_V1: i64 = -65_536;
 const HELLO_V2: i64 = -65_535;
 /// The encoded version, which includes the text of a membership.
 const VERSION: i32 = 2;
-/// The start of the data that Quorate adds.
+/// The starts of the two blocks that Quorate adds.
 const HISTORY: &[u8; 8] = b"quorateh";
+const REPORT: &[u8; 8] = b"quorater";
 
 /// The state of a notification's sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +49,7 @@ pub struct Vote {
     pub epoch: i64,
 }
 
-/// The history on a server's disk.
+/// The history on a server's disk, in the form that earlier releases read and write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskHistory {
     /// Whether it has everything that this server has acknowledged.
@@ -59,6 +58,26 @@ pub struct DiskHistory {
     pub epoch: Epoch,
     /// The last txn; 0 for an empty disk.
     pub last: Zxid,
+}
+
+/// The true state of a notification's sender.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PeerReport {
+    pub role: PeerRole,
+    pub disk: DiskSummary,
+    pub lineage: Option<Lineage>,
+    /// The text of a membership that is proposed but not committed.
+    pub proposed: Option<String>,
+}
+
+/// The relationship of a notification's sender to the ensemble in its configuration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerRole {
+    Member,
+    /// It still follows another ensemble, and has no vote.
+    Standby,
+    /// A member that has left its source at this epoch.
+    Promoted(Epoch),
 }
 
 /// A message on the election port.
@@ -72,6 +91,8 @@ pub struct Notification {
     pub config: Option<String>,
     /// The sender's disk. Only from a Quorate server; Apache ZooKeeper ignores data after its own fields.
     pub history: Option<DiskHistory>,
+    /// `None` from Apache ZooKeeper and from earlier releases, which ignore it.
+    pub report: Option<Box<PeerReport>>,
 }
 
 /// Converts an epoch to the plain number in a vote.
@@ -175,6 +196,7 @@ impl Notification {
         if let Some(DiskHistory { is_complete, epoch, last }) = self.history {
             payload.raw(HISTORY).bool(is_complete).i64(raw_epoch(epoch)).i64(last.0);
         }
+        self.report.iter().for_each(|report| report.encode(&mut payload));
         let len = i32::try_from(payload.bytes.len()).expect("the membership's text was received in a frame");
         out.put_i32(len);
         out.put_slice(&payload.bytes);
@@ -193,50 +215,100 @@ impl Notification {
         let vote = Vote { leader, zxid, round, epoch };
 
         if len == 28 || len == 40 {
-            return Ok(Notification { state, vote, version: 0, config: None, history: None });
+            return Ok(Notification { state, vote, version: 0, config: None, history: None, report: None });
         }
         let version = reader.i32("notification version")?;
         if version < VERSION {
-            return Ok(Notification { state, vote, version, config: None, history: None });
+            return Ok(Notification { state, vote, version, config: None, history: None, report: None });
         }
         let config = reader.string("configuration")?.filter(|config| !config.is_empty());
-        Ok(Notification { state, vote, version, config, history: DiskHistory::decode(&mut reader) })
+
+        // Either block may be missing.
+        let mut rest = reader.rest();
+        let history = take_block(&mut rest, HISTORY, DiskHistory::decode);
+        let report = take_block(&mut rest, REPORT, PeerReport::decode).map(Box::new);
+        Ok(Notification { state, vote, version, config, history, report })
+    }
+
+    /// Whether the sender leads or follows.
+    pub(super) fn has_leader(&self) -> bool {
+        matches!(self.state, PeerState::Following | PeerState::Leading)
+    }
+
+    /// The sender's disk; `None` from Apache ZooKeeper.
+    pub(super) fn disk(&self) -> Option<DiskSummary> {
+        let of_history = |DiskHistory { is_complete, epoch, last }| {
+            let condition = if is_complete { DiskCondition::Whole } else { DiskCondition::Incomplete };
+            DiskSummary { condition, epoch, last }
+        };
+        self.report.as_ref().map(|report| report.disk).or(self.history.map(of_history))
+    }
+
+    /// The membership that the sender knows as proposed.
+    pub(super) fn proposed(&self) -> Option<EnsembleConfig> {
+        EnsembleConfig::parse(self.report.as_ref()?.proposed.as_deref()?).ok()
+    }
+}
+
+/// Removes a block with this start from the front of `bytes`; `None` for any other data.
+fn take_block<T>(bytes: &mut Bytes, start: &[u8; 8], decode: fn(&mut Reader) -> Option<T>) -> Option<T> {
+    let mut reader = bytes.starts_with(start).then(|| Reader::new(bytes.slice(start.len()..)))?;
+    let block = decode(&mut reader)?;
+    *bytes = reader.rest();
+    Some(block)
+}
+
+impl Vote {
+    /// The disk of the candidate, for a server that reports nothing but its vote.
+    pub(super) fn as_disk(&self) -> DiskSummary {
+        let condition = if self.zxid >= Zxid::ZERO { DiskCondition::Whole } else { DiskCondition::Empty };
+        let epoch = Epoch(u32::try_from(self.epoch).unwrap_or(0));
+        DiskSummary { condition, epoch, last: self.zxid.max(Zxid::ZERO) }
     }
 }
 
 impl DiskHistory {
-    /// The history of a server that reports nothing but its vote.
-    pub(super) fn of_vote(vote: &Vote) -> DiskHistory {
-        let epoch = Epoch(u32::try_from(vote.epoch).unwrap_or(0));
-        DiskHistory { is_complete: vote.zxid >= Zxid::ZERO, epoch, last: vote.zxid.max(Zxid::ZERO) }
-    }
-
-    /// The order of histories: the best one has the highest.
-    pub(super) fn rank(&self) -> (Epoch, Zxid) {
-        (self.epoch, self.last)
-    }
-
-    /// Decodes the history after the fields of Apache ZooKeeper; `None` for any other data.
     fn decode(reader: &mut Reader) -> Option<DiskHistory> {
-        let magic = reader.raw("history", HISTORY.len()).ok()?;
-        if magic != HISTORY.as_slice() {
-            return None;
-        }
-        let (is_complete, epoch) = (reader.bool("complete").ok()?, reader.i64("epoch").ok()?);
-        let epoch = Epoch(u32::try_from(epoch).ok()?);
+        let (is_complete, epoch) = (reader.bool("complete").ok()?, decode_epoch(reader)?);
         Some(DiskHistory { is_complete, epoch, last: Zxid(reader.i64("last zxid").ok()?) })
     }
 }
 
-impl fmt::Display for DiskHistory {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let DiskHistory { is_complete, epoch, last } = self;
-        match (*last > Zxid::ZERO, is_complete) {
-            (false, _) => f.write_str("empty"),
-            (true, true) => write!(f, "complete up to {last} in epoch {epoch}"),
-            (true, false) => write!(f, "incomplete, up to {last}"),
-        }
+impl PeerReport {
+    fn encode(&self, out: &mut Writer) {
+        let (role, left_at) = match self.role {
+            PeerRole::Member => (0, Epoch(0)),
+            PeerRole::Standby => (1, Epoch(0)),
+            PeerRole::Promoted(epoch) => (2, epoch),
+        };
+        let DiskSummary { condition, epoch, last } = self.disk;
+        let lineage = self.lineage.map(|lineage| lineage.to_string());
+
+        out.raw(REPORT).i32(role).i64(raw_epoch(left_at));
+        out.string(&condition.to_string()).i64(raw_epoch(epoch)).i64(last.0);
+        out.buffer(lineage.as_deref().map(str::as_bytes)).buffer(self.proposed.as_deref().map(str::as_bytes));
     }
+
+    fn decode(reader: &mut Reader) -> Option<PeerReport> {
+        let role = match (reader.i32("role").ok()?, decode_epoch(reader)?) {
+            (0, _) => PeerRole::Member,
+            (1, _) => PeerRole::Standby,
+            (2, epoch) => PeerRole::Promoted(epoch.min(Epoch::MAX)),
+            (_, _) => return None,
+        };
+        let condition = DiskCondition::parse(&reader.string("condition").ok()??)?;
+        let disk = DiskSummary {
+            condition,
+            epoch: decode_epoch(reader)?,
+            last: Zxid(reader.i64("last zxid").ok()?),
+        };
+        let lineage = reader.string("history").ok()?.and_then(|text| Lineage::parse(&text));
+        Some(PeerReport { role, disk, lineage, proposed: reader.string("proposed membership").ok()? })
+    }
+}
+
+fn decode_epoch(reader: &mut Reader) -> Option<Epoch> {
+    u32::try_from(reader.i64("epoch").ok()?).ok().map(Epoch)
 }
 
 impl PeerState {

@@ -15,15 +15,12 @@ use super::machine::{Replica, ReplyTo};
 use super::role::ServingRole;
 use crate::proto::Op;
 use crate::tree::{ApplyResult, DigestMismatch, NodeChange, NodeLocation, Tree, Txn, TxnBody};
-use quorate_base::{Millis, Now};
+use quorate_base::{DiskCondition, Now};
 use quorate_zab::packet::Proposal;
 
 /// Number of txns that are applied under one write lock of the tree. Connections read in between, and wait for at most
 /// a few dozen microseconds.
 const TXNS_PER_HOLD: usize = 16;
-/// Initial and maximum time between two reactions to digest mismatches.
-const RESYNC_MIN: Millis = Millis(1_000);
-const RESYNC_MAX: Millis = Millis(600_000);
 
 /// A txn that is applied once it is committed.
 #[derive(Debug)]
@@ -123,6 +120,13 @@ impl Replica {
 
         for (due, applied) in batch.iter().zip(&applied) {
             self.on_applied(now, due, applied);
+        }
+
+        // A snapshot of a wrong tree would hide the txn that contradicts it.
+        if self.has_wrong_tree() {
+            return;
+        }
+        for due in batch {
             if self.snapshots.is_due_after_txn(due.bytes, image_bytes) {
                 self.effects.push(Effect::TakeSnapshot(self.service.tree.read(Tree::image)));
             }
@@ -131,6 +135,11 @@ impl Replica {
         if applied.last().is_some_and(|last| self.snapshots.begin_required(last.zxid)) {
             self.effects.push(Effect::TakeSnapshot(self.service.tree.read(Tree::image)));
         }
+    }
+
+    /// Returns whether the tree is known to contradict a digest. Then it is neither served nor written.
+    pub(super) fn has_wrong_tree(&self) -> bool {
+        self.zab.disk_condition() == DiskCondition::WrongTree
     }
 
     /// Shows this server's membership in `/zookeeper/config` again, after a reconfig of an ensemble that it has followed. That
@@ -174,29 +183,7 @@ impl Replica {
 
         if let Some(DigestMismatch { expected, found }) = applied.mismatch {
             error!(zxid = %applied.zxid, expected, found, "tree digest mismatch");
-            if self.resync_limiter.is_due(now.mono) {
-                self.zab.on_digest_mismatch(now);
-            }
+            self.zab.on_digest_mismatch(now);
         }
-    }
-}
-
-/// Limits how often a server reacts to a digest mismatch. The leader's tree may be the wrong one, so once is not always
-/// enough; but a permanent mismatch must not stop an ensemble from serving.
-#[derive(Debug, Default)]
-pub(super) struct ResyncLimiter {
-    pause: Millis,
-    next: Option<Millis>,
-}
-
-impl ResyncLimiter {
-    /// Returns whether to react now. The interval doubles with each reaction, from [`RESYNC_MIN`] to [`RESYNC_MAX`].
-    fn is_due(&mut self, now: Millis) -> bool {
-        let is_due = self.next.is_none_or(|next| now >= next);
-        if is_due {
-            self.pause = Millis(2 * self.pause.0).clamp(RESYNC_MIN, RESYNC_MAX);
-            self.next = Some(now + self.pause);
-        }
-        is_due
     }
 }

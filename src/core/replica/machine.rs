@@ -18,7 +18,6 @@ use bytes::Bytes;
 
 use super::clients::Clients;
 use super::conn::ServerContext;
-use super::deliver::ResyncLimiter;
 use super::event::{Effect, Event};
 use super::guests::Guests;
 use super::lead::PendingProposal;
@@ -33,10 +32,12 @@ use super::transfer::Transfer;
 use crate::session::{LocalSessions, SessionIds, SessionMode};
 use crate::tree::{SharedTree, Tree, TreeSnapshot, Txn};
 use crate::watch::Watches;
-use quorate_base::{ConnId, DiskSpace, Epoch, LinkId, LogThrottle, Millis, Now, Recovered, ServerId, Zxid};
+use quorate_base::{
+    ConnId, DiskCondition, DiskSpace, Epoch, LinkId, LogThrottle, Millis, Now, Recovered, ServerId, Zxid,
+};
 use quorate_zab::effects::{self, ZabEvent};
 use quorate_zab::packet::{Packet, Proposal};
-use quorate_zab::{Input, Zab, ZabRecovered};
+use quorate_zab::{Input, Reconfig, Zab, ZabRecovered};
 
 /// One server: replication, sessions, clients, and the tree, which it shares with the connections' tasks.
 #[derive(Debug)]
@@ -54,7 +55,6 @@ pub struct Replica {
     /// Writes by top-level node since the start.
     pub(super) written: Namespaces,
     pub(super) snapshots: SnapshotScheduler,
-    pub(super) resync_limiter: ResyncLimiter,
     pub(super) effects: Vec<Effect>,
     membership_source: MembershipSource,
     /// The tree of a received snapshot, until the protocol installs or rejects it.
@@ -109,12 +109,18 @@ impl Replica {
             if source == MembershipSource::Alone { SessionMode::Global } else { settings.local_sessions };
         let locals = LocalSessions::new(settings.zab.id, settings.zab.tick, rule);
 
+        // With an older membership than it has acknowledged, this server would count the wrong quorum.
+        let is_dynamic = source != MembershipSource::Alone && settings.zab.reconfig == Reconfig::Enabled;
+        if is_dynamic && recovered.ensemble_lost.is_some_and(|version| version > current.version) {
+            recovered.state.condition = DiskCondition::Damaged;
+        }
+
         let zab_recovered = ZabRecovered {
             epochs: recovered.epochs,
-            may_vote: recovered.may_vote,
+            state: recovered.state,
+            reached: recovered.reached,
             snapshot_zxid,
             txns: recovered.txns,
-            incomplete: recovered.incomplete,
             source: recovered.source,
         };
         let mut zab = Zab::new(now, settings.zab.clone(), current, proposed, zab_recovered, seed);
@@ -151,7 +157,6 @@ impl Replica {
             guests: Guests::default(),
             written,
             snapshots,
-            resync_limiter: ResyncLimiter::default(),
             effects: Vec::new(),
             membership_source: source,
             received_snapshot: None,
@@ -182,9 +187,10 @@ impl Replica {
         self.snapshots.set_policy(settings.snapshots);
     }
 
-    /// Returns the current tree for `Effect::TakeSnapshot`, or `None` while another snapshot is being written.
+    /// Returns the current tree for `Effect::TakeSnapshot`, or `None` while another snapshot is being written or the
+    /// tree is wrong.
     pub fn snapshot_now(&mut self) -> Option<TreeSnapshot> {
-        self.snapshots.begin().then(|| self.committed_tree(Tree::image))
+        (!self.has_wrong_tree() && self.snapshots.begin()).then(|| self.committed_tree(Tree::image))
     }
 
     /// Handles one event and returns the effects to perform. Never waits.
@@ -375,6 +381,9 @@ impl Replica {
         let mut tree =
             self.received_snapshot.take().expect("a received snapshot is kept until it is installed");
         assert_eq!(tree.zxid(), zxid, "the installed snapshot is the received one");
+        if self.is_tree_foreign(&tree) {
+            return self.zab.on_source_diverged(now);
+        }
 
         // As in ZooKeeper, `/zookeeper/config` shows this server's membership, whatever the snapshot has. On a standby it
         // shows that of the source.
@@ -409,7 +418,11 @@ impl Replica {
             Packet::Proposal(proposal)
             | Packet::Inform(proposal)
             | Packet::InformAndActivate { proposal, .. } => {
-                match (Txn::decode_as(proposal.zxid, proposal.txn.clone()), &mut self.role) {
+                let decoded = Txn::decode_as(proposal.zxid, proposal.txn.clone());
+                if decoded.as_ref().is_ok_and(|txn| self.is_txn_foreign(txn)) {
+                    return self.zab.on_source_diverged(now);
+                }
+                match (decoded, &mut self.role) {
                     (Ok(txn), ServingRole::Learning(learning)) => {
                         learning.on_received(txn);
                         None

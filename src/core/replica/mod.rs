@@ -31,6 +31,7 @@ mod restore;
 mod role;
 pub mod settings;
 mod snapshot_scheduler;
+mod source_check;
 mod transfer;
 
 pub use conn::sasl::Sasl;

@@ -148,7 +148,8 @@ impl Replica {
     pub(super) fn serve_read_only(&mut self, now: Now) {
         let wait = READ_ONLY_WAIT.max(self.settings.zab.tick);
         let is_cut_off = self.status.leaderless_since.is_some_and(|since| now.mono >= since + wait);
-        if self.settings.read_only == Switch::On && is_cut_off && matches!(self.role, ServingRole::Idle) {
+        let may_serve = self.settings.read_only == Switch::On && !self.has_wrong_tree();
+        if may_serve && is_cut_off && matches!(self.role, ServingRole::Idle) {
             self.role = ServingRole::ReadOnly(self.apply_logged_txns().map(Box::new));
             self.effects.push(Effect::ReadOnly);
         }

@@ -8,7 +8,8 @@
 
 pub mod acl;
 pub mod apply_result;
-pub mod data_tree;
+pub mod continuation;
+mod data_tree;
 pub mod digest;
 pub mod features;
 mod hint;

@@ -199,7 +199,7 @@ impl Tree {
         let read = |RecoveredSnapshot { zxid, body, digest }| {
             Tree::from_body(zxid, body, digest).map_err(|error: DecodeError| error.to_string())
         };
-        StateDecoder { empty: Tree::new().image().to_body(), read, check: Txn::check }
+        StateDecoder { empty: Tree::new().image().to_body(), read, check: Txn::check, verify: Tree::verify }
     }
 
     /// Loads a snapshot of Quorate or Apache ZooKeeper. According to its name it includes every txn up to `zxid`, and

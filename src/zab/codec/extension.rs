@@ -5,7 +5,7 @@
 
 use crate::packet::{AuthId, QuorateExtension};
 use quorate_base::wire::{Reader, Writer};
-use quorate_base::{DiskSpace, SessionId};
+use quorate_base::{DiskSpace, Lineage, SessionId};
 
 /// The start of Quorate's extension of LearnerInfo and LEADERINFO. Apache ZooKeeper ignores everything after its own
 /// fields.
@@ -17,6 +17,8 @@ const ENSEMBLE_ID_BYTES_MAX: usize = 256;
 pub(super) const SNAPSHOT_REQUEST: &[u8; 8] = b"snapshot";
 /// The scheme of the identity by which a learner reports its free disk space.
 const SPACE_SCHEME: &str = "quorate-disk-space";
+/// The scheme of the identity with a leader's history. Earlier releases would take further data for a guest's session ids.
+const LINEAGE_SCHEME: &str = "quorate-history";
 
 /// Decodes the extension after the fields of Apache ZooKeeper. Any other data is ignored, as Apache ZooKeeper does.
 pub(super) fn mark(reader: &mut Reader) -> Option<QuorateExtension> {
@@ -28,7 +30,7 @@ pub(super) fn mark(reader: &mut Reader) -> Option<QuorateExtension> {
     let sessions = reader.i64("sessions").ok().map(SessionId);
     // Only a guest gets session ids, and only with them the policy for its clients.
     let client_policy = sessions.and_then(|_| reader.buffer("client policy").ok().flatten());
-    Some(QuorateExtension { ensemble_id, sessions, client_policy })
+    Some(QuorateExtension { ensemble_id, sessions, client_policy, lineage: None })
 }
 
 /// Appends the extension, if there is one.
@@ -42,6 +44,16 @@ pub(super) fn put_mark(writer: &mut Writer, mark: &Option<QuorateExtension>) {
             }
         }
     }
+}
+
+/// The history that a leader reports in LEADERINFO.
+pub(super) fn lineage_of(identity: &AuthId) -> Option<Lineage> {
+    Lineage::parse(&identity.id).filter(|_| identity.scheme == LINEAGE_SCHEME)
+}
+
+/// The identity by which a leader reports its history.
+pub(super) fn lineage_identity(lineage: Lineage) -> AuthId {
+    AuthId { scheme: LINEAGE_SCHEME.to_owned(), id: lineage.to_string() }
 }
 
 /// The free disk space that a learner reports in a PING.

@@ -144,8 +144,7 @@ impl Observer {
 impl Follower {
     /// Adds a new connection of an observer.
     pub(crate) fn on_observer_up(&mut self, ctx: &mut ZabContext, link: LinkId) {
-        let is_master =
-            ctx.settings.observer_bytes_max.is_some() && ctx.member_role() == MemberRole::Participant;
+        let is_master = ctx.has_observer_masters() && ctx.member_role() == MemberRole::Participant;
         if !is_master {
             ctx.drop_link(link);
             return;

@@ -9,7 +9,6 @@ use super::{Follower, FollowerPhase};
 use crate::Zab;
 use crate::context::ZabContext;
 use crate::effects::SendOrder;
-use crate::machine::ZabRole;
 use crate::packet::{ForwardedRequest, Packet, SYNC_OP};
 use quorate_base::wire::Writer;
 use quorate_base::{DiskSpace, Millis, SessionId, Zxid};
@@ -22,14 +21,14 @@ const SHORT_SESSION_TICKS: u64 = 2;
 impl Zab {
     /// Learner: forwards a write to the leader. Dropped without a leader.
     pub fn forward(&mut self, request: ForwardedRequest) {
-        if let ZabRole::Following(follower) = &mut self.role {
+        if let Some(follower) = self.role.follower_mut() {
             follower.forward(&mut self.ctx, request);
         }
     }
 
     /// Learner: asks the leader whether a session is alive. `ZabEvent::SessionRevalidated` has the reply, in order.
     pub fn revalidate(&mut self, session: SessionId, timeout_ms: i32) {
-        if let ZabRole::Following(follower) = &mut self.role {
+        if let Some(follower) = self.role.follower_mut() {
             follower.revalidate(&mut self.ctx, session, timeout_ms);
         }
     }
@@ -37,14 +36,14 @@ impl Zab {
     /// Learner: records traffic of a session. The leader is informed with the next reply to a ping, or at once if the
     /// session might expire before that.
     pub fn touch(&mut self, session: SessionId, timeout_ms: i32) {
-        if let ZabRole::Following(follower) = &mut self.role {
+        if let Some(follower) = self.role.follower_mut() {
             follower.touch(&mut self.ctx, session, timeout_ms);
         }
     }
 
     /// Learner: reports the free space of its disk to a Quorate leader, once this server is in sync.
     pub fn report_free_space(&mut self, space: DiskSpace) {
-        if let ZabRole::Following(follower) = &mut self.role {
+        if let Some(follower) = self.role.follower_mut() {
             follower.report_free_space(&mut self.ctx, space);
         }
     }

@@ -13,15 +13,16 @@ use bytes::Bytes;
 use tracing::{info, warn};
 
 use super::fuzzy_snapshot::FuzzySnapshot;
-use super::{Follower, FollowerPhase, MasterSearch, SnapshotRetry, SyncProgress, log};
+use super::{Follower, FollowerPhase, MasterSearch, SyncProgress, log};
 use crate::context::ZabContext;
+use crate::disk::LeaderEpoch;
 use crate::effects::{SendOrder, ZabEvent};
 use crate::election::Looking;
 use crate::machine::ZabRole;
 use crate::packet::Packet;
 use crate::settings::Standing;
 use crate::vote::{Vote, raw_epoch};
-use quorate_base::{EnsembleConfig, Epoch, Millis, Zxid};
+use quorate_base::{Continuity, EnsembleConfig, Millis, Origin, Zxid};
 
 /// Ticks after which a refused server tries again, since the ensemble may have reached its epoch.
 const REFUSED_PAUSE_TICKS: u64 = 2;
@@ -59,53 +60,31 @@ impl Follower {
         }
 
         self.quorate = mark.is_some();
+        self.lineage = mark.and_then(|mark| mark.lineage);
         self.epoch = epoch;
 
-        // A leader of this history cannot be in an epoch below one that a quorum has already accepted. See `incomplete`.
+        // A leader of this history cannot be in an epoch below one that a quorum has already accepted.
+        if epoch < ctx.epochs.current && ctx.is_following() {
+            return Some(ctx.retry_source());
+        }
         if epoch < ctx.epochs.current && self.observer_master.is_none() {
             return Some(self.refuse_to_join(ctx));
         }
 
-        // Accepting an epoch was a promise to follow no leader of an earlier one.
-        if epoch < ctx.epochs.accepted {
+        // Accepting an epoch was a promise to follow no leader of an earlier one. No leader relies on that of a standby.
+        if epoch < ctx.epochs.accepted && !ctx.is_following() {
             return Some(self.retry_later(ctx));
         }
 
-        let mut current = None;
-
-        // The reply waits for this write: from then on this server accepts no earlier leader, also after a restart. A
-        // server that accepted the epoch before is not counted again.
-        if epoch > ctx.epochs.accepted {
+        // The reply waits for this write: from then on this server accepts no earlier leader, also after a restart.
+        let is_new = epoch > ctx.epochs.accepted;
+        if is_new {
             ctx.epochs.accepted = epoch;
             ctx.write_epochs();
-            current = Some(ctx.epochs.current);
         }
-
-        let reply = self.epoch_reply(ctx, current);
-        self.send(ctx, reply, SendOrder::AfterSync);
+        self.send(ctx, ctx.epoch_reply(self.leader, is_new), SendOrder::AfterSync);
         self.phase = FollowerPhase::AwaitingSync;
         None
-    }
-
-    /// ACKEPOCH. `current` is the epoch in which the leader counts this server; `None` if it has counted it already.
-    fn epoch_reply(&self, ctx: &ZabContext, current: Option<Epoch>) -> Packet {
-        let disk = ctx.disk_history();
-        if ctx.recovery.vote.is_some_and(|vote| vote.leader == self.leader) {
-            return Packet::AckEpochForSnapshot { current: disk.epoch, last: disk.last };
-        }
-        match (ctx.needs_snapshot, ctx.may_vote) {
-            (false, true) => Packet::AckEpoch { current, last: ctx.history.last() },
-            (false, false) => Packet::AckEpoch { current, last: Zxid::NONE },
-            // The log is complete, so it counts like any other. Only the tree is wrong.
-            (true, true) if self.quorate => {
-                Packet::AckEpochForSnapshot { current: disk.epoch, last: disk.last }
-            }
-            (true, true) if !ctx.is_leader_established => {
-                Packet::AckEpoch { current, last: ctx.history.last() }
-            }
-            // A zxid below the log's end may only be sent if this server is not counted.
-            (true, _) => Packet::AckEpoch { current: None, last: Zxid::ZERO },
-        }
     }
 
     /// The leader's epoch is below the one that this server accepted. The leader either steps down for a new epoch, or
@@ -122,13 +101,16 @@ impl Follower {
 
     /// Joins again and requests a snapshot, since this log is not usable.
     fn rejoin_for_snapshot(&self, ctx: &mut ZabContext) -> ZabRole {
-        ctx.on_replacement(self.leader, self.epoch);
-        ZabRole::Following(Box::new(Follower::start(ctx, self.leader)))
+        if ctx.is_following() {
+            return ctx.stop_following("lacks txns that this standby has");
+        }
+        ctx.on_foreign(self.leader, self.epoch);
+        self.rejoin(ctx)
     }
 
     /// Does not join, since the leader's history lacks txns that are committed on this disk.
     fn refuse_to_join(&self, ctx: &mut ZabContext) -> ZabRole {
-        ctx.on_refused(self.leader, self.epoch);
+        ctx.on_foreign(self.leader, self.epoch);
         let pause = ctx.ticks(REFUSED_PAUSE_TICKS);
         ZabRole::Looking(Looking::start_after(ctx, pause))
     }
@@ -136,22 +118,30 @@ impl Follower {
     /// Processes DIFF, TRUNC or SNAP: reduces this server's history to its common part with the leader's, or replaces
     /// it.
     pub(super) fn on_sync_start(&mut self, ctx: &mut ZabContext, packet: Packet) -> Option<ZabRole> {
+        if let Some(next) = ctx.check_source(self.lineage, &packet) {
+            return Some(next);
+        }
         match packet {
-            // The same zxid names different txns in the two logs, so no common prefix can be trusted.
-            Packet::Diff(_, anchor) | Packet::Trunc(_, anchor) if !ctx.history.agrees(anchor) => {
+            Packet::Diff(..) | Packet::Trunc(..) if !ctx.disk.is_whole() => {
+                Some(self.resync(ctx, "expected SNAP"))
+            }
+            // The same zxid may name different txns in the two logs, so no common prefix can be trusted.
+            Packet::Diff(_, anchor) | Packet::Trunc(_, anchor)
+                if !ctx.history.agrees(anchor) || !self.may_keep_log(ctx) =>
+            {
                 warn!(leader = %self.leader, ?anchor, "this log belongs to another history: requesting a snapshot");
                 Some(self.rejoin_for_snapshot(ctx))
             }
             Packet::Diff(zxid, _) => {
                 // These txns are in the leader's history, which is committed with its epoch.
                 let committed = ctx.history.last().min(zxid);
-                self.phase = FollowerPhase::Syncing(SyncProgress::new(ctx, committed));
+                self.continue_log(ctx, committed);
                 None
             }
             Packet::Trunc(zxid, _) if ctx.history.can_truncate(zxid) => {
                 ctx.history.truncate(&mut ctx.effects, zxid);
                 ctx.withdraw_above(zxid);
-                self.phase = FollowerPhase::Syncing(SyncProgress::new(ctx, zxid));
+                self.continue_log(ctx, zxid);
                 None
             }
             // Committed txns cannot diverge, so this observer master is just behind the previous one.
@@ -163,7 +153,7 @@ impl Follower {
                 Some(self.rejoin_for_snapshot(ctx))
             }
             // Delivered txns are committed. A leader without them has another history.
-            Packet::Snap { zxid, .. } if zxid < ctx.history.delivered() && !ctx.needs_snapshot => {
+            Packet::Snap { zxid, .. } if zxid < ctx.history.delivered() && ctx.disk.is_whole() => {
                 Some(self.refuse_to_join(ctx))
             }
             Packet::Snap { zxid, body } => {
@@ -183,6 +173,24 @@ impl Follower {
         }
     }
 
+    /// Whether the leader's history may be continued in this log. Txns that a standby has logged after its promotion were
+    /// never delivered, and are truncated like uncommitted ones.
+    fn may_keep_log(&self, ctx: &ZabContext) -> bool {
+        match ctx.continuity(self.lineage) {
+            Continuity::Continues | Continuity::Unknown => true,
+            Continuity::Branched => {
+                self.lineage.is_some_and(|lineage| matches!(lineage.origin, Origin::Promotion(_)))
+            }
+            Continuity::Foreign => false,
+        }
+    }
+
+    /// Receives the txns that this log lacks. It is a prefix of the leader's, so it takes that history's id first.
+    fn continue_log(&mut self, ctx: &mut ZabContext, committed: Zxid) {
+        ctx.set_lineage(self.lineage.or(ctx.disk.lineage()));
+        self.phase = FollowerPhase::Syncing(SyncProgress::new(ctx, committed));
+    }
+
     /// Installs the tree of a snapshot, and then processes these packets.
     pub(super) fn install(
         &mut self,
@@ -199,15 +207,8 @@ impl Follower {
     pub(crate) fn on_installed(&mut self, ctx: &mut ZabContext, body: Bytes, digest: u64) -> Option<ZabRole> {
         let FollowerPhase::InstallingSnapshot { zxid, queue } = &mut self.phase else { return None };
         let (zxid, queue) = (*zxid, std::mem::take(queue));
-        // From here on the disk has a part of the data. Until the txns after the tree are durable, too, it may lack what
-        // this server has acknowledged: its old log ended later, or its disk was emptied.
-        if zxid < ctx.history.last() || !ctx.may_vote {
-            ctx.on_replacement(self.leader, self.epoch);
-        }
-
-        ctx.history.replace(&mut ctx.effects, zxid, body, digest);
-        ctx.needs_snapshot = false;
-        ctx.snapshot_retry = SnapshotRetry::default();
+        let from = LeaderEpoch { leader: self.leader, epoch: self.epoch };
+        ctx.replace_history(from, self.lineage, zxid, (body, digest));
         self.phase = FollowerPhase::Syncing(SyncProgress::new(ctx, zxid));
         queue.into_iter().find_map(|packet| self.on_packet(ctx, packet))
     }
@@ -287,7 +288,7 @@ impl Follower {
         // Writes become durable in the order of the requests: history, then epoch. The acknowledgement waits for both.
         ctx.epochs.current = self.epoch;
         ctx.write_epochs();
-        ctx.on_accepted();
+        ctx.on_in_epoch();
         self.send(ctx, Packet::Ack(zxid), SendOrder::AfterSync);
         self.phase = FollowerPhase::AwaitingUpToDate(sync);
         None
@@ -317,11 +318,6 @@ impl Follower {
         // leader expects first.
         self.send(ctx, Packet::Ack(Zxid::new(self.epoch, 0)), SendOrder::AfterSync);
         self.acked = sync.acked;
-
-        // The leader did not send the tree that this server asked for, so it asks again later.
-        if ctx.needs_snapshot {
-            ctx.snapshot_retry.schedule(ctx.now.mono, &mut ctx.rng);
-        }
 
         ctx.history.commit(sync.committed);
         self.phase = FollowerPhase::Broadcast {

@@ -32,14 +32,14 @@ pub(crate) struct MasterSearch {
 /// The observer master to sync from, and the leader. Guests and standbys do not know the leader, and use their source instead.
 pub(super) fn next_source(ctx: &mut ZabContext, leader: ServerId) -> (Option<ServerId>, ServerId) {
     let master = next_master(ctx, leader);
-    (master, master.filter(|_| ctx.settings.standing != Standing::Member).unwrap_or(leader))
+    (master, master.filter(|_| ctx.standing() != Standing::Member).unwrap_or(leader))
 }
 
 /// The observer master to sync from. `None` for the leader itself: if there are no masters, if this server has a vote,
 /// or if no master has served it for `syncLimit`.
 fn next_master(ctx: &mut ZabContext, leader: ServerId) -> Option<ServerId> {
-    let is_member = ctx.settings.standing == Standing::Member;
-    if is_member && (ctx.settings.observer_bytes_max.is_none() || ctx.is_voter()) {
+    let is_member = ctx.standing() == Standing::Member;
+    if is_member && (!ctx.has_observer_masters() || ctx.is_voter()) {
         return None;
     }
 
@@ -75,7 +75,7 @@ impl Follower {
     /// asks the voters, since there may be a new leader.
     pub(super) fn leave_master(&self, ctx: &mut ZabContext, master: ServerId, reason: &str) -> ZabRole {
         let was_served = matches!(self.phase, FollowerPhase::Broadcast { .. });
-        if was_served || ctx.settings.standing == Standing::Member {
+        if was_served || ctx.standing() == Standing::Member {
             info!(from = %master, reason, "looking for another observer master");
         } else {
             debug!(from = %master, reason, "looking for another observer master");
@@ -85,13 +85,13 @@ impl Follower {
         let is_tried = |id: ServerId| id == self.leader || ctx.search.failed.contains(&id);
         let are_tried = ctx.membership.current().voters().all(|voter| is_tried(voter.id));
         if !was_served && !are_tried {
-            return ZabRole::Following(Box::new(Follower::start(ctx, self.leader)));
+            return self.rejoin(ctx);
         }
         if are_tried {
             ctx.search.failed.retain(|failed| *failed == master); // the others may be in sync by now
         }
 
-        let pause = match ctx.settings.standing {
+        let pause = match ctx.standing() {
             Standing::Member => Millis(0),
             // There may be many guests, and no server waits for one.
             Standing::Guest => Millis(ctx.settings.tick.0 / 2),
@@ -146,7 +146,7 @@ impl Follower {
             | FollowerPhase::InstallingSnapshot { .. } => None,
             FollowerPhase::Broadcast { .. } => {
                 // Guests and standbys treat every leader alike.
-                let leader = leader.filter(|_| ctx.settings.standing == Standing::Member);
+                let leader = leader.filter(|_| ctx.standing() == Standing::Member);
                 self.activations.extend(leader.map(|leader| (zxid, leader)));
                 ctx.history.commit(zxid);
 
@@ -165,6 +165,6 @@ impl Follower {
             return None;
         }
         info!(leader = %self.leader, "this server got a vote: leaving the observer master");
-        Some(ZabRole::Following(Box::new(Follower::start(ctx, self.leader))))
+        Some(self.rejoin(ctx))
     }
 }

@@ -20,7 +20,7 @@ use crate::inspect::RefusedMember;
 use crate::learner_feed::{LearnerType, send_history, start_sync};
 use crate::machine::ZabRole;
 use crate::membership::Reconfig;
-use crate::packet::Packet;
+use crate::packet::{Packet, QuorateExtension};
 use crate::sync_plan::{self, StateSummary, SyncPlan};
 use crate::vote::{Vote, raw_epoch};
 use quorate_base::{EnsembleConfig, Epoch, LinkId, MemberRole, ServerId, Zxid};
@@ -215,6 +215,7 @@ impl Leader {
             true => Some(ctx.extension_for_guest()),
             false => learner.quorate.then(|| ctx.extension()),
         };
+        let mark = mark.map(|mark| QuorateExtension { lineage: self.lineage, ..mark });
         ctx.effects.send(link, Packet::LeaderInfo { epoch: self.epoch, mark }, SendOrder::AfterSync);
     }
 
@@ -265,6 +266,10 @@ impl Leader {
         // The phases are checked in order without `else`, since one call may pass through several.
         let own_id = ctx.id();
         if self.phase == LeaderPhase::Discovery && ctx.membership.is_quorum(&self.promised) {
+            let is_recovery = ctx.is_recovering();
+            if is_recovery {
+                self.promised_max = self.promised_max.max(ctx.recovery_epoch());
+            }
             if self.promised_max >= Epoch::MAX {
                 return Some(self.step_down(ctx, "all epochs are used: the ensemble must be created again"));
             }
@@ -272,6 +277,7 @@ impl Leader {
             // Every quorum contains a server that accepted the last epoch of any established leader, so this one is
             // later. Once a quorum has accepted it, no earlier leader can commit anything.
             self.epoch = self.promised_max.next();
+            self.lineage = Some(ctx.lineage_as_leader(self.epoch, is_recovery));
             ctx.epochs.accepted = self.epoch;
             let promise = ctx.write_epochs();
             self.enter(ctx, LeaderPhase::ProposingEpoch(promise));
@@ -322,12 +328,15 @@ impl Leader {
             ctx.set_proposed_membership(EnsembleConfig { version: zxid, ..current.clone() });
         }
 
+        // The id comes before the epoch, so that no disk has that epoch under the id of its predecessor.
+        ctx.set_lineage(self.lineage);
+
         // The current epoch is written only now: it tells later elections that this disk has the epoch's initial history.
         ctx.epochs.current = self.epoch;
         ctx.write_epochs();
 
         // The quorum that accepted the epoch has no better history, so this one counts from here on.
-        ctx.on_accepted();
+        ctx.on_in_epoch();
         let adopted = ctx.effects.written();
         self.enter(ctx, LeaderPhase::Synchronization(adopted));
 

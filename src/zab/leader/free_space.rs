@@ -19,7 +19,9 @@ impl Zab {
     pub fn quorum_space(&self) -> DiskSpace {
         match &self.role {
             ZabRole::Leading(leader) => leader.quorum_space(&self.ctx),
-            ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Following(_) => DiskSpace::Enough,
+            ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Following(_) | ZabRole::Standby(_) => {
+                DiskSpace::Enough
+            }
         }
     }
 

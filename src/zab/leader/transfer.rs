@@ -91,7 +91,9 @@ impl Zab {
     pub fn transferring(&self) -> Option<ServerId> {
         match &self.role {
             ZabRole::Leading(leader) => leader.transferring(),
-            ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Following(_) => None,
+            ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Following(_) | ZabRole::Standby(_) => {
+                None
+            }
         }
     }
 
@@ -100,7 +102,9 @@ impl Zab {
     pub fn best_successor(&self) -> Option<ServerId> {
         match &self.role {
             ZabRole::Leading(leader) => leader.best_successor(&self.ctx),
-            ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Following(_) => None,
+            ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Following(_) | ZabRole::Standby(_) => {
+                None
+            }
         }
     }
 
@@ -116,7 +120,7 @@ impl Zab {
         }
         match &self.role {
             ZabRole::Leading(leader) => leader.check_reconfig(&self.ctx, change, from_version),
-            ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Following(_) => {
+            ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Following(_) | ZabRole::Standby(_) => {
                 Err(ReconfigError::NotLeading)
             }
         }

@@ -1,0 +1,70 @@
+//! Checks of a tree against a history: that it matches the digests in its txns, and that a later tree can follow from it.
+//!
+//! Invariants:
+//! * a tree of the same history never fails a check, so a failure is a proof. Passing is none.
+//!
+//! See also: the digest (`digest`), the consequences (`quorate-storage`, `replica::source_check`).
+
+use bytes::Bytes;
+
+use super::data_tree::{ROOT, Tree};
+use super::node::NodeKind;
+use super::txn::Txn;
+use quorate_base::Zxid;
+
+impl Tree {
+    /// Applies txns to a copy of a tree, or to the empty one. An error describes the first digest that differs.
+    pub(super) fn verify(tree: Option<&Tree>, txns: &[(Zxid, Bytes)]) -> Result<(), String> {
+        if txns.is_empty() {
+            return Ok(());
+        }
+        let mut copy = tree.cloned().unwrap_or_default();
+        for (zxid, txn) in txns {
+            let txn = Txn::decode(txn.clone())
+                .map_err(|error| format!("the txn {zxid} cannot be decoded: {error}"))?;
+            if let Some(mismatch) = copy.apply(&txn).mismatch {
+                let (found, expected) = (mismatch.found, mismatch.expected);
+                return Err(format!(
+                    "after the txn {zxid} the tree has the digest {found:#x}, and the txn {expected:#x}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether later txns can have made this tree out of `earlier`.
+    ///
+    /// Ephemeral nodes and `pzxid` are not compared: by faults of Apache ZooKeeper they differ between its own servers.
+    pub fn may_continue(&self, earlier: &Tree) -> bool {
+        let mut pairs = vec![(ROOT, ROOT)];
+        while let Some((number, previous)) = pairs.pop() {
+            let mut created = 0;
+            for child in self.links.children(number) {
+                let (name, stat) = (self.at(child).name(), self.at(child).stat());
+                if stat.czxid > earlier.zxid {
+                    created += 1;
+                    continue;
+                }
+                // Servers write below `/zookeeper` without txns.
+                let is_ephemeral = matches!(NodeKind::of_owner(stat.ephemeral_owner), NodeKind::Ephemeral(_));
+                if is_ephemeral || number == ROOT && name == "zookeeper" {
+                    continue;
+                }
+
+                // A node that was created before the earlier tree's last txn, and still exists, is in both.
+                let is_same = |old: &u32| {
+                    let old = earlier.at(*old).stat();
+                    (old.czxid, old.ctime) == (stat.czxid, stat.ctime) && old.mzxid <= stat.mzxid
+                };
+                let Some(old) = earlier.find_child(previous, name).filter(is_same) else { return false };
+                pairs.push((child, old));
+            }
+
+            // The stored `cversion` counts the children that were ever created.
+            if self.at(number).stat().cversion.wrapping_sub(earlier.at(previous).stat().cversion) < created {
+                return false;
+            }
+        }
+        true
+    }
+}

@@ -1,0 +1,292 @@
+//! This server's disk: its state, and what follows from it for the vote, the ACKEPOCH and the files that a snapshot replaces.
+//!
+//! Invariants:
+//! * only a whole disk is counted, except for the winner of a recovery;
+//! * a disk that is not whole gets nothing but a leader's snapshot, and is whole again only with that leader's epoch;
+//! * files are deleted only if the leader's history is known to continue them.
+//!
+//! See also: the conditions (`docs/internals/disks.md`), their proof (`quorate-storage`).
+
+use bytes::Bytes;
+use tracing::{info, warn};
+
+use super::bootstrap_vote::BootstrapVote;
+use super::context::ZabContext;
+use super::packet::Packet;
+use super::settings::Standing;
+use super::vote::{Vote, raw_epoch};
+use quorate_base::{
+    Branch, Continuity, DiskCondition, DiskState, DiskSummary, Epoch, HistoryId, Lineage, MemberRole, Millis,
+    OldFiles, Origin, ServerId, Write, Zxid,
+};
+
+/// The round in the notifications of a server without a vote. Apache ZooKeeper repeats its own vote at intervals of up
+/// to a minute, but replies at once to a notification with an older round than its own, and its rounds begin at 1.
+pub(super) const ROUND_WITHOUT_VOTE: i64 = 0;
+
+/// The state of this server's disk.
+#[derive(Debug, Default)]
+pub(super) struct OwnDisk {
+    state: DiskState,
+    /// The last txn that a damaged disk is known to have had.
+    reached: Zxid,
+    /// When the tree was last found to be wrong.
+    wrong_at: Option<Millis>,
+    /// What an empty disk waits for before it counts as that of a new ensemble.
+    pub(super) bootstrap: BootstrapVote,
+}
+
+/// A leader and its epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaderEpoch {
+    pub leader: ServerId,
+    pub epoch: Epoch,
+}
+
+impl OwnDisk {
+    pub(super) fn new(state: DiskState, reached: Zxid) -> OwnDisk {
+        OwnDisk { state, reached, ..OwnDisk::default() }
+    }
+
+    pub(super) fn condition(&self) -> DiskCondition {
+        self.state.condition
+    }
+
+    pub(super) fn is_whole(&self) -> bool {
+        self.state.condition.is_whole()
+    }
+
+    /// Whether the files are intact and the tree is right, so that a server without peers may continue them.
+    pub(super) fn is_usable(&self) -> bool {
+        !matches!(self.state.condition, DiskCondition::Damaged | DiskCondition::WrongTree)
+    }
+
+    pub(super) fn lineage(&self) -> Option<Lineage> {
+        self.state.lineage
+    }
+
+    /// Lets a disk without data wait for its peers. This is not stored: every start asks them again.
+    pub(super) fn defer_vote(&mut self, bootstrap: BootstrapVote) {
+        (self.state.condition, self.bootstrap) = (DiskCondition::Empty, bootstrap);
+    }
+
+    /// Lets a disk without data vote, since the ensemble is new.
+    pub(super) fn allow_vote(&mut self) {
+        if self.state.condition == DiskCondition::Empty {
+            self.state.condition = DiskCondition::Whole;
+        }
+        self.bootstrap = BootstrapVote::Allowed;
+    }
+}
+
+impl ZabContext {
+    /// This disk, as the other servers compare it.
+    pub(super) fn disk_summary(&self) -> DiskSummary {
+        let last = self.history.last().max(self.disk.reached);
+        DiskSummary { condition: self.disk.condition(), epoch: self.epochs.current, last }
+    }
+
+    /// Whether this server is counted in an election and in the epoch of its winner.
+    pub(super) fn has_vote(&self) -> bool {
+        self.disk.is_whole() || self.recovery.mandate().is_some()
+    }
+
+    /// This server's vote for itself.
+    pub(super) fn own_vote(&self) -> Vote {
+        let unknown = i64::MIN;
+        let epoch = raw_epoch(self.disk_summary().rank().0);
+        let (zxid, round) = if self.has_vote() {
+            (self.history.last(), self.round)
+        } else {
+            (Zxid::NONE, ROUND_WITHOUT_VOTE)
+        };
+        match self.membership.current().role(self.id()) {
+            Some(MemberRole::Participant)
+                if self.has_vote() || self.disk.condition() == DiskCondition::Empty =>
+            {
+                Vote { leader: self.id(), zxid, round, epoch }
+            }
+            // Votes are ordered by epoch first. This disk must not win, so its vote has neither its id nor its epoch.
+            Some(MemberRole::Participant) => Vote { leader: ServerId::NOBODY, zxid, round, epoch: unknown },
+            None if !self.settings.observer => Vote { leader: ServerId::NOBODY, zxid, round, epoch },
+            Some(MemberRole::Observer) | None => {
+                Vote { leader: ServerId::NOBODY, zxid: Zxid(unknown), round: self.round, epoch: unknown }
+            }
+        }
+    }
+
+    /// The ACKEPOCH for a leader. A server is counted only for an epoch that it has not accepted before, since another
+    /// candidate may have chosen the same one.
+    pub(super) fn epoch_reply(&self, leader: ServerId, is_new_epoch: bool) -> Packet {
+        if self.disk.is_whole() {
+            return Packet::AckEpoch {
+                current: is_new_epoch.then_some(self.epochs.current),
+                last: self.history.last(),
+            };
+        }
+        // A leader of either product sends its tree to a learner that reports no txn.
+        if is_new_epoch && self.recovery.mandate().is_some_and(|vote| vote.leader == leader) {
+            return Packet::AckEpochForSnapshot { current: Epoch(0), last: Zxid::ZERO };
+        }
+        Packet::AckEpoch { current: None, last: Zxid::NONE }
+    }
+
+    /// The leader that this server cannot join, since its epoch is below the current one of this disk.
+    pub(super) fn refusal(&self) -> Option<LeaderEpoch> {
+        let DiskCondition::Foreign { leader, epoch } = self.disk.condition() else { return None };
+        (epoch < self.epochs.current).then_some(LeaderEpoch { leader, epoch })
+    }
+
+    /// Whether another history continues the one on this disk.
+    pub(super) fn continuity(&self, other: Option<Lineage>) -> Continuity {
+        Continuity::of(self.disk.lineage(), self.disk_summary().last, other)
+    }
+
+    /// Takes the vote from this disk, unless it has lost it for a reason that says more about its files.
+    pub(super) fn give_up_vote(&mut self, condition: DiskCondition) {
+        let is_foreign = matches!(self.disk.condition(), DiskCondition::Foreign { .. });
+        if self.disk.is_usable() && !(is_foreign && condition == DiskCondition::Incomplete) {
+            self.store_state(DiskState { condition, ..self.disk.state });
+        }
+    }
+
+    /// Records that the ensemble of this leader does not continue the history on this disk. A server adopts an epoch only
+    /// after a quorum has accepted it, so that is also true of every leader in an earlier epoch than the current one.
+    pub(super) fn on_foreign(&mut self, leader: ServerId, epoch: Epoch) {
+        let previous = self.disk.condition();
+        self.give_up_vote(DiskCondition::Foreign { leader, epoch });
+        if let Some(reason) = self.refusal_reason().filter(|_| self.disk.condition() != previous) {
+            warn!("{reason}");
+        }
+    }
+
+    /// Why this server cannot join the ensemble, with the remedy; `None` if it can.
+    pub(super) fn refusal_reason(&self) -> Option<String> {
+        let LeaderEpoch { leader, epoch } = self.refusal()?;
+        Some(format!(
+            "this member stays out: the ensemble serves epoch {epoch} under leader {leader} without the history on this disk \
+             (epoch {}, last zxid {}). To join with the ensemble's data, stop this server, move the directory version-2 out of \
+             dataDir and dataLogDir, and start it",
+            self.epochs.current,
+            self.history.last()
+        ))
+    }
+
+    /// Records that the tree contradicts a digest. Returns the pause before this server asks for another one: a leader whose
+    /// digests are always wrong must not send one tree after the other.
+    pub(super) fn on_wrong_tree(&mut self) -> Millis {
+        warn!(
+            "this tree differs from that of its txns: no vote and no clients until a leader has replaced it"
+        );
+        self.give_up_vote(DiskCondition::WrongTree);
+        let now = self.now.mono;
+        let is_repeated = self.disk.wrong_at.replace(now).is_some_and(|at| now.since(at) < self.init_limit());
+        if is_repeated { self.sync_limit() } else { Millis(0) }
+    }
+
+    /// Replaces the history with a snapshot of a leader, whose tree is installed.
+    pub(super) fn replace_history(
+        &mut self,
+        from: LeaderEpoch,
+        lineage: Option<Lineage>,
+        zxid: Zxid,
+        snapshot: (Bytes, u64),
+    ) {
+        let old = self.old_files(lineage);
+
+        // Until the txns after the tree are durable, too, this disk may lack what its server has acknowledged.
+        if old == OldFiles::Replaced {
+            self.give_up_vote(DiskCondition::Foreign { leader: from.leader, epoch: from.epoch });
+        } else if zxid < self.history.last() || self.disk.condition() == DiskCondition::Empty {
+            self.give_up_vote(DiskCondition::Incomplete);
+        }
+
+        // After a crash the files may be those of either history, so they have no id meanwhile.
+        if self.disk.lineage() != lineage {
+            self.set_lineage(None);
+        }
+        let (body, digest) = snapshot;
+        let seq = self.effects.write(Write::Replace { zxid, body, digest, old });
+        self.history.replace(zxid, seq);
+
+        let condition = match self.disk.condition() {
+            intact @ (DiskCondition::Whole | DiskCondition::LogLost | DiskCondition::Restored) => intact,
+            DiskCondition::Empty
+            | DiskCondition::Incomplete
+            | DiskCondition::Damaged
+            | DiskCondition::WrongTree
+            | DiskCondition::Foreign { .. } => DiskCondition::Incomplete,
+        };
+        self.disk.reached = Zxid::ZERO;
+        self.store_state(DiskState { condition, lineage });
+    }
+
+    /// What happens to this disk's files when a snapshot of another history replaces them.
+    fn old_files(&self, other: Option<Lineage>) -> OldFiles {
+        let old = match (self.disk.condition(), self.continuity(other)) {
+            (DiskCondition::Damaged, _) => OldFiles::Damaged,
+            _ if self.disk_summary().last <= Zxid::ZERO => OldFiles::Deleted,
+            (DiskCondition::Foreign { .. }, _) | (_, Continuity::Branched | Continuity::Foreign) => {
+                OldFiles::Replaced
+            }
+            (_, Continuity::Unknown) => OldFiles::Superseded,
+            // The leader's tree may be the wrong one.
+            (DiskCondition::WrongTree, Continuity::Continues) => OldFiles::Replaced,
+            (_, Continuity::Continues) => OldFiles::Deleted,
+        };
+        // No administrator looks after the small volume of a guest.
+        if old == OldFiles::Replaced && self.standing() == Standing::Guest {
+            OldFiles::Superseded
+        } else {
+            old
+        }
+    }
+
+    /// Names the history on this disk, which is a prefix of the one with this lineage.
+    pub(super) fn set_lineage(&mut self, lineage: Option<Lineage>) {
+        self.store_state(DiskState { lineage, ..self.disk.state });
+    }
+
+    /// Makes the disk whole, after the writes of a leader's history and epoch.
+    pub(super) fn on_in_epoch(&mut self) {
+        if !self.disk.is_whole() {
+            info!("this disk has the ensemble's history");
+        }
+        self.store_state(DiskState { condition: DiskCondition::Whole, ..self.disk.state });
+        self.disk.bootstrap = BootstrapVote::Allowed;
+        self.recovery = Default::default();
+    }
+
+    /// The lineage of the history that this server continues as the leader of `epoch`.
+    pub(super) fn lineage_as_leader(&mut self, epoch: Epoch, is_recovery: bool) -> Lineage {
+        let (own, last) = (self.disk.lineage(), self.history.last());
+        let branch = Branch { predecessor: own.map(|own| own.id), zxid: last };
+
+        // Each candidate after a promotion derives the same id, so one that fails leaves no foreign disk behind.
+        let is_named = own.is_some_and(|own| own.epoch >= self.epoch_min);
+        if self.epochs.current < self.epoch_min && !is_named {
+            let members = crc32fast::hash(self.membership.current().lines().concat().as_bytes());
+            let parts = [branch.predecessor.map_or(0, |id| id.0), self.epoch_min.0.into(), members.into()];
+            return Lineage {
+                id: HistoryId::derive(parts),
+                epoch: self.epoch_min,
+                origin: Origin::Promotion(branch),
+            };
+        }
+
+        let origin = match own {
+            _ if is_recovery => Origin::Recovery(branch),
+            Some(own) => return own,
+            None if last > Zxid::ZERO => Origin::Unknown,
+            None => Origin::Empty,
+        };
+        Lineage { id: HistoryId(self.rng.next_u64()), epoch: Epoch(epoch.0 - 1), origin }
+    }
+
+    fn store_state(&mut self, state: DiskState) {
+        if self.disk.state != state {
+            self.disk.state = state;
+            self.effects.write(Write::State(state));
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! The recovery of an ensemble that has too few whole disks for an election.
+//!
+//! In: the reports of servers that look for a leader. Out: a mandate to support the winner, or what the members wait for.
+//!
+//! Invariants:
+//! * a mandate needs a recent report of every voter, and ends with the election;
+//! * a voter with a mandate has accepted an epoch above everything in the reports.
+//!
+//! See also: the verdict (`quorate_base::recovery`), empty disks of a new ensemble (`bootstrap_vote`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tracing::{error, warn};
+
+use super::context::ZabContext;
+use super::settings::Standing;
+use super::vote::{Notification, PeerState, Vote, raw_epoch};
+use quorate_base::recovery::{Verdict, assess, best_voter, next_epoch};
+use quorate_base::{DiskCondition, DiskSummary, EnsembleConfig, Epoch, Millis, ServerId};
+
+/// How long a report counts. Every Quorate server that looks for a leader notifies the voters at least every two seconds, and
+/// Apache ZooKeeper replies to each notification of a server without a vote.
+const REPORT_MS: Millis = Millis(5_000);
+/// When the reason for waiting is logged: not while an ensemble starts, and then at this interval.
+const FIRST_LOG_MS: Millis = Millis(10_000);
+const LOG_INTERVAL_MS: Millis = Millis(30_000);
+
+/// The disk of a server that looks for a leader, as that server reported it.
+#[derive(Clone, Debug)]
+struct DiskReport {
+    disk: DiskSummary,
+    /// The server whose disk that is: the sender, or the server that it votes for. Apache ZooKeeper reports its own
+    /// history only as long as it votes for itself. Later its history is not better than that of its candidate.
+    owner: ServerId,
+    proposed: Option<EnsembleConfig>,
+    at: Millis,
+}
+
+#[derive(Clone, Debug, Default)]
+enum RecoveryPhase {
+    /// An election is possible, as far as this server knows.
+    #[default]
+    NotNeeded,
+    /// These voters have not reported.
+    AwaitingVoters(BTreeSet<ServerId>),
+    /// A disk could continue since this time, but an observer has not reported.
+    AwaitingObservers(Millis),
+    /// Only an administrator may decide. The server has the latest txns; `None` if no disk has any.
+    AwaitingCommand(Option<ServerId>),
+    /// This server supports the winner with this vote.
+    Mandate(Vote),
+}
+
+/// The reports of other servers, and what follows from them.
+#[derive(Debug, Default)]
+pub(super) struct Recovery {
+    reports: BTreeMap<ServerId, DiskReport>,
+    phase: RecoveryPhase,
+    next_log: Option<Millis>,
+}
+
+impl Recovery {
+    /// The vote for the winner, for which this server is counted although its disk is not whole.
+    pub(super) fn mandate(&self) -> Option<Vote> {
+        if let RecoveryPhase::Mandate(vote) = self.phase { Some(vote) } else { None }
+    }
+
+    pub(super) fn set_mandate(&mut self, vote: Option<Vote>) {
+        self.phase = vote.map_or(RecoveryPhase::NotNeeded, RecoveryPhase::Mandate);
+    }
+
+    /// Stops waiting, since there is a leader. A mandate lasts until that leader has counted this server.
+    pub(super) fn on_elected(&mut self) {
+        self.set_mandate(self.mandate());
+    }
+
+    /// The voters that this server waits for.
+    pub(super) fn missing(&self) -> Vec<ServerId> {
+        if let RecoveryPhase::AwaitingVoters(ids) = &self.phase {
+            ids.iter().copied().collect()
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// Records the disk of a server that looks for a leader.
+    pub(super) fn on_report(&mut self, at: Millis, from: ServerId, notification: &Notification) {
+        let previous = self.reports.remove(&from);
+        if notification.state != PeerState::Looking {
+            return;
+        }
+
+        let (leader, proposed) = (notification.vote.leader, notification.proposed());
+        let report = match (notification.disk(), previous) {
+            (Some(disk), _) => DiskReport { disk, owner: from, proposed, at },
+            (None, Some(previous)) if leader != from && previous.owner == from => {
+                DiskReport { at, ..previous }
+            }
+            (None, _) => DiskReport { disk: notification.vote.as_disk(), owner: leader, proposed, at },
+        };
+        self.reports.insert(from, report);
+    }
+}
+
+impl ZabContext {
+    /// Evaluates the reports. Returns the vote for the winner if this server's disk needs a mandate for it.
+    pub(super) fn assess_recovery(&mut self) -> Option<Vote> {
+        if self.recovery.mandate().is_some() || self.standing() != Standing::Member {
+            return None;
+        }
+        let now = self.now.mono;
+        self.recovery.reports.retain(|_, report| now.since(report.at) <= REPORT_MS);
+
+        let disks = self.reported_disks();
+        self.adopt_proposed_membership(&disks);
+        let phase = self.next_recovery_phase(&disks);
+        let RecoveryPhase::Mandate(vote) = phase else {
+            self.recovery.phase = phase;
+            self.log_waiting();
+            return None;
+        };
+
+        // A whole disk votes as in every election.
+        self.recovery.phase = RecoveryPhase::NotNeeded;
+        if self.disk.is_whole() {
+            return None;
+        }
+
+        // With this promise a winner of Apache ZooKeeper or of an earlier release begins in the new epoch, too.
+        if disks[&vote.leader].condition != DiskCondition::Restored {
+            error!(
+                best = %vote.leader, disks = describe(&disks),
+                "too few whole disks for a quorum: recovering from the best one; writes that no disk holds any more are lost"
+            );
+            self.epochs.accepted = self.epochs.accepted.max(self.recovery_epoch());
+            self.write_epochs();
+        }
+        Some(vote)
+    }
+
+    /// Whether the election that this server has won was a recovery. A restore needs none: it has begun a new history.
+    pub(super) fn is_recovering(&self) -> bool {
+        let disks = self.reported_disks();
+        let mut voters = self.membership.voters();
+        voters.retain(|id| disks.get(id).is_none_or(|disk| disk.condition.is_whole()));
+        !self.membership.is_quorum(&voters) && self.disk.condition() != DiskCondition::Restored
+    }
+
+    /// The epoch after which a recovered ensemble continues.
+    pub(super) fn recovery_epoch(&self) -> Epoch {
+        let of_disks = self.reported_disks().into_values().map(|disk| disk.epoch.max(disk.last.epoch()));
+        let highest = of_disks.fold(self.membership.last_seen().version.epoch(), Epoch::max);
+        next_epoch(highest).min(Epoch::MAX)
+    }
+
+    /// Why the members wait instead of electing a leader, with the remedy; `None` if they do not.
+    pub(super) fn recovery_reason(&self) -> Option<String> {
+        let own = match self.disk.is_whole() {
+            true => "too few disks are whole for a quorum",
+            false => "this disk is empty or incomplete, so it has no vote",
+        };
+        let rest = match &self.recovery.phase {
+            RecoveryPhase::NotNeeded | RecoveryPhase::Mandate(_) => return None,
+            RecoveryPhase::AwaitingVoters(ids) => {
+                let ids: Vec<String> = ids.iter().map(|id| format!("server {id}")).collect();
+                format!(
+                    "waiting for {}, which may have the data. If that is lost for good, see `quorate recover`",
+                    ids.join(", ")
+                )
+            }
+            RecoveryPhase::AwaitingObservers(_) => {
+                "waiting for the observers, which may have later txns".to_owned()
+            }
+            RecoveryPhase::AwaitingCommand(Some(latest)) => format!(
+                "no voter has a whole disk with the latest txns ({}). Correct the cause that the logs name, or accept the data \
+                 that is left: stop server {latest}, and run `quorate recover` with its zoo.cfg",
+                describe(&self.reported_disks())
+            ),
+            RecoveryPhase::AwaitingCommand(None) => {
+                "no disk has data. Correct dataDir and dataLogDir, or run `quorate snapshot restore`"
+                    .to_owned()
+            }
+        };
+        Some(format!("{own}: {rest}"))
+    }
+
+    /// The disks that their own servers have reported recently, and this one.
+    fn reported_disks(&self) -> BTreeMap<ServerId, DiskSummary> {
+        let counts = |(id, report): &(&ServerId, &DiskReport)| {
+            report.owner == **id && self.now.mono.since(report.at) <= REPORT_MS && self.is_member_id(**id)
+        };
+        let others = self.recovery.reports.iter().filter(counts).map(|(id, report)| (*id, report.disk));
+        others.chain([(self.id(), self.disk_summary())]).collect()
+    }
+
+    /// Adopts the membership that the best disk has proposed. Its server needs a quorum of that one, too, and this disk may
+    /// have lost the reconfig that makes it a voter.
+    fn adopt_proposed_membership(&mut self, disks: &BTreeMap<ServerId, DiskSummary>) {
+        let best = best_voter(disks, &self.membership.voters()).filter(|_| !self.disk.is_whole());
+        let proposed = best.and_then(|best| self.recovery.reports.get(&best)?.proposed.clone());
+        if let Some(proposed) = proposed.filter(|it| it.version > self.membership.last_seen().version) {
+            self.set_proposed_membership(proposed);
+        }
+    }
+
+    fn next_recovery_phase(&self, disks: &BTreeMap<ServerId, DiskSummary>) -> RecoveryPhase {
+        let voters = self.membership.voters();
+        let reported = disks.keys().copied().filter(|id| voters.contains(id));
+        let (whole, others): (BTreeSet<ServerId>, BTreeSet<ServerId>) =
+            reported.partition(|id| disks[id].condition.is_whole());
+
+        // A voter of Apache ZooKeeper that votes for another server has a whole disk, too.
+        let supporters = self.recovery.reports.iter().filter(|(_, report)| report.disk.condition.is_whole());
+        let whole = whole.into_iter().chain(supporters.map(|(id, _)| *id)).collect();
+        if !self.is_voter() || others.is_empty() || self.membership.is_quorum(&whole) {
+            return RecoveryPhase::NotNeeded;
+        }
+
+        // The candidate of another voter may have lost data since. Then that voter may have the best history.
+        let is_known = |voter: &ServerId| {
+            let is_covered = |report: &DiskReport| {
+                disks.get(&report.owner).is_some_and(|disk| disk.rank() >= report.disk.rank())
+            };
+            disks.contains_key(voter) || self.recovery.reports.get(voter).is_some_and(is_covered)
+        };
+        let missing: BTreeSet<ServerId> = voters.iter().copied().filter(|voter| !is_known(voter)).collect();
+        if !missing.is_empty() {
+            return RecoveryPhase::AwaitingVoters(missing);
+        }
+
+        let winner = match assess(disks, &voters) {
+            Verdict::Continue(winner) => winner,
+            Verdict::NeedsCommand(latest) => return RecoveryPhase::AwaitingCommand(Some(latest)),
+            Verdict::NoData => return RecoveryPhase::AwaitingCommand(None),
+        };
+
+        let now = self.now.mono;
+        let since =
+            if let RecoveryPhase::AwaitingObservers(since) = self.recovery.phase { since } else { now };
+        let is_silent = |id: &ServerId| *id != self.id() && !self.recovery.reports.contains_key(id);
+        if self.membership.current().members.keys().any(is_silent) && now.since(since) < self.init_limit() {
+            return RecoveryPhase::AwaitingObservers(since);
+        }
+
+        let (epoch, zxid) = disks[&winner].rank();
+        RecoveryPhase::Mandate(Vote { leader: winner, zxid, round: self.round, epoch: raw_epoch(epoch) })
+    }
+
+    fn log_waiting(&mut self) {
+        let now = self.now.mono;
+        if matches!(self.recovery.phase, RecoveryPhase::NotNeeded)
+            || now < *self.recovery.next_log.get_or_insert(now + FIRST_LOG_MS)
+        {
+            return;
+        }
+        self.recovery.next_log = Some(now + LOG_INTERVAL_MS);
+        self.recovery_reason().iter().for_each(|reason| warn!("{reason}"));
+    }
+}
+
+fn describe(disks: &BTreeMap<ServerId, DiskSummary>) -> String {
+    disks.iter().map(|(id, disk)| format!("server {id}: {disk}")).collect::<Vec<_>>().join(", ")
+}
