@@ -7,19 +7,18 @@
 //! * every file is replaced atomically and durably, and the static file names a dynamic file that is durable;
 //! * if the static file's directory is not writable, the files are in `dataDir` under fixed names, and the static file
 //!   is not changed;
-//! * the newest membership applies, whatever its file, and older ones are removed once it is durable.
+//! * the newest intact membership applies, whatever its file, and older ones are removed once it is durable.
 //!
 //! See also: parsing a membership (`base`), whether a start uses the stored one (`replica`).
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::disk::{
-    Disk, FileSystem, exists, parent, read_file, remove_file, replace_file, sync_dir, with_suffix,
-};
+use super::disk::{Disk, exists, parent, read_file, remove_file, replace_file, sync_dir, with_suffix};
 use super::error::Error;
 use super::layout::{EnsembleFiles, Layout};
-use quorate_base::{EnsembleConfig, ServerId, properties};
+use super::state_record::MembershipSeal;
+use quorate_base::{EnsembleConfig, ServerId, Zxid, properties};
 
 /// Base name of the dynamic files in `dataDir`.
 const NAME: &str = "quorate";
@@ -41,6 +40,10 @@ pub struct StoredMembership {
     pub current: Option<(String, PathBuf)>,
     /// Text of a membership proposed after it; `None` if there is none.
     pub proposed: Option<String>,
+    /// The version of a later membership whose files are missing or damaged; `None` if there is none.
+    pub lost: Option<Zxid>,
+    /// What the next start must find in `dataDir`.
+    pub(super) seal: Option<MembershipSeal>,
 }
 
 /// A membership's lines and its version.
@@ -66,6 +69,18 @@ impl ConfigText {
         ConfigText { lines, version }
     }
 
+    fn seal(&self) -> MembershipSeal {
+        MembershipSeal {
+            version: self.version,
+            checksum: Some(crc32fast::hash(self.without_version().as_bytes())),
+        }
+    }
+
+    /// Whether this is a membership with at least one member.
+    fn is_valid(&self) -> bool {
+        EnsembleConfig::parse(&self.without_version()).is_ok_and(|ensemble| !ensemble.members.is_empty())
+    }
+
     fn without_version(&self) -> String {
         self.lines.join("\n")
     }
@@ -86,76 +101,61 @@ struct DynamicFile {
     version: Option<u64>,
 }
 
-/// Stores the current and the proposed membership.
+/// Stores the current and the proposed membership. Returns the seal of the current one, if it is in `dataDir`.
 pub(super) fn store(
     disk: &dyn Disk,
     layout: &Layout,
     current: &str,
     proposed: Option<&str>,
-) -> Result<(), Error> {
-    let (current, proposed) = (ConfigText::parse(current), proposed.map(ConfigText::parse));
+) -> Result<Option<MembershipSeal>, Error> {
     let files = &layout.ensemble;
     if let Some(file) = &files.static_file {
+        let (current, proposed) = (ConfigText::parse(current), proposed.map(ConfigText::parse));
         match store_near_static_file(disk, file, files.me, &current, proposed.as_ref()) {
             Err(Error::Io { path, source, .. }) if cannot_change(&source) => {
                 tracing::debug!(path = %path.display(), error = %source, "membership is stored in dataDir: the static file's directory is not writable");
             }
             // A file left in dataDir would override later edits of the static file.
-            done => return done.and_then(|()| keep_only(disk, layout, &[])),
+            done => return done.and_then(|()| keep_only(disk, layout, &[])).map(|()| None),
         }
     }
-    store_in_data(disk, layout, &current, proposed.as_ref())
+    store_in_data(disk, layout, current, proposed).map(Some)
 }
 
-/// Stores the membership found in `dataDir` again, under the file names of this release and this configuration.
-pub(super) fn rewrite_current(
+/// Stores the memberships in `dataDir`, under the file names of this release and this configuration.
+pub(super) fn store_in_data(
     disk: &dyn Disk,
     layout: &Layout,
-    found: &StoredMembership,
-) -> Result<(), Error> {
-    let Some((current, _)) = &found.current else { return Ok(()) };
-    let proposed = found.proposed.as_deref().map(ConfigText::parse);
-    store_in_data(disk, layout, &ConfigText::parse(current), proposed.as_ref())
-}
+    current: &str,
+    proposed: Option<&str>,
+) -> Result<MembershipSeal, Error> {
+    let (current, proposed) = (ConfigText::parse(current), proposed.map(ConfigText::parse));
 
-fn store_in_data(
-    disk: &dyn Disk,
-    layout: &Layout,
-    current: &ConfigText,
-    proposed: Option<&ConfigText>,
-) -> Result<(), Error> {
     // Earlier releases find only files named after the static file: the copy makes a downgrade possible.
     let copy = Some(layout.data_dir.join(static_name(&layout.ensemble)));
     let copy = copy.filter(|base| !has_key(disk, base, "dynamicConfigFile"));
     let bases = Vec::from_iter([layout.data_dir.join(NAME)].into_iter().chain(copy));
     for base in &bases {
         write(disk, &versioned(base, current.version), &current.without_version())?;
-        store_next(disk, base, proposed)?;
+        store_next(disk, base, proposed.as_ref())?;
     }
     let kept = bases.iter().flat_map(|base| [versioned(base, current.version), next(base)]);
-    keep_only(disk, layout, &kept.collect::<Vec<_>>())
-}
-
-/// Reads the stored memberships of a stopped server.
-pub fn stored_membership(layout: &Layout) -> Result<StoredMembership, Error> {
-    if !FileSystem.dir_exists(&layout.data_dir) {
-        return Ok(StoredMembership::default());
-    }
-    load(&FileSystem, layout)
-}
-
-/// Stores a membership in `dataDir` of a stopped server.
-pub fn store_membership(layout: &Layout, members: &EnsembleConfig) -> Result<(), Error> {
-    store_in_data(&FileSystem, layout, &ConfigText::parse(&members.to_string()), None)
+    keep_only(disk, layout, &kept.collect::<Vec<_>>())?;
+    Ok(current.seal())
 }
 
 /// Lists the files in `dataDir` that hold a stored membership.
-pub fn membership_files(layout: &Layout) -> Result<Vec<PathBuf>, Error> {
-    Ok(data_files(&FileSystem, layout)?.into_iter().map(|file| file.path).collect())
+pub(super) fn paths_in_data(disk: &dyn Disk, layout: &Layout) -> Result<Vec<PathBuf>, Error> {
+    Ok(data_files(disk, layout)?.into_iter().map(|file| file.path).collect())
 }
 
-/// Finds the newest membership, in `dataDir` or in the file named by `dynamicConfigFile`.
-pub(super) fn load(disk: &dyn Disk, layout: &Layout) -> Result<StoredMembership, Error> {
+/// Finds the newest intact membership, in `dataDir` or in the file named by `dynamicConfigFile`. `recorded` is the one that
+/// was stored in `dataDir` last.
+pub(super) fn load(
+    disk: &dyn Disk,
+    layout: &Layout,
+    recorded: Option<MembershipSeal>,
+) -> Result<StoredMembership, Error> {
     let files = &layout.ensemble;
     let own_file = layout.data_dir.join(NAME);
     let named = files.dynamic_file.clone().map(|path| {
@@ -163,29 +163,63 @@ pub(super) fn load(disk: &dyn Disk, layout: &Layout) -> Result<StoredMembership,
         DynamicFile { base, version: Some(version_of(&path)), path }
     });
 
-    let current = named.into_iter().chain(data_files(disk, layout)?).filter(|file| file.version.is_some());
-
     // Of equal versions the file with the current name wins, then the other files in `dataDir`.
-    let current = current.max_by_key(|file| (file.version, file.base == own_file));
-    let mut found = StoredMembership::default();
-    if let Some(DynamicFile { path, version: Some(version), .. }) = &current {
-        let text = ConfigText { version: *version, ..ConfigText::parse(&read_current(disk, path)?) };
-        found.current = Some((text.with_version(), path.clone()));
+    let mut candidates: Vec<_> = named.into_iter().chain(data_files(disk, layout)?).collect();
+    candidates.sort_by_key(|file| (file.version, file.base == own_file));
+
+    let (mut found, mut base, mut version) = (StoredMembership::default(), None, 0);
+    for file in candidates.iter().rev().filter(|file| file.version.is_some()) {
+        let is_named = Some(&file.path) == files.dynamic_file.as_ref();
+        let text = match read_current(disk, file) {
+            Err(error) if error.is_damage() && !is_named => None,
+            text => Some(text?),
+        };
+
+        // The administrator may edit the file that the configuration names.
+        let sealed = recorded
+            .filter(|seal| !is_named && Some(seal.version) == file.version && seal.checksum.is_some());
+        let Some(text) = text.filter(|text| text.is_valid() && sealed.is_none_or(|seal| seal == text.seal()))
+        else {
+            if !is_named {
+                tracing::warn!(file = %file.path.display(), "ignoring a damaged membership file");
+            }
+            continue;
+        };
+        (base, version) = (Some(&file.base), text.version);
+        found.current = Some((text.with_version(), file.path.clone()));
+        found.seal = (!is_named).then(|| text.seal());
+        break;
+    }
+
+    let newest = candidates.last().and_then(|file| file.version).max(recorded.map(|seal| seal.version));
+    if let Some(lost) = newest.filter(|newest| *newest > version) {
+        found.lost = Some(Zxid(lost.cast_signed()));
+        let unknown = MembershipSeal { version: lost, checksum: None };
+        found.seal = Some(recorded.filter(|seal| seal.version == lost).unwrap_or(unknown));
     }
 
     // A proposed membership counts only if it is newer than the current one. An older file is left over from a reconfig
     // that has been committed.
-    let version = current.as_ref().and_then(|file| file.version).unwrap_or(0);
-    for base in files.static_file.iter().chain(current.as_ref().map(|file| &file.base)) {
-        let text = read_text(disk, &next(base))?.map(|text| ConfigText::parse(&text));
-        let proposed_version =
-            found.proposed.as_deref().map_or(version, |text| ConfigText::parse(text).version);
-        if let Some(text) = text.filter(|text| text.version > proposed_version) {
+    for base in files.static_file.iter().chain(base) {
+        if let Some(text) = read_proposed(disk, &next(base))?.filter(|text| text.version > version) {
+            version = text.version;
             found.proposed = Some(text.with_version());
         }
     }
-
     Ok(found)
+}
+
+/// Reads a proposed membership. A damaged one is ignored: its txn is in the log.
+fn read_proposed(disk: &dyn Disk, path: &Path) -> Result<Option<ConfigText>, Error> {
+    let text = match read_text(disk, path) {
+        Ok(None) => return Ok(None),
+        Err(error) if error.is_damage() => None,
+        text => text?.map(|text| ConfigText::parse(&text)).filter(ConfigText::is_valid),
+    };
+    if text.is_none() {
+        tracing::warn!(file = %path.display(), "ignoring a damaged file of a proposed membership");
+    }
+    Ok(text)
 }
 
 /// Removes the proposed membership, since its txn is not part of the new history.
@@ -361,15 +395,16 @@ fn version_of(path: &Path) -> u64 {
     hex.and_then(|hex| u64::from_str_radix(hex, 16).ok()).unwrap_or(0)
 }
 
-/// Reads the text of the current membership, whose version is the suffix of the file's name.
-fn read_current(disk: &dyn Disk, path: &Path) -> Result<String, Error> {
+/// Reads the current membership, whose version is the suffix of the file's name.
+fn read_current(disk: &dyn Disk, file: &DynamicFile) -> Result<ConfigText, Error> {
+    let path = &file.path;
     let text =
         read_text(disk, path)?.ok_or_else(|| Error::io("read", path)(io::ErrorKind::NotFound.into()))?;
     if text.lines().any(|line| line.trim_start().starts_with("version=")) {
         let expected = "no \"version=\" line: the version is the suffix of the file's name";
         return Err(Error::invalid_content(path, text.as_bytes(), expected));
     }
-    Ok(text)
+    Ok(ConfigText { version: file.version.unwrap_or(0), ..ConfigText::parse(&text) })
 }
 
 fn read_text(disk: &dyn Disk, path: &Path) -> Result<Option<String>, Error> {
@@ -380,8 +415,7 @@ fn read_text(disk: &dyn Disk, path: &Path) -> Result<Option<String>, Error> {
 
 /// Replaces a file unless it has this content already.
 fn write(disk: &dyn Disk, path: &Path, text: &str) -> Result<(), Error> {
-    let previous = read_file(disk, path)?;
-    if previous.as_deref() == Some(text.as_bytes()) {
+    if disk.read(path).is_ok_and(|previous| previous == text.as_bytes()) {
         // The process that wrote it may have died before the name was durable.
         return sync_dir(disk, parent(path));
     }
@@ -424,7 +458,7 @@ mod tests {
 
     /// The committed and the proposed membership that a start reads.
     fn found(disk: &SimDisk, layout: &Layout) -> (Option<String>, Option<String>) {
-        let StoredMembership { current, proposed } = load(disk, layout).unwrap();
+        let StoredMembership { current, proposed, .. } = load(disk, layout, None).unwrap();
         (current.map(|(text, _)| text), proposed)
     }
 
@@ -541,9 +575,8 @@ mod tests {
         let disk = disk();
         disk.put(Path::new("/data/zoo-1.cfg.dynamic.7"), member("a").as_bytes());
         let layout = layout(Some("/conf/zoo-2.cfg"), None);
-        rewrite_current(&disk, &layout, &load(&disk, &layout).unwrap()).unwrap();
+        store_in_data(&disk, &layout, &found(&disk, &layout).0.unwrap(), None).unwrap();
         assert_eq!(names(&disk, "/data"), ["quorate.dynamic.7", "zoo-2.cfg.dynamic.7"]);
-        rewrite_current(&disk, &layout, &StoredMembership::default()).unwrap();
         assert_eq!(found(&disk, &layout), (Some(member("a") + "\nversion=7"), None));
     }
 
@@ -609,7 +642,7 @@ mod tests {
     fn version_inside_a_dynamic_file_is_refused() {
         let disk = disk();
         disk.put(Path::new("/conf/d"), b"server.1=a:1:2\nversion=5");
-        let error = load(&disk, &layout(Some("/conf/zoo.cfg"), Some("/conf/d"))).unwrap_err();
+        let error = load(&disk, &layout(Some("/conf/zoo.cfg"), Some("/conf/d")), None).unwrap_err();
         assert!(error.to_string().contains("expected no \"version=\" line"), "{error}");
     }
 }

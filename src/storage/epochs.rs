@@ -2,8 +2,7 @@
 //!
 //! Invariants:
 //! * each file holds its old number or its new one after a crash, and `acceptedEpoch` is written first;
-//! * a file that does not contain a number is damage, except for a standalone server: ZooKeeper reads the epochs of
-//!   members only.
+//! * the files are for Apache ZooKeeper and earlier releases, and for a start without a current `quorate-state`.
 //!
 //! See also: when an epoch is promised or adopted (`zab`).
 
@@ -16,47 +15,38 @@ use quorate_base::{Epoch, Epochs, Zxid};
 const ACCEPTED: &str = "acceptedEpoch";
 const CURRENT: &str = "currentEpoch";
 
-/// Reads both files, and repairs them after an interrupted start or a partial restore. `last` is the end of a history
-/// without gaps, which therefore contains the complete initial history of its epoch. An invalid file counts as missing:
-/// a member has set it aside before, and a standalone server promises nothing to others.
-pub(super) fn load(disk: &dyn Disk, dir: &Path, last: Zxid) -> Result<Epochs, Error> {
-    let valid = |name| match read(disk, dir, name) {
-        Err(error @ Error::InvalidContent { .. }) => {
-            tracing::warn!(%error, "invalid epoch file; using the epoch of the last txn");
-            Ok(None)
-        }
-        read => read,
-    };
-
-    let (stored_current, stored_accepted) = (valid(CURRENT)?, valid(ACCEPTED)?);
-
-    // Restore the order that the protocol relies on: epoch of the last txn <= current <= accepted.
-    let of_history = last.epoch();
-    let mut current = stored_current.unwrap_or(of_history);
-    if current < of_history {
-        tracing::warn!(%current, last = %last, "currentEpoch is below the last txn's epoch: raising it to that");
-        current = of_history;
-    }
-
-    let mut accepted = stored_accepted.unwrap_or(current);
-    if accepted < current {
-        tracing::warn!(%accepted, %current, "acceptedEpoch is below currentEpoch: raising it to that");
-        accepted = current;
-    }
-
-    // Accepted first, so that a crash in between leaves no current epoch above it.
-    write(disk, dir, ACCEPTED, stored_accepted, accepted)?;
-    write(disk, dir, CURRENT, stored_current, current)?;
-    Ok(Epochs { accepted, current })
+/// The content of both files; `None` for one that is missing or damaged.
+#[derive(Clone, Debug)]
+pub(super) struct EpochFiles {
+    pub accepted: Option<Epoch>,
+    pub current: Option<Epoch>,
+    pub damage: Option<Error>,
 }
 
-/// The current and the accepted epoch on disk; `None` for a missing file.
-pub(super) fn stored(disk: &dyn Disk, dir: &Path) -> Result<(Option<Epoch>, Option<Epoch>), Error> {
-    Ok((read(disk, dir, CURRENT)?, read(disk, dir, ACCEPTED)?))
+impl EpochFiles {
+    pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<EpochFiles, Error> {
+        let mut damage = None;
+        let mut valid = |name| match read(disk, dir, name) {
+            Err(error) if error.is_damage() => {
+                damage = Some(error);
+                Ok(None)
+            }
+            read => read,
+        };
+        Ok(EpochFiles { accepted: valid(ACCEPTED)?, current: valid(CURRENT)?, damage })
+    }
+
+    /// Returns the epochs, repaired after an interrupted start or a partial restore. `last` is the end of a history without
+    /// gaps, which therefore contains the complete initial history of its epoch.
+    pub(super) fn repaired(&self, last: Zxid) -> Epochs {
+        // The order that the protocol relies on: epoch of the last txn <= current <= accepted.
+        let current = self.current.unwrap_or_default().max(last.epoch());
+        Epochs { accepted: self.accepted.unwrap_or_default().max(current), current }
+    }
 }
 
-/// Replaces the files whose epoch differs between `previous` and `new`.
-pub(super) fn store(disk: &dyn Disk, dir: &Path, previous: Epochs, new: Epochs) -> Result<(), Error> {
+/// Refuses epochs that decrease, or are out of order.
+pub(super) fn check_change(previous: Epochs, new: Epochs) -> Result<(), Error> {
     if new.accepted < previous.accepted || new.current < previous.current || new.current > new.accepted {
         let write = format!("epochs {}/{}", new.accepted, new.current);
         let history = format!(
@@ -65,9 +55,24 @@ pub(super) fn store(disk: &dyn Disk, dir: &Path, previous: Epochs, new: Epochs) 
         );
         return Err(Error::Conflict { write, history });
     }
+    Ok(())
+}
+
+/// Replaces the files that do not hold these epochs.
+pub(super) fn write(disk: &dyn Disk, dir: &Path, epochs: Epochs) -> Result<(), Error> {
     // Accepted first, so that a crash in between leaves no current epoch above it.
-    write(disk, dir, ACCEPTED, Some(previous.accepted), new.accepted)?;
-    write(disk, dir, CURRENT, Some(previous.current), new.current)
+    for (name, epoch) in [(ACCEPTED, epochs.accepted), (CURRENT, epochs.current)] {
+        if read(disk, dir, name).ok().flatten() != Some(epoch) {
+            let path = dir.join(name);
+            replace_file(disk, &path, epoch.to_string().as_bytes()).map_err(Error::io("replace", &path))?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether a directory has an epoch file.
+pub(super) fn are_in(disk: &dyn Disk, dir: &Path) -> bool {
+    [ACCEPTED, CURRENT].iter().any(|name| !matches!(read(disk, dir, name), Ok(None)))
 }
 
 /// Temporary files that an interrupted replacement may leave.
@@ -83,14 +88,6 @@ fn read(disk: &dyn Disk, dir: &Path, name: &str) -> Result<Option<Epoch>, Error>
         line.and_then(|line| line.trim().parse().ok()).map(Epoch).filter(|epoch| *epoch <= Epoch::MAX);
     let invalid = || Error::invalid_content(&path, &bytes, "a decimal epoch of 0 to 2147483646");
     epoch.map(Some).ok_or_else(invalid)
-}
-
-fn write(disk: &dyn Disk, dir: &Path, name: &str, previous: Option<Epoch>, new: Epoch) -> Result<(), Error> {
-    if previous == Some(new) {
-        return Ok(());
-    }
-    let path = dir.join(name);
-    replace_file(disk, &path, new.to_string().as_bytes()).map_err(Error::io("replace", &path))
 }
 
 #[cfg(test)]
@@ -113,7 +110,8 @@ mod tests {
 
     fn loaded(accepted: Option<&str>, current: Option<&str>, last_epoch: u32) -> Result<Epochs, Error> {
         let disk = disk(accepted, current);
-        let found = load(&disk, Path::new("/"), Zxid::new(Epoch(last_epoch), 1))?;
+        let found = EpochFiles::read(&disk, Path::new("/"))?.repaired(Zxid::new(Epoch(last_epoch), 1));
+        write(&disk, Path::new("/"), found)?;
         disk.crash();
         let text = |path: &str| String::from_utf8(disk.read(Path::new(path)).unwrap()).unwrap();
         assert_eq!(text("/acceptedEpoch").trim(), found.accepted.to_string());
@@ -137,9 +135,10 @@ mod tests {
     }
 
     #[test]
-    fn invalid_epoch_file_is_corruption_and_replaced_when_standalone() {
+    fn invalid_epoch_file_is_damage_and_can_be_replaced() {
         for text in ["", "\n", "x", "-1", "1 2", "2147483647", "99999999999999999999"] {
-            let error = stored(&disk(Some(text), None), Path::new("/")).unwrap_err().to_string();
+            let files = EpochFiles::read(&disk(Some(text), None), Path::new("/")).unwrap();
+            let error = files.damage.unwrap().to_string();
             assert!(error.starts_with("/acceptedEpoch holds"), "{error}");
             assert_eq!(loaded(Some(text), Some("4"), 3).unwrap(), epochs(4, 4));
             assert_eq!(loaded(None, Some(text), 3).unwrap(), epochs(3, 3));
@@ -148,10 +147,9 @@ mod tests {
 
     #[test]
     fn epochs_never_decrease() {
-        let disk = disk(None, None);
-        store(&disk, Path::new("/"), epochs(3, 2), epochs(4, 4)).unwrap();
+        check_change(epochs(3, 2), epochs(4, 4)).unwrap();
         for new in [epochs(2, 2), epochs(3, 1), epochs(3, 4)] {
-            assert!(store(&disk, Path::new("/"), epochs(3, 2), new).is_err());
+            assert!(check_change(epochs(3, 2), new).is_err());
         }
     }
 
@@ -160,7 +158,7 @@ mod tests {
         fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..30)) {
             let disk = SimDisk::new(1);
             disk.put(Path::new("/currentEpoch"), &bytes);
-            let _ = load(&disk, Path::new("/"), Zxid::ZERO);
+            let _ = EpochFiles::read(&disk, Path::new("/"));
         }
     }
 }

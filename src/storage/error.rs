@@ -1,7 +1,7 @@
 //! Storage errors. Each names the file and the problem.
 //!
 //! Invariants:
-//! * a server that gets one exits: it uses all of the data on disk or none of it.
+//! * a server that gets one exits. Only at a start, damage is a condition of the disk instead, if the server has peers.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -49,6 +49,16 @@ pub enum Error {
         /// The txn before it.
         before: Zxid,
     },
+    /// Data that the disk is known to have had is missing, or cannot be read.
+    #[error("{}: {what}", path.display())]
+    Lost {
+        /// The file or directory that should have it.
+        path: PathBuf,
+        what: String,
+    },
+    /// Snapshot and txns give another tree than the digest in a txn describes.
+    #[error("the data in {} gives a wrong tree: {what}", dir.display())]
+    WrongTree { dir: PathBuf, what: String },
     /// Snapshot files exist, but none can be used.
     #[error("none of the {count} snapshots in {} can be used; the newest, {newest}: {what}", dir.display())]
     NoSnapshot {
@@ -59,12 +69,7 @@ pub enum Error {
         what: String,
     },
     /// There are txns, but no snapshot to apply them to.
-    #[error(
-        "no snapshot in {} for the txns in {}: restore a snapshot, or set snapshot.trust.empty=true for one start \
-         if the data comes from a server that never wrote one",
-        data.display(),
-        log.display()
-    )]
+    #[error("no snapshot in {} for the txns in {}", data.display(), log.display())]
     LogWithoutSnapshot {
         /// Directory of the snapshots.
         data: PathBuf,
@@ -87,6 +92,9 @@ pub enum Error {
         /// The expected content.
         expected: &'static str,
     },
+    /// Damage, and what an administrator can do about it.
+    #[error("{damage}; {remedy}")]
+    WithRemedy { damage: Box<Error>, remedy: String },
     /// A write that contradicts the history on disk. Nothing was changed.
     #[error("{write} contradicts the history on disk, which {history}")]
     Conflict {
@@ -109,16 +117,11 @@ pub enum Error {
 
 /// How much of an invalid file's content a message shows.
 const SHOWN_CHARS: usize = 64;
-/// The remedy if a snapshot cannot be used.
-const RESTORE: &str = "restore a backup with `quorate snapshot restore`";
-
-/// The remedies for a damaged log.
-fn cut_or_restore(log: &Path) -> String {
-    let log = log.display();
-    format!(
-        "back up the file and truncate it at the damage with `quorate log cut --at-damage --in-place {log}`, or {RESTORE}"
-    )
-}
+/// The remedy for any damage on a server without peers.
+const RESTORE_OR_RECOVER: &str = "restore a backup with `quorate snapshot restore`, or continue with what is left with `quorate recover CONFIG`";
+/// The remedy for any damage on a server with peers.
+const START: &str =
+    "just start the server, and change none of its files: it gets the data from the other members";
 
 impl Error {
     /// Wraps an I/O error: `.map_err(Error::io("sync", path))`.
@@ -133,16 +136,22 @@ impl Error {
         matches!(self, Error::Io { source, .. } if matches!(source.kind(), StorageFull | QuotaExceeded))
     }
 
-    /// Whether data was lost: a file is missing, or has content that no server wrote.
-    pub(super) fn is_damage(&self) -> bool {
+    /// Whether data was lost: a file is missing or unreadable, or has content that no server wrote.
+    pub fn is_damage(&self) -> bool {
+        use io::ErrorKind::{OutOfMemory, PermissionDenied};
         match self {
             Error::Damaged { .. }
             | Error::Gap { .. }
+            | Error::Lost { .. }
+            | Error::WrongTree { .. }
             | Error::NoSnapshot { .. }
             | Error::LogWithoutSnapshot { .. }
-            | Error::InvalidContent { .. } => true,
-            Error::Io { .. }
-            | Error::Locked { .. }
+            | Error::InvalidContent { .. }
+            | Error::WithRemedy { .. } => true,
+            Error::Io { operation, source, .. } => {
+                *operation == "read" && !matches!(source.kind(), PermissionDenied | OutOfMemory)
+            }
+            Error::Locked { .. }
             | Error::MissingDirectory { .. }
             | Error::Misplaced { .. }
             | Error::Conflict { .. }
@@ -151,26 +160,53 @@ impl Error {
         }
     }
 
+    /// Returns the error without its remedy.
+    pub fn cause(&self) -> &Error {
+        if let Error::WithRemedy { damage, .. } = self { damage } else { self }
+    }
+
     /// Adds the remedy for damage on a server without peers.
     pub(super) fn with_remedy(self) -> Error {
-        match self {
-            Error::Damaged { path, offset, what } => {
-                let name = path.file_name().unwrap_or_default().to_string_lossy();
-                let is_log = name.starts_with("log.");
-                let remedy = if is_log { cut_or_restore(&path) } else { RESTORE.to_owned() };
-                Error::Damaged { what: format!("{what}; {remedy}"), path, offset }
+        Error::WithRemedy { remedy: self.remedy_without_peers(), damage: Box::new(self) }
+    }
+
+    /// Adds the remedy for damage on a server with peers.
+    pub(super) fn with_member_remedy(self) -> Error {
+        Error::WithRemedy { remedy: START.to_owned(), damage: Box::new(self) }
+    }
+
+    /// Adds the remedies for damage on a server that may have peers.
+    pub(super) fn with_both_remedies(self) -> Error {
+        let remedy = format!(
+            "on a member of an ensemble, {START}. Only without peers: {}",
+            self.remedy_without_peers()
+        );
+        Error::WithRemedy { remedy, damage: Box::new(self) }
+    }
+
+    fn remedy_without_peers(&self) -> String {
+        let is_log =
+            |path: &Path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("log."));
+        let first = match self {
+            Error::Damaged { path, .. } if is_log(path) => format!(
+                "back up the file and truncate it at the damage with `quorate log cut --at-damage --in-place {}`, ",
+                path.display()
+            ),
+            Error::Gap { .. } => "restore the log file that has them, ".to_owned(),
+            Error::Lost { .. } => "check dataDir and dataLogDir, put back what is missing, ".to_owned(),
+            Error::LogWithoutSnapshot { .. } => {
+                "restore a snapshot, or set snapshot.trust.empty=true for one start if the \
+                 data comes from a server that never wrote one; otherwise "
+                    .to_owned()
             }
-            Error::Gap { path, offset, found, before } => {
-                let what = format!("it goes on with {found}, but the txn before it is {before}");
-                let what =
-                    format!("{what}: txns are missing; restore the log file that has them, or a backup");
-                Error::Damaged { path, offset, what }
-            }
-            Error::NoSnapshot { dir, count, newest, what } => {
-                Error::NoSnapshot { dir, count, newest, what: format!("{what}; {RESTORE}") }
-            }
-            other => other,
-        }
+            _ => String::new(),
+        };
+        first + RESTORE_OR_RECOVER
+    }
+
+    /// Reports that data is missing.
+    pub(super) fn lost(path: &Path, what: impl Into<String>) -> Error {
+        Error::Lost { path: path.to_owned(), what: what.into() }
     }
 
     /// Refuses an administrator's command.

@@ -10,7 +10,7 @@
 //!
 //! See also: decoding txns and nodes (`tree`), changing files (`offline`).
 
-use std::io;
+use std::io::ErrorKind::{NotFound, ReadOnlyFilesystem};
 use std::path::{Path, PathBuf};
 use std::slice;
 
@@ -18,18 +18,20 @@ use bytes::Bytes;
 
 use super::compress::split_suffix;
 use super::disk::{Disk, exists, parent};
-use super::dynamic_config;
-use super::epochs;
+use super::dynamic_config::StoredMembership;
 use super::error::Error;
-use super::incomplete;
 use super::layout::{Layout, NamedFile, refuse_missing, zxid_in_name};
 use super::log_format;
 use super::log_sync;
-use super::recover::{find_history, prepare_dirs};
-use super::replay::{LogRepair, replay};
+use super::recover::prepare_dirs;
+use super::replay::{LogRepair, ReplayRules, replay};
+use super::rewrite;
 use super::snapshot::{self, BODY_START, Sections};
-use super::store::{Options, lock_dirs};
-use quorate_base::{ByteChunks, CheckTxn, Compression, Epochs, RecoveredSnapshot, StateDecoder, Zxid};
+use super::store::{OnDamage, Options, lock_dirs};
+use super::verdict::Verdict;
+use quorate_base::{
+    ByteChunks, CheckTxn, Compression, DiskState, Epochs, RecoveredSnapshot, SourceRecord, StateDecoder, Zxid,
+};
 
 /// One txn of a log file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,10 +103,14 @@ pub struct RecoveryPreview<T> {
     pub txns: Vec<(Zxid, Bytes)>,
     /// Repairs that it would make, in words.
     pub repairs: Vec<String>,
-    /// The stored epochs; 0 for a missing one.
+    /// The epochs that it would have.
     pub epochs: Epochs,
-    /// Whether the history is not known to lack acknowledged txns.
-    pub is_complete: bool,
+    /// The stored state, or the damage that it would find.
+    pub state: DiskState,
+    /// On a damaged disk, the last txn that it is known to have had; otherwise 0.
+    pub reached: Zxid,
+    pub membership: StoredMembership,
+    pub source: Option<SourceRecord>,
 }
 
 /// Reads all entries of a log file, also damaged ones.
@@ -130,7 +136,11 @@ pub fn read_log(disk: &dyn Disk, path: &Path) -> Result<LogContent, Error> {
 /// Validates a single log file as a start would: damage before its end, gaps and txns that `check` refuses are errors,
 /// a torn tail is not.
 pub fn check_log(disk: &dyn Disk, path: &Path, check: CheckTxn) -> Result<LogSummary, Error> {
-    check_one_log(disk, path, check).map_err(Error::with_remedy)
+    // A file that cannot be read may just be named wrongly.
+    check_one_log(disk, path, check).map_err(|error| match error {
+        Error::Damaged { .. } | Error::Gap { .. } => error.with_both_remedies(),
+        other => other,
+    })
 }
 
 fn check_one_log(disk: &dyn Disk, path: &Path, check: CheckTxn) -> Result<LogSummary, Error> {
@@ -142,7 +152,9 @@ fn check_one_log(disk: &dyn Disk, path: &Path, check: CheckTxn) -> Result<LogSum
         let file_bytes = bytes.len() as u64;
         let (path, compression) = (path.to_owned(), Compression::None);
         let file = NamedFile { zxid: first, path, bytes: file_bytes, compression };
-        replay(disk, slice::from_ref(&file), Some(Zxid(first.0.saturating_sub(1))), check)?;
+        let rules = ReplayRules { check, links: &[], allows_hole: false };
+        let replay = replay(disk, slice::from_ref(&file), Some(Zxid(first.0.saturating_sub(1))), rules)?;
+        replay.damage.map_or(Ok(()), Err)?;
     }
     Ok(LogSummary {
         txn_count: scan.entries.len(),
@@ -187,7 +199,7 @@ pub fn check_dirs(disk: &dyn Disk, layout: &Layout, options: &Options) -> Result
     prepare_dirs(disk, layout, &Options { dir_autocreate: false, ..options.clone() })
 }
 
-/// Reads the directories of a stopped server as a start would, without changing anything.
+/// Reads the directories of a stopped server as a start would, without changing anything. Damage is an error.
 pub fn preview_recovery<T>(
     disk: &dyn Disk,
     layout: &Layout,
@@ -195,35 +207,46 @@ pub fn preview_recovery<T>(
     contents: &StateDecoder<T>,
 ) -> Result<RecoveryPreview<T>, Error> {
     refuse_missing(disk, &layout.dirs())?;
+    match (read_remains(disk, layout, options, contents)?, options.damage) {
+        ((found, None), _) => Ok(found),
+        ((_, Some(damage)), OnDamage::Report) => Err(damage.with_member_remedy()),
+        // The options of a directory without its configuration do not say whether the server has peers.
+        ((_, Some(damage)), OnDamage::Refuse) => Err(damage.with_both_remedies()),
+    }
+}
+
+/// Like [`preview_recovery`], but returns the usable part of a damaged history, and the damage. Without a usable snapshot, the
+/// txns are those from the beginning of the log.
+pub fn read_remains<T>(
+    disk: &dyn Disk,
+    layout: &Layout,
+    options: &Options,
+    contents: &StateDecoder<T>,
+) -> Result<(RecoveryPreview<T>, Option<Error>), Error> {
+    refuse_missing(disk, slice::from_ref(&layout.data_dir))?;
     check_dirs(disk, layout, options)?;
 
     // Only a server creates the lock file: directories without one are those of Apache ZooKeeper, and may be read-only.
     let has_lock = layout.locks().any(|path| exists(disk, &path).unwrap_or(false));
     let _locks = match has_lock.then(|| lock_dirs(disk, layout)) {
-        Some(Err(Error::Io { source, .. })) if source.kind() == io::ErrorKind::ReadOnlyFilesystem => None,
+        Some(Err(Error::Io { source, .. })) if matches!(source.kind(), ReadOnlyFilesystem | NotFound) => None,
         locks => locks.transpose()?,
     };
 
     // Until the marker's operation is complete, the files belong to two histories, and completing it would change the
     // disk.
-    let marker = layout.marker();
-    if exists(disk, &marker)? {
+    let pending = rewrite::is_pending(disk, layout);
+    if matches!(pending, Ok(true)) {
         let reason = "an interrupted truncation or replacement of the history is pending; start the server to complete it";
-        return Err(Error::refused(&marker, reason));
+        return Err(Error::refused(&layout.marker(), reason));
     }
 
     let replacements = log_sync::unneeded_replacements(disk, &layout.logs())?;
-    let history = find_history(disk, layout, options, contents).map_err(Error::with_remedy)?;
-
-    // A start reads these files, too.
-    let ((current, accepted), invalid_epoch) = match epochs::stored(disk, &layout.snapshots()) {
-        Ok(epochs) => (epochs, None),
-        Err(error @ Error::InvalidContent { .. }) => {
-            ((None, None), Some(format!("the invalid epoch file will be rewritten: {error}")))
-        }
-        Err(error) => return Err(error),
-    };
-    dynamic_config::load(disk, layout)?;
+    let Verdict { evidence, history, state, damage, reached, epochs, membership, source } =
+        Verdict::reach(disk, layout, options, contents, pending.err())?;
+    let invalid_epoch = evidence.epoch_files.damage;
+    let invalid_epoch =
+        invalid_epoch.map(|error| format!("the invalid epoch file will be rewritten: {error}"));
 
     let describe = |repair: &LogRepair| match repair {
         LogRepair::Truncate(path, end) => {
@@ -237,14 +260,18 @@ pub fn preview_recovery<T>(
     let repairs = history.replay.repairs.iter().map(describe).chain(replacements.iter().map(unneeded));
     let skipped = history.skipped.into_iter().map(|snapshot| (snapshot.path, snapshot.reason));
 
-    Ok(RecoveryPreview {
+    let found = RecoveryPreview {
         snapshot: history.snapshot,
         skipped_snapshots: skipped.collect(),
         repairs: repairs.chain(invalid_epoch).collect(),
         txns: history.replay.txns,
-        epochs: Epochs { accepted: accepted.unwrap_or_default(), current: current.unwrap_or_default() },
-        is_complete: matches!(incomplete::load(disk, &layout.snapshots()), Ok(None)),
-    })
+        epochs,
+        state,
+        reached,
+        membership,
+        source,
+    };
+    Ok((found, damage))
 }
 
 /// The file at a path, with the zxid and compression from its name.

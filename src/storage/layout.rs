@@ -8,12 +8,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::compress::{split_suffix, suffix};
-use super::disk::{Disk, parent, sync_dir};
+use super::disk::{DirEntry, Disk, parent, sync_dir};
 use super::error::Error;
 use quorate_base::{Compression, ServerId, Zxid};
 
 /// The subdirectory of `dataDir` and `dataLogDir` for this version of the file formats.
 const VERSION_DIR: &str = "version-2";
+/// The name of [`Layout::cut_marker`].
+pub(super) const CUT_MARKER: &str = "quorate-cut";
 
 /// A server's data directories.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,6 +87,11 @@ impl Layout {
     pub(super) fn marker(&self) -> PathBuf {
         self.logs().join("quorate-marker")
     }
+
+    /// The marker file of a log that an administrator has cut.
+    pub(super) fn cut_marker(&self) -> PathBuf {
+        self.logs().join(CUT_MARKER)
+    }
 }
 
 /// The path of the snapshot at `zxid`.
@@ -132,9 +139,17 @@ pub(super) fn refuse_missing(disk: &dyn Disk, dirs: &[PathBuf]) -> Result<(), Er
     }
 }
 
+/// The files of a directory; none if it is missing.
+pub(super) fn list_files(disk: &dyn Disk, dir: &Path) -> Result<Vec<DirEntry>, Error> {
+    match disk.list(dir) {
+        Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        listed => listed.map_err(Error::io("list", dir)),
+    }
+}
+
 fn list_named(disk: &dyn Disk, dir: &Path, prefix: &str) -> Result<Vec<NamedFile>, Error> {
     let mut files = Vec::new();
-    for entry in disk.list(dir).map_err(Error::io("list", dir))? {
+    for entry in list_files(disk, dir)? {
         let Some(rest) = entry.name.strip_prefix(prefix) else { continue };
         let path = dir.join(&entry.name);
         let (hex, compression) = split_suffix(rest);

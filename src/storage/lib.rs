@@ -15,27 +15,28 @@
 //! | `version-2/log.<zxid>` | `log_format` | `log` |
 //! | `version-2/snapshot.<zxid>[.gz\|.snappy]` | `snapshot`, `compress`, `snappy` | `snapshot`, `rewrite`, `recover` |
 //! | `version-2/acceptedEpoch`, `currentEpoch` | decimal text | `epochs` |
-//! | `version-2/quorate-refusal` | one line of text | `incomplete` |
+//! | `version-2/quorate-state`, `quorate-refusal` | `state_record` | `state_file`, `stopped`, `restore` |
+//! | `version-2/quorate-synced` | a zxid and its checksum | `synced_mark` |
+//! | `version-2/quorate-cut` | empty | `offline` |
 //! | `quorate-source` in `dataDir` | text | `source_record` |
 //! | `<zoo.cfg>.dynamic.<version>`, `.next`, `.bak` | properties | `dynamic_config` |
 //! | `quorate.dynamic.<version>`, `.next` in `dataDir` | properties | `dynamic_config` |
 //! | `version-2/quorate-marker` | one line of text | `rewrite` |
 //! | `version-2/quorate-log.<zxid>`, `quorate-unsynced.<zxid>` | a log being replaced; empty | `log_sync` |
-//! | `damaged-<n>/` | damaged files, unchanged | `damage` |
+//! | `damaged-<n>/`, `version-2/replaced-<n>.*`, `superseded-<n>.*` | replaced files, unchanged | `set_aside` |
 //! | `quorate.lock` | empty | `store` |
 
 mod aligned;
 mod batch_writer;
 mod compress;
 pub mod copy;
-mod damage;
 pub mod disk;
 mod dynamic_config;
 mod epochs;
 mod error;
 mod free_space;
 mod group_commit;
-mod incomplete;
+mod history;
 pub mod inspect;
 mod layout;
 mod log;
@@ -44,31 +45,36 @@ mod log_reader;
 mod log_sync;
 mod mapped_buffer;
 pub mod offline;
+mod proof;
 mod purge;
 mod recover;
 mod replay;
 pub mod restore;
 mod rewrite;
+mod set_aside;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim_disk;
 mod snappy;
 mod snapshot;
 mod source_record;
+mod state_file;
+mod state_record;
+pub mod stopped;
 mod store;
+mod synced_mark;
+mod verdict;
 mod writer;
 
 pub use batch_writer::DiskReport;
-pub use damage::OnDamage;
 pub use disk::{Disk, FileSystem};
-pub use dynamic_config::{StoredMembership, membership_files, store_membership, stored_membership};
+pub use dynamic_config::StoredMembership;
 pub use error::Error;
 pub use free_space::FreeSpaceReport;
-pub use incomplete::mark_incomplete;
+pub use history::LoadTimes;
 pub use layout::{EnsembleFiles, Layout};
-pub use recover::LoadTimes;
 #[cfg(any(test, feature = "sim"))]
 pub use sim_disk::SimDisk;
 pub use snapshot::Snapshots;
 pub use source_record::source_record;
-pub use store::{Options, Store, lock_dirs};
+pub use store::{OnDamage, Options, Store, lock_dirs};
 pub use writer::{DiskWriter, WriterBusy};

@@ -25,6 +25,7 @@ use super::error::Error;
 use super::layout::log_path;
 use super::log_format::{self, HEADER};
 use super::log_sync::{mark_unsynced, sync_file};
+use super::state_record::LogLink;
 use super::store::Options;
 use quorate_base::Zxid;
 
@@ -53,8 +54,19 @@ pub(super) struct Log {
     last: Zxid,
 }
 
+/// The log after a sync.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LogProgress {
+    pub last: Zxid,
+    /// The beginning of the file, if this was its first sync.
+    pub begun: Option<LogLink>,
+    /// The zxid in the name of the file, unless it has ended.
+    pub open: Option<Zxid>,
+}
+
 #[derive(Debug)]
 struct LogFile {
+    link: LogLink,
     path: PathBuf,
     file: Box<dyn DiskFile>,
     /// Alignment of offset and length of every write, in bytes: 1, or the block size for direct I/O.
@@ -106,7 +118,10 @@ impl Log {
 
         let file = match &mut self.file {
             Some(file) => file,
-            None => self.file.insert(LogFile::create(&*self.disk, &self.dir, &self.options, zxid)?),
+            None => {
+                let link = LogLink { first: zxid, before: self.last };
+                self.file.insert(LogFile::create(&*self.disk, &self.dir, &self.options, link)?)
+            }
         };
 
         file.buffer.append_with(log_format::bytes_of(txn), |out| log_format::encode(txn, out));
@@ -114,9 +129,9 @@ impl Log {
         if file.buffer.len() >= BUFFER_BYTES_MAX { file.write(self.options.prealloc_bytes) } else { Ok(()) }
     }
 
-    /// Makes everything appended durable.
-    pub(super) fn sync(&mut self) -> Result<(), Error> {
-        let Some(file) = &mut self.file else { return Ok(()) };
+    /// Makes everything appended durable. Returns `None` if no file is being written.
+    pub(super) fn sync(&mut self) -> Result<Option<LogProgress>, Error> {
+        let Some(file) = &mut self.file else { return Ok(None) };
         file.write(self.options.prealloc_bytes)?;
         if self.options.force_sync && file.dirty {
             sync_file(&*self.disk, &file.path, &mut *file.file).map_err(Error::io("sync", &file.path))?;
@@ -124,7 +139,8 @@ impl Log {
         file.dirty = false;
 
         // After a crash a durable file without a durable name is lost with all its txns.
-        if !file.named {
+        let begun = (!file.named).then_some(file.link);
+        if begun.is_some() {
             let synced = self.disk.sync_dir(&self.dir);
             synced
                 .inspect_err(|_| mark_unsynced(&*self.disk, &file.path))
@@ -137,14 +153,14 @@ impl Log {
             self.file = None;
         }
 
-        Ok(())
+        Ok(Some(LogProgress { last: self.last, begun, open: self.file.as_ref().map(|file| file.link.first) }))
     }
 
     /// Syncs and closes the file. The next append begins a new one.
-    pub(super) fn roll(&mut self) -> Result<(), Error> {
-        self.sync()?;
+    pub(super) fn roll(&mut self) -> Result<Option<LogProgress>, Error> {
+        let progress = self.sync()?;
         self.file = None;
-        Ok(())
+        Ok(progress.map(|progress| LogProgress { open: None, ..progress }))
     }
 
     /// Continues after `last`, once the files were truncated or replaced.
@@ -155,7 +171,9 @@ impl Log {
 }
 
 impl LogFile {
-    fn create(disk: &dyn Disk, dir: &Path, options: &Options, zxid: Zxid) -> Result<LogFile, Error> {
+    fn create(disk: &dyn Disk, dir: &Path, options: &Options, link: LogLink) -> Result<LogFile, Error> {
+        let zxid = link.first;
+
         // Creating the file would truncate one that has txns of another history.
         let path = log_path(dir, zxid);
         if exists(disk, &path)? {
@@ -177,6 +195,7 @@ impl LogFile {
         let (start, end, written, padded) = (0, 0, 0, 0);
         let (min, max) = ZEROS_AHEAD_BYTES.into_inner();
         Ok(LogFile {
+            link,
             path,
             file,
             unit_bytes,
@@ -299,7 +318,9 @@ mod tests {
                 }
             }
         }
-        logs.iter_mut().for_each(|log| log.sync().unwrap());
+        for log in &mut logs {
+            log.sync().unwrap();
+        }
         let mut expected = exact.read(Path::new("/log.1")).unwrap();
         expected.resize(16 + expected.len().div_ceil(300_000) * 300_000, 0);
         assert!(padded.read(Path::new("/log.1")).unwrap() == expected);

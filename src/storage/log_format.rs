@@ -5,13 +5,10 @@
 //!   damage is an error;
 //! * no input causes a panic, and no allocation trusts a length that exceeds the file.
 //!
-//! Damage before a valid entry is an error even in the last batch of the newest file. A power failure may lose earlier
-//! blocks of an unsynced batch and keep later ones, and then no acknowledged txn is missing. But a batch that was
-//! synced, acknowledged and damaged afterwards leaves the same bytes. No mark written together with the batch can
-//! distinguish the two, since it may reach the disk before the rest; only a mark synced between the batch and its
-//! acknowledgement could, at the price of a second sync per batch. So the damage must be assumed to affect acknowledged
-//! txns. A member of an ensemble starts with the txns before it, has no vote, and gets the rest from a leader; a
-//! standalone server refuses to start (`damage`).
+//! A power failure may lose earlier blocks of an unsynced batch and keep later ones. That leaves a hole: sectors of zeros
+//! before a valid entry. No acknowledged txn is missing then, but a batch that was synced, acknowledged and damaged
+//! afterwards leaves the same bytes, so the file alone cannot decide it. A hole is reported as such, and is harmless only
+//! in the newest file, after the last txn that is known to have been synced (`proof`).
 //!
 //! See also: which files belong together (`replay`), appending (`log`).
 
@@ -63,6 +60,14 @@ pub(super) struct LogScan {
     pub torn: Option<String>,
 }
 
+/// Damage that is no torn tail.
+#[derive(Clone, Debug)]
+pub(super) struct LogDamage {
+    pub error: Error,
+    /// Whether it is a sector of zeros before a valid entry.
+    pub is_hole: bool,
+}
+
 /// The result of walking a file regardless of damage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LenientScan {
@@ -93,22 +98,31 @@ pub(super) fn zxid_of(txn: &[u8]) -> Option<Zxid> {
     Some(Zxid(i64::from_be_bytes(header[12..20].try_into().expect("eight bytes"))))
 }
 
-/// Scans a file for replay. Damage that an interrupted write cannot have caused is an error.
+/// Scans a file for replay. Damage other than a torn tail is an error.
 pub(super) fn scan(path: &Path, bytes: &[u8]) -> Result<LogScan, Error> {
+    let (scan, damage) = scan_prefix(path, bytes);
+    damage.map_or(Ok(scan), |damage| Err(damage.error))
+}
+
+/// Scans a file up to its end or its first damage.
+pub(super) fn scan_prefix(path: &Path, bytes: &[u8]) -> (LogScan, Option<LogDamage>) {
     let mut scan = LogScan { entries: Vec::new(), end: 0, torn: None };
+    let damage =
+        |at, what: String, is_hole| Some(LogDamage { error: Error::damaged(path, at, what), is_hole });
 
     // A crash while the file was created leaves a prefix of the header, and zeros. Anything else is damage.
     if bytes.len() < HEADER.len() || bytes[..4] != HEADER[..4] {
         let header = &bytes[..bytes.len().min(HEADER.len())];
         let written = header.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1);
         if header[..written] != HEADER[..written] {
-            return Err(Error::damaged(path, 0, "invalid log header"));
+            return (scan, damage(0, "invalid log header".to_owned(), false));
         }
-        if has_valid_entry_after(bytes, 0, Zxid(i64::MIN)) {
-            return Err(Error::damaged(path, 0, "the header is incomplete, but txns follow"));
+        if let Some(next) = valid_entry_after(bytes, 0, Zxid(i64::MIN)) {
+            let what = "the header is incomplete, but txns follow".to_owned();
+            return (scan, damage(0, what, has_missing_sector(bytes, 0..next.offset)));
         }
         scan.torn = Some("the header is incomplete".to_owned());
-        return Ok(scan);
+        return (scan, None);
     }
 
     scan.end = HEADER.len();
@@ -119,27 +133,36 @@ pub(super) fn scan(path: &Path, bytes: &[u8]) -> Result<LogScan, Error> {
                 scan.end = entry.payload.end + 1;
                 scan.entries.push(entry);
             }
-            ParsedEntry::Padding => return Ok(scan),
-            ParsedEntry::TooShort(what) => return Err(Error::damaged(path, at, what)),
+            ParsedEntry::Padding => return (scan, None),
+            ParsedEntry::TooShort(what) => return (scan, damage(at, what, false)),
             ParsedEntry::BadChecksum(_, what) | ParsedEntry::Malformed(what) => {
                 // Dropping the rest of the file is safe only if it was never acknowledged. So no valid txn may follow,
                 // and the bytes must look like an interrupted write.
                 let last = scan.entries.last().map_or(Zxid(i64::MIN), |entry| entry.zxid);
-                if has_valid_entry_after(bytes, at + 1, last) {
-                    return Err(Error::damaged(path, at, format!("{what}, and valid txns follow")));
+                if let Some(next) = valid_entry_after(bytes, at + 1, last) {
+                    // The high half of the 64-bit checksum is always zero.
+                    let is_hole = has_missing_sector(bytes, at + 4..next.offset);
+                    return (scan, damage(at, format!("{what}, and valid txns follow"), is_hole));
                 }
                 if !may_be_torn(bytes, at) {
-                    return Err(Error::damaged(
-                        path,
-                        at,
-                        format!("{what}, which an interrupted write cannot cause"),
-                    ));
+                    return (
+                        scan,
+                        damage(at, format!("{what}, which an interrupted write cannot cause"), false),
+                    );
                 }
                 scan.torn = Some(what);
-                return Ok(scan);
+                return (scan, None);
             }
         }
     }
+}
+
+/// Whether the share that some sector has of `part` is all zeros.
+fn has_missing_sector(bytes: &[u8], part: Range<usize>) -> bool {
+    let starts =
+        (part.start / SECTOR_BYTES..part.end.div_ceil(SECTOR_BYTES)).map(|number| number * SECTOR_BYTES);
+    let mut shares = starts.map(|start| start.max(part.start)..(start + SECTOR_BYTES).min(part.end));
+    shares.any(|share| !share.is_empty() && bytes[share].iter().all(|byte| *byte == 0))
 }
 
 enum ParsedEntry {
@@ -232,17 +255,11 @@ fn may_be_torn(bytes: &[u8], at: usize) -> bool {
     }
 
     let Ok(len) = usize::try_from(length) else { return false };
-    let is_missing = |part: Range<usize>| bytes[part].iter().all(|byte| *byte == 0);
 
     // The byte at which the entry should end tells the cases apart: the end byte, nothing or zero, or any other.
     match payload.get(len) {
-        Some(&END) => {
-            // The high half of the 64-bit checksum is always zero.
-            let (first, end) = (at + 4, at + PREFIX_BYTES + len + 1);
-            let sectors =
-                (first / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES)).map(|number| number * SECTOR_BYTES);
-            sectors.into_iter().any(|start| is_missing(start.max(first)..(start + SECTOR_BYTES).min(end)))
-        }
+        // The high half of the 64-bit checksum is always zero.
+        Some(&END) => has_missing_sector(bytes, at + 4..at + PREFIX_BYTES + len + 1),
         None | Some(0) => {
             // If the checksum matches the bytes up to the last non-zero one, only the length is missing.
             let last = payload.iter().rposition(|byte| *byte != 0);
@@ -277,17 +294,29 @@ pub(super) fn scan_lenient(bytes: &[u8]) -> LenientScan {
     }
 }
 
-/// Whether a valid entry with a zxid above `last` begins anywhere from `from` on.
-fn has_valid_entry_after(bytes: &[u8], from: usize, last: Zxid) -> bool {
+/// The zxid of the last valid entry, even behind damage.
+pub(super) fn last_valid_zxid(bytes: &[u8]) -> Option<Zxid> {
+    let (mut at, mut last) = (0, None);
+    while let Some(next) = valid_entry_after(bytes, at, last.unwrap_or(Zxid(i64::MIN))) {
+        let run = complete_entries(&bytes[next.offset..]);
+        at = next.offset + run.last()?.payload.end + 1;
+        last = run.iter().map(|entry| entry.zxid).max();
+    }
+    last
+}
+
+/// The first valid entry with a zxid above `last` that begins anywhere from `from` on.
+fn valid_entry_after(bytes: &[u8], from: usize, last: Zxid) -> Option<Entry> {
     let used_bytes = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1);
     let entry_bytes_min = PREFIX_BYTES + TXN_HEADER_BYTES + 1;
-    (from..(used_bytes + 1).saturating_sub(entry_bytes_min)).any(|at| {
+    (from..(used_bytes + 1).saturating_sub(entry_bytes_min)).find_map(|at| {
         let length = i32::from_be_bytes(bytes[at + 8..at + 12].try_into().expect("four bytes"));
         // A cheap filter before the checksum is computed: the high half of a checksum is zero, and a txn has at least a
         // header. It also keeps the scan of long padding linear.
-        bytes[at..at + 4] == [0; 4]
-            && usize::try_from(length).is_ok_and(|len| (TXN_HEADER_BYTES..=SOUGHT_BYTES_MAX).contains(&len))
-            && matches!(entry_at(bytes, at), ParsedEntry::Entry(entry) if entry.zxid > last)
+        let is_plausible = bytes[at..at + 4] == [0; 4]
+            && usize::try_from(length).is_ok_and(|len| (TXN_HEADER_BYTES..=SOUGHT_BYTES_MAX).contains(&len));
+        let ParsedEntry::Entry(entry) = is_plausible.then(|| entry_at(bytes, at))? else { return None };
+        (entry.zxid > last).then_some(entry)
     })
 }
 

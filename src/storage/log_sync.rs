@@ -5,14 +5,14 @@
 //!   then a later sync of the same file succeeds without writing them;
 //! * an interrupted replacement of a log file is completed or undone by the next start.
 //!
-//! See also: when the running server syncs (`log`), damage (`damage`).
+//! See also: when the running server syncs (`log`), the start (`recover`).
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use super::disk::{Disk, DiskFile, create_synced, exists, parent, sync_dir};
 use super::error::Error;
-use super::layout::{NamedFile, log_path, zxid_in_name};
+use super::layout::{NamedFile, list_files, log_path, zxid_in_name};
 use super::log_format::HEADER;
 
 /// Prefix of the marker beside a log file whose last sync failed; the log's zxid follows.
@@ -62,14 +62,14 @@ pub(super) fn make_durable(disk: &dyn Disk, dir: &Path, replayed: &[NamedFile]) 
 }
 
 /// Writes a durable file that will replace a log file, under a temporary name.
-pub(super) fn write_replacement(disk: &dyn Disk, log: &Path, bytes: &[u8]) -> Result<(), Error> {
+fn write_replacement(disk: &dyn Disk, log: &Path, bytes: &[u8]) -> Result<(), Error> {
     let path = beside(log, REPLACEMENT_PREFIX);
     create_synced(disk, &path, bytes).map_err(Error::io("write", &path))?;
     sync_dir(disk, parent(&path))
 }
 
 /// Gives the replacement of a log file the log's name, durably.
-pub(super) fn publish_replacement(disk: &dyn Disk, log: &Path) -> Result<(), Error> {
+fn publish_replacement(disk: &dyn Disk, log: &Path) -> Result<(), Error> {
     disk.rename(&beside(log, REPLACEMENT_PREFIX), log).map_err(Error::io("create", log))?;
     sync_dir(disk, parent(log))
 }
@@ -125,7 +125,7 @@ fn beside(log: &Path, prefix: &str) -> PathBuf {
 
 /// The files with this prefix, each with the log file that it belongs to.
 fn named(disk: &dyn Disk, dir: &Path, prefix: &str) -> Result<Vec<(PathBuf, PathBuf)>, Error> {
-    let entries = disk.list(dir).map_err(Error::io("list", dir))?;
+    let entries = list_files(disk, dir)?;
     let of_log = |name: &str| zxid_in_name(name, prefix).map(|zxid| (dir.join(name), log_path(dir, zxid)));
     Ok(entries.iter().filter_map(|entry| of_log(&entry.name)).collect())
 }

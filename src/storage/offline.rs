@@ -13,13 +13,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::disk::{Disk, exists, parent, replace_file, sync_dir};
+use super::epochs;
 use super::error::Error;
-use super::layout::{Layout, NamedFile, create_dirs, list_logs, list_snapshots, refuse_missing};
+use super::layout::{CUT_MARKER, Layout, NamedFile, create_dirs, list_logs, list_snapshots, refuse_missing};
 use super::log_format::{self, Entry, HEADER};
 use super::replay::truncate_file;
 use super::snapshot::Snapshots;
+use super::state_record::{load_refusal, store_refusal};
 use super::store::lock_dirs;
-use quorate_base::{CheckTxn, Compression, ServerId, Zxid};
+use quorate_base::{CheckTxn, Compression, DiskCondition, ServerId, Zxid};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TruncateAt {
@@ -187,6 +189,7 @@ pub fn copy_repaired(
 
 /// Truncates a log file in place. It must be the last one in its directory, since the history would otherwise have a
 /// gap, and no snapshot may include the removed txns, since they would otherwise come back. The server must be stopped.
+/// Its disk is no longer whole afterwards.
 pub fn truncate_in_place(disk: &dyn Disk, order: &Truncation) -> Result<(), Error> {
     let dir = parent(&order.path);
     let layout = Layout::in_dir(parent(dir), ServerId(0));
@@ -205,6 +208,12 @@ pub fn truncate_in_place(disk: &dyn Disk, order: &Truncation) -> Result<(), Erro
         return Err(Error::refused(&order.path, reason));
     }
 
+    // The state may be in another directory, so the marker stays with the log. Earlier releases know only the refusal.
+    let marker = dir.join(CUT_MARKER);
+    replace_file(disk, &marker, b"").map_err(Error::io("write", &marker))?;
+    if epochs::are_in(disk, dir) && load_refusal(disk, dir)?.is_whole() {
+        store_refusal(disk, dir, DiskCondition::Incomplete)?;
+    }
     truncate_file(disk, &order.path, order.end)
 }
 

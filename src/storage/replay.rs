@@ -1,10 +1,10 @@
 //! Reads the txn log at a start: one history out of many files, and the repairs that they need.
 //!
 //! Invariants:
-//! * the returned history has no gap inside an epoch, and no file is damaged before its end;
-//! * only a torn tail that no valid txn follows is removed, and that is logged.
+//! * the returned history has no gap that its zxids or the recorded links show, and ends at the first damage;
+//! * only what an interrupted write can have left is removed, and that is logged.
 //!
-//! See also: the bytes of a file (`log_format`), the choice of a snapshot (`recover`).
+//! See also: the bytes of a file (`log_format`), the choice of a snapshot (`history`).
 
 use std::path::PathBuf;
 
@@ -16,7 +16,18 @@ use super::layout::NamedFile;
 use super::log_format::{self, Entry};
 use super::log_sync::sync_file;
 use super::mapped_buffer;
+use super::state_record::LogLink;
 use quorate_base::{CheckTxn, Zxid};
+
+/// What a log must satisfy, besides its format.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ReplayRules<'a> {
+    /// Validates each txn.
+    pub check: CheckTxn,
+    pub links: &'a [LogLink],
+    /// Whether a hole in the newest file is treated like a torn tail. The caller must know that it was never synced.
+    pub allows_hole: bool,
+}
 
 /// The log after a snapshot.
 #[derive(Debug, Default)]
@@ -29,6 +40,14 @@ pub(super) struct Replay {
     pub is_log_empty: bool,
     /// The last txn read, whether the snapshot includes it or not.
     pub last_read: Option<Zxid>,
+    /// The damage at which the txns end.
+    pub damage: Option<Error>,
+    /// Whether the log ends with an incomplete write.
+    pub is_torn: bool,
+    /// The hole at which the txns end, as the damage that it is if txns after it were synced.
+    pub hole: Option<Error>,
+    /// The beginnings of the files that were replayed.
+    pub links: Vec<LogLink>,
 }
 
 impl Replay {
@@ -53,40 +72,76 @@ pub(super) fn logs_for(logs: &[NamedFile], base: Zxid) -> &[NamedFile] {
     &logs[next.saturating_sub(1)..]
 }
 
-/// Reads the txns after the snapshot at `base`, or all txns if it is `None`. `check` validates every txn.
+/// Reads the txns after the snapshot at `base`, or all txns if it is `None`, up to the first damage.
 pub(super) fn replay(
     disk: &dyn Disk,
     logs: &[NamedFile],
     base: Option<Zxid>,
-    check: CheckTxn,
+    rules: ReplayRules<'_>,
 ) -> Result<Replay, Error> {
-    let all = logs.len();
-    let logs = base.map_or(logs, |base| logs_for(logs, base));
+    let needed = base.map_or(logs, |base| logs_for(logs, base));
     let mut replay = Replay::default();
-    let mut walk = Walk { base, last: base.unwrap_or(Zxid::ZERO), seen: None, torn: None };
+    let mut walk = Walk { base, rules, last: base.unwrap_or(Zxid::ZERO), seen: None, torn: None };
+    match read_files(disk, needed, &mut walk, &mut replay) {
+        Err(error) if error.is_damage() => replay.damage = Some(error),
+        read => read?,
+    }
+    replay.last_read = walk.seen;
+    replay.is_torn = walk.torn.is_some();
+
+    // Files that were not read have txns, too.
+    replay.is_log_empty = walk.seen.is_none() && replay.damage.is_none() && needed.len() == logs.len();
+    Ok(replay)
+}
+
+/// Returns the last valid txn of a file, even behind damage.
+pub(super) fn last_valid_txn(disk: &dyn Disk, log: &NamedFile) -> Option<Zxid> {
+    log_format::last_valid_zxid(&mapped_buffer::read_padded(disk, &log.path, log.bytes).ok()?)
+}
+
+/// Adds the txns of these files to `replay`, and the repairs if there is no damage.
+fn read_files(
+    disk: &dyn Disk,
+    logs: &[NamedFile],
+    walk: &mut Walk<'_>,
+    replay: &mut Replay,
+) -> Result<(), Error> {
     let mut tail = None;
     let mut empty = Vec::new();
 
     for log in logs {
         let bytes = mapped_buffer::read_padded(disk, &log.path, log.bytes);
         let bytes = bytes.map_err(Error::io("read", &log.path))?;
-        let scan = log_format::scan(&log.path, &bytes)?;
+        let (mut scan, mut damage) = log_format::scan_prefix(&log.path, &bytes);
+        let allows_hole = walk.rules.allows_hole && Some(log) == logs.last();
+        if let Some(hole) = damage.take_if(|damage| damage.is_hole && allows_hole) {
+            scan.torn = Some("only later blocks of the last batch were written".to_owned());
+            replay.hole = Some(hole.error);
+        }
+
         let torn = scan.torn.clone().map(|what| (log.path.clone(), scan.end, what));
-        if scan.entries.is_empty() {
-            walk.torn = walk.torn.or(torn);
+        if scan.entries.is_empty() && damage.is_none() {
+            walk.torn = walk.torn.take().or(torn);
             empty.push(log.path.clone());
             continue;
         }
 
         for entry in &scan.entries {
+            let before = walk.last;
             if walk.step(log, entry)? {
                 let txn = bytes.slice(entry.payload.clone());
-                check(entry.zxid, &txn).map_err(|flaw| {
+                (walk.rules.check)(entry.zxid, &txn).map_err(|flaw| {
                     let what = format!("the txn {} cannot be applied: {flaw}", entry.zxid);
                     Error::damaged(&log.path, entry.offset, what)
                 })?;
                 replay.txns.push((entry.zxid, txn));
+                if entry.zxid == log.zxid {
+                    replay.links.push(LogLink { first: entry.zxid, before });
+                }
             }
+        }
+        if let Some(damage) = damage {
+            return Err(damage.error);
         }
 
         // A torn tail is repaired only in the last file with txns. In an earlier one, `Walk::step` judges it by the txn
@@ -98,28 +153,26 @@ pub(super) fn replay(
         empty.clear();
     }
 
-    replay.last_read = walk.seen;
-
-    // Files that were not read have txns, too.
-    replay.is_log_empty = walk.seen.is_none() && logs.len() == all;
-
     if let Some((path, end, what)) = tail {
-        tracing::warn!(file = %path.display(), offset = end, %what, last = %walk.last, "incomplete write at the end of the log: truncating the file");
+        tracing::warn!(file = %path.display(), offset = end, %what, last = %walk.last, "incomplete write at the end of the log");
         replay.repairs.push(LogRepair::Truncate(path, end as u64));
     }
     for path in empty.into_iter().rev() {
-        tracing::warn!(file = %path.display(), "log file without txns: removing it");
         replay.repairs.push(LogRepair::Remove(path));
     }
-    Ok(replay)
+    Ok(())
 }
 
 /// Performs the repairs durably.
 pub(super) fn apply_repairs(disk: &dyn Disk, repairs: &[LogRepair]) -> Result<(), Error> {
     for repair in repairs {
         match repair {
-            LogRepair::Truncate(path, len) => truncate_file(disk, path, *len)?,
+            LogRepair::Truncate(path, len) => {
+                tracing::warn!(file = %path.display(), offset = len, "truncating the file after its last valid txn");
+                truncate_file(disk, path, *len)?;
+            }
             LogRepair::Remove(path) => {
+                tracing::warn!(file = %path.display(), "log file without txns: removing it");
                 disk.remove(path).map_err(Error::io("remove", path))?;
                 sync_dir(disk, parent(path))?;
             }
@@ -134,7 +187,8 @@ pub(super) fn truncate_file(disk: &dyn Disk, path: &std::path::Path, len: u64) -
     file.set_len(len).and_then(|()| sync_file(disk, path, &mut *file)).map_err(Error::io("truncate", path))
 }
 
-struct Walk {
+struct Walk<'a> {
+    rules: ReplayRules<'a>,
     base: Option<Zxid>,
     /// The last txn of the history.
     last: Zxid,
@@ -144,7 +198,7 @@ struct Walk {
     torn: Option<(PathBuf, usize, String)>,
 }
 
-impl Walk {
+impl Walk<'_> {
     /// Checks the order of the next entry, and returns whether it is part of the history after the snapshot.
     fn step(&mut self, log: &NamedFile, entry: &Entry) -> Result<bool, Error> {
         let torn = self.torn.take();
@@ -172,12 +226,19 @@ impl Walk {
             tracing::warn!(file = %path.display(), offset = end, %what, "incomplete write at the end of an older log file: skipping it, no txn is missing");
         }
 
-        if !self.last.may_precede(entry.zxid) {
+        if !self.last.may_precede(entry.zxid) || self.contradicts_link(entry.zxid) {
             let (path, offset) = (log.path.clone(), entry.offset as u64);
             return Err(Error::Gap { path, offset, found: entry.zxid, before: self.last });
         }
         self.last = entry.zxid;
         Ok(true)
+    }
+
+    /// Whether another txn than the last one is recorded as that before `next`.
+    fn contradicts_link(&self, next: Zxid) -> bool {
+        // A snapshot with the counter 0 has every txn of earlier epochs.
+        let differs = |before: Zxid| self.last < before || self.last > before && self.last.counter() != 0;
+        next.counter() == 1 && self.rules.links.iter().any(|link| link.first == next && differs(link.before))
     }
 
     /// Whether this is an error txn with the zxid of the txn before it: an Apache ZooKeeper leader logs one for a
@@ -223,7 +284,9 @@ mod tests {
         let check: CheckTxn =
             |_, txn| if txn.ends_with(&[9]) { Err("it ends with 9".to_owned()) } else { Ok(()) };
         let logs = list_logs(disk, Path::new("/")).unwrap();
-        let replay = replay(disk, &logs, base.map(Zxid), check).map_err(|err| err.to_string())?;
+        let rules = ReplayRules { check, links: &[], allows_hole: false };
+        let replay = replay(disk, &logs, base.map(Zxid), rules).unwrap();
+        replay.damage.map_or(Ok(()), |damage| Err(damage.to_string()))?;
         Ok((replay.txns.iter().map(|(zxid, _)| zxid.0).collect(), replay.repairs))
     }
 

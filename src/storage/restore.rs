@@ -5,7 +5,7 @@
 //! * the copy begins in an epoch above every epoch known to this server, so that it wins every election against the old
 //!   history, and no client has seen a later zxid;
 //! * equal copies get equal zxids and different copies different ones, even on servers that never communicated;
-//! * old logs and snapshots are renamed, so that no server reads them, and never removed.
+//! * old logs and snapshots are renamed with their state, so that no server reads them, and never removed.
 //!
 //! See also: reading the copy (`inspect`), a restore in a running server (`replica`).
 
@@ -13,14 +13,18 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::disk::{Disk, sync_dir};
+use super::disk::{Disk, exists};
 use super::error::Error;
-use super::layout::{Layout, NamedFile, list_logs, list_snapshots, refuse_missing};
+use super::layout::{Layout, list_snapshots, refuse_missing};
+use super::proof::Evidence;
 use super::recover::prepare_dirs;
+use super::set_aside::{CopyKind, SetAside};
 use super::snapshot::Snapshots;
+use super::state_record::{StateRecord, refusal_path, state_path};
 use super::store::{Options, lock_dirs};
-use super::{dynamic_config, epochs, incomplete, rewrite};
-use quorate_base::{Compression, Epoch, Epochs, Zxid};
+use super::synced_mark::mark_path;
+use super::{dynamic_config, epochs, rewrite, source_record};
+use quorate_base::{Compression, DiskCondition, DiskState, Epoch, Epochs, HistoryId, Lineage, Origin, Zxid};
 
 /// A restored tree begins in the next epoch that is a multiple of this. Members whose epochs differ by some elections
 /// choose the same one, and a member that missed the restore is behind all of them.
@@ -40,6 +44,8 @@ pub struct BackupInfo {
     pub epoch: Option<Epoch>,
     /// Without `epoch`: the epoch in which it begins if that is above every known one.
     pub epoch_min: Epoch,
+    /// The origin of the history that begins with it.
+    pub origin: Origin,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,47 +77,44 @@ pub fn restore(
     prepare_dirs(disk, layout, &Options::default())?;
     let _locks = lock_dirs(disk, layout)?;
 
-    // An unfinished truncation would remove the copy at the next start.
-    rewrite::complete(disk, layout)?;
-
-    let dir = layout.snapshots();
-    let (snapshots, logs) = (list_snapshots(disk, &dir)?, list_logs(disk, &layout.logs())?);
+    // An unfinished truncation would remove the copy at the next start. One that cannot be finished goes with the old files.
+    let mut old_files = SetAside::new(disk, layout, CopyKind::Replaced)?;
+    match rewrite::complete(disk, layout) {
+        Err(error) if error.is_damage() => old_files.take(&existing(disk, [layout.marker()]))?,
+        completed => completed?,
+    }
 
     // The copy must begin above every epoch of which this disk or the backup has a trace.
-    let newest = snapshots.last().max(logs.last()).map_or(Zxid::ZERO, |file| file.zxid);
-    let (current, accepted) = epochs::stored(disk, &dir)?;
-    let epoch = [Some(newest.epoch()), Some(copy.last.epoch()), current, accepted];
-    let epoch = epoch.into_iter().flatten().max().unwrap_or_default();
-    let zxid = first_zxid(epoch, newest, copy).map_err(|reason| Error::refused(&layout.data_dir, reason))?;
+    let (dir, old) = (layout.snapshots(), Evidence::read(disk, layout)?);
+    let newest = old.named_zxids().max().unwrap_or(Zxid::ZERO);
+    let known = old.epochs(newest).accepted.max(copy.last.epoch());
+    let zxid = first_zxid(known, newest, copy).map_err(|reason| Error::refused(&layout.data_dir, reason))?;
 
     // The snapshot gets its name at the moment of the restore: from then on the copy has the highest zxid, and a start uses it.
+    // Its epoch makes the old state stale.
     files.write(zxid, copy.digest, body)?;
+    let records = [state_path(&dir), mark_path(&dir), refusal_path(&dir), layout.cut_marker()];
+    old_files.take(existing(disk, records).iter().chain(&source_record::damaged_file(disk, layout)))?;
 
-    // Raises the epochs to that of the new history, as a start does.
-    epochs::load(disk, &dir, zxid)?;
-
-    // The record concerned the old history.
-    incomplete::store(disk, &dir, None)?;
+    let epoch = zxid.epoch();
+    let id = HistoryId::derive([copy.digest, copy.last.0.cast_unsigned(), epoch.0.into()]);
+    let lineage = Some(Lineage { id, epoch, origin: copy.origin });
+    let epochs = Epochs { accepted: epoch, current: epoch };
+    let record = StateRecord::new(DiskState { condition: DiskCondition::Whole, lineage }, epochs, zxid);
     dynamic_config::remove_proposed(disk, layout)?;
+    StateRecord { membership: old.membership(), ..record }.store(disk, &dir)?;
+    epochs::write(disk, &dir, epochs)?;
 
     // The old files go last: until the new snapshot has its name, a start needs them.
     let snapshot = files.path(zxid);
-    let old_files: Vec<&NamedFile> =
-        logs.iter().chain(&snapshots).filter(|file| file.path != snapshot).collect();
-    let renamed = rename_old_files(disk, layout, &old_files)?;
-    Ok(Restored { zxid, snapshot, renamed })
+    let history = old.logs.iter().chain(&old.snapshots).rev().map(|file| &file.path);
+    old_files.take(history.filter(|path| **path != snapshot))?;
+    Ok(Restored { zxid, snapshot, renamed: old_files.finish()? })
 }
 
-/// Makes a stopped server with data accept only leaders of later epochs than this one.
-pub fn accept_epoch(disk: &dyn Disk, layout: &Layout, epoch: Epoch) -> Result<(), Error> {
-    let dir = layout.snapshots();
-    // A start repairs missing and damaged files.
-    let Ok((Some(current), Some(accepted))) = epochs::stored(disk, &dir) else { return Ok(()) };
-    if epoch <= accepted.max(current) {
-        return Ok(());
-    }
-    let _locks = lock_dirs(disk, layout)?;
-    epochs::store(disk, &dir, Epochs { accepted, current }, Epochs { accepted: epoch, current })
+/// Returns those of the files that are there, readable or not.
+fn existing(disk: &dyn Disk, files: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {
+    files.into_iter().filter(|path| exists(disk, path).unwrap_or(true)).collect()
 }
 
 /// The first zxid of a copy, or why there is none.
@@ -135,36 +138,6 @@ fn first_zxid(known: Epoch, newest: Zxid, copy: BackupInfo) -> Result<Zxid, Stri
     epoch
         .map(|epoch| Zxid::new(epoch, counter))
         .ok_or("cannot choose a new epoch: the maximum has been reached".to_owned())
-}
-
-/// Renames files so that no server reads them, newest first, durably.
-pub(super) fn rename_old_files(
-    disk: &dyn Disk,
-    layout: &Layout,
-    old: &[&NamedFile],
-) -> Result<Vec<PathBuf>, Error> {
-    let dirs = layout.dirs();
-    let mut names = Vec::new();
-    for dir in &dirs {
-        names.extend(disk.list(dir).map_err(Error::io("list", dir))?.into_iter().map(|entry| entry.name));
-    }
-
-    // The prefix is new in both directories, so that files of an earlier restore are not overwritten.
-    let prefix = |number: u32| format!("replaced-{number}.");
-    let is_free = |number: &u32| !names.iter().any(|name| name.starts_with(&prefix(*number)));
-    let prefix = prefix((1..).find(is_free).expect("there are fewer files than numbers"));
-
-    let mut renamed = Vec::new();
-    for file in old.iter().rev() {
-        let name = file.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let target = file.path.with_file_name(prefix.clone() + &name);
-        disk.rename(&file.path, &target).map_err(Error::io("rename", &file.path))?;
-        renamed.push(target);
-    }
-
-    dirs.iter().try_for_each(|dir| sync_dir(disk, dir))?;
-    renamed.sort();
-    Ok(renamed)
 }
 
 /// Misplaced snapshots, which no server reads: beside `version-2` instead of in it, or in a nested `version-2`.
@@ -239,7 +212,13 @@ mod tests {
     }
 
     fn copy() -> BackupInfo {
-        BackupInfo { digest: 9, last: Zxid::new(Epoch(3), 4), epoch: None, epoch_min: Epoch(0) }
+        BackupInfo {
+            digest: 9,
+            last: Zxid::new(Epoch(3), 4),
+            epoch: None,
+            epoch_min: Epoch(0),
+            origin: Origin::Restore,
+        }
     }
 
     fn restored(disk: &SimDisk, layout: &Layout, copy: BackupInfo) -> Result<Restored, Error> {

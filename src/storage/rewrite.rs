@@ -3,7 +3,8 @@
 //! Invariants:
 //! * a marker is durable before the first file changes, and is removed only after the last one has changed;
 //! * the operation in the marker is idempotent;
-//! * a history from before a recovery is renamed instead of removed: it may be the only copy of the last writes.
+//! * the stored state is lowered before the marker is written;
+//! * files are deleted only if the new history is known to continue them.
 //!
 //! See also: when a leader requires it (`zab`).
 
@@ -16,10 +17,11 @@ use super::layout::{Layout, NamedFile, list_logs, list_snapshots, snapshot_path}
 use super::log_format;
 use super::log_sync;
 use super::replay::{logs_for, truncate_file};
-use super::restore::rename_old_files;
+use super::set_aside::{CopyKind, SetAside};
 use super::snapshot::{SnapshotMeta, Snapshots, write_file};
-use quorate_base::recovery::is_new_beginning;
-use quorate_base::{Compression, Zxid};
+use super::source_record;
+use super::state_file::StateFile;
+use quorate_base::{Compression, OldFiles, Zxid};
 
 /// The temporary name of a snapshot that will replace the history.
 const REPLACEMENT: &str = "quorate-replacement.tmp";
@@ -29,59 +31,101 @@ const REPLACEMENT: &str = "quorate-replacement.tmp";
 enum Marker {
     /// Everything above this zxid is removed.
     Truncate(Zxid),
-    /// The snapshot at this zxid, with this compression, becomes the whole history; everything else is removed.
+    /// The snapshot at this zxid, with this compression, becomes the whole history; everything else goes.
     Replace(Zxid, Compression),
 }
 
 /// Removes everything above `zxid`. The log must have been rolled.
-pub(super) fn truncate(snapshots: &Snapshots, layout: &Layout, zxid: Zxid) -> Result<(), Error> {
+pub(super) fn truncate(
+    snapshots: &Snapshots,
+    layout: &Layout,
+    state: &mut StateFile,
+    zxid: Zxid,
+) -> Result<(), Error> {
     let disk = &*snapshots.disk;
     let mut generation = snapshots.lock_generation();
     check_target(disk, layout, zxid)?;
+    state.begin_rewrite(zxid, zxid)?;
     begin(disk, layout, Marker::Truncate(zxid))?;
     // A snapshot that is being written may contain txns above `zxid`. This discards it.
     *generation += 1;
     redo_truncate(disk, layout, zxid)?;
-    end(disk, layout)
+    end(disk, layout)?;
+    state.end_rewrite(zxid)
 }
 
 /// Replaces the history with a snapshot. The log must have been rolled.
 pub(super) fn replace(
     snapshots: &Snapshots,
     layout: &Layout,
-    zxid: Zxid,
-    digest: u64,
-    body: &[u8],
+    state: &mut StateFile,
+    (zxid, digest, body): (Zxid, u64, &[u8]),
+    old: OldFiles,
 ) -> Result<(), Error> {
     let disk = &*snapshots.disk;
     let mut generation = snapshots.lock_generation();
     let dir = layout.snapshots();
     let compression = snapshots.compression;
 
-    write_file(disk, &dir.join(REPLACEMENT), SnapshotMeta { zxid, digest, compression }, |out| {
-        out.write_all(body)
-    })?;
-    sync_dir(disk, &dir)?;
+    let (replacement, meta) = (dir.join(REPLACEMENT), SnapshotMeta { zxid, digest, compression });
+    let prepared = write_file(disk, &replacement, meta, |out| out.write_all(body))
+        .and_then(|()| sync_dir(disk, &dir))
+        .and_then(|()| state.begin_rewrite(zxid, Zxid::NONE));
+    if let Err(error) = prepared {
+        // A leftover only takes space; the next start removes it too.
+        let _ = disk.remove(&replacement);
+        if error.is_full() {
+            tracing::error!(
+                %zxid, bytes = body.len(), dir = %dir.display(),
+                "no space for the leader's snapshot: the old files are unchanged; enlarge the volume, or move other files off it"
+            );
+        }
+        return Err(error);
+    }
 
     // The new snapshot is durable. From the marker on, the next start uses it instead of the old history.
     begin(disk, layout, Marker::Replace(zxid, compression))?;
     // A snapshot that is being written belongs to the old history. This discards it.
     *generation += 1;
-    redo_replace(disk, layout, zxid, compression)?;
-    end(disk, layout)
+    redo_replace(disk, layout, zxid, compression, old)?;
+    end(disk, layout)?;
+    state.end_rewrite(zxid)
+}
+
+/// Returns whether a crash has interrupted an operation. Damage that prevents its completion is an error.
+pub(super) fn is_pending(disk: &dyn Disk, layout: &Layout) -> Result<bool, Error> {
+    let dir = layout.snapshots();
+    match read_marker(disk, layout)? {
+        None => Ok(false),
+        Some(Marker::Truncate(zxid)) => {
+            truncate_point(disk, &list_logs(disk, &layout.logs())?, zxid).map(|_| true)
+        }
+        Some(Marker::Replace(..)) if exists(disk, &dir.join(REPLACEMENT))? => Ok(true),
+        Some(Marker::Replace(zxid, compression)) => {
+            let path = snapshot_path(&dir, zxid, compression);
+            disk.reader(&path, 0).map(|_| true).map_err(Error::io("read", &path))
+        }
+    }
+}
+
+fn read_marker(disk: &dyn Disk, layout: &Layout) -> Result<Option<Marker>, Error> {
+    let path = layout.marker();
+    let Some(bytes) = read_file(disk, &path)? else { return Ok(None) };
+    let expected = "\"truncate\" or \"replace\", and a zxid";
+    parse(&bytes).map(Some).ok_or_else(|| Error::invalid_content(&path, &bytes, expected))
 }
 
 /// Completes an operation that a crash interrupted.
 pub(super) fn complete(disk: &dyn Disk, layout: &Layout) -> Result<(), Error> {
     log_sync::complete_replacements(disk, &layout.logs())?;
-    let marker = layout.marker();
-    if let Some(bytes) = read_file(disk, &marker)? {
-        let expected = "\"truncate\" or \"replace\", and a zxid";
-        let found = parse(&bytes).ok_or_else(|| Error::invalid_content(&marker, &bytes, expected))?;
+    if let Some(found) = read_marker(disk, layout)? {
         tracing::warn!(marker = ?found, "completing an interrupted truncation or replacement of the history");
         match found {
             Marker::Truncate(zxid) => redo_truncate(disk, layout, zxid)?,
-            Marker::Replace(zxid, compression) => redo_replace(disk, layout, zxid, compression)?,
+            // The marker does not say whether the new history continues the old one.
+            Marker::Replace(zxid, compression) => {
+                redo_replace(disk, layout, zxid, compression, OldFiles::Superseded)?
+            }
         }
         end(disk, layout)?;
     }
@@ -160,35 +204,55 @@ fn redo_truncate(disk: &dyn Disk, layout: &Layout, zxid: Zxid) -> Result<(), Err
     }
 }
 
-/// Gives the new snapshot its name, and removes all other files. After a crash at any point it can be repeated.
-fn redo_replace(disk: &dyn Disk, layout: &Layout, zxid: Zxid, compression: Compression) -> Result<(), Error> {
+/// Gives the new snapshot its name, and removes or renames all other files. After a crash at any point it can be repeated.
+fn redo_replace(
+    disk: &dyn Disk,
+    layout: &Layout,
+    zxid: Zxid,
+    compression: Compression,
+    old: OldFiles,
+) -> Result<(), Error> {
     let dir = layout.snapshots();
     let (replacement, path) = (dir.join(REPLACEMENT), snapshot_path(&dir, zxid, compression));
+    let (logs, mut snapshots) = (list_logs(disk, &layout.logs())?, list_snapshots(disk, &dir)?);
+
+    // The empty tree of a new disk is not worth a copy.
+    let has_data = !logs.is_empty() || snapshots.iter().any(|file| file.zxid > Zxid::ZERO);
+    let kind = match old {
+        OldFiles::Deleted => None,
+        OldFiles::Superseded => has_data.then_some(CopyKind::Superseded),
+        OldFiles::Replaced => has_data.then_some(CopyKind::Replaced),
+        OldFiles::Damaged => Some(CopyKind::Damaged),
+    };
+    let mut copy = kind.map(|kind| SetAside::new(disk, layout, kind)).transpose()?;
+
     if exists(disk, &replacement)? {
-        // Made durable with the removals below; until then the marker stands.
+        // An old snapshot of the same name may have another tree.
+        if let Some(copy) = copy.as_mut().filter(|_| snapshots.iter().any(|file| file.path == path)) {
+            copy.take([&path])?;
+        }
         disk.rename(&replacement, &path).map_err(Error::io("create", &path))?;
+        sync_dir(disk, &dir)?;
     }
 
-    // Nothing is removed unless the new snapshot is there.
+    // Nothing else goes unless the new snapshot is there.
     disk.reader(&path, 0).map_err(Error::io("read", &path))?;
-
-    let (logs, mut snapshots) = (list_logs(disk, &layout.logs())?, list_snapshots(disk, &dir)?);
     snapshots.retain(|file| file.path != path);
-    let old: Vec<&NamedFile> = logs.iter().chain(&snapshots).collect();
-    let newest = old.iter().map(|file| file.zxid).max().filter(|newest| *newest > Zxid::ZERO);
+    let Some(mut copy) = copy else {
+        remove_all(disk, &layout.logs(), logs.iter())?;
+        return remove_all(disk, &dir, snapshots.iter());
+    };
 
-    // After a recovery or a restore, these files may be the only copy of the last writes, so they are renamed instead.
-    if newest.is_some_and(|newest| is_new_beginning(newest.epoch(), zxid.epoch())) {
-        let kept = rename_old_files(disk, layout, &old)?;
+    let source = source_record::damaged_file(disk, layout);
+    copy.take(logs.iter().chain(&snapshots).rev().map(|file| &file.path).chain(&source))?;
+    let kept = copy.finish()?;
+    if !kept.is_empty() {
         tracing::warn!(
             ?kept,
-            "data set aside: the ensemble was recovered or restored, and may lack writes that it has"
+            "data set aside: the leader's snapshot has replaced it, and may lack writes that it has"
         );
-        return Ok(());
     }
-
-    remove_all(disk, &layout.logs(), logs.iter())?;
-    remove_all(disk, &dir, snapshots.iter())
+    Ok(())
 }
 
 /// Removes files, the newest first, durably.

@@ -28,6 +28,11 @@ pub(super) fn store(disk: &dyn Disk, layout: &Layout, record: &SourceRecord) -> 
     replace_file(disk, &path, text(record).as_bytes()).map_err(Error::io("replace", &path))
 }
 
+/// Returns the file, if it is damaged.
+pub(super) fn damaged_file(disk: &dyn Disk, layout: &Layout) -> Option<PathBuf> {
+    source_record(disk, layout).is_err_and(|error| error.is_damage()).then(|| path(layout))
+}
+
 fn path(layout: &Layout) -> PathBuf {
     layout.data_dir.join(FILE)
 }

@@ -11,16 +11,27 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::damage::OnDamage;
 use super::disk::{Disk, DiskLock};
 use super::error::Error;
 use super::free_space::{FreeSpaceMonitor, FreeSpaceReport};
+use super::history::LoadTimes;
 use super::layout::Layout;
 use super::log::Log;
-use super::recover::{LoadTimes, RecoveryInfo, prepare_dirs, recover};
+use super::recover::{RecoveryInfo, prepare_dirs, recover};
 use super::snapshot::Snapshots;
-use super::{dynamic_config, epochs, incomplete, restore, rewrite, source_record};
-use quorate_base::{Compression, Epochs, Recovered, StateDecoder, Write, WriteSeq};
+use super::state_file::StateFile;
+use super::{dynamic_config, restore, rewrite, source_record};
+use quorate_base::{Compression, Recovered, StateDecoder, Write, WriteSeq};
+
+/// How a start handles damage that may have hit acknowledged txns, and a wrong tree.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub enum OnDamage {
+    /// Refuses the data: for a server without peers, whose files may be the only copy.
+    #[default]
+    Refuse,
+    /// Returns the usable part, and the condition of the disk: for a server that can get its data from a leader.
+    Report,
+}
 
 /// How files are written and validated. The defaults are Apache ZooKeeper's.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,7 +78,7 @@ pub struct Store {
     layout: Layout,
     snapshots: Snapshots,
     log: Log,
-    epochs: Epochs,
+    state: StateFile,
     durable: WriteSeq,
     free_space: FreeSpaceMonitor,
     failure: Option<Error>,
@@ -89,7 +100,7 @@ impl Store {
 
         let snapshots = Snapshots::new(disk.clone(), layout.snapshots(), layout.logs(), options.compression)
             .with_reserve(options.reserve_bytes);
-        let (recovered, info) = recover(&snapshots, &layout, &options, contents)?;
+        let (recovered, state, info) = recover(&snapshots, &layout, &options, contents)?;
 
         let free_space = FreeSpaceMonitor::new(disk.clone(), layout.dirs(), options.reserve_bytes);
         let log = Log::new(disk, layout.logs(), options, recovered.last_zxid());
@@ -97,7 +108,7 @@ impl Store {
             layout,
             snapshots,
             log,
-            epochs: recovered.epochs,
+            state,
             durable: WriteSeq(0),
             free_space,
             failure: None,
@@ -112,10 +123,12 @@ impl Store {
     pub fn perform(&mut self, batch: &[(WriteSeq, Write)]) -> Result<WriteSeq, Error> {
         self.unless_failed(|store| {
             for (_, write) in batch {
+                // A start leaves a damaged disk as it is. Its verdict is stored before anything else changes.
+                store.state.establish()?;
                 store.perform_one(write)?;
             }
             // One sync for all appends of the batch. The other writes are durable already.
-            store.log.sync()?;
+            store.sync_log()?;
             store.durable = batch.last().map_or(store.durable, |(seq, _)| *seq);
             Ok(store.durable)
         })
@@ -123,7 +136,7 @@ impl Store {
 
     /// Ends the log file, so that the next append begins a new one, as before a snapshot is taken. An error is final.
     pub fn roll(&mut self) -> Result<(), Error> {
-        self.unless_failed(|store| store.log.roll())
+        self.unless_failed(Store::roll_log)
     }
 
     /// How long recovery took when the store was opened.
@@ -137,14 +150,25 @@ impl Store {
     }
 
     /// Stores the membership found in `dataDir` again under current file names, so that a change of names leaves no
-    /// outdated file.
+    /// outdated file. Does nothing on a damaged disk.
     pub fn rewrite_membership(&mut self) -> Result<(), Error> {
-        dynamic_config::rewrite_current(&*self.snapshots.disk, &self.layout, &self.recovery.membership)
+        let found = &self.recovery.membership;
+        let Some((current, _)) = found.current.as_ref().filter(|_| self.state.is_established()) else {
+            return Ok(());
+        };
+        let seal = dynamic_config::store_in_data(
+            &*self.snapshots.disk,
+            &self.layout,
+            current,
+            found.proposed.as_deref(),
+        )?;
+        self.state.set_membership(Some(seal))
     }
 
     /// Renames the membership in `dataDir`, so that no later start reads it, since another one replaced it. Returns the
     /// new names.
     pub fn mark_membership_unused(&mut self) -> Result<Vec<PathBuf>, Error> {
+        self.state.set_membership(None)?;
         dynamic_config::mark_unused(&*self.snapshots.disk, &self.layout)
     }
 
@@ -169,45 +193,59 @@ impl Store {
         result
     }
 
+    fn sync_log(&mut self) -> Result<(), Error> {
+        self.log.sync()?.map_or(Ok(()), |progress| self.state.on_synced(progress))
+    }
+
+    fn roll_log(&mut self) -> Result<(), Error> {
+        self.log.roll()?.map_or(Ok(()), |progress| self.state.on_synced(progress))
+    }
+
     /// Performs one write. It is durable on return, unless it is an append.
     fn perform_one(&mut self, write: &Write) -> Result<(), Error> {
-        let disk = &*self.snapshots.disk;
         match write {
             Write::Append { zxid, txn } => self.log.append(*zxid, txn)?,
             Write::Epochs(new) => {
                 // History first: votes are ordered by epoch, so a server with a later epoch but without its initial
                 // history could win an election, and committed txns would be lost.
-                self.log.sync()?;
-                epochs::store(disk, &self.layout.snapshots(), self.epochs, *new)?;
-                self.epochs = *new;
+                self.sync_log()?;
+                self.state.set_epochs(*new)?;
             }
             Write::Truncate(zxid) => {
                 // Without txns to remove, the current file can be continued.
                 if *zxid != self.log.last() {
-                    self.log.roll()?;
-                    rewrite::truncate(&self.snapshots, &self.layout, *zxid)?;
+                    self.roll_log()?;
+                    rewrite::truncate(&self.snapshots, &self.layout, &mut self.state, *zxid)?;
                     self.log.reset(*zxid);
                 }
             }
-            Write::Replace { zxid, body, digest } => {
-                self.log.roll()?;
-                rewrite::replace(&self.snapshots, &self.layout, *zxid, *digest, body)?;
+            Write::Replace { zxid, body, digest, old } => {
+                self.roll_log()?;
+                rewrite::replace(
+                    &self.snapshots,
+                    &self.layout,
+                    &mut self.state,
+                    (*zxid, *digest, body),
+                    *old,
+                )?;
                 self.log.reset(*zxid);
             }
             Write::Ensemble { current, proposed } => {
                 // No disk may have a proposed membership without its txn.
-                self.log.sync()?;
-                dynamic_config::store(disk, &self.layout, current, proposed.as_deref())?;
+                self.sync_log()?;
+                let seal =
+                    dynamic_config::store(&*self.snapshots.disk, &self.layout, current, proposed.as_deref())?;
+                self.state.set_membership(seal)?;
             }
-            Write::Incomplete(record) => {
-                // Removing the record returns the vote, which needs the complete history.
-                self.log.sync()?;
-                incomplete::store(disk, &self.layout.snapshots(), *record)?;
+            Write::State(state) => {
+                // A whole disk has a vote, which needs the complete history.
+                self.sync_log()?;
+                self.state.set_state(*state)?;
             }
             Write::Source(record) => {
                 // A server that has left its source cannot get the txns before this write from there again.
-                self.log.sync()?;
-                source_record::store(disk, &self.layout, record)?;
+                self.sync_log()?;
+                source_record::store(&*self.snapshots.disk, &self.layout, record)?;
             }
         }
         Ok(())

@@ -1,0 +1,68 @@
+//! The file `quorate-synced`: the last txn that was synced.
+//!
+//! Invariants:
+//! * the mark is raised only after the log was synced, and without a sync of its own: whatever a crash leaves is true;
+//! * it is lowered durably before the history gets shorter;
+//! * a missing or invalid mark is no evidence.
+//!
+//! See also: what it proves (`proof`).
+
+use std::path::{Path, PathBuf};
+
+use super::disk::{Disk, DiskFile, remove_file, replace_file};
+use super::error::Error;
+use quorate_base::Zxid;
+
+const FILE: &str = "quorate-synced";
+/// Length of the file: a zxid and its CRC-32.
+const MARK_BYTES: usize = 12;
+
+/// The mark of a running server.
+#[derive(Debug, Default)]
+pub(super) struct SyncedMark {
+    /// `None` if no mark is kept.
+    file: Option<Box<dyn DiskFile>>,
+}
+
+impl SyncedMark {
+    /// Sets the mark durably. Without space for it, there is none.
+    pub(super) fn create(disk: &dyn Disk, dir: &Path, zxid: Zxid) -> Result<SyncedMark, Error> {
+        let path = mark_path(dir);
+        let created = replace_file(disk, &path, &encode(zxid)).and_then(|()| disk.open(&path));
+        match created.map_err(Error::io("replace", &path)) {
+            Err(error) if error.is_full() => SyncedMark::remove(disk, dir),
+            created => Ok(SyncedMark { file: Some(created?) }),
+        }
+    }
+
+    /// Removes the mark durably.
+    pub(super) fn remove(disk: &dyn Disk, dir: &Path) -> Result<SyncedMark, Error> {
+        remove_file(disk, &mark_path(dir)).map(|()| SyncedMark::default())
+    }
+
+    /// Reads the mark; `None` if there is no valid one.
+    pub(super) fn load(disk: &dyn Disk, dir: &Path) -> Option<Zxid> {
+        let bytes = disk.read(&mark_path(dir)).ok()?;
+        let zxid = Zxid(i64::from_be_bytes(*bytes.first_chunk()?));
+        (bytes == encode(zxid)).then_some(zxid)
+    }
+
+    /// Records that the log is durable up to `zxid`.
+    pub(super) fn raise(&mut self, zxid: Zxid) {
+        if let Some(file) = &mut self.file {
+            // A failed write leaves the earlier mark, or an invalid one.
+            let _ = file.write_at(0, &encode(zxid));
+        }
+    }
+}
+
+pub(super) fn mark_path(dir: &Path) -> PathBuf {
+    dir.join(FILE)
+}
+
+fn encode(zxid: Zxid) -> [u8; MARK_BYTES] {
+    let (mut bytes, zxid) = ([0; MARK_BYTES], zxid.0.to_be_bytes());
+    bytes[..8].copy_from_slice(&zxid);
+    bytes[8..].copy_from_slice(&crc32fast::hash(&zxid).to_be_bytes());
+    bytes
+}

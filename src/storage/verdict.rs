@@ -1,0 +1,189 @@
+//! Judges a disk: reads all of its files, and decides whether it is damaged.
+//!
+//! Invariants:
+//! * nothing is changed on disk, so a start and the administrator's tools reach the same verdict;
+//! * damage is a result, and only what prevents a verdict is an error.
+//!
+//! See also: the records (`proof`), snapshots and log (`history`), acting on the verdict (`recover`).
+
+use super::disk::Disk;
+use super::dynamic_config::{self, StoredMembership};
+use super::error::Error;
+use super::history::{History, find_history};
+use super::layout::Layout;
+use super::proof::Evidence;
+use super::replay::{ReplayRules, last_valid_txn};
+use super::source_record::source_record;
+use super::state_record::{StateRecord, state_path};
+use super::store::{OnDamage, Options};
+use quorate_base::{DiskCondition, DiskState, Epoch, Epochs, SourceRecord, StateDecoder, Zxid};
+
+/// What a disk holds, and whether that is all that it had.
+pub(super) struct Verdict<T> {
+    pub evidence: Evidence,
+    pub history: History<T>,
+    /// The stored state, with the condition that `damage` causes.
+    pub state: DiskState,
+    /// Why the disk is damaged, or has a wrong tree.
+    pub damage: Option<Error>,
+    /// With damage, the last txn that the disk is known to have had; otherwise 0.
+    pub reached: Zxid,
+    pub epochs: Epochs,
+    pub membership: StoredMembership,
+    pub source: Option<SourceRecord>,
+}
+
+impl<T> Verdict<T> {
+    /// Reads the disk. `interrupted` is why a truncation or replacement of the history cannot be completed.
+    pub(super) fn reach(
+        disk: &dyn Disk,
+        layout: &Layout,
+        options: &Options,
+        contents: &StateDecoder<T>,
+        interrupted: Option<Error>,
+    ) -> Result<Verdict<T>, Error> {
+        let (source, source_damage) = match source_record(disk, layout) {
+            Ok(source) => (source, None),
+            Err(error) => (None, Some(error)),
+        };
+        if let Some(error) = interrupted.iter().chain(&source_damage).find(|error| !error.is_damage()) {
+            return Err(error.clone());
+        }
+
+        let evidence = Evidence::read(disk, layout)?;
+        let links = evidence.record.as_ref().map_or(&[][..], |record| &record.links);
+        let rules = ReplayRules { check: contents.check, links, allows_hole: evidence.record.is_some() };
+        let history = find_history(disk, layout, (&evidence.snapshots, &evidence.logs), rules, contents)?;
+
+        let checked = check_files(layout, options, &evidence, &history);
+        let damage = interrupted.or(checked.err()).or(source_damage);
+        let found = damage.map(|damage| (DiskCondition::Damaged, damage));
+        let found = found.or_else(|| check_tree(layout, &evidence, &history, contents));
+        let (condition, damage) = found.unzip();
+
+        let mut epochs = evidence.epochs(history.end());
+        let reached = if damage.is_some() { reached(disk, &evidence, &history) } else { Zxid::ZERO };
+        epochs.accepted = epochs.accepted.max(reached.epoch().min(Epoch::MAX));
+
+        let state = DiskState { condition: condition.unwrap_or(evidence.state.condition), ..evidence.state };
+        let membership = dynamic_config::load(disk, layout, evidence.membership())?;
+        Ok(Verdict { evidence, history, state, damage, reached, epochs, membership, source })
+    }
+
+    /// Returns the record with which a server continues.
+    pub(super) fn to_record(&self, options: &Options) -> StateRecord {
+        let (known, end) = (self.evidence.record.as_ref(), self.history.end());
+        let mut record = StateRecord::new(self.state, self.epochs, end);
+        record.is_synced = options.force_sync;
+        record.membership = self.membership.seal;
+        record.links = known.map(|known| known.links.clone()).unwrap_or_default();
+
+        if self.damage.is_some() {
+            // The damage must show again at the next start, until the history is replaced.
+            record.end = self.evidence.named_zxids().chain([end, self.reached]).max().unwrap_or(end);
+            record.open_log = known.and_then(|known| known.open_log);
+        } else {
+            record.links.retain(|link| link.first <= end);
+            self.history.replay.links.iter().for_each(|link| record.link(*link));
+        }
+        record
+    }
+}
+
+/// Checks that no file is damaged or missing.
+fn check_files<T>(
+    layout: &Layout,
+    options: &Options,
+    evidence: &Evidence,
+    history: &History<T>,
+) -> Result<(), Error> {
+    if history.snapshot.is_none() && history.skipped.is_empty() {
+        check_without_snapshot(layout, options, evidence, history)?;
+    }
+    history.damage.clone().map_or(Ok(()), Err)?;
+    evidence.check_open_log(layout)?;
+
+    // Without a record, the epoch files are the only trace of what this server has promised.
+    let epoch_damage = evidence.epoch_files.damage.as_ref().filter(|_| evidence.record.is_none());
+    let record_damage = evidence.record_damage.as_ref().or(epoch_damage);
+
+    // A server without peers has promised nothing to others, and has no better copy to wait for.
+    if options.damage == OnDamage::Refuse {
+        if let Some(error) = record_damage {
+            tracing::warn!(%error, "ignoring a damaged file: judging the data from snapshots and log");
+        }
+        return if evidence.lacks_only_torn_txn(history) {
+            Ok(())
+        } else {
+            evidence.check_end(layout, history)
+        };
+    }
+
+    evidence.check_end(layout, history)?;
+    record_damage.cloned().map_or(Ok(()), Err)?;
+    if let Some(ahead) = history.skipped.iter().find(|skipped| skipped.is_ahead_of_log) {
+        return Err(Error::lost(&ahead.path, ahead.reason.clone()));
+    }
+    match &history.snapshot {
+        Some(snapshot) if history.lacks_log && evidence.record.is_none() => {
+            Err(Error::lost(&layout.logs(), format!("the log ends before the snapshot {}", snapshot.zxid)))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Checks that a disk without a snapshot file is new, or is declared to be of a server that never wrote one.
+fn check_without_snapshot<T>(
+    layout: &Layout,
+    options: &Options,
+    evidence: &Evidence,
+    history: &History<T>,
+) -> Result<(), Error> {
+    let is_whole = evidence.state.condition.is_whole();
+    if options.trust_empty && is_whole {
+        return Ok(());
+    }
+
+    // Txns without a snapshot may mean that the snapshot was lost, and then an empty tree is the wrong base for them.
+    if history.replay.last_read.is_some() {
+        return Err(Error::LogWithoutSnapshot { data: layout.snapshots(), log: layout.logs() });
+    }
+    let current = evidence.epochs(Zxid::NONE).current;
+    if current > Epoch(0) {
+        let what =
+            format!("there is neither a snapshot nor a txn, but this disk had the data of epoch {current}");
+        return Err(Error::lost(&layout.snapshots(), what));
+    }
+    if is_whole { Ok(()) } else { Err(Error::lost(&layout.snapshots(), "there is no snapshot")) }
+}
+
+/// Returns the condition and its cause if an earlier run has stored damage, or if the tree contradicts a digest.
+fn check_tree<T>(
+    layout: &Layout,
+    evidence: &Evidence,
+    history: &History<T>,
+    contents: &StateDecoder<T>,
+) -> Option<(DiskCondition, Error)> {
+    let (stored, dir) = (evidence.state.condition, layout.snapshots());
+    if stored == DiskCondition::Damaged {
+        return Some((stored, Error::lost(&state_path(&dir), "an earlier start has found damage")));
+    }
+
+    let what = if stored == DiskCondition::WrongTree {
+        "an earlier run has found a digest mismatch".to_owned()
+    } else {
+        (contents.verify)(history.snapshot.as_ref().map(|snapshot| &snapshot.body), &history.replay.txns)
+            .err()?
+    };
+    Some((DiskCondition::WrongTree, Error::WrongTree { dir, what }))
+}
+
+/// Returns the last txn of which a damaged disk has any trace.
+fn reached<T>(disk: &dyn Disk, evidence: &Evidence, history: &History<T>) -> Zxid {
+    let recorded = evidence.record.as_ref().map(|record| record.end.max(evidence.synced));
+    let logged = evidence.logs.last().and_then(|log| last_valid_txn(disk, log));
+    let traces = evidence.named_zxids().chain(recorded).chain(logged).chain(history.replay.last_read);
+
+    // A zxid with the counter 0 only begins an epoch.
+    traces.chain([history.end()]).filter(|zxid| zxid.counter() != 0).fold(Zxid::ZERO, Zxid::max)
+}
