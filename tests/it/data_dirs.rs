@@ -3,7 +3,8 @@
 //! In: `tests/data/quorate-e0d202a`, three members as that release left them: founded by 1 and 2, joined by 3 with a
 //! reconfig, 1 with a configuration directory that it could not write (`DIR` in their files stands for the directory of
 //! each); `quorate-8b9ffc1`, the same members after that release had run them, with identities and separate volumes for
-//! the logs; and a snapshot of a busy ZooKeeper 3.9.5. Out: the log of a start, and the tree.
+//! the logs; `quorate-f70b9b6f`, the same once more, and the disks of a standby, a promotion, a restore and a recovery; and a
+//! snapshot of a busy ZooKeeper 3.9.5. Out: the log of a start, and the tree.
 //!
 //! Invariants:
 //! * every release opens a directory of format 1 without loss.
@@ -38,7 +39,7 @@ struct Sample {
     stored: &'static str,
 }
 
-const SAMPLES: [Sample; 2] = [
+const SAMPLES: [Sample; 3] = [
     Sample {
         folder: "quorate-e0d202a",
         last: "0x100000044",
@@ -55,7 +56,26 @@ const SAMPLES: [Sample; 2] = [
         epoch: 2,
         stored: "data/quorate.dynamic.10000002a",
     },
+    Sample {
+        folder: "quorate-f70b9b6f",
+        last: "0x300000003",
+        nodes: 40,
+        digest: "0x13aae73523",
+        epoch: 3,
+        stored: "data/quorate.dynamic.10000002a",
+    },
 ];
+
+/// The folder, last txn, number of nodes and digest of disks that are a quorum by themselves. The standby is not promoted
+/// yet, and no server has run on the last two.
+const SINGLE_DISKS: [(&str, &str, u32, &str); 4] = [
+    ("quorate-f70b9b6f/standby", "0x10000000e", 14, "0x63f36fcf1"),
+    ("quorate-f70b9b6f/promoted", "0x1000100000004", 16, "0x63ec746a6"),
+    ("quorate-f70b9b6f/restored", "0x3e8002cc8fb", 15, "0x6e62cc8fa"),
+    ("quorate-f70b9b6f/recovered", "0x3e90060b8de", 14, "0x62560b8dd"),
+];
+/// The admin port of these disks' servers.
+const ADMIN: &str = "127.0.0.1:28861";
 
 /// A lock on the members' ports, which are fixed in their files: only one test may use them at a time.
 struct Ports(#[expect(dead_code, reason = "the lock lives as long as the file is open")] File);
@@ -79,9 +99,13 @@ fn copy_all(from: &Path, to: &Path) {
 
 /// Returns a copy of a member's directory, and its configuration.
 fn member(sample: &Sample, number: usize) -> (Dir, String) {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(sample.folder);
+    copy_of(&format!("{}/{number}", sample.folder))
+}
+
+/// Returns a copy of a server's directory in `tests/data`, and its configuration.
+fn copy_of(folder: &str) -> (Dir, String) {
     let dir = Dir::new();
-    copy_all(&root.join(number.to_string()), &dir.path(""));
+    copy_all(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(folder), &dir.path(""));
     let here = dir.path("").display().to_string();
     let config = fs::read_to_string(dir.path("zoo.cfg")).unwrap().replace("DIR", here.trim_end_matches('/'));
     dir.write("zoo.cfg", &config);
@@ -91,6 +115,20 @@ fn member(sample: &Sample, number: usize) -> (Dir, String) {
 fn mode(port: u16) -> String {
     let reply = query(port, "srvr");
     reply.lines().find_map(|line| line.strip_prefix("Mode: ")).unwrap_or_default().to_owned()
+}
+
+/// Checks that `quorate log check` finds a whole disk with this tree.
+fn assert_whole(dir: &Dir, last: &str, nodes: u32, digest: &str) {
+    let mut check = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let output =
+        check.args(["log", "check", "--json", "--config"]).arg(dir.path("zoo.cfg")).output().unwrap();
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let expected = serde_json::json!({
+        "whole": true, "last": last, "nodes": nodes, "digest": digest, "digestMismatches": 0,
+    });
+    for (key, value) in expected.as_object().unwrap() {
+        assert_eq!(&report[key], value, "{key} of the disk that ends at {last}: {report}");
+    }
 }
 
 #[test]
@@ -103,16 +141,7 @@ fn assert_opens_and_serves(sample: &Sample) {
     let members: Vec<(Dir, String)> = (1..=3).map(|number| member(sample, number)).collect();
 
     for (dir, _) in &members {
-        let mut check = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        let output =
-            check.args(["log", "check", "--json", "--config"]).arg(dir.path("zoo.cfg")).output().unwrap();
-        let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
-        let expected = serde_json::json!({
-            "whole": true, "last": sample.last, "nodes": sample.nodes, "digest": sample.digest, "digestMismatches": 0,
-        });
-        for (key, value) in expected.as_object().unwrap() {
-            assert_eq!(&report[key], value, "{key} of {}: {report}", sample.folder);
-        }
+        assert_whole(dir, sample.last, sample.nodes, sample.digest);
     }
 
     let mut servers: Vec<Server> = members
@@ -152,6 +181,35 @@ fn assert_opens_and_serves(sample: &Sample) {
     let modes: Vec<String> = PORTS.map(mode).into_iter().filter(|mode| mode == "leader").collect();
     assert_eq!(modes.len(), 1);
     assert!(servers.iter_mut().all(|server| server.stop().success()));
+}
+
+#[test]
+fn released_standby_promoted_restored_and_recovered_disks_serve() {
+    let _ports = Ports::take();
+    for (folder, last, nodes, digest) in SINGLE_DISKS {
+        let (dir, config) = copy_of(folder);
+        assert_whole(&dir, last, nodes, digest);
+
+        let expected_warnings = ["no voter to transfer", "member unreachable", "cannot follow the source"];
+        let mut server = Server::spawn(&dir, &config, &expected_warnings);
+        if folder.ends_with("standby") {
+            server.wait_for("data loaded");
+            let mut promote = Command::new(env!("CARGO_BIN_EXE_quorate"));
+            promote.args(["promote", "--force", "--admin", ADMIN]);
+            server.retry_until_logged("to=Leading", || drop(promote.output().unwrap()));
+        } else {
+            server.wait_until_serving();
+        }
+
+        let mut client = Client::connect(PORTS[0]);
+        assert_eq!(mode(PORTS[0]), "leader", "{folder}");
+        for path in ["/early-000", "/late-004"] {
+            assert_eq!(client.data(path), Ok(path.as_bytes().to_vec()), "{folder}");
+        }
+        assert_eq!(client.create("/new", b""), 0, "{folder}");
+        client.close();
+        assert!(server.stop().success());
+    }
 }
 
 #[test]

@@ -62,7 +62,9 @@ fn check_script(path: &std::path::Path) {
 fn ensemble_of_an_earlier_operator_is_taken_over_without_a_restart() {
     // The operators of these commits wrote these objects in their tests of `tests/scripts/render`.
     let data = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data");
-    for name in ["e0d202a/defaults", "e0d202a/everything", "8b9ffc1/defaults", "8b9ffc1/everything"] {
+    let names = ["e0d202a", "8b9ffc1", "f70b9b6f"]
+        .map(|commit| ["defaults", "everything"].map(|spec| format!("{commit}/{spec}")));
+    for name in names.as_flattened() {
         let made = fs::read_to_string(format!("{data}/operator-{name}.yaml")).expect("the objects are there");
         let (spec, objects) = made.split_once("---\n").expect("a spec, then its objects");
         let mut world = World::new();
