@@ -1,20 +1,28 @@
 //! The only place that reads the clock and entropy.
 //!
 //! Invariants:
-//! * the monotonic clock never goes back, and starts at 1 s, so that 0 is earlier than any event.
+//! * the monotonic clock never goes back, and starts at 1 s, so that 0 is earlier than any event;
+//! * on Linux it also runs while the machine is suspended, since leases must end meanwhile.
 //!
 //! See also: the types of time (`base::time`).
 
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::sync::OnceLock;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use nix::time::ClockId;
 
 use quorate_base::{Millis, Now};
 
 /// The first value of the monotonic clock.
 const BEGINNING: Millis = Millis(1000);
 
-static START: OnceLock<Instant> = OnceLock::new();
+#[cfg(target_os = "linux")]
+const MONOTONIC: ClockId = ClockId::CLOCK_BOOTTIME;
+#[cfg(not(target_os = "linux"))]
+const MONOTONIC: ClockId = ClockId::CLOCK_MONOTONIC;
+
+static START: OnceLock<Duration> = OnceLock::new();
 
 /// Returns the time on both clocks.
 pub fn now() -> Now {
@@ -24,8 +32,8 @@ pub fn now() -> Now {
 
 /// Returns the monotonic time since the first call, plus 1 s.
 pub fn mono() -> Millis {
-    let elapsed = START.get_or_init(Instant::now).elapsed();
-    BEGINNING + Millis::from(elapsed)
+    let now = Duration::from(MONOTONIC.now().expect("the system has a monotonic clock"));
+    BEGINNING + Millis::from(now.saturating_sub(*START.get_or_init(|| now)))
 }
 
 /// Returns a seed that differs from process to process.

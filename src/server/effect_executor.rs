@@ -17,13 +17,14 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, error, info, warn};
 
 use super::clock;
+use super::configured_membership::ConfiguredMembership;
 use super::exit::SNAPSHOT_FAILED;
 use super::identity::DiskIdentity;
 use super::listeners::Listeners;
 use super::peer_transports::PeerTransports;
 use super::replication_timer::LoggedTxns;
 use super::write_scheduler::WriteScheduler;
-use crate::config::{Config, ServerMode};
+use crate::config::Config;
 use crate::net::admin::health::Health;
 use crate::net::client::audit::log_deleted_ephemerals;
 use crate::net::client::port::{ClientPort, Delivery};
@@ -107,7 +108,7 @@ pub struct EffectExecutor {
     /// Whether clients are served while this server leads.
     leader_serves: bool,
     /// The membership in the configuration, which has the addresses of this server.
-    configured: EnsembleConfig,
+    configured: ConfiguredMembership,
     /// Whether this is a guest or a standby. They connect to one member after the other, so they log their attempts to join
     /// only at `debug`.
     pub is_outsider: bool,
@@ -150,10 +151,7 @@ impl EffectExecutor {
             identity,
             snapshots_kept: config.storage.snapshots_kept,
             leader_serves: config.connections.leader_serves,
-            configured: match &config.mode {
-                ServerMode::Standalone => EnsembleConfig::default(),
-                ServerMode::Ensemble(mode) => mode.members.clone(),
-            },
+            configured: ConfiguredMembership::new(config),
             is_outsider: config.guest.is_some(),
             not_serving_since: Some(now),
             is_read_only: false,
@@ -225,7 +223,8 @@ impl EffectExecutor {
 
         // The transports learn a membership when it is written, since a server of a proposed one may lead before the
         // commit.
-        if let (Some(memberships), Some(peers)) = (memberships(&write, &self.configured), &self.peers) {
+        if let (Some(memberships), Some(peers)) = (memberships(&write, &self.configured.members), &self.peers)
+        {
             peers.set_members(memberships);
         }
         if let Write::Source(record) = &write {
@@ -371,6 +370,9 @@ impl EffectExecutor {
     fn on_ensemble(&mut self, ensemble: &EnsembleConfig) {
         info!(version = %ensemble.version, members = %ensemble.lines().join(" "), "effective membership");
         self.ports.reconfigure(ensemble);
+        if !self.is_outsider {
+            self.configured.warn_if_outgrown(ensemble);
+        }
     }
 
     /// Reads a part of the log in a background thread, and reports it to the event loop.

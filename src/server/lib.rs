@@ -9,6 +9,7 @@
 mod check;
 mod clock;
 pub mod config;
+mod configured_membership;
 mod crash_loop_guard;
 mod credential_watcher;
 mod credentials;
@@ -39,6 +40,7 @@ mod stage_timer;
 mod start;
 mod stateful_set;
 mod status_report;
+mod watchdog;
 mod write_scheduler;
 
 use std::path::PathBuf;

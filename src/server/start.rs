@@ -133,6 +133,7 @@ struct Startup {
 impl Startup {
     async fn run(mut self, args: &ServerArgs, reload_signal: Signal) -> Result<(), Failure> {
         let health = Arc::new(Health::new(clock::mono));
+        super::watchdog::start(Arc::clone(&health), self.shutdown.clone())?;
         self.loaded.credentials.apply(&self.tls);
 
         let reload = Reload {

@@ -10,6 +10,7 @@ use super::disk::OwnDisk;
 use super::effects::{Effects, ServerState, ZabEvent};
 use super::follower::MasterSearch;
 use super::guests::LEND_AHEAD_MS;
+use super::lease::LocalRequester;
 use super::log_tail::LogTail;
 use super::membership::{Membership, membership_of};
 use super::packet::{Packet, QuorateExtension};
@@ -20,8 +21,8 @@ use super::standby::Standby;
 use super::vote::{Vote, raw_epoch};
 use quorate_base::rng::Rng;
 use quorate_base::{
-    EnsembleConfig, Epoch, Epochs, LinkId, LogThrottle, MemberRole, Millis, Now, ServerId, SessionId, Write,
-    Zxid,
+    DiskSpace, EnsembleConfig, Epoch, Epochs, LinkId, LogThrottle, MemberRole, Millis, Now, ServerId,
+    SessionId, Write, Zxid,
 };
 
 /// How long an accepted link may wait until this server has a role.
@@ -99,7 +100,9 @@ pub(super) struct ZabContext {
     /// When this server may bring further guests in sync.
     pub(super) next_guest_sync_at: Millis,
     /// Pending syncs of this server. Each is complete once everything up to its zxid is delivered.
-    syncs: VecDeque<Zxid>,
+    syncs: VecDeque<(Zxid, LocalRequester)>,
+    /// The free space of this server's disk.
+    pub(super) disk_space: DiskSpace,
     /// Limits the log lines that any connection can cause.
     pub(super) rejections: LogThrottle,
     status: Option<ServerState>,
@@ -138,6 +141,7 @@ impl ZabContext {
             next_id_range_ms: now.wall_ms + LEND_AHEAD_MS,
             next_guest_sync_at: Millis(0),
             syncs: VecDeque::new(),
+            disk_space: DiskSpace::Enough,
             rejections: LogThrottle::default(),
             status: None,
         }
@@ -241,14 +245,16 @@ impl ZabContext {
             self.effects.emit(ZabEvent::Deliver(due));
         }
         let delivered = self.history.delivered();
-        while self.has_standby_quorum() && self.syncs.pop_front_if(|after| *after <= delivered).is_some() {
-            self.effects.emit(ZabEvent::SyncCompleted);
+        while self.has_standby_quorum()
+            && let Some((_, requester)) = self.syncs.pop_front_if(|(after, _)| *after <= delivered)
+        {
+            self.effects.emit(requester.to_event());
         }
     }
 
     /// Reports a sync of this server as complete once everything up to `after` is delivered.
-    pub(super) fn complete_sync(&mut self, after: Zxid) {
-        self.syncs.push_back(after);
+    pub(super) fn complete_sync(&mut self, after: Zxid, requester: LocalRequester) {
+        self.syncs.push_back((after, requester));
         self.deliver();
     }
 

@@ -13,7 +13,9 @@ use bytes::Bytes;
 
 use super::packet::{ForwardedRequest, Packet, Proposal};
 use super::vote::Notification;
-use quorate_base::{EnsembleConfig, Epoch, LinkId, LogPosition, ServerId, SessionId, Write, WriteSeq, Zxid};
+use quorate_base::{
+    EnsembleConfig, Epoch, LinkId, LogPosition, Millis, ServerId, SessionId, Write, WriteSeq, Zxid,
+};
 
 /// When a packet may leave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,6 +104,8 @@ pub enum ZabEvent {
     SessionRevalidated(SessionId, bool),
     /// The oldest pending `Zab::sync` of this server is complete.
     SyncCompleted,
+    /// The `Zab::renew_lease` that began at this time is complete.
+    LeaseRenewed(Millis),
     /// Standby: the txn that promotes it was delivered last. The history of its own ensemble has every txn up to that one.
     Promoted,
     /// Guest: open sessions with these ids, of which this is the first.

@@ -62,6 +62,8 @@ pub(super) struct Follower {
     phase: FollowerPhase,
     /// Sessions with traffic since the last ping, and their timeouts in ms.
     touched: BTreeMap<SessionId, i32>,
+    /// Those of them that no packet has reported yet.
+    unsent_touches: Vec<(SessionId, i32)>,
     /// The observers that sync from this server, and pending requests to the leader.
     observers: Observers,
     /// The last txn that needs no acknowledgement any more.
@@ -128,6 +130,7 @@ impl Follower {
             last_keep_alive: now,
             phase: FollowerPhase::Connecting { attempts: 1, again_at: None },
             touched: BTreeMap::new(),
+            unsent_touches: Vec::new(),
             observers: Observers::default(),
             acked: Zxid::ZERO,
             activations: VecDeque::new(),
@@ -268,6 +271,7 @@ impl Follower {
         ctx.check_source_lag(
             self.link?,
             if is_live { SourcePhase::Broadcast } else { SourcePhase::Synchronization },
+            &mut self.observers.revalidations,
         )
     }
 
@@ -328,9 +332,7 @@ impl Follower {
 
     pub(super) fn on_packet(&mut self, ctx: &mut ZabContext, packet: Packet) -> Option<ZabRole> {
         self.last_received = ctx.now.mono;
-        if ctx.source_lag().is_some_and(|lag| lag.on_packet(&packet)) {
-            return None;
-        }
+        ctx.source_lag().into_iter().for_each(|lag| lag.on_packet(&packet));
 
         match &mut self.phase {
             FollowerPhase::Connecting { .. } => None,
@@ -374,8 +376,7 @@ impl Follower {
                 self.on_commit(ctx, zxid).or_else(|| self.after_commit(ctx))
             }
             Packet::Ping(zxid) => {
-                let touched = std::mem::take(&mut self.touched).into_iter().collect();
-                self.send(ctx, Packet::Pong { zxid, touched }, SendOrder::Unordered);
+                self.reply_to_ping(ctx, zxid);
                 self.on_ping(ctx, zxid)
             }
             Packet::Revalidated { .. } | Packet::Sync => {
@@ -493,7 +494,7 @@ impl Follower {
     }
 
     pub(super) fn inspect(&self, status: &mut ZabStatus) {
-        status.pending_syncs = self.observers.syncs.len();
+        status.pending_syncs = self.pending_sync_count();
         status.leader_quorate = self.quorate;
         status.source = self.link.map(|_| self.source());
         status.peers = self.observers.progress();

@@ -10,6 +10,7 @@
 mod broadcast;
 mod catch_up;
 mod discovery;
+mod fitness;
 mod free_space;
 mod learner;
 mod syncs;
@@ -19,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tracing::{info, warn};
 
+use self::fitness::Fitness;
 use self::learner::{LearnerHandler, LearnerStage, OldestPending};
 use self::syncs::PendingSync;
 use self::transfer::Transfer;
@@ -27,6 +29,7 @@ use super::effects::{SendOrder, ServerState, ZabEvent};
 use super::election::Looking;
 use super::inspect::{RefusedMember, ZabStatus};
 use super::learner_feed::LearnerType;
+use super::lease::LocalRequester;
 use super::machine::ZabRole;
 use super::packet::Packet;
 use super::vote::{Notification, PeerState};
@@ -68,14 +71,15 @@ pub(super) struct Leader {
     next_anonymous_id: i64,
     last_proposed: Zxid,
     uncommitted: OldestPending,
-    /// Syncs of this server's clients.
-    syncs: VecDeque<PendingSync>,
+    /// Syncs of this server's clients and of its lease.
+    syncs: VecDeque<(PendingSync, LocalRequester)>,
     /// The last confirmation round that a sync needs.
     requested_round: u64,
     /// Number of started confirmation rounds, and the last one that a quorum confirmed.
     confirmation_round: u64,
     confirmed_round: u64,
     transfer: Option<Transfer>,
+    fitness: Fitness,
     pinged: Millis,
     pinged_quorate: Millis,
     checked: Millis,
@@ -128,6 +132,7 @@ impl Leader {
             confirmation_round: 0,
             confirmed_round: 0,
             transfer: None,
+            fitness: Fitness::default(),
             pinged: now,
             pinged_quorate: now,
             checked: now,
@@ -268,7 +273,7 @@ impl Leader {
             }
         }
 
-        self.on_transfer_tick(ctx)
+        self.on_transfer_tick(ctx).or_else(|| self.check_fitness(ctx))
     }
 
     /// Whether a quorum is connected and learners are still synchronizing, so that the time limit is extended.
@@ -442,8 +447,7 @@ impl Leader {
             identified.map(|(link, learner)| learner.progress(*link, current, self.last_proposed));
         status.peers = identified.collect();
         status.outstanding = ctx.history.after(ctx.history.committed()).count();
-        status.pending_syncs =
-            self.syncs.len() + self.learners.values().map(|learner| learner.syncs.len()).sum::<usize>();
+        status.pending_syncs = self.pending_sync_count();
         status.transferring = self.transferring();
         let refused = self.refused.values().filter(|member| current.role(member.id).is_some());
         status.refused = refused.copied().collect();

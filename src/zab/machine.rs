@@ -15,6 +15,7 @@ use super::election::Looking;
 use super::follower::Follower;
 use super::inspect::ZabStatus;
 use super::leader::Leader;
+use super::lease::LocalRequester;
 use super::log_tail::LogTail;
 use super::membership::{Membership, membership_of};
 use super::packet::{Packet, Proposal};
@@ -385,8 +386,8 @@ impl Zab {
     /// Dropped without a leader.
     pub fn sync(&mut self, session: SessionId, cxid: i32, path: &str) {
         match &mut self.role {
-            ZabRole::Standalone(_) => self.ctx.complete_sync(self.ctx.history.last()),
-            ZabRole::Leading(leader) => leader.add_sync(&mut self.ctx, None),
+            ZabRole::Standalone(_) => self.ctx.complete_sync(self.ctx.history.last(), LocalRequester::Client),
+            ZabRole::Leading(leader) => leader.add_own_sync(&mut self.ctx, LocalRequester::Client),
             role => {
                 role.follower_mut().into_iter().for_each(|it| it.sync(&mut self.ctx, session, cxid, path))
             }
@@ -396,7 +397,7 @@ impl Zab {
     /// Leader: accepts the sync of `ZabEvent::LearnerSync`.
     pub fn sync_learner(&mut self, link: LinkId) {
         if let ZabRole::Leading(leader) = &mut self.role {
-            leader.add_sync(&mut self.ctx, Some(link));
+            leader.add_learner_sync(&mut self.ctx, link);
         }
     }
 

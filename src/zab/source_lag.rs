@@ -7,11 +7,14 @@
 //! Invariants:
 //! * a standby closes a link whose queue at the source is longer than [`LAG_MAX`] or larger than [`LAG_BYTES_MAX`].
 
+use std::collections::VecDeque;
+
 use tracing::warn;
 
 use super::context::ZabContext;
 use super::effects::SendOrder;
 use super::election::Looking;
+use super::lease::Requester;
 use super::machine::ZabRole;
 use super::packet::Packet;
 use quorate_base::{LinkId, Millis, SessionId, Zxid};
@@ -58,8 +61,12 @@ impl SourceLag {
         self.probe = Some(Probe { sent_at: now, ..Probe::default() });
     }
 
-    /// Counts a packet of the source. Returns whether it was the reply to a probe.
-    pub(super) fn on_packet(&mut self, packet: &Packet) -> bool {
+    pub(super) fn on_probe_reply(&mut self) {
+        self.completed = self.probe.take().or(self.completed);
+    }
+
+    /// Counts a packet of the source.
+    pub(super) fn on_packet(&mut self, packet: &Packet) {
         match (packet, &mut self.probe) {
             (Packet::Inform(proposal) | Packet::InformAndActivate { proposal, .. }, Some(probe)) => {
                 probe.txns += 1;
@@ -73,13 +80,8 @@ impl SourceLag {
                 self.completed = Some(Probe { sent_at: probe.sent_at, ..Probe::default() });
                 self.probe = None;
             }
-            (Packet::Revalidated { session: SessionId::NONE, .. }, _) => {
-                self.completed = self.probe.take().or(self.completed);
-                return true;
-            }
             (_, _) => {}
         }
-        false
     }
 }
 
@@ -98,7 +100,12 @@ impl ZabContext {
     }
 
     /// Sends the next probe if it is due, and leaves the source if the last one shows that its queue is too long.
-    pub(super) fn check_source_lag(&mut self, link: LinkId, phase: SourcePhase) -> Option<ZabRole> {
+    pub(super) fn check_source_lag(
+        &mut self,
+        link: LinkId,
+        phase: SourcePhase,
+        revalidations: &mut VecDeque<Requester>,
+    ) -> Option<ZabRole> {
         let now = self.now.mono;
         let lag = self.source_lag()?;
 
@@ -106,6 +113,7 @@ impl ZabContext {
         let Some(probe) = lag.probe else {
             if lag.age(now).is_none_or(|age| age >= PROBE_INTERVAL) {
                 lag.start_probe(now);
+                revalidations.push_back(Requester::LagProbe);
                 let probe = Packet::Revalidate { session: SessionId::NONE, timeout_ms: 0 };
                 self.effects.send(link, probe, SendOrder::Unordered);
             }

@@ -28,3 +28,4 @@ mod tidy;
 mod tls;
 mod tools;
 mod traps;
+mod watchdog;

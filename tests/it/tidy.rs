@@ -107,6 +107,7 @@ const EXCEPTIONS: &[(&str, &str, &str, &str)] = &[
     ("machine", "tests/it/tidy.rs", "", "contains the paths that it searches for"),
     ("sleep", "tests/kube/", "", "polls a component until it is up, and pauses before restarting one"),
     ("sleep", "tests/e2e/sessions.rs", "", "the pause of ZooKeeper's client before it connects again"),
+    ("sleep", "tests/it/watchdog.rs", "", "a lease must lapse while every server is paused and logs nothing"),
     ("sleep", "tests/it/tidy.rs", "", "contains the calls that it searches for"),
     ("sleep", "tests/conformance/kit.py", "", "polls, and times the outages that a scenario needs"),
 ];

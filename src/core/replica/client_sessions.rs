@@ -10,7 +10,7 @@
 
 use tracing::info;
 
-use super::clients::{Client, ClientAhead, SessionKind};
+use super::clients::{Client, DeferredClient, SessionKind};
 use super::event::{CloseMode, ConnectionMessage};
 use super::lead::PendingProposal;
 use super::machine::{Replica, ReplyTo, in_ms};
@@ -23,29 +23,55 @@ use crate::tree::{ApplyResult, Outcome, Tree};
 use quorate_base::{ConnId, DiskSpace, Millis, Now, SessionId};
 use quorate_zab::Standing;
 
-/// How long the client of a guest waits for the txns that it has seen. A guest that is in sync lags by a fraction of this.
-const CLIENT_AHEAD_TIMEOUT: Millis = Millis(1_000);
+/// How long a client waits for a renewal of the lease, or on a guest for the txns that it has seen. A server that is in
+/// sync needs a fraction of this.
+const ADMISSION_TIMEOUT: Millis = Millis(1_000);
 
 impl Replica {
     /// Handles a connect request.
     pub(super) fn on_client_up(&mut self, now: Now, conn: ConnId, request: ConnectRequest) {
-        // A member refuses a client that has seen later txns, which then tries another server. The client of a guest has
-        // no other server, and may come from the ensemble, which is a little ahead of the guest. So it waits.
-        if self.settings.zab.standing == Standing::Guest
-            && self.is_behind_client(&request)
-            && self.may_serve(&request)
-        {
-            self.clients.defer(ClientAhead { conn, request, deadline: now.mono + CLIENT_AHEAD_TIMEOUT });
-        } else {
-            self.admit(now, conn, &request);
+        self.admit_or_defer(now, DeferredClient { conn, request, deadline: now.mono + ADMISSION_TIMEOUT });
+    }
+
+    /// Decides about the deferred clients that need not wait any longer, or have waited too long.
+    pub(super) fn admit_deferred_clients(&mut self, now: Now) {
+        for client in self.clients.take_deferred() {
+            self.admit_or_defer(now, client);
         }
     }
 
-    /// Admits the clients whose txns have arrived, and closes the connections of those that waited too long.
-    pub(super) fn admit_deferred_clients(&mut self, now: Now) {
-        for client in self.clients.take_deferred(now.mono, &self.service.tree) {
-            self.admit(now, client.conn, &client.request);
+    fn admit_or_defer(&mut self, now: Now, client: DeferredClient) {
+        // A member refuses a client that has seen later txns, which then tries another server. The client of a guest has
+        // no other server, and may come from the ensemble, which is a little ahead of the guest. So it waits.
+        let awaits_txns =
+            self.settings.zab.standing == Standing::Guest && self.is_behind_client(&client.request);
+        let timeout = self.session_timeout(&client.request);
+        let awaits_lease = self.needs_lease() && !self.lease.is_recent(now.mono, timeout);
+        if !(awaits_txns || awaits_lease) || now.mono >= client.deadline || !self.may_serve(&client.request) {
+            return self.admit(now, client.conn, &client.request);
         }
+
+        if awaits_lease {
+            self.lease.request_renewal(now.mono, timeout);
+        }
+        self.clients.defer(client);
+    }
+
+    fn session_timeout(&self, request: &ConnectRequest) -> Millis {
+        self.guests.timeout_limits(&self.settings).negotiate(request.timeout_ms)
+    }
+
+    /// Returns whether new clients are answered under the lease. Read-only ones expect stale data.
+    fn needs_lease(&self) -> bool {
+        !self.is_standalone() && !self.is_read_only()
+    }
+
+    /// Adds a client whose session is not granted yet. Its connect request counts as traffic.
+    fn insert_client(&mut self, now: Now, conn: ConnId, client: Client) {
+        if let Some(lease) = &client.lease {
+            self.lease.on_touched(conn, now.mono, lease);
+        }
+        self.clients.insert(conn, client);
     }
 
     /// Opens a session for a client, resumes the one that it presents, or refuses the client.
@@ -58,7 +84,13 @@ impl Replica {
             return self.send_to_client(conn, ConnectionMessage::Close(CloseMode::Immediate));
         }
 
-        let timeout = self.guests.timeout_limits(&self.settings).negotiate(request.timeout_ms);
+        let timeout = self.session_timeout(request);
+        let lease = self.needs_lease().then(|| self.lease.new_session(timeout));
+        if lease.as_ref().is_some_and(|lease| !self.service.lease.allows(now.mono, lease)) {
+            self.service.meters.closed_by_lease.add(1);
+            return self.send_to_client(conn, ConnectionMessage::Close(CloseMode::Immediate));
+        }
+        let new_client = |session, kind| Client::new(session, kind, timeout, request.read_only, lease);
 
         // Like other new work, a new session is refused if the disk is full.
         if request.session == SessionId::NONE && self.free_space() == DiskSpace::Scarce {
@@ -66,7 +98,10 @@ impl Replica {
         }
 
         if request.session == SessionId::NONE {
-            return self.open_session(now, conn, timeout, request.read_only);
+            let is_local = self.locals.mode() != SessionMode::Global;
+            let kind = if is_local { SessionKind::Local } else { SessionKind::Replicated };
+            let client = new_client(self.ids.next_id(), kind);
+            return self.open_session(now, conn, client);
         }
 
         let session = request.session;
@@ -84,7 +119,7 @@ impl Replica {
         // new server.
         let is_local = self.locals.touch(now.mono, session, timeout);
         let kind = if is_local { SessionKind::Local } else { SessionKind::Replicated };
-        self.clients.insert(conn, Client::new(session, kind, timeout, request.read_only));
+        self.insert_client(now, conn, new_client(session, kind));
 
         match &mut self.role {
             _ if is_local => self.grant(conn),
@@ -128,15 +163,16 @@ impl Replica {
         }
     }
 
-    fn open_session(&mut self, now: Now, conn: ConnId, timeout: Millis, read_only: Option<bool>) {
-        let session = self.ids.next_id();
-        if self.locals.mode() != SessionMode::Global {
-            self.locals.open(now.mono, session, timeout);
-            self.clients.insert(conn, Client::new(session, SessionKind::Local, timeout, read_only));
-            return self.grant(conn);
+    fn open_session(&mut self, now: Now, conn: ConnId, client: Client) {
+        let (session, kind, timeout) = (client.session, client.session_kind, client.timeout);
+        self.insert_client(now, conn, client);
+        match kind {
+            SessionKind::Local => {
+                self.locals.open(now.mono, session, timeout);
+                self.grant(conn);
+            }
+            SessionKind::Replicated => self.replicate_session(now, ReplyTo::Connect(conn), session, timeout),
         }
-        self.clients.insert(conn, Client::new(session, SessionKind::Replicated, timeout, read_only));
-        self.replicate_session(now, ReplyTo::Connect(conn), session, timeout);
     }
 
     /// Grants the session that a client has requested, and disconnects an older client of the same session.
@@ -155,6 +191,9 @@ impl Replica {
             read_only: client.read_only.map(|_| is_read_only),
         };
 
+        if let Some(lease) = client.lease.clone() {
+            self.send_to_client(conn, ConnectionMessage::Lease(lease));
+        }
         if let Some(schemes) = self.guests.ensemble_schemes() {
             self.send_to_client(conn, ConnectionMessage::Schemes(schemes));
         }
@@ -172,6 +211,9 @@ impl Replica {
     pub(super) fn on_touched(&mut self, conn: ConnId, at: Millis) {
         let Some(client) = self.clients.client(conn) else { return };
         let (session, timeout) = (client.session, client.timeout);
+        if let Some(lease) = &client.lease {
+            self.lease.on_touched(conn, at, lease);
+        }
         if self.locals.touch(at, session, timeout) {
             return;
         }

@@ -14,6 +14,7 @@ use rustc_hash::FxHashMap;
 use super::event::{
     AfterReply, ClientRequest, CloseMode, ConnectionMessage, Effect, Replies, ReplyRun, RequestKind,
 };
+use super::lease::SessionLease;
 use super::read::{LocalRequest, Reply};
 use crate::proto::response::encode_reply;
 use crate::proto::{ConnectRequest, Id, Request};
@@ -31,8 +32,8 @@ const REPLIES_EXPECTED_MAX: usize = 64;
 pub struct Clients {
     by_conn: FxHashMap<ConnId, Client>,
     by_session: BTreeMap<SessionId, ConnId>,
-    /// Clients that wait until this guest has the txns that they have seen. They are not in `by_conn` yet.
-    ahead: Vec<ClientAhead>,
+    /// Clients that wait for their admission. They are not in `by_conn` yet.
+    deferred: Vec<DeferredClient>,
     /// Connections with pending syncs, oldest first: the order in which the leader completes them. An entry outlives its
     /// connection, so that a completion is never taken for a later sync.
     syncs: VecDeque<ConnId>,
@@ -42,9 +43,9 @@ pub struct Clients {
     to_notify: BTreeSet<ConnId>,
 }
 
-/// A client that waits for the txns that it has seen.
+/// A client that waits for a recent lease, or on a guest for the txns that it has seen.
 #[derive(Debug)]
-pub struct ClientAhead {
+pub struct DeferredClient {
     pub conn: ConnId,
     pub request: ConnectRequest,
     pub deadline: Millis,
@@ -61,6 +62,8 @@ pub struct Client {
     pub timeout: Millis,
     /// The read-only byte of its connect request, for the response.
     pub read_only: Option<bool>,
+    /// `None` on a standalone server, and for a read-only client.
+    pub lease: Option<Arc<SessionLease>>,
     pending: VecDeque<PendingRequest>,
     /// How many of the pending requests block later writes.
     blocker_count: usize,
@@ -168,7 +171,7 @@ impl Clients {
     /// Forgets a closed connection, whether or not its client was admitted.
     pub fn on_disconnected(&mut self, conn: ConnId) {
         self.remove(conn);
-        self.ahead.retain(|client| client.conn != conn);
+        self.deferred.retain(|client| client.conn != conn);
     }
 
     /// Closes every connection. Unsent replies and pending syncs are dropped.
@@ -179,23 +182,20 @@ impl Clients {
         // Sorted, since the order of the table must not show in the effects.
         let mut conns: Vec<ConnId> = self.by_conn.drain().map(|(conn, _)| conn).collect();
         conns.sort_unstable();
-        conns.extend(self.ahead.drain(..).map(|client| client.conn));
+        conns.extend(self.deferred.drain(..).map(|client| client.conn));
         effects.extend(
             conns.into_iter().map(|conn| Effect::SendToClient(conn, ConnectionMessage::Close(closing))),
         );
     }
 
     /// Defers the admission of a client.
-    pub fn defer(&mut self, client: ClientAhead) {
-        self.ahead.push(client);
+    pub fn defer(&mut self, client: DeferredClient) {
+        self.deferred.push(client);
     }
 
-    /// Takes the deferred clients whose txns have arrived, or whose deadline has passed.
-    pub fn take_deferred(&mut self, now: Millis, tree: &SharedTree) -> Vec<ClientAhead> {
-        let is_due = |client: &mut ClientAhead| {
-            client.request.last_zxid_seen <= tree.read(Tree::last_processed) || now >= client.deadline
-        };
-        self.ahead.extract_if(.., is_due).collect()
+    /// Takes all deferred clients, oldest first.
+    pub fn take_deferred(&mut self) -> Vec<DeferredClient> {
+        std::mem::take(&mut self.deferred)
     }
 
     /// Returns the number of clients, including those whose session is not granted yet.
@@ -361,12 +361,14 @@ impl Client {
         session_kind: SessionKind,
         timeout: Millis,
         read_only: Option<bool>,
+        lease: Option<Arc<SessionLease>>,
     ) -> Client {
         Client {
             session,
             session_kind,
             timeout,
             read_only,
+            lease,
             pending: VecDeque::new(),
             blocker_count: 0,
             reading: 0,

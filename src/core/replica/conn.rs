@@ -13,6 +13,7 @@
 //! (`machine`).
 
 pub mod auth_info;
+mod lease;
 mod prefetch;
 mod requests;
 pub mod sasl;
@@ -30,6 +31,7 @@ use self::auth_info::{AuthInfo, TooManyIds};
 use self::sasl::Sasl;
 use self::waiting_reads::WaitingRead;
 use super::event::{AfterReply, CloseMode, ConnectionMessage, Event, NegotiatedSession};
+use super::lease::{ServerLease, SessionLease};
 use super::meters::Meters;
 use crate::proto::{ConnectRequest, ConnectResponse, Id, Op};
 use crate::tree::{AclCheck, HINTS_MAX, Schemes, SharedTree};
@@ -50,6 +52,7 @@ pub struct ServerContext {
     pub tree: SharedTree,
     pub watches: Watches,
     pub settings: ClientSettings,
+    pub lease: ServerLease,
     /// Whether this server orders writes itself, as a leader or standalone. Others forward them to their leader.
     pub is_leading: AtomicBool,
     /// Whether the event loop reports ephemeral nodes that are deleted with their sessions.
@@ -93,6 +96,8 @@ pub struct ConnectionCore {
     exchange: Option<Box<dyn Exchange>>,
     address: IpAddr,
     state: ConnectionPhase,
+    /// `None` before the session is granted, and if it needs no lease.
+    lease: Option<Arc<SessionLease>>,
     accepted_at: Millis,
     /// Number of requests in the event loop without a reply.
     in_loop: usize,
@@ -109,8 +114,9 @@ pub struct ConnectionCore {
     last_operation: LastOperation,
     /// When activity was last reported to the event loop.
     touch_reported_at: Millis,
-    /// The latest activity since that report.
-    unreported_touch: Option<Millis>,
+    last_traffic: Millis,
+    /// Whether `last_traffic` came after that report.
+    has_unreported_touch: bool,
     output: Writer,
     /// Size of the last write to the socket, up to [`OUTPUT_HIGH_WATERMARK`]: the expected size of the next one.
     written_bytes: usize,
@@ -158,6 +164,7 @@ impl ConnectionCore {
             exchange: None,
             address: peer,
             state: ConnectionPhase::Handshake,
+            lease: None,
             accepted_at: now,
             in_loop: 0,
             largest_bytes: 0,
@@ -167,7 +174,8 @@ impl ConnectionCore {
             event_count: 0,
             last_operation: LastOperation { op: 0, xid: -1, zxid: Zxid::NONE },
             touch_reported_at: now,
-            unreported_touch: None,
+            last_traffic: Millis(0),
+            has_unreported_touch: false,
             output: Writer::new(),
             written_bytes: 0,
             events: Vec::new(),
@@ -207,6 +215,7 @@ impl ConnectionCore {
     /// Handles complete frames, without their lengths, in order. Handles the first one, and further ones only while
     /// [`ConnectionCore::can_read`].
     pub fn on_frames(&mut self, now: Millis, frames: &mut impl Iterator<Item = Bytes>) {
+        self.check_lease(now);
         let mut next = frames.next();
         while let Some(frame) = next {
             self.take(now, frame);
@@ -227,13 +236,14 @@ impl ConnectionCore {
 
     /// Records activity of a client whose requests are handled later.
     pub fn on_activity(&mut self, now: Millis) {
-        if let ConnectionPhase::Open(_) = self.state {
+        if self.check_lease(now) && matches!(self.state, ConnectionPhase::Open(_)) {
             self.touch(now);
         }
     }
 
     /// Handles a message of the event loop.
     pub fn on_message(&mut self, now: Millis, message: ConnectionMessage) {
+        self.check_lease(now);
         if let ConnectionPhase::Closed(_) = self.state {
             return;
         }
@@ -243,6 +253,8 @@ impl ConnectionCore {
                 self.is_admitted = schemes.has_required_scheme(self.auth_info.list());
                 self.schemes = Some(schemes);
             }
+            ConnectionMessage::Lease(lease) => self.lease = Some(lease),
+            ConnectionMessage::CheckLease => {}
             ConnectionMessage::Connected(response) => self.on_connected(now, &response),
             ConnectionMessage::Replies(replies) => {
                 let in_loop = self.in_loop.checked_sub(replies.count());
@@ -274,8 +286,9 @@ impl ConnectionCore {
         }
     }
 
-    /// Closes a connection that got no session in time, or reports activity. To be called once `deadline` is reached.
+    /// Closes a connection that got no session in time or has no lease, or reports activity. Called at the `deadline`.
     pub fn on_tick(&mut self, now: Millis) {
+        self.check_lease(now);
         match self.state {
             ConnectionPhase::Handshake | ConnectionPhase::AwaitingSession(_) => {
                 if now >= self.accepted_at + self.service.settings.session_wait {
@@ -297,9 +310,12 @@ impl ConnectionCore {
             ConnectionPhase::Handshake | ConnectionPhase::AwaitingSession(_) => {
                 Some(self.accepted_at + self.service.settings.session_wait)
             }
-            ConnectionPhase::Open(_) | ConnectionPhase::Draining(_) => {
-                self.unreported_touch.map(|_| self.touch_due())
-            }
+            ConnectionPhase::Open(_) | ConnectionPhase::Draining(_) => self
+                .has_unreported_touch
+                .then(|| self.touch_due())
+                .into_iter()
+                .chain(self.lease_deadline())
+                .min(),
             ConnectionPhase::Closed(_) => None,
         }
     }
@@ -459,27 +475,6 @@ impl ConnectionCore {
     fn start_draining(&mut self) {
         if let ConnectionPhase::Open(granted) = self.state {
             self.state = ConnectionPhase::Draining(granted);
-        }
-    }
-
-    /// Returns when activity since the last report must be reported to the event loop.
-    fn touch_due(&self) -> Millis {
-        let every = self.service.settings.touch_every;
-        self.touch_reported_at + self.granted().map_or(every, |granted| granted.touch_every(every))
-    }
-
-    /// Reports the first activity after an idle interval at once, and later activity at the end of the interval.
-    fn touch(&mut self, now: Millis) {
-        self.unreported_touch = Some(now);
-        if now >= self.touch_due() {
-            self.report_touch(now);
-        }
-    }
-
-    fn report_touch(&mut self, now: Millis) {
-        if let Some(at) = self.unreported_touch.take() {
-            self.touch_reported_at = now;
-            self.events.push(Event::SessionTouched(self.id, at));
         }
     }
 }

@@ -183,6 +183,7 @@ impl Replica {
 
         if let Some(DigestMismatch { expected, found }) = applied.mismatch {
             error!(zxid = %applied.zxid, expected, found, "tree digest mismatch");
+            self.revoke_lease();
             self.zab.on_digest_mismatch(now);
         }
     }

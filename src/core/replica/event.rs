@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::lease::SessionLease;
 use super::read::LocalRequest;
 use crate::proto::{ConnectRequest, ConnectResponse, Id, Op, Request};
 use crate::tree::{ExceededLimit, NodeIndex, NodeLocation, Schemes, TreeSnapshot};
@@ -40,7 +41,7 @@ pub enum Event {
     /// Requests of a client that the event loop must order: writes, syncs, and reads between them.
     Requests(ConnId, Vec<ClientRequest>),
     /// A connection with a session had traffic at this time. It reports traffic at least once per half tick, and per
-    /// quarter of the session's timeout.
+    /// eighth of the session's timeout.
     SessionTouched(ConnId, Millis),
     ClientDisconnected(ConnId),
     /// The free space of this server's disk has changed.
@@ -144,6 +145,10 @@ pub enum Effect {
 pub enum ConnectionMessage {
     /// The schemes of this guest's ensemble, which replace the settings for the client.
     Schemes(Arc<Schemes>),
+    /// The lease of the session that is granted next. Standalone servers and read-only clients need none.
+    Lease(Arc<SessionLease>),
+    /// The server's lease has lapsed: an idle connection must check it, too.
+    CheckLease,
     /// The reply to the connect request: a session, or a refusal.
     Connected(ConnectResponse),
     /// The replies to the oldest requests in the event loop.
@@ -221,6 +226,6 @@ impl NegotiatedSession {
     /// Returns the interval at which traffic is reported to the event loop; `default` is that of long sessions. An idle
     /// client pings three times within its timeout, and each of the pings counts.
     pub fn touch_every(&self, default: Millis) -> Millis {
-        default.min(Millis(self.timeout.0 / 4))
+        default.min(Millis(self.timeout.0 / 8))
     }
 }

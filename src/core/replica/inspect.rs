@@ -16,6 +16,8 @@ pub struct ReplicaStatus {
     pub zab: ZabStatus,
     /// Whether this server has no leader and serves read-only clients.
     pub is_read_only: bool,
+    /// Whether this server has a leader or leads, but answers no client, since it cannot renew its lease.
+    pub has_lease_lapsed: bool,
     /// The effective membership.
     pub ensemble: EnsembleConfig,
     pub membership_source: MembershipSource,
@@ -91,6 +93,7 @@ impl Replica {
         self.service.tree.read(|tree| ReplicaStatus {
             zab: self.zab.inspect(),
             is_read_only: self.is_read_only(),
+            has_lease_lapsed: self.has_lease_lapsed(),
             ensemble: self.zab.ensemble().clone(),
             membership_source: self.membership_source(),
             ensemble_proposed: self.zab.ensemble_proposed().cloned(),

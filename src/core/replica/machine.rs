@@ -22,6 +22,7 @@ use super::event::{Effect, Event};
 use super::guests::Guests;
 use super::lead::PendingProposal;
 use super::learn::Validity;
+use super::lease::{LeaseRenewer, ServerLease};
 use super::membership::{EffectiveMembership, MembershipSource, last_overridden_reconfig};
 use super::meters::Meters;
 use super::namespace_stats::Namespaces;
@@ -48,6 +49,7 @@ pub struct Replica {
     pub(super) role: ServingRole,
     pub(super) status: StatusTracker,
     pub(super) clients: Clients,
+    pub(super) lease: LeaseRenewer,
     pub(super) ids: SessionIds,
     /// Local sessions, which end with this server's role.
     pub(super) locals: LocalSessions,
@@ -59,7 +61,6 @@ pub struct Replica {
     membership_source: MembershipSource,
     /// The tree of a received snapshot, until the protocol installs or rejects it.
     received_snapshot: Option<Tree>,
-    disk_space: DiskSpace,
     transfer: Transfer,
 }
 
@@ -139,6 +140,7 @@ impl Replica {
             tree: SharedTree::new(tree),
             watches: Watches::new(settings.clients.acl_check),
             settings: settings.clients.clone(),
+            lease: ServerLease::default(),
             is_leading: AtomicBool::new(false),
             is_audited: AtomicBool::new(false),
             meters: Meters::default(),
@@ -146,6 +148,7 @@ impl Replica {
         });
 
         Ok(Replica {
+            lease: LeaseRenewer::new(Millis(settings.zab.tick.0 * settings.zab.sync_limit_ticks)),
             settings,
             zab,
             service,
@@ -160,7 +163,6 @@ impl Replica {
             effects: Vec::new(),
             membership_source: source,
             received_snapshot: None,
-            disk_space: DiskSpace::Enough,
             transfer: Transfer::default(),
         })
     }
@@ -208,6 +210,7 @@ impl Replica {
         self.zab.finish_step(now);
         self.process_zab_effects(now);
         self.resume(now);
+        self.renew_lease_if_due(now);
         self.zab.finish_step(now);
         self.process_zab_effects(now);
 
@@ -232,7 +235,7 @@ impl Replica {
 
     /// Returns the free space of this server's own disk.
     pub(super) fn disk_space(&self) -> DiskSpace {
-        self.disk_space
+        self.zab.disk_space()
     }
 
     fn on_event(&mut self, now: Now, event: Event) {
@@ -277,27 +280,8 @@ impl Replica {
             Event::Requests(conn, requests) => self.on_requests(now, conn, requests),
             Event::SessionTouched(conn, at) => self.on_touched(conn, at),
             Event::ClientDisconnected(conn) => self.clients.on_disconnected(conn),
-            Event::DiskSpace(space) => self.on_disk_space(now, space),
+            Event::DiskSpace(space) => self.zab.set_disk_space(space),
             Event::TransferLeadership(to) => self.transfer.start(now, to, &mut self.zab, &mut self.effects),
-        }
-    }
-
-    /// Handles a change of this server's free space. A leader whose disk is nearly full transfers leadership.
-    fn on_disk_space(&mut self, now: Now, space: DiskSpace) {
-        let shrinks = self.disk_space == DiskSpace::Enough && space != DiskSpace::Enough;
-        self.disk_space = space;
-        self.zab.report_free_space(space);
-        if shrinks {
-            self.transfer.start_for_space(now, &mut self.zab, &mut self.effects);
-        }
-    }
-
-    /// Handles a learner's report of its free space. If this leader's own disk is nearly full, the learner may be a
-    /// successor.
-    fn on_space_report(&mut self, now: Now, space: DiskSpace) {
-        self.update_quorum_space();
-        if self.disk_space != DiskSpace::Enough && space == DiskSpace::Enough {
-            self.transfer.start_for_space(now, &mut self.zab, &mut self.effects);
         }
     }
 
@@ -339,6 +323,7 @@ impl Replica {
                 }
                 self.written.on_config(&text);
                 self.effects.push(Effect::Ensemble(ensemble));
+                self.limit_lease();
             }
             ZabEvent::Deliver(due) => self.on_deliver(now, due),
             ZabEvent::ApplyToSnapshot(proposal) => self.apply_to_snapshot(proposal),
@@ -365,6 +350,7 @@ impl Replica {
             ZabEvent::SessionRevalidated(session, false) => self.on_revalidated(session, Validity::Gone),
             ZabEvent::Promoted => self.pause(now),
             ZabEvent::SyncCompleted => self.on_synced(now),
+            ZabEvent::LeaseRenewed(started) => self.on_lease_renewed(now, started),
             ZabEvent::SessionIdRange(first) => self.ids.assign_range(first),
         }
     }
@@ -462,7 +448,6 @@ impl Replica {
             | Packet::Sync => None,
         };
 
-        let reported = if let Packet::SpaceReport(space) = packet { Some(space) } else { None };
         match invalid {
             None => self.zab.step(now, Input::Packet(link, packet)),
             Some(_) => {
@@ -470,11 +455,6 @@ impl Replica {
                 self.guests.on_link_closed(link);
                 self.zab.step(now, Input::LinkDown(link));
             }
-        }
-
-        // After `step`, which has recorded the report.
-        if let Some(space) = reported {
-            self.on_space_report(now, space);
         }
     }
 }

@@ -15,6 +15,8 @@ pub struct Meters {
     pub ensembles_meant: [Counter; 3],
     /// Sessions that expired on this leader's clock.
     pub sessions_expired: Counter,
+    /// Connections that were closed because the lease had lapsed for them.
+    pub closed_by_lease: Counter,
     pub applied: Counter,
     /// Time from the creation of a txn by the leader until it was applied here, in ms, by both servers' wall clocks.
     pub propagation: Summary,
@@ -24,6 +26,7 @@ impl Meters {
     /// Resets the counters, except for refused credentials, which ZooKeeper never resets.
     pub fn reset(&self) {
         self.sessions_expired.reset();
+        self.closed_by_lease.reset();
         self.applied.reset();
         self.propagation.reset();
     }

@@ -18,7 +18,7 @@ use super::learn::Learning;
 use super::machine::Replica;
 use super::prepare::Switch;
 use crate::tree::{Tree, Txn};
-use quorate_base::{DiskSpace, Millis, Now};
+use quorate_base::{Millis, Now};
 use quorate_zab::effects::ServerState;
 
 /// How long a server without a leader waits before it serves read-only clients. At least one tick: most elections end
@@ -103,11 +103,6 @@ impl Replica {
 
         self.effects.push(Effect::Status(self.guests.client_status(status)));
 
-        // A new leader assumes enough space until it gets a report.
-        if self.disk_space() != DiskSpace::Enough {
-            self.zab.report_free_space(self.disk_space());
-        }
-
         if goes_on {
             return;
         }
@@ -124,6 +119,8 @@ impl Replica {
                 self.role = ServingRole::Learning(Learning::new(leader, epoch, &self.zab));
             }
         }
+
+        self.start_lease(now);
 
         // Only a paused standby still has its role here. Any other has stopped serving above.
         if let ServingRole::Learning(paused) = previous {
@@ -169,6 +166,10 @@ impl Replica {
             }
             Some(committed)
         })
+    }
+
+    pub(super) fn is_standalone(&self) -> bool {
+        self.status.current() == ServerState::Standalone
     }
 
     pub(super) fn is_read_only(&self) -> bool {

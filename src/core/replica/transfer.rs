@@ -29,16 +29,6 @@ impl Transfer {
         }
     }
 
-    /// Starts a transfer to a voter with enough disk space, if there is one. Call this only when the free space of
-    /// either server changes, so that an administrator can transfer leadership back.
-    pub fn start_for_space(&mut self, now: Now, zab: &mut Zab, effects: &mut Vec<Effect>) {
-        if self.target.is_none()
-            && let Some(successor) = zab.successor_with_space()
-        {
-            self.start(now, Some(successor), zab, effects);
-        }
-    }
-
     /// Returns the result of the transfer once it has ended, given this server's status after it.
     pub fn take_result(&mut self, zab: &Zab, status: ServerState) -> Option<Result<ServerId, String>> {
         let target = self.target.take_if(|_| zab.transferring().is_none())?;

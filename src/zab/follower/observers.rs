@@ -20,8 +20,10 @@ use crate::context::ZabContext;
 use crate::effects::{SendOrder, ZabEvent};
 use crate::inspect::LearnerProgress;
 use crate::learner_feed::{send_history, start_sync};
+use crate::lease::{LocalRequester, Requester};
 use crate::membership::Reconfig;
 use crate::packet::{FORWARDED_OPS, Packet, SYNC_OP};
+use crate::source_lag::SourceLag;
 use crate::sync_plan::{self, StateSummary, SyncPlan};
 use quorate_base::{LinkId, MemberRole, Millis, ServerId, SessionId, Zxid};
 
@@ -29,10 +31,10 @@ use quorate_base::{LinkId, MemberRole, Millis, ServerId, SessionId, Zxid};
 #[derive(Debug, Default)]
 pub(super) struct Observers {
     pub(super) links: BTreeMap<LinkId, Observer>,
-    /// Senders of pending syncs, oldest first; `None` for this server.
-    pub(super) syncs: VecDeque<Option<LinkId>>,
-    /// Senders of pending session revalidations, oldest first; `None` for this server.
-    pub(super) revalidations: VecDeque<Option<LinkId>>,
+    /// Senders of pending syncs, oldest first.
+    pub(super) syncs: VecDeque<Requester>,
+    /// Senders of pending session revalidations, oldest first.
+    pub(super) revalidations: VecDeque<Requester>,
     pinged: Millis,
     /// The last committed txn that was sent to the observers in sync, or kept for them.
     pub(super) fed: Zxid,
@@ -199,7 +201,9 @@ impl Follower {
                 touched.into_iter().for_each(|(session, timeout)| self.touch(ctx, session, timeout));
             }
             (Packet::Request(request), _) if is_live && request.op == SYNC_OP => {
-                self.observers.syncs.push_back(Some(link));
+                // The sync may renew the observer's lease, which covers the traffic that it has reported.
+                self.flush_touches(ctx);
+                self.observers.syncs.push_back(Requester::Observer(link));
                 self.send(ctx, Packet::Request(request), SendOrder::Unordered);
             }
             (Packet::Request(request), _) if is_live && FORWARDED_OPS.contains(&request.op) => {
@@ -210,7 +214,7 @@ impl Follower {
             }
             (packet @ Packet::Revalidate { session, timeout_ms }, _) if is_live => {
                 let id = observer.id;
-                self.observers.revalidations.push_back(Some(link));
+                self.observers.revalidations.push_back(Requester::Observer(link));
                 self.send(ctx, packet, SendOrder::Unordered);
                 ctx.effects.emit(ZabEvent::RevalidateSession(link, id, session, timeout_ms));
             }
@@ -334,28 +338,30 @@ impl Follower {
 
     /// Passes a reply of the leader to the sender of the oldest pending request.
     pub(super) fn on_leader_reply(&mut self, ctx: &mut ZabContext, packet: Packet) {
+        self.feed_observers(ctx, FeedTrigger::Commit); // the reply may deliver what they lack
+
         // Replies have no id. The leader sends them in the order of the requests.
         let requester = match packet {
-            Packet::Sync => {
-                self.feed_observers(ctx, FeedTrigger::Commit); // the reply may deliver what they lack
-                self.observers.syncs.pop_front()
-            }
+            Packet::Sync => self.observers.syncs.pop_front(),
             _ => self.observers.revalidations.pop_front(),
         };
 
         match (requester, packet) {
-            (Some(Some(link)), packet) => {
+            (Some(Requester::Observer(link)), packet) => {
                 if let Some(observer) = self.observers.links.get_mut(&link) {
                     // The reply to a sync comes after every txn committed before it.
                     observer.catch_up(ctx, link, self.leader);
                     ctx.effects.send(link, packet, SendOrder::InOrder);
                 }
             }
-            (Some(None), Packet::Sync) => ctx.complete_sync(ctx.history.committed()),
-            (Some(None), Packet::Revalidated { session, valid }) => {
+            (Some(Requester::Local(LocalRequester::Client)), Packet::Revalidated { session, valid }) => {
                 ctx.effects.emit(ZabEvent::SessionRevalidated(session, valid));
             }
-            (Some(None) | None, _) => {}
+            (Some(Requester::Local(requester)), _) => ctx.complete_sync(ctx.history.committed(), requester),
+            (Some(Requester::LagProbe), _) => {
+                ctx.source_lag().into_iter().for_each(SourceLag::on_probe_reply)
+            }
+            (None, _) => {}
         }
     }
 

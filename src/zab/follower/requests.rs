@@ -1,4 +1,4 @@
-//! Requests of a learner's own clients, signs of life of their sessions, and the learner's free disk space.
+//! Requests of a learner's own clients, signs of life of their sessions, renewals of its lease, and its free disk space.
 //!
 //! Invariants:
 //! * requests go to the leader only while this server is in sync.
@@ -9,6 +9,7 @@ use super::{Follower, FollowerPhase};
 use crate::Zab;
 use crate::context::ZabContext;
 use crate::effects::SendOrder;
+use crate::lease::{LeaseKind, LocalRequester, Requester};
 use crate::packet::{ForwardedRequest, Packet, SYNC_OP};
 use quorate_base::wire::Writer;
 use quorate_base::{DiskSpace, Millis, SessionId, Zxid};
@@ -41,10 +42,16 @@ impl Zab {
         }
     }
 
-    /// Learner: reports the free space of its disk to a Quorate leader, once this server is in sync.
-    pub fn report_free_space(&mut self, space: DiskSpace) {
+    /// The free space of this server's disk.
+    pub fn disk_space(&self) -> DiskSpace {
+        self.ctx.disk_space
+    }
+
+    /// Records a change of the free space. A learner reports it, and a leader may transfer leadership on its next tick.
+    pub fn set_disk_space(&mut self, space: DiskSpace) {
+        self.ctx.disk_space = space;
         if let Some(follower) = self.role.follower_mut() {
-            follower.report_free_space(&mut self.ctx, space);
+            follower.report_free_space(&mut self.ctx);
         }
     }
 }
@@ -74,10 +81,21 @@ impl Follower {
         }
     }
 
-    fn report_free_space(&mut self, ctx: &mut ZabContext, space: DiskSpace) {
+    /// Replies to a ping. A shortage of space is reported before each reply, so that the leader never mistakes silence
+    /// for room.
+    pub(super) fn reply_to_ping(&mut self, ctx: &mut ZabContext, zxid: Zxid) {
+        if ctx.disk_space != DiskSpace::Enough {
+            self.report_free_space(ctx);
+        }
+        self.unsent_touches.clear();
+        let touched = std::mem::take(&mut self.touched).into_iter().collect();
+        self.send(ctx, Packet::Pong { zxid, touched }, SendOrder::Unordered);
+    }
+
+    fn report_free_space(&mut self, ctx: &mut ZabContext) {
         // Also without a vote, since a reconfig may give it one.
-        if self.quorate && self.observer_master.is_none() && self.is_serving() {
-            self.send(ctx, Packet::SpaceReport(space), SendOrder::Unordered);
+        if self.quorate && self.observer_master.is_none() && self.is_in_broadcast() {
+            self.send(ctx, Packet::SpaceReport(ctx.disk_space), SendOrder::Unordered);
         }
     }
 
@@ -89,17 +107,55 @@ impl Follower {
 
     pub(crate) fn sync(&mut self, ctx: &mut ZabContext, session: SessionId, cxid: i32, path: &str) {
         if self.is_serving() {
-            self.observers.syncs.push_back(None);
-            let mut body = Writer::new();
-            body.string(path);
-            let (body, identities) = (body.finish(), Vec::new());
-            self.forward(ctx, ForwardedRequest { session, cxid, op: SYNC_OP, body, identities });
+            self.send_sync(ctx, LocalRequester::Client, session, cxid, path);
+        }
+    }
+
+    fn send_sync(
+        &mut self,
+        ctx: &mut ZabContext,
+        requester: LocalRequester,
+        session: SessionId,
+        cxid: i32,
+        path: &str,
+    ) {
+        self.observers.syncs.push_back(Requester::Local(requester));
+        let mut body = Writer::new();
+        body.string(path);
+        let (body, identities) = (body.finish(), Vec::new());
+        self.forward(ctx, ForwardedRequest { session, cxid, op: SYNC_OP, body, identities });
+    }
+
+    /// The number of pending syncs, without those of this server's lease.
+    pub(super) fn pending_sync_count(&self) -> usize {
+        let is_renewal =
+            |requester: &Requester| matches!(requester, Requester::Local(LocalRequester::Lease(_)));
+        self.observers.syncs.iter().filter(|requester| !is_renewal(requester)).count()
+    }
+
+    pub(crate) fn lease_kind(&self) -> LeaseKind {
+        if self.quorate { LeaseKind::Full } else { LeaseKind::SyncLimit }
+    }
+
+    /// Begins a renewal of the lease. A sync would prove no more to Apache ZooKeeper than a question about a session
+    /// that does not exist, whose reply follows every earlier commit, too.
+    pub(crate) fn renew_lease(&mut self, ctx: &mut ZabContext, requester: LocalRequester) {
+        if self.quorate {
+            self.flush_touches(ctx);
+            self.send_sync(ctx, requester, SessionId::NONE, 0, "/");
+        } else {
+            self.observers.revalidations.push_back(Requester::Local(requester));
+            self.send(
+                ctx,
+                Packet::Revalidate { session: SessionId::NONE, timeout_ms: 0 },
+                SendOrder::Unordered,
+            );
         }
     }
 
     pub(crate) fn revalidate(&mut self, ctx: &mut ZabContext, session: SessionId, timeout_ms: i32) {
         if self.is_serving() {
-            self.observers.revalidations.push_back(None);
+            self.observers.revalidations.push_back(Requester::Local(LocalRequester::Client));
             self.send(ctx, Packet::Revalidate { session, timeout_ms }, SendOrder::Unordered);
         }
     }
@@ -107,9 +163,17 @@ impl Follower {
     pub(crate) fn touch(&mut self, ctx: &mut ZabContext, session: SessionId, timeout_ms: i32) {
         // Kept even if it is reported at once, since older Quorate leaders read sessions only from replies to pings.
         self.touched.insert(session, timeout_ms);
+        self.unsent_touches.push((session, timeout_ms));
         let is_short = u64::try_from(timeout_ms).is_ok_and(|ms| Millis(ms) < ctx.ticks(SHORT_SESSION_TICKS));
         if is_short && self.is_serving() {
-            let touched = vec![(session, timeout_ms)];
+            self.flush_touches(ctx);
+        }
+    }
+
+    /// Reports the traffic that no packet has reported yet, without waiting for a ping.
+    pub(super) fn flush_touches(&mut self, ctx: &mut ZabContext) {
+        if !self.unsent_touches.is_empty() {
+            let touched = std::mem::take(&mut self.unsent_touches);
             self.send(ctx, Packet::Pong { zxid: Zxid::NONE, touched }, SendOrder::Unordered);
         }
     }

@@ -3,7 +3,7 @@
 //! Invariants:
 //! * a follower that has reported nothing has enough: older servers and Apache ZooKeeper never report.
 //!
-//! See also: the leader's own disk, and which requests a level refuses (`replica`).
+//! See also: the leader's own disk (`fitness`), which requests a level refuses (`replica`).
 
 use std::collections::BTreeSet;
 
@@ -23,15 +23,6 @@ impl Zab {
                 DiskSpace::Enough
             }
         }
-    }
-
-    /// Leader: the best voter to transfer leadership to that has enough space; `None` if there is none.
-    pub fn successor_with_space(&self) -> Option<ServerId> {
-        let ZabRole::Leading(leader) = &self.role else { return None };
-        let has_space = |id: &ServerId| {
-            leader.learners.values().any(|learner| learner.id == *id && learner.space == DiskSpace::Enough)
-        };
-        leader.best_successor(&self.ctx).filter(has_space)
     }
 }
 

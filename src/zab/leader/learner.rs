@@ -169,6 +169,10 @@ impl LearnerHandler {
         }
     }
 
+    pub(super) fn has_replied_to_ping(&self) -> bool {
+        self.pongs > 0
+    }
+
     /// Whether the learner can handle pings: Apache ZooKeeper learners do not expect any before NEWLEADER.
     pub(super) fn accepts_pings(&self) -> bool {
         match self.stage {

@@ -1,4 +1,4 @@
-//! Replies to syncs, of this server's clients and of learners.
+//! Replies to syncs, of this server's clients, of its lease, and of learners.
 //!
 //! Invariants:
 //! * a sync gets its reply only after a quorum has confirmed that it still followed this leader when the sync arrived. A
@@ -14,6 +14,7 @@ use super::catch_up::send_committed;
 use super::{Leader, LeaderPhase, PingTargets};
 use crate::context::ZabContext;
 use crate::effects::SendOrder;
+use crate::lease::LocalRequester;
 use crate::packet::Packet;
 use quorate_base::{LinkId, ServerId, Zxid};
 
@@ -34,15 +35,35 @@ impl PendingSync {
 }
 
 impl Leader {
-    /// Adds a sync of a learner, or with `None` of this server's own client.
-    pub(crate) fn add_sync(&mut self, ctx: &mut ZabContext, requester: Option<LinkId>) {
-        let syncs = match requester.map(|link| self.learners.get_mut(&link)) {
-            None if self.phase == LeaderPhase::Broadcast => &mut self.syncs,
-            Some(Some(learner)) => &mut learner.syncs,
-            None | Some(None) => return,
-        };
+    /// Adds a sync of this server.
+    pub(crate) fn add_own_sync(&mut self, ctx: &mut ZabContext, requester: LocalRequester) {
+        if self.phase == LeaderPhase::Broadcast {
+            self.syncs.push_back((self.next_sync(), requester));
+            self.request_confirmation(ctx);
+        }
+    }
+
+    /// Adds a sync that a learner has forwarded.
+    pub(crate) fn add_learner_sync(&mut self, ctx: &mut ZabContext, link: LinkId) {
+        let sync = self.next_sync();
+        if let Some(learner) = self.learners.get_mut(&link) {
+            learner.syncs.push_back(sync);
+            self.request_confirmation(ctx);
+        }
+    }
+
+    /// The number of pending syncs, without those of this server's lease.
+    pub(super) fn pending_sync_count(&self) -> usize {
+        let own = self.syncs.iter().filter(|(_, requester)| *requester == LocalRequester::Client);
+        own.count() + self.learners.values().map(|learner| learner.syncs.len()).sum::<usize>()
+    }
+
+    fn next_sync(&self) -> PendingSync {
+        PendingSync { after: self.last_proposed, round: self.confirmation_round + 1 }
+    }
+
+    fn request_confirmation(&mut self, ctx: &mut ZabContext) {
         self.requested_round = self.confirmation_round + 1;
-        syncs.push_back(PendingSync { after: self.last_proposed, round: self.requested_round });
         if self.confirmed_round == self.confirmation_round {
             self.start_confirmation(ctx);
         }
@@ -78,11 +99,13 @@ impl Leader {
         ctx.history.committed().max(Zxid::new(self.epoch, 0))
     }
 
-    /// Completes the due syncs of this server's clients.
+    /// Completes the due syncs of this server.
     pub(super) fn complete_own_syncs(&mut self, ctx: &mut ZabContext) {
         let committed = self.committed_in_epoch(ctx);
-        while self.syncs.pop_front_if(|sync| sync.is_due(committed, self.confirmed_round)).is_some() {
-            ctx.complete_sync(ctx.history.committed());
+        while let Some((_, requester)) =
+            self.syncs.pop_front_if(|(sync, _)| sync.is_due(committed, self.confirmed_round))
+        {
+            ctx.complete_sync(ctx.history.committed(), requester);
         }
     }
 

@@ -1,4 +1,4 @@
-//! Transfers of leadership, by a reconfig or on command.
+//! Transfers of leadership, by a reconfig, on command, or to a fitter voter.
 //!
 //! Invariants:
 //! * the new leader has every txn that this leader proposed;
@@ -223,11 +223,19 @@ impl Leader {
 
     /// The best voter to transfer leadership to; `None` if there is none.
     pub(crate) fn best_successor(&self, ctx: &ZabContext) -> Option<ServerId> {
+        self.best_successor_where(ctx, |_| true)
+    }
+
+    pub(super) fn best_successor_where(
+        &self,
+        ctx: &ZabContext,
+        is_eligible: impl Fn(&LearnerHandler) -> bool,
+    ) -> Option<ServerId> {
         let current = ctx.membership.current();
         let candidates = self.learners.values().filter(|learner| {
             learner.is_in_sync() && learner.kind == LearnerType::Follower && current.is_voter(learner.id)
         });
-        let candidates = candidates.filter(|learner| current.weight(learner.id) > 0);
+        let candidates = candidates.filter(|learner| current.weight(learner.id) > 0 && is_eligible(learner));
         let rank =
             |learner: &&LearnerHandler| (Reverse(learner.space), learner.quorate, learner.acked, learner.id);
         candidates.max_by_key(rank).map(|learner| learner.id)
@@ -265,11 +273,13 @@ impl Leader {
     }
 
     /// Steps down once every txn is delivered here, so that clients get their replies, and the successor has all of
-    /// them.
+    /// them. A disk that hangs delivers nothing, so then the commit is enough.
     pub(super) fn continue_transfer(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
         let Transfer { target: to, .. } = self.transfer?;
         let last = ctx.history.last();
-        if ctx.history.delivered() < last || self.acked_of(to) < last {
+        let finished =
+            if self.fitness.is_disk_hanging(ctx) { ctx.history.committed() } else { ctx.history.delivered() };
+        if finished < last || self.acked_of(to) < last {
             return None;
         }
 

@@ -260,7 +260,7 @@ fn silent_quorate_leader_has_its_own_timeout() {
 }
 
 #[test]
-fn only_short_sessions_are_reported_before_the_next_ping() {
+fn short_session_triggers_a_report_before_the_next_ping() {
     let mut solo = following(settings(), None);
     solo.sent.clear();
     let touch = |solo: &mut Solo, session: i64, timeout_ms: i32| {
@@ -269,7 +269,7 @@ fn only_short_sessions_are_reported_before_the_next_ping() {
         std::mem::take(&mut solo.sent)
     };
     assert_eq!(touch(&mut solo, 1, 400), []);
-    let at_once = Packet::Pong { zxid: Zxid::NONE, touched: vec![(SessionId(2), 399)] };
+    let at_once = Packet::Pong { zxid: Zxid::NONE, touched: vec![(SessionId(1), 400), (SessionId(2), 399)] };
     assert_eq!(touch(&mut solo, 2, 399), [at_once]);
     solo.hear(Packet::Ping(zxid(0)));
     let touched = vec![(SessionId(1), 400), (SessionId(2), 399)];

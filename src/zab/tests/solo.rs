@@ -3,7 +3,7 @@
 //! In: inputs. Out: packets, votes, txns and dropped links, in order.
 //!
 //! Invariants:
-//! * every write is durable at once.
+//! * every write is durable at once, unless the test lets the disk hang.
 //!
 //! See also: the packets that it gets (`dialogue`, `observers`).
 
@@ -33,6 +33,9 @@ pub(super) struct Solo {
     /// Sessions whose revalidation the leader has replied to.
     pub(super) revalidated: Vec<SessionId>,
     pub(super) synced: usize,
+    /// The start of each completed renewal of the lease.
+    pub(super) renewed: Vec<Millis>,
+    pub(super) is_disk_hanging: bool,
     pub(super) log: Vec<(Zxid, Bytes)>,
     /// Changes of the record that this disk's history is incomplete.
     pub(super) refusals: Vec<Option<IncompleteHistory>>,
@@ -76,6 +79,8 @@ impl Solo {
             delivered: Vec::new(),
             revalidated: Vec::new(),
             synced: 0,
+            renewed: Vec::new(),
+            is_disk_hanging: false,
             log: Vec::new(),
             refusals: Vec::new(),
             log_reads: Vec::new(),
@@ -128,6 +133,7 @@ impl Solo {
                     self.zab.finish_step(now);
                 }
                 Effect::Event(ZabEvent::SyncCompleted) => self.synced += 1,
+                Effect::Event(ZabEvent::LeaseRenewed(started)) => self.renewed.push(started),
                 Effect::ReadLog(_, place) => self.log_reads.push(place.after),
                 Effect::Event(ZabEvent::SendSnapshot(link)) => {
                     let zxid = self.zab.inspect().last_delivered;
@@ -136,7 +142,7 @@ impl Solo {
                 Effect::Dial(_) | Effect::Event(_) => {}
             }
         }
-        if let Some(seq) = written {
+        if let Some(seq) = written.filter(|_| !self.is_disk_hanging) {
             self.tell(Input::Synced(seq));
         }
     }

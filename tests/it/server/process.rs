@@ -335,7 +335,8 @@ pub fn run_with(dir: &Dir, arguments: &[&str]) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8_lossy(&text).into_owned())
 }
 
-fn command(dir: &Dir, config: &str) -> Command {
+/// Returns the command that runs a server with this configuration.
+pub fn command(dir: &Dir, config: &str) -> Command {
     dir.write("zoo.cfg", config);
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     command.args(["server", "--stop-with-stdin", "--config"]).arg(dir.path("zoo.cfg"));

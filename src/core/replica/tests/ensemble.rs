@@ -385,6 +385,7 @@ fn learner_gets_the_reply_to_a_sync_between_the_commits_of_its_writes() {
             (ensemble.leader(), ensemble.learners()[0], ensemble.learners()[1]);
         let at = ensemble.client(learner);
         let session = ensemble.session(at);
+        ensemble.wait(700); // the learner renews its lease, and needs no further sync for a while
         let link_to = |id: i64| ensemble.links.iter().find(|(_, far)| far.0 == id).expect("a link").0.1;
         let (link, successor_link) = (link_to(learner), link_to(successor));
         if is_deferred {

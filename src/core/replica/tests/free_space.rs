@@ -71,11 +71,10 @@ fn session_that_cannot_close_on_a_full_disk_is_disconnected_and_kept() {
 }
 
 #[test]
-fn leader_with_a_full_disk_transfers_leadership_once() {
+fn leader_with_a_full_disk_transfers_leadership_whenever_it_leads() {
     let mut ensemble = TestEnsemble::new();
     let first = ensemble.leader();
-    ensemble.queue.push_back((first, Event::DiskSpace(DiskSpace::Low)));
-    ensemble.run();
+    set_space(&mut ensemble, first, DiskSpace::Low);
     ensemble.wait_for_service();
     let second = ensemble.leader();
     assert_ne!(first, second);
@@ -88,25 +87,22 @@ fn leader_with_a_full_disk_transfers_leadership_once() {
     assert_eq!(ensemble.err(at_second, create(1, "/a", 0)), 0, "other clients can");
     ensemble.assert_in_sync();
 
-    // A server that gets leadership back keeps it, since the others may have no more space.
     ensemble.queue.push_back((second, Event::TransferLeadership(Some(ServerId(first)))));
     ensemble.run();
+    assert_eq!(ensemble.transferred, Some(Ok(ServerId(first))));
+    ensemble.wait(2_000);
     ensemble.wait_for_service();
-    assert_eq!(ensemble.leader(), first);
-    ensemble.wait(5_000);
-    assert_eq!(ensemble.leader(), first);
+    assert_ne!(ensemble.leader(), first, "its free space has not changed since the last transfer");
     let conn = ensemble.client(second);
-    assert_eq!(ensemble.err(conn, create(1, "/b", 0)), THROTTLED, "the leader refuses writes of all clients");
-    ensemble.queue.push_back((first, Event::DiskSpace(DiskSpace::Enough)));
-    ensemble.run();
-    assert_eq!(ensemble.err(conn, create(2, "/b", 0)), 0);
+    assert_eq!(ensemble.err(conn, create(1, "/b", 0)), 0);
     ensemble.assert_in_sync();
 }
 
-/// Reports the free space of a server's disk.
+/// Reports the free space of a server's disk, and waits for the leader's next tick.
 fn set_space(ensemble: &mut TestEnsemble, server: i64, space: DiskSpace) {
     ensemble.queue.push_back((server, Event::DiskSpace(space)));
     ensemble.run();
+    ensemble.wait(50);
 }
 
 #[test]
@@ -153,4 +149,17 @@ fn leadership_is_transferred_only_to_a_voter_with_disk_space() {
     let conn = ensemble.client(followers[0]);
     assert_eq!(ensemble.err(conn, create(1, "/a", 0)), 0);
     ensemble.assert_in_sync();
+}
+
+#[test]
+fn leadership_moves_once_if_all_disks_are_short_of_space() {
+    let mut ensemble = TestEnsemble::new();
+    let (first, followers) = (ensemble.leader(), ensemble.learners());
+    followers.iter().for_each(|follower| set_space(&mut ensemble, *follower, DiskSpace::Low));
+    set_space(&mut ensemble, first, DiskSpace::Scarce);
+    ensemble.wait_for_service();
+    let (second, status) = (ensemble.leader(), ensemble.status(ensemble.leader()));
+    assert_ne!(second, first);
+    ensemble.wait(30_000);
+    assert_eq!(ensemble.status(second), status, "the same epoch");
 }

@@ -119,7 +119,11 @@ fn frozen_server_keeps_its_local_sessions() {
         ensemble.now.mono = ensemble.now.mono + Millis(60_000);
         ensemble.wait(1_000);
         assert_eq!(ensemble.closed.get(&conn), None);
-        assert_eq!(ensemble.err(conn, empty_request(1, Op::Ping)), 0);
+
+        // The pause counts against the connection's lease, but not against the session.
+        let session = ensemble.session(conn);
+        assert!(ensemble.request(conn, empty_request(1, Op::Ping)).is_empty());
+        assert!(ensemble.resume_session(server, session).1);
     }
 }
 

@@ -7,6 +7,7 @@ mod frames;
 mod free_space;
 mod golden;
 mod guests;
+mod lease;
 mod local;
 mod order;
 mod prepare;

@@ -22,6 +22,9 @@ const LOOP_STALL_MAX: Millis = Millis(10_000);
 const DISK_STALL_MAX: Millis = Millis(60_000);
 /// Loading the data counts as stalled after this time without progress.
 const LOAD_WAIT: Millis = Millis(30_000);
+/// Work between two checks that shows a refill: more than an idle server and its log lines cause.
+const REFILL_BYTES_MIN: u64 = 1 << 20;
+const REFILL_CPU_TICKS_MIN: u64 = 10;
 
 /// The progress of the event loop, of the disk and of loading the data.
 pub struct Health {
@@ -81,6 +84,11 @@ impl Health {
         self.last_loop_tick.store((self.clock)().0, Relaxed);
     }
 
+    /// Returns the time since the last tick of the event loop.
+    pub fn loop_idle_time(&self) -> Millis {
+        (self.clock)().since(Millis(self.last_loop_tick.load(Relaxed)))
+    }
+
     /// Records that a write was submitted to the disk.
     pub fn on_write(&self, seq: WriteSeq) {
         // The time of an idle disk does not count as a stall.
@@ -116,15 +124,33 @@ impl Health {
         }
     }
 
+    /// Returns whether a server that seems stalled is receiving a leader's tree. That is one step of the event loop, and
+    /// then one write, whatever its size.
+    pub fn is_refilling(&self, before: WorkDone, now: WorkDone) -> bool {
+        !self.clients.get().is_some_and(|clients| clients.is_serving())
+            && self.is_stalled_part_working(before, now)
+    }
+
+    fn is_stalled_part_working(&self, before: WorkDone, now: WorkDone) -> bool {
+        match self.is_written() {
+            true => now.cpu_ticks >= before.cpu_ticks + REFILL_CPU_TICKS_MIN,
+            false => now.written_bytes >= before.written_bytes + REFILL_BYTES_MIN,
+        }
+    }
+
+    fn is_written(&self) -> bool {
+        self.durable.load(Relaxed) >= self.written.load(Relaxed)
+    }
+
     fn check_progress(&self) -> Result<(), String> {
         let now = (self.clock)();
-        let is_written = self.durable.load(Relaxed) >= self.written.load(Relaxed);
+        let is_written = self.is_written();
         let stall = now.since(Millis(self.progress.load(Relaxed)));
         if !is_written && stall > DISK_STALL_MAX {
             return Err(format!("no disk write finished for {stall}"));
         }
         // The event loop may be waiting for the disk, so the longer limit applies while a write is pending.
-        let loop_stall = now.since(Millis(self.last_loop_tick.load(Relaxed)));
+        let loop_stall = self.loop_idle_time();
         if is_written && loop_stall > LOOP_STALL_MAX {
             return Err(format!("server loop stalled for {loop_stall}"));
         }
@@ -143,7 +169,8 @@ impl Health {
         if is_loaded {
             return Ok(());
         }
-        let (now, progress) = ((self.clock)(), work_done());
+        let work = WorkDone::read();
+        let (now, progress) = ((self.clock)(), work.read_bytes.wrapping_add(work.cpu_ticks));
         let mut load = lock(&self.load);
         if load.0 != progress {
             *load = (progress, now);
@@ -153,14 +180,28 @@ impl Health {
     }
 }
 
-/// Returns bytes read plus processor time of this process, which increase while data is loaded.
-fn work_done() -> u64 {
-    let io = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
-    let read = word_after(&io, "read_bytes:").and_then(|bytes| bytes.parse::<u64>().ok());
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    let fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields);
-    let computed = fields.split(' ').nth(11).and_then(|ticks| ticks.parse::<u64>().ok());
-    read.unwrap_or(0).wrapping_add(computed.unwrap_or(0))
+/// The work of this process since its start.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WorkDone {
+    read_bytes: u64,
+    written_bytes: u64,
+    /// Processor time in user mode, in hundredths of a second.
+    cpu_ticks: u64,
+}
+
+impl WorkDone {
+    /// Reads the counters of the system; 0 where it has none.
+    pub fn read() -> WorkDone {
+        let number = |text: Option<&str>| text.and_then(|text| text.parse().ok()).unwrap_or(0);
+        let io = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
+        let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+        let fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields);
+        WorkDone {
+            read_bytes: number(word_after(&io, "read_bytes:")),
+            written_bytes: number(word_after(&io, "write_bytes:")),
+            cpu_ticks: number(fields.split(' ').nth(11)),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -189,5 +230,16 @@ mod tests {
         health.on_loop_tick();
         assert_eq!(after(10_000), None);
         assert!(after(1).is_some_and(|reason| reason.starts_with("server loop ")));
+    }
+
+    #[test]
+    fn refill_needs_progress_of_the_part_that_seems_stalled() {
+        let (health, idle) = (Health::new(|| Millis(0)), WorkDone::default());
+        let decoding = WorkDone { cpu_ticks: 500, written_bytes: 4_096, ..idle };
+        let writing = WorkDone { cpu_ticks: 1, written_bytes: 50 << 20, ..idle };
+        let refills = || [idle, decoding, writing].map(|work| health.is_refilling(idle, work));
+        assert_eq!(refills(), [false, true, false]);
+        health.on_write(WriteSeq(1));
+        assert_eq!(refills(), [false, false, true]);
     }
 }

@@ -56,6 +56,9 @@ const STREAM_WAIT: Duration = Duration::from_secs(3600);
 const DRAIN_SECONDS: u64 = 5;
 const DRAIN_SECONDS_MAX: u64 = 600;
 
+/// Reply of `/readyz` while the server has a role, but answers no client.
+const NO_LEASE: &str = "lease lapsed: this server cannot confirm that its tree is current. Check its disk, and its \
+                        connections to the other servers";
 /// Reply of `/readyz` while the disk is too full for writes.
 const NO_ROOM: &str = "ok for reads: the disk is nearly full, so writes are refused until space is freed\n";
 /// Reply of `/readyz` while the disk is too full for new sessions as well.
@@ -355,6 +358,9 @@ fn is_ready(clients: &ClientPort, report: Option<StatusReport>) -> Result<DiskSp
         return Err("server is draining".to_owned());
     }
     let report = report.ok_or("server loop does not respond")?;
+    if report.replica.has_lease_lapsed {
+        return Err(NO_LEASE.to_owned());
+    }
     if report.status().is_serving() {
         return Ok(report.replica.disk_space);
     }

@@ -298,7 +298,14 @@ impl Connection {
         }
 
         let bytes = self.conn.take_bytes();
-        self.record_reads((clients.context.clock)(), clients);
+
+        // After the reads, and after the wait for the event loop's inbox, which may have been long.
+        let answered_at = (clients.context.clock)();
+        if !self.conn.check_lease(answered_at) {
+            return Err(CloseMode::Immediate);
+        }
+
+        self.record_reads(answered_at, clients);
         self.publish_queue_length();
         if bytes.is_empty() {
             return Ok(());

@@ -53,6 +53,8 @@ impl Mailbox {
         waiting.reply_bytes += match &message {
             ConnectionMessage::Replies(replies) => replies.frames.len(),
             ConnectionMessage::Schemes(_)
+            | ConnectionMessage::Lease(_)
+            | ConnectionMessage::CheckLease
             | ConnectionMessage::Connected(_)
             | ConnectionMessage::Notify(_)
             | ConnectionMessage::Close(_) => 0,

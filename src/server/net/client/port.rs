@@ -284,8 +284,17 @@ impl ClientPort {
 
     /// Closes every connection after its last reply.
     pub fn close_gracefully(&self) {
+        self.deliver_to_all(&ConnectionMessage::Close(CloseMode::Graceful));
+    }
+
+    /// Wakes every connection, so that it closes if its lease has lapsed.
+    pub fn check_leases(&self) {
+        self.deliver_to_all(&ConnectionMessage::CheckLease);
+    }
+
+    fn deliver_to_all(&self, message: &ConnectionMessage) {
         for entry in lock(&self.connections).values() {
-            if entry.deliver(ConnectionMessage::Close(CloseMode::Graceful), &self.context) {
+            if entry.deliver(message.clone(), &self.context) {
                 entry.mailbox.wake();
             }
         }

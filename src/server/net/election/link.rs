@@ -191,7 +191,7 @@ pub(super) async fn write(half: WriteHalf, link: ConnectionTask, mut newest: wat
     }
 }
 
-/// Sends every notification to the event loop until the connection ends.
+/// Tells the event loop of the new connection, and sends it every notification until the connection ends.
 pub(super) async fn read(
     mut half: ReadHalf,
     mut bytes: BytesMut,
@@ -200,6 +200,7 @@ pub(super) async fn read(
 ) {
     let peer = link.peer;
     let mut is_logged = false;
+    drop(inbox.send(Event::Zab(Input::PeerConnected(peer))).await);
 
     let reason = loop {
         // Handle every complete frame before the next read. A malformed vote is skipped; a malformed frame ends the

@@ -58,10 +58,17 @@ impl Server {
         Server { id: ServerId(id), port, election, presence, inbox, stop }
     }
 
+    async fn next_event(&mut self) -> Event {
+        timeout(TIMEOUT, self.inbox.recv()).await.expect("in time").expect("the port is open")
+    }
+
     async fn next_vote(&mut self) -> (ServerId, i64) {
-        match timeout(TIMEOUT, self.inbox.recv()).await.expect("in time").expect("the port is open") {
-            Event::Zab(Input::Vote(from, notification)) => (from, notification.vote.round),
-            other => panic!("{other:?} is no vote"),
+        loop {
+            match self.next_event().await {
+                Event::Zab(Input::Vote(from, notification)) => return (from, notification.vote.round),
+                Event::Zab(Input::PeerConnected(_)) => {}
+                other => panic!("{other:?} is no vote"),
+            }
         }
     }
 
@@ -153,6 +160,24 @@ async fn smaller_id_dials_and_larger_id_dials_back() {
     assert_eq!(two.next_vote().await, (ServerId(1), 7));
     two.election.send(ServerId(1), &notification(8));
     assert_eq!(one.next_vote().await, (ServerId(2), 8));
+}
+
+#[tokio::test]
+async fn every_new_connection_is_reported_to_the_event_loop() {
+    let connected = |id| Event::Zab(Input::PeerConnected(ServerId(id)));
+    let (mut one, mut two) = (Server::start(1).await, Server::start(2).await);
+    one.election.set_members(members(&[&one, &two]));
+    two.election.set_members(members(&[&one, &two]));
+    two.election.send(ServerId(1), &notification(7));
+    assert_eq!((one.next_event().await, two.next_event().await), (connected(2), connected(1)));
+    assert_eq!(one.next_vote().await, (ServerId(2), 7));
+
+    // A server outside the membership, and a connection that replaces its first one.
+    for _ in 0..2 {
+        let mut stream = one.connect().await;
+        stream.write_all(&hello(5)).await.unwrap();
+        assert_eq!(one.next_event().await, connected(5));
+    }
 }
 
 #[tokio::test]

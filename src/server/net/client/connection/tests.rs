@@ -19,6 +19,7 @@ use crate::net::tls::ServerTls;
 use quorate_base::wire::Writer;
 use quorate_base::{LogThrottle, Now, SessionId};
 use quorate_core::proto::{ConnectResponse, Op};
+use quorate_core::replica::ServerLease;
 use quorate_core::replica::event::{ConnectionMessage, Event};
 use quorate_core::replica::meters::Meters;
 use quorate_core::replica::{ClientSettings, ServerContext};
@@ -48,6 +49,7 @@ fn port_with(now: fn() -> Now) -> (Arc<ClientPort>, mpsc::Receiver<Event>) {
         tree: SharedTree::new(Tree::new()),
         watches: Watches::new(AclCheck::Enforced),
         settings,
+        lease: ServerLease::default(),
         is_leading: AtomicBool::new(true),
         is_audited: AtomicBool::new(false),
         meters: Meters::default(),

@@ -1,0 +1,230 @@
+//! The lease under which this server answers clients: the event loop renews it, and connections check it.
+//!
+//! Invariants:
+//! * traffic extends a [`SessionLease`] only once a renewal that began after its report has completed;
+//! * a connection needs only the clock and these atomics to know that it must close, so it does even if the event loop
+//!   hangs;
+//! * a revoked lease is not renewed before this server begins to serve again.
+//!
+//! See also: what a renewal proves (`zab::lease`), the check (`conn`), `docs/internals/replication.md`.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use super::machine::Replica;
+use quorate_base::{ConnId, Millis, Now};
+use quorate_zab::LeaseKind;
+
+const NEVER: Millis = Millis(u64::MAX);
+
+/// The lease of a server, as its connections see it. It has lapsed until the first renewal.
+#[derive(Debug, Default)]
+pub struct ServerLease {
+    /// `syncLimit` after the start of the last completed renewal.
+    expires: AtomicU64,
+    /// Whether each [`SessionLease`] applies, too.
+    limits_sessions: AtomicBool,
+}
+
+impl ServerLease {
+    /// Returns whether the tree may be too old for any client but a read-only one.
+    pub fn has_lapsed(&self, now: Millis) -> bool {
+        now.0 >= self.expires.load(Relaxed)
+    }
+
+    /// Returns when `session` may have expired; `None` if this kind of lease says nothing about sessions.
+    pub(super) fn session_limit(&self, session: &SessionLease) -> Option<Millis> {
+        self.limits_sessions.load(Acquire).then(|| session.expires())
+    }
+
+    /// Returns whether the client of `session` may be answered.
+    pub(super) fn allows(&self, now: Millis, session: &SessionLease) -> bool {
+        !self.has_lapsed(now) && self.session_limit(session).is_none_or(|limit| now < limit)
+    }
+}
+
+/// The proof that one connection's session is alive.
+#[derive(Debug)]
+pub struct SessionLease {
+    timeout: Millis,
+    /// The last traffic that a completed renewal has covered.
+    covered: AtomicU64,
+}
+
+impl SessionLease {
+    fn new(timeout: Millis, covered: Millis) -> SessionLease {
+        SessionLease { timeout, covered: AtomicU64::new(covered.0) }
+    }
+
+    pub(super) fn covered(&self) -> Millis {
+        Millis(self.covered.load(Relaxed))
+    }
+
+    /// Returns when the proof ends. The last sixteenth of the timeout allows for clocks of different speeds.
+    fn expires(&self) -> Millis {
+        self.covered() + Millis(self.timeout.0 - self.timeout.0 / 16)
+    }
+}
+
+impl PartialEq for SessionLease {
+    fn eq(&self, other: &SessionLease) -> bool {
+        (self.timeout, self.covered()) == (other.timeout, other.covered())
+    }
+}
+
+/// A renewal that has not completed, with the traffic that it covers.
+#[derive(Debug)]
+struct PendingRenewal {
+    started: Millis,
+    touches: Vec<(ConnId, Millis)>,
+}
+
+/// The event loop's side of the lease.
+#[derive(Debug)]
+pub(super) struct LeaseRenewer {
+    sync_limit: Millis,
+    /// The start of the last completed renewal, and what it has proved; `None` before the first, and once revoked.
+    renewed: Option<(Millis, LeaseKind)>,
+    is_revoked: bool,
+    /// Traffic since the last renewal began.
+    touches: Vec<(ConnId, Millis)>,
+    /// Oldest first.
+    pending: VecDeque<PendingRenewal>,
+    /// When the next renewal begins.
+    due: Millis,
+    /// The time of the event loop's last step.
+    last_step: Millis,
+}
+
+impl LeaseRenewer {
+    pub fn new(sync_limit: Millis) -> LeaseRenewer {
+        let (touches, pending) = (Vec::new(), VecDeque::new());
+        LeaseRenewer {
+            sync_limit,
+            renewed: None,
+            is_revoked: false,
+            touches,
+            pending,
+            due: NEVER,
+            last_step: Millis(0),
+        }
+    }
+
+    /// Records traffic, and schedules the renewal that covers it. The delay lets many sessions share one renewal.
+    pub fn on_touched(&mut self, conn: ConnId, at: Millis, session: &SessionLease) {
+        let delay = (session.timeout.0 / 16).min(session.expires().since(at).0 / 4);
+        self.touches.push((conn, at));
+        self.due = self.due.min(at + Millis(delay));
+    }
+
+    /// Returns whether a client with this session timeout can be admitted without the risk that a short stall closes its
+    /// connection.
+    pub fn is_recent(&self, now: Millis, timeout: Millis) -> bool {
+        self.renewed.is_some_and(|(started, kind)| {
+            kind == LeaseKind::Unlimited || now.since(started) <= self.recent_age(timeout)
+        })
+    }
+
+    /// Schedules a renewal for a client that waits for its admission, unless a pending one will do.
+    pub fn request_renewal(&mut self, now: Millis, timeout: Millis) {
+        let age_max = Millis(self.recent_age(timeout).0 / 2);
+        if self.pending.back().is_none_or(|renewal| now.since(renewal.started) > age_max) {
+            self.due = self.due.min(now);
+        }
+    }
+
+    fn recent_age(&self, timeout: Millis) -> Millis {
+        Millis(timeout.min(self.sync_limit).0 / 4)
+    }
+
+    /// Returns the lease of a session that is opened or resumed now. Every later leader gives it a full timeout from
+    /// after the last renewal.
+    pub fn new_session(&self, timeout: Millis) -> Arc<SessionLease> {
+        Arc::new(SessionLease::new(timeout, self.renewed.map_or(Millis(0), |(started, _)| started)))
+    }
+
+    fn publish(&mut self, renewed: Option<(Millis, LeaseKind)>, shared: &ServerLease) {
+        self.renewed = renewed;
+        let expires = match renewed {
+            None => Millis(0),
+            Some((_, LeaseKind::Unlimited)) => NEVER,
+            Some((started, LeaseKind::SyncLimit | LeaseKind::Full)) => started + self.sync_limit,
+        };
+        shared.expires.store(expires.0, Relaxed);
+        // Released, so that a connection that sees the flag also sees the traffic that was covered before.
+        shared.limits_sessions.store(matches!(renewed, Some((_, LeaseKind::Full))), Release);
+    }
+}
+
+impl Replica {
+    /// Renews the lease at once in a role that has just begun.
+    pub(super) fn start_lease(&mut self, now: Now) {
+        (self.lease.is_revoked, self.lease.due) = (false, now.mono);
+        self.limit_lease();
+
+        // Clients survive a promotion, and the new leader has not heard of their traffic.
+        let mut touches: Vec<_> = self.lease.pending.drain(..).flat_map(|renewal| renewal.touches).collect();
+        touches.append(&mut self.lease.touches);
+        touches.into_iter().for_each(|(conn, at)| self.on_touched(conn, at));
+    }
+
+    /// Limits the lease of a server that is no longer a quorum by itself. That must not wait for a renewal, which may
+    /// never complete.
+    pub(super) fn limit_lease(&mut self) {
+        if let Some((started, LeaseKind::Unlimited)) = self.lease.renewed
+            && let Some(kind) = self.zab.lease_kind()
+        {
+            self.lease.publish(Some((started, kind)), &self.service.lease);
+        }
+    }
+
+    pub(super) fn renew_lease_if_due(&mut self, now: Now) {
+        self.lease.last_step = now.mono;
+        if now.mono < self.lease.due {
+            return;
+        }
+        if self.lease.is_revoked || self.zab.lease_kind().is_none() {
+            self.lease.due = NEVER; // until `start_lease`
+            return;
+        }
+
+        let touches = std::mem::take(&mut self.lease.touches);
+        self.lease.pending.push_back(PendingRenewal { started: now.mono, touches });
+        self.lease.due = now.mono + Millis((self.lease.sync_limit.0 / 4).max(1));
+        self.zab.renew_lease(now);
+    }
+
+    /// Publishes the renewal that began at `started`, and admits the clients that waited for it.
+    pub(super) fn on_lease_renewed(&mut self, now: Now, started: Millis) {
+        let Some(kind) = self.zab.lease_kind().filter(|_| !self.lease.is_revoked) else { return };
+
+        // A second renewal of the same millisecond has later traffic, which this one does not cover.
+        let Some(index) = self.lease.pending.iter().position(|renewal| renewal.started == started) else {
+            return;
+        };
+        for (conn, at) in self.lease.pending.drain(..=index).flat_map(|renewal| renewal.touches) {
+            // The client is gone if its session ended before the leader heard of this traffic.
+            if let Some(session) = self.clients.client(conn).and_then(|client| client.lease.as_ref()) {
+                session.covered.fetch_max(at.0, Relaxed);
+            }
+        }
+
+        self.lease.publish(Some((started, kind)), &self.service.lease);
+        self.admit_deferred_clients(now);
+    }
+
+    /// Returns whether this server has a role in which it serves, but no lease for it.
+    pub(super) fn has_lease_lapsed(&self) -> bool {
+        self.status.current().is_serving() && self.service.lease.has_lapsed(self.lease.last_step)
+    }
+
+    /// Stops all answers at once, since the tree is wrong. A standalone server has no other tree, and continues.
+    pub(super) fn revoke_lease(&mut self) {
+        if !self.is_standalone() {
+            self.lease.is_revoked = true;
+            self.lease.publish(None, &self.service.lease);
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! A thread that acts when the event loop cannot: it keeps sockets and timers served, closes connections whose lease has
+//! lapsed, and tells systemd that the server is alive.
+//!
+//! Invariants:
+//! * the thread never waits for the runtime, the disk or systemd;
+//! * no safety depends on it: a connection checks the lease itself before every answer.
+//!
+//! See also: the lease (`replica::lease`), what counts as alive (`health`).
+
+use std::io;
+#[cfg(target_os = "linux")]
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use super::clock;
+use super::exit::Failure;
+use crate::net::admin::health::{Health, WorkDone};
+use quorate_base::Millis;
+
+const INTERVAL: Millis = Millis(150);
+
+/// Starts the thread, which ends with `shutdown`. Must be called within the runtime.
+pub fn start(health: Arc<Health>, shutdown: CancellationToken) -> Result<(), Failure> {
+    let systemd = SystemdWatchdog::from_env().unwrap_or_else(|error| {
+        warn!(%error, "cannot use NOTIFY_SOCKET; systemd's watchdog will restart this server");
+        None
+    });
+    let mut watchdog = Watchdog { health, runtime: Handle::current(), systemd, has_lapsed: true };
+    let thread = std::thread::Builder::new().name("watchdog".to_owned()).spawn(move || {
+        while !shutdown.is_cancelled() {
+            watchdog.on_tick(clock::mono());
+            std::thread::sleep(INTERVAL.as_duration());
+        }
+    });
+    thread
+        .map(drop)
+        .map_err(|error| Failure::Unexpected(format!("cannot start the watchdog thread: {error}")))
+}
+
+struct Watchdog {
+    health: Arc<Health>,
+    runtime: Handle,
+    systemd: Option<SystemdWatchdog>,
+    /// Whether the lease had lapsed at the last tick.
+    has_lapsed: bool,
+}
+
+impl Watchdog {
+    fn on_tick(&mut self, now: Millis) {
+        if let Some(systemd) = &mut self.systemd {
+            systemd.feed_if_due(now, &self.health);
+        }
+        let Some(clients) = self.health.clients() else { return };
+
+        // The worker that is stuck in the event loop may be the one that polled sockets and timers. A parked worker takes
+        // that over only after it has run a task.
+        if self.health.loop_idle_time() >= INTERVAL {
+            drop(self.runtime.spawn(async {}));
+        }
+
+        // Idle connections have no timer for the lease, and their clients would wait for watch events in vain.
+        let had_lapsed =
+            std::mem::replace(&mut self.has_lapsed, clients.context.service.lease.has_lapsed(now));
+        if self.has_lapsed && !had_lapsed {
+            clients.check_leases();
+        }
+    }
+}
+
+/// The watchdog of a systemd unit with `WatchdogSec`, as `sd_watchdog_enabled(3)` describes it.
+struct SystemdWatchdog {
+    socket: UnixDatagram,
+    address: SocketAddr,
+    /// A quarter of the timeout, so that one lost message does no harm.
+    interval: Millis,
+    due: Millis,
+    /// The work of this process when the server was last checked.
+    work: WorkDone,
+}
+
+impl SystemdWatchdog {
+    /// Returns `None` unless systemd watches this process.
+    fn from_env() -> io::Result<Option<SystemdWatchdog>> {
+        let var = |name| std::env::var(name).ok();
+        let timeout =
+            var("WATCHDOG_USEC").and_then(|micros| micros.parse::<u64>().ok()).filter(|micros| *micros > 0);
+        let is_watched = var("WATCHDOG_PID").is_none_or(|pid| pid.parse() == Ok(std::process::id()));
+        let (Some(name), Some(micros), true) = (var("NOTIFY_SOCKET"), timeout, is_watched) else {
+            return Ok(None);
+        };
+
+        let address = match name.strip_prefix('@') {
+            #[cfg(target_os = "linux")]
+            Some(name) => SocketAddr::from_abstract_name(name)?,
+            _ => SocketAddr::from_pathname(&name)?,
+        };
+        let socket = UnixDatagram::unbound()?;
+        socket.set_nonblocking(true)?;
+        let interval = Millis::from(Duration::from_micros(micros / 4));
+        Ok(Some(SystemdWatchdog { socket, address, interval, due: Millis(0), work: WorkDone::read() }))
+    }
+
+    fn feed_if_due(&mut self, now: Millis, health: &Health) {
+        if now < self.due {
+            return;
+        }
+        self.due = now + self.interval;
+
+        let before = std::mem::replace(&mut self.work, WorkDone::read());
+        match health.is_alive() {
+            Err(reason) if !health.is_refilling(before, self.work) => {
+                warn!(reason, "not feeding systemd's watchdog; it restarts this server unless that changes");
+            }
+            Ok(()) | Err(_) => {
+                if let Err(error) = self.socket.send_to_addr(b"WATCHDOG=1", &self.address) {
+                    warn!(%error, "cannot feed systemd's watchdog");
+                }
+            }
+        }
+    }
+}
