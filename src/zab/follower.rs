@@ -34,7 +34,7 @@ use super::inspect::ZabStatus;
 use super::leader::Leader;
 use super::machine::ZabRole;
 use super::membership::membership_of;
-use super::packet::{Packet, Proposal};
+use super::packet::{Packet, Proposal, QuorateExtension};
 use super::source_lag::SourcePhase;
 use super::vote::{Notification, PeerState, Vote};
 use quorate_base::{EnsembleConfig, Epoch, Lineage, LinkId, MemberRole, Millis, ServerId, SessionId, Zxid};
@@ -184,7 +184,7 @@ impl Follower {
             accepted: if ctx.is_following() { Epoch(0) } else { ctx.epochs.accepted },
             id: Some(ctx.learner_id()),
             config_version: Some(ctx.membership.current().version),
-            mark: Some(ctx.extension()),
+            mark: Some(QuorateExtension { lineage: None, ..ctx.extension() }),
         };
         ctx.effects.send(link, greeting, SendOrder::InOrder);
     }

@@ -337,6 +337,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::tests::a_lineage;
 
     fn payload(notification: &Notification) -> Bytes {
         let mut out = BytesMut::new();
@@ -347,7 +348,7 @@ mod tests {
     fn leading() -> Notification {
         let vote = Vote { leader: ServerId(3), zxid: Zxid(0), round: 1, epoch: 1 };
         let config = Some("server.1=127.0.0.1:1:2:participant\nversion=0".to_owned());
-        Notification { state: PeerState::Leading, vote, version: 2, config, history: None }
+        Notification { state: PeerState::Leading, vote, version: 2, config, history: None, report: None }
     }
 
     /// Compares with a notification captured from Apache ZooKeeper.
@@ -428,17 +429,36 @@ mod tests {
         assert_eq!(take_frame(&mut BytesMut::from(&[0, 0, 0, 2, 1][..])), Ok(None));
     }
 
+    fn a_report() -> impl Strategy<Value = Box<PeerReport>> {
+        let role = prop_oneof![
+            Just(PeerRole::Member),
+            Just(PeerRole::Standby),
+            (0..=Epoch::MAX.0).prop_map(|epoch| PeerRole::Promoted(Epoch(epoch)))
+        ];
+        let foreign = DiskCondition::Foreign { leader: ServerId(2), epoch: Epoch(7) };
+        let condition = prop_oneof![Just(DiskCondition::Whole), Just(DiskCondition::Damaged), Just(foreign)];
+        let disk = (condition, any::<u32>(), any::<i64>()).prop_map(|(condition, epoch, last)| DiskSummary {
+            condition,
+            epoch: Epoch(epoch),
+            last: Zxid(last),
+        });
+        (role, disk, proptest::option::of(a_lineage()), proptest::option::of(".{1,40}")).prop_map(
+            |(role, disk, lineage, proposed)| Box::new(PeerReport { role, disk, lineage, proposed }),
+        )
+    }
+
     proptest! {
         #[test]
         fn notifications_round_trip(
             leader: i64, zxid: i64, round: i64, epoch: i64, config in ".{1,40}",
             history in proptest::option::of((any::<bool>(), any::<u32>(), any::<i64>())),
+            report in proptest::option::of(a_report()),
         ) {
             let history = history
                 .map(|(is_complete, epoch, last)| DiskHistory { is_complete, epoch: Epoch(epoch), last: Zxid(last) });
             let vote = Vote { leader: ServerId(leader), zxid: Zxid(zxid), round, epoch };
             let notification =
-                Notification { state: PeerState::Looking, vote, version: 2, config: Some(config), history };
+                Notification { state: PeerState::Looking, vote, version: 2, config: Some(config), history, report };
             prop_assert_eq!(Notification::decode(payload(&notification)), Ok(notification));
         }
 

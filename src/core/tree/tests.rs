@@ -319,6 +319,28 @@ fn fuzzy(states: &[Tree], start: usize, mut steps: impl Iterator<Item = usize>) 
     (writer.finish(), at)
 }
 
+/// The txns that create these nodes.
+fn creations(paths: &[&str]) -> Vec<Txn> {
+    let create = |path: &&str| (1, ClientOp::Create((*path).to_owned(), CreateKind::Create, None, 31));
+    history(&[(1, ClientOp::Open)].into_iter().chain(paths.iter().map(create)).collect::<Vec<_>>()).0
+}
+
+#[test]
+fn tree_of_another_history_is_no_continuation() {
+    let earlier = replayed(&creations(&["/a"]));
+    assert!(replayed(&creations(&["/a", "/b"])).may_continue(&earlier));
+    assert!(!replayed(&creations(&["/b", "/a"])).may_continue(&earlier));
+}
+
+#[test]
+fn missing_txn_fails_the_verification() {
+    let mut txns: Vec<_> =
+        creations(&["/a", "/b", "/c"]).iter().map(|txn| (txn.header.zxid, txn.encode())).collect();
+    assert_eq!(Tree::verify(None, &txns), Ok(()));
+    txns.remove(txns.len() - 2);
+    assert!(Tree::verify(None, &txns).is_err_and(|error| error.contains("has the digest")));
+}
+
 proptest! {
     #[test]
     fn tree_agrees_with_the_model(client_ops in any_client_ops()) {
@@ -333,6 +355,12 @@ proptest! {
             assert_agrees(&tree, model);
         }
         prop_assert_eq!((tree.digest_mismatch_count(), tree.zxid()), (0, Zxid(txns.len() as i64)));
+    }
+
+    #[test]
+    fn tree_continues_every_earlier_one(client_ops in any_client_ops(), at in any::<prop::sample::Index>()) {
+        let (txns, _) = history(&client_ops);
+        prop_assert!(replayed(&txns).may_continue(&replayed(&txns[..at.index(txns.len())])));
     }
 
     #[test]

@@ -164,9 +164,11 @@ fn a_mark() -> impl Strategy<Value = Option<QuorateExtension>> {
     let ensemble_id = proptest::option::of("[a-z0-9-]{0,40}");
     let policy = proptest::collection::vec(any::<u8>(), 0..40).prop_map(Bytes::from);
     let sessions = (any::<i64>().prop_map(SessionId), proptest::option::of(policy));
-    let mark = (ensemble_id, proptest::option::of(sessions)).prop_map(|(ensemble_id, guest)| {
+    let parts =
+        (ensemble_id, proptest::option::of(sessions), proptest::option::of(crate::tests::a_lineage()));
+    let mark = parts.prop_map(|(ensemble_id, guest, lineage)| {
         let (sessions, client_policy) = guest.unzip();
-        QuorateExtension { ensemble_id, sessions, client_policy: client_policy.flatten() }
+        QuorateExtension { ensemble_id, sessions, client_policy: client_policy.flatten(), lineage }
     });
     proptest::option::of(mark)
 }
@@ -183,7 +185,7 @@ fn from_learners() -> impl Strategy<Value = Packet> {
                 accepted: Epoch(accepted),
                 id: Some(ServerId(id)),
                 config_version: Some(Zxid(version)),
-                mark,
+                mark: mark.map(|mark| QuorateExtension { lineage: None, ..mark }),
             }
         ),
         (proptest::option::of(0..=Epoch::MAX.0), any::<i64>())

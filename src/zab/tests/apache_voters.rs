@@ -9,7 +9,7 @@ use super::solo::{Solo, zxid};
 use super::*;
 use crate::Vote;
 use crate::vote::DiskHistory;
-use quorate_base::IncompleteHistory;
+use quorate_base::DiskCondition;
 
 /// An Apache ZooKeeper server that looks for a leader. It does not repeat its vote during the test.
 struct ApacheVoter {
@@ -40,7 +40,7 @@ impl ApacheVoter {
 }
 
 fn looking(vote: Vote, history: Option<DiskHistory>) -> Notification {
-    Notification { state: PeerState::Looking, vote, version: 2, config: None, history }
+    Notification { state: PeerState::Looking, vote, version: 2, config: None, history, report: None }
 }
 
 fn vote_for(leader: i64, last: Zxid) -> Vote {
@@ -58,7 +58,7 @@ fn damaged(voters: &[i64]) -> Solo {
     let mut disk = Disk::default();
     (disk.epochs.accepted, disk.epochs.current) = (Epoch(1), Epoch(1));
     disk.log.push_back((zxid(1), txn(zxid(1), 5, b"x")));
-    disk.mark_incomplete(IncompleteHistory::LOST);
+    disk.state.condition = DiskCondition::Incomplete;
     Solo::on_disk(ensemble(voters, &[]), disk)
 }
 

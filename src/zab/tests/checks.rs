@@ -13,9 +13,8 @@ impl World {
         match packet {
             Packet::AckEpoch { current, last } => {
                 assert!(current.is_none_or(|current| current == disk.epochs.current), "s{node}: {packet:?}");
-                let has_no_vote = *last == Zxid::NONE && disk.last() == Zxid::ZERO;
-                let is_uncounted = current.is_none() && *last == Zxid::ZERO;
-                assert!(*last == disk.last() || is_uncounted || has_no_vote, "s{node}: {packet:?}");
+                let may_vote = disk.state.condition.is_whole() && disk.last() > Zxid::ZERO;
+                assert!(*last == disk.last() || *last == Zxid::NONE && !may_vote, "s{node}: {packet:?}");
             }
             Packet::LeaderInfo { epoch, .. } => {
                 assert_eq!(disk.epochs.accepted, *epoch, "s{node} promised its own epoch");

@@ -125,7 +125,10 @@ fn out_of_range_election_round_is_not_adopted() {
     for round in [i64::MAX, i64::MAX - 1] {
         let vote = Vote { leader: id(3), zxid: Zxid::ZERO, round, epoch: 1 };
         let state = PeerState::Looking;
-        solo.tell(Input::Vote(id(3), Notification { state, vote, version: 2, config: None, history: None }));
+        solo.tell(Input::Vote(
+            id(3),
+            Notification { state, vote, version: 2, config: None, history: None, report: None },
+        ));
     }
     assert_eq!(solo.zab.inspect().round, 1);
     solo.follow(None);
@@ -198,8 +201,14 @@ fn round_of_a_voter_without_a_candidate_is_adopted() {
     solo.votes.clear();
     let hear = |solo: &mut Solo, from: i64, leader: ServerId| {
         let vote = Vote { leader, zxid: zxid(1), round: 5, epoch: 1 };
-        let notification =
-            Notification { state: PeerState::Looking, vote, version: 2, config: None, history: None };
+        let notification = Notification {
+            state: PeerState::Looking,
+            vote,
+            version: 2,
+            config: None,
+            history: None,
+            report: None,
+        };
         solo.tell(Input::Vote(id(from), notification));
     };
     hear(&mut solo, 2, ServerId::NOBODY);

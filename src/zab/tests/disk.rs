@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use crate::ZabRecovered;
 use quorate_base::wire::{Reader, Writer};
-use quorate_base::{EnsembleConfig, Epochs, IncompleteHistory, LogPosition, TxnBatch, Write, Zxid};
+use quorate_base::{DiskCondition, DiskState, EnsembleConfig, Epochs, LogPosition, TxnBatch, Write, Zxid};
 
 /// The durable state of a server.
 #[derive(Clone, Debug, Default)]
@@ -24,7 +24,7 @@ pub(super) struct Disk {
     pub(super) log: VecDeque<(Zxid, Bytes)>,
     current: Option<String>,
     proposed: Option<String>,
-    incomplete: Option<IncompleteHistory>,
+    pub(super) state: DiskState,
     source: Option<quorate_base::SourceRecord>,
     /// Whether the disk is empty and has no vote.
     pub(super) is_blank: bool,
@@ -33,14 +33,6 @@ pub(super) struct Disk {
 impl Disk {
     pub(super) fn blank() -> Disk {
         Disk { is_blank: true, ..Disk::default() }
-    }
-
-    pub(super) fn is_complete(&self) -> bool {
-        self.incomplete.is_none()
-    }
-
-    pub(super) fn mark_incomplete(&mut self, record: IncompleteHistory) {
-        self.incomplete = Some(record);
     }
 
     fn snapshot_zxid(&self) -> Zxid {
@@ -91,7 +83,7 @@ impl Disk {
             Write::Ensemble { current, proposed } => {
                 (self.current, self.proposed) = (Some(current), proposed);
             }
-            Write::Incomplete(record) => self.incomplete = record,
+            Write::State(state) => self.state = state,
             Write::Source(record) => self.source = Some(record),
         }
     }
@@ -115,12 +107,13 @@ impl Disk {
         let of_log = self.last().max(Zxid::ZERO).epoch();
         self.epochs.current = self.epochs.current.max(of_log);
         self.epochs.accepted = self.epochs.accepted.max(self.epochs.current);
+        let condition = if self.last() == Zxid::NONE { DiskCondition::Empty } else { self.state.condition };
         ZabRecovered {
             epochs: self.epochs,
-            may_vote: self.last() != Zxid::NONE,
+            state: DiskState { condition, ..self.state },
+            reached: Zxid::ZERO,
             snapshot_zxid: self.snapshot_zxid(),
             txns: self.log.iter().cloned().collect(),
-            incomplete: self.incomplete,
             source: self.source.clone(),
         }
     }

@@ -6,7 +6,7 @@
 //! See also: whole servers with real files (`tests/sim`).
 
 use super::*;
-use quorate_base::IncompleteHistory;
+use quorate_base::DiskCondition;
 
 const ALL: [i64; 3] = [1, 2, 3];
 
@@ -88,12 +88,32 @@ fn emptied_disk_does_not_vote_while_a_server_with_data_is_known() {
     assert!(world.canon.iter().any(|(zxid, _)| *zxid == committed));
 }
 
-/// 2 was emptied, and 3 has lost the end of its log: only 1 is complete, and it lacks txns that 3 still has.
-#[test]
-fn without_a_quorum_of_complete_disks_the_best_history_wins_once_all_have_reported() {
+/// 2 was emptied, and 3 has this condition: only 1 is whole, and it lacks txns that 3 still has.
+fn stopped_with_one_whole_disk(condition: DiskCondition) -> (World, Zxid) {
     let (mut world, committed) = stopped_with_one_behind(9, None);
     world.nodes.get_mut(&id(2)).expect("a node").disk = Disk::blank();
-    world.nodes.get_mut(&id(3)).expect("a node").disk.mark_incomplete(IncompleteHistory::LOST);
+    world.nodes.get_mut(&id(3)).expect("a node").disk.state.condition = condition;
+    (world, committed)
+}
+
+#[test]
+fn members_wait_for_a_command_if_the_latest_txns_are_on_a_damaged_disk() {
+    for condition in [DiskCondition::Incomplete, DiskCondition::Damaged, DiskCondition::WrongTree] {
+        let (mut world, _) = stopped_with_one_whole_disk(condition);
+        ALL.into_iter().for_each(|n| world.start(id(n)));
+        world.run(30_000);
+        assert_eq!(world.leader(), None, "{condition}");
+        for n in ALL {
+            let reason = world.zab(id(n)).inspect().waiting.expect("a reason");
+            assert!(reason.contains("stop server 3, and run `quorate recover`"), "{reason}");
+        }
+    }
+}
+
+#[test]
+fn without_a_quorum_of_whole_disks_the_best_history_wins_once_all_have_reported() {
+    let (mut world, committed) = stopped_with_one_whole_disk(DiskCondition::Whole);
+    world.nodes.get_mut(&id(1)).expect("a node").disk.state.condition = DiskCondition::Damaged;
     world.start(id(1));
     world.start(id(2));
     world.run(10_000);
@@ -102,7 +122,8 @@ fn without_a_quorum_of_complete_disks_the_best_history_wins_once_all_have_report
     world.settle(&ALL, 20_000);
     assert_eq!(world.leader(), Some(id(3)));
     assert!(world.canon.iter().any(|(zxid, _)| *zxid == committed));
-    // From here on all disks are complete again, and any two of them are enough.
+    assert!(world.zab(id(3)).epochs().current > Epoch(1_000), "above every zxid that a client may have seen");
+    // From here on all disks are whole again, and any two of them are enough.
     world.crash(id(3), Crash::PowerLoss);
     world.settle(&[1, 2], 10_000);
 }

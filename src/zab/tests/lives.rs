@@ -8,7 +8,7 @@ use super::solo::{LINK, Solo, leading_two, zxid};
 use super::*;
 use crate::Vote;
 use crate::packet::{PrevTxn, QuorateExtension};
-use quorate_base::IncompleteHistory;
+use quorate_base::DiskCondition;
 
 #[test]
 fn divergent_log_loses_its_vote_before_the_snapshot_arrives() {
@@ -18,8 +18,8 @@ fn divergent_log_loses_its_vote_before_the_snapshot_arrives() {
     let anchor = Some(PrevTxn { zxid: zxid(1), checksum: 7 });
     solo.hear(Packet::Diff(zxid(1), anchor));
     assert_eq!(
-        solo.refusals,
-        [Some(IncompleteHistory { leader: id(3), epoch: Epoch(1) })],
+        solo.state.condition,
+        DiskCondition::Foreign { leader: id(3), epoch: Epoch(1) },
         "also after a restart"
     );
     solo.tell(Input::LinkUp { link: LINK, dialed: Some(id(3)) });
@@ -34,8 +34,14 @@ fn come_back(solo: &mut Solo, n: i64) {
     solo.now += TICK;
     let last = Zxid::new(Epoch(2), 0);
     let vote = Vote { leader: id(n), zxid: last, round: 9, epoch: 2 };
-    let notification =
-        Notification { state: PeerState::Looking, vote, version: 2, config: None, history: None };
+    let notification = Notification {
+        state: PeerState::Looking,
+        vote,
+        version: 2,
+        config: None,
+        history: None,
+        report: None,
+    };
     solo.tell(Input::Vote(id(n), notification));
     let link = LinkId(10);
     solo.tell(Input::LinkUp { link, dialed: None });
@@ -66,8 +72,14 @@ fn votes_from_before_a_restart_do_not_elect_a_leader() {
     let mut follow = |zxid: Zxid, epoch: i64| {
         for from in [2, 3] {
             let vote = Vote { leader: id(1), zxid, round: 1, epoch };
-            let notification =
-                Notification { state: PeerState::Following, vote, version: 2, config: None, history: None };
+            let notification = Notification {
+                state: PeerState::Following,
+                vote,
+                version: 2,
+                config: None,
+                history: None,
+                report: None,
+            };
             solo.tell(Input::Vote(id(from), notification));
         }
         solo.zab.status()

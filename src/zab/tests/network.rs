@@ -86,7 +86,8 @@ impl World {
         // -1 means that the server has no vote.
         if notification.state == PeerState::Looking && vote.leader == node && vote.zxid != Zxid::NONE {
             assert_eq!(vote.zxid, disk.last(), "s{node} votes with what is on its disk");
-            let epoch = if disk.is_complete() { disk.epochs.current } else { disk.last().epoch() };
+            let epoch =
+                if disk.state.condition.is_whole() { disk.epochs.current } else { disk.last().epoch() };
             assert_eq!(vote.epoch, i64::from(epoch.0), "s{node} votes with its epoch");
         }
         let mut bytes = BytesMut::new();

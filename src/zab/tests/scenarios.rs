@@ -405,8 +405,14 @@ fn late_voters_receive_the_established_epoch() {
         let zab = world.zab(id(n));
         let other = id(n % 3 + 1);
         let vote = Vote { leader: other, zxid: Zxid::ZERO, round: 1, epoch: 0 };
-        let notification =
-            Notification { state: PeerState::Looking, vote, version: 2, config: None, history: None };
+        let notification = Notification {
+            state: PeerState::Looking,
+            vote,
+            version: 2,
+            config: None,
+            history: None,
+            report: None,
+        };
         zab.step(now, Input::Vote(other, notification));
         let answer = zab.take_effects().into_iter().find_map(|effect| match effect {
             Effect::SendVote(to, answer) if to == other => Some(answer),

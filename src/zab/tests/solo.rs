@@ -10,7 +10,7 @@
 use super::*;
 use crate::Vote;
 use crate::packet::QuorateExtension;
-use quorate_base::{IncompleteHistory, SessionId, Write};
+use quorate_base::{DiskState, OldFiles, SessionId, Write};
 
 /// The link under test.
 pub(super) const LINK: LinkId = LinkId(1);
@@ -37,8 +37,10 @@ pub(super) struct Solo {
     pub(super) renewed: Vec<Millis>,
     pub(super) is_disk_hanging: bool,
     pub(super) log: Vec<(Zxid, Bytes)>,
-    /// Changes of the record that this disk's history is incomplete.
-    pub(super) refusals: Vec<Option<IncompleteHistory>>,
+    /// The stored state of the disk.
+    pub(super) state: DiskState,
+    /// What has happened to the files at each snapshot.
+    pub(super) old_files: Vec<OldFiles>,
     /// The positions from which the log was read.
     pub(super) log_reads: Vec<Zxid>,
     /// The size of the tree in a snapshot.
@@ -82,7 +84,8 @@ impl Solo {
             renewed: Vec::new(),
             is_disk_hanging: false,
             log: Vec::new(),
-            refusals: Vec::new(),
+            state: disk.state,
+            old_files: Vec::new(),
             log_reads: Vec::new(),
             tree_bytes: 0,
         };
@@ -111,7 +114,8 @@ impl Solo {
                     written = Some(seq);
                     match write {
                         Write::Append { zxid, txn } => self.log.push((zxid, txn)),
-                        Write::Incomplete(by) => self.refusals.push(by),
+                        Write::State(state) => self.state = state,
+                        Write::Replace { old, .. } => self.old_files.push(old),
                         _ => {}
                     }
                 }
@@ -165,7 +169,7 @@ impl Solo {
             let vote = Vote { leader: id(3), zxid: Zxid::ZERO, round: 1, epoch: 1 };
             self.tell(Input::Vote(
                 id(from),
-                Notification { state, vote, version: 2, config: None, history: None },
+                Notification { state, vote, version: 2, config: None, history: None, report: None },
             ));
         }
     }
@@ -177,8 +181,14 @@ impl Solo {
     /// Receives the vote of a voter that looks for a leader in round 1.
     pub(super) fn hear_vote(&mut self, from: i64, leader: i64, zxid: Zxid) {
         let vote = Vote { leader: id(leader), zxid, round: 1, epoch: zxid.epoch().0.into() };
-        let notification =
-            Notification { state: PeerState::Looking, vote, version: 2, config: None, history: None };
+        let notification = Notification {
+            state: PeerState::Looking,
+            vote,
+            version: 2,
+            config: None,
+            history: None,
+            report: None,
+        };
         self.tell(Input::Vote(id(from), notification));
     }
 

@@ -4,13 +4,20 @@
 //!
 //! See also: whole standbys with real sockets and clients (`tests/it`), under faults (`tests/sim`).
 
+use super::histories::{disk_of_history_1, lineage, recovered_at};
 use super::solo::{LINK, Solo, reconfig, zxid};
 use super::*;
+use crate::packet::QuorateExtension;
+use quorate_base::DiskCondition;
 
 /// Server 100, which follows an ensemble whose members it knows only by their addresses.
 fn standby() -> Solo {
+    standby_on(Disk::default())
+}
+
+fn standby_on(disk: Disk) -> Solo {
     let settings = Settings { id: id(100), source: Some(ensemble(&[-2, -3, -4], &[])), ..settings() };
-    Solo::with(settings, ensemble(&[100], &[]), Disk::default())
+    Solo::with(settings, ensemble(&[100], &[]), disk)
 }
 
 /// Connects to the source's members, of which only `leader` accepts, and returns the id in the first packet.
@@ -74,4 +81,27 @@ fn standby_with_the_id_of_a_member_does_not_serve() {
     synchronize(&mut solo, &ensemble(&[1, 2, 100], &[]));
     assert!(!solo.has_sent(|packet| matches!(packet, Packet::Ack(_))), "{:?}", solo.sent);
     assert_eq!(solo.dropped, [LINK]);
+}
+
+#[test]
+fn standby_keeps_its_data_if_the_source_does_not_continue_it() {
+    let snapshot = |counter| Packet::Snap { zxid: zxid(counter), body: Bytes::new() };
+    for (of_source, first, reason) in [
+        (Some(lineage(2, Origin::Empty)), snapshot(9), "has another history"),
+        (Some(lineage(2, recovered_at(zxid(1)))), snapshot(9), "without txns that this standby has"),
+        (None, snapshot(1), "lacks txns"),
+        (None, Packet::Trunc(zxid(1), None), "lacks txns"),
+    ] {
+        let mut solo = standby_on(disk_of_history_1(DiskCondition::Whole));
+        let before = solo.state;
+        connect(&mut solo, -3);
+        let mark = of_source.map(|_| QuorateExtension { lineage: of_source, ..QuorateExtension::default() });
+        solo.hear(Packet::LeaderInfo { epoch: Epoch(2), mark });
+        solo.hear(first);
+
+        let waiting = solo.zab.inspect().waiting.expect("a reason");
+        assert!(waiting.contains(reason) && waiting.contains("quorate promote --force"), "{waiting}");
+        assert_eq!((solo.installed, solo.state), (vec![], before));
+        assert_eq!(solo.zab.inspect().last_logged, zxid(2));
+    }
 }

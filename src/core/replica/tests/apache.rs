@@ -39,13 +39,14 @@ impl Member {
         let mut settings = settings();
         settings.ensemble = EnsembleConfig::parse(MEMBERS).expect("a membership");
         let now = Now { mono: Millis(1_000), wall_ms: WALL_MS };
-        let recovered = Recovered { may_vote: true, ..Recovered::default() };
+        let recovered = Recovered::default();
         let replica = Replica::new(now, settings, recovered, SEED).expect("it recovers");
         let mut member = Member { replica, now, effects: Vec::new() };
         member.step(Event::Tick);
         for (from, state) in [(2, PeerState::Following), (3, PeerState::Leading)] {
             let vote = Vote { leader: ServerId(3), zxid: Zxid::ZERO, round: 1, epoch: 1 };
-            let notification = Notification { state, vote, version: 2, config: None, history: None };
+            let notification =
+                Notification { state, vote, version: 2, config: None, history: None, report: None };
             member.step(Event::Zab(Input::Vote(ServerId(from), notification)));
         }
         member.step(Event::Zab(Input::LinkUp { link: LINK, dialed: Some(ServerId(3)) }));
@@ -122,7 +123,7 @@ fn fuzzy_snapshot_from_apache_leader_syncs_once_and_converges() {
     for effect in &member.effects {
         match effect {
             Effect::Dial(_) | Effect::DropLink(_) => panic!("the member fetches the tree again: {effect:?}"),
-            Effect::Write(_, Write::Replace { zxid, body, digest }) => {
+            Effect::Write(_, Write::Replace { zxid, body, digest, .. }) => {
                 snapshots.push((*zxid, *digest));
                 let stored = Tree::from_body(*zxid, body.clone(), Some((*zxid, *digest))).expect("a tree");
                 assert_eq!((stored.digest(), stored.digest_mismatch_count()), (trees[7].digest(), 0));

@@ -10,7 +10,7 @@ use quorate_zab::ServerState;
 /// Starts a server with an empty disk, and a token that lists all three servers.
 fn start_with_empty_disk(ensemble: &mut TestEnsemble, id: i64) {
     ensemble.logs.remove(&id);
-    ensemble.start(id, Recovered { may_vote: true, ..Recovered::default() });
+    ensemble.start(id, Recovered::default());
     let named: BTreeSet<ServerId> = (1..=3).map(ServerId).collect();
     ensemble.replicas.get_mut(&id).expect("it was started").defer_bootstrap_vote(Some(&named));
 }
@@ -70,7 +70,7 @@ fn two_lost_disks_elect_no_leader_and_sync_once_the_third_returns() {
     assert!(!txns.is_empty());
     ensemble.logs.insert(3, txns.clone());
     let epochs = Epochs { accepted: Epoch(1), current: Epoch(1) };
-    ensemble.start(3, Recovered { txns, epochs, may_vote: true, ..Recovered::default() });
+    ensemble.start(3, Recovered { txns, epochs, ..Recovered::default() });
     ensemble.wait_for_service();
     ensemble.assert_in_sync();
     assert!(matches!(ensemble.status(3), ServerState::Leading(_)), "it has the most recent data");

@@ -3,6 +3,7 @@
 use super::test_ensemble::{TestEnsemble, sync};
 use super::*;
 use crate::replica::event::RequestKind;
+use quorate_base::{DiskCondition, DiskState};
 use quorate_zab::{ForwardedRequest, Packet, ServerState};
 
 /// Behaviour 162: a client of a follower reads its own writes: its reads and pings wait for its earlier
@@ -153,7 +154,7 @@ fn with_observers() -> TestEnsemble {
         settings.ensemble = EnsembleConfig::parse(&(members + "version=0")).expect("a membership");
         settings.zab.observer_bytes_max = Some(1 << 20);
     });
-    ensemble.start(4, Recovered { may_vote: true, ..Recovered::default() });
+    ensemble.start(4, Recovered::default());
     ensemble.wait_for_service();
     let follower = ensemble.learners()[0];
     let sources = [3, 4].map(|id| ensemble.replicas[&id].inspect().zab.source);
@@ -242,7 +243,7 @@ fn leader_loss_closes_connections_but_keeps_sessions() {
     assert_eq!(ensemble.err(again, create(2, "/f", 0)), 0);
     // The old leader restarts with its log and catches up.
     let txns = ensemble.logs[&leader].clone();
-    ensemble.start(leader, Recovered { txns, may_vote: true, ..Recovered::default() });
+    ensemble.start(leader, Recovered { txns, ..Recovered::default() });
     ensemble.wait_for_service();
     let back = ensemble.client(leader);
     assert_eq!(ensemble.err(back, sync(1)), 0);
@@ -282,7 +283,7 @@ fn new_leader_reports_the_epoch_start_and_learners_their_applied_zxid() {
     let level = ensemble.connect(learner, again);
     assert_eq!(ensemble.take(level).len(), 41);
     // The start of an epoch is no txn, so a returning server is in sync once it has the missing txns.
-    ensemble.start(old, Recovered { txns: gone, may_vote: true, ..Recovered::default() });
+    ensemble.start(old, Recovered { txns: gone, ..Recovered::default() });
     ensemble.wait_for_service();
     ensemble.assert_in_sync();
 }
@@ -298,7 +299,13 @@ fn server_with_a_lost_disk_syncs_by_snapshot() {
         assert_eq!(ensemble.err(at, create(1, &format!("/n{number}"), 0)), 0);
     }
     ensemble.logs.remove(&server);
-    ensemble.start(server, Recovered { may_vote: false, ..Recovered::default() });
+    ensemble.start(
+        server,
+        Recovered {
+            state: DiskState { condition: DiskCondition::Empty, lineage: None },
+            ..Recovered::default()
+        },
+    );
     ensemble.wait_for_service();
     let back = ensemble.client(server);
     assert_eq!(ensemble.err(back, read(1, Op::Exists, "/n199", Watch::No)), 0);
@@ -320,7 +327,7 @@ fn small_lag_relative_to_the_tree_syncs_by_diff() {
         for xid in 3..203 {
             assert_eq!(ensemble.err(at, set_data(xid, "/", b"x", -1)), 0);
         }
-        ensemble.start(server, Recovered { txns, may_vote: true, ..Recovered::default() });
+        ensemble.start(server, Recovered { txns, ..Recovered::default() });
         ensemble.wait_for_service();
         ensemble.assert_in_sync();
         ensemble.trees_sent - sent
@@ -347,10 +354,12 @@ fn learner_with_a_digest_mismatch_stops_serving_and_resyncs() {
     let back = ensemble.client(server);
     assert_eq!(ensemble.err(back, read(1, Op::Exists, "/a", Watch::No)), 0);
     ensemble.assert_in_sync();
-    // Another mismatch soon after is only logged: the server must not spend all its time on fetching trees.
+    // After another mismatch it pauses first: it must not spend all its time on fetching trees.
     lose(&ensemble, server);
     assert_eq!(ensemble.err(at, create(3, "/c", 0)), 0);
-    assert!(matches!(ensemble.status(server), ServerState::Following(..)));
+    assert_eq!(ensemble.status(server), ServerState::Looking);
+    ensemble.wait_for_service();
+    ensemble.assert_in_sync();
 }
 
 #[test]

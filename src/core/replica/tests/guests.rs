@@ -18,7 +18,7 @@ fn with_guest(of_members: fn(&mut Settings)) -> TestEnsemble {
         (settings.zab.standing, settings.zab.observer) = (Standing::Guest, true);
         settings.timeouts.max = Millis(i32::MAX as u64);
     };
-    ensemble.start(GUEST, Recovered { may_vote: true, ..Recovered::default() });
+    ensemble.start(GUEST, Recovered::default());
     ensemble.wait_for_service();
     ensemble
 }

@@ -212,7 +212,7 @@ fn without_an_upgrade_ephemeral_nodes_are_refused_and_take_a_zxid() {
 #[test]
 fn standalone_server_has_no_local_sessions() {
     let settings = Settings { local_sessions: SessionMode::Local, ..settings() };
-    let mut server = TestServer::with(settings, Recovered { may_vote: true, ..Recovered::default() });
+    let mut server = TestServer::with(settings, Recovered::default());
     let id = server.client();
     assert_eq!(server.err(id, create(1, "/e", EPHEMERAL)), 0);
     assert_eq!(server.replica.inspect().session_count, 1);

@@ -116,7 +116,7 @@ const SEED: u64 = 59_587;
 
 impl TestServer {
     pub fn new() -> TestServer {
-        TestServer::with(settings(), Recovered { may_vote: true, ..Recovered::default() })
+        TestServer::with(settings(), Recovered::default())
     }
 
     pub fn with(settings: Settings, recovered: Recovered<Tree>) -> TestServer {

@@ -16,7 +16,7 @@ fn create_with_data(path: &str, data: &str) -> Bytes {
 
 /// Returns a server with the node `/a`, which has 5 bytes of data and a quota.
 fn server_with_quota(settings: Settings, limits: &str) -> (TestServer, ConnId) {
-    let mut server = TestServer::with(settings, Recovered { may_vote: true, ..Recovered::default() });
+    let mut server = TestServer::with(settings, Recovered::default());
     let id = server.client();
     for (path, data) in [
         ("/a", "12345"),

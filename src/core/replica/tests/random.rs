@@ -111,7 +111,7 @@ proptest! {
         }
         // A restart from the log gives the same tree.
         let before = server.replica.inspect();
-        let recovered = Recovered { txns: server.txns.clone(), may_vote: true, ..Recovered::default() };
+        let recovered = Recovered { txns: server.txns.clone(), ..Recovered::default() };
         let again = TestServer::with(settings(), recovered).replica.inspect();
         prop_assert_eq!((again.zxid, again.digest, again.node_count), (before.zxid, before.digest, before.node_count));
     }

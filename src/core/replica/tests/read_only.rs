@@ -116,7 +116,7 @@ fn read_only_mode_ends_when_a_leader_is_elected() {
     let conn = reader(&mut ensemble, left);
     let local = ensemble.session(conn);
     let txns = ensemble.logs[&leader].clone();
-    ensemble.start(leader, Recovered { txns, may_vote: true, ..Recovered::default() });
+    ensemble.start(leader, Recovered { txns, ..Recovered::default() });
     ensemble.wait_for_service();
     assert_eq!(ensemble.closed[&conn], CloseMode::Immediate);
     assert!(!ensemble.replicas[&left].inspect().is_read_only);
@@ -167,7 +167,7 @@ fn restarted(ensemble: &mut TestEnsemble, server: i64) {
     let txns = ensemble.logs[&server].clone();
     let epoch = txns.last().expect("the log has txns").0.epoch();
     let epochs = Epochs { accepted: epoch, current: epoch };
-    ensemble.start(server, Recovered { epochs, txns, may_vote: true, ..Recovered::default() });
+    ensemble.start(server, Recovered { epochs, txns, ..Recovered::default() });
 }
 
 #[test]

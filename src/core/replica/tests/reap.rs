@@ -7,7 +7,7 @@ const TTL: i32 = 5;
 
 fn server_with_reaping(reaping: Reaping) -> (TestServer, ConnId) {
     let settings = Settings { reaping, ..settings() };
-    let mut server = TestServer::with(settings, Recovered { may_vote: true, ..Recovered::default() });
+    let mut server = TestServer::with(settings, Recovered::default());
     let id = server.client();
     (server, id)
 }

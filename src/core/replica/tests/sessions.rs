@@ -110,7 +110,7 @@ fn client_with_a_later_zxid_is_closed_without_a_response() {
 fn client_ahead_of_its_guest_waits_briefly() {
     let mut settings = settings();
     settings.zab.standing = Standing::Guest;
-    let mut server = TestServer::with(settings, Recovered { may_vote: true, ..Recovered::default() });
+    let mut server = TestServer::with(settings, Recovered::default());
     let writer = server.client();
     let session = server.session(writer);
     let [soon, never, gone] = [2, 1 << 34, 2].map(|seen| {
@@ -279,7 +279,7 @@ fn restart_keeps_sessions_nodes_and_zxids() {
     assert_eq!(server.err(id, create(1, "/e", 1)), 0);
     assert_eq!(server.err(id, create(1, "/e", 1)), -110);
     let before = server.replica.inspect();
-    let recovered = Recovered { txns: server.txns.clone(), may_vote: true, ..Recovered::default() };
+    let recovered = Recovered { txns: server.txns.clone(), ..Recovered::default() };
     let mut server = TestServer::with(settings(), recovered);
     let after = server.replica.inspect();
     assert_eq!((after.zxid, after.digest, after.session_count), (before.zxid, before.digest, 1));
@@ -298,7 +298,7 @@ fn orphaned_ephemerals_are_deleted_by_a_close_session_txn() {
     assert_eq!(server.err(id, create(1, "/e", 1)), 0);
     // A log that lacks the txn of the session's creation, as faults of other servers may have left it.
     let txns = server.txns[1..].to_vec();
-    let mut server = TestServer::with(settings(), Recovered { txns, may_vote: true, ..Recovered::default() });
+    let mut server = TestServer::with(settings(), Recovered { txns, ..Recovered::default() });
     let txn = last_txn(&server);
     assert_eq!(txn.header.session, session);
     assert_eq!(txn.body, crate::tree::TxnBody::CloseSession { paths: vec!["/e".to_owned()] });
@@ -308,7 +308,7 @@ fn orphaned_ephemerals_are_deleted_by_a_close_session_txn() {
 
 #[test]
 fn closed_session_id_is_not_reused_after_the_clock_goes_back() {
-    let later = Recovered { may_vote: true, ..Recovered::default() };
+    let later = Recovered::default();
     let mut server = TestServer::at(WALL_MS + 40 * 86_400_000, settings(), later);
     let (gone, last) = (server.client(), server.client());
     let ids = [gone, last].map(|id| server.session(id));
@@ -320,7 +320,7 @@ fn closed_session_id_is_not_reused_after_the_clock_goes_back() {
     server.now.wall_ms += 10;
     server.frames(last, [empty_request(1, Op::CloseSession)]);
     let txns = server.txns.iter().filter(|(zxid, _)| *zxid > snapshot.zxid).cloned().collect();
-    let recovered = Recovered { snapshot: Some(snapshot), txns, may_vote: true, ..Recovered::default() };
+    let recovered = Recovered { snapshot: Some(snapshot), txns, ..Recovered::default() };
     let mut again = TestServer::at(WALL_MS, settings(), recovered);
     let conn = again.client();
     assert!(
@@ -360,7 +360,8 @@ fn restored_snapshot_is_served_once_durable_and_zxids_continue() {
     let drops =
         |effect: &Effect| *effect == Effect::SendToClient(id, ConnectionMessage::Close(CloseMode::Immediate));
     assert!(effects.iter().any(drops));
-    let Some(Effect::Write(written, Write::Replace { zxid, .. })) = effects.last() else {
+    let replaces = |effect: &&Effect| matches!(effect, Effect::Write(_, Write::Replace { .. }));
+    let Some(Effect::Write(written, Write::Replace { zxid, .. })) = effects.iter().find(replaces) else {
         panic!("no write of the snapshot: {effects:?}")
     };
     assert_eq!(*zxid, seen.next());

@@ -78,7 +78,7 @@ impl TestEnsemble {
             lagging: None,
             change,
         };
-        (1..=3).for_each(|id| ensemble.start(id, Recovered { may_vote: true, ..Recovered::default() }));
+        (1..=3).for_each(|id| ensemble.start(id, Recovered::default()));
         ensemble.wait_for_service();
         ensemble
     }
@@ -186,7 +186,7 @@ impl TestEnsemble {
                     Write::Epochs(_)
                     | Write::Replace { .. }
                     | Write::Ensemble { .. }
-                    | Write::Incomplete(_)
+                    | Write::State(_)
                     | Write::Source(_) => {}
                 }
                 self.queue.push_back((id, Event::Zab(Input::Synced(seq))));

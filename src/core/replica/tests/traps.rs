@@ -299,7 +299,7 @@ fn null_acl_or_auth_scheme_without_identities_is_rejected() {
 fn required_authentication_closes_unauthenticated_clients() {
     let mut settings = settings();
     settings.clients.schemes.required = vec!["digest".to_owned()];
-    let mut server = TestServer::with(settings, Recovered { may_vote: true, ..Recovered::default() });
+    let mut server = TestServer::with(settings, Recovered::default());
     let unknown = request(1, Op::Create, |_| {}).slice(..4).into_iter().chain(77_i32.to_be_bytes()).collect();
     let cut = create(1, "/n", 0).slice(..12);
     let ip = request(-4, Op::Auth, |writer| {
@@ -361,7 +361,7 @@ fn version_is_compared_literally_and_wraps_around() {
     let TxnBody::SetData(set) = txn.body else { panic!("the last txn sets data") };
     txn.body = TxnBody::SetData(SetDataTxn { version: i32::MAX, ..set });
     *last = Txn { digest: None, ..txn }.to_bytes();
-    let mut server = TestServer::with(settings(), Recovered { txns, may_vote: true, ..Recovered::default() });
+    let mut server = TestServer::with(settings(), Recovered { txns, ..Recovered::default() });
     let id = server.client();
     assert_eq!(stat(&mut server, id, "/n").version, i32::MAX);
     assert_eq!(server.request_one(id, set_data(1, "/n", b"d", i32::MAX)).stat().version, i32::MIN);

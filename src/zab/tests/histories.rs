@@ -1,0 +1,94 @@
+//! Histories with ids: which files a snapshot deletes, and what a server does when it hears of a later history.
+//!
+//! In: one server, and the lineages of its peers. Out: its stored state, its role, and the fate of its files.
+//!
+//! See also: histories without ids (`lives`), whole ensembles (`tests/sim`).
+
+use super::solo::{LINK, Solo, leading_two, zxid};
+use super::*;
+use crate::Vote;
+use crate::packet::QuorateExtension;
+use crate::vote::{PeerReport, PeerRole};
+use quorate_base::{DiskCondition, DiskState, DiskSummary, OldFiles};
+
+pub(super) fn lineage(id: u64, origin: Origin) -> Lineage {
+    Lineage { id: HistoryId(id), epoch: Epoch(0), origin }
+}
+
+/// The origin of a history that was recovered from history 1 at this txn.
+pub(super) fn recovered_at(zxid: Zxid) -> Origin {
+    Origin::Recovery(Branch { predecessor: Some(HistoryId(1)), zxid })
+}
+
+/// A disk with two txns of history 1.
+pub(super) fn disk_of_history_1(condition: DiskCondition) -> Disk {
+    let mut disk = Disk::default();
+    (disk.epochs.accepted, disk.epochs.current) = (Epoch(1), Epoch(1));
+    disk.log.extend([1, 2].map(|counter| (zxid(counter), txn(zxid(counter), 5, b"x"))));
+    disk.state = DiskState { condition, lineage: Some(lineage(1, Origin::Empty)) };
+    disk
+}
+
+#[test]
+fn snapshot_deletes_only_files_that_its_history_continues() {
+    let (same, other) = (Some(lineage(1, Origin::Empty)), Some(lineage(2, Origin::Empty)));
+    for (condition, of_leader, expected) in [
+        (DiskCondition::Whole, same, OldFiles::Deleted),
+        (DiskCondition::Whole, Some(lineage(2, recovered_at(zxid(2)))), OldFiles::Deleted),
+        (DiskCondition::Whole, Some(lineage(2, recovered_at(zxid(1)))), OldFiles::Replaced),
+        (DiskCondition::Whole, other, OldFiles::Replaced),
+        (DiskCondition::Whole, None, OldFiles::Superseded),
+        (DiskCondition::WrongTree, same, OldFiles::Replaced),
+        (DiskCondition::Damaged, same, OldFiles::Damaged),
+    ] {
+        let mut solo = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk_of_history_1(condition));
+        solo.follow(Some(QuorateExtension { lineage: of_leader, ..QuorateExtension::default() }));
+        solo.hear(Packet::Snap { zxid: zxid(9), body: Bytes::new() });
+        assert_eq!(solo.old_files, [expected], "{condition} under {of_leader:?}");
+        assert_eq!(solo.state.lineage, of_leader);
+    }
+}
+
+#[test]
+fn disk_that_is_not_whole_is_not_counted_and_gets_no_txns() {
+    for condition in [DiskCondition::Incomplete, DiskCondition::Damaged, DiskCondition::WrongTree] {
+        let mut solo = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk_of_history_1(condition));
+        solo.follow(None);
+        assert_eq!(solo.sent.last(), Some(&Packet::AckEpoch { current: None, last: Zxid::NONE }));
+        solo.hear(Packet::Diff(zxid(2), None));
+        assert_eq!((solo.dropped, solo.state.condition), (vec![LINK], condition));
+    }
+}
+
+#[test]
+fn leader_that_hears_of_a_recovery_from_its_history_gives_up_its_vote() {
+    for (is_successor, expected) in [(true, ServerState::Looking), (false, ServerState::Leading(Epoch(2)))] {
+        let mut solo = leading_two();
+        let own = solo.state.lineage.expect("a leader names its history");
+        let predecessor = Some(if is_successor { own.id } else { HistoryId(!own.id.0) });
+        let origin = Origin::Recovery(Branch { predecessor, zxid: Zxid::ZERO });
+        let report = PeerReport {
+            role: PeerRole::Member,
+            disk: DiskSummary { condition: DiskCondition::Whole, epoch: Epoch(1_002), last: Zxid::ZERO },
+            lineage: Some(Lineage { epoch: Epoch(1_001), ..lineage(2, origin) }),
+            proposed: None,
+        };
+        let vote = Vote { leader: id(3), zxid: Zxid::ZERO, round: 1, epoch: 1_002 };
+        let (state, report) = (PeerState::Looking, Some(Box::new(report)));
+        solo.tell(Input::Vote(
+            id(3),
+            Notification { state, vote, version: 2, config: None, history: None, report },
+        ));
+        assert_eq!((solo.zab.status(), solo.state.condition.is_whole()), (expected, !is_successor));
+    }
+}
+
+#[test]
+fn new_connection_gets_the_current_role() {
+    let mut solo = leading_two();
+    solo.votes.clear();
+    solo.tell(Input::PeerConnected(id(3)));
+    let [(to, sent)] = &solo.votes[..] else { panic!("{:?}", solo.votes) };
+    assert_eq!((*to, sent.state), (id(3), PeerState::Leading));
+    assert_eq!(sent.report.as_ref().and_then(|report| report.lineage), solo.state.lineage);
+}
