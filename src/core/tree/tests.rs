@@ -321,7 +321,9 @@ fn fuzzy(states: &[Tree], start: usize, mut steps: impl Iterator<Item = usize>) 
 
 /// The txns that create these nodes.
 fn creations(paths: &[&str]) -> Vec<Txn> {
-    let create = |path: &&str| (1, ClientOp::Create((*path).to_owned(), CreateKind::Create, None, 31));
+    let create = |path: &&str| {
+        (1, ClientOp::Create((*path).to_owned(), CreateKind::Create { ephemeral: false }, None, 31))
+    };
     history(&[(1, ClientOp::Open)].into_iter().chain(paths.iter().map(create)).collect::<Vec<_>>()).0
 }
 
@@ -335,7 +337,7 @@ fn tree_of_another_history_is_no_continuation() {
 #[test]
 fn missing_txn_fails_the_verification() {
     let mut txns: Vec<_> =
-        creations(&["/a", "/b", "/c"]).iter().map(|txn| (txn.header.zxid, txn.encode())).collect();
+        creations(&["/a", "/b", "/c"]).iter().map(|txn| (txn.header.zxid, txn.to_bytes())).collect();
     assert_eq!(Tree::verify(None, &txns), Ok(()));
     txns.remove(txns.len() - 2);
     assert!(Tree::verify(None, &txns).is_err_and(|error| error.contains("has the digest")));
