@@ -25,7 +25,7 @@ use quorate_zab::Standing;
 
 /// How long a client waits for a renewal of the lease, or on a guest for the txns that it has seen. A server that is in
 /// sync needs a fraction of this.
-const ADMISSION_TIMEOUT: Millis = Millis(1_000);
+pub(super) const ADMISSION_TIMEOUT: Millis = Millis(1_000);
 
 impl Replica {
     /// Handles a connect request.

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+use super::client_sessions::ADMISSION_TIMEOUT;
 use super::machine::Replica;
 use quorate_base::{ConnId, Millis, Now};
 use quorate_zab::LeaseKind;
@@ -96,6 +97,8 @@ pub(super) struct LeaseRenewer {
     due: Millis,
     /// The time of the event loop's last step.
     last_step: Millis,
+    /// When the current role began.
+    role_started: Millis,
 }
 
 impl LeaseRenewer {
@@ -109,6 +112,7 @@ impl LeaseRenewer {
             pending,
             due: NEVER,
             last_step: Millis(0),
+            role_started: Millis(0),
         }
     }
 
@@ -161,7 +165,7 @@ impl LeaseRenewer {
 impl Replica {
     /// Renews the lease at once in a role that has just begun.
     pub(super) fn start_lease(&mut self, now: Now) {
-        (self.lease.is_revoked, self.lease.due) = (false, now.mono);
+        (self.lease.is_revoked, self.lease.due, self.lease.role_started) = (false, now.mono, now.mono);
         self.limit_lease();
 
         // Clients survive a promotion, and the new leader has not heard of their traffic.
@@ -215,9 +219,12 @@ impl Replica {
         self.admit_deferred_clients(now);
     }
 
-    /// Returns whether this server has a role in which it serves, but no lease for it.
+    /// Returns whether this server has a role in which it serves, but no lease for it. The first renewal of a role
+    /// may take as long as clients wait for it.
     pub(super) fn has_lease_lapsed(&self) -> bool {
-        self.status.current().is_serving() && self.service.lease.has_lapsed(self.lease.last_step)
+        let now = self.lease.last_step;
+        let is_starting = now < self.lease.role_started + ADMISSION_TIMEOUT;
+        self.status.current().is_serving() && !is_starting && self.service.lease.has_lapsed(now)
     }
 
     /// Stops all answers at once, since the tree is wrong. A standalone server has no other tree, and continues.
