@@ -319,6 +319,21 @@ fn observer_requests_are_forwarded_and_replies_keep_their_order() {
     assert_eq!(solo.sent, vec![Packet::Pong { zxid: zxid(1), touched: vec![(theirs, 4_000)] }]);
 }
 
+/// The sync may renew the observer's lease.
+#[test]
+fn master_reports_the_touches_of_an_observer_before_its_sync() {
+    let mut solo = master(1, zxid(1), greeting(MemberRole::Observer));
+    solo.observer_says(Packet::Ack(zxid(0)));
+    solo.informed();
+    let (session, body, identities) = (SessionId::NONE, Bytes::new(), vec![]);
+    let packets = [
+        Packet::Pong { zxid: Zxid::NONE, touched: vec![(SessionId(8), 4_000)] },
+        Packet::Request(ForwardedRequest { session, cxid: 0, op: 9, body, identities }),
+    ];
+    packets.iter().for_each(|packet| solo.observer_says(packet.clone()));
+    assert_eq!(solo.sent, packets);
+}
+
 /// The observer synced from a faster member before.
 #[test]
 fn observer_that_is_ahead_waits_and_loses_nothing() {

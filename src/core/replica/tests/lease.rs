@@ -138,3 +138,26 @@ fn revoked_lease_is_not_renewed_in_the_same_role() {
     let conn = ensemble.client(server);
     assert!(is_answered(&mut ensemble, conn));
 }
+
+#[test]
+fn lease_is_unlimited_only_while_a_server_is_a_quorum_by_itself() {
+    let mut ensemble = TestEnsemble::with(|settings| settings.zab.standalone_enabled = false);
+    let (leader, others) = (ensemble.leader(), ensemble.learners());
+    let (conn, service) = (ensemble.client(leader), ensemble.replicas[&leader].service());
+    assert_eq!(ensemble.err(conn, auth("super:test")), 0);
+    let set_role = |role: &str| {
+        let line = |id: &i64| format!("server.{id}=h{id}:2888:3888:{role};2181");
+        let joining = others.iter().map(line).collect::<Vec<_>>().join(",");
+        request(1, Op::Reconfig, |writer| {
+            writer.string(&joining).buffer(None).buffer(None).i64(-1);
+        })
+    };
+    let much_later = ensemble.now.mono + Millis(60_000);
+
+    assert_eq!(ensemble.err(conn, set_role("observer")), 0);
+    ensemble.wait(3_000);
+    assert!(!service.lease.has_lapsed(much_later));
+    assert_eq!(ensemble.err(conn, set_role("participant")), 0);
+    assert!(service.lease.has_lapsed(much_later), "before the next renewal");
+    assert!(is_answered(&mut ensemble, conn));
+}
