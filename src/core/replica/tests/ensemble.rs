@@ -394,7 +394,6 @@ fn learner_gets_the_reply_to_a_sync_between_the_commits_of_its_writes() {
             (ensemble.leader(), ensemble.learners()[0], ensemble.learners()[1]);
         let at = ensemble.client(learner);
         let session = ensemble.session(at);
-        ensemble.wait(700); // the learner renews its lease, and needs no further sync for a while
         let link_to = |id: i64| ensemble.links.iter().find(|(_, far)| far.0 == id).expect("a link").0.1;
         let (link, successor_link) = (link_to(learner), link_to(successor));
         if is_deferred {
@@ -417,7 +416,9 @@ fn learner_gets_the_reply_to_a_sync_between_the_commits_of_its_writes() {
             Packet::Sync => Some("sync"),
             _ => None,
         });
-        assert_eq!(replies.collect::<Vec<_>>(), ["commit", "sync", "commit", "sync"], "{is_deferred}");
+        // Later syncs renew the lease of the learner.
+        let replies: Vec<_> = replies.take(4).collect();
+        assert_eq!(replies, ["commit", "sync", "commit", "sync"], "{is_deferred}");
     }
 }
 
