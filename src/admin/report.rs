@@ -25,6 +25,10 @@ pub struct MemberDocument {
     /// `Leader`, `Follower`, `Observer` or `Looking`.
     pub role: String,
     pub serving: bool,
+    /// Why it does not serve, with the remedy; `None` if it only waits for an election or a synchronization.
+    pub waiting: Option<String>,
+    /// `None` if the history on its disk has no id.
+    pub history: Option<HistoryReport>,
     pub draining: bool,
     pub leader_id: Option<i64>,
     pub epoch: u32,
@@ -75,6 +79,16 @@ pub struct SyncedServer {
     pub lag: u64,
 }
 
+/// The identity of the history on a disk.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct HistoryReport {
+    pub id: String,
+    /// After a recovery or a promotion: the id of the earlier history, and the last txn that both have.
+    pub predecessor: Option<String>,
+    pub branch_zxid: Option<String>,
+}
+
 /// The leader that refuses the history of this server.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -113,6 +127,13 @@ pub struct DiskReport {
     pub complete: Option<bool>,
     /// Voters that do not reply, but whose disks may have the txns that this one lacks.
     pub missing_voters: Option<Vec<i64>>,
+    /// The name of its `DiskCondition`.
+    pub condition: Option<String>,
+    /// Whether all voters have reported, and only `quorate recover` lets them continue.
+    pub needs_recovery: bool,
+    /// Copies of replaced or damaged data that it keeps, and their size.
+    pub set_aside_copies: u64,
+    pub set_aside_bytes: u64,
     pub free_bytes: Option<u64>,
     pub reserve_bytes: Option<u64>,
 }
@@ -146,7 +167,7 @@ pub struct SourceReport {
     pub lag: u64,
     /// Time since it last had all of them; `None` if it has not had them since its start.
     pub age_seconds: Option<u64>,
-    /// Why it cannot connect to each member.
+    /// Why it cannot connect to each member, or why it has stopped following.
     pub errors: Vec<String>,
     /// One sentence for each setting that differs.
     pub differences: Vec<String>,

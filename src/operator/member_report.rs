@@ -50,6 +50,8 @@ pub struct MemberReport {
     /// The certificates of each kind of port with TLS.
     pub certificates: Vec<PortCertificate>,
     pub disk: DiskState,
+    /// Whether all voters have reported, and only a recovery lets them continue.
+    pub needs_recovery: bool,
     /// `None` unless the server follows another ensemble, or has followed one.
     pub source: Option<SourceReport>,
 }
@@ -111,6 +113,7 @@ impl MemberReport {
 
         Ok(MemberReport {
             disk: disk_state(&document, start, &members),
+            needs_recovery: document.disk.needs_recovery,
             ensemble_id: document.ensemble_id,
             incarnation: document.incarnation,
             id: ServerId(document.id),

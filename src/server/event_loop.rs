@@ -188,7 +188,9 @@ impl EventLoop {
             }
             LoopRequest::Snapshot(reply) => match self.replica.snapshot_now() {
                 Some(image) => self.executor.take_snapshot(image, Some(reply)),
-                None => drop(reply.send(Err("another snapshot is being written".to_owned()))),
+                None => drop(reply.send(Err(
+                    "another snapshot is being written, or this tree is known to be wrong".to_owned(),
+                ))),
             },
             LoopRequest::Restore(last, body, reply) => {
                 let restored = self.replica.restore(clock::now(), last, body).inspect(|_| {

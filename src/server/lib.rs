@@ -32,6 +32,7 @@ mod peer_transports;
 pub mod recovery;
 mod reload;
 mod replication_timer;
+mod set_aside_monitor;
 mod settings;
 mod signals;
 mod source_monitor;

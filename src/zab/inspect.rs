@@ -74,6 +74,8 @@ pub struct ZabStatus {
     pub lineage: Option<Lineage>,
     /// Why this server does not serve, with the remedy; `None` if it only waits for an election or a synchronization.
     pub waiting: Option<String>,
+    /// Whether all voters have reported, and only an administrator may decide which disk continues.
+    pub needs_recovery: bool,
     /// The leader that this server cannot join with the history on its disk.
     pub refusal: Option<LeaderEpoch>,
     /// Whether the disk has everything that this server has acknowledged; a voter whose disk is empty or incomplete has
@@ -119,6 +121,7 @@ impl ZabStatus {
             disk: ctx.disk_summary(),
             lineage: ctx.disk.lineage(),
             waiting: ctx.waiting_reason(),
+            needs_recovery: ctx.needs_recovery(),
             refusal: ctx.refusal(),
             has_vote: ctx.has_vote() || !ctx.is_voter(),
             missing: ctx.recovery.missing(),

@@ -153,6 +153,12 @@ impl ZabContext {
         next_epoch(highest).min(Epoch::MAX)
     }
 
+    /// Whether only `quorate recover` lets the ensemble continue.
+    pub(super) fn needs_recovery(&self) -> bool {
+        matches!(self.recovery.phase, RecoveryPhase::AwaitingCommand(Some(_)))
+            || self.is_alone() && !self.disk.is_usable()
+    }
+
     /// Why the members wait instead of electing a leader, with the remedy; `None` if they do not.
     pub(super) fn recovery_reason(&self) -> Option<String> {
         let own = match self.disk.is_whole() {

@@ -105,6 +105,10 @@ pub struct ServerInfo {
     pub disk_is_low: bool,
     /// The leader that refuses its history, and that leader's epoch.
     pub refused_by: Option<(ServerId, Epoch)>,
+    /// Why it does not serve, with the remedy.
+    pub waiting: Option<String>,
+    /// The size of the data that it has set aside, in bytes.
+    pub set_aside_bytes: Option<u64>,
     /// The membership that it reports; without members for a standalone server.
     pub ensemble: Option<EnsembleConfig>,
     /// Words that `4lw.commands.whitelist` does not contain.
@@ -178,6 +182,7 @@ impl ServerInfo {
         let number = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
         if word == "mntr" {
             self.disk_free_bytes = number("zk_disk_free_bytes\t");
+            self.set_aside_bytes = number("zk_disk_set_aside_bytes\t").filter(|bytes| *bytes > 0);
             self.disk_is_low = number("zk_disk_room\t").is_some_and(|room| room > 0);
             return;
         }
@@ -213,6 +218,8 @@ impl ServerInfo {
             disk_free_bytes: report.disk.free_bytes,
             disk_is_low: report.disk.room.as_ref().is_some_and(|room| room != "Enough"),
             refused_by: report.refused_by.as_ref().map(|by| (ServerId(by.leader_id), Epoch(by.epoch))),
+            waiting: report.waiting.clone(),
+            set_aside_bytes: Some(report.disk.set_aside_bytes).filter(|bytes| *bytes > 0),
             ensemble: Some(ensemble),
             ..ServerInfo::default()
         })
@@ -249,6 +256,8 @@ impl ServerInfo {
             disk_free_bytes: report.disk_free_bytes.or(own.disk_free_bytes),
             disk_is_low: own.disk_is_low || report.disk_is_low,
             refused_by: report.refused_by.or(own.refused_by),
+            waiting: report.waiting,
+            set_aside_bytes: report.set_aside_bytes.or(own.set_aside_bytes),
             ensemble: report.ensemble.or(own.ensemble),
             ..own
         };

@@ -26,7 +26,7 @@ pub fn text(survey: &EnsembleOverview) -> String {
     let lines: Vec<[String; 10]> =
         std::iter::once(head).chain(survey.rows.iter().map(|row| cells(survey, row))).collect();
     let table = table(&lines);
-    let notes = notes(survey).into_iter().map(|note| format!("{note}\n"));
+    let notes = remarks(survey).chain(notes(survey)).map(|note| format!("{note}\n"));
     format!("{table}\n{}{}", summary(survey), notes.collect::<String>())
 }
 
@@ -126,6 +126,17 @@ fn summary(survey: &EnsembleOverview) -> String {
     }
 }
 
+/// Returns a line for each server that waits for an administrator, and for each that keeps replaced data.
+fn remarks(survey: &EnsembleOverview) -> impl Iterator<Item = String> {
+    survey.rows.iter().flat_map(|row| {
+        let info = &row.answer.info;
+        let kept = info
+            .set_aside_bytes
+            .map(|bytes| format!("keeps {} of data that was set aside, see its log", size(bytes)));
+        info.waiting.clone().into_iter().chain(kept).map(|text| format!("{}: {text}", address(row)))
+    })
+}
+
 /// Returns a line for each set of disabled four-letter words, with the servers whose disk space is unknown because of
 /// them.
 fn notes(survey: &EnsembleOverview) -> Vec<String> {
@@ -154,6 +165,7 @@ pub fn json(survey: &EnsembleOverview) -> Value {
             "address": address(row),
             "serves": row.serves(),
             "error": error(survey, row),
+            "waiting": info.waiting,
             "role": info.role.map(Role::name),
             "version": info.version,
             "epoch": epoch(survey, row),
@@ -163,6 +175,7 @@ pub fn json(survey: &EnsembleOverview) -> Value {
             "disk": {
                 "freeBytes": info.disk_free_bytes,
                 "usedBytes": info.disk_used_bytes,
+                "setAsideBytes": info.set_aside_bytes.unwrap_or(0),
                 "isNearlyFull": info.disk_is_low,
             },
             "notAllowed": info.not_allowed,
@@ -189,6 +202,7 @@ mod tests {
         info.not_allowed = vec!["conf"];
         let info = &mut survey.rows[2].answer.info;
         (info.connections, info.disk_free_bytes) = (Some(12), Some(77 << 30));
+        info.set_aside_bytes = Some(3 << 20);
         let want = "\
 ID  ADDRESS  ROLE      VERSION          EPOCH  LAST ZXID    LAG  CONNECTIONS  DISK         STATE
 1   a:2181   follower  zookeeper 3.9.5  -      0x100000002  3    -            -            serves
@@ -196,6 +210,7 @@ ID  ADDRESS  ROLE      VERSION          EPOCH  LAST ZXID    LAG  CONNECTIONS  DI
 3   c:2181   leader    -                -      0x100000005  0    12           77 GiB free  serves
 
 quorum: 2 of 3 voters up, 3 leads
+c:2181: keeps 3.0 MiB of data that was set aside, see its log
 disk space unknown for a:2181: 4lw.commands.whitelist does not contain conf
 ";
         assert_eq!(text(&survey), want);

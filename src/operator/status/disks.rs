@@ -3,7 +3,7 @@
 //! Invariants:
 //! * no message recommends to delete a disk: while one disk is incomplete, another may have the only copy of the data.
 //!
-//! See also: the election of a leader by servers without a vote (the server's `zab::recovery_vote`).
+//! See also: the election of a leader by servers without a vote (the server's `zab::recovery`).
 
 use std::collections::BTreeSet;
 
@@ -23,6 +23,7 @@ pub(super) fn condition(view: &EnsembleView<'_>) -> NewCondition {
 
     let (code, outlook) = match view.leader {
         Some(leader) => ("FillingDisks", format!(" until leader {} has filled their disks", leader.id)),
+        None if needs_recovery(view) => ("RecoveryNeeded", format!("; {}", recovery_advice(view))),
         None if awaited_voters(view).is_empty() => {
             let text = "; all voters are reachable, and the latest history among them will be used";
             ("FillingDisks", text.to_owned())
@@ -52,6 +53,18 @@ fn awaited_voters(view: &EnsembleView<'_>) -> BTreeSet<ServerId> {
     awaited.copied().collect()
 }
 
+/// Returns whether the voters have compared their disks, and wait for an administrator.
+fn needs_recovery(view: &EnsembleView<'_>) -> bool {
+    view.reports.values().any(|report| report.needs_recovery)
+}
+
+fn recovery_advice(view: &EnsembleView<'_>) -> String {
+    format!(
+        "the latest txns are on a disk that is not whole: keep every PVC, and run `kubectl quorate recover {}`",
+        view.desired.name
+    )
+}
+
 /// Returns a message with the voters that may have the data, the reason why each is absent, and the remedy.
 fn way_out(view: &EnsembleView<'_>) -> String {
     let describe = |id: &ServerId| match absence(view, *id) {
@@ -68,11 +81,12 @@ fn way_out(view: &EnsembleView<'_>) -> String {
 }
 
 /// Returns whether the quorum may return by itself: enough voters have complete disks, or all voters have reported their disks
-/// and one of them has data.
+/// and one of them may continue.
 pub(super) fn can_return(view: &EnsembleView<'_>) -> bool {
     let voters = view.members.voters().count();
     let has_data = view.reports.values().any(|report| report.last_zxid > Zxid::ZERO);
-    voters - incomplete_disks(view).len() > voters / 2 || (awaited_voters(view).is_empty() && has_data)
+    let may_continue = has_data && awaited_voters(view).is_empty() && !needs_recovery(view);
+    voters - incomplete_disks(view).len() > voters / 2 || may_continue
 }
 
 /// Returns a message with the causes of a lost quorum.
@@ -87,6 +101,8 @@ pub(super) fn quorum_lost_message(view: &EnsembleView<'_>) -> String {
     if !incomplete.is_empty() && !awaited_voters(view).is_empty() {
         let way_out = way_out(view);
         text = format!("{text}; the disks of servers {incomplete} are empty or incomplete, and {way_out}");
+    } else if needs_recovery(view) {
+        text = format!("{text}; {}", recovery_advice(view));
     } else if view.observed.nodes.values().any(|node| *node != NodeReadiness::Ready) {
         text = format!(
             "{text}; if their disks are lost for good, run `kubectl quorate recover {}`",

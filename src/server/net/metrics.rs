@@ -266,6 +266,8 @@ fn gauges(report: &StatusReport, stats: &ServerStats, connections: usize) -> Vec
         Metric::gauge("local_sessions", report.replica.local_session_count as u64),
         Metric::gauge("disk_free_bytes", stats.disk_free.value()),
         Metric::gauge("disk_reserve_bytes", stats.disk_reserve.value()),
+        Metric::gauge("disk_set_aside_copies", stats.set_aside_copies.value()),
+        Metric::gauge("disk_set_aside_bytes", stats.set_aside_bytes.value()),
         Metric::gauge("disk_incomplete", u64::from(!report.replica.zab.has_vote)),
         Metric::gauge("disk_room", report.replica.disk_space as u64), // 0: accepts everything, 1: no writes of clients, 2: no session changes
         Metric::gauge("open_file_descriptor_count", descriptors.open),

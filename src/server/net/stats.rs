@@ -183,6 +183,9 @@ others {
     disk_free: Gauge,
     /// Bytes of that disk that are reserved for accepted txns.
     disk_reserve: Gauge,
+    /// Copies of replaced or damaged data on the disks, and their size.
+    set_aside_copies: Gauge,
+    set_aside_bytes: Gauge,
 }
 }
 

@@ -60,3 +60,14 @@ fn empty_disks_do_not_stall_once_every_voter_responds() {
     assert_eq!(scene.says("QuorumLost"), pair("True", "VotersRestarting"));
     assert_eq!(scene.says("Stalled"), pair("False", "NotStalled"));
 }
+
+#[test]
+fn voters_that_wait_for_a_command_name_it() {
+    let mut scene = StatusFixture::settled();
+    scene.lose_leader();
+    ["main-0", "main-1"].iter().for_each(|pod| lose_data(&mut scene, pod, &[]));
+    scene.observed.reports.values_mut().for_each(|report| report.needs_recovery = true);
+    assert_eq!(scene.says("DisksComplete"), pair("False", "RecoveryNeeded"));
+    assert_eq!(scene.says("QuorumLost"), pair("True", "VotersUnrecoverable"));
+    assert!(scene.condition("QuorumLost").message.contains("kubectl quorate recover main"));
+}

@@ -210,6 +210,7 @@ impl StatusFixture {
         };
 
         let report = MemberReport {
+            needs_recovery: false,
             ensemble_id: Some(view.identity.ensemble_id.clone()),
             incarnation: Some(format!("disk-{ordinal}")),
             id: desired.id(Pool::Voters, ordinal),

@@ -364,23 +364,7 @@ fn is_ready(clients: &ClientPort, report: Option<StatusReport>) -> Result<DiskSp
     if report.status().is_serving() {
         return Ok(report.replica.disk_space);
     }
-    let zab = &report.replica.zab;
-    if let Some(refusal) = zab.refusal {
-        return Err(format!(
-            "this member stays out: the ensemble serves epoch {} under leader {} without the history on this disk (epoch {}, \
-             last zxid {}). To join with the ensemble's data, stop this server, move the directory version-2 out of \
-             dataDir and dataLogDir, and start it",
-            refusal.epoch, refusal.leader, zab.epochs.current, zab.last_logged
-        ));
-    }
-    if !zab.missing.is_empty() {
-        let missing: Vec<String> = zab.missing.iter().map(|id| format!("server {id}")).collect();
-        return Err(format!(
-            "this disk is empty or incomplete, so it has no vote: waiting for {}, which may have the data",
-            missing.join(", ")
-        ));
-    }
-    Err(format!("not serving: {:?}", report.status()))
+    Err(report.replica.zab.waiting.clone().unwrap_or_else(|| format!("not serving: {:?}", report.status())))
 }
 
 fn probe(outcome: Result<(), String>) -> HttpResponse {

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use quorate_admin::report::{
-    ConfigReport, DiskReport, MemberDocument, PeerReport, PortCertificate, RefusedServer, RefusingLeader,
-    SourceReport, SyncedServer,
+    ConfigReport, DiskReport, HistoryReport, MemberDocument, PeerReport, PortCertificate, RefusedServer,
+    RefusingLeader, SourceReport, SyncedServer,
 };
 
 use super::http::AdminContext;
@@ -15,7 +15,7 @@ use crate::net::peer_monitor::PeerStatus;
 use crate::net::status_report::StatusReport;
 use crate::net::tls::PortTls;
 use quorate_admin::date::compact;
-use quorate_base::{MemberRole, ServerId};
+use quorate_base::{Lineage, MemberRole, ServerId};
 use quorate_zab::RefusedMember;
 use quorate_zab::effects::ServerState;
 
@@ -47,6 +47,8 @@ pub fn member_report(context: &AdminContext, report: &StatusReport, clients: &Cl
         id: report.id.0,
         role: role.to_owned(),
         serving: has_leader,
+        waiting: zab.waiting.clone(),
+        history: zab.lineage.map(history_report),
         draining: clients.is_draining(),
         leader_id: report.leader().filter(|_| has_leader).map(|leader| leader.0),
         epoch: epoch.0,
@@ -70,6 +72,10 @@ pub fn member_report(context: &AdminContext, report: &StatusReport, clients: &Cl
             room: Some(format!("{:?}", replica.disk_space)),
             complete: Some(zab.has_vote),
             missing_voters: Some(zab.missing.iter().map(|id| id.0).collect()),
+            condition: Some(zab.disk.condition.name().to_owned()),
+            needs_recovery: zab.needs_recovery,
+            set_aside_copies: clients.context.stats.set_aside_copies.value(),
+            set_aside_bytes: clients.context.stats.set_aside_bytes.value(),
             free_bytes: Some(clients.context.stats.disk_free.value()),
             reserve_bytes: Some(clients.context.stats.disk_reserve.value()),
         },
@@ -99,6 +105,15 @@ fn synced(report: &StatusReport) -> Vec<SyncedServer> {
     std::iter::once(entry(report.id, "Leader", 0)).chain(learners).collect()
 }
 
+fn history_report(lineage: Lineage) -> HistoryReport {
+    let branch = lineage.branch();
+    HistoryReport {
+        id: lineage.id.to_string(),
+        predecessor: branch.and_then(|branch| branch.predecessor).map(|id| id.to_string()),
+        branch_zxid: branch.map(|branch| branch.zxid.to_string()),
+    }
+}
+
 fn refused(member: &RefusedMember) -> RefusedServer {
     RefusedServer {
         id: member.id.0,
@@ -126,7 +141,12 @@ fn source_report(report: &StatusReport) -> Option<SourceReport> {
         is_connected: standby.is_connected,
         lag: standby.lag,
         age_seconds: standby.age.map(|age| age.0 / 1000),
-        errors: report.source_errors.clone(),
+        errors: report
+            .replica
+            .zab
+            .waiting
+            .clone()
+            .map_or_else(|| report.source_errors.clone(), |reason| vec![reason]),
         differences: report.source.differences.clone(),
         clients: None,
     })

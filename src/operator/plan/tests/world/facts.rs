@@ -81,6 +81,7 @@ impl World {
                 if role == Role::Leader { up.iter().map(|id| (*id, 0)).collect() } else { BTreeMap::new() };
 
             let report = MemberReport {
+                needs_recovery: false,
                 ensemble_id: Some(self.ensemble_id.clone()).filter(|id| !id.is_empty()),
                 incarnation: Some(disk.incarnation.clone()),
                 id,
