@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::link::{Outgoing, QueuedBytes};
 use quorate_base::metrics::{Counter, Summary};
-use quorate_base::{Millis, ServerId, Zxid};
+use quorate_base::{Millis, ServerId, SessionId, Zxid};
 use quorate_zab::packet::Packet;
 
 pub struct LinkStats {
@@ -126,7 +126,8 @@ impl LinkStats {
     pub(super) fn on_received(&self, packet: &Packet) {
         self.received.add(1);
         match packet {
-            Packet::Request(_) => self.requests.add(1),
+            // A request without a session renews the learner's lease, and is no client's.
+            Packet::Request(request) if request.session != SessionId::NONE => self.requests.add(1),
             Packet::LearnerInfo { id: Some(id), .. } => drop(self.peer.set(*id)), // only the first id counts
             Packet::UpToDate => self.is_in_sync.store(true, Relaxed),
             _ => {}
