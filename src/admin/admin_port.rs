@@ -145,8 +145,7 @@ impl AdminPort {
     /// Returns what `GET /v1/member` says about the disk of the server.
     pub async fn running_member(&self) -> anyhow::Result<RunningMember> {
         let report = AdminPort { url: "/v1".to_owned(), ..self.clone() }.ask("member").await?;
-        let report = serde_json::from_value(report).ok();
-        report.and_then(|report| RunningMember::of_report(&self.host, report)).with_context(|| {
+        RunningMember::of_report(&self.host, report).with_context(|| {
             format!("{} does not report its disk: stop it, and name its configuration file", self.host)
         })
     }

@@ -19,6 +19,8 @@ pub mod date;
 pub mod environment;
 #[cfg(feature = "http")]
 pub mod http;
+#[cfg(feature = "files")]
+pub mod member_disk;
 pub mod promote;
 pub mod recovery;
 pub mod report;

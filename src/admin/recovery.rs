@@ -12,7 +12,7 @@ pub mod procedure;
 use std::collections::BTreeSet;
 use std::fmt;
 
-use quorate_base::{EnsembleConfig, Epoch, MemberRole, ServerId, Zxid};
+use quorate_base::{DiskCondition, EnsembleConfig, Epoch, MemberRole, ServerId, Zxid};
 
 use crate::table;
 
@@ -30,8 +30,7 @@ pub struct DiskEvidence {
     pub id: ServerId,
     /// Where it is: a pod, a host or a directory.
     pub place: String,
-    /// Whether it has every txn that its server has acknowledged.
-    pub is_complete: bool,
+    pub condition: DiskCondition,
     /// Whether its server runs and has a leader.
     pub has_leader: bool,
     /// The last epoch whose history it has.
@@ -42,6 +41,8 @@ pub struct DiskEvidence {
     pub time: Option<String>,
     /// The last membership that it knows.
     pub members: EnsembleConfig,
+    /// A later membership that it knows as proposed.
+    pub proposed: Option<EnsembleConfig>,
 }
 
 /// The order to continue with one disk, as a line in the file of retired disks.
@@ -76,7 +77,23 @@ impl fmt::Display for RecoveryOrder {
 impl DiskEvidence {
     /// The order of histories, as in an election. An incomplete disk may lack the initial history of its epoch.
     fn rank(&self) -> (Epoch, Zxid, bool) {
-        (if self.is_complete { self.epoch } else { self.last.epoch() }, self.last, self.is_complete)
+        let is_whole = self.condition.is_whole();
+        (if is_whole { self.epoch } else { self.last.epoch() }, self.last, is_whole)
+    }
+
+    /// Returns its server, for messages.
+    fn name(&self) -> String {
+        if self.members.members.is_empty() { "this server".to_owned() } else { format!("server {}", self.id) }
+    }
+
+    /// Returns whether its server has had data that is now unusable, or may be wrong.
+    fn is_damaged(&self) -> bool {
+        matches!(self.condition, DiskCondition::Damaged | DiskCondition::WrongTree)
+    }
+
+    /// Returns the committed membership and the proposed one. An election needs a quorum of each.
+    fn memberships(&self) -> impl Iterator<Item = &EnsembleConfig> {
+        std::iter::once(&self.members).chain(&self.proposed)
     }
 }
 
@@ -84,7 +101,14 @@ impl DiskEvidence {
 pub fn describe(disks: &[DiskEvidence]) -> String {
     let head = ["SERVER", "DISK", "STATE", "EPOCH", "LAST ZXID", "WRITTEN"].map(str::to_owned);
     let row = |disk: &DiskEvidence| {
-        let state = if disk.is_complete { "complete" } else { "being filled" };
+        let state = match disk.condition {
+            DiskCondition::Whole => "complete",
+            DiskCondition::Empty | DiskCondition::Restored | DiskCondition::Incomplete => "being filled",
+            DiskCondition::LogLost => "log lost",
+            DiskCondition::Damaged => "damaged",
+            DiskCondition::WrongTree => "wrong tree",
+            DiskCondition::Foreign { .. } => "other history",
+        };
         let time = disk.time.clone().unwrap_or("unknown".to_owned());
         [
             disk.id.to_string(),
@@ -107,10 +131,11 @@ pub fn choose(disks: &[DiskEvidence]) -> Result<&DiskEvidence, String> {
     if let Some(disk) = disks.iter().find(|disk| disk.has_leader) {
         return Err(format!("server {} has a leader, so the quorum is not lost", disk.id));
     }
-    let best = disks.iter().filter(|disk| disk.last > Zxid::ZERO).max_by_key(|disk| (disk.rank(), disk.id));
+    let best = disks.iter().filter(|disk| disk.last > Zxid::ZERO || disk.is_damaged());
+    let best = best.max_by_key(|disk| (disk.rank(), disk.id));
     let best = best.ok_or("no disk with data is left: restore a backup")?;
-    let complete = disks.iter().filter(|disk| disk.is_complete).map(|disk| disk.id).collect();
-    if best.members.is_quorum(&complete) {
+    let complete = disks.iter().filter(|disk| disk.condition.is_whole()).map(|disk| disk.id).collect();
+    if !best.members.members.is_empty() && best.memberships().all(|members| members.is_quorum(&complete)) {
         return Err(
             "these disks are a quorum: their servers elect a leader once they run and reach each other"
                 .to_owned(),
@@ -121,11 +146,15 @@ pub fn choose(disks: &[DiskEvidence]) -> Result<&DiskEvidence, String> {
 
 /// Returns what the kept disk lacks, as a sentence. `seen` is the highest zxid that any member is known to have had.
 pub fn possible_loss(disks: &[DiskEvidence], kept: &DiskEvidence, seen: Zxid) -> String {
-    let is_read = |id: &ServerId| disks.iter().any(|disk| disk.id == *id && disk.is_complete);
-    let unread: BTreeSet<ServerId> =
-        kept.members.voters().map(|voter| voter.id).filter(|id| !is_read(id)).collect();
+    let is_read = |id: &ServerId| disks.iter().any(|disk| disk.id == *id && disk.condition.is_whole());
+    let voters = kept.memberships().flat_map(EnsembleConfig::voters).map(|voter| voter.id);
+    let unread: BTreeSet<ServerId> = voters.filter(|id| !is_read(id)).collect();
     let DiskEvidence { id, last, .. } = kept;
-    if !kept.members.is_quorum(&unread) {
+    if !kept.condition.is_whole() && kept.members.voters().all(|voter| voter.id == *id) {
+        let had = if seen > *last { format!(" The disk had txns up to {seen}.") } else { String::new() };
+        return format!("Writes after {last} may be missing.{had}");
+    }
+    if !kept.memberships().any(|members| members.is_quorum(&unread)) {
         return format!("Server {id} has every acknowledged write: no quorum could do without these disks.");
     }
     let unread: Vec<String> = unread.iter().map(ServerId::to_string).collect();
@@ -160,12 +189,13 @@ mod tests {
         DiskEvidence {
             id: ServerId(id),
             place: format!("zk{id}"),
-            is_complete: true,
+            condition: DiskCondition::Whole,
             has_leader: false,
             epoch: Epoch(epoch),
             last: Zxid(last),
             time: None,
             members: EnsembleConfig::parse(&lines).expect("valid lines"),
+            proposed: None,
         }
     }
 
@@ -175,7 +205,7 @@ mod tests {
         assert_eq!(kept(&[disk(5, 1, 2, 0x2_0000_0009), disk(5, 2, 2, 0x2_0000_0008)]), 1);
         // The leader of epoch 3 has discarded 0x200000009.
         assert_eq!(kept(&[disk(5, 1, 2, 0x2_0000_0009), disk(5, 2, 3, 0x2_0000_0008)]), 2);
-        let filling = DiskEvidence { is_complete: false, ..disk(3, 2, 3, 0x1_0000_0001) };
+        let filling = DiskEvidence { condition: DiskCondition::Incomplete, ..disk(3, 2, 3, 0x1_0000_0001) };
         assert_eq!(kept(&[disk(3, 1, 2, 0x2_0000_0009), filling]), 1);
     }
 
@@ -195,10 +225,18 @@ mod tests {
     }
 
     #[test]
+    fn disks_are_a_quorum_only_if_they_are_one_of_the_proposed_membership_too() {
+        let growing = DiskEvidence { proposed: Some(disk(2, 1, 1, 5).members), ..disk(1, 1, 1, 5) };
+        assert!(choose(&[disk(1, 1, 1, 5)]).is_err());
+        assert!(choose(&[growing.clone(), disk(2, 2, 1, 4)]).is_err());
+        assert_eq!(choose(&[growing]).map(|disk| disk.id), Ok(ServerId(1)));
+    }
+
+    #[test]
     fn no_loss_is_promised_only_if_the_other_voters_are_no_quorum() {
         let loss = |disks: &[DiskEvidence], seen| possible_loss(disks, &disks[0], Zxid(seen));
         assert!(loss(&[disk(4, 1, 1, 5), disk(4, 2, 1, 4)], 0).contains("has every acknowledged write"));
-        let filling = DiskEvidence { is_complete: false, ..disk(4, 2, 1, 4) };
+        let filling = DiskEvidence { condition: DiskCondition::Incomplete, ..disk(4, 2, 1, 4) };
         assert!(
             loss(&[disk(4, 1, 1, 5), filling], 5).ends_with("servers 2, 3, 4 could acknowledge them alone.")
         );

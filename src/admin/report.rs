@@ -43,6 +43,8 @@ pub struct MemberDocument {
     pub config: ConfigReport,
     /// Version of a proposed membership that is not committed yet.
     pub pending_config_version: Option<String>,
+    /// The `server.N` lines of that membership; `None` also from an older server.
+    pub pending_config_content: Option<String>,
     /// On a leader: itself, and the learners that are in sync with it.
     pub synced: Vec<SyncedServer>,
     pub refused_by: Option<RefusingLeader>,
@@ -125,6 +127,8 @@ pub struct DiskReport {
     pub room: Option<String>,
     /// Whether it has every txn that the server has acknowledged.
     pub complete: Option<bool>,
+    /// `Whole`, or why it is not complete, such as `Damaged`.
+    pub condition: Option<String>,
     /// Voters that do not reply, but whose disks may have the txns that this one lacks.
     pub missing_voters: Option<Vec<i64>>,
     /// The name of its `DiskCondition`.
@@ -184,6 +188,8 @@ pub struct StandbyReport {
     /// Whether it is in sync with its source.
     pub is_connected: bool,
     pub is_serving: bool,
+    /// Whether its disk has every txn that it has stored; `None` from an older server, which counts as whole.
+    pub is_whole: Option<bool>,
     pub last_zxid: i64,
     /// The last proposal that the source has announced to it.
     pub last_proposed: i64,
@@ -237,11 +243,26 @@ impl MemberDocument {
             .map_err(|error| format!("config.content: {error}"))?;
         Ok(EnsembleConfig { version: parse_zxid("config.version", &self.config.version)?, ..members })
     }
+
+    /// Returns the proposed membership with its version, if the server reports one. An error names the key.
+    pub fn proposed_members(&self) -> Result<Option<EnsembleConfig>, String> {
+        let (Some(content), Some(version)) = (&self.pending_config_content, &self.pending_config_version)
+        else {
+            return Ok(None);
+        };
+        let members =
+            EnsembleConfig::parse(content).map_err(|error| format!("pendingConfigContent: {error}"))?;
+        Ok(Some(EnsembleConfig { version: parse_zxid("pendingConfigVersion", version)?, ..members }))
+    }
 }
 
 impl StandbyReport {
     pub fn has_data(&self) -> bool {
         self.last_zxid > 0
+    }
+
+    pub fn has_whole_disk(&self) -> bool {
+        self.has_data() && self.is_whole != Some(false)
     }
 }
 
@@ -273,11 +294,13 @@ mod tests {
         "serving": true, "draining": false, "leaderId": 1, "epoch": 14, "acceptedEpoch": 15, "leaderSinceSeconds": 12,
         "lastZxid": "0xe00000a21", "lastTxnTime": "20261122T193942Z", "restored": null, "appliedZxid": "0xe00000a20",
         "config": {"version": "0x100000003", "content": "server.1=a:2888:3888:participant", "source": "Stored"},
-        "pendingConfigVersion": null, "synced": [{"id": 1, "role": "Leader", "lag": 0}],
+        "pendingConfigVersion": null, "pendingConfigContent": null,
+        "synced": [{"id": 1, "role": "Leader", "lag": 0}],
         "refusedBy": {"leaderId": 2, "epoch": 3},
         "refused": [{"id": 3, "acceptedEpoch": 1000, "epoch": null, "lastZxid": null}],
         "peers": [{"id": 2, "reachable": false, "awaySeconds": 4, "reason": "connection refused"}],
-        "disk": {"room": "Low", "complete": true, "missingVoters": [], "freeBytes": 10, "reserveBytes": 20},
+        "disk": {"room": "Low", "complete": true, "condition": "Whole", "missingVoters": [],
+            "freeBytes": 10, "reserveBytes": 20},
         "certificates": [{"ports": "members", "accepts": "Both", "connectsWithTls": true, "fingerprint": "ab",
             "trusted": ["cd"], "daysLeft": -3, "refusedFiles": null}],
         "source": {"isConnected": true, "lag": 2, "ageSeconds": null, "differences": [], "errors": ["no route"]},
@@ -304,7 +327,7 @@ mod tests {
             "id": 100, "phase": "joined", "is_connected": true, "is_serving": false, "last_zxid": 5, "last_proposed": 6,
             "age_ms": null, "future_members": ["server.100=a:2888:3888"], "future_voters": [100], "client_port": 2181,
             "secure_client_port": null, "source_clients": ["b:2181"], "skips_acls": false, "no_exchange": null,
-            "differences": [], "sessions_here": [-1, 7], "sessions_elsewhere": [],
+            "differences": [], "is_whole": true, "sessions_here": [-1, 7], "sessions_elsewhere": [],
         }));
     }
 

@@ -16,11 +16,12 @@ use serde_json::json;
 
 use super::output::{StdoutError, Terminal, report_failure, say};
 use quorate_admin::backup::stopped_server::{DataDirs, find};
-use quorate_base::{ServerId, properties};
+use quorate_base::{EnsembleConfig, ServerId, properties};
 use quorate_server::Failure;
 use quorate_server::config::{ConfigError, HostInputs, RawConfig, check};
 use quorate_storage::offline::{ExistingData, initialize, purge};
-use quorate_storage::{Error, FileSystem, Layout, Options};
+use quorate_storage::stopped::stored_membership;
+use quorate_storage::{Error, FileSystem, Layout, OnDamage, Options};
 
 /// Returns the given directory; by default the one with this name in the user's data directory, which is `quorate` in
 /// `$XDG_DATA_HOME`, else in `~/.local/share`.
@@ -113,6 +114,25 @@ impl DataDirArgs {
 
     pub fn layout(&self) -> Result<Layout, Failure> {
         self.read().map(|(layout, _)| layout)
+    }
+
+    /// Returns how a start treats damage, as far as the files show that the server has peers.
+    pub fn on_damage(&self, layout: &Layout) -> OnDamage {
+        let read = |path: &Path| {
+            let text = properties::decode_text(std::fs::read(path).ok()?);
+            RawConfig::parse(&path.display().to_string(), &text).ok()
+        };
+        let config = self.config.as_deref().and_then(read).unwrap_or_default();
+        let dynamic = config.value("dynamicConfigFile").and_then(|path| read(Path::new(path)));
+        let lines =
+            dynamic.as_ref().unwrap_or(&config).settings().filter(|line| line.key.starts_with("server."));
+        let configured = lines.filter(|line| !line.value.contains(":observer")).count();
+
+        let stored = stored_membership(&FileSystem, layout).ok().and_then(|stored| stored.current);
+        let stored = stored.and_then(|(text, _)| EnsembleConfig::parse(&text).ok());
+        let voters = stored.map_or(configured, |members| members.voters().count());
+        let has_source = ["quorate.follow", "quorate.guestOf"].iter().any(|key| config.value(key).is_some());
+        if voters > 1 || has_source { OnDamage::Report } else { OnDamage::Refuse }
     }
 
     /// Returns the data directories, and the options for reading them, from the configuration or by default.

@@ -109,7 +109,8 @@ pub fn run(args: &LogArgs) -> anyhow::Result<ExitCode> {
     match &args.command {
         LogCommand::Dump(args) => Ok(dump(args).map_err(StdoutError)?),
         LogCommand::Check(args) if args.files.is_empty() => {
-            let (layout, options) = args.directories.read()?;
+            let (layout, mut options) = args.directories.read()?;
+            options.damage = args.directories.on_damage(&layout);
             print_recovery(preview_recovery(&FileSystem, &layout, &options, &Tree::contents())?, args.form)?;
             Ok(ExitCode::SUCCESS)
         }
@@ -208,7 +209,7 @@ fn show_summary(path: &Path, summary: &LogSummary, form: OutputFormat) -> Result
 fn print_recovery(found: RecoveryPreview<Tree>, form: OutputFormat) -> Result<(), StdoutError> {
     let (skipped_snapshots, repairs) = (found.skipped_snapshots.clone(), found.repairs.clone());
     let loaded = found.snapshot.as_ref().map(|snapshot| snapshot.zxid);
-    let count = found.txns.len();
+    let (count, condition) = (found.txns.len(), found.state.condition);
     let tree = replay(found);
     let (last, nodes, digest) = (tree.zxid(), tree.node_count(), tree.digest());
     let mismatches = tree.digest_mismatch_count();
@@ -220,7 +221,7 @@ fn print_recovery(found: RecoveryPreview<Tree>, form: OutputFormat) -> Result<()
             "{}",
             json!({"whole": true, "snapshot": snapshot, "passedOver": passed, "txns": count,
                    "last": last.to_string(), "mends": repairs, "nodes": nodes, "digest": format!("0x{digest:x}"),
-                   "digestMismatches": mismatches})
+                   "digestMismatches": mismatches, "condition": condition.name()})
         );
     }
     for (path, why) in skipped_snapshots {
@@ -229,6 +230,12 @@ fn print_recovery(found: RecoveryPreview<Tree>, form: OutputFormat) -> Result<()
     match loaded {
         Some(zxid) => say!("a start loads snapshot {zxid} and replays {count} txns")?,
         None => say!("a start finds no snapshot and replays {count} txns")?,
+    }
+    if !condition.is_whole() {
+        say!(
+            "the disk is {}: a member has no vote until it has synchronized with a leader",
+            condition.name()
+        )?;
     }
     for mend in &repairs {
         say!("a start repairs: {mend}")?;

@@ -3,7 +3,7 @@
 //! Invariants:
 //! * nothing changes unless every named disk was read.
 //!
-//! See also: the procedure (`admin::recovery`), the files (`server::recovery`).
+//! See also: the procedure (`admin::recovery`), the files (`admin::member_disk`).
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -22,6 +22,9 @@ use super::transport::{AdminPorts, TlsArgs, parse_ports};
 #[command(after_help = "\
 Shows what each disk holds and which writes may be missing, and asks for a confirmation. Then the member with the latest data
 is the only voter, and the others start with empty disks. No file is deleted.
+
+If that disk is damaged or has a wrong tree, what is usable of it is accepted as a new history. This also works for a
+standalone server, and without reconfigEnabled=true: the membership then stays as it is.
 
 Examples:
   quorate recover /etc/zookeeper/zoo.cfg

@@ -41,6 +41,8 @@ pub struct MemberReport {
     pub members: EnsembleConfig,
     /// Version of a proposed config that is not committed yet.
     pub pending: Option<Zxid>,
+    /// That config; `None` also from an older server.
+    pub proposed: Option<EnsembleConfig>,
     /// Lag of each server in sync, in transactions. Only the leader reports it.
     pub synced: BTreeMap<ServerId, u64>,
     /// Number of client connections.
@@ -108,6 +110,7 @@ impl MemberReport {
     pub fn parse(json: &[u8]) -> Result<MemberReport, String> {
         let document: MemberDocument = serde_json::from_slice(json).map_err(|error| error.to_string())?;
         let members = document.members()?;
+        let proposed = document.proposed_members()?;
         let pending = document.pending_config_version.as_deref();
         let start = choice("startMode", &document.start_mode)?;
 
@@ -132,6 +135,7 @@ impl MemberReport {
             last_txn_time: document.last_txn_time.filter(|time| !time.is_empty()),
             restored: document.restored,
             members,
+            proposed,
             pending: pending.map(|text| parse_zxid("pendingConfigVersion", text)).transpose()?,
             synced: document.synced.iter().map(|server| (ServerId(server.id), server.lag)).collect(),
             connections: document.connections,

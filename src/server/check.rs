@@ -19,7 +19,8 @@ use super::{ServerArgs, listeners};
 use crate::config::ConfigError;
 use quorate_base::{EnsembleConfig, ServerId};
 use quorate_storage::inspect::check_dirs;
-use quorate_storage::{Error, FileSystem, Layout, Options, stored_membership};
+use quorate_storage::stopped::stored_membership;
+use quorate_storage::{Error, FileSystem, Layout, Options};
 
 /// Checks the configuration, and prints notes and warnings if it can be used.
 pub fn run(args: &ServerArgs) -> Result<(), Failure> {
@@ -28,7 +29,8 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
     check_directories(&loaded, &layout).map_err(|failure| failure.with_setting(&loaded.raw, ServerId(0)))?;
 
     // Without reconfig the configured membership takes precedence over the stored one.
-    let stored = stored_membership(&layout)?.current.filter(|_| loaded.config.changes.reconfig_enabled);
+    let stored =
+        stored_membership(&FileSystem, &layout)?.current.filter(|_| loaded.config.changes.reconfig_enabled);
     let stored = stored.and_then(|(text, _)| EnsembleConfig::parse(&text).ok()).unwrap_or_default();
     listeners::check_named(&loaded.config, &stored)?;
     check_client_port(&loaded, &stored)?;

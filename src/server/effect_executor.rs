@@ -473,7 +473,7 @@ fn memberships(write: &Write, configured: &EnsembleConfig) -> Option<Vec<Ensembl
         | Write::Epochs(_)
         | Write::Truncate(_)
         | Write::Replace { .. }
-        | Write::Incomplete(_) => None,
+        | Write::State(_) => None,
     }
 }
 

@@ -207,10 +207,13 @@ fn status_of_storage(error: &storage::Error) -> u8 {
         storage::Error::Io { .. }
         | storage::Error::MissingDirectory { .. }
         | storage::Error::Misplaced { .. } => UNUSABLE,
+        storage::Error::WithRemedy { damage, .. } => status_of_storage(damage),
         storage::Error::Refused { .. } => 2,
         storage::Error::Locked { .. } => 21,
         storage::Error::Damaged { .. }
         | storage::Error::Gap { .. }
+        | storage::Error::Lost { .. }
+        | storage::Error::WrongTree { .. }
         | storage::Error::NoSnapshot { .. }
         | storage::Error::LogWithoutSnapshot { .. }
         | storage::Error::InvalidContent { .. }

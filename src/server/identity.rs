@@ -17,13 +17,13 @@ use std::path::{Path, PathBuf};
 use super::clock;
 use super::exit::{Failure, WRITE_FAILED, if_exists, in_file};
 use super::log_volume::{self, LogVolume};
-use super::recovery::begin_epoch;
+use super::membership::disk_of;
 use crate::config::{Config, IdentityFiles};
 use crate::net::admin::DiskInfo;
 use quorate_admin::recovery::RecoveryOrder;
 use quorate_base::{ServerId, SourceRecord};
 use quorate_storage::disk::{FileSystem, replace_file};
-use quorate_storage::{Layout, membership_files, source_record};
+use quorate_storage::{Layout, source_record, stopped};
 
 /// The file with a disk's identity, in `dataDir`, and also in `dataLogDir` if that is another directory.
 pub(super) const FILE: &str = "quorate-identity";
@@ -117,7 +117,7 @@ pub fn establish(config: &Config, layout: &Layout) -> Result<Option<DiskIdentity
     };
     if let Some(reason) = stale {
         // Moved before the identity is replaced, so that an interrupted start repeats both steps.
-        quarantine_data(layout, reason)?;
+        stopped::retire(&FileSystem, layout, clock::now().wall_ms / 1000, reason)?;
         content = DataContent::None;
     }
 
@@ -154,7 +154,12 @@ pub fn check_standby(config: &Config, layout: &Layout) -> Result<(), Failure> {
         return Ok(());
     }
     let dir = config.data_dir.display();
-    match source_record(&FileSystem, layout)? {
+    let record = match source_record(&FileSystem, layout) {
+        // The disk is then damaged, and its files are kept.
+        Err(error) if error.is_damage() => return Ok(()),
+        record => record?,
+    };
+    match record {
         None if content(&config.data_dir)?.max(content(&config.data_log_dir)?) == DataContent::Data => {
             return Err(Failure::WrongEnsemble(format!(
                 "{dir} has data, which following another ensemble would replace: name an empty dataDir"
@@ -301,28 +306,6 @@ fn create(
     Ok(identity)
 }
 
-/// Moves all files that a server wrote into a subdirectory named after the time. That includes the membership: it is
-/// outdated, and a server that joins gets the current one from the ensemble.
-pub(super) fn quarantine_data(layout: &Layout, reason: &str) -> Result<(), Failure> {
-    let name = format!("stale-{}", clock::now().wall_ms / 1000);
-    let memberships = membership_files(layout)?;
-    for dir in BTreeSet::from([&layout.data_dir, &layout.log_dir]) {
-        let target = dir.join(&name);
-        let written = memberships.iter().filter(|path| path.parent() == Some(dir)).cloned();
-        let written = written.chain([dir.join("version-2")].into_iter().filter(|dir| dir.exists()));
-        let move_files = || -> io::Result<()> {
-            std::fs::create_dir_all(&target)?;
-            for path in written {
-                std::fs::rename(&path, target.join(path.file_name().unwrap_or_default()))?;
-            }
-            std::fs::File::open(dir)?.sync_all()
-        };
-        move_files().map_err(in_file(&target))?;
-        tracing::warn!(stale = %target.display(), "data set aside: {reason}");
-    }
-    Ok(())
-}
-
 /// Reads the identity of a disk, if it has one. Replaces the ensemble id of a disk that was copied from another ensemble.
 fn read_current(
     path: &Path,
@@ -354,7 +337,8 @@ fn apply_recovery(
         None => Ok((Some(stored), None)),
         Some(order) if order.kept == stored.incarnation => {
             // The epoch comes before the new id, so that an interrupted start finds the order again.
-            begin_epoch(layout, order.epoch)?;
+            let first = disk_of(layout).begin_epoch(order.epoch)?.zxid;
+            tracing::warn!(%first, "recovery: this disk continues in a new epoch");
             (stored.ensemble_id, stored.initialised, stored.is_behind) =
                 (ensemble_id.to_owned(), true, false);
             stored.store().map_err(in_file(&stored.path))?;
@@ -410,8 +394,8 @@ pub(super) enum DataContent {
 pub(super) fn content(dir: &Path) -> Result<DataContent, Failure> {
     let dir = dir.join("version-2");
     let Some(entries) = if_exists(&dir, std::fs::read_dir(&dir))? else { return Ok(DataContent::None) };
-    let epoch = read_optional(Some(&dir.join("currentEpoch")))?;
-    let is_in_epoch = !matches!(epoch.trim(), "" | "0");
+    let epoch = read_optional(Some(&dir.join("currentEpoch")));
+    let is_in_epoch = !epoch.is_ok_and(|epoch| matches!(epoch.trim(), "" | "0"));
     let content_of = |name: &str| match name.strip_prefix("snapshot.") {
         // The name of a compressed snapshot has another suffix.
         Some(zxid) if zxid.split('.').next() == Some("0") && !is_in_epoch => DataContent::EmptyTree,

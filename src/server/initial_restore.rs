@@ -22,9 +22,9 @@ use super::exit::Failure;
 use super::identity::{DiskIdentity, StartMode, establish};
 use crate::config::{Config, ServerMode};
 use quorate_admin::report::RestoreReport;
-use quorate_base::Epoch;
-use quorate_storage::restore::accept_epoch;
-use quorate_storage::{FileSystem, Layout, mark_incomplete};
+use quorate_base::{DiskCondition, Epoch};
+use quorate_storage::stopped::{accept_epoch, mark_condition};
+use quorate_storage::{FileSystem, Layout};
 
 /// Restores the backup that the configuration names, if this disk is new. Returns the identity of the disk after that, and
 /// what was restored.
@@ -43,7 +43,7 @@ pub async fn restore(
     };
     // After an interrupted first start the backup is there already.
     let restored = if known.mode == StartMode::Bootstrap { Some(run(config, backup).await?) } else { None };
-    mark_incomplete(&FileSystem, layout)?;
+    mark_condition(&FileSystem, layout, DiskCondition::Restored)?;
     Ok((establish(config, layout)?, restored))
 }
 

@@ -1,7 +1,7 @@
 //! Loads the data of a server from its directories.
 //!
 //! Invariants:
-//! * damaged files are moved aside only where other members have the data.
+//! * a server starts with a damaged disk only if its effective membership, or its source, has another copy.
 //!
 //! See also: the files (`storage`), the order of a start (`start`).
 
@@ -12,9 +12,9 @@ use tracing::info;
 
 use super::exit::Failure;
 use super::identity::StartMode;
-use crate::config::{Config, EmptyDiskVote, ServerMode};
+use crate::config::{Config, EmptyDiskVote};
 use crate::net::stats::ServerStats;
-use quorate_base::{Millis, Recovered};
+use quorate_base::{DiskCondition, Millis, Recovered};
 use quorate_core::tree::Tree;
 use quorate_storage::{FileSystem, Layout, OnDamage, Options, Store};
 
@@ -26,26 +26,32 @@ pub struct LoadedData {
     pub took: Duration,
 }
 
-/// Opens the data directories and recovers the data.
-pub fn open(config: &Config, layout: Layout, start_mode: Option<StartMode>) -> Result<LoadedData, Failure> {
-    let started = Instant::now();
+/// Returns how the configuration wants files to be read and written.
+pub fn options_of(config: &Config) -> Options {
     let storage = &config.storage;
-    let options = Options {
+    Options {
         prealloc_bytes: storage.preallocate_bytes,
         force_sync: storage.force_sync,
         log_bytes_max: storage.log_bytes_max,
         trust_empty: storage.trust_empty,
-        db_autocreate: storage.empty_disk_vote != EmptyDiskVote::Never
-            || start_mode == Some(StartMode::Bootstrap),
+        db_autocreate: storage.empty_disk_vote != EmptyDiskVote::Never,
         dir_autocreate: storage.create_directories,
         compression: storage.snapshot_compression,
         reserve_bytes: storage.reserve_bytes,
-        damage: match &config.mode {
-            // The other members have the data, so this one can synchronize after the damaged files are moved away.
-            ServerMode::Ensemble(mode) if mode.members.voters().count() > 1 => OnDamage::SetAside,
-            ServerMode::Ensemble(_) | ServerMode::Standalone => OnDamage::Refuse,
-        },
-    };
+        damage: OnDamage::Refuse,
+    }
+}
+
+/// Opens the data directories and recovers the data.
+pub fn open(
+    config: &Config,
+    layout: Layout,
+    start_mode: Option<StartMode>,
+    damage: OnDamage,
+) -> Result<LoadedData, Failure> {
+    let (started, storage) = (Instant::now(), &config.storage);
+    let mut options = Options { damage, ..options_of(config) };
+    options.db_autocreate |= start_mode == Some(StartMode::Bootstrap);
 
     // As in ZooKeeper, the file `initialize` lets an empty disk vote. Checked first, since opening the data removes it.
     let is_intended = layout.log_dir.join("initialize").exists();
@@ -53,12 +59,13 @@ pub fn open(config: &Config, layout: Layout, start_mode: Option<StartMode>) -> R
 
     let (store, mut recovered) = Store::open(Arc::new(FileSystem), layout, options, &Tree::contents())?;
     // An empty disk without the bootstrap token may replace one that had acknowledged txns.
-    if start_mode == Some(StartMode::Join) {
-        recovered.may_vote = false;
+    if start_mode == Some(StartMode::Join) && recovered.state.condition.is_whole() {
+        recovered.state.condition = DiskCondition::Empty;
     }
 
     let (last, txns, took) = (recovered.last_zxid(), recovered.txns.len(), started.elapsed());
-    info!(%last, txns, ?took, epochs = ?recovered.epochs, may_vote = recovered.may_vote, "data loaded");
+    let disk = recovered.state.condition;
+    info!(%last, txns, ?took, epochs = ?recovered.epochs, may_vote = disk.is_whole(), %disk, "data loaded");
     Ok(LoadedData { store, recovered, empty_disk_vote, took })
 }
 

@@ -12,8 +12,10 @@ use std::path::{Path, PathBuf};
 use super::exit::{Failure, if_exists, in_file};
 use super::identity::{self, DataContent, DiskIdentity, FILE};
 use crate::config::Config;
+use quorate_base::DiskCondition;
+use quorate_storage::Layout;
 use quorate_storage::disk::FileSystem;
-use quorate_storage::{Layout, mark_incomplete};
+use quorate_storage::stopped::mark_condition;
 
 /// The volume of a disk's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,9 +109,9 @@ pub(super) fn find_mismatch(
                 return Ok(Some("the log volume is new"));
             }
 
-            // A temporary log is expected to be lost. The snapshots stay, marked as incomplete: if too few complete disks are
+            // A temporary log is expected to be lost. The snapshots stay, without a vote: if too few whole disks are
             // left for a quorum, they may be the best data that remains.
-            mark_incomplete(&FileSystem, layout)?;
+            mark_condition(&FileSystem, layout, DiskCondition::LogLost)?;
             Ok(None)
         }
     }
@@ -158,12 +160,13 @@ fn move_logs(data: &DiskIdentity, config: &Config, names: &[PathBuf]) -> Result<
     remove(&config.data_dir, names)
 }
 
-/// Returns the names of a directory's log files, and of the marker of an unfinished change to them.
+/// Returns the names of a directory's log files, and of the markers of changes to them.
 fn logs(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     let dir = dir.join("version-2");
     let Some(entries) = if_exists(&dir, fs::read_dir(&dir))? else { return Ok(Vec::new()) };
     let is_log = |name: &PathBuf| {
-        name.to_str().is_some_and(|name| name.starts_with("log.") || name == "quorate-marker")
+        name.to_str()
+            .is_some_and(|name| name.starts_with("log.") || name == "quorate-marker" || name == "quorate-cut")
     };
     Ok(entries.flatten().map(|entry| PathBuf::from(entry.file_name())).filter(is_log).collect())
 }

@@ -8,17 +8,19 @@
 //! See also: the choice between memberships (`replica::membership`), reading and writing them (`storage`).
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use tracing::{info, warn};
 
 use super::exit::Failure;
 use super::load::{LoadedConfig, absolute};
 use crate::config::ServerMode;
+use quorate_admin::member_disk::{MemberDisk, StartMembership};
 use quorate_base::{EnsembleConfig, Recovered};
 use quorate_core::replica::Settings;
 use quorate_core::replica::membership::{EffectiveMembership, MembershipSource};
 use quorate_core::tree::Tree;
-use quorate_storage::{EnsembleFiles, Layout, Store, stored_membership};
+use quorate_storage::{EnsembleFiles, FileSystem, Layout, Store};
 
 /// Returns the layout of a server's files.
 pub fn layout_of(LoadedConfig { config, raw, .. }: &LoadedConfig) -> Layout {
@@ -35,14 +37,9 @@ pub fn layout_of(LoadedConfig { config, raw, .. }: &LoadedConfig) -> Layout {
     }
 }
 
-/// Returns the effective membership without changing any file. An unreadable file is ignored here: the recovery reports it
-/// later.
-pub fn preview(layout: &Layout, settings: &Settings) -> EnsembleConfig {
-    let stored = stored_membership(layout).unwrap_or_default();
-    let ensemble_current = stored.current.map(|(text, _)| text);
-    let recovered = Recovered::<()> { ensemble_current, ..Recovered::default() };
-    let effective = EffectiveMembership::new(settings, &recovered);
-    effective.map_or_else(|_| settings.ensemble.clone(), |effective| effective.ensemble)
+/// Returns the directories of this layout on this machine.
+pub fn disk_of(layout: &Layout) -> MemberDisk {
+    MemberDisk { disk: Arc::new(FileSystem), layout: layout.clone() }
 }
 
 /// Determines and logs the effective membership at the start, and updates its files.
@@ -73,6 +70,11 @@ pub fn establish(
 
     let members = ensemble.lines().join(" ");
     info!(file = name_of(&file), version = %ensemble.version, members, "effective membership");
+
+    // The files are the only trace of a later membership, until a leader has sent it again.
+    if StartMembership::new(settings, recovered).lost.is_some() {
+        return Ok(ensemble);
+    }
 
     // Bring the files in line with the effective membership.
     if source == MembershipSource::Stored && file != files.dynamic_file {

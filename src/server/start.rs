@@ -30,7 +30,7 @@ use super::limits::clients_max;
 use super::listeners::{self, BoundPorts, Listeners};
 use super::load::{LoadedConfig, load};
 use super::loaded_data::{LoadedData, load_stats, open};
-use super::membership::{self, layout_of};
+use super::membership::{self, disk_of, layout_of};
 use super::peer_transports::PeerTransports;
 use super::reload::Reload;
 use super::source_monitor::SourceMonitor;
@@ -186,7 +186,7 @@ impl Startup {
         let tokens = (&self.stop, &self.shutdown);
         let proxy = guest::open(&self.loaded.config, &self.tls.members, &self.tasks, tokens).await?;
         let settings = settings::of_replica(&self.loaded, None, self.authenticator.as_ref());
-        let ensemble = membership::preview(&self.layout(), &settings);
+        let ensemble = disk_of(&self.layout()).membership(&settings).effective.ensemble;
         let ports = BoundPorts::bind(&self.loaded.config, &ensemble).await?;
 
         // The order matters: the identity decides whether the disk counts as empty, and only an empty disk is restored.
@@ -228,7 +228,9 @@ impl Startup {
     async fn open(&self, identity: Option<&DiskIdentity>) -> Result<LoadedData, Failure> {
         let (config, layout) = (self.loaded.config.clone(), self.layout());
         let mode = identity.map(|identity| identity.mode);
-        let opening = tokio::task::spawn_blocking(move || open(&config, layout, mode));
+        let damage =
+            disk_of(&layout).membership(&settings::of_replica(&self.loaded, identity, None)).on_damage;
+        let opening = tokio::task::spawn_blocking(move || open(&config, layout, mode, damage));
         opening.await.expect(TASK_ENDS)
     }
 

@@ -123,7 +123,7 @@ fn first_zxid(known: Epoch, newest: Zxid, copy: BackupInfo) -> Result<Zxid, Stri
 
     // The same copy again, and no server ran in between: this continues an interrupted restore.
     let again = Zxid::new(known, counter);
-    if newest == again && copy.epoch.is_none_or(|epoch| epoch == known) {
+    if newest == again && copy.epoch.map_or(copy.epoch_min <= known, |epoch| epoch == known) {
         return Ok(again);
     }
 

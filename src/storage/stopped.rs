@@ -5,16 +5,17 @@
 //!
 //! See also: changes of the history (`restore`, `offline`), the same files in a running server (`state_file`).
 
-use std::path::PathBuf;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 
-use super::disk::Disk;
+use super::disk::{Disk, sync_dir};
 use super::dynamic_config::{self, StoredMembership};
 use super::epochs;
 use super::error::Error;
-use super::layout::{Layout, create_dirs};
+use super::layout::{Layout, create_dirs, list_files};
 use super::proof::Evidence;
 use super::source_record;
-use super::state_record::{StateRecord, store_refusal};
+use super::state_record::{StateRecord, state_path, store_refusal};
 use super::store::lock_dirs;
 use super::synced_mark::SyncedMark;
 use quorate_base::{DiskCondition, EnsembleConfig, Epoch, Epochs, SourceRecord, Zxid};
@@ -90,9 +91,41 @@ pub fn forget_membership(disk: &dyn Disk, layout: &Layout) -> Result<(), Error> 
     update_record(disk, layout, |record| record.membership = None)
 }
 
-/// Lists the files in `dataDir` that hold a stored membership.
-pub fn membership_files(disk: &dyn Disk, layout: &Layout) -> Result<Vec<PathBuf>, Error> {
-    dynamic_config::paths_in_data(disk, layout)
+/// Creates the directories of a server that has lost one of them.
+pub fn create_missing_dirs(disk: &dyn Disk, layout: &Layout) -> Result<(), Error> {
+    layout.dirs().iter().try_for_each(|dir| create_dirs(disk, dir))
+}
+
+/// Moves all files that a server wrote into a directory `stale-SECONDS`, so that it starts with an empty disk. That includes
+/// the membership: it is outdated, and a server that joins gets the current one from the ensemble.
+pub fn retire(disk: &dyn Disk, layout: &Layout, now_seconds: i64, reason: &str) -> Result<(), Error> {
+    let stale = |dir: &Path| dir.join(format!("stale-{now_seconds}"));
+    let move_files = |from: &Path, to: &Path, files: &[PathBuf]| {
+        create_dirs(disk, to)?;
+        for path in files {
+            let target = to.join(path.file_name().unwrap_or_default());
+            disk.rename(path, &target).map_err(Error::io("move", path))?;
+        }
+        // The new names first: a file with two names can be moved again, one without a name is lost.
+        sync_dir(disk, to).and_then(|()| sync_dir(disk, from))
+    };
+
+    let (data_dir, state) = (&layout.data_dir, state_path(&layout.snapshots()));
+    move_files(data_dir, &stale(data_dir), &dynamic_config::paths_in_data(disk, layout)?)?;
+
+    // The state goes last: after an interruption it shows that the rest is not whole.
+    for (top, dir) in [(&layout.log_dir, layout.logs()), (data_dir, layout.snapshots())] {
+        let files = list_files(disk, &dir)?.into_iter().map(|entry| dir.join(entry.name));
+        let (last, first): (Vec<_>, Vec<_>) = files.partition(|path| *path == state);
+        let target = stale(top).join(dir.file_name().unwrap_or_default());
+        for files in [first, last].iter().filter(|files| !files.is_empty()) {
+            move_files(&dir, &target, files)?;
+        }
+    }
+    for dir in BTreeSet::from([data_dir, &layout.log_dir]) {
+        tracing::warn!(stale = %stale(dir).display(), "data set aside: {reason}");
+    }
+    Ok(())
 }
 
 /// Records that a standby is a member of its own ensemble, whose epochs are at least this one.

@@ -11,9 +11,7 @@ use std::{fs, io};
 
 use anyhow::{Context as _, bail, ensure};
 use hyper::body::Bytes;
-use quorate_base::Epoch;
 use quorate_storage::copy::{UNCOMPRESSED_BYTES_MAX, uncompressed};
-use quorate_storage::restore::{BackupInfo, restore};
 use quorate_storage::{Error, FileSystem, Layout};
 
 use super::folder::{BackupFolder, LocalFile, TempFile};
@@ -22,18 +20,8 @@ use super::restore_steps::RestoreSteps;
 use super::stopped_server;
 use crate::admin_port::AdminPort;
 use crate::environment::Console;
+use crate::member_disk::{MemberDisk, RestoreOptions};
 use crate::snapshot::{Loaded, load_checked};
-
-/// The choices of the administrator for a stopped server. They must be the same for every member.
-#[derive(Clone, Copy, Debug)]
-pub struct RestoreOptions {
-    /// First epoch after the restore; `None` for the next multiple of 1,000.
-    pub epoch: Option<Epoch>,
-    /// Without `epoch`: the first epoch, unless the backup or the server has reached it.
-    pub epoch_min: Epoch,
-    /// End the sessions of the backup, and delete their ephemeral nodes.
-    pub end_sessions: bool,
-}
 
 /// The result of a restore on running servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,21 +96,15 @@ impl Backup {
         console: &dyn Console,
     ) -> anyhow::Result<String> {
         let last = loaded.last_zxid();
-        if options.end_sessions {
-            loaded.tree.end_sessions(last);
-        }
-
-        let image = loaded.tree.image();
-        let RestoreOptions { epoch, epoch_min, .. } = options;
-        let info = BackupInfo { digest: image.digest(), last, epoch, epoch_min };
-        let restored = restore(Arc::new(FileSystem), layout, info, |out| image.write_body(out))?;
+        let member = MemberDisk { disk: Arc::new(FileSystem), layout: layout.clone() };
+        let restored = member.restore(&mut loaded.tree, last, options)?;
 
         let holds = format!("{} holds {}", restored.snapshot.display(), loaded.contents());
         console.print(&holds)?;
         for path in &restored.renamed {
             console.print(&format!("kept: {}", path.display()))?;
         }
-        if epoch.is_none() {
+        if options.epoch.is_none() {
             console.print(&format!(
                 "if this server is a member of an ensemble, restore every other member with --epoch {} before starting any",
                 restored.zxid.epoch()

@@ -96,6 +96,12 @@ impl Evidence {
                 lost.id
             );
         }
+        if let Some(partial) = self.standbys.iter().find(|standby| standby.is_whole == Some(false)) {
+            bail!(
+                "the disk of standby {} is not whole: wait until the followed ensemble has filled it",
+                partial.id
+            );
+        }
         if let Some(alone) = self.standbys.iter().find(|standby| !standby.is_serving) {
             bail!(
                 "standby {} does not serve: it must reach the election ports of the other standbys",
@@ -115,17 +121,17 @@ impl Evidence {
         );
     }
 
-    /// Checks that a majority of the standbys has data, and that none of them reaches the source.
+    /// Checks that a majority of the standbys has whole disks, and that none of them reaches the source.
     pub fn check_force(&self) -> anyhow::Result<()> {
         self.check_members()?;
         let voters = &self.standbys[0].future_voters;
         let counts = |standby: &&StandbyReport| {
-            standby.has_data() && (voters.is_empty() || voters.contains(&standby.id))
+            standby.has_whole_disk() && (voters.is_empty() || voters.contains(&standby.id))
         };
         let (found, needed) = (self.standbys.iter().filter(counts).count(), voters.len() / 2 + 1);
         ensure!(
             found >= needed,
-            "only {found} of {} standbys are reachable and have data, and {needed} are needed",
+            "only {found} of {} standbys are reachable and have data on a whole disk, and {needed} are needed",
             voters.len().max(1)
         );
         if let Some(standby) = self.standbys.iter().find(|standby| standby.is_connected) {
@@ -152,7 +158,8 @@ impl Evidence {
 
     /// Returns what a forced promotion may lose, and what cannot be known.
     pub fn losses(&self) -> String {
-        let last = Zxid(self.standbys.iter().map(|standby| standby.last_zxid).max().unwrap_or(0));
+        let whole = self.standbys.iter().filter(|standby| standby.has_whole_disk());
+        let last = Zxid(whole.map(|standby| standby.last_zxid).max().unwrap_or(0));
         let of_pings = self.standbys.iter().map(|standby| Zxid(standby.last_proposed));
         let known = of_pings.chain([self.last_zxid()]).max().unwrap_or(last);
         let mut text =
@@ -164,7 +171,7 @@ impl Evidence {
         if known > last {
             text += &format!("\nthe followed ensemble had txns up to {known} at least");
         }
-        text += "\nevery write that a standby has acknowledged is kept";
+        text += "\nevery write that a standby has acknowledged is kept, since a majority of the standbys has whole disks";
         text += match self.serving_addresses().is_empty() {
             true => {
                 "\nit cannot be known whether the followed ensemble still acknowledges writes, nor which sessions are alive there"

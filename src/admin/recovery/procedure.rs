@@ -3,13 +3,14 @@
 //! Invariants:
 //! * nothing changes unless the latest disk is on this machine, and the administrator has confirmed it.
 //!
-//! See also: the files (the server's `recovery`).
+//! See also: the files (`member_disk`).
 
 use std::path::PathBuf;
 
 use anyhow::{Context as _, anyhow, ensure};
 use quorate_base::recovery::next_epoch;
-use quorate_base::{EnsembleConfig, Epoch, ServerId, Zxid};
+use quorate_base::{DiskCondition, EnsembleConfig, Epoch, ServerId, Zxid};
+use serde_json::Value;
 
 use super::{DiskEvidence, Mode, choose, describe, next_members, possible_loss};
 use crate::environment::Console;
@@ -20,6 +21,10 @@ pub struct StoppedMember<F> {
     pub disk: DiskEvidence,
     /// The highest epoch that it has accepted.
     pub accepted: Epoch,
+    /// The last txn that a damaged disk is known to have had; otherwise 0.
+    pub reached: Zxid,
+    /// What is damaged or missing.
+    pub damage: Vec<String>,
     pub config_file: PathBuf,
     /// The lines that its configuration lacks for a membership with one voter.
     pub missing_lines: Vec<&'static str>,
@@ -30,13 +35,16 @@ pub struct StoppedMember<F> {
 pub trait MemberFiles {
     type Error: std::error::Error + Send + Sync + 'static;
 
-    /// Replaces the history with one snapshot of all of it, in this epoch or a later one.
+    /// Replaces the history with one snapshot of all that is usable of it, in this epoch or a later one.
     fn begin_epoch(&self, epoch: Epoch) -> Result<(), Self::Error>;
 
     fn store_membership(&self, members: &EnsembleConfig) -> Result<(), Self::Error>;
 
-    /// Sets the data aside, so that the member starts with an empty disk.
-    fn retire(&self) -> Result<(), Self::Error>;
+    /// Repairs the files of the effective membership, if a later one is lost.
+    fn keep_membership(&self) -> Result<(), Self::Error>;
+
+    /// Sets the data aside, so that the member starts with an empty disk, in an ensemble that continues in this epoch.
+    fn retire(&self, epoch: Epoch) -> Result<(), Self::Error>;
 }
 
 /// A member that still runs.
@@ -48,23 +56,31 @@ pub struct RunningMember {
 
 impl RunningMember {
     /// Returns the member that has sent this report from `place`; `None` if the report does not describe its disk.
-    pub fn of_report(place: &str, report: MemberDocument) -> Option<RunningMember> {
+    pub fn of_report(place: &str, report: Value) -> Option<RunningMember> {
+        // The defaults of these keys would hide a leader, or an epoch that is in use.
+        if ["id", "serving", "epoch", "acceptedEpoch"].iter().any(|key| report.get(key).is_none()) {
+            return None;
+        }
+
+        let report: MemberDocument = serde_json::from_value(report).ok()?;
+        let of_older = if report.disk.complete? { DiskCondition::Whole } else { DiskCondition::Incomplete };
         let disk = DiskEvidence {
             id: ServerId(report.id),
             place: place.to_owned(),
-            is_complete: report.disk.complete?,
+            condition: report.disk.condition.as_deref().and_then(DiskCondition::parse).unwrap_or(of_older),
             has_leader: report.serving,
             epoch: Epoch(report.epoch),
             last: parse_zxid("lastZxid", &report.last_zxid).ok()?,
             members: report.members().ok()?,
+            proposed: report.proposed_members().ok()?,
             time: report.last_txn_time.filter(|time| !time.is_empty()),
         };
         Some(RunningMember { disk, accepted: Epoch(report.accepted_epoch) })
     }
 }
 
-/// Shows the disks. After a confirmation, makes the member with the latest one the only voter, and retires the other stopped
-/// members.
+/// Shows the disks. After a confirmation, the latest one continues as a new history: as the only voter, while the other stopped
+/// members are retired, or with its membership if the disk is not whole and that cannot or need not change.
 pub fn recover(
     stopped: &[StoppedMember<impl MemberFiles>],
     running: &[RunningMember],
@@ -76,8 +92,12 @@ pub fn recover(
     let (disks, accepted): (Vec<DiskEvidence>, Vec<Epoch>) = of_stopped.chain(of_running).unzip();
 
     console.print(&describe(&disks))?;
+    for StoppedMember { disk, damage, .. } in stopped {
+        damage.iter().try_for_each(|damage| console.print(&format!("{}: {damage}", disk.name())))?;
+    }
     let best = choose(&disks).map_err(|reason| anyhow!("not recovered: {reason}"))?;
-    console.print(&possible_loss(&disks, best, Zxid::ZERO))?;
+    let seen = stopped.iter().map(|member| member.reached).max().unwrap_or_default();
+    console.print(&possible_loss(&disks, best, seen))?;
     if mode == Mode::DryRun {
         return Ok(());
     }
@@ -86,6 +106,17 @@ pub fn recover(
     let kept = stopped.iter().find(|member| member.disk.id == id);
     let kept = kept
         .with_context(|| format!("not recovered: stop server {id}, and run this command on its machine"))?;
+
+    // No zxid and no version of a membership may be used twice.
+    let versions = disks.iter().flat_map(DiskEvidence::memberships).map(|members| members.version);
+    let in_use = versions.chain(disks.iter().map(|disk| disk.last)).map(Zxid::epoch).chain(accepted);
+    let epoch = next_epoch(in_use.max().unwrap_or_default());
+
+    let is_only_voter = best.members.voters().all(|voter| voter.id == id);
+    if !best.condition.is_whole() && (is_only_voter || !kept.missing_lines.is_empty()) {
+        return accept(kept, epoch, console);
+    }
+
     let (file, lines) = (kept.config_file.display(), kept.missing_lines.join(" and "));
     ensure!(
         lines.is_empty(),
@@ -96,12 +127,14 @@ pub fn recover(
         "Server {id} becomes the only voter. Keep the lost members stopped until it runs: together they could elect a leader.\n\
          To continue, type its id:"
     ))?;
-    let confirmation = console.read_line().context("cannot read the confirmation")?;
-    ensure!(confirmation.trim() == id.to_string(), "not recovered: the confirmation is not {id}");
+    confirm(id, console)?;
 
     // The epoch comes first. With the new membership alone, the member would lead in an epoch that the lost ones may have used.
-    let epoch = next_epoch(accepted.into_iter().max().unwrap_or_default());
-    let members = next_members(&kept.disk.members, id, epoch);
+    let mut known = best.members.clone();
+    for (id, member) in best.proposed.iter().flat_map(|proposed| &proposed.members) {
+        known.members.entry(*id).or_insert_with(|| member.clone());
+    }
+    let members = next_members(&known, id, epoch);
     kept.files.begin_epoch(epoch)?;
     kept.files.store_membership(&members)?;
     console.print(&format!(
@@ -109,10 +142,41 @@ pub fn recover(
     ))?;
 
     for StoppedMember { disk, files, .. } in stopped.iter().filter(|member| member.disk.id != id) {
-        files.retire()?;
+        files.retire(epoch)?;
         console.print(&format!("the data of server {} is set aside in {}/stale-*", disk.id, disk.place))?;
     }
     console.print(&next_steps(members, id, &file.to_string()))
+}
+
+/// After a confirmation, accepts what is usable of a disk as a new history, and keeps the membership.
+fn accept(kept: &StoppedMember<impl MemberFiles>, epoch: Epoch, console: &dyn Console) -> anyhow::Result<()> {
+    let (DiskEvidence { id, last, members, .. }, name) = (&kept.disk, kept.disk.name());
+    console.print(&format!(
+        "The data of {name} up to {last} is accepted as it is, as a new history. The membership does not change.\n\
+         To continue, type {id}:"
+    ))?;
+    confirm(*id, console)?;
+
+    kept.files.begin_epoch(epoch)?;
+    kept.files.keep_membership()?;
+    console.print(&format!(
+        "{name} continues in epoch {epoch}; its old files are kept in version-2, as replaced-N.*"
+    ))?;
+
+    let start = format!("\nStart it:\n\n     quorate server {}", kept.config_file.display());
+    if members.voters().all(|voter| voter.id == *id) {
+        return console.print(&start);
+    }
+    console.print(&format!(
+        "{start}\n\nThe ensemble recovers by itself once every voter runs, if need be with an empty disk. The others then get \
+         the data of this one."
+    ))
+}
+
+fn confirm(id: ServerId, console: &dyn Console) -> anyhow::Result<()> {
+    let confirmation = console.read_line().context("cannot read the confirmation")?;
+    ensure!(confirmation.trim() == id.to_string(), "not recovered: the confirmation is not {id}");
+    Ok(())
 }
 
 /// Returns the steps that give the other members their votes back.

@@ -7,8 +7,9 @@ use std::process::ExitCode;
 use std::time::SystemTime;
 
 use anyhow::{Context as _, ensure};
-use quorate_admin::backup::restore::{Backup, RestoreOptions, RestoreOutcome, is_disk_full};
+use quorate_admin::backup::restore::{Backup, RestoreOutcome, is_disk_full};
 use quorate_admin::backup::save::{NewBackup, SaveOptions};
+use quorate_admin::member_disk::RestoreOptions;
 use quorate_admin::report::RestoreReport;
 use quorate_base::Epoch;
 use serde_json::json;

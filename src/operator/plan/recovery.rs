@@ -16,7 +16,12 @@ use crate::observed_state::{NodeReadiness, ObservedState, PodState, PodSummary};
 
 /// Returns the highest epoch in the status and in the members' reports.
 pub fn highest_epoch<'a>(seen: i64, reports: impl Iterator<Item = &'a MemberReport>) -> Epoch {
-    let reported = reports.map(|report| report.epoch).max().unwrap_or(0);
+    let reported = reports
+        .map(|report| {
+            report.epoch.max(report.members.version.max(report.pending.unwrap_or_default()).epoch().0)
+        })
+        .max()
+        .unwrap_or(0);
     Epoch(reported.max(u32::try_from(seen).unwrap_or(0)))
 }
 

@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use super::Print;
 use super::cluster::Cluster;
 use crate::admin::recovery::{DiskEvidence, Mode, RecoveryOrder, choose, describe, possible_loss};
+use crate::base::DiskCondition;
 use crate::base::Zxid;
 use crate::base::recovery::next_epoch;
 use crate::crd::{CoordinationEnsemble, EnsembleStatus, MemberPool, QuorumHealth};
@@ -110,12 +111,17 @@ fn evidence(pod: &str, report: &MemberReport) -> DiskEvidence {
     DiskEvidence {
         id: report.id,
         place: pod.to_owned(),
-        is_complete: report.disk == DiskState::Complete,
+        condition: if report.disk == DiskState::Complete {
+            DiskCondition::Whole
+        } else {
+            DiskCondition::Incomplete
+        },
         has_leader: report.leader.is_some(),
         epoch: crate::base::Epoch(report.epoch),
         last: report.last_zxid,
         time: report.last_txn_time.clone(),
         members: report.members.clone(),
+        proposed: report.proposed.clone(),
     }
 }
 

@@ -54,6 +54,14 @@ impl ConfigValidator<'_> {
         }
         if let Some((file, _)) = &found.dynamic {
             ensemble.version = Zxid(version_of(file));
+
+            // A server has written this file with its members. Without them it would serve alone, beside its ensemble.
+            let is_emptied =
+                lines.iter().all(|line| !line.key.starts_with("server.")) && ensemble.version > Zxid::ZERO;
+            if let Some(setting) = self.raw.setting("dynamicConfigFile").filter(|_| is_emptied) {
+                let expected = "a file with server.N lines; this one is damaged: copy it from another member";
+                self.problems.push(setting.problem(expected));
+            }
         }
 
         if let Err(error) = ensemble.check() {

@@ -226,6 +226,7 @@ impl StatusFixture {
             last_zxid: Zxid(1),
             members: view.members.clone(),
             pending: None,
+            proposed: None,
             synced: BTreeMap::new(),
             connections: 0,
             version: "0.1.0".to_owned(),

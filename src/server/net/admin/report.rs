@@ -64,6 +64,7 @@ pub fn member_report(context: &AdminContext, report: &StatusReport, clients: &Cl
             source: format!("{:?}", replica.membership_source),
         },
         pending_config_version: replica.ensemble_proposed.as_ref().map(|next| next.version.to_string()),
+        pending_config_content: replica.ensemble_proposed.as_ref().map(|next| next.lines().join("\n")),
         synced: synced(report),
         refused_by: zab.refusal.map(|by| RefusingLeader { leader_id: by.leader.0, epoch: by.epoch.0 }),
         refused: zab.refused.iter().map(refused).collect(),
@@ -71,6 +72,7 @@ pub fn member_report(context: &AdminContext, report: &StatusReport, clients: &Cl
         disk: DiskReport {
             room: Some(format!("{:?}", replica.disk_space)),
             complete: Some(zab.has_vote),
+            condition: Some(zab.disk.condition.to_string()),
             missing_voters: Some(zab.missing.iter().map(|id| id.0).collect()),
             condition: Some(zab.disk.condition.name().to_owned()),
             needs_recovery: zab.needs_recovery,

@@ -97,6 +97,7 @@ impl World {
                 last_zxid: Zxid(1),
                 members: self.members.clone(),
                 pending: None,
+                proposed: None,
                 synced,
                 connections: 0,
                 source: None,

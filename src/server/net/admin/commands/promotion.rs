@@ -82,6 +82,7 @@ pub(super) fn standby(
         },
         is_connected: zab.standby.is_some_and(|standby| standby.is_connected),
         is_serving: report.status().is_serving(),
+        is_whole: Some(zab.disk.condition.is_whole()),
         last_zxid: zab.last_logged.0,
         last_proposed: zab.standby.map_or(0, |standby| standby.last_proposed.0),
         age_ms: zab.standby.and_then(|standby| standby.age).map(|age| age.0),

@@ -1,0 +1,222 @@
+//! The disk of a server that does not run: its membership, what a recovery finds on it, and the changes of a recovery or a
+//! restore.
+//!
+//! Invariants:
+//! * no file is deleted;
+//! * a disk that continues has no log of earlier epochs, so a member that returns gets a whole snapshot;
+//! * files are reached only through [`Disk`], so that a simulator runs the same code.
+//!
+//! See also: the steps of a recovery (`recovery::procedure`), the files (`storage::stopped`, `storage::restore`).
+
+use std::path::Path;
+use std::sync::Arc;
+
+use quorate_base::{Branch, DiskCondition, EnsembleConfig, Epoch, Origin, Recovered, SourceRecord, Zxid};
+use quorate_core::replica::Settings;
+use quorate_core::replica::membership::{EffectiveMembership, MembershipSource};
+use quorate_core::tree::Tree;
+use quorate_storage::inspect::read_remains;
+use quorate_storage::restore::{BackupInfo, Restored, restore};
+use quorate_storage::{Disk, Error, Layout, OnDamage, Options, lock_dirs, source_record, stopped};
+use quorate_zab::{Reconfig, Standing};
+
+use crate::date::compact;
+use crate::recovery::DiskEvidence;
+use crate::recovery::procedure::{MemberFiles, StoppedMember};
+use crate::snapshot::replay;
+
+/// The directories of a server.
+#[derive(Clone, Debug)]
+pub struct MemberDisk {
+    pub disk: Arc<dyn Disk>,
+    pub layout: Layout,
+}
+
+/// The membership with which a server would start.
+#[derive(Clone, Debug)]
+pub struct StartMembership {
+    pub effective: EffectiveMembership,
+    /// The version of a later one, whose files are missing or damaged.
+    pub lost: Option<Zxid>,
+    /// Whether the server can get its data from another one.
+    pub on_damage: OnDamage,
+}
+
+/// The choices of the administrator for a restore. They must be the same for every member.
+#[derive(Clone, Copy, Debug)]
+pub struct RestoreOptions {
+    /// First epoch after the restore; `None` for the next multiple of 1,000.
+    pub epoch: Option<Epoch>,
+    /// Without `epoch`: the first epoch, unless the backup or the server has reached it.
+    pub epoch_min: Epoch,
+    /// End the sessions of the backup, and delete their ephemeral nodes.
+    pub end_sessions: bool,
+}
+
+/// The files of a member that a recovery has read.
+#[derive(Clone, Debug)]
+pub struct ReadFiles {
+    member: MemberDisk,
+    membership: StartMembership,
+    /// The time of the recovery, in seconds since 1970.
+    now_seconds: i64,
+}
+
+impl StartMembership {
+    /// Chooses between the configured membership and the stored one, as a start does.
+    pub fn new<T>(settings: &Settings, recovered: &Recovered<T>) -> StartMembership {
+        let effective =
+            EffectiveMembership::new(settings, recovered).unwrap_or_else(|_| EffectiveMembership {
+                ensemble: settings.ensemble.clone(),
+                proposed: None,
+                source: MembershipSource::Configuration,
+            });
+        let zab = &settings.zab;
+        let uses_stored = effective.source != MembershipSource::Alone && zab.reconfig == Reconfig::Enabled;
+        let lost = recovered.ensemble_lost.filter(|lost| uses_stored && *lost > effective.ensemble.version);
+
+        let has_peers = effective.ensemble.voters().any(|voter| voter.id != zab.id)
+            || zab.source.is_some()
+            || zab.standing == Standing::Guest
+            || lost.is_some();
+        StartMembership {
+            effective,
+            lost,
+            on_damage: if has_peers { OnDamage::Report } else { OnDamage::Refuse },
+        }
+    }
+}
+
+impl MemberDisk {
+    /// Returns the membership of the next start. An error of the disk is ignored here: the start reports it.
+    pub fn membership(&self, settings: &Settings) -> StartMembership {
+        let stored = stopped::stored_membership(&*self.disk, &self.layout).unwrap_or_default();
+        let recovered = Recovered::<()> {
+            ensemble_current: stored.current.map(|(text, _)| text),
+            ensemble_proposed: stored.proposed,
+            ensemble_lost: stored.lost,
+            ..Recovered::default()
+        };
+        StartMembership::new(settings, &recovered)
+    }
+
+    /// Reads the disk for a recovery, also a damaged one. `config_file` is named in its instructions.
+    pub fn read(
+        &self,
+        settings: &Settings,
+        options: &Options,
+        config_file: &Path,
+        now_seconds: i64,
+    ) -> Result<StoppedMember<ReadFiles>, Error> {
+        let membership = self.membership(settings);
+        let options = Options { damage: membership.on_damage, ..options.clone() };
+        let (found, damage) = read_remains(&*self.disk, &self.layout, &options, &Tree::contents())?;
+        let (epochs, stored, reached) = (found.epochs, found.state.condition, found.reached);
+        let tree = replay(found);
+
+        let condition = match stored {
+            _ if membership.lost.is_some() => DiskCondition::Damaged,
+            DiskCondition::Whole if tree.zxid() <= Zxid::ZERO => DiskCondition::Empty,
+            stored => stored,
+        };
+        let lost = membership.lost.map(|version| format!("its membership of version {version} is lost"));
+        let disk = DiskEvidence {
+            id: settings.zab.id,
+            place: self.layout.data_dir.display().to_string(),
+            condition,
+            has_leader: false,
+            epoch: epochs.current,
+            last: tree.zxid(),
+            time: tree.last_txn_ms().map(compact),
+            members: membership.effective.ensemble.clone(),
+            proposed: membership.effective.proposed.clone(),
+        };
+
+        // A single voter must not start as a standalone server, and only a reconfig gives the others their votes back.
+        let lines = [
+            (settings.zab.reconfig == Reconfig::Enabled, "reconfigEnabled=true"),
+            (!settings.zab.standalone_enabled, "standaloneEnabled=false"),
+        ];
+        Ok(StoppedMember {
+            disk,
+            accepted: epochs.accepted.max(membership.lost.unwrap_or_default().epoch()),
+            reached,
+            damage: damage.map(|damage| damage.to_string()).into_iter().chain(lost).collect(),
+            config_file: config_file.to_owned(),
+            missing_lines: lines.into_iter().filter(|(is_set, _)| !is_set).map(|(_, line)| line).collect(),
+            files: ReadFiles { member: self.clone(), membership, now_seconds },
+        })
+    }
+
+    /// Replaces the history with one snapshot of all that is usable of it, as a new and whole history in this epoch or a later
+    /// one. A standby leaves its source.
+    pub fn begin_epoch(&self, epoch: Epoch) -> Result<Restored, Error> {
+        let (disk, layout) = (&*self.disk, &self.layout);
+        let (found, _) = read_remains(disk, layout, &Options::default(), &Tree::contents())?;
+        let is_standby = self.is_standby();
+        let is_faithful = found.state.condition != DiskCondition::WrongTree && found.snapshot.is_some();
+        let (lineage, epoch_min) = (found.state.lineage, epoch);
+        let tree = replay(found);
+
+        // A tree that may be wrong continues no other disk, whose files must therefore be kept.
+        let is_faithful = is_faithful && tree.digest_mismatch_count() == 0;
+        let predecessor = lineage.filter(|_| is_faithful).map(|lineage| lineage.id);
+        let origin = Origin::Recovery(Branch { predecessor, zxid: tree.zxid() });
+
+        let image = tree.image();
+        let copy = BackupInfo { digest: image.digest(), last: tree.zxid(), epoch: None, epoch_min, origin };
+        stopped::create_missing_dirs(disk, layout)?;
+        let restored = restore(Arc::clone(&self.disk), layout, copy, |out| image.write_body(out))?;
+        if is_standby {
+            stopped::leave_source(disk, layout, restored.zxid.epoch())?;
+        }
+        Ok(restored)
+    }
+
+    /// Replaces the history with the tree of a backup, whose last txn is `last`.
+    pub fn restore(&self, tree: &mut Tree, last: Zxid, options: RestoreOptions) -> Result<Restored, Error> {
+        let RestoreOptions { epoch, epoch_min, end_sessions } = options;
+        if end_sessions {
+            tree.end_sessions(last);
+        }
+        let image = tree.image();
+        let copy = BackupInfo { digest: image.digest(), last, epoch, epoch_min, origin: Origin::Restore };
+        restore(Arc::clone(&self.disk), &self.layout, copy, |out| image.write_body(out))
+    }
+
+    /// Returns whether the server has followed a source, and is not known to have left it.
+    fn is_standby(&self) -> bool {
+        !matches!(source_record(&*self.disk, &self.layout), Ok(None | Some(SourceRecord::Left(_))))
+    }
+}
+
+impl MemberFiles for ReadFiles {
+    type Error = Error;
+
+    fn begin_epoch(&self, epoch: Epoch) -> Result<(), Error> {
+        self.member.begin_epoch(epoch).map(drop)
+    }
+
+    fn store_membership(&self, members: &EnsembleConfig) -> Result<(), Error> {
+        stopped::store_membership(&*self.member.disk, &self.member.layout, members)
+    }
+
+    fn keep_membership(&self) -> Result<(), Error> {
+        let StartMembership { effective, lost, .. } = &self.membership;
+        match (lost, effective.source) {
+            (None, _) => Ok(()),
+            (Some(_), MembershipSource::Stored) => self.store_membership(&effective.ensemble),
+            (Some(_), MembershipSource::Configuration | MembershipSource::Alone) => {
+                stopped::forget_membership(&*self.member.disk, &self.member.layout)
+            }
+        }
+    }
+
+    fn retire(&self, epoch: Epoch) -> Result<(), Error> {
+        let MemberDisk { disk, layout } = &self.member;
+        stopped::create_missing_dirs(&**disk, layout)?;
+        let _locks = lock_dirs(&**disk, layout)?;
+        stopped::retire(&**disk, layout, self.now_seconds, "another disk was recovered")?;
+        if self.member.is_standby() { stopped::leave_source(&**disk, layout, epoch) } else { Ok(()) }
+    }
+}
