@@ -131,8 +131,6 @@ pub struct DiskReport {
     pub condition: Option<String>,
     /// Voters that do not reply, but whose disks may have the txns that this one lacks.
     pub missing_voters: Option<Vec<i64>>,
-    /// The name of its `DiskCondition`.
-    pub condition: Option<String>,
     /// Whether all voters have reported, and only `quorate recover` lets them continue.
     pub needs_recovery: bool,
     /// Copies of replaced or damaged data that it keeps, and their size.

@@ -74,7 +74,6 @@ pub fn member_report(context: &AdminContext, report: &StatusReport, clients: &Cl
             complete: Some(zab.has_vote),
             condition: Some(zab.disk.condition.to_string()),
             missing_voters: Some(zab.missing.iter().map(|id| id.0).collect()),
-            condition: Some(zab.disk.condition.name().to_owned()),
             needs_recovery: zab.needs_recovery,
             set_aside_copies: clients.context.stats.set_aside_copies.value(),
             set_aside_bytes: clients.context.stats.set_aside_bytes.value(),
