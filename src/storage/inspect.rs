@@ -375,11 +375,21 @@ mod tests {
         disk.remove(&path("log.1")).unwrap();
         let error =
             preview_recovery(&disk, &layout(), &Options::default(), &contents()).unwrap_err().to_string();
-        let expected = "/d/version-2/log.4 is damaged at offset 16: it goes on with 0x4, but the txn before it is 0x0: \
-                        txns are missing; restore the log file that has them, or a backup";
-        assert_eq!(error, expected);
-        let refused = Store::open(Arc::new(disk), layout(), Options::default(), &contents()).unwrap_err();
-        assert_eq!(refused.to_string(), expected, "a start says the same");
+        let cause = "/d/version-2/log.4 goes on with 0x4 at offset 16, but the txn before it is 0x0: txns are missing; ";
+        assert!(
+            error.starts_with(cause) && error.contains("on a member of an ensemble, just start"),
+            "{error}"
+        );
+        let member = Options { damage: OnDamage::Report, ..Options::default() };
+        let of_member = preview_recovery(&disk, &layout(), &member, &contents()).unwrap_err().to_string();
+        assert!(
+            of_member.starts_with(&format!("{cause}just start")) && !of_member.contains("quorate"),
+            "{of_member}"
+        );
+
+        let refused =
+            Store::open(Arc::new(disk), layout(), Options::default(), &contents()).unwrap_err().to_string();
+        assert!(error.ends_with(refused.strip_prefix(cause).unwrap()), "a start says the same: {refused}");
     }
 
     #[test]

@@ -442,6 +442,22 @@ mod tests {
     }
 
     #[test]
+    fn only_a_sector_of_zeros_is_a_hole() {
+        let whole = file(1..60);
+        let is_hole = |bytes: &[u8]| scan_prefix(Path::new("log.1"), bytes).1.map(|damage| damage.is_hole);
+        for sector in 0..4 {
+            let mut bytes = whole.clone();
+            bytes[sector * SECTOR_BYTES..][..SECTOR_BYTES].fill(0);
+            assert_eq!((is_hole(&bytes), last_valid_zxid(&bytes)), (Some(true), Some(Zxid(59))), "{sector}");
+        }
+        for at in 16..400 {
+            let mut bytes = whole.clone();
+            bytes[at] ^= 0x10;
+            assert_eq!(is_hole(&bytes), Some(false), "{at}");
+        }
+    }
+
+    #[test]
     fn walk_continues_after_a_bad_checksum() {
         let mut bytes = file(1..4);
         let second = 16 + (bytes.len() - 16) / 3;

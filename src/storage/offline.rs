@@ -314,7 +314,7 @@ mod tests {
         assert_eq!(disk.read(Path::new("/data/myid")).unwrap(), b"7\n");
         let careful = Options { db_autocreate: false, ..Options::default() };
         let (store, found) = open(&disk, layout(), careful);
-        assert!(found.may_vote, "the server looks where the mark was made");
+        assert!(found.state.condition.is_whole(), "the server looks where the mark was made");
         let again = initialize(&disk, &layout(), ServerId(8), ExistingData::Remove).unwrap_err();
         assert!(matches!(again, Error::Locked { .. }), "{again}");
         drop(store);

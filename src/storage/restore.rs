@@ -243,11 +243,13 @@ mod tests {
             let done = restored(&disk, &layout, copy()).unwrap();
             assert!(disk.read(proposed).is_err(), "its txn is in the old history");
             let zxid = Zxid::new(Epoch(1_000), 10);
-            assert_eq!((done.zxid, done.renamed.len()), (zxid, 4));
+            assert_eq!((done.zxid, done.renamed.len()), (zxid, 7));
             disk.crash();
             let (store, found) = open(&disk, &layout).unwrap();
             let snapshot = found.snapshot.unwrap();
-            assert_eq!(found.incomplete, None);
+            let lineage = found.state.lineage.unwrap();
+            assert!(found.state.condition.is_whole());
+            assert_eq!((lineage.epoch, lineage.origin), (Epoch(1_000), Origin::Restore));
             assert_eq!((snapshot.zxid, snapshot.body), (zxid, Bytes::from_static(COPY).into()));
             assert_eq!(
                 (found.txns.len(), found.epochs.current, found.epochs.accepted.0),
@@ -291,7 +293,10 @@ mod tests {
                 assert_eq!(again.zxid, Zxid::new(Epoch(1_000), 10), "{ops} {seed} {before:?}");
                 let left = names(&disk, &layout);
                 assert_eq!(
-                    left.iter().filter(|path| path.to_str().unwrap().contains("replaced-")).count(),
+                    left.iter()
+                        .filter(|path| path.to_str().unwrap().contains("replaced-"))
+                        .filter(|path| !path.to_str().unwrap().contains("quorate-"))
+                        .count(),
                     4
                 );
                 if done.is_ok() {
@@ -313,9 +318,16 @@ mod tests {
             "a disk that was lost"
         );
         assert_eq!(restored(&old, &layout, copy()).unwrap().zxid, new.zxid);
+        let history = |disk| open(disk, &layout).unwrap().1.state.lineage.unwrap().id;
+        assert_eq!(history(&old), history(&fresh));
         let other = restored(&old, &layout, BackupInfo { digest: 10, ..copy() }).unwrap();
         assert_eq!(other.zxid, Zxid::new(Epoch(2_000), 11), "another copy comes after the first");
-        assert!(other.renamed[0].ends_with("replaced-2.snapshot.3e80000000a"), "{:?}", other.renamed);
+        assert_ne!(history(&old), history(&fresh));
+        assert!(
+            other.renamed.last().unwrap().ends_with("replaced-2.snapshot.3e80000000a"),
+            "{:?}",
+            other.renamed
+        );
 
         let at = |epoch| restored(&old, &layout, BackupInfo { epoch: Some(Epoch(epoch)), ..copy() });
         let refused = at(2_000).unwrap_err().to_string();

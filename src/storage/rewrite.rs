@@ -21,6 +21,7 @@ use super::set_aside::{CopyKind, SetAside};
 use super::snapshot::{SnapshotMeta, Snapshots, write_file};
 use super::source_record;
 use super::state_file::StateFile;
+use super::state_record::StateRecord;
 use quorate_base::{Compression, OldFiles, Zxid};
 
 /// The temporary name of a snapshot that will replace the history.
@@ -45,7 +46,7 @@ pub(super) fn truncate(
     let disk = &*snapshots.disk;
     let mut generation = snapshots.lock_generation();
     check_target(disk, layout, zxid)?;
-    state.begin_rewrite(zxid, zxid)?;
+    state.begin_rewrite(zxid, None)?;
     begin(disk, layout, Marker::Truncate(zxid))?;
     // A snapshot that is being written may contain txns above `zxid`. This discards it.
     *generation += 1;
@@ -70,7 +71,7 @@ pub(super) fn replace(
     let (replacement, meta) = (dir.join(REPLACEMENT), SnapshotMeta { zxid, digest, compression });
     let prepared = write_file(disk, &replacement, meta, |out| out.write_all(body))
         .and_then(|()| sync_dir(disk, &dir))
-        .and_then(|()| state.begin_rewrite(zxid, Zxid::NONE));
+        .and_then(|()| state.begin_rewrite(zxid, Some(old)));
     if let Err(error) = prepared {
         // A leftover only takes space; the next start removes it too.
         let _ = disk.remove(&replacement);
@@ -122,9 +123,11 @@ pub(super) fn complete(disk: &dyn Disk, layout: &Layout) -> Result<(), Error> {
         tracing::warn!(marker = ?found, "completing an interrupted truncation or replacement of the history");
         match found {
             Marker::Truncate(zxid) => redo_truncate(disk, layout, zxid)?,
-            // The marker does not say whether the new history continues the old one.
             Marker::Replace(zxid, compression) => {
-                redo_replace(disk, layout, zxid, compression, OldFiles::Superseded)?
+                // The marker does not say whether the new history continues the old one.
+                let record = StateRecord::load(disk, &layout.snapshots()).ok().flatten();
+                let old = record.map_or(OldFiles::Superseded, |record| record.old_files);
+                redo_replace(disk, layout, zxid, compression, old)?;
             }
         }
         end(disk, layout)?;

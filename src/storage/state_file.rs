@@ -15,7 +15,7 @@ use super::layout::Layout;
 use super::log::LogProgress;
 use super::state_record::{MembershipSeal, StateRecord};
 use super::synced_mark::SyncedMark;
-use quorate_base::{DiskCondition, DiskState, Epochs, Zxid};
+use quorate_base::{DiskCondition, DiskState, Epochs, OldFiles, Zxid};
 
 /// The stored state of a server whose directories are locked.
 #[derive(Debug)]
@@ -115,21 +115,22 @@ impl StateFile {
         self.is_established
     }
 
-    /// Lowers the record to what holds for both the present history, and one that will end with `zxid`. Keeps the links of
-    /// the log files up to `kept`.
-    pub(super) fn begin_rewrite(&mut self, zxid: Zxid, kept: Zxid) -> Result<(), Error> {
+    /// Lowers the record to what holds for both the present history, and one that will end with `zxid`. `old` is what
+    /// happens to the old files; `None` for a truncation.
+    pub(super) fn begin_rewrite(&mut self, zxid: Zxid, old: Option<OldFiles>) -> Result<(), Error> {
         let record = &mut self.record;
         record.rewriting = Some(record.end.max(zxid));
         record.end = record.end.min(zxid);
         record.open_log = None;
-        record.links.retain(|link| link.first <= kept);
+        record.links.retain(|link| old.is_none() && link.first <= zxid);
+        record.old_files = old.unwrap_or(OldFiles::Superseded);
         self.reset_mark()?;
         self.save()
     }
 
     /// Records that the history now ends with `zxid`.
     pub(super) fn end_rewrite(&mut self, zxid: Zxid) -> Result<(), Error> {
-        (self.record.end, self.record.rewriting) = (zxid, None);
+        (self.record.end, self.record.rewriting, self.record.old_files) = (zxid, None, OldFiles::Superseded);
         self.save()
     }
 

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use super::disk::{Disk, exists, read_file, remove_file, replace_file};
 use super::error::Error;
-use quorate_base::{DiskCondition, DiskState, Epoch, Epochs, Lineage, ServerId, Zxid};
+use quorate_base::{DiskCondition, DiskState, Epoch, Epochs, Lineage, OldFiles, ServerId, Zxid};
 
 const STATE: &str = "quorate-state";
 const REFUSAL: &str = "quorate-refusal";
@@ -30,6 +30,8 @@ pub(super) struct StateRecord {
     pub is_synced: bool,
     /// While the history is truncated or replaced: the highest zxid in the names of the old and the new files.
     pub rewriting: Option<Zxid>,
+    /// What a start does with the old files if it completes a replacement. It never deletes them.
+    pub old_files: OldFiles,
     /// The zxid in the name of the log file that is being written.
     pub open_log: Option<Zxid>,
     /// The log files that begin an epoch, oldest first.
@@ -55,7 +57,17 @@ impl StateRecord {
     /// Creates the record of a history that reaches `end`, without anything about its log files.
     pub(super) fn new(state: DiskState, epochs: Epochs, end: Zxid) -> StateRecord {
         let (membership, rewriting, open_log, links) = (None, None, None, Vec::new());
-        StateRecord { state, epochs, membership, end, is_synced: true, rewriting, open_log, links }
+        StateRecord {
+            state,
+            epochs,
+            membership,
+            end,
+            is_synced: true,
+            rewriting,
+            old_files: OldFiles::Superseded,
+            open_log,
+            links,
+        }
     }
 
     /// Adds a link, unless the zxids alone would show a gap before its file.
@@ -103,6 +115,11 @@ impl StateRecord {
         }));
         lines.push(format!("end {:x} {}", self.end.0, if self.is_synced { "synced" } else { "unsynced" }));
         lines.extend(self.rewriting.map(|zxid| format!("rewriting {:x}", zxid.0)));
+        match self.old_files {
+            OldFiles::Replaced => lines.push("old replaced".to_owned()),
+            OldFiles::Damaged => lines.push("old damaged".to_owned()),
+            OldFiles::Deleted | OldFiles::Superseded => {}
+        }
         lines.extend(self.open_log.map(|zxid| format!("log {:x}", zxid.0)));
         lines.extend(self.links.iter().map(|link| format!("link {:x} {:x}", link.first.0, link.before.0)));
 
@@ -134,6 +151,8 @@ impl StateRecord {
                 }
                 "end" => (record.end, record.is_synced) = (zxid(first)?, second == "synced"),
                 "rewriting" => record.rewriting = Some(zxid(value)?),
+                "old" if value == "damaged" => record.old_files = OldFiles::Damaged,
+                "old" => record.old_files = OldFiles::Replaced,
                 "log" => record.open_log = Some(zxid(value)?),
                 "link" => record.links.push(LogLink { first: zxid(first)?, before: zxid(second)? }),
                 // A later release may record more.
@@ -177,4 +196,80 @@ pub(super) fn store_refusal(disk: &dyn Disk, dir: &Path, condition: DiskConditio
     };
     let path = refusal_path(dir);
     replace_file(disk, &path, text.as_bytes()).map_err(Error::io("replace", &path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sim_disk::SimDisk;
+    use quorate_base::{HistoryId, Origin};
+
+    const TEXT: &str = "condition Foreign 3 7\nhistory 00000000000000ab 2 restore\nepochs 5 4\n\
+        membership 100000000 0000002a\nend 400000009 synced\nrewriting 400000010\nold damaged\n\
+        log 400000001\nlink 400000001 300000002\n";
+
+    fn record() -> StateRecord {
+        let condition = DiskCondition::Foreign { leader: ServerId(3), epoch: Epoch(7) };
+        let lineage = Some(Lineage { id: HistoryId(0xab), epoch: Epoch(2), origin: Origin::Restore });
+        let epochs = Epochs { accepted: Epoch(5), current: Epoch(4) };
+        StateRecord {
+            membership: Some(MembershipSeal { version: 1 << 32, checksum: Some(42) }),
+            rewriting: Some(Zxid(0x4_0000_0010)),
+            old_files: OldFiles::Damaged,
+            open_log: Some(Zxid(0x4_0000_0001)),
+            links: vec![LogLink { first: Zxid(0x4_0000_0001), before: Zxid(0x3_0000_0002) }],
+            ..StateRecord::new(DiskState { condition, lineage }, epochs, Zxid(0x4_0000_0009))
+        }
+    }
+
+    #[test]
+    fn record_round_trips_in_its_stored_format() {
+        assert_eq!(record().text(), format!("{TEXT}crc {:08x}\n", crc32fast::hash(TEXT.as_bytes())));
+        let empty = StateRecord::new(DiskState::default(), Epochs::default(), Zxid::NONE);
+        for record in [record(), StateRecord { is_synced: false, ..empty }] {
+            assert_eq!(StateRecord::parse(&record.text()), Some(record));
+        }
+    }
+
+    #[test]
+    fn every_flipped_bit_and_every_cut_is_detected() {
+        let (disk, dir, text) = (SimDisk::new(1), Path::new("/"), record().text());
+        for at in 0..text.len() {
+            disk.put(&state_path(dir), &text.as_bytes()[..at]);
+            assert!(StateRecord::load(&disk, dir).is_err(), "{at}");
+            for bit in 0..8 {
+                disk.put(&state_path(dir), text.as_bytes());
+                disk.flip_bit(&state_path(dir), at as u64, bit);
+                assert!(StateRecord::load(&disk, dir).is_err(), "{at} {bit}");
+            }
+        }
+    }
+
+    #[test]
+    fn refusal_mirrors_the_condition_for_earlier_releases() {
+        let (disk, dir, mut record) = (SimDisk::new(1), Path::new("/"), record());
+        record.store(&disk, dir).unwrap();
+        assert_eq!(disk.read(&refusal_path(dir)).unwrap(), b"leader 3 epoch 7\n");
+        assert_eq!(load_refusal(&disk, dir).unwrap(), record.state.condition);
+        for (stored, read) in [
+            (DiskCondition::WrongTree, DiskCondition::Incomplete),
+            (DiskCondition::Whole, DiskCondition::Whole),
+        ] {
+            record.state.condition = stored;
+            record.store(&disk, dir).unwrap();
+            disk.crash();
+            assert_eq!(load_refusal(&disk, dir).unwrap(), read);
+        }
+    }
+
+    #[test]
+    fn only_the_last_links_across_epochs_are_kept() {
+        let mut record = record();
+        for epoch in 5..200 {
+            record
+                .link(LogLink { first: Zxid::new(Epoch(epoch), 1), before: Zxid::new(Epoch(epoch - 1), 8) });
+            record.link(LogLink { first: Zxid::new(Epoch(epoch), 5), before: Zxid::new(Epoch(epoch), 4) });
+        }
+        assert_eq!((record.links.len(), record.links[0].first), (LINKS_MAX, Zxid::new(Epoch(100), 1)));
+    }
 }

@@ -66,3 +66,30 @@ fn encode(zxid: Zxid) -> [u8; MARK_BYTES] {
     bytes[8..].copy_from_slice(&crc32fast::hash(&zxid).to_be_bytes());
     bytes
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sim_disk::{CrashLoss, SimDisk};
+
+    #[test]
+    fn crash_leaves_an_earlier_mark_or_none() {
+        for (seed, loss) in (0..50)
+            .flat_map(|seed| [CrashLoss::All, CrashLoss::Any, CrashLoss::LastTorn].map(|loss| (seed, loss)))
+        {
+            let (disk, dir) = (SimDisk::new(seed), Path::new("/"));
+            let mut mark = SyncedMark::create(&disk, dir, Zxid(0xff)).unwrap();
+            let ops = disk.ops();
+            mark.raise(Zxid(0x100));
+            assert_eq!(
+                (SyncedMark::load(&disk, dir), disk.ops()),
+                (Some(Zxid(0x100)), ops + 1),
+                "one write, no sync"
+            );
+            disk.crash_with(loss);
+            let found = SyncedMark::load(&disk, dir);
+            assert!(matches!(found, None | Some(Zxid(0xff | 0x100))), "{found:?}");
+            assert!(loss != CrashLoss::All || found == Some(Zxid(0xff)));
+        }
+    }
+}

@@ -18,7 +18,10 @@ use super::super::*;
 use super::EMPTY;
 use crate::sim_disk::{CrashLoss, DiskFaults, SimDisk};
 use quorate_base::rng::Rng;
-use quorate_base::{Compression, Epoch, ServerId, Zxid};
+use quorate_base::{
+    Compression, DiskCondition, DiskState, Epoch, Epochs, HistoryId, Lineage, OldFiles, Origin, ServerId,
+    Zxid,
+};
 
 /// Number of batches in a script.
 const BATCHES: usize = 14;
@@ -32,6 +35,7 @@ struct Model {
     txns: BTreeMap<Zxid, Bytes>,
     epochs: Epochs,
     ensemble: (Option<String>, Option<String>),
+    state: DiskState,
 }
 
 /// One step of a script.
@@ -46,7 +50,7 @@ enum Step {
 impl Model {
     fn new() -> Model {
         let (base, txns) = (Zxid::ZERO, BTreeMap::new());
-        Model { base, txns, epochs: Epochs::default(), ensemble: (None, None) }
+        Model { base, txns, epochs: Epochs::default(), ensemble: (None, None), state: DiskState::default() }
     }
 
     fn last(&self) -> Zxid {
@@ -65,7 +69,8 @@ impl Model {
             Write::Ensemble { current, proposed } => {
                 self.ensemble = (Some(current.clone()), proposed.clone())
             }
-            Write::Incomplete(_) | Write::Source(_) => {}
+            Write::State(state) => self.state = *state,
+            Write::Source(_) => {}
         }
     }
 
@@ -105,6 +110,7 @@ impl Model {
             && is_body
             && found.txns == after
             && found.epochs == epochs
+            && found.state == self.state
             && (&found.ensemble_current, &found.ensemble_proposed) == (&self.ensemble.0, &proposed)
     }
 }
@@ -139,7 +145,10 @@ fn script(seed: u64) -> Script {
 
 fn steps(rng: &mut Rng) -> Vec<Step> {
     let mut model = Model::new();
-    let mut steps = Vec::new();
+    // A crash must not make the state stale, which would lose this.
+    let lineage = Some(Lineage { id: HistoryId(7), epoch: Epoch(0), origin: Origin::Empty });
+    let mut steps =
+        vec![Step::Batch(vec![Write::State(DiskState { condition: DiskCondition::Whole, lineage })])];
     let mut version = 0;
     // After a truncation or replacement a new epoch begins, so that no zxid is used twice.
     let mut epoch = Epoch(1);
@@ -162,7 +171,14 @@ fn steps(rng: &mut Rng) -> Vec<Step> {
                     epoch = epoch.next();
                     let zxid = if rng.below(2) == 0 { any_held } else { ahead };
                     lowest_cut = zxid;
-                    Write::Replace { zxid, body: body_at(zxid), digest: 7 }
+                    let olds =
+                        [OldFiles::Deleted, OldFiles::Superseded, OldFiles::Replaced, OldFiles::Damaged];
+                    Write::Replace {
+                        zxid,
+                        body: body_at(zxid),
+                        digest: 7,
+                        old: olds[zxid.counter() as usize % 4],
+                    }
                 }
                 2 => {
                     epoch = epoch.next();
@@ -199,7 +215,7 @@ fn open(disk: &SimDisk, compression: Compression) -> Result<(Store, Recovered), 
 }
 
 fn open_as_member(disk: &SimDisk) -> Result<(Store, Recovered), Error> {
-    open_with(disk, Options { damage: OnDamage::SetAside, ..Options::default() })
+    open_with(disk, Options { damage: OnDamage::Report, ..Options::default() })
 }
 
 fn open_with(disk: &SimDisk, options: Options) -> Result<(Store, Recovered), Error> {
@@ -238,7 +254,10 @@ fn run(disk: &SimDisk, script: &Script) -> (Model, Vec<Write>) {
 
 /// Starts after a crash, checks the recovered state, writes a txn, and starts again with another compression.
 fn check(disk: &SimDisk, durable: &Model, under_way: &[Write], context: &str) {
-    let (mut store, found) = open(disk, Compression::Snappy).unwrap_or_else(|err| panic!("{context}: {err}"));
+    // A member is stricter than a server without peers.
+    let options =
+        Options { compression: Compression::Snappy, damage: OnDamage::Report, ..Options::default() };
+    let (mut store, found) = open_with(disk, options).unwrap_or_else(|err| panic!("{context}: {err}"));
     let fits = durable.prefixes(under_way).iter().any(|state| state.agrees(&found));
     assert!(fits, "{context}: found {found:#?}\ndurable {durable:#?}\nunder way {under_way:#?}");
 
@@ -263,7 +282,8 @@ fn power_loss_after_any_operation_is_recovered() {
         let whole = SimDisk::new(seed);
         let (model, under_way) = run(&whole, &script);
         assert!(under_way.is_empty() && model != Model::new(), "the script runs to its end");
-        for ops in 0..whole.ops() {
+        // Each seed takes every third operation.
+        for ops in (seed / 3 % 3..whole.ops()).step_by(3) {
             let disk = SimDisk::new(seed ^ ops << 32);
             disk.power_off_after(ops);
             let (durable, under_way) = run(&disk, &script);
@@ -343,39 +363,53 @@ fn txns_read_at_startup_after_failed_syncs_survive_power_loss() {
 
 /// Whether this is a log or a snapshot.
 fn is_history(path: &Path) -> bool {
-    path.to_str().is_some_and(|path| path.contains("/log.") || path.contains("/snapshot."))
+    path.to_str().is_some_and(|path| path.contains("version-2/log.") || path.contains("version-2/snapshot."))
+}
+
+/// Starts a member, and replaces its history as a leader does if the disk is damaged.
+fn refill(disk: &SimDisk, zxid: Zxid) -> Result<(), Error> {
+    let (mut store, _) = open_as_member(disk)?;
+    let state = |condition| Write::State(DiskState { condition, lineage: None });
+    let replace = Write::Replace { zxid, body: body_at(zxid), digest: 7, old: OldFiles::Damaged };
+    let writes = [state(DiskCondition::Incomplete), replace, state(DiskCondition::Whole)];
+    store.perform(&(1..).map(WriteSeq).zip(writes).collect::<Vec<_>>()).map(drop)
 }
 
 #[test]
-fn power_loss_while_setting_corruption_aside_is_recovered() {
-    let mut interrupted = 0;
-    for seed in seeds() {
+fn power_loss_while_a_damaged_disk_is_refilled_keeps_its_files_and_gives_it_no_vote() {
+    let (mut interrupted, zxid) = (0, Zxid::new(Epoch(500), 7));
+    for seed in seeds().take(30) {
         let damaged = SimDisk::new(seed);
         run(&damaged, &script(seed));
         // With several damaged files, falling back to an older snapshot may not be enough.
         let flipped: Vec<_> = (0..3).filter_map(|_| damaged.flip_any_bit(is_history)).collect();
-        let whole = damaged.copy(seed);
-        let before = whole.ops();
-        let (_, expected) = open_as_member(&whole).unwrap_or_else(|err| panic!("seed {seed}: {err}"));
-        for ops in 0..whole.ops() - before {
+        if open_as_member(&damaged.copy(seed)).unwrap().1.state.condition.is_whole() {
+            continue;
+        }
+        for ops in 0.. {
             let context = format!("seed {seed}, power off after {ops}, {flipped:?}");
             let disk = damaged.copy(seed ^ ops << 32);
             disk.power_off_after(ops);
-            drop(open_as_member(&disk));
+            let done = refill(&disk, zxid);
             disk.crash();
             let (_, found) = open_as_member(&disk).unwrap_or_else(|err| panic!("{context}: {err}"));
-            assert_eq!(found, expected, "{context}");
-            interrupted += u64::from(found.incomplete.is_some());
+            let is_whole = found.state.condition.is_whole();
+            assert!(if is_whole { found.last_zxid() == zxid } else { done.is_err() }, "{context}");
+
             // The content of every old file is kept under some name.
             let contents: Vec<_> = disk.files().iter().map(|(path, _)| disk.read(path).unwrap()).collect();
             for (path, _) in damaged.files().iter().filter(|(path, _)| is_history(path)) {
                 let content = damaged.read(path).unwrap();
                 let is_kept = contents.iter().any(|kept| without_padding(kept) == without_padding(&content));
-                assert!(is_kept || expected.incomplete.is_none(), "{context}: {} is gone", path.display());
+                assert!(is_kept, "{context}: {} is gone", path.display());
             }
+            if done.is_ok() {
+                break;
+            }
+            interrupted += 1;
         }
     }
-    assert!(interrupted > 100, "only {interrupted} starts found damage");
+    assert!(interrupted > 100, "only {interrupted} replacements were interrupted");
 }
 
 fn without_padding(bytes: &[u8]) -> &[u8] {

@@ -1,18 +1,14 @@
-//! Unsynced, damaged and missing files, which a start makes durable, refuses or sets aside.
+//! Unsynced, damaged and missing files, which a start makes durable, refuses or reports.
 //!
 //! In: disks as a killed process, a failed sync, a power failure or a defect leaves them. Out: the recovered state.
 //!
 //! Invariants:
-//! * a member of an ensemble starts with each of them, and records whether acknowledged txns may be missing.
+//! * a member of an ensemble starts with each of them, and changes no file of a damaged disk.
 //!
 //! See also: crashes during the recovery (`crash`).
 
 use super::*;
 use crate::sim_disk::CrashLoss;
-
-fn member() -> Options {
-    Options { damage: OnDamage::SetAside, ..options() }
-}
 
 /// A txn that fills about a third of a block.
 fn long(zxid: i64) -> Write {
@@ -21,27 +17,20 @@ fn long(zxid: i64) -> Write {
     Write::Append { zxid: Zxid(zxid), txn: txn.into() }
 }
 
-/// A server with txns 1 to 8 in two files, and snapshots 0 and 4.
-fn written() -> SimDisk {
-    let disk = SimDisk::new(1);
-    let (mut store, _) = open(&disk);
-    perform(&mut store, appends(1..=4)).unwrap();
-    store.roll().unwrap();
-    store.snapshots().write(Zxid(4), 8, |out| out.write_all(OTHER)).unwrap();
-    perform(&mut store, appends(5..=8)).unwrap();
-    disk
-}
-
-/// Starts a member. Returns the snapshot, the txns after it, and the files that were set aside.
-fn found_by_member(disk: &SimDisk) -> (Option<i64>, Vec<i64>, Vec<String>) {
-    let (store, recovered) = open_with(disk, member()).unwrap();
-    assert_eq!(recovered.incomplete, Some(IncompleteHistory::LOST));
-    drop(store);
-    disk.crash();
+/// Starts a member with a damaged disk. Returns the snapshot, the txns after it, and the last txn that it has had.
+fn found_by_member(disk: &SimDisk) -> (Option<i64>, Vec<i64>, i64) {
+    let history = || {
+        let mut files = contents(disk);
+        files.retain(|(path, _)| *path != data("quorate-state"));
+        files
+    };
+    let before = history();
+    let (_, recovered) = open_with(disk, member()).unwrap();
+    assert_eq!(recovered.state.condition, DiskCondition::Damaged);
+    assert!(history() == before, "no file changes");
     let (_, again) = open_with(disk, member()).unwrap();
     assert_eq!(again, recovered, "a second start finds the same");
-    let aside = names(disk).into_iter().filter(|path| path.contains("damaged-")).collect();
-    (recovered.snapshot.as_ref().map(|it| it.zxid.0), zxids(&recovered), aside)
+    (recovered.snapshot.as_ref().map(|it| it.zxid.0), zxids(&recovered), recovered.reached.0)
 }
 
 #[test]
@@ -109,68 +98,83 @@ fn startup_rewrites_the_tail_if_its_sync_fails() {
     assert!(retried > 10, "only {retried} starts failed");
 }
 
-#[test]
-fn member_starts_whichever_block_of_the_last_batch_is_missing() {
-    let (mut incomplete, mut whole) = (0, 0);
-    for missing in 0..6 {
-        let disk = SimDisk::new(1);
-        let options = |damage| Options { prealloc_bytes: 1 << 16, damage, ..Options::default() };
-        let (mut store, _) = open_with(&disk, options(OnDamage::SetAside)).unwrap();
-        perform(&mut store, (1..=4).map(long)).unwrap();
-        let path = Path::new("/log/version-2/log.1");
-        let before = disk.read(path).unwrap();
-        perform(&mut store, (5..=16).map(long)).unwrap();
-        let mut after = disk.read(path).unwrap();
-        drop(store);
-        let block = (4 * 1_513 / 4_096 + missing) * 4_096;
-        after[block..block + 4_096].copy_from_slice(&before[block..block + 4_096]);
-        disk.put(path, &after);
-        let refused = open_with(&disk.copy(1), options(OnDamage::Refuse)).err();
-        let (_, found) = open_with(&disk, options(OnDamage::SetAside)).unwrap();
-        assert!(zxids(&found).starts_with(&[1, 2, 3, 4]), "block {missing}");
-        assert_eq!(found.incomplete, refused.is_some().then_some(IncompleteHistory::LOST), "block {missing}");
-        match refused {
-            Some(error) => {
-                incomplete += 1;
-                let remedy =
-                    "with `quorate log cut --at-damage --in-place /log/version-2/log.1`, or restore a backup";
-                assert!(error.to_string().contains(remedy), "{error}");
-                assert!(disk.read(Path::new("/log/damaged-1/log.1")).unwrap() == after, "no byte is lost");
-            }
-            None => whole += 1,
-        }
+/// A server that has synced txns 1 to 4, and of whose next batch one block is missing. With `is_synced`, the mark says that this
+/// batch was synced, too.
+fn with_hole(missing: usize, is_synced: bool) -> SimDisk {
+    let disk = SimDisk::new(1);
+    let (mut store, _) = open_with(&disk, Options { prealloc_bytes: 1 << 16, ..options() }).unwrap();
+    perform(&mut store, (1..=4).map(long)).unwrap();
+    let (before, mark) = (disk.read(&log("log.1")).unwrap(), disk.read(&data("quorate-synced")).unwrap());
+    perform(&mut store, (5..=16).map(long)).unwrap();
+    drop(store);
+
+    let mut after = disk.read(&log("log.1")).unwrap();
+    let block = (4 * 1_513 / 4_096 + missing) * 4_096;
+    after[block..block + 4_096].copy_from_slice(&before[block..block + 4_096]);
+    disk.put(&log("log.1"), &after);
+    if !is_synced {
+        disk.put(&data("quorate-synced"), &mark);
     }
-    assert!(incomplete > 3 && whole > 0, "{incomplete} {whole}");
+    disk
 }
 
 #[test]
-fn member_keeps_the_txns_before_damage_and_sets_later_files_aside() {
-    let disk = written();
-    disk.flip_bit(Path::new("/log/version-2/log.5"), 16 + 2 * 53 + 20, 0);
-    let aside = ["/log/damaged-1/log.5"].map(str::to_owned);
-    assert_eq!(found_by_member(&disk), (Some(4), vec![5, 6], aside.to_vec()));
-
-    // The snapshot at 4 cannot be used, and without it the history ends in the first log.
-    let disk = written();
-    disk.flip_bit(Path::new("/data/version-2/snapshot.4"), 20, 0);
-    disk.flip_bit(Path::new("/log/version-2/log.1"), 16 + 2 * 53 + 20, 0);
-    let aside = ["/data/damaged-1/snapshot.4", "/log/damaged-1/log.1", "/log/damaged-1/log.5"];
-    assert_eq!(found_by_member(&disk), (Some(0), vec![1, 2], aside.map(str::to_owned).to_vec()));
-}
-
-#[test]
-fn member_whose_log_ends_before_a_snapshot_keeps_that_snapshot() {
-    for lost in [&["log.1", "log.5"][..], &["log.5"]] {
-        let disk = written();
-        let log = Path::new("/log/version-2/log.1");
-        disk.put(log, &disk.read(log).unwrap()[..16 + 3 * 53]);
-        for name in lost {
-            disk.remove(&Path::new("/log/version-2").join(name)).unwrap();
+fn hole_in_an_unsynced_batch_is_whole_and_leaves_a_copy() {
+    for (missing, options) in (0..4).flat_map(|missing| [(missing, member()), (missing, options())]) {
+        let disk = with_hole(missing, false);
+        let torn = disk.read(&log("log.1")).unwrap();
+        for _ in 0..2 {
+            let (_, found) = open_with(&disk, options.clone()).unwrap();
+            assert!(
+                found.state.condition.is_whole() && zxids(&found).starts_with(&[1, 2, 3, 4]),
+                "{missing}"
+            );
         }
-        let (snapshot, txns, aside) = found_by_member(&disk);
-        assert_eq!((snapshot, txns), (Some(4), vec![]));
-        assert!(aside.contains(&"/data/damaged-1/snapshot.0".to_owned()), "{aside:?}");
-        assert!(names(&disk).iter().all(|path| !path.contains("version-2/log.")));
+        assert!(
+            disk.read(Path::new("/log/damaged-1/log.1")).unwrap() == torn[..16 + 16 * 1_513],
+            "{missing}"
+        );
+    }
+}
+
+#[test]
+fn hole_is_damage_before_the_mark_or_without_a_state() {
+    for disk in
+        (0..4).flat_map(|missing| [with_hole(missing, true), without_state(with_hole(missing, false))])
+    {
+        let remedy = "`quorate log cut --at-damage --in-place /log/version-2/log.1`, restore a backup";
+        assert!(refusal(&disk).contains(remedy), "{}", refusal(&disk));
+        let (_, txns, reached) = found_by_member(&disk);
+        assert!(txns.starts_with(&[1, 2, 3, 4]) && reached == 16, "{txns:?} {reached}");
+    }
+}
+
+#[test]
+fn member_loads_the_txns_before_damage_and_knows_how_far_they_reached() {
+    for prepare in [std::convert::identity, without_state] {
+        let disk = prepare(written());
+        disk.flip_bit(&log("log.5"), 16 + 2 * 53 + 20, 0);
+        assert_eq!(found_by_member(&disk), (Some(4), vec![5, 6], 8));
+
+        // Deleting the damaged file does not hide the loss.
+        disk.remove(&log("log.5")).unwrap();
+        assert_eq!(found_by_member(&disk), (Some(4), vec![], 8));
+
+        // The snapshot at 4 cannot be used, and without it the history ends in the first log.
+        let disk = prepare(written());
+        disk.flip_bit(&data("snapshot.4"), 20, 0);
+        disk.flip_bit(&log("log.1"), 16 + 2 * 53 + 20, 0);
+        assert_eq!(found_by_member(&disk), (Some(0), vec![1, 2], 8));
+    }
+}
+
+#[test]
+fn log_that_ends_before_a_snapshot_is_damage_without_a_state() {
+    for lost in [&["log.1", "log.5"][..], &["log.5"]] {
+        let disk = without_state(written());
+        disk.put(&log("log.1"), &disk.read(&log("log.1")).unwrap()[..16 + 3 * 53]);
+        lost.iter().for_each(|name| disk.remove(&log(name)).unwrap());
+        assert_eq!(found_by_member(&disk), (Some(4), vec![], 4));
     }
 }
 
@@ -179,10 +183,8 @@ fn member_missing_txns_of_a_fuzzy_snapshot_falls_back_to_an_older_one() {
     let disk = written();
     // A fuzzy snapshot of Apache ZooKeeper: begun at txn 6, and complete at txn 12.
     let head = SnapshotMeta { zxid: Zxid(12), digest: 7, compression: Compression::None };
-    let path = Path::new("/data/version-2/snapshot.6");
-    write_file(&disk, path, head, |out| out.write_all(OTHER)).unwrap();
-    let aside = vec!["/data/damaged-1/snapshot.6".to_owned()];
-    assert_eq!(found_by_member(&disk), (Some(4), vec![5, 6, 7, 8], aside));
+    write_file(&disk, &data("snapshot.6"), head, |out| out.write_all(OTHER)).unwrap();
+    assert_eq!(found_by_member(&disk), (Some(4), vec![5, 6, 7, 8], 8));
 }
 
 #[test]
@@ -190,68 +192,49 @@ fn member_without_a_usable_snapshot_starts_empty_and_without_a_vote() {
     for missing in ["snapshot.0", "snapshot.4"] {
         let disk = written();
         for snapshot in ["snapshot.0", "snapshot.4"] {
-            let path = Path::new("/data/version-2").join(snapshot);
+            let path = data(snapshot);
             if snapshot == missing { disk.remove(&path).unwrap() } else { disk.flip_bit(&path, 20, 0) }
         }
-        let (snapshot, txns, aside) = found_by_member(&disk);
-        assert_eq!((snapshot, txns, aside.len()), (None, vec![], 3), "{aside:?}");
+        assert_eq!(found_by_member(&disk), (None, vec![], 8));
         let trusting = Options { trust_empty: true, ..member() };
-        assert!(!open_with(&disk, trusting).unwrap().1.may_vote);
+        assert_eq!(open_with(&disk, trusting).unwrap().1.state.condition, DiskCondition::Damaged);
     }
 }
 
 #[test]
-fn member_sets_unreadable_epochs_and_markers_aside() {
-    let disk = written();
-    disk.put(Path::new("/data/version-2/acceptedEpoch"), b"x");
-    let aside = vec!["/data/damaged-1/acceptedEpoch".to_owned()];
-    assert_eq!(found_by_member(&disk), (Some(4), vec![5, 6, 7, 8], aside));
+fn invalid_small_file_is_damage_until_the_history_is_replaced() {
+    let source = PathBuf::from("/data/quorate-source");
+    for path in [data("acceptedEpoch"), data("quorate-state"), log("quorate-marker"), source] {
+        let disk = without_state(written());
+        disk.put(&path, b"x");
+        assert_eq!(found_by_member(&disk), (Some(4), vec![5, 6, 7, 8], 8), "{path:?}");
 
-    let disk = written();
-    disk.put(Path::new("/data/version-2/quorate-refusal"), b"x");
-    assert_eq!(found_by_member(&disk), (Some(4), vec![5, 6, 7, 8], vec![]));
-
-    let disk = written();
-    disk.put(Path::new("/data/version-2/currentEpoch"), b"x");
-    disk.put(Path::new("/data/version-2/quorate-refusal"), b"x");
-    disk.put(Path::new("/log/version-2/quorate-marker"), b"x");
-    let aside = ["/data/damaged-1/currentEpoch", "/log/damaged-1/quorate-marker"];
-    assert_eq!(found_by_member(&disk), (Some(4), vec![5, 6, 7, 8], aside.map(str::to_owned).to_vec()));
+        let (mut store, _) = open_with(&disk, member()).unwrap();
+        perform(&mut store, [replace(9, OldFiles::Damaged), set_condition(DiskCondition::Whole)]).unwrap();
+        drop(store);
+        assert_eq!(condition(&disk), DiskCondition::Whole, "{path:?}");
+    }
 }
 
 #[test]
 fn standalone_server_replaces_unreadable_epochs() {
-    let disk = written();
     for text in ["", "x"] {
+        let disk = without_state(written());
         disk.put(Path::new("/data/version-2/currentEpoch"), text.as_bytes());
         let (_, recovered) = open_with(&disk, Options::default()).unwrap();
-        assert_eq!((recovered.last_zxid(), recovered.may_vote), (Zxid(8), true));
+        assert_eq!((recovered.last_zxid(), recovered.state.condition.is_whole()), (Zxid(8), true));
         assert_eq!(disk.read(Path::new("/data/version-2/currentEpoch")).unwrap(), b"0");
     }
 }
 
 #[test]
-fn member_on_a_full_disk_starts_with_damage() {
-    let disk = written();
-    disk.flip_bit(Path::new("/log/version-2/log.5"), 16 + 2 * 53 + 20, 0);
-    disk.set_faults(DiskFaults { capacity_bytes: Some(0), ..DiskFaults::default() });
-    let (_, recovered) = open_with(&disk, member()).unwrap();
-    assert_eq!((recovered.last_zxid(), recovered.incomplete), (Zxid(4), Some(IncompleteHistory::LOST)));
-}
-
-#[test]
-fn disk_after_snapshot_sync_or_crash_is_complete() {
-    let disk = written();
-    let (mut store, _) = open_with(&disk, member()).unwrap();
-    let body = Bytes::from_static(OTHER);
-    perform(&mut store, [Write::Replace { zxid: Zxid(50), body, digest: 3 }]).unwrap();
-    drop(store);
-    disk.crash();
-    let (mut store, recovered) = open_with(&disk, member()).unwrap();
-    assert_eq!((recovered.last_zxid(), recovered.incomplete), (Zxid(50), None));
-    perform(&mut store, appends(51..=52)).unwrap();
-    store.snapshots().write(Zxid(52), 8, |out| out.write_all(OTHER)).unwrap();
-    drop(store);
-    let (_, recovered) = open_with(&disk, member()).unwrap();
-    assert_eq!((recovered.last_zxid(), recovered.incomplete), (Zxid(52), None));
+fn member_on_a_full_disk_starts_with_and_without_damage() {
+    for prepare in [std::convert::identity, without_state] {
+        let disk = prepare(written());
+        disk.set_faults(DiskFaults { capacity_bytes: Some(0), ..DiskFaults::default() });
+        assert_eq!(condition(&disk), DiskCondition::Whole);
+        disk.flip_bit(&log("log.5"), 16 + 2 * 53 + 20, 0);
+        let (_, recovered) = open_with(&disk, member()).unwrap();
+        assert_eq!((recovered.last_zxid(), recovered.state.condition), (Zxid(6), DiskCondition::Damaged));
+    }
 }

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use super::super::*;
 use crate::sim_disk::SimDisk;
 use crate::snapshot::{SnapshotMeta, write_file};
-use quorate_base::{Epoch, ServerId, Zxid};
+use quorate_base::{Epoch, Epochs, ServerId, Zxid};
 
 /// A copy of `tests/data/zookeeper-3.9.5/<name>`, with padding behind the logs.
 fn sample(name: &str) -> SimDisk {

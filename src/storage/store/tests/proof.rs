@@ -1,0 +1,242 @@
+//! What the stored state proves: missing files, older copies, gaps between epochs, and when it is stale.
+//!
+//! See also: damage that the files show by themselves (`damage`).
+
+use super::*;
+use crate::offline::{TruncateAt, plan_truncation, truncate_in_place};
+use crate::stopped::accept_epoch;
+use DiskCondition::{Damaged, Empty, Incomplete, LogLost, Restored, Whole, WrongTree};
+use quorate_base::{HistoryId, Lineage, Origin};
+
+const LINEAGE: Option<Lineage> = Some(Lineage { id: HistoryId(7), epoch: Epoch(0), origin: Origin::Empty });
+
+fn epochs(epoch: u32) -> Write {
+    Write::Epochs(Epochs { accepted: Epoch(epoch), current: Epoch(epoch) })
+}
+
+/// A member with a lineage that has had three runs, each with an epoch and a log file of two txns.
+fn three_epochs() -> SimDisk {
+    let disk = SimDisk::new(1);
+    for epoch in 1..=3 {
+        let state = Write::State(DiskState { condition: Whole, lineage: LINEAGE });
+        let txns = [1, 2].map(|counter| append(Zxid::new(Epoch(epoch), counter)));
+        perform(&mut open(&disk).0, [epochs(epoch), state].into_iter().chain(txns)).unwrap();
+    }
+    disk
+}
+
+fn state(disk: &SimDisk) -> DiskState {
+    open_with(disk, member()).unwrap().1.state
+}
+
+fn cut(disk: &SimDisk, name: &str, bytes: usize) {
+    disk.put(&log(name), &disk.read(&log(name)).unwrap()[..bytes]);
+}
+
+#[test]
+fn missing_or_shorter_log_file_is_damage_until_it_is_put_back() {
+    for name in ["log.100000001", "log.200000001", "log.300000001"] {
+        for bytes in [None, Some(0), Some(16 + 53)] {
+            let disk = three_epochs();
+            let whole = disk.read(&log(name)).unwrap();
+            bytes.map_or_else(|| disk.remove(&log(name)).unwrap(), |bytes| cut(&disk, name, bytes));
+            let (_, found) = open_with(&disk, member()).unwrap();
+            assert_eq!(
+                (found.state.condition, found.reached),
+                (Damaged, Zxid(0x3_0000_0002)),
+                "{name} {bytes:?}"
+            );
+            assert!(refusal(&disk).contains("`quorate recover CONFIG`"), "{name} {bytes:?}");
+
+            disk.put(&log(name), &whole);
+            assert_eq!(state(&disk), DiskState { condition: Whole, lineage: LINEAGE });
+        }
+    }
+}
+
+#[test]
+fn first_start_derives_the_links_of_existing_files() {
+    let disk = without_state(three_epochs());
+    assert_eq!(state(&disk), DiskState::default());
+    disk.remove(&log("log.200000001")).unwrap();
+    assert_eq!(condition(&disk), Damaged);
+}
+
+#[test]
+fn files_before_the_newest_snapshot_may_be_missing() {
+    let disk = three_epochs();
+    let (store, _) = open(&disk);
+    store.snapshots().write(Zxid(0x3_0000_0002), 8, |out| out.write_all(OTHER)).unwrap();
+    drop(store);
+    for path in [data("snapshot.0"), log("log.100000001"), log("log.200000001"), log("log.300000001")] {
+        disk.remove(&path).unwrap();
+        assert_eq!(condition(&disk), Whole, "{path:?}");
+    }
+}
+
+#[test]
+fn verdict_is_stored_before_the_first_write() {
+    let disk = three_epochs();
+    let whole = disk.read(&log("log.300000001")).unwrap();
+    disk.remove(&log("log.300000001")).unwrap();
+    let promise = Write::Epochs(Epochs { accepted: Epoch(4), current: Epoch(3) });
+    perform(&mut open_with(&disk, member()).unwrap().0, [promise]).unwrap();
+    disk.put(&log("log.300000001"), &whole);
+    assert_eq!(state(&disk), DiskState { condition: Damaged, lineage: LINEAGE });
+    assert!(
+        disk.read(&data("quorate-refusal")).is_ok() && refusal(&disk).contains("`quorate recover CONFIG`")
+    );
+}
+
+#[test]
+fn epoch_without_any_history_is_damage() {
+    for prepare in [std::convert::identity, without_state] {
+        let disk = prepare(three_epochs());
+        let is_history = |path: &&String| path.contains("/log.") || path.contains("/snapshot.");
+        names(&disk).iter().filter(is_history).for_each(|path| disk.remove(Path::new(path)).unwrap());
+        assert_eq!(condition(&disk), Damaged);
+    }
+}
+
+#[test]
+fn epoch_files_are_rewritten_from_the_state() {
+    for (name, text) in
+        [("currentEpoch", "1"), ("currentEpoch", "7"), ("acceptedEpoch", ""), ("acceptedEpoch", "2")]
+    {
+        let disk = three_epochs();
+        disk.put(&data(name), text.as_bytes());
+        assert_eq!(state(&disk), DiskState { condition: Whole, lineage: LINEAGE }, "{name} {text}");
+        assert_eq!(disk.read(&data(name)).unwrap(), b"3");
+    }
+}
+
+#[test]
+fn state_that_another_server_has_left_stale_is_ignored() {
+    let of_other = |act: fn(&mut Store)| {
+        let (disk, files) = (three_epochs(), [data("quorate-state"), data("quorate-synced")]);
+        let old = files.clone().map(|path| disk.read(&path).unwrap());
+        act(&mut open(&disk).0);
+        files.iter().zip(old).for_each(|(path, bytes)| disk.put(path, &bytes));
+        state(&disk)
+    };
+    let acts: [fn(&mut Store); 3] = [
+        |store| drop(perform(store, [Write::Truncate(Zxid(0x2_0000_0001)), epochs(4)])),
+        |store| drop(perform(store, [replace(0x3_0000_0009, OldFiles::Deleted)])),
+        |store| drop(perform(store, [append(Zxid(0x3_0000_0003))])),
+    ];
+    assert_eq!(acts.map(of_other), [DiskState::default(); 3]);
+}
+
+#[test]
+fn refusal_of_an_earlier_release_takes_the_vote() {
+    for prepare in [std::convert::identity, without_state] {
+        let disk = prepare(three_epochs());
+        disk.put(&data("quorate-refusal"), b"");
+        assert_eq!(condition(&disk), Incomplete);
+    }
+}
+
+#[test]
+fn damaged_state_takes_the_vote_only_of_a_member() {
+    let disk = three_epochs();
+    disk.flip_bit(&data("quorate-state"), 3, 0);
+    assert_eq!(condition(&disk), Damaged);
+    assert_eq!(open(&disk).1.state, DiskState::default());
+}
+
+#[test]
+fn only_a_server_without_peers_tolerates_that_its_last_synced_txn_is_torn() {
+    let disk = written();
+    cut(&disk, "log.5", 16 + 3 * 53 + 20);
+    assert_eq!(condition(&disk), Damaged);
+    for _ in 0..2 {
+        assert_eq!(zxids(&open(&disk).1), [5, 6, 7]);
+    }
+
+    let disk = written();
+    cut(&disk, "log.5", 16 + 2 * 53 + 20);
+    assert!(refusal(&disk).contains("the history ends with 0x6, but it had txns up to 0x8"));
+}
+
+#[test]
+fn end_of_an_unsynced_log_proves_nothing() {
+    let disk = SimDisk::new(1);
+    let (mut store, _) = open_with(&disk, Options { force_sync: false, ..member() }).unwrap();
+    perform(&mut store, appends(1..=4).chain([epochs(1)])).unwrap();
+    drop(store);
+    cut(&disk, "log.1", 16 + 53);
+    assert!(disk.read(&data("quorate-synced")).is_err());
+    assert_eq!(condition(&disk), Whole);
+}
+
+#[test]
+fn wrong_tree_is_reported_or_refused() {
+    let disk = written();
+    let contents = StateDecoder { verify: |_, _| Err("mismatch".to_owned()), ..StateDecoder::unread(EMPTY) };
+    let open = |options| Store::open(Arc::new(disk.clone()), layout(), options, &contents);
+    assert_eq!(open(member()).unwrap().1.state.condition, WrongTree);
+    let error = open(options()).unwrap_err().to_string();
+    assert!(error.contains("wrong tree: mismatch") && error.contains("`quorate recover CONFIG`"), "{error}");
+
+    perform(&mut open(member()).unwrap().0, [epochs(1)]).unwrap();
+    assert_eq!(condition(&disk), WrongTree);
+}
+
+#[test]
+fn cut_log_is_incomplete_and_not_damaged() {
+    let disk = three_epochs();
+    let order =
+        plan_truncation(&disk, &log("log.300000001"), TruncateAt::After(Zxid(0x3_0000_0001))).unwrap();
+    truncate_in_place(&disk, &order).unwrap();
+    for _ in 0..2 {
+        assert_eq!(state(&disk), DiskState { condition: Incomplete, lineage: LINEAGE });
+    }
+    perform(&mut open(&disk).0, [set_condition(Whole)]).unwrap();
+    assert_eq!(condition(&disk), Whole);
+}
+
+#[test]
+fn offline_changes_keep_the_lineage_and_an_earlier_condition() {
+    let disk = three_epochs();
+    accept_epoch(&disk, &layout(), Epoch(9)).unwrap();
+    mark_condition(&disk, &layout(), Restored).unwrap();
+    mark_condition(&disk, &layout(), LogLost).unwrap();
+    let (_, found) = open(&disk);
+    assert_eq!(
+        (found.state, found.epochs.accepted),
+        (DiskState { condition: Restored, lineage: LINEAGE }, Epoch(9))
+    );
+}
+
+#[test]
+fn empty_disk_stays_empty_after_it_has_accepted_an_epoch() {
+    let (disk, careful) = (SimDisk::new(1), || Options { db_autocreate: false, ..member() });
+    let promise = Write::Epochs(Epochs { accepted: Epoch(4), current: Epoch(0) });
+    perform(&mut open_with(&disk, careful()).unwrap().0, [promise]).unwrap();
+    let (_, found) = open_with(&disk, careful()).unwrap();
+    assert_eq!((found.state.condition, found.epochs.accepted), (Empty, Epoch(4)));
+}
+
+#[test]
+fn damaged_membership_is_read_from_its_copy_or_reported_as_lost() {
+    const MEMBERS: &str = "server.1=a:1:2\nserver.2=b:1:2\nversion=5";
+    for damaged in [None, Some(""), Some("server.1=a:1:2"), Some("server.1=a:1:2\nserver.2=c:1:2")] {
+        let disk = written();
+        let next = Some("server.1=a:1:2\nversion=6".to_owned());
+        perform(&mut open(&disk).0, [Write::Ensemble { current: MEMBERS.to_owned(), proposed: next }])
+            .unwrap();
+        let found_after = |name: &str| {
+            let path = Path::new("/data").join(name);
+            damaged.map_or_else(|| disk.remove(&path).unwrap(), |text| disk.put(&path, text.as_bytes()));
+            let (_, found) = open(&disk);
+            (found.ensemble_current, found.ensemble_lost)
+        };
+        assert_eq!(found_after("quorate.dynamic.next"), (Some(MEMBERS.to_owned()), None), "{damaged:?}");
+        assert_eq!(found_after("quorate.dynamic.5"), (Some(MEMBERS.to_owned()), None), "{damaged:?}");
+        assert_eq!(found_after("zoo.cfg.dynamic.5"), (None, Some(Zxid(5))), "{damaged:?}");
+        assert_eq!(open(&disk).1.ensemble_lost, Some(Zxid(5)), "{damaged:?}");
+
+        open(&disk).0.mark_membership_unused().unwrap();
+        assert_eq!(open(&disk).1.ensemble_lost, None);
+    }
+}
