@@ -163,7 +163,7 @@ def recover(servers):
             return quorate("recover", *(config_file(server, stack) for server in servers), typed=typed)
 
     _, question = run("")
-    choice = re.search(r"Server (\d+) becomes", question)
+    choice = re.search(r"(?:Server|To continue, type) (\d+)(?: becomes|:)", question)
     assert choice, "quorate recover offers no disk: " + question
     status, output = run(choice.group(1) + "\n")
     assert status == 0, output
@@ -175,7 +175,7 @@ def needs_recovery(servers):
     def outcome():
         if are_serving(servers):
             return "serving"
-        return all("quorate recover" in server.readiness() for server in servers) and "waiting"
+        return all("run `quorate recover`" in server.readiness() for server in servers) and "waiting"
     return until("%s serve, or name quorate recover in /readyz" % servers, outcome) == "waiting"
 
 

@@ -23,7 +23,7 @@ DEFAULTS = ("tickTime=%d" % TICK_MS, "initLimit=16", "syncLimit=%d" % SYNC_LIMIT
 
 # Two runs at the same time begin at different ports.
 port_offsets = itertools.count(os.getpid() * 997)
-setup_lock = threading.Lock()
+apache_lock, library_lock = threading.Lock(), threading.Lock()
 
 
 class Skipped(Exception):
@@ -90,13 +90,13 @@ class Server:
         kit.write_configuration(self.cfg, [*self.settings(), *lines])
 
     def use_apache(self):
-        with setup_lock:
+        with apache_lock:
             self.command = [apache_launcher(), "exec"]
         self.edit_config("admin.enableServer=false")
 
     def use_faulty_disk(self):
         """Enables `disk_fault` from the next start on."""
-        with setup_lock:
+        with library_lock:
             self.env.update(LD_PRELOAD=fault_library(), DISK_HUNG=self.dir + "/hung", DISK_FULL=self.dir + "/full")
 
     @contextlib.contextmanager

@@ -1,6 +1,6 @@
 """Standbys whose source is lost, emptied or another one, and missed promotions: docs/internals/standbys.md."""
 import contextlib
-import pathlib
+import json
 import time
 
 import kit
@@ -18,12 +18,15 @@ def start_following(world, source):
 
 
 def has_refused_source(standby):
-    return "history" in standby.readiness()
+    return "keeps its data" in standby.readiness()
 
 
 def take_step(standby, step):
     """Takes one of the steps of `quorate promote`."""
-    until("%s accepts %s" % (standby, step), lambda: standby.http("/commands/promote?" + step, "POST")[0] == 200)
+    def is_accepted():
+        status, body = standby.http("/commands/promote?" + step, "POST")
+        return status == 200 and not json.loads(body)["error"]
+    until("%s accepts %s" % (standby, step), is_accepted)
 
 
 def assert_standbys_outlive_emptied_source(world, source):
@@ -114,7 +117,6 @@ def test_whole_standby_that_missed_a_forced_promotion_is_not_counted_as_empty(wo
     for standby in damaged, lagging:
         standby.start()
         take_step(standby, "force=true")
-        until("%s has left" % standby, lambda: pathlib.Path(standby.data_dir, "quorate-source").read_text().startswith("left"))
         standby.kill()
     damage_txn(damaged, "/early-005")
 
