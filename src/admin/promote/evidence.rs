@@ -131,7 +131,8 @@ impl Evidence {
         let (found, needed) = (self.standbys.iter().filter(counts).count(), voters.len() / 2 + 1);
         ensure!(
             found >= needed,
-            "only {found} of {} standbys are reachable and have data on a whole disk, and {needed} are needed",
+            "only {found} of {} standbys are reachable and have data on a whole disk, and {needed} are needed. If the others are \
+             lost for good, stop the standbys, and run `quorate recover` with their zoo.cfg",
             voters.len().max(1)
         );
         if let Some(standby) = self.standbys.iter().find(|standby| standby.is_connected) {
