@@ -70,13 +70,15 @@ impl Snapshots {
     }
 
     fn is_complete(&self, file: &NamedFile) -> Result<bool, Error> {
-        match snapshot::check_file(&*self.disk, file)? {
-            Ok(_) => Ok(true),
-            Err(fault) => {
-                tracing::warn!(file = %file.path.display(), %fault, "damaged snapshot does not count toward the snapshots to retain");
-                Ok(false)
-            }
-        }
+        // A bad sector in an old snapshot must not stop every purge, or the disk would fill up.
+        let fault = match snapshot::check_file(&*self.disk, file) {
+            Ok(Ok(_)) => return Ok(true),
+            Ok(Err(fault)) => fault.to_string(),
+            Err(error) if error.is_damage() => error.to_string(),
+            Err(error) => return Err(error),
+        };
+        tracing::warn!(file = %file.path.display(), %fault, "damaged snapshot does not count toward the snapshots to retain");
+        Ok(false)
     }
 }
 
