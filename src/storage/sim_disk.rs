@@ -137,6 +137,13 @@ impl SimDisk {
         self.state().read_only.insert(dir.to_owned());
     }
 
+    /// Lets every read of a file fail, under any name, like a bad sector. Panics if there is no such file.
+    pub fn set_unreadable(&self, path: &Path) {
+        let mut state = self.state();
+        let node = state.file(path).expect("only a file that exists is unreadable");
+        state.nodes.get_mut(&node).expect("every name has a node").is_unreadable = true;
+    }
+
     /// Every file with its length, by path.
     pub fn files(&self) -> Vec<(PathBuf, u64)> {
         let state = self.state();

@@ -230,17 +230,22 @@ impl Client {
         self.phase = ClientPhase::Disconnected(now + Micros::of_ms(5 + self.rng.below(60)));
     }
 
-    /// Handles a frame of the server.
+    /// Handles a frame that the server has sent at `sent`.
     pub fn on_frame(
         &mut self,
         now: Micros,
-        frame: Bytes,
+        (sent, frame): (Micros, Bytes),
         oracle: &mut Oracle,
         actions: &mut Vec<ClientAction>,
     ) {
         self.received_at = now;
         match self.phase {
-            ClientPhase::Connecting(_) => self.on_session(now, frame, oracle, actions),
+            ClientPhase::Connecting(_) => {
+                self.on_session(now, frame, oracle, actions);
+                if let Some(session) = self.session.as_ref().filter(|session| !session.is_read_only) {
+                    oracle.leases.check_session(sent, session.id);
+                }
+            }
             ClientPhase::Connected => {
                 let reply = wire::reply(frame).unwrap_or_else(|err| panic!("a reply cannot be read: {err}"));
                 if self.session.as_ref().is_some_and(|it| it.is_read_only) && !oracle.is_committed(reply.zxid)
@@ -251,6 +256,7 @@ impl Client {
                     self.watches.clear();
                     return self.disconnect(now + Micros::of_ms(20), actions);
                 }
+                self.check_lease(sent, &reply, oracle);
                 self.on_reply(now, reply, oracle);
             }
             ClientPhase::Disconnected(_) | ClientPhase::Done => {}
@@ -340,6 +346,21 @@ impl Client {
         } else if !oracle.requested_ephemeral(session.id) {
             let duration = Micros(now.0 - session.touched.0);
             local_sessions::on_session_refused(session.id, IdleTime { duration, timeout, tick });
+        }
+    }
+
+    /// Checks that the server could still vouch for the session, and for the state in its reply.
+    fn check_lease(&self, sent: Micros, reply: &Reply, oracle: &Oracle) {
+        let Some(session) = self.session.as_ref().filter(|session| !session.is_read_only) else { return };
+        let Some(pending) = self.pending.front().filter(|pending| pending.xid == reply.xid) else { return };
+        if matches!(reply.err, code::SESSION_EXPIRED | code::SESSION_MOVED)
+            || pending.request == Request::Close
+        {
+            return;
+        }
+        oracle.leases.check_session(sent, session.id);
+        if pending.request.reflects_state() {
+            oracle.leases.check_age(sent, reply.zxid);
         }
     }
 

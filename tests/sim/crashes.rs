@@ -7,8 +7,7 @@
 //! * a start recovers everything acknowledged, a prefix of the writes in progress, and nothing else: the tree
 //!   equals the one that the server had at that zxid, node by node and in its digest;
 //! * a crash never prevents a start, and the next start recovers what is written after it;
-//! * if the disk has written the blocks of a batch in another order, a member of an ensemble may recover less
-//!   than was acknowledged, but then it reports that.
+//! * the disk is whole after every crash, also if it has written the blocks of a batch in another order.
 //!
 //! See also: random crashes in whole ensembles (`nemesis`), flipped bits (`storage`).
 
@@ -18,7 +17,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_base::rng::Rng;
-use quorate_base::{Compression, Epoch, Epochs, Recovered, ServerId, SessionId, Write, WriteSeq, Zxid};
+use quorate_base::{
+    Compression, Epoch, Epochs, OldFiles, Recovered, ServerId, SessionId, Write, WriteSeq, Zxid,
+};
 use quorate_core::proto::Acl;
 use quorate_core::tree::{
     CreateKind, CreateTxn, DeleteReason, SetDataReason, SetDataTxn, Tree, Txn, TxnBody, TxnHeader,
@@ -71,8 +72,8 @@ const WRITE_MODES: [WriteMode; 5] = [
     PLAIN,
     WriteMode { log_dir: "/log", prealloc_bytes: 1 << 12, log_bytes_max: Some(1_500), ..PLAIN },
     WriteMode { log_dir: "/log", prealloc_bytes: 300, compression: Compression::Gzip, ..PLAIN },
-    WriteMode { damage: OnDamage::SetAside, ..PLAIN },
-    WriteMode { log_dir: "/log", prealloc_bytes: 1 << 16, damage: OnDamage::SetAside, ..PLAIN },
+    WriteMode { damage: OnDamage::Report, ..PLAIN },
+    WriteMode { log_dir: "/log", prealloc_bytes: 1 << 16, damage: OnDamage::Report, ..PLAIN },
 ];
 
 /// One step of the workload.
@@ -110,7 +111,7 @@ impl DiskContent {
             Write::Ensemble { current, proposed } => {
                 self.ensemble = (Some(current.clone()), proposed.clone())
             }
-            Write::Incomplete(_) | Write::Source(_) => {}
+            Write::State(_) | Write::Source(_) => {}
         }
     }
 
@@ -223,7 +224,9 @@ impl Workload {
                 let TreeRecord { body, digest, .. } = self.trees[&zxid].clone();
                 self.truncate_min = zxid;
                 self.history = BTreeSet::from([zxid]);
-                self.steps.push(Step::Batch(vec![Write::Replace { zxid, body, digest }]));
+                let kinds = [OldFiles::Deleted, OldFiles::Superseded, OldFiles::Replaced, OldFiles::Damaged];
+                let old = kinds[self.steps.len() % kinds.len()];
+                self.steps.push(Step::Batch(vec![Write::Replace { zxid, body, digest, old }]));
             }
             4 => {
                 self.version += 1;
@@ -404,36 +407,22 @@ fn tree_of(found: Recovered<Tree>, context: &str) -> Tree {
     tree
 }
 
-/// Whether a start found everything that was acknowledged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum RecoveryOutcome {
-    Complete,
-    /// The start reported missing data.
-    Incomplete,
-}
-
 /// Starts on a crashed disk and compares the result. Then writes a txn, crashes, and starts again.
-fn check_recovery(
-    workload: &Workload,
-    mode: WriteMode,
-    crashed: &CrashState,
-    disk: &SimDisk,
-    context: &str,
-) -> RecoveryOutcome {
+fn check_recovery(workload: &Workload, mode: WriteMode, crashed: &CrashState, disk: &SimDisk, context: &str) {
     let (mut store, found) = open(disk, mode).unwrap_or_else(|err| panic!("{context}: no start: {err}"));
 
-    // The start must find a state that the crash may have left, or report missing data.
-    let incomplete = found.incomplete;
-    let outcome = if incomplete.is_some() { RecoveryOutcome::Incomplete } else { RecoveryOutcome::Complete };
+    // The start must find a state that the crash may have left.
+    assert!(
+        found.state.condition.is_whole(),
+        "{context}: the start finds the disk {}",
+        found.state.condition
+    );
     let matches = crashed.content.states(&crashed.in_progress).iter().any(|content| content.matches(&found));
     let (last, count) = (found.last_zxid(), found.txns.len());
     assert!(
-        matches || outcome == RecoveryOutcome::Incomplete,
+        matches,
         "{context}: found {last} {:?} {:?}, durable {:?}, in progress {:?}",
-        found.epochs,
-        found.ensemble_current,
-        crashed.content,
-        crashed.in_progress
+        found.epochs, found.ensemble_current, crashed.content, crashed.in_progress
     );
 
     // The recovered tree must equal the one that the server had at that zxid.
@@ -457,8 +446,7 @@ fn check_recovery(
         "{context}: found {last} and then {}",
         again.last_zxid()
     );
-    assert!(again.incomplete == incomplete, "{context}: a start forgets that data is missing");
-    outcome
+    assert!(again.state.condition.is_whole(), "{context}: the second start finds damage");
 }
 
 /// Repeats the steps with a power failure after every `stride`th disk operation, and with every kind of loss.
@@ -468,31 +456,16 @@ fn crash_everywhere(seed: u64, mode: WriteMode, stride: usize) -> u64 {
     let complete = run_until_crash(&workload.steps, mode, u64::MAX / 2);
     assert!(complete.is_complete, "a workload without a crash completes");
 
-    let mut incomplete = 0;
     for ops in (0..complete.disk.ops()).step_by(stride) {
         let crashed = run_until_crash(&workload.steps, mode, ops);
         assert!(!crashed.is_complete, "power fails before the end");
         for (index, loss) in LOSSES.into_iter().enumerate() {
-            // A standalone server may refuse to start after this loss.
-            if loss == CrashLoss::Blocks && mode.damage == OnDamage::Refuse {
-                continue;
-            }
-
             let disk = crashed.disk.copy(ops << 8 | index as u64);
             disk.crash_with(loss);
             let context = format!("seed {seed}, {mode:?}, power off after {ops}, loss {loss:?} ({index})");
-            let outcome = check_recovery(&workload, mode, &crashed, &disk, &context);
-            assert!(
-                outcome == RecoveryOutcome::Complete || loss == CrashLoss::Blocks,
-                "{context}: the start reports missing data"
-            );
-            incomplete += u64::from(outcome == RecoveryOutcome::Incomplete);
+            check_recovery(&workload, mode, &crashed, &disk, &context);
         }
     }
-
-    // Few crashes damage a log, so only a run over every operation must meet one.
-    let expects_damage = mode.damage == OnDamage::SetAside;
-    assert!(stride > 1 || expects_damage == (incomplete > 0), "{mode:?}: {incomplete} starts found damage");
     complete.disk.ops()
 }
 

@@ -10,7 +10,7 @@
 
 use std::path::Path;
 
-use quorate_base::{DiskSpace, LinkId, LogPosition, Write, WriteSeq};
+use quorate_base::{DiskSpace, LinkId, LogPosition, SourceRecord, Write, WriteSeq};
 use quorate_core::replica::Event;
 use quorate_core::tree::TreeSnapshot;
 use quorate_storage::{Disk, Error};
@@ -38,8 +38,11 @@ impl World {
     /// Adds a write of a process.
     pub fn write(&mut self, process: Process, seq: WriteSeq, write: Write) {
         let running = self.servers[process.slot.0].running.as_mut().expect("a stepping process runs");
+        let is_idle = running.batch.is_empty();
+        let loses_vote = matches!(&write, Write::State(state) if !state.condition.is_whole());
         running.queued.push_back((seq, write));
-        if running.batch.is_empty() {
+        self.servers[process.slot.0].lacks_data |= loses_vote;
+        if is_idle {
             self.begin_batch(process);
         }
     }
@@ -55,7 +58,7 @@ impl World {
 
     /// Completes a batch.
     pub fn on_disk_done(&mut self, process: Process) {
-        if !self.is_current(process) {
+        if !self.is_current(process) || self.hangs(process) {
             return;
         }
         let running = self.servers[process.slot.0].running.as_mut().expect("a current process runs");
@@ -66,7 +69,10 @@ impl World {
         if let Err(err) = running.files.write(&batch) {
             return self.on_disk_error(process.slot, &err);
         }
-        if !running.queued.is_empty() {
+        let has_more = !running.queued.is_empty();
+        let has_left = batch.iter().any(|(_, write)| matches!(write, Write::Source(SourceRecord::Left(_))));
+        self.servers[process.slot.0].is_promoted |= has_left;
+        if has_more {
             self.begin_batch(process);
         }
         self.step(process, Event::Zab(Input::Synced(last)));
@@ -153,32 +159,6 @@ impl World {
             self.queue.after(RESTART_AFTER, SimEvent::Repair(Repair::Start(slot)));
         }
         self.crash(slot, failing.unwrap_or(Crash::Power));
-    }
-
-    /// Records that a start found missing data: only then may it recover less than was durable.
-    pub fn on_incomplete(&mut self, slot: Slot) {
-        let server = &mut self.servers[slot.0];
-        self.incomplete_starts += u64::from(!server.lacks_data);
-        server.lacks_data = true;
-        server.flipped.clear();
-        self.invariants.on_disk_replaced(&mut self.observed, slot);
-    }
-
-    /// Ends a server, and replaces its disk by an empty one. Only one server at a time may lack data, and it
-    /// may lose its disk again.
-    pub fn lose_disk(&mut self, span: Micros) -> bool {
-        let incomplete =
-            self.servers.iter().position(|server| server.lacks_data || !server.flipped.is_empty());
-        let slot = incomplete.map_or_else(|| self.some_slot(), Slot);
-        if self.process(slot).is_none() || !self.may_lose_disk(slot) {
-            return false;
-        }
-        self.crash(slot, Crash::Power);
-        let seed = self.rng.next_u64();
-        self.servers[slot.0].replace_disk(seed, self.setup.lost_disk);
-        self.invariants.on_disk_replaced(&mut self.observed, slot);
-        self.queue.after(span, SimEvent::Repair(Repair::Start(slot)));
-        true
     }
 
     /// Leaves `free_bytes` free on a disk, with data of other programs.

@@ -41,7 +41,7 @@ pub enum FaultKind {
     SlowDisk,
     /// A disk returns errors: its process ends.
     DiskError,
-    /// A machine loses power, and a bit in an old file of its disk is flipped.
+    /// A machine loses power, and a bit in a log or snapshot of its disk is flipped.
     BitFlip,
     /// A wall clock jumps.
     ClockJump,
@@ -63,7 +63,7 @@ pub enum FaultKind {
     Freeze,
     /// A server starts with an empty disk.
     LostDisk,
-    /// A minority of the voters has full disks, and nothing else is wrong: the others must serve.
+    /// A minority of the voters has full disks: the others must serve, also after the loss of a leader.
     FullMinority,
     /// Trees in memory differ from their txns: they must become equal, and the ensemble must serve.
     WrongTree,
@@ -71,10 +71,16 @@ pub enum FaultKind {
     LateBytes,
     /// An epoch has no zxids left, and nothing else is wrong: the ensemble must serve in a new one.
     FullEpoch,
+    /// A sync hangs on the event loop. The connections of clients go on.
+    HungLoop,
+    /// A sync hangs on the thread of the disk. The event loop goes on.
+    HungDisk,
+    /// A machine loses power, and a file of its disk is gone, or all files of a directory.
+    LostFile,
 }
 
 /// Every kind.
-pub const FAULT_KINDS: [FaultKind; 28] = [
+pub const FAULT_KINDS: [FaultKind; 31] = [
     FaultKind::Delay,
     FaultKind::Reorder,
     FaultKind::Stall,
@@ -103,6 +109,9 @@ pub const FAULT_KINDS: [FaultKind; 28] = [
     FaultKind::WrongTree,
     FaultKind::LateBytes,
     FaultKind::FullEpoch,
+    FaultKind::HungLoop,
+    FaultKind::HungDisk,
+    FaultKind::LostFile,
 ];
 
 /// Number of faults of each kind.

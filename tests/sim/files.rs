@@ -67,13 +67,14 @@ impl Files {
         layout: Layout,
         empty_disk: EmptyDisk,
         log_format: LogFormat,
+        damage: OnDamage,
     ) -> Result<(Files, Recovered<Tree>), Error> {
         let db_autocreate = empty_disk != EmptyDisk::IsFilledFirst;
         let options = Options {
             prealloc_bytes: log_format.prealloc_bytes(),
             db_autocreate,
             reserve_bytes: RESERVE_BYTES,
-            damage: OnDamage::SetAside,
+            damage,
             ..Options::default()
         };
         let (store, recovered) = Store::open(Arc::new(disk.clone()), layout, options, &Tree::contents())?;

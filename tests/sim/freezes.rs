@@ -1,4 +1,4 @@
-//! Frozen processes: stopped by a signal, a debugger, or a machine that is moved or out of memory.
+//! Frozen processes: stopped by a signal, a debugger, or a machine that is moved or out of memory. And syncs that hang.
 //!
 //! In: a process, and a duration. Out: the same process with its old state, and everything that arrived meanwhile.
 //!
@@ -10,15 +10,66 @@
 
 use quorate_zab::packet::Packet;
 
+use crate::client::Client;
 use crate::invariants::sessions::Heartbeat;
 use crate::network::{Item, Process, Side, Slot};
 use crate::queue::Micros;
 use crate::world::{Repair, SimEvent, World};
 
+/// The thread on which a sync hangs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hang {
+    /// The event loop is frozen, but not the connections of clients.
+    OnLoop,
+    /// Only writes wait.
+    OffLoop,
+}
+
 impl World {
+    /// Lets the next sync of a process hang, until `span` from now. Returns whether there was a process.
+    pub fn hang(&mut self, slot: Slot, hang: Hang, span: Micros) -> bool {
+        let server = &self.servers[slot.0];
+        let Some(process) = self.process(slot).filter(|_| server.frozen.is_none() && server.hang.is_none())
+        else {
+            return false;
+        };
+        self.servers[slot.0].hang = Some(hang);
+        self.queue.after(span, SimEvent::Repair(Repair::Hang(process)));
+        true
+    }
+
+    /// Returns whether the sync that is due hangs. `end_hang` completes it then.
+    pub fn hangs(&mut self, process: Process) -> bool {
+        let server = &mut self.servers[process.slot.0];
+        if server.hang == Some(Hang::OnLoop) {
+            server.frozen = Some(Vec::new());
+            server.running.as_mut().expect("a current process runs").role_changes += 1;
+            self.queue.after(Micros(1), SimEvent::TickConnections(process));
+        }
+        server.hang.is_some()
+    }
+
+    /// Ticks the connections of a process for as long as its event loop hangs.
+    pub fn on_connections_tick(&mut self, process: Process) {
+        if self.is_current(process) && self.servers[process.slot.0].hang == Some(Hang::OnLoop) {
+            self.queue.after(self.tick_every(), SimEvent::TickConnections(process));
+            self.tick_connections(process);
+        }
+    }
+
+    /// Lets the sync of a process return.
+    pub fn end_hang(&mut self, process: Process) {
+        if self.is_current(process) && self.servers[process.slot.0].hang.take().is_some() {
+            self.queue.after(Micros(1), SimEvent::DiskDone(process));
+            self.thaw(process);
+        }
+    }
+
     /// Freezes a process for a while. Returns whether there was one.
     pub fn freeze(&mut self, slot: Slot, span: Micros) -> bool {
-        let Some(process) = self.process(slot).filter(|_| self.servers[slot.0].frozen.is_none()) else {
+        let server = &self.servers[slot.0];
+        let Some(process) = self.process(slot).filter(|_| server.frozen.is_none() && server.hang.is_none())
+        else {
             return false;
         };
         let server = &mut self.servers[slot.0];
@@ -57,6 +108,10 @@ impl World {
         let is_frozen = |slot: &Slot| self.servers[slot.0].frozen.is_some();
         let Some(slot) = slot.filter(is_frozen) else { return Some(event) };
         self.record_heartbeats(slot, &event);
+        let is_of_client = matches!(event, SimEvent::ToServer(..) | SimEvent::ServerEnd(..));
+        if is_of_client && self.servers[slot.0].hang.is_some() {
+            return Some(event);
+        }
         self.servers[slot.0].frozen.as_mut().expect("it is frozen").push(event);
         None
     }
@@ -85,6 +140,9 @@ impl World {
             | SimEvent::EpochEnds
             | SimEvent::Fault
             | SimEvent::Repair(_)
+            | SimEvent::TickConnections(_)
+            | SimEvent::PeersConnect
+            | SimEvent::Script(_)
             | SimEvent::Deadline => None,
         }
     }
@@ -94,7 +152,7 @@ impl World {
         let now = self.queue.now();
         let mono = self.servers[slot.0].clock.now(now).mono;
         match event {
-            SimEvent::ToServer(client, ..) if self.clients[*client].is_live() => {
+            SimEvent::ToServer(client, ..) if self.clients.get(*client).is_some_and(Client::is_live) => {
                 let session = self.clients[*client].session.as_ref().map(|session| session.id);
                 let sessions = &mut self.invariants.sessions;
                 session

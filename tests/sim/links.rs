@@ -26,10 +26,14 @@ use crate::world::{SimEvent, World};
 const DIAL_TIMEOUT: Micros = Micros::of_ms(400);
 /// Time until a lost election connection is opened again.
 const VOTE_RETRY: Micros = Micros::of_ms(40);
+/// Age up to which a notification is sent on a new connection, as in a real server.
+pub const VOTE_AGE_MAX: Micros = Micros::of_ms(2_500);
 
 impl World {
     /// Dials a port of a server.
     pub fn dial(&mut self, process: Process, to: ServerId, port: Port) {
+        let is_promoted = self.servers[process.slot.0].is_promoted;
+        assert!(to.0 > 0 || !is_promoted, "fence: the promoted {:?} connects to the source", process.slot);
         let Some(slot) = self.slot_of(to) else {
             self.queue
                 .after(Micros(500), SimEvent::Deliver(process, Box::new(Event::Zab(Input::DialFailed(to)))));
@@ -39,15 +43,15 @@ impl World {
         let arrival = self.network.arrival(now, process.slot, slot);
         let is_reachable = self.can_connect(process.slot, slot) && !self.servers[slot.0].is_powered_off;
         let at = if is_reachable { arrival } else { now + DIAL_TIMEOUT };
-        self.queue.at(at, SimEvent::Dialed(process, slot, port));
+        self.queue.at(at, SimEvent::Dialed(process, to, port));
     }
 
     /// Completes an attempt to connect: opens a link, or notifies the dialer of the failure.
-    pub fn on_dialed(&mut self, process: Process, to: Slot, port: Port) {
+    pub fn on_dialed(&mut self, process: Process, id: ServerId, port: Port) {
         if !self.is_current(process) {
             return;
         }
-        let id = self.servers[to.0].id;
+        let to = self.slot_of(id).expect("only servers are dialed");
         let acceptor = self.process(to).filter(|_| self.can_connect(process.slot, to));
         let (Some(acceptor), true) = (acceptor, process.slot != to) else {
             self.step(process, Event::Zab(Input::DialFailed(id)));
@@ -73,7 +77,10 @@ impl World {
     }
 
     /// Sends a packet.
-    pub fn send(&mut self, process: Process, link: LinkId, packet: Packet) {
+    pub fn send(&mut self, process: Process, link: LinkId, mut packet: Packet) {
+        if let Packet::LeaderInfo { mark: Some(mark), .. } = &mut packet {
+            mark.lineage.take_if(|_| self.setup.hides_history_ids);
+        }
         self.put(process, link, Item::Packet(packet));
     }
 
@@ -108,7 +115,8 @@ impl World {
         let due = self.network.arrival(now, sender, receiver);
         // A busy server reads several packets at once.
         let due = Micros(due.0.next_multiple_of(self.setup.read_interval.0));
-        let at = link.pipe_to(from.other()).send(due, item);
+        let pipe = link.pipe_to(from.other());
+        let at = pipe.send(due.max(pipe.last + self.network.route(sender, receiver).interval), item);
         self.queue.at(at, SimEvent::Arrive(number, from.other()));
     }
 
@@ -209,8 +217,20 @@ impl World {
         }
     }
 
+    /// Ends all faults of the network, and delivers what slow routes have held up.
+    pub fn open_all(&mut self) {
+        self.network.heal();
+        for link in self.links.iter_mut().flatten() {
+            [Side::Dialer, Side::Acceptor]
+                .into_iter()
+                .for_each(|side| link.pipe_to(side).expedite(self.queue.now()));
+        }
+        self.flush_links();
+    }
+
     /// Delivers everything that a cut or a stall has blocked.
     pub fn flush_links(&mut self) {
+        self.connect_peers_soon();
         for number in 0..self.links.len() {
             for side in [Side::Dialer, Side::Acceptor] {
                 let Some(link) = self.links[number].as_mut() else { continue };
@@ -230,7 +250,7 @@ impl World {
             return;
         }
         let votes = self.network.votes(process.slot, slot);
-        votes.queued = Some(notification);
+        (votes.queued, votes.queued_at) = (Some(notification), self.queue.now());
         if !votes.leaving {
             votes.leaving = true;
             self.queue.after(Micros(50), SimEvent::VoteLeaves(process.slot, slot));
@@ -245,8 +265,8 @@ impl World {
             return;
         };
         let Some(receiver) = self.process(to).filter(|_| open) else {
-            self.queue.after(VOTE_RETRY, SimEvent::VoteLeaves(from, to));
-            return;
+            self.network.votes(from, to).leaving = false;
+            return self.resend_vote(from, to);
         };
 
         let due = self.network.arrival(now, from, to);
@@ -282,7 +302,9 @@ impl World {
 
     fn resend_vote(&mut self, from: Slot, to: Slot) {
         let votes = self.network.votes(from, to);
-        if votes.queued.is_none() {
+        if votes.queued_at + VOTE_AGE_MAX < self.queue.now() {
+            (votes.queued, votes.last) = (None, None);
+        } else if votes.queued.is_none() {
             votes.queued = votes.last.clone();
         }
         if votes.queued.is_some() && !votes.leaving {

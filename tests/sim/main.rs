@@ -9,8 +9,10 @@
 //! See also: real sockets, files and time (`tests/it`).
 
 mod acl;
+mod administrator;
 mod client;
 mod crashes;
+mod damage;
 mod disks;
 mod faults;
 mod files;
@@ -18,25 +20,31 @@ mod freezes;
 mod invariants;
 mod liars;
 mod links;
+mod losses;
+mod matrix;
 mod model;
 mod nemesis;
 mod network;
 mod observations;
 mod oracle;
 mod outages;
+mod peers;
 mod queue;
 mod request;
 mod restarts;
 mod run;
 mod scenarios;
+mod scripts;
 mod server;
 mod setup;
+mod steps;
 mod tier;
 mod trace;
 mod traffic;
 mod wire;
 mod workload;
 mod world;
+mod writer;
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -79,10 +87,14 @@ fn run_seeds(seeds: impl IntoIterator<Item = u64>) -> Result<Totals, Failure> {
         }
     };
 
-    let workers = std::thread::available_parallelism().map_or(2, usize::from);
-    std::thread::scope(|scope| (0..workers).for_each(|_| drop(scope.spawn(worker))));
+    run_on_every_core(worker);
     let (totals, failure) = state.into_inner().expect("no worker panicked");
     failure.map_or(Ok(totals), Err)
+}
+
+fn run_on_every_core(worker: impl Fn() + Sync) {
+    let workers = std::thread::available_parallelism().map_or(2, usize::from);
+    std::thread::scope(|scope| (0..workers).for_each(|_| drop(scope.spawn(&worker))));
 }
 
 fn print(totals: &Totals) {
@@ -157,9 +169,9 @@ fn assert_minimum_totals(totals: &Totals) {
     assert!(totals.replies >= REPLIES_MIN, "only {} replies", totals.replies);
 
     for kind in FAULT_KINDS {
-        use FaultKind::{FullEpoch, FullMinority, LostDisk, WrongTree};
+        use FaultKind::{FullEpoch, FullMinority, LostDisk, LostFile, WrongTree};
         let count = totals.faults.of(kind);
-        let is_rare = matches!(kind, LostDisk | FullMinority | WrongTree | FullEpoch);
+        let is_rare = matches!(kind, LostDisk | LostFile | FullMinority | WrongTree | FullEpoch);
         let minimum = if is_rare { RARE_FAULTS_MIN } else { FAULTS_MIN };
         assert!(count >= minimum, "only {count} of {kind:?}");
     }

@@ -8,18 +8,16 @@
 //!
 //! See also: the choice of the next fault (`faults`).
 
-use quorate_base::Zxid;
 use quorate_core::replica::Event;
 use quorate_storage::sim_disk::DiskFaults;
 
 use crate::client::{Client, ClientAction};
 use crate::faults::{FaultKind, FaultPlan, FrozenLeader};
 use crate::files::RESERVE_BYTES;
+use crate::freezes::Hang;
 use crate::network::{Side, Slot};
-use crate::observations::ServerRecord;
 use crate::queue::Micros;
 use crate::request::Request;
-use crate::server::Server;
 use crate::setup::Setup;
 use crate::world::{Repair, SimEvent, World};
 
@@ -85,6 +83,8 @@ impl World {
             FaultKind::PowerCutInWrite => self.crash_some(Crash::PowerInWrite, span),
             FaultKind::KillInWrite => self.crash_some(Crash::KillInWrite, span),
             FaultKind::Freeze => self.freeze_some(),
+            FaultKind::HungLoop => self.hang_some(Hang::OnLoop),
+            FaultKind::HungDisk => self.hang_some(Hang::OffLoop),
             FaultKind::LostDisk => self.lose_disk(span),
             FaultKind::FullMinority => self.fill_minority(),
             FaultKind::WrongTree => {
@@ -100,7 +100,8 @@ impl World {
                 true
             }
             FaultKind::DiskError => self.break_disk(span),
-            FaultKind::BitFlip => self.flip_bit(span),
+            FaultKind::BitFlip => self.damage_disk(World::flip_bit, span),
+            FaultKind::LostFile => self.damage_disk(World::lose_file, span),
             FaultKind::ClockJump => {
                 let by = self.rng.below(100_000) as i64 - 50_000;
                 let slot = self.some_slot();
@@ -157,6 +158,7 @@ impl World {
                 self.on_repair(Repair::Start(slot));
             }
             Repair::Thaw(process) => self.thaw(process),
+            Repair::Hang(process) => self.end_hang(process),
             Repair::Start(slot) => {
                 if self.servers[slot.0].running.is_none() && self.liar_at(slot).is_none() {
                     self.counts.add(FaultKind::Restart);
@@ -178,7 +180,10 @@ impl World {
         self.breaks_in_sync = 0;
         self.network.heal();
         for slot in (0..self.servers.len()).map(Slot) {
-            self.process(slot).into_iter().for_each(|process| self.thaw(process));
+            self.process(slot).into_iter().for_each(|process| {
+                self.end_hang(process);
+                self.thaw(process);
+            });
             self.servers[slot.0].sync_extra = Micros(0);
             if self.servers[slot.0].failing.is_some() {
                 self.crash(slot, Crash::Power);
@@ -190,6 +195,10 @@ impl World {
         self.flush_links();
     }
 
+    pub fn crash_all(&mut self, how: Crash) {
+        (0..self.servers.len()).for_each(|slot| self.crash(Slot(slot), how));
+    }
+
     /// Ends a process.
     pub fn crash(&mut self, slot: Slot, how: Crash) {
         if matches!(how, Crash::PowerInWrite | Crash::KillInWrite) {
@@ -198,6 +207,7 @@ impl World {
 
         let server = &mut self.servers[slot.0];
         let running = server.running.take();
+        server.hang = None;
         if !how.is_kill() {
             server.lose_power();
         }
@@ -243,9 +253,20 @@ impl World {
             }
         };
         if self.leader() == Some(slot) && self.setup.frozen_leader != FrozenLeader::AmongFaults {
-            self.prepare_frozen_leader();
+            self.prepare_minority_fault(FaultKind::Freeze);
         }
         self.freeze(slot, Micros(span))
+    }
+
+    /// Lets a sync hang: mostly until sessions have expired, sometimes for a minute.
+    fn hang_some(&mut self, hang: Hang) -> bool {
+        let (slot, timeout) = (self.leader_or_other(), self.setup.session_timeout.0);
+        let span = match self.rng.below(4) {
+            // The others must serve meanwhile.
+            0 if self.prepare_minority_fault(FaultKind::HungDisk) => Micros::of_s(60),
+            _ => Micros(self.rng.below(timeout * 2)),
+        };
+        self.hang(slot, hang, span)
     }
 
     fn delay_some_client(&mut self) -> bool {
@@ -278,38 +299,6 @@ impl World {
         self.servers[slot.0].disk.set_faults(faults);
         self.queue.after(span, SimEvent::Repair(Repair::Restart(slot)));
         true
-    }
-
-    /// Flips a bit in an old file, and cuts the power, so that the next start reads the file.
-    fn flip_bit(&mut self, span: Micros) -> bool {
-        // Damage that no start has found yet may cost the disk its data later. Until then no other disk is
-        // damaged.
-        let damaged = self.servers.iter().position(|server| !server.flipped.is_empty()).map(Slot);
-        let slot = damaged.unwrap_or_else(|| self.some_slot());
-        if self.process(slot).is_none() || !self.may_lose_disk(slot) {
-            return false;
-        }
-        let Some(path) = self.servers[slot.0].flip_bit() else { return false };
-        self.trace.line(|| format!("   a bit of {} of {slot:?} is flipped", path.display()));
-        self.observed.servers[slot.0].is_damaged = true;
-        self.crash(slot, Crash::Power);
-        self.queue.after(span, SimEvent::Repair(Repair::Start(slot)));
-        true
-    }
-
-    /// Returns whether the other voters' disks have everything that is committed. No reconfig may be pending, since too
-    /// few members of the new membership may have it.
-    pub fn may_lose_disk(&self, slot: Slot) -> bool {
-        let ensemble = self.observed.ensemble();
-        let last = self.observed.last_committed();
-        let proposes = |server: &ServerRecord| {
-            let open = server.written.between(last, Zxid(i64::MAX));
-            open.iter().any(|logged| logged.ensemble().is_some())
-        };
-        !self.has_reconfig()
-            && ensemble.voters().count() >= 3
-            && !self.observed.servers.iter().any(proposes)
-            && (0..self.servers.len()).all(|other| other == slot.0 || !self.servers[other].lacks_data)
     }
 
     /// Returns whether a reconfig may be pending.
@@ -393,6 +382,7 @@ impl World {
     pub fn cut(&mut self, routes: Vec<(Slot, Slot)>, span: Micros) {
         for (from, to) in &routes {
             self.network.route(*from, *to).cuts += 1;
+            self.network.peers.remove(&(*from.min(to), *from.max(to)));
         }
         self.queue.after(span, SimEvent::Repair(Repair::Open(routes)));
     }
@@ -404,11 +394,10 @@ impl World {
         pairs.filter(|(one, other)| one != other && is_selected(*one, *other)).collect()
     }
 
-    /// Lets a client remove a server from the membership, or add it again; not while a disk may turn out to be lost.
+    /// Lets a client remove a server from the membership, or add it again; not while damage waits for a start, since
+    /// that disk may become the only one.
     fn reconfigure(&mut self) -> bool {
-        let may_lack_data =
-            |server: &Server| server.lacks_data || (server.running.is_none() && !server.flipped.is_empty());
-        if self.servers.iter().any(may_lack_data) {
+        if self.servers.iter().any(|server| server.running.is_none() && !server.flipped.is_empty()) {
             return false;
         }
 

@@ -9,7 +9,7 @@
 //!
 //! See also: the choice of faults (`faults`), the handling of packets (`world`).
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use quorate_base::LinkId;
 use quorate_base::rng::Rng;
@@ -83,7 +83,7 @@ pub struct Pipe {
     /// Items in flight, with their times of arrival.
     pub items: VecDeque<(Micros, Item)>,
     /// The latest time of arrival so far: nothing overtakes.
-    last: Micros,
+    pub last: Micros,
     /// Nothing arrives before this time (a stall).
     pub stalled_until: Micros,
 }
@@ -140,6 +140,12 @@ impl Pipe {
         self.items.push_back((at, item));
         at
     }
+
+    /// Makes all items due.
+    pub fn expedite(&mut self, now: Micros) {
+        self.items.iter_mut().for_each(|(at, _)| *at = now.min(*at));
+        self.last = self.last.min(now);
+    }
 }
 
 /// Notifications from one server to another.
@@ -147,6 +153,8 @@ impl Pipe {
 pub struct VoteChannel {
     /// The one that has not left yet.
     pub queued: Option<Notification>,
+    /// When the newest one was queued.
+    pub queued_at: Micros,
     /// The last one that has left: it is sent again after a reconnect.
     pub last: Option<Notification>,
     /// Whether a departure is in the queue.
@@ -162,6 +170,8 @@ pub struct Route {
     pub cuts: u32,
     /// Maximum additional delay of a packet.
     pub extra: Micros,
+    /// Minimum time between two packets of a link.
+    pub interval: Micros,
 }
 
 /// All routes between servers.
@@ -170,6 +180,8 @@ pub struct Network {
     routes: Vec<Route>,
     /// Notifications, by sender and receiver.
     votes: Vec<VoteChannel>,
+    /// The processes between which the election port has a connection, by their slots, the lower one first.
+    pub peers: BTreeMap<(Slot, Slot), (Process, Process)>,
     rng: Rng,
     /// Packets that arrived after one that was sent later by the same server to another peer.
     pub overtaken: u64,
@@ -183,6 +195,7 @@ impl Network {
             count,
             routes: vec![Route::default(); count * count],
             votes: vec![VoteChannel::default(); count * count],
+            peers: BTreeMap::new(),
             rng: Rng::new(seed),
             overtaken: 0,
             last_sent: vec![Micros(0); count],

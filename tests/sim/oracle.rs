@@ -26,6 +26,7 @@ use quorate_base::{SessionId, Zxid};
 use quorate_core::session::SessionMode;
 
 use crate::acl::Identities;
+use crate::invariants::leases::Leases;
 use crate::invariants::{local_sessions, reaping};
 use crate::model::Model;
 use crate::queue::Micros;
@@ -117,6 +118,7 @@ struct TxnResult {
 pub struct Oracle {
     /// The committed history, replayed.
     pub model: Model,
+    pub leases: Leases,
     /// The settings of this run.
     rules: Rules,
     /// The highest zxid that any client has seen in a reply.
@@ -151,6 +153,7 @@ impl Oracle {
     pub fn new(rules: Rules) -> Oracle {
         Oracle {
             model: Model::new(),
+            leases: Leases::new(rules.sync_limit),
             rules,
             seen: Zxid::ZERO,
             writes: BTreeMap::new(),

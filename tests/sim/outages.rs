@@ -4,7 +4,7 @@
 //! write is acknowledged within the usual limit.
 //!
 //! Invariants:
-//! * no other fault begins until the ensemble serves again;
+//! * no other fault begins until the ensemble serves again, except that leaders are killed while disks are full;
 //! * the limit is that of a recovery, counted from the last start or end of a process.
 //!
 //! See also: recovery once all faults are over (`run`).
@@ -40,6 +40,8 @@ pub struct Outage {
     until: Micros,
     /// Number of memberships when it began: in another one, the impaired members may be needed.
     memberships: usize,
+    /// Number of leaders that are still killed before it ends.
+    kills: u64,
 }
 
 impl World {
@@ -48,7 +50,7 @@ impl World {
         self.repair_all(full);
         let now = self.queue.now();
         let (until, memberships) = (now + self.setup.recovery_limit(), self.observed.ensembles.len());
-        self.outage = Some(Outage { kind, since: now, until, memberships });
+        self.outage = Some(Outage { kind, since: now, until, memberships, kills: 0 });
     }
 
     /// Restarts the time limit of the outage, after a process has started or ended.
@@ -74,10 +76,24 @@ impl World {
             self.prolong_outage();
         }
 
-        if is_over || self.observed.ensembles.len() != outage.memberships {
+        // The election after that may be won by a member with a full disk.
+        if let Some(leader) = self.leader().filter(|_| is_over && outage.kills > 0) {
+            self.outage = Some(Outage { kills: outage.kills - 1, ..outage });
+            self.crash(leader, Crash::Kill);
+            let span = Micros(self.rng.below(self.setup.tick.0 * 4));
+            self.queue.after(span, SimEvent::Repair(Repair::Start(leader)));
+        } else if is_over || self.observed.ensembles.len() != outage.memberships {
             self.outage = None;
-            (0..self.servers.len()).map(Slot).for_each(|slot| self.on_repair(Repair::Start(slot)));
+            (0..self.servers.len()).map(Slot).for_each(|slot| self.free_disk(slot));
             return false;
+        }
+
+        // A server with a full disk refuses the writes of its own clients.
+        for client in 0..self.clients.len() {
+            let served_by = self.connections[client].served_by;
+            if served_by.is_some_and(|(process, _)| self.servers[process.slot.0].full_at.is_some()) {
+                self.break_client(client);
+            }
         }
 
         assert!(
@@ -104,11 +120,9 @@ impl World {
         (voters.len() >= 3 && is_steady).then_some(voters)
     }
 
-    /// Ends all other faults before a leader is frozen, so that the others must elect a new one and serve.
-    pub fn prepare_frozen_leader(&mut self) {
-        if self.steady_voters().is_some() {
-            self.begin_outage(FaultKind::Freeze, &[]);
-        }
+    /// Ends all other faults before one member is frozen or hangs, so that the others must serve. Returns whether they can.
+    pub fn prepare_minority_fault(&mut self, kind: FaultKind) -> bool {
+        self.steady_voters().map(|_| self.begin_outage(kind, &[])).is_some()
     }
 
     /// Checks a proposal of a leader. The last one of an epoch begins an outage.
@@ -151,8 +165,10 @@ impl World {
             }
         }
 
-        let span = Micros(self.setup.tick.0 * 2 + self.rng.below(self.setup.tick.0 * 20));
-        full.iter().for_each(|slot| self.queue.after(span, SimEvent::Repair(Repair::FreeSpace(*slot))));
+        // Damage that a start finds would take a second vote.
+        let kills =
+            if self.servers.iter().all(|server| server.flipped.is_empty()) { self.rng.below(3) } else { 0 };
+        self.outage = self.outage.map(|outage| Outage { kills, ..outage });
         true
     }
 
@@ -220,7 +236,8 @@ impl World {
         running.iter().all(|slot| self.is_serving(*slot)) && self.invariants.digests.are_equal(&running)
     }
 
-    fn is_serving(&self, slot: Slot) -> bool {
+    /// Returns whether a server has a leader, and is in sync with it.
+    pub fn is_serving(&self, slot: Slot) -> bool {
         let summary = self.observed.server(slot).summary.filter(|_| self.process(slot).is_some());
         summary.is_some_and(|summary| {
             matches!(

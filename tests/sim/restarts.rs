@@ -16,10 +16,11 @@ use quorate_core::replica::Settings;
 use quorate_storage::{EnsembleFiles, Layout};
 
 /// Returns the layout of a member's files for this process.
-pub fn layout(me: ServerId, incarnation: u32) -> Layout {
+pub fn layout(me: ServerId, incarnation: u32, has_log_dir: bool) -> Layout {
     // There is no such directory, so that nothing can be written there.
     let static_file = Some(format!("/conf/zoo-{}.cfg", incarnation % 2).into());
     Layout {
+        log_dir: if has_log_dir { "/log" } else { "/data" }.into(),
         ensemble: EnsembleFiles { me, static_file, dynamic_file: None },
         ..Layout::in_dir(Path::new("/data"), me)
     }

@@ -166,13 +166,36 @@ pub fn run_once(seed: u64, detail: Detail) -> Result<(u64, Totals), Failure> {
     match result {
         Ok(recovery) => Ok((world.trace.hash(), totals(&world, recovery))),
         Err(panic) => {
-            let text = panic.downcast_ref::<String>().cloned();
-            let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-            let message = format!("at {}: {}", world.queue.now(), text.unwrap_or_default());
+            let message = describe_panic(&world, &*panic);
             let lines = world.trace.lines().cloned().collect();
             Err(Failure { seed, message, lines })
         }
     }
+}
+
+/// Runs a script in a new world. After a failure, prints the last events and returns the message.
+pub fn check_script(new_world: impl Fn(Detail) -> World, script: impl Fn(&mut World)) -> Result<(), String> {
+    let run = |detail| {
+        let mut world = new_world(detail);
+        let result = catch_unwind(AssertUnwindSafe(|| script(&mut world)));
+        (world, result)
+    };
+    let is_traced = std::env::var_os("QUORATE_SIM_TRACE").is_some();
+    let (world, Err(panic)) = run(if is_traced { Detail::Print } else { Detail::Hash }) else {
+        return Ok(());
+    };
+
+    // Formatting every event costs more than the run itself, so only a repetition after a failure does it.
+    let (repeated, _) = run(Detail::Lines);
+    let lines: Vec<&String> = repeated.trace.lines().collect();
+    lines[lines.len().saturating_sub(LINES_SHOWN / 2)..].iter().for_each(|line| println!("    {line}"));
+    Err(describe_panic(&world, &*panic))
+}
+
+fn describe_panic(world: &World, panic: &dyn std::any::Any) -> String {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or_default();
+    format!("at {}: {text}", world.queue.now())
 }
 
 impl std::fmt::Display for Failure {
@@ -371,20 +394,47 @@ fn assert_tree_matches_model(slot: Slot, tree: &Tree, model: &Model) {
 impl World {
     /// Returns the state of every server, for messages.
     pub fn statuses(&self) -> String {
-        let servers = self.observed.servers.iter().zip(&self.servers).map(|(observed, server)| {
-            let status = observed.summary.map(|summary| summary.status);
-            let notes = [
-                (!observed.is_running, "down"),
-                (server.frozen.is_some(), "frozen"),
-                (server.full_at.is_some(), "full"),
-                (server.lacks_data, "empty"),
-            ];
-            let notes: Vec<&str> =
-                notes.iter().filter(|(applies, _)| *applies).map(|(_, note)| *note).collect();
-            let (delivered, logged) = (observed.delivered(), observed.written.last());
-            format!("{} {notes:?} {status:?} delivered {delivered} logged {logged}", observed.id)
-        });
+        let servers =
+            self.observed.servers.iter().zip(&self.servers).enumerate().map(|(slot, (observed, server))| {
+                let status = observed.summary.map(|summary| summary.status);
+                let notes = [
+                    (!observed.is_running, "down"),
+                    (server.frozen.is_some(), "frozen"),
+                    (server.hang.is_some(), "hung"),
+                    (server.full_at.is_some(), "full"),
+                    (server.lacks_data, "empty"),
+                ];
+                let notes: Vec<&str> =
+                    notes.iter().filter(|(applies, _)| *applies).map(|(_, note)| *note).collect();
+                let (delivered, logged) = (observed.delivered(), observed.written.last());
+                format!(
+                    "{} {notes:?} {status:?} delivered {delivered} logged {logged} {}",
+                    observed.id,
+                    self.describe_disk(Slot(slot))
+                )
+            });
         servers.collect::<Vec<String>>().join("; ")
+    }
+
+    fn describe_disk(&self, slot: Slot) -> String {
+        let condition = self.replica(slot).map(|replica| replica.inspect().zab.disk.condition);
+        format!("{condition:?} {}", self.waiting_reason(slot))
+    }
+
+    /// Runs until a condition holds, which must happen within 12 simulated seconds.
+    pub fn wait_until(&mut self, what: &str, condition: impl Fn(&World) -> bool) {
+        let holds = self.run_within(Micros::of_s(12), condition);
+        assert!(holds, "liveness: the scenario never reaches the point where {what}: {}", self.statuses());
+    }
+
+    /// Runs until a condition holds, at most for `limit`. Returns whether it holds.
+    pub fn run_within(&mut self, limit: Micros, condition: impl Fn(&World) -> bool) -> bool {
+        self.run_while(self.queue.now() + limit, |world| !condition(world));
+        condition(self)
+    }
+
+    pub fn run_for_ms(&mut self, ms: u64) {
+        self.run_until(self.queue.now() + Micros::of_ms(ms));
     }
 
     /// Runs until a point in time.

@@ -11,12 +11,12 @@
 
 mod foreign_disks;
 mod memberships;
+mod recoveries;
 mod service;
-mod standbys;
+pub mod standbys;
 mod wrong_trees;
 
 use std::cell::Cell;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use quorate_base::Zxid;
 use quorate_core::replica::Event;
@@ -30,11 +30,11 @@ use crate::nemesis::Crash;
 use crate::network::{Side, Slot};
 use crate::queue::Micros;
 use crate::request::Request;
-use crate::run::recover;
+use crate::run::{check_script, recover};
 use crate::setup::Setup;
 use crate::tier::{self, variants};
-use crate::trace::Detail;
 use crate::world::{Repair, World};
+use crate::writer::SESSION_TIMEOUT;
 
 /// Number of disk operations of a server after which power failures are tried.
 const OPS_TRIED: u64 = 24;
@@ -52,7 +52,7 @@ fn run_with_founders(founders: usize, name: &str, variant: u64, script: impl Fn(
     run_with_setup(setup, name, variant, script);
 }
 
-fn setup_of(founders: usize, variant: u64) -> Setup {
+pub fn setup_of(founders: usize, variant: u64) -> Setup {
     Setup {
         servers: 3,
         founders,
@@ -75,44 +75,38 @@ fn setup_of(founders: usize, variant: u64) -> Setup {
     }
 }
 
-/// Runs a scenario with this setup.
-fn run_with_setup(setup: Setup, name: &str, variant: u64, script: impl Fn(&mut World)) {
-    let run = |detail| {
-        let mut world = World::new(setup.clone(), detail);
-        let result = catch_unwind(AssertUnwindSafe(|| {
-            script(&mut world);
-            recover(&mut world);
-        }));
-        (world, result)
-    };
-    let (world, Err(panic)) = run(Detail::Hash) else { return };
-
-    // Formatting every event costs more than the run itself, so only a repetition after a failure does it.
-    let (repeated, _) = run(Detail::Lines);
-    let lines: Vec<&String> = repeated.trace.lines().collect();
-    for line in &lines[lines.len().saturating_sub(60)..] {
-        println!("    {line}");
+/// Returns the setup of a run with several histories: three members, these standbys, and no clients but writers.
+pub fn setup_with_histories(standbys: usize, variant: u64) -> Setup {
+    Setup {
+        guests: standbys,
+        standbys,
+        clients: 0,
+        sync_limit_ticks: 10,
+        session_timeout: SESSION_TIMEOUT,
+        read_only: Switch::Off,
+        observer_bytes_max: None,
+        // With few txns in memory, a server that was down gets a snapshot.
+        commit_log_count: if variant.is_multiple_of(2) { 500 } else { 5 },
+        snapshot_every: if variant.is_multiple_of(3) { 50 } else { 100_000 },
+        sync_max: Micros::of_ms(4),
+        has_histories: true,
+        ..setup_of(3, variant)
     }
-    panic!("scenario {name}, variant {variant}: at {}: {}", world.queue.now(), panic_message(&*panic));
 }
 
-fn panic_message(panic: &dyn std::any::Any) -> &str {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or_default()
+/// Runs a scenario with this setup.
+fn run_with_setup(setup: Setup, name: &str, variant: u64, script: impl Fn(&mut World)) {
+    let script = |world: &mut World| {
+        script(world);
+        if !world.setup.has_histories {
+            recover(world);
+        }
+    };
+    check_script(|detail| World::new(setup.clone(), detail), script)
+        .unwrap_or_else(|failure| panic!("scenario {name}, variant {variant}: {failure}"));
 }
 
 impl World {
-    /// Runs until a condition holds, which must happen within 12 simulated seconds.
-    fn wait_until(&mut self, what: &str, condition: impl Fn(&World) -> bool) {
-        let limit = self.queue.now() + Micros::of_s(12);
-        self.run_while(limit, |world| !condition(world));
-        assert!(condition(self), "liveness: the scenario never reaches the point where {what}");
-    }
-
-    fn run_for_ms(&mut self, ms: u64) {
-        self.run_until(self.queue.now() + Micros::of_ms(ms));
-    }
-
     /// Waits until a leader has served some writes. Returns the leader and the other servers.
     fn await_service(&mut self) -> (Slot, Vec<Slot>) {
         let before = self.observed.committed.len();
@@ -127,17 +121,6 @@ impl World {
     fn cut_outgoing(&mut self, from: Slot) {
         let routes = self.routes(|one, _| one == from);
         self.cut(routes, Micros::of_s(1_000));
-    }
-
-    fn open_all(&mut self) {
-        self.network.heal();
-        self.flush_links();
-    }
-
-    fn crash_all(&mut self, how: Crash) {
-        for slot in (0..self.servers.len()).map(Slot) {
-            self.crash(slot, how);
-        }
     }
 
     /// Lets a leader log txns that no other server gets, and stops all servers. Returns the leader, its last

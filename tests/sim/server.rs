@@ -11,18 +11,22 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::sync::Arc;
 
+use quorate_admin::member_disk::MemberDisk;
 use quorate_base::rng::Rng;
-use quorate_base::{ConnId, LinkId, Millis, Now, Recovered, ServerId, Write, WriteSeq};
+use quorate_base::{ConnId, LinkId, Millis, Now, Recovered, ServerId, SourceRecord, Write, WriteSeq};
 use quorate_core::replica::ConnectionCore;
 use quorate_core::replica::{Effect, Event, Replica};
 use quorate_core::tree::{Tree, TreeSnapshot};
 use quorate_storage::sim_disk::{CrashLoss, DiskFaults};
-use quorate_storage::{Error, SimDisk};
+use quorate_storage::{Error, Layout, SimDisk};
+use quorate_zab::Standing;
 use quorate_zab::effects::ServerState;
 
 use crate::files::{EmptyDisk, Files, LogFormat};
+use crate::freezes::Hang;
 use crate::nemesis::Crash;
 use crate::network::Side;
 use crate::observations::ServerSummary;
@@ -181,14 +185,21 @@ pub struct Server {
     pub full_at: Option<u64>,
     /// Whether power was cut: the other servers see that only when the machine is on again.
     pub is_powered_off: bool,
-    /// Files of its disk in which a bit was flipped.
+    /// Files and directories of its disk with damage that no start has found yet.
     pub flipped: Vec<PathBuf>,
-    /// Whether its disk was replaced by an empty one, and no leader has filled it yet.
+    /// Whether its disk is not whole, and no leader has filled it yet.
     pub lacks_data: bool,
     /// Events that its frozen process must handle later, in order; `None` if it is not frozen.
     pub frozen: Option<Vec<SimEvent>>,
-    empty_disk: EmptyDisk,
+    /// Whether the next sync of its disk does not return, and on which thread.
+    pub hang: Option<Hang>,
+    /// Why its last start has failed; `None` if it has not.
+    pub start_error: Option<String>,
+    /// Whether its disk has the record that it has left its source.
+    pub is_promoted: bool,
+    pub empty_disk: EmptyDisk,
     log_format: LogFormat,
+    has_log_dir: bool,
 }
 
 impl Server {
@@ -207,36 +218,40 @@ impl Server {
             flipped: Vec::new(),
             lacks_data: false,
             frozen: None,
-            empty_disk: if setup.is_founder(id) { EmptyDisk::Votes } else { EmptyDisk::IsFilledFirst },
+            hang: None,
+            empty_disk: match (setup.has_histories, setup.is_founder(id)) {
+                (true, true) => EmptyDisk::AsksPeers,
+                (true, false) if setup.standing(id) == Standing::Standby => EmptyDisk::AsksPeers,
+                (false, true) => EmptyDisk::Votes,
+                (_, false) => EmptyDisk::IsFilledFirst,
+            },
             log_format: setup.log_format,
+            has_log_dir: setup.has_log_dir,
+            start_error: None,
+            is_promoted: false,
         }
     }
 
     /// Recovers the data on its disk, as a start does.
-    pub fn open(&mut self) -> Result<(Files, Recovered<Tree>), Error> {
+    pub fn open(&mut self, setup: &Setup) -> Result<(Files, Recovered<Tree>), Error> {
         self.set_faults();
-        let layout = restarts::layout(self.id, self.incarnation + 1);
-        Files::open(&self.disk, layout, self.empty_disk, self.log_format)
+        let on_damage = self.member_disk().membership(&setup.settings(self.id)).on_damage;
+        Files::open(&self.disk, self.layout(), self.empty_disk, self.log_format, on_damage)
+    }
+
+    /// Returns its disk, as the administrator's tools reach it.
+    pub fn member_disk(&self) -> MemberDisk {
+        MemberDisk { disk: Arc::new(self.disk.clone()), layout: self.layout() }
+    }
+
+    /// Returns the layout of its files at its next start.
+    pub fn layout(&self) -> Layout {
+        restarts::layout(self.id, self.incarnation + 1, self.has_log_dir)
     }
 
     /// Removes all faults of its disk, except that it may be full.
     pub fn set_faults(&mut self) {
         self.disk.set_faults(DiskFaults { capacity_bytes: self.full_at, ..DiskFaults::default() });
-    }
-
-    /// Flips a bit in an old file: in any snapshot, or in a log that another follows. Returns the path.
-    pub fn flip_bit(&mut self) -> Option<PathBuf> {
-        let number = |path: &Path, prefix: &str| {
-            let name = path.file_name()?.to_str()?;
-            u64::from_str_radix(name.strip_prefix(prefix)?, 16).ok()
-        };
-        let newest = self.disk.files().iter().filter_map(|(path, _)| number(path, "log.")).max();
-        let is_old = |path: &Path| {
-            number(path, "snapshot.").is_some() || number(path, "log.").is_some_and(|log| Some(log) < newest)
-        };
-        let (path, _) = self.disk.flip_any_bit(is_old)?;
-        self.flipped.push(path.clone());
-        Some(path)
     }
 
     /// Cuts the power of its machine: what was not synced is lost in part, and direct I/O loses single blocks.
@@ -252,7 +267,7 @@ impl Server {
     pub fn replace_disk(&mut self, seed: u64, empty_disk: EmptyDisk) {
         self.disk = SimDisk::new(seed);
         self.flipped.clear();
-        self.full_at = None;
+        (self.full_at, self.is_promoted) = (None, false);
         (self.empty_disk, self.lacks_data) = (empty_disk, true);
     }
 
@@ -260,7 +275,8 @@ impl Server {
     pub fn start(&mut self, setup: &Setup, at: Micros, seed: u64, files: Files, recovered: Recovered<Tree>) {
         assert!(self.running.is_none(), "a server runs once");
         self.incarnation += 1;
-        (self.is_powered_off, self.failing) = (false, None);
+        (self.is_powered_off, self.failing, self.start_error) = (false, None, None);
+        self.is_promoted = matches!(recovered.source, Some(SourceRecord::Left(_)));
 
         let now = self.clock.now(at);
         let settings = restarts::settings(setup.settings(self.id), self.incarnation);

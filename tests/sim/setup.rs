@@ -20,6 +20,7 @@ use crate::acl::User;
 use crate::faults::{FrozenLeader, Growth};
 use crate::files::{EmptyDisk, LogFormat};
 use crate::invariants::sessions::ExpiryTiming;
+use crate::network::Slot;
 use crate::queue::Micros;
 
 /// The parameters of a run, which derive from its seed.
@@ -81,6 +82,14 @@ pub struct Setup {
     pub log_format: LogFormat,
     /// What a member with a lost disk does.
     pub lost_disk: EmptyDisk,
+    /// Whether servers have a `dataLogDir`.
+    pub has_log_dir: bool,
+    /// Whether promotions, recoveries and restores begin other histories. The checks that assume one are off then.
+    pub has_histories: bool,
+    /// Whether leaders send no id of their history, like earlier releases.
+    pub hides_history_ids: bool,
+    /// `reconfigEnabled`.
+    pub reconfig: Reconfig,
 }
 
 /// The settings that the oracle needs.
@@ -94,6 +103,7 @@ pub struct Rules {
     pub enforces_quotas: bool,
     /// When containers and nodes with a time to live are reaped.
     pub reaping: Reaping,
+    pub sync_limit: Micros,
 }
 
 impl Setup {
@@ -154,18 +164,17 @@ impl Setup {
                 unused_after: (rng.below(2) == 0).then_some(Millis(2_000)),
             },
             diff_per_mille: if seed.is_multiple_of(2) { 330 } else { 0 },
-            // A crash may cost a single member its data if its disk writes blocks in any order.
-            log_format: if seed % 5 < 2 && seed % 8 != 5 {
-                LogFormat::Preallocated
-            } else {
-                LogFormat::Exact
-            },
+            log_format: if seed % 5 < 2 { LogFormat::Preallocated } else { LogFormat::Exact },
             // The configuration of a founder that began alone still contains no other member.
             lost_disk: if seed % 8 == 5 || seed.is_multiple_of(3) {
                 EmptyDisk::IsFilledFirst
             } else {
                 EmptyDisk::AsksPeers
             },
+            has_log_dir: seed % 7 < 3,
+            has_histories: false,
+            hides_history_ids: false,
+            reconfig: Reconfig::Enabled,
         }
     }
 
@@ -186,6 +195,7 @@ impl Setup {
             has_ttl_nodes: self.ttl_nodes == Switch::On,
             enforces_quotas: self.quotas == Switch::On,
             reaping: self.reaping,
+            sync_limit: Micros(self.tick.0 * self.sync_limit_ticks),
         }
     }
 
@@ -222,7 +232,9 @@ impl Setup {
         let (ensemble, source) = match standing {
             Standing::Member | Standing::Guest => (ensemble, None),
             Standing::Standby => {
-                (EnsembleConfig::parse(&Setup::line(id)).expect("the line is valid"), Some(ensemble))
+                // A standby knows the members of its source by negative ids.
+                let source = Setup::voters(self.ids().map(|id| ServerId(-1 - id.0)));
+                (self.standby_ensemble(), Some(source))
             }
         };
 
@@ -232,7 +244,7 @@ impl Setup {
             init_limit_ticks: self.init_limit_ticks,
             sync_limit_ticks: self.sync_limit_ticks,
             leader_silence_max: self.leader_silence_max(tick),
-            reconfig: Reconfig::Enabled,
+            reconfig: self.reconfig,
             standalone_enabled: false,
             observer: false,
             standing: if source.is_some() { Standing::Member } else { standing },
@@ -257,7 +269,10 @@ impl Setup {
         Settings {
             zab,
             ensemble,
-            timeouts: TimeoutLimits { min: Millis(tick.0 * 2), max: Millis(tick.0 * 20) },
+            timeouts: TimeoutLimits {
+                min: Millis(tick.0 * 2),
+                max: Millis((tick.0 * 20).max(self.session_timeout.0 / 1_000)),
+            },
             local_sessions: self.local_sessions,
             read_only: self.read_only,
             clients,
@@ -279,6 +294,22 @@ impl Setup {
     /// Returns the line of one server, as a participant.
     pub fn line(id: ServerId) -> String {
         format!("server.{id}=s{id}:2888:3888:participant;s{id}:2181")
+    }
+
+    /// Returns the membership of these voters.
+    fn voters(ids: impl Iterator<Item = ServerId>) -> EnsembleConfig {
+        EnsembleConfig::parse(&ids.map(Setup::line).collect::<Vec<String>>().join("\n"))
+            .expect("the lines are valid")
+    }
+
+    pub fn standby_slots(&self) -> impl Iterator<Item = Slot> + use<> {
+        let end = self.servers + self.guests;
+        (end - self.standbys..end).map(Slot)
+    }
+
+    /// Returns the membership that the standbys have after their promotion.
+    pub fn standby_ensemble(&self) -> EnsembleConfig {
+        Setup::voters(self.standby_slots().map(|slot| ServerId(slot.0 as i64 + 1)))
     }
 
     /// Returns whether a server is a member from the start, so that its empty disk votes.

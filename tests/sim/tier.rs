@@ -2,10 +2,10 @@
 //!
 //! | Variable | Effect |
 //! | --- | --- |
-//! | none | a short run for a debug build: one seed, and one variant of each scenario |
-//! | `QUORATE_SIM=ci` | the fixed seeds with their minimum totals, and every variant; for a release build |
+//! | none | a short run for a debug build: one seed, one variant of each scenario, and some cells of the matrix |
+//! | `QUORATE_SIM=ci` | the fixed seeds with their minimum totals, every variant and every cell; for a release build |
 //! | `QUORATE_SIM_BATCH=N` | with `ci`: the `N`th batch of seeds. Batch 0 has the fixed ones |
-//! | `QUORATE_SIM_SEEDS=A-B` | only these seeds, or these variants of a scenario; also a single number |
+//! | `QUORATE_SIM_SEEDS=A-B` | only these seeds, variants of a scenario, or cells; also a single number |
 
 use std::ops::RangeInclusive;
 
@@ -35,6 +35,14 @@ pub fn has_fixed_seeds() -> bool {
 pub fn variants(count: u64) -> RangeInclusive<u64> {
     let default = if is_ci() { 0..=count - 1 } else { count / 2..=count / 2 };
     requested().unwrap_or(default)
+}
+
+/// Returns the cells to run of a matrix that has `count` of them. A short run has every `stride`th.
+pub fn cells(count: usize, stride: usize) -> Vec<usize> {
+    match requested() {
+        Some(numbers) => (0..count).filter(|number| numbers.contains(&(*number as u64))).collect(),
+        None => (0..count).step_by(if is_ci() { 1 } else { stride }).collect(),
+    }
 }
 
 fn batch() -> u32 {

@@ -46,7 +46,10 @@ impl World {
     pub fn run_client(&mut self, client: usize) {
         let now = self.queue.now();
         let mut actions = Vec::new();
-        let next = self.clients[client].wake(now, &mut self.oracle, &mut actions);
+        let next = match self.writer_at(client) {
+            Some(writer) => writer.wake(now, &mut actions),
+            None => self.clients[client].wake(now, &mut self.oracle, &mut actions),
+        };
         self.connections[client].wake += 1;
         if let Some(next) = next
             && next.0 != u64::MAX
@@ -114,11 +117,16 @@ impl World {
         };
 
         let conn = running.accept(mono, (client, serial));
-        self.clients[client].peer = Some(RolePeriod { process, number: running.role_changes });
+        let peer = RolePeriod { process, number: running.role_changes };
         self.connections[client].served_by = Some((process, conn));
 
         let mut actions = Vec::new();
-        self.clients[client].on_connected(&mut actions);
+        if let Some(writer) = self.writer_at(client) {
+            writer.on_connected(&mut actions);
+        } else {
+            self.clients[client].peer = Some(peer);
+            self.clients[client].on_connected(&mut actions);
+        }
         self.perform_actions(client, actions);
     }
 
@@ -147,10 +155,11 @@ impl World {
         let Some(served) = running.clients.get_mut(&conn) else { return };
         served.conn.on_frame(mono, bytes.slice(4..));
 
-        let session = self.clients[client].session.as_ref().map(|session| session.id);
+        let is_loop_blocked = server.frozen.is_some();
+        let session = self.clients.get(client).and_then(|client| Some(client.session.as_ref()?.id));
         if let Some(session) = session {
             // The server may still refuse a session that reconnects.
-            let is_certain = self.clients[client].is_live() && !is_abandoned;
+            let is_certain = self.clients[client].is_live() && !is_abandoned && !is_loop_blocked;
             let heartbeat = if is_certain { Heartbeat::Received } else { Heartbeat::Possible };
             self.invariants.sessions.on_heartbeat(process.slot, mono, session, heartbeat);
         }
@@ -161,7 +170,7 @@ impl World {
     }
 
     /// Passes a server's frames to the client.
-    pub fn on_bytes_to_client(&mut self, client: usize, serial: u64, bytes: &Bytes) {
+    pub fn on_bytes_to_client(&mut self, (client, serial): (usize, u64), sent: Micros, bytes: &Bytes) {
         let now = self.queue.now();
         let mut at = 0;
         let mut actions = Vec::new();
@@ -170,7 +179,10 @@ impl World {
                 i32::from_be_bytes(bytes[at..at + 4].try_into().expect("a length has four bytes")) as usize;
             let frame = bytes.slice(at + 4..at + 4 + len);
             at += 4 + len;
-            self.clients[client].on_frame(now, frame, &mut self.oracle, &mut actions);
+            match self.writer_at(client) {
+                Some(writer) => writer.on_frame(now, frame),
+                None => self.clients[client].on_frame(now, (sent, frame), &mut self.oracle, &mut actions),
+            }
             if actions.iter().any(|action| matches!(action, ClientAction::Disconnect)) {
                 break;
             }
@@ -202,7 +214,11 @@ impl World {
         }
         connection.serial += 1;
         connection.served_by = None;
-        self.clients[client].on_closed(self.queue.now());
+        let now = self.queue.now();
+        match self.writer_at(client) {
+            Some(writer) => writer.on_closed(now),
+            None => self.clients[client].on_closed(now),
+        }
         self.run_client(client);
     }
 
@@ -305,7 +321,7 @@ impl World {
             let connection = &mut self.connections[client];
             let at = (now + Micros(100 + self.rng.below(400))).max(connection.last_down);
             connection.last_down = at;
-            self.queue.at(at, SimEvent::ToClient(client, serial, bytes.freeze()));
+            self.queue.at(at, SimEvent::ToClient(client, serial, now, bytes.freeze()));
         }
 
         if closing.is_some() {

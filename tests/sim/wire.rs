@@ -127,6 +127,13 @@ pub fn connect(last_zxid: Zxid, timeout_ms: i32, session: (SessionId, &[u8]), mo
     frame(body)
 }
 
+/// Returns a reconfig that replaces all members, if the membership has this version.
+pub fn replace_members(xid: i32, members: &str, version: i64) -> Bytes {
+    let mut body = header(xid, op::RECONFIG);
+    body.buffer(None).buffer(None).string(members).i64(version);
+    frame(body)
+}
+
 /// The servers that a client accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectMode {

@@ -4,44 +4,37 @@
 //! In: a [`Setup`]. Out: a run, step by step, with every invariant checked after each.
 //!
 //! Invariants:
-//! * there is one thread, and one queue ordered by time and number, so that two runs of a seed are identical;
-//! * the effects of a server begin in the order in which it returns them.
+//! * there is one thread, and one queue ordered by time and number, so that two runs of a seed are identical.
 //!
-//! See also: links and notifications (`links`), clients' connections (`traffic`), disks (`disks`), faults (`nemesis`),
+//! See also: steps of servers (`steps`), links and notifications (`links`), clients' connections (`traffic`), disks (`disks`), faults (`nemesis`),
 //! how a run begins and ends (`run`).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_base::rng::Rng;
-use quorate_base::{ConnId, Epoch, Millis, ServerId, Write};
-use quorate_core::replica::{Effect, Event};
-use quorate_zab::Input;
-use quorate_zab::effects::ServerState;
+use quorate_base::{ConnId, Epoch, ServerId};
+use quorate_core::replica::{Effect, Event, Replica};
 use quorate_zab::packet::Packet;
 use quorate_zab::vote::Notification;
 
 use crate::client::Client;
 use crate::faults::{FaultCounts, FaultPlan};
-use crate::invariants::sessions::Heartbeat;
-use crate::invariants::{Invariants, ServerEvent, ephemerals, quotas};
+use crate::invariants::Invariants;
 use crate::liars::Liar;
 use crate::network::{Link, Network, Port, Process, Side, Slot};
-use crate::observations::{Observations, ServerSummary};
-use crate::oracle::{LeaderDecision, Oracle};
+use crate::observations::Observations;
+use crate::oracle::Oracle;
 use crate::outages::Outage;
 use crate::queue::{Micros, Queue};
 use crate::server::Server;
 use crate::setup::Setup;
-use crate::trace::{Detail, Trace, brief};
+use crate::trace::{Detail, Trace};
 use crate::traffic::Connection;
-use crate::wire::{self, op};
+use crate::writer::Writer;
 
 /// Maximum interval between two ticks of a process.
-const TICK_MAX: Micros = Micros::of_ms(50);
-
-/// Number of steps between two counts of the quotas, if the tree has changed.
-const QUOTAS_EVERY: u64 = 16;
+pub const TICK_MAX: Micros = Micros::of_ms(50);
 
 /// An event of the simulation.
 #[derive(Debug)]
@@ -51,13 +44,15 @@ pub enum SimEvent {
     /// A process gets an event.
     Deliver(Process, Box<Event>),
     /// An attempt to connect to another server ends.
-    Dialed(Process, Slot, Port),
+    Dialed(Process, ServerId, Port),
     /// A packet may arrive at one end of a link.
     Arrive(usize, Side),
     /// A notification may leave for another server.
     VoteLeaves(Slot, Slot),
     /// A notification arrives, if both processes still run.
     VoteArrives(Process, Process, Box<Notification>),
+    /// Servers open the connections of the election port that they lack.
+    PeersConnect,
     /// A disk completes a batch of writes.
     DiskDone(Process),
     /// A disk completes a snapshot.
@@ -68,8 +63,8 @@ pub enum SimEvent {
     Dials(usize, u64, Slot),
     /// Bytes of a client reach the server, on the connection with this number.
     ToServer(usize, u64, (Process, ConnId), Bytes),
-    /// Bytes of a server reach the client.
-    ToClient(usize, u64, Bytes),
+    /// Bytes that a server has sent at this time reach the client.
+    ToClient(usize, u64, Micros, Bytes),
     /// The server sees the end of a client's connection.
     ServerEnd(usize, u64, Process),
     /// The client sees the end of its connection.
@@ -84,6 +79,10 @@ pub enum SimEvent {
     Fault,
     /// A fault ends.
     Repair(Repair),
+    /// The connections of a process get a tick, while its event loop hangs.
+    TickConnections(Process),
+    /// A scenario takes a step.
+    Script(fn(&mut World)),
     /// Nothing happens, except that `run_while` can stop at this time.
     Deadline,
 }
@@ -105,6 +104,8 @@ pub enum Repair {
     Restart(Slot),
     /// This frozen process continues.
     Thaw(Process),
+    /// The sync of this process returns.
+    Hang(Process),
 }
 
 /// Number of synchronized learners, by method.
@@ -149,7 +150,9 @@ pub struct World {
     /// The lying guests. They have the last slots of the servers, and no process runs there.
     pub liars: Vec<Liar>,
     pub clients: Vec<Client>,
-    /// The clients' connections, by client.
+    /// The clients of a run with several histories.
+    pub writers: Vec<Writer>,
+    /// The connections of the clients, and then of the writers.
     pub connections: Vec<Connection>,
     /// Observations of the servers.
     pub observed: Observations,
@@ -177,12 +180,27 @@ pub struct World {
     /// Number of steps of all servers.
     pub steps: u64,
     /// Buffer for the effects of a step, which the next step reuses.
-    effects: Vec<Effect>,
+    pub effects: Vec<Effect>,
 }
 
 impl World {
     /// Creates a world in which every server starts, and the clients connect soon after.
     pub fn new(setup: Setup, detail: Detail) -> World {
+        let mut world = World::stopped(setup, detail);
+        for slot in (0..world.servers.len()).map(Slot) {
+            let Some(liar) = world.liar_at(slot) else {
+                world.start(slot);
+                continue;
+            };
+            let seed = world.rng.next_u64();
+            world.liars.push(Liar::new(slot, seed));
+            world.queue.after(Micros(1), SimEvent::Lie(liar));
+        }
+        world
+    }
+
+    /// Creates a world in which no server runs.
+    pub fn stopped(setup: Setup, detail: Detail) -> World {
         let mut rng = Rng::new(setup.seed);
         let ids: Vec<ServerId> = setup.all_ids().collect();
         let mut queue = Queue::new();
@@ -196,13 +214,14 @@ impl World {
             })
             .collect();
 
-        let mut world = World {
+        World {
+            writers: Vec::new(),
             network: Network::new(ids.len(), rng.next_u64()),
             liars: Vec::new(),
             links: Vec::new(),
             connections: (0..setup.clients).map(|_| Connection::default()).collect(),
             observed: Observations::new(&ids, setup.ensemble()),
-            invariants: Invariants::default(),
+            invariants: Invariants::new(&setup),
             oracle: Oracle::new(setup.rules()),
             trace: Trace::new(detail),
             counts: FaultCounts::default(),
@@ -220,18 +239,7 @@ impl World {
             clients,
             rng,
             setup,
-        };
-
-        for slot in (0..world.servers.len()).map(Slot) {
-            let Some(liar) = world.liar_at(slot) else {
-                world.start(slot);
-                continue;
-            };
-            let seed = world.rng.next_u64();
-            world.liars.push(Liar::new(slot, seed));
-            world.queue.after(Micros(1), SimEvent::Lie(liar));
         }
-        world
     }
 
     /// Performs the next event; `None` if there is none.
@@ -262,6 +270,7 @@ impl World {
             SimEvent::Arrive(link, side) => self.on_arrive(link, side),
             SimEvent::VoteLeaves(from, to) => self.on_vote_leaves(from, to),
             SimEvent::VoteArrives(from, to, notification) => self.on_vote_arrives(from, to, *notification),
+            SimEvent::PeersConnect => self.connect_peers(),
             SimEvent::DiskDone(process) => self.on_disk_done(process),
             SimEvent::SnapshotDone(process) => self.on_snapshot_done(process),
             SimEvent::Wake(client, number) => self.on_wake(client, number),
@@ -269,7 +278,9 @@ impl World {
             SimEvent::ToServer(client, serial, to, bytes) => {
                 self.on_bytes_to_server((client, serial), to, &bytes);
             }
-            SimEvent::ToClient(client, serial, bytes) => self.on_bytes_to_client(client, serial, &bytes),
+            SimEvent::ToClient(client, serial, sent, bytes) => {
+                self.on_bytes_to_client((client, serial), sent, &bytes)
+            }
             SimEvent::ServerEnd(client, serial, process) => self.on_server_end(client, serial, process),
             SimEvent::ClientEnd(client, serial) => self.on_client_end(client, serial),
             SimEvent::Break(link) => self.break_link(link),
@@ -277,12 +288,14 @@ impl World {
             SimEvent::EpochEnds => self.on_epoch_end(),
             SimEvent::Fault => self.on_fault(),
             SimEvent::Repair(repair) => self.on_repair(repair),
+            SimEvent::TickConnections(process) => self.on_connections_tick(process),
+            SimEvent::Script(step) => step(self),
             SimEvent::Deadline => {}
         }
     }
 
     /// Returns the interval between two ticks of a process: at most a quarter of `tickTime`.
-    fn tick_every(&self) -> Micros {
+    pub fn tick_every(&self) -> Micros {
         TICK_MAX.min(Micros(self.setup.tick.0 / 4))
     }
 
@@ -292,13 +305,19 @@ impl World {
         server.running.as_ref().map(|_| Process { slot, incarnation: server.incarnation })
     }
 
+    /// Returns the replica of this server, if it runs.
+    pub fn replica(&self, slot: Slot) -> Option<&Replica> {
+        self.servers[slot.0].running.as_ref().map(|running| &running.replica)
+    }
+
     /// Returns whether this process still runs.
     pub fn is_current(&self, process: Process) -> bool {
         self.process(process.slot) == Some(process)
     }
 
-    /// Returns the slot of a server.
+    /// Returns the slot of a server. A standby knows the members of its source by negative ids.
     pub fn slot_of(&self, id: ServerId) -> Option<Slot> {
+        let id = if id.0 < 0 { ServerId(-1 - id.0) } else { id };
         self.servers.iter().position(|server| server.id == id).map(Slot)
     }
 
@@ -310,191 +329,33 @@ impl World {
 
         let seed = self.rng.next_u64();
         let now = self.queue.now();
-        let opened = self.servers[slot.0].open();
+        let opened = self.servers[slot.0].open(&self.setup);
         if opened.as_ref().is_err_and(|err| err.is_full()) && self.servers[slot.0].full_at.is_some() {
             return; // the server stays down until its disk has free space
         }
 
-        let (files, recovered) = opened.unwrap_or_else(|err| panic!("{slot:?} cannot start: {err}"));
+        let (files, recovered) = match opened {
+            Ok(opened) => opened,
+            Err(err) => {
+                assert!(self.setup.has_histories, "{slot:?} cannot start: {err}");
+                self.trace.line(|| format!("{now} {slot:?} cannot start: {err}"));
+                self.servers[slot.0].start_error = Some(err.to_string());
+                return;
+            }
+        };
         self.trace
             .line(|| format!("{now} {slot:?} starts: {:?} last {}", recovered.epochs, recovered.last_zxid()));
 
-        if recovered.incomplete.is_some() {
-            self.on_incomplete(slot);
-        }
+        self.on_disk_judged(slot, recovered.state.condition);
         self.invariants.on_started(&mut self.observed, slot, &recovered);
 
         self.servers[slot.0].start(&self.setup, now, seed, files, recovered);
+        self.on_membership_judged(slot);
         let process = self.process(slot).expect("it was started");
         self.reconnect_votes(slot);
+        self.connect_peers_soon();
         let offset = Micros(self.rng.below(self.tick_every().0));
         self.queue.after(offset, SimEvent::Tick(process));
-    }
-
-    /// Passes an event to a process, performs the effects, and repeats both for the events that follow.
-    pub fn step(&mut self, process: Process, event: Event) {
-        let mut events = VecDeque::from([event]);
-        while let Some(event) = events.pop_front() {
-            if !self.is_current(process) {
-                return;
-            }
-            if let Some(queued) = &mut self.servers[process.slot.0].frozen {
-                queued.push(SimEvent::Deliver(process, Box::new(event)));
-                continue;
-            }
-            self.step_once(process, event, &mut events);
-        }
-    }
-
-    fn step_once(&mut self, process: Process, event: Event, events: &mut VecDeque<Event>) {
-        let slot = process.slot;
-        self.steps += 1;
-        let (server, at) = (&mut self.servers[slot.0], self.queue.now());
-        let now = server.clock.now(at);
-        let running = server.running.as_mut().expect("a current process runs");
-
-        // The invariants learn of the event first, since the effects may depend on it.
-        if let Event::Zab(Input::Synced(seq)) = &event {
-            self.invariants.on_synced(&mut self.observed, slot, *seq);
-        }
-        if let Event::Packets(_, packets) = &event {
-            packets.iter().for_each(|packet| self.invariants.sessions.on_packet(slot, now.mono, packet));
-        }
-
-        let mut effects = std::mem::take(&mut self.effects);
-        running.step(now, event, &mut effects);
-        let summary = running.summary();
-        self.trace.number(summary.delivered.0 as u64 ^ summary.digest);
-        self.trace.number(effects.len() as u64);
-        self.invariants.sessions.on_status(slot, now.mono, summary.leads());
-
-        // Each effect is checked against the state before it, and then performed.
-        for effect in effects.drain(..) {
-            match &effect {
-                Effect::Write(seq, write) => {
-                    self.invariants.on_write(&mut self.observed, slot, &summary, *seq, write);
-                    self.on_session_written(slot, now.mono, &summary, write);
-                    self.on_proposed(&summary, write);
-                }
-                Effect::Send(link, packet) => {
-                    self.syncs.count(packet, summary.leads());
-                    self.invariants.check(&self.observed, slot, &ServerEvent::Sent(*link, packet));
-                }
-                Effect::SendAll(links, packets) => {
-                    for (link, packet) in links.iter().flat_map(|link| packets.iter().map(|it| (*link, it))) {
-                        self.invariants.check(&self.observed, slot, &ServerEvent::Sent(link, packet));
-                    }
-                }
-                Effect::Vote(_, notification) => {
-                    self.invariants.check(&self.observed, slot, &ServerEvent::Voted(notification));
-                }
-                Effect::SendSnapshot(..)
-                | Effect::ReadLog(..)
-                | Effect::Dial(_)
-                | Effect::DialMaster(_)
-                | Effect::DropLink(_)
-                | Effect::TakeSnapshot(_)
-                | Effect::SendToClient(..)
-                | Effect::Notify(..)
-                | Effect::Status(_)
-                | Effect::ReadOnly
-                | Effect::Ensemble(_)
-                | Effect::QuotaExceeded(_)
-                | Effect::EphemeralsDeleted(_)
-                | Effect::TransferFinished(_) => {}
-            }
-            self.trace.line(|| format!("{at}   {slot:?} {}", brief(&effect)));
-            self.perform(process, effect, events);
-        }
-        self.effects = effects;
-
-        // Check the new tree and the delivered txns, and replay new commits in the oracle.
-        let known = self.observed.committed.len();
-        if let Some(running) = &self.servers[slot.0].running
-            && self.observed.server(slot).delivered() != summary.delivered
-        {
-            running.replica.service().tree.read(|tree| {
-                ephemerals::check(slot, tree);
-                if self.steps.is_multiple_of(QUOTAS_EVERY) {
-                    quotas::check(slot, tree);
-                }
-            });
-        }
-        self.invariants.on_stepped(&mut self.observed, slot, &summary);
-        self.replay_commits_from(known);
-    }
-
-    /// Passes the committed txns from `index` on to the oracle.
-    fn replay_commits_from(&mut self, index: usize) {
-        for index in index..self.observed.committed.len() {
-            let logged = &self.observed.committed[index].logged;
-            let proposed = self.observed.proposed.get(&logged.zxid).expect("what is committed was proposed");
-            let decision =
-                LeaderDecision { applied: proposed.applied, may_be_full: self.oracle.had_full_disk };
-            self.invariants.sessions.on_committed(logged.zxid);
-            self.oracle.on_committed(logged.txn.clone(), decision);
-        }
-    }
-
-    /// Records that a leader proposes the start of a session, or its expiry, which has no xid of a client.
-    fn on_session_written(&mut self, slot: Slot, now: Millis, summary: &ServerSummary, write: &Write) {
-        let Write::Append { zxid, txn } = write else { return };
-        let Some((session, cxid, kind)) = wire::txn_head(txn).filter(|_| summary.leads().is_some()) else {
-            return;
-        };
-        match kind {
-            op::CREATE_SESSION => {
-                self.invariants.sessions.on_heartbeat(slot, now, session, Heartbeat::Received)
-            }
-            op::CLOSE_SESSION if cxid == 0 => {
-                let span = self.setup.expiry_timing(TICK_MAX);
-                self.invariants.sessions.on_expiry(slot, now, (*zxid, session), span);
-            }
-            _ => {}
-        }
-    }
-
-    fn perform(&mut self, process: Process, effect: Effect, events: &mut VecDeque<Event>) {
-        match effect {
-            Effect::Write(seq, write) => self.write(process, seq, write),
-            Effect::Send(link, packet) => self.send(process, link, packet),
-            Effect::SendAll(links, packets) => {
-                for link in links {
-                    packets.iter().for_each(|packet| self.send(process, link, packet.clone()));
-                }
-            }
-            Effect::SendSnapshot(link, image) => self.send_snapshot(process, link, &image),
-            Effect::ReadLog(link, index) => self.read_log(process, link, index),
-            Effect::Vote(to, notification) => self.vote(process, to, notification),
-            Effect::Dial(to) => self.dial(process, to, Port::Quorum),
-            Effect::DialMaster(to) => self.dial(process, to, Port::ObserverMaster),
-            Effect::DropLink(link) => self.drop_link(process, link),
-            Effect::TakeSnapshot(image) => self.take_snapshot(process, image),
-            Effect::SendToClient(conn, message) => self.send_to_client(process, conn, message, events),
-            Effect::Notify(zxid, conns) => self.notify(process, zxid, &conns, events),
-            Effect::Status(status) => self.on_status(process, status, events),
-            Effect::ReadOnly => {
-                let running = self.servers[process.slot.0].running.as_mut().expect("a stepping process runs");
-                running.enter_read_only();
-            }
-            Effect::Ensemble(_) | Effect::QuotaExceeded(_) => {}
-            Effect::EphemeralsDeleted(_) | Effect::TransferFinished(_) => {}
-        }
-    }
-
-    fn on_status(&mut self, process: Process, status: ServerState, events: &mut VecDeque<Event>) {
-        let running = self.servers[process.slot.0].running.as_mut().expect("a stepping process runs");
-        let (was_read_only, serves) = (running.is_read_only, running.set_status(status));
-        if was_read_only && running.is_read_only {
-            return; // it continues to serve reads during the election
-        }
-        if was_read_only || !serves {
-            self.close_clients(process, events);
-        }
-        if serves {
-            // It has everything that its leader had, and so everything committed.
-            self.servers[process.slot.0].lacks_data = false;
-        }
     }
 
     /// Returns the server that leads the latest epoch, if one leads.

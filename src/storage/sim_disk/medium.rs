@@ -58,6 +58,7 @@ pub(super) enum NameOp {
 pub(super) struct Inode {
     pub(super) durable: Vec<u8>,
     pub(super) unsynced: Vec<FileChange>,
+    pub(super) is_unreadable: bool,
     /// Length with the unsynced changes.
     pub(super) len: u64,
     /// End of the furthest write: the space that the file uses.
@@ -112,6 +113,9 @@ impl DiskState {
 
     pub(super) fn content(&self, path: &Path) -> io::Result<Vec<u8>> {
         let node = &self.nodes[&self.file(path)?];
+        if node.is_unreadable {
+            return Err(io::Error::other("input/output error"));
+        }
         let mut bytes = node.durable.clone();
         for change in &node.unsynced {
             change.apply(&mut bytes);

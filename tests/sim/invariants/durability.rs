@@ -99,7 +99,7 @@ impl Durability {
             Write::Append { .. }
             | Write::Epochs(_)
             | Write::Ensemble { .. }
-            | Write::Incomplete(_)
+            | Write::State(_)
             | Write::Source(_) => {}
         }
     }
@@ -230,7 +230,7 @@ fn assert_recovers_durable(observed: &Observations, slot: Slot, recovered: &Reco
         }
     }
 
-    if recovered.incomplete.is_some() {
+    if !recovered.state.condition.is_whole() {
         return; // the server reports the missing data, and has no vote
     }
     panic!(

@@ -15,8 +15,10 @@ pub mod durability;
 pub mod ephemerals;
 pub mod epoch_order;
 pub mod global_primary_order;
+pub mod histories;
 pub mod integrity;
 pub mod leadership;
+pub mod leases;
 pub mod lent_sessions;
 pub mod local_primary_order;
 pub mod local_sessions;
@@ -39,6 +41,7 @@ use quorate_zab::vote::Notification;
 
 use crate::network::Slot;
 use crate::observations::{LoggedTxn, Observations, ServerSummary, chain};
+use crate::setup::Setup;
 
 /// An action of a server.
 #[derive(Clone, Copy, Debug)]
@@ -76,6 +79,8 @@ pub struct Invariants {
     pub sessions: sessions::Sessions,
     /// The digests of all trees.
     pub digests: digests::Digests,
+    /// In a run with several histories, the checks that replace those of one history.
+    pub histories: Option<histories::Histories>,
     epoch_order: epoch_order::EpochOrder,
     durability: durability::Durability,
     messages: messages::Messages,
@@ -84,8 +89,18 @@ pub struct Invariants {
 }
 
 impl Invariants {
+    pub fn new(setup: &Setup) -> Invariants {
+        let histories = setup.has_histories.then(|| histories::Histories::new(setup.servers));
+        Invariants { histories, ..Invariants::default() }
+    }
+
     /// Checks an action of a server. `observed` has everything before it.
     pub fn check(&mut self, observed: &Observations, slot: Slot, event: &ServerEvent<'_>) {
+        self.messages.check(slot, event);
+        if let Some(histories) = &mut self.histories {
+            return histories.check(observed, slot, event);
+        }
+
         self.leadership.check(observed, slot, event);
         self.epoch_order.check(observed, slot, event);
         prefix_consistency::check(observed, slot, event);
@@ -97,7 +112,6 @@ impl Invariants {
         primary_integrity::check(observed, slot, event);
         self.durability.check(observed, slot, event);
         self.digests.check(observed, slot, event);
-        self.messages.check(slot, event);
         self.lent_sessions.check(slot, event);
         self.readiness.check(slot, event);
     }
@@ -155,7 +169,7 @@ impl Invariants {
         if before.as_ref() == Some(summary) {
             return;
         }
-        if before.map(|before| before.delivered) != Some(summary.delivered) {
+        if self.histories.is_none() && before.map(|before| before.delivered) != Some(summary.delivered) {
             self.on_delivered(observed, slot, summary.delivered);
         }
         observed.servers[slot.0].summary = Some(*summary);

@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 
 use quorate_base::{EnsembleConfig, Millis, Now, ServerId};
 use quorate_core::replica::{Effect, Event, Replica, Settings};
+use quorate_storage::OnDamage;
 use quorate_zab::Input;
 use quorate_zab::Reconfig;
 use quorate_zab::effects::ServerState;
@@ -21,7 +22,6 @@ use crate::files::{EmptyDisk, Files, LogFormat};
 use crate::nemesis::Crash;
 use crate::network::Slot;
 use crate::request::Request;
-use crate::restarts;
 use crate::setup::Setup;
 use crate::tier::variants;
 use crate::world::World;
@@ -136,9 +136,9 @@ fn member_with_outdated_membership_finds_a_newly_added_leader() {
 fn start_copy(world: &mut World, slot: Slot, change: impl Fn(&mut Settings)) -> Replica {
     let seed = world.rng.next_u64();
     let server = &world.servers[slot.0];
-    let layout = restarts::layout(server.id, server.incarnation + 1);
+    let layout = server.layout();
     let (mut files, recovered) =
-        Files::open(&server.disk.copy(seed), layout, EmptyDisk::Votes, LogFormat::Exact)
+        Files::open(&server.disk.copy(seed), layout, EmptyDisk::Votes, LogFormat::Exact, OnDamage::Refuse)
             .expect("its files are intact");
 
     let mut settings = world.setup.settings(server.id);

@@ -1,162 +1,161 @@
 //! Standbys that become an ensemble of their own, while servers die, lag, are cut off and return at each step.
 //!
-//! In: a seed, from which the faults and their moments derive. Out: the checks of `client` on the new ensemble.
+//! In: a seed, from which the faults and their moments derive. Out: the checks of `writer` on the new ensemble.
 //!
 //! Invariants:
 //! * a scenario that does not reach its point fails.
 //!
 //! See also: standbys under the faults of every seed (`setup`), with real sockets (`tests/it/standbys.rs`).
 
-mod client;
-mod world;
+mod leftovers;
+mod sources;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use quorate_admin::promote::PromotionOptions;
+use quorate_base::Millis;
+use quorate_zab::effects::ServerState;
+use quorate_zab::{PromotionError, PromotionStep};
 
-use bytes::Bytes;
-use quorate_base::ServerId;
-use quorate_zab::{PROMOTION_PATH, PromotionError, PromotionStep};
-
-use self::client::{Client, SESSION_TIMEOUT_MS};
-use self::world::{SOURCE, STANDBYS, World};
-use super::panic_message;
-use crate::acl::User;
-use crate::request::{Create, Request};
+use super::{run_with_setup, setup_with_histories};
+use crate::administrator::PlannedFault;
+use crate::nemesis::Crash;
+use crate::network::{Side, Slot};
+use crate::queue::Micros;
+use crate::request::Request;
 use crate::setup::Setup;
+use crate::tier::variants;
+use crate::world::World;
+use crate::writer::SESSION_TIMEOUT;
 
-/// The client with which the administrator writes.
-const ADMIN: usize = 0;
+pub const SOURCE: [Slot; 3] = [Slot(0), Slot(1), Slot(2)];
+pub const STANDBYS: [Slot; 3] = [Slot(3), Slot(4), Slot(5)];
+/// Number of variants of a scenario with random faults, and of one without.
+const VARIANTS_WITH_FAULTS: u64 = 200;
+const VARIANTS: u64 = 24;
 /// An epoch that no source reaches in a scenario.
 const FAR_EPOCH: u32 = 1_000;
 
 /// Runs the variants of a scenario, in which three clients write at the standbys.
-fn run_variants(name: &str, scenario: impl Fn(&mut World)) {
-    for variant in crate::tier::variants(300) {
-        let mut world = World::new(variant);
-        let outcome = catch_unwind(AssertUnwindSafe(|| {
-            world.clients.push(Client::new(ADMIN, &STANDBYS, 0));
-            world.clients.extend((1..=3).map(|name| Client::new(name, &STANDBYS, 1 + 3 * name as u64)));
-            world.all_write();
-            scenario(&mut world);
-        }));
-        if let Err(panic) = outcome {
-            panic!("scenario {name}, variant {variant}: at {}: {}", world.now_ms, panic_message(&*panic));
-        }
+fn run_variants(name: &str, count: u64, hides_history_ids: bool, scenario: impl Fn(&mut World)) {
+    for variant in variants(count) {
+        run_with_setup(
+            Setup { hides_history_ids, ..setup_with_histories(3, variant) },
+            name,
+            variant,
+            |world| {
+                world.await_serving(&[SOURCE, STANDBYS].concat());
+                for interval_ms in [4, 7, 10] {
+                    world.add_writer(&STANDBYS, interval_ms);
+                }
+                world.await_writes(10);
+                scenario(world);
+            },
+        );
     }
 }
 
+/// Runs a scenario without clients, once all servers serve.
+fn run_once(name: &str, scenario: impl Fn(&mut World)) {
+    run_with_setup(setup_with_histories(3, 0), name, 0, |world| {
+        world.await_serving(&[SOURCE, STANDBYS].concat());
+        scenario(world);
+    });
+}
+
+/// Returns the options of a promotion by which the standbys leave their source.
+fn leave() -> PromotionOptions {
+    PromotionOptions { no_reconfig: true, ..exchange() }
+}
+
+/// Returns the options of an exchange of members. An interrupted run leaves sessions behind.
+fn exchange() -> PromotionOptions {
+    PromotionOptions { abandon_clients: true, ..PromotionOptions::default() }
+}
+
+fn standbys_without(one: Slot) -> Vec<Slot> {
+    STANDBYS.into_iter().filter(|slot| *slot != one).collect()
+}
+
 impl World {
-    /// Waits until every client that writes has done so again.
-    fn all_write(&mut self) {
-        let before: Vec<usize> = self.clients.iter().map(|client| client.acknowledged.len()).collect();
-        let has_written = |(client, before): (&Client, &usize)| {
-            client.write_interval_ms == 0 || client.acknowledged.len() > before + 10
-        };
-        self.wait_until("every client writes", |world| world.clients.iter().zip(&before).all(has_written));
+    fn some_standby(&mut self) -> Slot {
+        STANDBYS[self.rng.below(3) as usize]
     }
 
-    /// Does what `quorate promote` does: announces an id to all standbys, and then writes it. Gives up at the first failure.
-    fn begin_promotion(&mut self) {
-        let id = format!("id{}", self.now_ms);
-        if STANDBYS
-            .iter()
-            .all(|standby| self.promote(*standby, PromotionStep::Announce(id.clone())) == Some(Ok(())))
-        {
-            let (path, data) = (PROMOTION_PATH.to_owned(), Bytes::from(id));
-            let create = Request::Create(Create::open(&path, data.clone(), 0));
-            self.clients[ADMIN].requests = [create, Request::Set { path, data, expected: -1 }].into();
+    fn is_promoted(&self, slot: Slot) -> bool {
+        self.servers[slot.0].is_promoted
+    }
+
+    /// Lets the links from the source to these standbys pass one packet in `interval_ms`.
+    fn slow_down(&mut self, standbys: &[Slot], interval_ms: u64) {
+        for (from, to) in self.routes(|from, to| SOURCE.contains(&from) && standbys.contains(&to)) {
+            self.network.route(from, to).interval = Micros::of_ms(interval_ms);
         }
     }
 
-    /// Does what `quorate promote` does for an exchange: lets the standbys join, and then sends the reconfig.
-    fn begin_exchange(&mut self) {
-        for standby in STANDBYS {
-            let has_joined = self.promote(standby, PromotionStep::Join) == Some(Ok(()));
-            if !has_joined || !self.run_until(10_000, |world| world.serves(standby)) {
+    /// Stops the source, and waits until no standby serves.
+    fn lose_source(&mut self) {
+        self.crash_each(&SOURCE, Crash::Kill);
+        self.wait_until("the source is lost", |world| STANDBYS.iter().all(|slot| !world.is_serving(*slot)));
+    }
+
+    /// Starts a random fault.
+    fn fault(&mut self) {
+        let (standby, leader) = (self.some_standby(), Vec::from_iter(self.leader_of(&SOURCE)));
+        let others = standbys_without(standby);
+        match self.rng.below(9) {
+            0 => self.crash_each(&leader, Crash::Power),
+            1 => self.crash_each(&SOURCE, Crash::Power),
+            2 => self.crash(standby, Crash::Power),
+            3 => self.crash_each(&STANDBYS, Crash::Power),
+            4 => {
+                let ops = self.rng.below(24);
+                self.fail_after(standby, ops);
+            }
+            5 => self.separate(&[standby], &SOURCE),
+            6 => self.separate(&others, &SOURCE),
+            7 => self.separate(&[standby], &others),
+            _ => self.separate(&leader, &SOURCE),
+        }
+    }
+
+    /// Runs a promotion with two faults among its first requests, ends them, and repeats it until all standbys are promoted.
+    fn promote_through_faults(&mut self, options: &PromotionOptions, requests: u64) {
+        let faults: [PlannedFault; 2] = [(); 2].map(|()| (self.rng.below(requests), World::fault as _));
+        let mut outcome = self.promote(options.clone(), &faults);
+        let span = [100, 1_000, 4_000][self.rng.below(3) as usize];
+        self.run_for_ms(span);
+
+        let is_done =
+            |world: &World| STANDBYS.iter().all(|slot| world.is_promoted(*slot) && world.is_serving(*slot));
+        for _ in 0..10 {
+            self.repair_all(&[]);
+            if self.run_within(Micros::of_s(5), is_done) {
                 return;
             }
+            outcome = self.promote(options.clone(), &[]);
         }
-        let joining = STANDBYS.map(|id| Setup::line(ServerId(id))).join(",");
-        let reconfig = Request::Reconfig { joining, leaving: "1,2,3".to_owned() };
-        self.clients[ADMIN].requests = [Request::Auth(User::Super), reconfig].into();
-    }
-
-    /// Starts a random fault, within the milliseconds that a promotion takes.
-    fn fault(&mut self) {
-        let (moment, standby) = (self.rng.below(25), STANDBYS[self.rng.below(3) as usize]);
-        self.run_for(moment);
-        let others: Vec<i64> = STANDBYS.into_iter().filter(|id| *id != standby).collect();
-        match self.rng.below(9) {
-            0 => self.leader(SOURCE).into_iter().for_each(|leader| self.crash(leader)),
-            1 => SOURCE.into_iter().for_each(|id| self.crash(id)),
-            2 => self.crash(standby),
-            3 => STANDBYS.into_iter().for_each(|id| self.crash(id)),
-            4 => self.machines[&standby].disk.power_off_after(self.rng.below(24)),
-            5 => self.partition(&[standby], &SOURCE),
-            6 => self.partition(&others, &SOURCE),
-            7 => self.partition(&[standby], &others),
-            _ => self.leader(SOURCE).into_iter().for_each(|leader| self.partition(&[leader], &SOURCE)),
-        }
-    }
-
-    /// Runs two faults, ends them, and repeats `begin` until all standbys are promoted.
-    fn promote_through_faults(&mut self, begin: fn(&mut World)) {
-        begin(self);
-        self.fault();
-        self.fault();
-        let span = [100, 1_000, 4_000][self.rng.below(3) as usize];
-        self.run_for(span);
-
-        let is_done = |world: &World| STANDBYS.iter().all(|id| world.is_promoted(*id) && world.serves(*id));
-        for _ in 0..10 {
-            self.heal(&[SOURCE, STANDBYS].concat());
-            if self.run_until(5_000, is_done) {
-                // A power failure may still be due.
-                self.run_for(100);
-                return self.heal(&STANDBYS);
-            }
-            begin(self);
-        }
-
-        let state = |id: &i64| {
-            let status = self.replica(*id).map(|replica| replica.inspect());
-            let status =
-                status.map(|it| (it.zab.status, it.zab.epochs, it.zab.last_logged, it.ensemble.version));
-            format!("\n{id}: promoted: {}, {status:?}", self.is_promoted(*id))
-        };
-        let states: String = SOURCE.iter().chain(&STANDBYS).map(state).collect();
-        panic!("liveness: the standbys are never promoted:{states}");
+        panic!("liveness: the standbys are never promoted: {outcome:?}: {}", self.statuses());
     }
 
     /// Checks the tree of each member of the new ensemble, once all have every write.
-    fn check(&mut self) {
-        self.all_write();
-        self.clients.iter_mut().for_each(|client| client.write_interval_ms = 0);
-        self.run_for(100);
-        self.heal(&STANDBYS);
-        self.wait_until("the members are in sync", |world| {
-            let states = STANDBYS
-                .map(|id| world.replica(id).filter(|_| world.serves(id)).map(|one| one.summary().zxid));
-            states.iter().all(|state| state.is_some() && *state == states[0])
-        });
-        for id in STANDBYS {
-            let service = self.replica(id).expect("it serves").service();
-            self.clients.iter().for_each(|client| service.tree.read(|tree| client.check(tree)));
-        }
+    fn check_standbys(&mut self) {
+        self.restart(&STANDBYS);
+        self.await_writes(10);
+        self.assert_no_loss(&STANDBYS);
     }
 
     /// Restarts all servers, and checks that neither ensemble has the epochs of the other.
     fn check_epochs(&mut self) {
         let all = [SOURCE, STANDBYS].concat();
-        all.iter().for_each(|id| self.crash(*id));
-        self.heal(&all);
-        self.wait_until("all servers serve", |world| all.iter().all(|id| world.serves(*id)));
-        let epoch = |id: &i64| self.replica(*id).expect("it serves").summary().epochs.accepted.0;
+        self.crash_all(Crash::Power);
+        self.restart(&all);
+        self.await_serving(&all);
+        let epoch = |slot: &Slot| self.replica(*slot).expect("it serves").summary().epochs.accepted.0;
         assert!(
-            SOURCE.iter().all(|id| epoch(id) < FAR_EPOCH),
+            SOURCE.iter().all(|slot| epoch(slot) < FAR_EPOCH),
             "fence: the source has the epoch of the standbys"
         );
         assert!(
-            STANDBYS.iter().all(|id| epoch(id) > FAR_EPOCH),
+            STANDBYS.iter().all(|slot| epoch(slot) > FAR_EPOCH),
             "epochs: the standbys have one of the source"
         );
     }
@@ -164,243 +163,249 @@ impl World {
 
 #[test]
 fn promotion_keeps_every_connection() {
-    run_variants("connections", |world| {
-        let connections = |world: &World| world.clients.iter().map(|client| client.connections).sum::<u64>();
+    run_variants("connections", VARIANTS_WITH_FAULTS, false, |world| {
+        let connections =
+            |world: &World| world.writers[..3].iter().map(|writer| writer.connections).sum::<u64>();
         let before = connections(world);
-        world.begin_promotion();
-        world.wait_until("the standbys have a leader", |world| world.leader(STANDBYS).is_some());
-        world.check();
+        world.promote(leave(), &[]).expect("the promotion succeeds");
+        world.check_standbys();
+
         assert_eq!(connections(world), before, "connections: a client had to connect again");
-        let gap = world.clients.iter().map(|client| client.gap_max_ms).max();
-        assert!(gap < Some(500), "liveness: writes paused for {gap:?} ms");
+        let gap = world.writers.iter().map(|writer| writer.gap_max).max();
+        assert!(gap < Some(Micros::of_ms(500)), "liveness: writes paused for {gap:?}");
         world.check_epochs();
     });
 }
 
 #[test]
 fn promotion_under_faults_keeps_acknowledged_writes() {
-    run_variants("promotion", |world| {
+    run_variants("promotion", VARIANTS_WITH_FAULTS, false, |world| {
         // Two standbys may lag, while the third one acknowledges writes.
         if world.rng.below(2) == 0 {
-            let slow_routes = SOURCE.into_iter().flat_map(|from| [((from, 101), 3), ((from, 102), 3)]);
-            world.slow_routes.extend(slow_routes);
-            world.run_for(300);
+            world.slow_down(&STANDBYS[1..], 3);
+            world.run_for_ms(300);
         }
-        world.promote_through_faults(World::begin_promotion);
-        world.check();
+        // Each standby is told to follow, and gets the id. Then the txn is written.
+        world.promote_through_faults(&leave(), 7);
+        world.check_standbys();
         world.check_epochs();
     });
 }
 
 #[test]
 fn exchange_under_faults_keeps_acknowledged_writes_of_both_ensembles() {
-    run_variants("exchange", |world| {
-        world.clients[ADMIN] = Client::new(ADMIN, &SOURCE, 0);
-        world.clients.push(Client::new(4, &SOURCE, 5));
-        world.promote_through_faults(World::begin_exchange);
-        world.all_write();
-        SOURCE.into_iter().for_each(|id| world.crash(id));
-        world.clients.iter_mut().for_each(|client| client.servers = STANDBYS.into());
-        world.check();
+    run_variants("exchange", VARIANTS_WITH_FAULTS, false, |world| {
+        let at_source = world.add_writer(&SOURCE, 5);
+        // A trial reconfig, three joins, and the reconfig. Without an exchange, writes at the source would be abandoned.
+        world.promote_through_faults(&exchange(), 5);
+        let members = world.replica(SOURCE[0]).expect("the source runs").inspect().ensemble;
+        if !members.is_voter(world.servers[STANDBYS[0].0].id) {
+            world.end_writer(at_source);
+            world.writers[at_source].acknowledged.clear();
+        }
+
+        world.await_writes(10);
+        world.crash_each(&SOURCE, Crash::Power);
+        world.writers[at_source].servers = STANDBYS.into();
+        world.check_standbys();
     });
 }
 
 #[test]
 fn joined_standby_can_follow_again_until_a_reconfig_gives_it_a_vote() {
-    run_variants("return", |world| {
-        assert_eq!(world.promote(100, PromotionStep::Join), Some(Ok(())));
-        world.wait_until("it has joined", |world| world.serves(100));
-        world.crash(100);
-        world.start(100);
-        world.wait_until("it has joined again", |world| world.serves(100));
+    run_variants("return", VARIANTS, false, |world| {
+        let [first, others @ ..] = STANDBYS;
+        let step =
+            |world: &mut World, slot, step| world.take_promotion_step(slot, step).expect("the process runs");
+        assert_eq!(step(world, first, PromotionStep::Join), Ok(()));
+        world.await_serving(&[first]);
+        world.crash(first, Crash::Power);
+        world.start(first);
+        world.await_serving(&[first]);
 
-        assert_eq!(
-            world.promote(100, PromotionStep::Announce("id".to_owned())),
-            Some(Err(PromotionError::Joined))
-        );
-        assert_eq!(world.promote(100, PromotionStep::Follow), Some(Ok(())));
-        world.wait_until("it follows", |world| world.serves(100));
+        assert_eq!(step(world, first, PromotionStep::Announce("id".to_owned())), Err(PromotionError::Joined));
+        assert_eq!(step(world, first, PromotionStep::Follow), Ok(()));
+        world.await_serving(&[first]);
 
-        world.clients[ADMIN] = Client::new(ADMIN, &SOURCE, 0);
-        world.wait_until("the administrator has a session", |world| world.clients[ADMIN].is_idle());
-        world.begin_exchange();
+        for slot in STANDBYS {
+            assert_eq!(step(world, slot, PromotionStep::Join), Ok(()));
+            world.await_serving(&[slot]);
+        }
+        let admin = world.add_writer(&SOURCE, 0);
+        world.wait_until("the administrator has a session", |world| world.writers[admin].is_connected());
 
         // Without a quorum of the new members the reconfig stays proposed.
-        world
-            .slow_routes
-            .extend(SOURCE.into_iter().flat_map(|to| [((101, to), u64::MAX), ((102, to), u64::MAX)]));
-        let is_proposed =
-            |world: &World| world.replica(100).is_some_and(|one| one.inspect().ensemble_proposed.is_some());
-        world.wait_until("the reconfig is proposed", is_proposed);
-        assert_eq!(world.promote(100, PromotionStep::Follow), Some(Err(PromotionError::HasVote)));
+        let routes = world.routes(|from, to| others.contains(&from) && SOURCE.contains(&to));
+        world.cut(routes, Micros::of_s(1_000));
+        let joining = STANDBYS.map(|slot| Setup::line(world.servers[slot.0].id)).join(",");
+        world.send_as_super(admin, &Request::Reconfig { joining, leaving: "1,2,3".to_owned() });
+        world.wait_until("the reconfig is proposed", |world| {
+            world.replica(first).is_some_and(|replica| replica.inspect().ensemble_proposed.is_some())
+        });
+        assert_eq!(step(world, first, PromotionStep::Follow), Err(PromotionError::HasVote));
     });
 }
 
 #[test]
 fn standby_that_missed_a_forced_promotion_joins_the_promoted_ensemble() {
-    run_variants("force", |world| {
-        let absent = STANDBYS[world.rng.below(3) as usize];
-        let mut forced: Vec<i64> = STANDBYS.into_iter().filter(|id| *id != absent).collect();
-        world.crash(absent);
-        world.all_write();
+    run_variants("force", VARIANTS_WITH_FAULTS / 2, false, |world| {
+        let absent = world.some_standby();
+        let forced = standbys_without(absent);
+        world.crash(absent, Crash::Power);
+        world.await_writes(10);
 
-        world.partition(&forced[..1], &SOURCE);
-        world.run_for(50);
-        SOURCE.into_iter().for_each(|id| world.crash(id));
-        world.wait_until("the source is lost", |world| forced.iter().all(|id| !world.serves(*id)));
-
-        // As with `quorate promote --force`, the standby with the most txns goes first.
-        forced
-            .sort_by_key(|id| std::cmp::Reverse(world.replica(*id).map(|one| one.inspect().zab.last_logged)));
-        forced.iter().for_each(|id| assert_eq!(world.promote(*id, PromotionStep::Force), Some(Ok(()))));
-        world.all_write();
-
+        world.separate(&forced[..1], &SOURCE);
+        world.run_for_ms(50);
+        world.lose_source();
+        world.promote_by_force(&[]).expect("a majority is promoted");
+        world.await_writes(10);
         if world.rng.below(2) == 0 {
-            world.replace_disk(absent);
+            world.empty_disk(absent);
         }
 
         // It may get txns of the source first, which the new ensemble does not have.
         let is_cut_off = world.rng.below(2) == 0;
-        world.heal(&SOURCE);
-        world.clients.push(Client::new(4, &SOURCE, 5));
-        world.clients[..4].iter_mut().for_each(|client| client.servers = forced.iter().copied().collect());
-        world.all_write();
+        world.restart(&SOURCE);
+        world.writers.iter_mut().for_each(|writer| writer.servers = forced.clone());
+        let at_source = world.add_writer(&SOURCE, 5);
+        world.await_writes(10);
 
         if is_cut_off {
-            world.partition(&[absent], &forced);
+            world.separate(&[absent], &forced);
         }
         world.start(absent);
-        let serves = world.run_until(8_000, |world| world.serves(absent));
+        let serves = world.run_within(Micros::of_s(4), |world| world.is_serving(absent));
+        let is_promoted = world.is_promoted(absent);
         assert_eq!(
-            world.is_promoted(absent),
-            !is_cut_off,
+            is_promoted, !is_cut_off,
             "fence: it follows the source although it can reach the promoted servers"
         );
         assert_eq!(serves, !is_cut_off, "fence: it serves the source's data without the other standbys");
 
-        world.heal(&[]);
+        world.open_all();
         world.wait_until("it has joined the others", |world| {
-            world.is_promoted(absent) && world.serves(absent)
+            world.is_promoted(absent) && world.is_serving(absent)
         });
-
-        world.clients.pop();
-        world.check();
+        world.end_writer(at_source);
+        world.writers[at_source].acknowledged.clear();
+        world.check_standbys();
         world.check_epochs();
     });
 }
 
 #[test]
 fn forced_promotion_keeps_writes_acknowledged_by_a_lost_standby() {
-    run_variants("lost together", |world| {
-        let lost = STANDBYS[world.rng.below(3) as usize];
-        let others: Vec<i64> = STANDBYS.into_iter().filter(|id| *id != lost).collect();
-        world.clients.push(Client::new(4, &[lost], 2));
-        world.all_write();
+    run_variants("lost together", VARIANTS_WITH_FAULTS, false, |world| {
+        let lost = world.some_standby();
+        let others = standbys_without(lost);
+        let at_lost = world.add_writer(&[lost], 2);
+        world.await_writes(10);
         if world.rng.below(3) == 0 {
-            assert_eq!(world.promote(lost, PromotionStep::Join), Some(Ok(())));
-            world.all_write();
+            assert_eq!(world.take_promotion_step(lost, PromotionStep::Join), Some(Ok(())));
+            world.await_writes(10);
         }
 
         // The others lag, or get nothing any more.
-        let interval = [5, 40, u64::MAX][world.rng.below(3) as usize];
-        let routes = SOURCE.into_iter().flat_map(|from| others.iter().map(move |to| ((from, *to), interval)));
-        world.slow_routes.extend(routes);
-        let span = [30, 500, 4_000][world.rng.below(3) as usize];
-        world.run_for(span);
+        let interval_ms = [5, 40, 100_000][world.rng.below(3) as usize];
+        world.slow_down(&others, interval_ms);
+        let span = [30, 500, 3_000][world.rng.below(3) as usize];
+        world.run_for_ms(span);
 
         world.fault();
-        SOURCE.into_iter().chain([lost]).for_each(|id| world.crash(id));
-        world.run_for(100);
+        world.crash_each(&[SOURCE.as_slice(), &[lost]].concat(), Crash::Power);
+        world.crash_each(&others, Crash::Kill);
+        world.restart(&others);
+        let faults: [PlannedFault; 1] = [(world.rng.below(4), World::fault)];
+        drop(world.promote_by_force(&faults)); // the second run completes it
+        world.run_for_ms(100);
+        world.restart(&others);
+        world.promote_by_force(&[]).expect("a majority is promoted");
 
-        for _ in 0..2 {
-            // A power failure may still be due.
-            world.heal(&others);
-            for id in &others {
-                world.promote(*id, PromotionStep::Force);
-            }
-            world.run_for(3_000);
-        }
-
-        world.clients[4].servers = STANDBYS.into();
-        world.all_write();
-        world.replace_disk(lost);
-        world.check();
+        world.writers[at_lost].servers = STANDBYS.into();
+        world.await_writes(10);
+        world.empty_disk(lost);
+        world.check_standbys();
     });
 }
 
 #[test]
 fn standby_without_quorum_stops_serving_but_keeps_following() {
-    let mut world = World::new(0);
-    world.clients.extend([Client::new(1, &SOURCE, 5), Client::new(2, &[100], 5)]);
-    world.all_write();
-    world.crash(101);
-    world.all_write();
-    world.crash(102);
-    world.run_for(50);
-    let acknowledged = world.clients[1].acknowledged.len();
-    world.wait_until("it stops serving", |world| !world.serves(100));
-    let applied = |world: &World| world.replica(100).expect("the process runs").summary().zxid;
-    for _ in 0..3 {
-        let before = applied(&world);
-        world.wait_until("it applies later txns", |world| applied(world) > before);
-        assert!(!world.serves(100) && world.clients[1].acknowledged.len() == acknowledged);
-    }
-    world.start(102);
-    world.all_write();
+    run_once("no quorum", |world| {
+        let [first, second, third] = STANDBYS;
+        world.add_writer(&SOURCE, 5);
+        let at_standby = world.add_writer(&[first], 5);
+        world.await_writes(10);
+        world.crash(second, Crash::Power);
+        world.await_writes(10);
+        world.crash(third, Crash::Power);
+        world.run_for_ms(50);
+
+        let acknowledged = world.writers[at_standby].acknowledged.len();
+        world.wait_until("it stops serving", |world| !world.is_serving(first));
+        for _ in 0..3 {
+            let before = world.observed.server(first).delivered();
+            world.wait_until("it applies later txns", |world| {
+                world.observed.server(first).delivered() > before
+            });
+            assert!(!world.is_serving(first) && world.writers[at_standby].acknowledged.len() == acknowledged);
+        }
+        world.start(third);
+        world.await_writes(10);
+    });
 }
 
 #[test]
 fn long_partition_from_source_expires_only_sessions_on_standbys() {
-    let mut world = World::new(0);
-    world.clients.extend([Client::new(1, &STANDBYS, 500), Client::new(2, &STANDBYS, 500)]);
-    world.all_write();
-    let sessions = |world: &World, id: i64| {
-        world.replica(id).expect("the process runs").service().tree.read(|tree| tree.sessions().len())
-    };
-    assert_eq!(sessions(&world, 1), 2);
+    run_once("long partition", |world| {
+        let (moved, stayed) = (world.add_writer(&STANDBYS, 500), world.add_writer(&STANDBYS, 500));
+        world.await_writes(3);
+        let sessions = |world: &World, slot: Slot| {
+            world.replica(slot).expect("the process runs").inspect().session_count
+        };
+        assert_eq!(sessions(world, SOURCE[0]), 2);
 
-    world.partition(&STANDBYS, &SOURCE);
-    world.wait_until("the standbys close their connections", |world| {
-        STANDBYS.iter().all(|id| !world.serves(*id))
+        world.separate(&STANDBYS, &SOURCE);
+        world.wait_until("the standbys close their connections", |world| {
+            STANDBYS.iter().all(|slot| !world.is_serving(*slot))
+        });
+        world.writers[moved].servers.extend(SOURCE);
+        world.end_writer(stayed);
+        world.run_until(world.queue.now() + SESSION_TIMEOUT);
+        assert_eq!((sessions(world, SOURCE[0]), sessions(world, STANDBYS[0])), (1, 2));
+
+        world.open_all();
+        world.await_serving(&STANDBYS);
+        assert!(STANDBYS.iter().all(|slot| sessions(world, *slot) == 1), "an expired session is left");
+        world.check_standbys();
     });
-    world.clients[0].servers.extend(SOURCE);
-    let stayed = world.clients.pop().expect("it was added");
-    world.run_for(SESSION_TIMEOUT_MS.unsigned_abs().into());
-    assert_eq!((sessions(&world, 1), sessions(&world, 100)), (1, 2));
-
-    world.heal(&[]);
-    world.wait_until("the standbys serve", |world| STANDBYS.iter().all(|id| world.serves(*id)));
-    assert!(STANDBYS.iter().all(|id| sessions(&world, *id) == 1), "an expired session is left");
-    world.check();
-    world.replica(100).expect("it serves").service().tree.read(|tree| stayed.check(tree));
 }
 
 #[test]
 fn lagging_standby_disconnects_to_bound_the_queue_of_its_source() {
-    let mut world = World::new(0);
-    world.clients.push(Client::new(1, &SOURCE, 5));
-    world.all_write();
-    world.slow_routes.extend(SOURCE.map(|from| ((from, 100), 50)));
-    let status =
-        |world: &World| world.replica(100).and_then(|one| one.inspect().zab.standby).expect("a standby");
-    world.run_for(8_000);
-    assert!(
-        status(&world).lag > 50 && status(&world).age.is_some_and(|age| age.0 > 3_000),
-        "{:?}",
-        status(&world)
-    );
+    run_once("lag", |world| {
+        let lagging = STANDBYS[0];
+        world.add_writer(&SOURCE, 5);
+        world.await_writes(10);
+        world.slow_down(&[lagging], 50);
+        let status = |world: &World| {
+            world.replica(lagging).and_then(|it| it.inspect().zab.standby).expect("a standby")
+        };
+        world.run_for_ms(8_000);
+        assert!(status(world).lag > 50 && status(world).age > Some(Millis(3_000)), "{:?}", status(world));
 
-    world.wait_until("the standby leaves", |world| !world.serves(100));
-    let oldest = SOURCE
-        .iter()
-        .filter_map(|from| world.routes.get(&(*from, 100))?.front())
-        .map(|(sent, _)| *sent)
-        .min();
-    assert!(oldest.is_none_or(|sent| world.now_ms - sent < 1_000), "the source still has a queue");
-    assert!(world.now_ms < 25_000, "it has left only after {} ms", world.now_ms);
+        let running = world.servers[lagging.0].running.as_ref().expect("the process runs");
+        let (link, _) = *running.links.values().next().expect("it follows");
+        let is_closed =
+            |world: &World| world.links[link].as_ref().is_none_or(|it| !it.end_of(Side::Acceptor).open);
+        assert!(world.run_within(Micros::of_s(17), is_closed), "the source still has a queue");
+        assert!(
+            !matches!(world.status(lagging), Some(ServerState::Observing(..))),
+            "it serves without a link"
+        );
 
-    world.heal(&[]);
-    world.wait_until("it is in sync again", |world| {
-        status(world).age.is_some_and(|age| age.0 < 1_000) && status(world).lag < 5
+        world.open_all();
+        world.wait_until("it is in sync again", |world| {
+            status(world).age.is_some_and(|age| age.0 < 1_000) && status(world).lag < 5
+        });
     });
 }

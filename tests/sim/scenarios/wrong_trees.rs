@@ -3,6 +3,7 @@
 //! See also: the same fault at random moments (`outages`).
 
 use super::run_scenario;
+use crate::nemesis::Crash;
 use crate::network::{Side, Slot};
 use crate::queue::Micros;
 use crate::tier::variants;
@@ -33,8 +34,7 @@ fn second_digest_mismatch_gets_another_snapshot() {
     }
 }
 
-/// A leader sends no snapshot that lacks txns of the follower's log. The follower therefore waits for their commits before
-/// it reconnects; otherwise it would have to try again, a second or more later.
+/// The follower's log is ahead of the leader's tree, which must not delay the snapshot.
 #[test]
 fn digest_mismatch_under_load_is_repaired_by_the_first_reconnect() {
     for variant in variants(6) {
@@ -72,19 +72,26 @@ fn snapshot_for_a_wrong_tree_drops_no_acknowledged_txn() {
             let running = world.servers[follower.0].running.as_ref().expect("the process runs");
             let links: Vec<(usize, Side)> = running.links.values().copied().collect();
             links.into_iter().for_each(|(number, _)| world.break_link(number));
-            let syncs = world.syncs;
+            let (syncs, logged) = (world.syncs, world.observed.server(follower).written.last());
             world.wait_until("the leader synchronizes it", |world| world.syncs != syncs);
 
-            let logged = world.observed.server(follower).written.last();
             let delivered = world.observed.server(leader).delivered();
             assert!(
                 delivered < logged,
                 "the scenario never reaches the point where {logged} is after {delivered}"
             );
+            let record = &world.observed.server(follower).written;
             assert!(
-                world.syncs.snapshots == syncs.snapshots,
-                "durability: a snapshot of {delivered} is sent to a follower that has logged {logged}"
+                record.is_incomplete || record.last() >= logged,
+                "durability: a follower that has logged {logged} votes with a snapshot of {delivered}"
             );
+
+            // The leader must not count the acknowledgements of the old link. Its own disk may lose those txns.
+            world.wait_until("the follower is whole", |world| {
+                !world.observed.server(follower).durable.is_incomplete
+            });
+            world.crash(leader, Crash::Power);
+            world.await_service();
         });
     }
 }
