@@ -115,6 +115,7 @@ fn notification(round: i64) -> Notification {
         version: 2,
         config: Some("version=0".to_owned()),
         history: None,
+        report: None,
     }
 }
 
