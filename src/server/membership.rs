@@ -62,6 +62,9 @@ pub fn establish(
     let file = match source {
         MembershipSource::Alone => {
             info!(unused = name_of(&stored), "standalone by configuration");
+
+            // The administrator may remove the file, to begin a new ensemble with this data.
+            store.release_membership()?;
             return Ok(ensemble);
         }
         MembershipSource::Configuration => configured,

@@ -154,7 +154,7 @@ fn read_files(
     }
 
     if let Some((path, end, what)) = tail {
-        tracing::warn!(file = %path.display(), offset = end, %what, last = %walk.last, "incomplete write at the end of the log");
+        tracing::warn!(file = %path.display(), offset = end, %what, last = %walk.last, "incomplete write at the end of the log: ignoring it");
         replay.repairs.push(LogRepair::Truncate(path, end as u64));
     }
     for path in empty.into_iter().rev() {
@@ -167,10 +167,7 @@ fn read_files(
 pub(super) fn apply_repairs(disk: &dyn Disk, repairs: &[LogRepair]) -> Result<(), Error> {
     for repair in repairs {
         match repair {
-            LogRepair::Truncate(path, len) => {
-                tracing::warn!(file = %path.display(), offset = len, "truncating the file after its last valid txn");
-                truncate_file(disk, path, *len)?;
-            }
+            LogRepair::Truncate(path, len) => truncate_file(disk, path, *len)?,
             LogRepair::Remove(path) => {
                 tracing::warn!(file = %path.display(), "log file without txns: removing it");
                 disk.remove(path).map_err(Error::io("remove", path))?;

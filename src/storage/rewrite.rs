@@ -78,7 +78,7 @@ pub(super) fn replace(
         if error.is_full() {
             tracing::error!(
                 %zxid, bytes = body.len(), dir = %dir.display(),
-                "no space for the leader's snapshot: the old files are unchanged; enlarge the volume, or move other files off it"
+                "no space for the new snapshot: the old files are unchanged; enlarge the volume, or move other files off it"
             );
         }
         return Err(error);
@@ -252,7 +252,7 @@ fn redo_replace(
     if !kept.is_empty() {
         tracing::warn!(
             ?kept,
-            "data set aside: the leader's snapshot has replaced it, and may lack writes that it has"
+            "data set aside: a snapshot has replaced it, and may lack writes that it has"
         );
     }
     Ok(())

@@ -165,10 +165,15 @@ impl Store {
         self.state.set_membership(Some(seal))
     }
 
+    /// Stops expecting the membership in `dataDir`, which stays. A later start expects it again if it is still there.
+    pub fn release_membership(&mut self) -> Result<(), Error> {
+        self.state.set_membership(None)
+    }
+
     /// Renames the membership in `dataDir`, so that no later start reads it, since another one replaced it. Returns the
     /// new names.
     pub fn mark_membership_unused(&mut self) -> Result<Vec<PathBuf>, Error> {
-        self.state.set_membership(None)?;
+        self.release_membership()?;
         dynamic_config::mark_unused(&*self.snapshots.disk, &self.layout)
     }
 

@@ -44,7 +44,7 @@ impl ServerFiles {
     }
 
     fn spawn(&self) -> Server {
-        Server::spawn(&self.dir, &self.config, &[])
+        Server::spawn(&self.dir, &self.config, &["set aside"])
     }
 
     /// Runs the program in `dir`.

@@ -49,7 +49,7 @@ impl EnsembleFiles {
     /// Starts these members, and waits until they serve.
     fn start(&self, ids: &[usize]) -> Vec<Server> {
         let expected_warnings =
-            ["no voter", "member unreachable", "data set aside", "skipACL", "4 participants"];
+            ["no voter", "member unreachable", "set aside", "is damaged or missing", "skipACL", "4 participants"];
         let start = |id: &usize| {
             Server::run(quorate().args(["server", "--stop-with-stdin", &self.file(*id)]), &expected_warnings)
         };
@@ -197,5 +197,66 @@ fn operator_recovery_order_keeps_one_disk_and_sets_the_others_aside() {
         assert!(client.data("/kept").is_ok() && client.data("/lost").is_err());
         assert!(ensemble.dir(id).names("data").iter().any(|name| name.starts_with("stale-")));
     }
-    assert_eq!(std::fs::read_to_string(ensemble.dir(1).path("data/version-2/currentEpoch")).unwrap(), "1002");
+
+    // Here the membership stays, so one whole disk of three is left, and its recovery jumps once more.
+    assert_eq!(std::fs::read_to_string(ensemble.dir(1).path("data/version-2/currentEpoch")).unwrap(), "2002");
+}
+
+/// Flips a bit in the txn that has created this node.
+fn damage_txn(dir: &Dir, node: &str) {
+    let log = dir.names("data/version-2").into_iter().find(|name| name.starts_with("log.")).unwrap();
+    let path = dir.path("data/version-2").join(log);
+    let mut bytes = std::fs::read(&path).unwrap();
+    let at = bytes.windows(node.len()).position(|part| part == node.as_bytes()).unwrap();
+    bytes[at] ^= 1;
+    std::fs::write(path, bytes).unwrap();
+}
+
+#[test]
+fn recover_accepts_a_damaged_disk_without_reconfig_and_the_ensemble_continues() {
+    let ensemble = EnsembleFiles::new(3, "preAllocSize=64\n");
+    let servers = ensemble.start(&[1, 2, 3]);
+    ["/first", "/kept", "/lost"].iter().for_each(|node| ensemble.create(node, &[1, 2, 3]));
+    drop(servers);
+    for (id, node) in [(1, "/lost"), (2, "/kept"), (3, "/first")] {
+        damage_txn(ensemble.dir(id), node);
+    }
+
+    let check = quorate().args(["log", "check", "--config", &ensemble.file(1)]).output().unwrap();
+    let advice = ProgramOutput::new(check).expect_failure(22);
+    assert!(advice.contains("just start") && !advice.contains("log cut"), "{advice}");
+
+    let text = recover(&[&ensemble.file(1), &ensemble.file(2)], "1\n").expect_success();
+    assert!(text.contains("damaged") && text.contains("recovers by itself once every voter runs"), "{text}");
+    let _servers = ensemble.start(&[1, 2, 3]);
+    for id in 1..=3 {
+        let mut client = ensemble.client(id);
+        assert!(client.data("/kept").is_ok() && client.data("/lost").is_err());
+    }
+    assert!(ensemble.dir(3).path("data/damaged-1/log.100000001").exists());
+}
+
+#[test]
+fn standalone_server_refuses_damage_until_recover_accepts_it() {
+    let (dir, port) = (Dir::new(), free_port());
+    let config = format!("dataDir={}\nclientPort={port}\nadmin.enableServer=false\npreAllocSize=64\n", dir.data());
+    let mut server = Server::start(&dir, &config, &[]);
+    let mut client = Client::connect(port);
+    assert_eq!((client.create("/kept", b"1"), client.create("/lost", b"1")), (0, 0));
+    client.close();
+    assert!(server.stop().success());
+
+    let file = dir.path("zoo.cfg").display().to_string();
+    assert!(recover(&[&file], "").expect_failure(2).contains("a standalone server needs no quorum"));
+    damage_txn(&dir, "/lost");
+    let start = quorate().args(["server", "--stop-with-stdin", &file]).output().unwrap();
+    assert!(ProgramOutput::new(start).expect_failure(22).contains("`quorate recover CONFIG`"));
+
+    let evidence = recover(&[&file, "--dry-run"], "").expect_success();
+    assert!(evidence.contains("Writes after 0x2 may be missing. The disk had txns up to 0x4."), "{evidence}");
+    recover(&[&file], "1\n").expect_success();
+    let _server = Server::start(&dir, &config, &["set aside"]);
+    let mut client = Client::connect(port);
+    assert!(client.data("/kept").is_ok() && client.data("/lost").is_err());
+    assert!(dir.path("data/version-2/replaced-1.log.1").exists());
 }

@@ -67,7 +67,7 @@ fn relative_directories_are_created_with_their_parents() {
     let (status, text) =
         run_with(&dir, &["zoo.cfg", &port, "clientPortAddress=127.0.0.1", "--stop-with-stdin"]);
     assert_eq!(status, Some(0), "it ends at once, since it has no input: {text}");
-    assert_eq!(dir.names("zookeeper/data/version-2").len(), 3, "a snapshot and two epochs");
+    assert_eq!(dir.names("zookeeper/data/version-2").len(), 5, "a snapshot, two epochs, state and mark");
     assert!(dir.path("logs/txns/version-2").is_dir());
 
     // `--check` rejects what a start rejects.

@@ -86,8 +86,8 @@ pub fn start(disk: &SimDisk) -> Option<Recovered> {
             Some(recovered)
         }
         (Err(found), Err(error)) => {
-            assert_eq!(found.to_string(), error.to_string());
-            assert_has_location(&error);
+            assert_eq!(found.cause().to_string(), error.cause().to_string());
+            assert_has_location(error.cause());
             None
         }
         (found, opened) => panic!("examined: {found:?}, opened: {opened:?}"),
@@ -96,6 +96,6 @@ pub fn start(disk: &SimDisk) -> Option<Recovered> {
 
 fn assert_has_location(error: &Error) {
     let text = error.to_string();
-    let of_epochs = matches!(error, Error::InvalidContent { .. });
-    assert!(text.contains("/d/version-2") && (of_epochs || text.contains("offset")), "{text}");
+    let is_of_whole_file = matches!(error, Error::InvalidContent { .. } | Error::Lost { .. });
+    assert!(text.contains("/d/version-2") && (is_of_whole_file || text.contains("offset")), "{text}");
 }
