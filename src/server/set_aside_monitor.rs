@@ -70,7 +70,7 @@ mod tests {
 
     #[test]
     fn copies_are_counted_across_files_and_directories() {
-        let dir = tempfile::tempdir().expect("a directory");
+        let dir = std::env::temp_dir().join(format!("quorate-set-aside-{}", std::process::id()));
         for name in [
             "version-2/replaced-1.log.1",
             "version-2/replaced-1.snapshot.0",
@@ -78,11 +78,12 @@ mod tests {
             "stale-17/version-2/log.1",
             "damaged-notes.txt",
         ] {
-            let path = dir.path().join(name);
+            let path = dir.join(name);
             fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
             fs::write(path, "abc").expect("a file");
         }
         let expected = BTreeMap::from([("replaced-1".to_owned(), 6), ("stale-17".to_owned(), 3)]);
-        assert_eq!(copies(&Layout::in_dir(dir.path(), ServerId(1))), expected);
+        assert_eq!(copies(&Layout::in_dir(&dir, ServerId(1))), expected);
+        fs::remove_dir_all(&dir).expect("it was created above");
     }
 }
