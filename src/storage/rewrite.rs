@@ -250,10 +250,7 @@ fn redo_replace(
     copy.take(logs.iter().chain(&snapshots).rev().map(|file| &file.path).chain(&source))?;
     let kept = copy.finish()?;
     if !kept.is_empty() {
-        tracing::warn!(
-            ?kept,
-            "data set aside: a snapshot has replaced it, and may lack writes that it has"
-        );
+        tracing::warn!(?kept, "data set aside: a snapshot has replaced it, and may lack writes that it has");
     }
     Ok(())
 }

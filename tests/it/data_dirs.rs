@@ -190,7 +190,8 @@ fn released_standby_promoted_restored_and_recovered_disks_serve() {
         let (dir, config) = copy_of(folder);
         assert_whole(&dir, last, nodes, digest);
 
-        let expected_warnings = ["no voter to transfer", "member unreachable", "cannot follow the source", "set aside"];
+        let expected_warnings =
+            ["no voter to transfer", "member unreachable", "cannot follow the source", "set aside"];
         let mut server = Server::spawn(&dir, &config, &expected_warnings);
         if folder.ends_with("standby") {
             server.wait_for("data loaded");

@@ -48,8 +48,14 @@ impl EnsembleFiles {
 
     /// Starts these members, and waits until they serve.
     fn start(&self, ids: &[usize]) -> Vec<Server> {
-        let expected_warnings =
-            ["no voter", "member unreachable", "set aside", "is damaged or missing", "skipACL", "4 participants"];
+        let expected_warnings = [
+            "no voter",
+            "member unreachable",
+            "set aside",
+            "is damaged or missing",
+            "skipACL",
+            "4 participants",
+        ];
         let start = |id: &usize| {
             Server::run(quorate().args(["server", "--stop-with-stdin", &self.file(*id)]), &expected_warnings)
         };
@@ -239,7 +245,8 @@ fn recover_accepts_a_damaged_disk_without_reconfig_and_the_ensemble_continues() 
 #[test]
 fn standalone_server_refuses_damage_until_recover_accepts_it() {
     let (dir, port) = (Dir::new(), free_port());
-    let config = format!("dataDir={}\nclientPort={port}\nadmin.enableServer=false\npreAllocSize=64\n", dir.data());
+    let config =
+        format!("dataDir={}\nclientPort={port}\nadmin.enableServer=false\npreAllocSize=64\n", dir.data());
     let mut server = Server::start(&dir, &config, &[]);
     let mut client = Client::connect(port);
     assert_eq!((client.create("/kept", b"1"), client.create("/lost", b"1")), (0, 0));

@@ -318,7 +318,9 @@ mod tests {
         ] {
             assert!(losses.contains(part), "{losses}");
         }
-        lost[0].last_zxid = 0;
+        lost[0].is_whole = Some(false);
+        assert!(evidence(&lost[..2]).check_force().is_err() && evidence(&lost).check_force().is_ok());
+        (lost[0].is_whole, lost[0].last_zxid) = (Some(true), 0);
         assert!(
             evidence(&lost[..2]).check_force().is_err_and(|error| error.to_string().contains("only 1 of 3"))
         );
