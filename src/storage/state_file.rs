@@ -81,7 +81,7 @@ impl StateFile {
 
     pub(super) fn set_state(&mut self, state: DiskState) -> Result<(), Error> {
         let condition = match state.condition {
-            // Whether an empty disk may vote is decided anew by each start.
+            // Each start decides whether an empty disk may vote.
             DiskCondition::Empty if self.record.end <= Zxid::ZERO => DiskCondition::Whole,
             DiskCondition::Empty => DiskCondition::Incomplete,
             other => other,

@@ -158,6 +158,22 @@ fn second_start_on_the_same_directory_changes_no_file() {
 }
 
 #[test]
+fn emptied_dynamic_config_file_is_refused() {
+    let dir = Dir::new();
+    dir.write("data/myid", "1\n");
+    dir.write("zoo.cfg.dynamic.100000000", "");
+    let (data, dynamic) = (dir.data(), dir.path("zoo.cfg.dynamic.100000000"));
+    let config =
+        format!("dataDir={data}\nclientPort={}\ndynamicConfigFile={}\n", free_port(), dynamic.display());
+    dir.write("zoo.cfg", &config);
+    let (status, text) = run_with(
+        &dir,
+        &["zoo.cfg", "admin.enableServer=false", "clientPortAddress=127.0.0.1", "--stop-with-stdin"],
+    );
+    assert!(status == Some(2) && text.contains("copy it from another member"), "{status:?} {text}");
+}
+
+#[test]
 fn config_file_may_have_any_editors_encoding() {
     let dir = Dir::new();
     let text = "dataDir=data\r\nclientPort=5\r\ninitLimit=5\r\nsyncLimit=2\r\nstandaloneEnabled=false\r\nserver.7=a:1:2\r\n";
@@ -300,7 +316,7 @@ fn voter_with_token(dir: &Dir, shared: &Dir, id: usize, members: &str) -> Server
         path("id"),
         path("token")
     );
-    let lost_disks = ["the ensemble has data and this disk is empty", "too few complete disks"];
+    let lost_disks = ["the ensemble has data and this disk is empty", "too few whole disks"];
     let copied_disk = "stored membership set aside";
     Server::spawn(dir, &config, &["is not reached", lost_disks[0], lost_disks[1], copied_disk])
 }

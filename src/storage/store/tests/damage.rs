@@ -9,6 +9,7 @@
 
 use super::*;
 use crate::sim_disk::CrashLoss;
+use crate::synced_mark::SyncedMark;
 
 /// A txn that fills about a third of a block.
 fn long(zxid: i64) -> Write {
@@ -98,13 +99,12 @@ fn startup_rewrites_the_tail_if_its_sync_fails() {
     assert!(retried > 10, "only {retried} starts failed");
 }
 
-/// A server that has synced txns 1 to 4, and of whose next batch one block is missing. With `is_synced`, the mark says that this
-/// batch was synced, too.
-fn with_hole(missing: usize, is_synced: bool) -> SimDisk {
+/// A server that has synced txns 1 to 4, and of whose next batch, up to 16, one block is missing. Its mark is at `marked`.
+fn with_hole(missing: usize, marked: i64) -> SimDisk {
     let disk = SimDisk::new(1);
     let (mut store, _) = open_with(&disk, Options { prealloc_bytes: 1 << 16, ..options() }).unwrap();
     perform(&mut store, (1..=4).map(long)).unwrap();
-    let (before, mark) = (disk.read(&log("log.1")).unwrap(), disk.read(&data("quorate-synced")).unwrap());
+    let before = disk.read(&log("log.1")).unwrap();
     perform(&mut store, (5..=16).map(long)).unwrap();
     drop(store);
 
@@ -112,16 +112,14 @@ fn with_hole(missing: usize, is_synced: bool) -> SimDisk {
     let block = (4 * 1_513 / 4_096 + missing) * 4_096;
     after[block..block + 4_096].copy_from_slice(&before[block..block + 4_096]);
     disk.put(&log("log.1"), &after);
-    if !is_synced {
-        disk.put(&data("quorate-synced"), &mark);
-    }
+    SyncedMark::create(&disk, &layout().snapshots(), Zxid(marked)).unwrap();
     disk
 }
 
 #[test]
 fn hole_in_an_unsynced_batch_is_whole_and_leaves_a_copy() {
     for (missing, options) in (0..4).flat_map(|missing| [(missing, member()), (missing, options())]) {
-        let disk = with_hole(missing, false);
+        let disk = with_hole(missing, 4);
         let torn = disk.read(&log("log.1")).unwrap();
         for _ in 0..2 {
             let (_, found) = open_with(&disk, options.clone()).unwrap();
@@ -139,9 +137,7 @@ fn hole_in_an_unsynced_batch_is_whole_and_leaves_a_copy() {
 
 #[test]
 fn hole_is_damage_before_the_mark_or_without_a_state() {
-    for disk in
-        (0..4).flat_map(|missing| [with_hole(missing, true), without_state(with_hole(missing, false))])
-    {
+    for disk in (0..4).flat_map(|missing| [with_hole(missing, 16), without_state(with_hole(missing, 4))]) {
         let remedy = "`quorate log cut --at-damage --in-place /log/version-2/log.1`, restore a backup";
         assert!(refusal(&disk).contains(remedy), "{}", refusal(&disk));
         let (_, txns, reached) = found_by_member(&disk);
