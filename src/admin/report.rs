@@ -298,10 +298,11 @@ mod tests {
         "refused": [{"id": 3, "acceptedEpoch": 1000, "epoch": null, "lastZxid": null}],
         "peers": [{"id": 2, "reachable": false, "awaySeconds": 4, "reason": "connection refused"}],
         "disk": {"room": "Low", "complete": true, "condition": "Whole", "missingVoters": [],
-            "freeBytes": 10, "reserveBytes": 20},
+            "freeBytes": 10, "reserveBytes": 20, "setAsideCopies": 1, "setAsideBytes": 9, "needsRecovery": false},
         "certificates": [{"ports": "members", "accepts": "Both", "connectsWithTls": true, "fingerprint": "ab",
             "trusted": ["cd"], "daysLeft": -3, "refusedFiles": null}],
         "source": {"isConnected": true, "lag": 2, "ageSeconds": null, "differences": [], "errors": ["no route"]},
+        "waiting": null, "history": null,
         "pendingSyncs": 0, "connections": 118, "version": "0.2.0", "uptimeSeconds": 77}"#;
 
     fn assert_round_trip<T: Serialize + DeserializeOwned>(json: &Value) {
