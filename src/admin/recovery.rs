@@ -12,7 +12,8 @@ pub mod procedure;
 use std::collections::BTreeSet;
 use std::fmt;
 
-use quorate_base::{DiskCondition, EnsembleConfig, Epoch, MemberRole, ServerId, Zxid};
+use quorate_base::recovery::best_remains;
+use quorate_base::{DiskCondition, DiskSummary, EnsembleConfig, Epoch, MemberRole, ServerId, Zxid};
 
 use crate::table;
 
@@ -75,20 +76,13 @@ impl fmt::Display for RecoveryOrder {
 }
 
 impl DiskEvidence {
-    /// The order of histories, as in an election. An incomplete disk may lack the initial history of its epoch.
-    fn rank(&self) -> (Epoch, Zxid, bool) {
-        let is_whole = self.condition.is_whole();
-        (if is_whole { self.epoch } else { self.last.epoch() }, self.last, is_whole)
+    fn summary(&self) -> DiskSummary {
+        DiskSummary { condition: self.condition, epoch: self.epoch, last: self.last }
     }
 
     /// Returns its server, for messages.
     fn name(&self) -> String {
         if self.members.members.is_empty() { "this server".to_owned() } else { format!("server {}", self.id) }
-    }
-
-    /// Returns whether its server has had data that is now unusable, or may be wrong.
-    fn is_damaged(&self) -> bool {
-        matches!(self.condition, DiskCondition::Damaged | DiskCondition::WrongTree)
     }
 
     /// Returns the committed membership and the proposed one. An election needs a quorum of each.
@@ -103,7 +97,8 @@ pub fn describe(disks: &[DiskEvidence]) -> String {
     let row = |disk: &DiskEvidence| {
         let state = match disk.condition {
             DiskCondition::Whole => "complete",
-            DiskCondition::Empty | DiskCondition::Restored | DiskCondition::Incomplete => "being filled",
+            DiskCondition::Empty => "empty",
+            DiskCondition::Restored | DiskCondition::Incomplete => "being filled",
             DiskCondition::LogLost => "log lost",
             DiskCondition::Damaged => "damaged",
             DiskCondition::WrongTree => "wrong tree",
@@ -131,8 +126,8 @@ pub fn choose(disks: &[DiskEvidence]) -> Result<&DiskEvidence, String> {
     if let Some(disk) = disks.iter().find(|disk| disk.has_leader) {
         return Err(format!("server {} has a leader, so the quorum is not lost", disk.id));
     }
-    let best = disks.iter().filter(|disk| disk.last > Zxid::ZERO || disk.is_damaged());
-    let best = best.max_by_key(|disk| (disk.rank(), disk.id));
+    let best = best_remains(&disks.iter().map(|disk| (disk.id, disk.summary())).collect());
+    let best = disks.iter().find(|disk| Some(disk.id) == best);
     let best = best.ok_or("no disk with data is left: restore a backup")?;
     let complete = disks.iter().filter(|disk| disk.condition.is_whole()).map(|disk| disk.id).collect();
     if !best.members.members.is_empty() && best.memberships().all(|members| members.is_quorum(&complete)) {
@@ -156,6 +151,15 @@ pub fn possible_loss(disks: &[DiskEvidence], kept: &DiskEvidence, seen: Zxid) ->
     }
     if !kept.memberships().any(|members| members.is_quorum(&unread)) {
         return format!("Server {id} has every acknowledged write: no quorum could do without these disks.");
+    }
+    let unseen = unread.iter().filter(|id| disks.iter().all(|disk| disk.id != **id));
+    let unseen: Vec<String> = unseen.map(ServerId::to_string).collect();
+    if !kept.condition.is_whole() && !unseen.is_empty() {
+        return format!(
+            "Server {id} can read only the writes up to {last}. Servers {} may have more: compare their disks first, unless \
+             they are lost.",
+            unseen.join(", ")
+        );
     }
     let unread: Vec<String> = unread.iter().map(ServerId::to_string).collect();
     let mut text = format!(

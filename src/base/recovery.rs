@@ -17,9 +17,8 @@ const EPOCHS_APART: u32 = 1_000;
 pub enum Verdict {
     /// The disk of this voter continues.
     Continue(ServerId),
-    /// Only an administrator may decide, since no voter's disk may win, or another disk has reached later txns. The server
-    /// is the one with the latest txns.
-    NeedsCommand(ServerId),
+    /// Only an administrator may decide, since no voter's disk may win, or another disk has reached later txns.
+    NeedsCommand,
     NoData,
 }
 
@@ -56,12 +55,28 @@ pub fn assess(disks: &BTreeMap<ServerId, DiskSummary>, voters: &BTreeSet<ServerI
         None => disk.last > Zxid::ZERO,
     };
 
-    let latest = disks.iter().filter(|(_, disk)| is_later(disk)).max_by_key(|(id, disk)| (disk.rank(), **id));
-    match (latest, winner) {
-        (Some((id, _)), _) => Verdict::NeedsCommand(*id),
-        (None, Some(winner)) => Verdict::Continue(winner),
-        (None, None) => Verdict::NoData,
+    if disks.values().any(is_later) {
+        return Verdict::NeedsCommand;
     }
+    winner.map_or(Verdict::NoData, Verdict::Continue)
+}
+
+/// Returns the disk that an administrator should keep. Each summary ends with the last txn that is usable, which on a damaged
+/// disk may be far from the last one that it had.
+pub fn best_remains(disks: &BTreeMap<ServerId, DiskSummary>) -> Option<ServerId> {
+    let has_whole = disks.values().any(|disk| disk.condition.is_whole() && disk.last > Zxid::ZERO);
+    let is_candidate = |disk: &DiskSummary| match disk.condition {
+        DiskCondition::WrongTree => !has_whole,
+        DiskCondition::Foreign { .. } => !has_whole && disk.last > Zxid::ZERO,
+        DiskCondition::Damaged => true,
+        DiskCondition::Whole
+        | DiskCondition::Empty
+        | DiskCondition::LogLost
+        | DiskCondition::Restored
+        | DiskCondition::Incomplete => disk.last > Zxid::ZERO,
+    };
+    let candidates = disks.iter().filter(|(_, disk)| is_candidate(disk));
+    candidates.max_by_key(|(id, disk)| (disk.rank(), disk.condition.is_whole(), **id)).map(|(id, _)| *id)
 }
 
 #[cfg(test)]
@@ -85,20 +100,14 @@ mod tests {
         assert_eq!(verdict(&[(Whole, 9), (Empty, 0), (Damaged, 9)]), Verdict::Continue(ServerId(1)));
         assert_eq!(verdict(&[(LogLost, 4), (LogLost, 7), (Empty, 0)]), Verdict::Continue(ServerId(2)));
         assert_eq!(verdict(&[(Incomplete, 4)]), Verdict::Continue(ServerId(1)));
-        assert_eq!(
-            verdict(&[(Damaged, 9), (WrongTree, 8), (Incomplete, 3)]),
-            Verdict::NeedsCommand(ServerId(1))
-        );
+        assert_eq!(verdict(&[(Damaged, 9), (WrongTree, 8), (Incomplete, 3)]), Verdict::NeedsCommand);
         assert_eq!(verdict(&[(Whole, 0), (Empty, 0), (Empty, 0)]), Verdict::NoData);
     }
 
     #[test]
     fn later_txns_on_any_disk_of_the_same_history_need_the_command() {
-        assert_eq!(verdict(&[(Whole, 5), (Empty, 0), (Damaged, 6)]), Verdict::NeedsCommand(ServerId(3)));
-        assert_eq!(
-            verdict(&[(Whole, 5), (Empty, 0), (Empty, 0), (Whole, 6)]),
-            Verdict::NeedsCommand(ServerId(4))
-        );
+        assert_eq!(verdict(&[(Whole, 5), (Empty, 0), (Damaged, 6)]), Verdict::NeedsCommand);
+        assert_eq!(verdict(&[(Whole, 5), (Empty, 0), (Empty, 0), (Whole, 6)]), Verdict::NeedsCommand);
         let foreign = Foreign { leader: ServerId(1), epoch: Epoch(1) };
         assert_eq!(verdict(&[(Whole, 5), (Empty, 0), (foreign, 6)]), Verdict::Continue(ServerId(1)));
     }

@@ -15,8 +15,8 @@ use tracing::{error, warn};
 use super::context::ZabContext;
 use super::settings::Standing;
 use super::vote::{Notification, PeerState, Vote, raw_epoch};
-use quorate_base::recovery::{Verdict, assess, best_voter, next_epoch};
-use quorate_base::{DiskCondition, DiskSummary, EnsembleConfig, Epoch, Millis, ServerId};
+use quorate_base::recovery::{Verdict, assess, best_remains, best_voter, next_epoch};
+use quorate_base::{DiskCondition, DiskSummary, EnsembleConfig, Epoch, Millis, ServerId, Zxid};
 
 /// How long a report counts. Every Quorate server that looks for a leader notifies the voters at least every two seconds, and
 /// Apache ZooKeeper replies to each notification of a server without a vote.
@@ -29,6 +29,8 @@ const LOG_INTERVAL_MS: Millis = Millis(30_000);
 #[derive(Clone, Debug)]
 struct DiskReport {
     disk: DiskSummary,
+    /// The last txn that it can read.
+    usable: Zxid,
     /// The server whose disk that is: the sender, or the server that it votes for. Apache ZooKeeper reports its own
     /// history only as long as it votes for itself. Later its history is not better than that of its candidate.
     owner: ServerId,
@@ -45,7 +47,7 @@ enum RecoveryPhase {
     AwaitingVoters(BTreeSet<ServerId>),
     /// A disk could continue since this time, but an observer has not reported.
     AwaitingObservers(Millis),
-    /// Only an administrator may decide. The server has the latest txns; `None` if no disk has any.
+    /// Only an administrator may decide. The server has the best usable data; `None` if no disk has any.
     AwaitingCommand(Option<ServerId>),
     /// This server supports the winner with this vote.
     Mandate(Vote),
@@ -91,12 +93,15 @@ impl Recovery {
         }
 
         let (leader, proposed) = (notification.vote.leader, notification.proposed());
+        let usable = notification.history.map_or(notification.vote.zxid, |history| history.last);
         let report = match (notification.disk(), previous) {
-            (Some(disk), _) => DiskReport { disk, owner: from, proposed, at },
+            (Some(disk), _) => DiskReport { disk, usable, owner: from, proposed, at },
             (None, Some(previous)) if leader != from && previous.owner == from => {
                 DiskReport { at, ..previous }
             }
-            (None, _) => DiskReport { disk: notification.vote.as_disk(), owner: leader, proposed, at },
+            (None, _) => {
+                DiskReport { disk: notification.vote.as_disk(), usable, owner: leader, proposed, at }
+            }
         };
         self.reports.insert(from, report);
     }
@@ -163,6 +168,7 @@ impl ZabContext {
     pub(super) fn recovery_reason(&self) -> Option<String> {
         let own = match self.disk.is_whole() {
             true => "too few disks are whole for a quorum",
+            false if !self.disk.is_usable() => "this disk is damaged, so it has no vote",
             false => "this disk is empty or incomplete, so it has no vote",
         };
         let rest = match &self.recovery.phase {
@@ -177,9 +183,9 @@ impl ZabContext {
             RecoveryPhase::AwaitingObservers(_) => {
                 "waiting for the observers, which may have later txns".to_owned()
             }
-            RecoveryPhase::AwaitingCommand(Some(latest)) => format!(
+            RecoveryPhase::AwaitingCommand(Some(best)) => format!(
                 "no voter has a whole disk with the latest txns ({}). Correct the cause that the logs name, or accept the data \
-                 that is left: stop server {latest}, and run `quorate recover` with its zoo.cfg",
+                 that is left: stop server {best}, and run `quorate recover` with its zoo.cfg, and with the others in --admin",
                 describe(&self.reported_disks())
             ),
             RecoveryPhase::AwaitingCommand(None) => {
@@ -197,6 +203,13 @@ impl ZabContext {
         };
         let others = self.recovery.reports.iter().filter(counts).map(|(id, report)| (*id, report.disk));
         others.chain([(self.id(), self.disk_summary())]).collect()
+    }
+
+    /// These disks, each up to the last txn that it can read.
+    fn usable(&self, disks: &BTreeMap<ServerId, DiskSummary>) -> BTreeMap<ServerId, DiskSummary> {
+        let last =
+            |id: &ServerId| self.recovery.reports.get(id).map_or(self.history.last(), |report| report.usable);
+        disks.iter().map(|(id, disk)| (*id, DiskSummary { last: last(id), ..*disk })).collect()
     }
 
     /// Adopts the membership that the best disk has proposed. Its server needs a quorum of that one, too, and this disk may
@@ -236,7 +249,9 @@ impl ZabContext {
 
         let winner = match assess(disks, &voters) {
             Verdict::Continue(winner) => winner,
-            Verdict::NeedsCommand(latest) => return RecoveryPhase::AwaitingCommand(Some(latest)),
+            Verdict::NeedsCommand => {
+                return RecoveryPhase::AwaitingCommand(best_remains(&self.usable(disks)));
+            }
             Verdict::NoData => return RecoveryPhase::AwaitingCommand(None),
         };
 

@@ -80,7 +80,7 @@ impl RunningMember {
 }
 
 /// Shows the disks. After a confirmation, the latest one continues as a new history: as the only voter, while the other stopped
-/// members are retired, or with its membership if the disk is not whole and that cannot or need not change.
+/// members are retired, or with its membership if that cannot or need not change.
 pub fn recover(
     stopped: &[StoppedMember<impl MemberFiles>],
     running: &[RunningMember],
@@ -113,7 +113,9 @@ pub fn recover(
     let epoch = next_epoch(in_use.max().unwrap_or_default());
 
     let is_only_voter = best.members.voters().all(|voter| voter.id == id);
-    if !best.condition.is_whole() && (is_only_voter || !kept.missing_lines.is_empty()) {
+    let are_all_left = best.members.voters().all(|voter| disks.iter().any(|disk| disk.id == voter.id));
+    let is_static = !kept.missing_lines.is_empty();
+    if !best.condition.is_whole() && (is_only_voter || is_static) || is_static && are_all_left {
         return accept(kept, epoch, console);
     }
 

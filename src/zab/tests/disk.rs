@@ -25,6 +25,7 @@ pub(super) struct Disk {
     current: Option<String>,
     proposed: Option<String>,
     pub(super) state: DiskState,
+    pub(super) reached: Zxid,
     source: Option<quorate_base::SourceRecord>,
     /// Whether the disk is empty and has no vote.
     pub(super) is_blank: bool,
@@ -111,7 +112,7 @@ impl Disk {
         ZabRecovered {
             epochs: self.epochs,
             state: DiskState { condition, ..self.state },
-            reached: Zxid::ZERO,
+            reached: self.reached,
             snapshot_zxid: self.snapshot_zxid(),
             txns: self.log.iter().cloned().collect(),
             source: self.source.clone(),

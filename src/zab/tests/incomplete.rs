@@ -98,16 +98,33 @@ fn stopped_with_one_whole_disk(condition: DiskCondition) -> (World, Zxid) {
 
 #[test]
 fn members_wait_for_a_command_if_the_latest_txns_are_on_a_damaged_disk() {
-    for condition in [DiskCondition::Incomplete, DiskCondition::Damaged, DiskCondition::WrongTree] {
+    for (condition, best) in
+        [(DiskCondition::Incomplete, 3), (DiskCondition::Damaged, 3), (DiskCondition::WrongTree, 1)]
+    {
         let (mut world, _) = stopped_with_one_whole_disk(condition);
         ALL.into_iter().for_each(|n| world.start(id(n)));
         world.run(30_000);
         assert_eq!(world.leader(), None, "{condition}");
         for n in ALL {
             let reason = world.zab(id(n)).inspect().waiting.expect("a reason");
-            assert!(reason.contains("stop server 3, and run `quorate recover`"), "{reason}");
+            assert!(reason.contains(&format!("stop server {best}, and run `quorate recover`")), "{reason}");
         }
     }
+}
+
+#[test]
+fn waiting_members_name_the_disk_with_the_most_usable_txns() {
+    let (mut world, committed) = stopped_with_one_behind(9, None);
+    world.nodes.get_mut(&id(1)).expect("a node").disk = Disk::blank();
+    world.nodes.get_mut(&id(2)).expect("a node").disk.log.pop_back();
+    let damaged = &mut world.nodes.get_mut(&id(3)).expect("a node").disk;
+    damaged.log.truncate(5);
+    (damaged.state.condition, damaged.reached) = (DiskCondition::Damaged, committed);
+
+    ALL.into_iter().for_each(|n| world.start(id(n)));
+    world.run(30_000);
+    let reason = world.zab(id(3)).inspect().waiting.expect("a reason");
+    assert!(reason.contains("stop server 2,"), "{reason}");
 }
 
 #[test]
