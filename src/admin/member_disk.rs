@@ -58,6 +58,8 @@ pub struct RestoreOptions {
 pub struct ReadFiles {
     member: MemberDisk,
     membership: StartMembership,
+    /// Whether its configuration has `quorate.follow`.
+    has_source: bool,
     /// The time of the recovery, in seconds since 1970.
     now_seconds: i64,
 }
@@ -144,7 +146,12 @@ impl MemberDisk {
             damage: damage.map(|damage| damage.to_string()).into_iter().chain(lost).collect(),
             config_file: config_file.to_owned(),
             missing_lines: lines.into_iter().filter(|(is_set, _)| !is_set).map(|(_, line)| line).collect(),
-            files: ReadFiles { member: self.clone(), membership, now_seconds },
+            files: ReadFiles {
+                member: self.clone(),
+                membership,
+                has_source: settings.zab.source.is_some(),
+                now_seconds,
+            },
         })
     }
 
@@ -190,11 +197,24 @@ impl MemberDisk {
     }
 }
 
+impl ReadFiles {
+    /// Records that a standby has left its source. Its record may be lost, and then only its configuration shows what it is.
+    fn leave_source(&self, epoch: Epoch) -> Result<(), Error> {
+        let MemberDisk { disk, layout } = &self.member;
+        let has_no_record = matches!(source_record(&**disk, layout), Ok(None));
+        if self.member.is_standby() || self.has_source && has_no_record {
+            stopped::leave_source(&**disk, layout, epoch)?;
+        }
+        Ok(())
+    }
+}
+
 impl MemberFiles for ReadFiles {
     type Error = Error;
 
     fn begin_epoch(&self, epoch: Epoch) -> Result<(), Error> {
-        self.member.begin_epoch(epoch).map(drop)
+        let restored = self.member.begin_epoch(epoch)?;
+        self.leave_source(restored.zxid.epoch())
     }
 
     fn store_membership(&self, members: &EnsembleConfig) -> Result<(), Error> {
@@ -217,6 +237,6 @@ impl MemberFiles for ReadFiles {
         stopped::create_missing_dirs(&**disk, layout)?;
         let _locks = lock_dirs(&**disk, layout)?;
         stopped::retire(&**disk, layout, self.now_seconds, "another disk was recovered")?;
-        if self.member.is_standby() { stopped::leave_source(&**disk, layout, epoch) } else { Ok(()) }
+        self.leave_source(epoch)
     }
 }

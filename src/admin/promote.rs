@@ -125,8 +125,9 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
             return Ok(());
         }
 
-        // The standby with the most txns is first, so that every quorum of the first election includes it.
-        reachable.retain(|(standby, _)| standby.phase != StandbyPhase::Promoted && standby.has_data());
+        // The standby with the most txns is first, so that every quorum of the first election includes it. Those
+        // without a whole disk have no vote, and join once they hear of the promotion.
+        reachable.retain(|(standby, _)| standby.phase != StandbyPhase::Promoted && standby.has_whole_disk());
         reachable.sort_by_key(|(standby, _)| std::cmp::Reverse(standby.last_zxid));
         let started = self.clock.now();
         for (_, port) in reachable {
