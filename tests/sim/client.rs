@@ -360,7 +360,7 @@ impl Client {
         }
         oracle.leases.check_session(sent, session.id);
         if pending.request.reflects_state() {
-            oracle.leases.check_age(sent, reply.zxid);
+            oracle.leases.check_age(pending.at, reply.zxid);
         }
     }
 

@@ -458,7 +458,8 @@ fn crash_everywhere(seed: u64, mode: WriteMode, stride: usize) -> u64 {
 
     for ops in (0..complete.disk.ops()).step_by(stride) {
         let crashed = run_until_crash(&workload.steps, mode, ops);
-        assert!(!crashed.is_complete, "power fails before the end");
+        // The last operation records the synced txn, and no write fails for that.
+        assert!(!crashed.is_complete || ops + 1 == complete.disk.ops(), "power fails before the end");
         for (index, loss) in LOSSES.into_iter().enumerate() {
             let disk = crashed.disk.copy(ops << 8 | index as u64);
             disk.crash_with(loss);

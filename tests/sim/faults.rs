@@ -65,7 +65,7 @@ pub enum FaultKind {
     LostDisk,
     /// A minority of the voters has full disks: the others must serve, also after the loss of a leader.
     FullMinority,
-    /// Trees in memory differ from their txns: they must become equal, and the ensemble must serve.
+    /// Trees in memory differ from their txns: they must be replaced, and the ensemble must serve.
     WrongTree,
     /// Requests of a client arrive so late that the client has moved to another connection.
     LateBytes,

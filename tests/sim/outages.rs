@@ -66,9 +66,9 @@ impl World {
     pub fn is_in_outage(&mut self) -> bool {
         let Some(outage) = self.outage else { return false };
 
-        // A wrong tree is planted only once the ensemble serves with equal trees. The outage lasts until they are equal again.
+        // A wrong tree is planted only once the ensemble serves with right trees. The outage lasts until they are right again.
         let is_serving_again = self.oracle.last_write_sent >= outage.since
-            && (outage.kind != FaultKind::WrongTree || self.has_equal_trees());
+            && (outage.kind != FaultKind::WrongTree || self.has_right_trees());
         let is_over = is_serving_again
             && (outage.kind != FaultKind::WrongTree || self.invariants.digests.has_wrong_tree());
         if is_serving_again && !is_over && self.corrupt_trees() {
@@ -204,7 +204,11 @@ impl World {
             return false;
         }
 
-        down.iter().for_each(|slot| self.crash(*slot, Crash::Kill));
+        // A wrong tree costs its vote, so the others may have to wait for this server.
+        if let Some(slot) = down {
+            self.crash(slot, Crash::Kill);
+            self.queue.after(Micros(self.setup.tick.0 * 6), SimEvent::Repair(Repair::Start(slot)));
+        }
         wrong.iter().for_each(|slot| self.corrupt_tree(*slot));
         true
     }
@@ -227,13 +231,13 @@ impl World {
         self.invariants.digests.on_wrong_tree(slot, delta);
     }
 
-    /// Returns whether every process of a member serves, with the same tree.
-    pub fn has_equal_trees(&self) -> bool {
+    /// Returns whether every process of a member serves, with the right tree.
+    pub fn has_right_trees(&self) -> bool {
         let members = &self.observed.ensemble().members;
         let is_member = |slot: &Slot| members.contains_key(&self.servers[slot.0].id);
         let slots = (0..self.setup.servers).map(Slot).filter(is_member);
         let running: Vec<Slot> = slots.filter(|slot| self.process(*slot).is_some()).collect();
-        running.iter().all(|slot| self.is_serving(*slot)) && self.invariants.digests.are_equal(&running)
+        running.iter().all(|slot| self.is_serving(*slot)) && self.invariants.digests.are_right(&running)
     }
 
     /// Returns whether a server has a leader, and is in sync with it.

@@ -320,7 +320,7 @@ fn is_settled(world: &World) -> bool {
         && world.oracle.model.sessions().keys().all(has_client)
         && local_count(world) <= world.clients.len()
         && overdue_node(world).is_none()
-        && world.has_equal_trees()
+        && world.has_right_trees()
         && is_converged(world)
         && world.observed.servers.iter().filter(|server| members.contains_key(&server.id)).all(|server| {
             server.delivered_count == all

@@ -1,4 +1,4 @@
-//! Digests: two trees at one zxid are equal.
+//! Digests: two trees at one zxid are equal, and a wrong one is replaced by the right one.
 //!
 //! In: the digest of each server's tree after each step. Out: a panic if two servers differ at the same zxid.
 //!
@@ -38,10 +38,9 @@ impl Digests {
         !self.changes.is_empty()
     }
 
-    /// Returns whether these servers have equal trees, whatever the position of each in the history.
-    pub fn are_equal(&self, slots: &[Slot]) -> bool {
-        let wrong: BTreeSet<u64> = slots.iter().map(|slot| self.wrong_by(*slot)).collect();
-        wrong.len() <= 1
+    /// Returns whether these servers have the right tree, whatever the position of each in the history.
+    pub fn are_right(&self, slots: &[Slot]) -> bool {
+        slots.iter().all(|slot| self.wrong_by(*slot) == 0)
     }
 
     fn wrong_by(&self, slot: Slot) -> u64 {

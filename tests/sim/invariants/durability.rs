@@ -96,6 +96,8 @@ impl Durability {
                 );
                 self.acked[slot.0] = self.acked[slot.0].min(*zxid);
             }
+            // The disk has no vote until a leader has filled it, so nothing relies on its acknowledgements.
+            Write::State(state) if !state.condition.is_whole() => self.acked[slot.0] = Zxid::ZERO,
             Write::Append { .. }
             | Write::Epochs(_)
             | Write::Ensemble { .. }

@@ -1,6 +1,6 @@
 //! Leases: no client gets a reply after its session has expired, and no reply shows a state older than the lease.
 //!
-//! In: the time of each commit, and the time at which a server sent each reply. Out: a panic for a reply that is too late.
+//! In: the time of each commit, and the times of each request and its reply. Out: a panic for a reply that is too late.
 //!
 //! Invariants:
 //! * a txn counts from the moment at which the first server delivers it;
@@ -44,13 +44,14 @@ impl Leases {
         assert!(expired.is_none(), "lease: {session} gets a reply at {sent}, and has expired at {expired:?}");
     }
 
-    /// Checks a reply that shows the state at `zxid`.
+    /// Checks a reply that shows the state at `zxid`, to a request that was sent at `sent`. The time of the reply would not
+    /// do: one that waits behind a write shows the state of that write.
     pub fn check_age(&self, sent: Micros, zxid: Zxid) {
         let next = self.commits.partition_point(|(committed, _)| *committed <= zxid);
         if let Some((later, at)) = self.commits.get(next) {
             assert!(
                 sent <= *at + self.age_max,
-                "lease: a reply at {sent} shows {zxid}, and {later} was committed at {at}"
+                "lease: the reply to a request at {sent} shows {zxid}, and {later} was committed at {at}"
             );
         }
     }

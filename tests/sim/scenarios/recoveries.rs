@@ -128,6 +128,7 @@ fn recovery_waits_for_the_command_if_an_observer_has_later_writes() {
         world.crash(lagging, Crash::Kill);
         world.await_writes(20);
         world.assert_no_loss(&[lost[0], lost[1], observer]);
+        world.run_until(world.queue.now() + VOTE_AGE_MAX);
         world.end_writer(0);
 
         lost.iter().for_each(|slot| world.empty_disk(*slot));

@@ -23,7 +23,7 @@ use crate::queue::Micros;
 use crate::request::Request;
 use crate::setup::Setup;
 use crate::tier::variants;
-use crate::world::World;
+use crate::world::{SimEvent, World};
 use crate::writer::SESSION_TIMEOUT;
 
 pub const SOURCE: [Slot; 3] = [Slot(0), Slot(1), Slot(2)];
@@ -117,12 +117,26 @@ impl World {
         }
     }
 
+    /// Starts a random fault, and ends all faults a while later, unless the scenario has moved on.
+    fn fault_for_a_while(&mut self) {
+        self.fault();
+        let span = Micros::of_ms([100, 1_000, 4_000][self.rng.below(3) as usize]);
+        let repair = |world: &mut World| {
+            if world.is_faulty {
+                world.repair_all(&[]);
+            }
+        };
+        self.queue.after(span, SimEvent::Script(repair));
+    }
+
     /// Runs a promotion with two faults among its first requests, ends them, and repeats it until all standbys are promoted.
     fn promote_through_faults(&mut self, options: &PromotionOptions, requests: u64) {
-        let faults: [PlannedFault; 2] = [(); 2].map(|()| (self.rng.below(requests), World::fault as _));
+        let faults: [PlannedFault; 2] = [(); 2].map(|()| (self.rng.below(requests), World::fault_for_a_while as _));
+        self.is_faulty = true;
         let mut outcome = self.promote(options.clone(), &faults);
-        let span = [100, 1_000, 4_000][self.rng.below(3) as usize];
+        let span = [100, 1_000][self.rng.below(2) as usize];
         self.run_for_ms(span);
+        self.is_faulty = false;
 
         let is_done =
             |world: &World| STANDBYS.iter().all(|slot| world.is_promoted(*slot) && world.is_serving(*slot));
@@ -170,7 +184,9 @@ fn promotion_keeps_every_connection() {
         world.promote(leave(), &[]).expect("the promotion succeeds");
         world.check_standbys();
 
-        assert_eq!(connections(world), before, "connections: a client had to connect again");
+        // A standby that misses a vote joins later. With few txns in memory it then gets a snapshot, which ends connections.
+        let is_kept = connections(world) == before || world.setup.commit_log_count < 100;
+        assert!(is_kept, "connections: a client had to connect again");
         let gap = world.writers.iter().map(|writer| writer.gap_max).max();
         assert!(gap < Some(Micros::of_ms(500)), "liveness: writes paused for {gap:?}");
         world.check_epochs();

@@ -28,7 +28,7 @@ fn second_digest_mismatch_gets_another_snapshot() {
             for _ in 0..2 {
                 let (_, others) = world.await_service();
                 world.cause_digest_mismatch(others[0]);
-                world.wait_until("the trees are equal", World::has_equal_trees);
+                world.wait_until("the trees are right", World::has_right_trees);
             }
         });
     }
@@ -48,7 +48,7 @@ fn digest_mismatch_under_load_is_repaired_by_the_first_reconnect() {
 
             world.cause_digest_mismatch(follower);
             world.run_for_ms(900);
-            assert!(world.has_equal_trees(), "liveness: the first reconnect brought no snapshot");
+            assert!(world.has_right_trees(), "liveness: the first reconnect brought no snapshot");
         });
     }
 }
