@@ -131,7 +131,8 @@ impl World {
 
     /// Runs a promotion with two faults among its first requests, ends them, and repeats it until all standbys are promoted.
     fn promote_through_faults(&mut self, options: &PromotionOptions, requests: u64) {
-        let faults: [PlannedFault; 2] = [(); 2].map(|()| (self.rng.below(requests), World::fault_for_a_while as _));
+        let faults: [PlannedFault; 2] =
+            [(); 2].map(|()| (self.rng.below(requests), World::fault_for_a_while as _));
         self.is_faulty = true;
         let mut outcome = self.promote(options.clone(), &faults);
         let span = [100, 1_000][self.rng.below(2) as usize];
