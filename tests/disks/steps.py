@@ -11,8 +11,9 @@ import kit
 from client import NODE_EXISTS, Client
 from world import HOST
 
-# The limit for something that must happen. Only a failing case waits this long.
-LIMIT_SECONDS = 60
+# The limit for something that must happen. A JVM on a busy machine can need more than a minute to start.
+# Only a failing case waits this long.
+LIMIT_SECONDS = 120
 # How long a case watches for something that must not happen. An election takes a fraction of it.
 WATCH_SECONDS = 3
 
