@@ -4,7 +4,7 @@
 //! * a txn is delivered to the tree only once it is committed and durable on this server;
 //! * the vote that is sent matches the history on disk.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::disk::OwnDisk;
 use super::effects::{Effects, ServerState, ZabEvent};
@@ -93,6 +93,8 @@ pub(super) struct ZabContext {
     /// The last leader whose link broke, and when. An election does not wait for its vote.
     pub(super) lost_leader: Option<(ServerId, Millis)>,
     pub(super) hint: Option<DesignatedLeader>,
+    /// Peers that have connected before a round began, and have no report yet.
+    pub(super) unreported: BTreeSet<ServerId>,
     /// The search for an observer master.
     pub(super) search: MasterSearch,
     /// The time in the next session ids that are assigned to a guest, in ms.
@@ -137,6 +139,7 @@ impl ZabContext {
             links: BTreeMap::new(),
             lost_leader: None,
             hint: None,
+            unreported: BTreeSet::new(),
             search: MasterSearch::default(),
             next_id_range_ms: now.wall_ms + LEND_AHEAD_MS,
             next_guest_sync_at: Millis(0),

@@ -164,6 +164,7 @@ impl Looking {
 
         // This server's own vote may already be a quorum, and then no notification would arrive to trigger the count.
         campaign.broadcast(ctx);
+        campaign.send_to_unreported(ctx);
         let next = campaign.count(ctx);
         self.campaign = Some(campaign);
         next
@@ -270,10 +271,11 @@ impl Looking {
         }
     }
 
-    /// Sends the current vote to one server, if the round has begun.
+    /// Sends the current vote to one server, as soon as the round has begun.
     pub(super) fn repeat_vote(&self, ctx: &mut ZabContext, peer: ServerId) {
-        if let Some(campaign) = &self.campaign {
-            ctx.notify(peer, PeerState::Looking, campaign.proposal);
+        match &self.campaign {
+            Some(campaign) => ctx.notify(peer, PeerState::Looking, campaign.proposal),
+            None => drop(ctx.unreported.insert(peer)),
         }
     }
 
@@ -304,6 +306,14 @@ impl Campaign {
             if voter != ctx.id() {
                 ctx.notify(voter, PeerState::Looking, self.proposal);
             }
+        }
+    }
+
+    /// Notifies the peers without a vote that wait for a report. They may not know that they have lost theirs, and would
+    /// neither hear of this server nor ask it.
+    fn send_to_unreported(&self, ctx: &mut ZabContext) {
+        for peer in &std::mem::take(&mut ctx.unreported) - &ctx.membership.voters() {
+            ctx.notify(peer, PeerState::Looking, self.proposal);
         }
     }
 
