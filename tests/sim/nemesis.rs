@@ -123,16 +123,7 @@ impl World {
                 self.break_client(client);
                 is_connected
             }
-            FaultKind::FullDisk => {
-                let slot = self.some_slot();
-                if self.process(slot).is_none() || self.servers[slot.0].full_at.is_some() {
-                    return false;
-                }
-                let free_bytes = self.rng.below(RESERVE_BYTES);
-                self.fill_disk(slot, free_bytes);
-                self.queue.after(span, SimEvent::Repair(Repair::FreeSpace(slot)));
-                true
-            }
+            FaultKind::FullDisk => self.fill_some_disk(span),
         }
     }
 
@@ -267,6 +258,17 @@ impl World {
             _ => Micros(self.rng.below(timeout * 2)),
         };
         self.hang(slot, hang, span)
+    }
+
+    fn fill_some_disk(&mut self, span: Micros) -> bool {
+        let slot = self.some_slot();
+        if self.process(slot).is_none() || self.servers[slot.0].full_at.is_some() {
+            return false;
+        }
+        let free_bytes = self.rng.below(RESERVE_BYTES);
+        self.fill_disk(slot, free_bytes);
+        self.queue.after(span, SimEvent::Repair(Repair::FreeSpace(slot)));
+        true
     }
 
     fn delay_some_client(&mut self) -> bool {

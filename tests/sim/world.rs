@@ -6,8 +6,8 @@
 //! Invariants:
 //! * there is one thread, and one queue ordered by time and number, so that two runs of a seed are identical.
 //!
-//! See also: steps of servers (`steps`), links and notifications (`links`), clients' connections (`traffic`), disks (`disks`), faults (`nemesis`),
-//! how a run begins and ends (`run`).
+//! See also: steps of servers (`steps`), links and notifications (`links`), clients' connections (`traffic`), disks
+//! (`disks`), faults (`nemesis`), how a run begins and ends (`run`).
 
 use std::collections::BTreeMap;
 
