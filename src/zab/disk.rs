@@ -232,6 +232,8 @@ impl ZabContext {
             (_, Continuity::Unknown) => OldFiles::Superseded,
             // The leader's tree may be the wrong one.
             (DiskCondition::WrongTree, Continuity::Continues) => OldFiles::Replaced,
+            // A source whose disks have all gone back in time keeps its id.
+            (_, Continuity::Continues) if self.is_following() => OldFiles::Superseded,
             (_, Continuity::Continues) => OldFiles::Deleted,
         };
         // No administrator looks after the small volume of a guest.

@@ -18,7 +18,7 @@ use super::learn::Learning;
 use super::machine::Replica;
 use super::prepare::Switch;
 use crate::tree::{Tree, Txn};
-use quorate_base::{Millis, Now};
+use quorate_base::{DiskCondition, Millis, Now};
 use quorate_zab::effects::ServerState;
 
 /// How long a server without a leader waits before it serves read-only clients. At least one tick: most elections end
@@ -145,7 +145,8 @@ impl Replica {
     pub(super) fn serve_read_only(&mut self, now: Now) {
         let wait = READ_ONLY_WAIT.max(self.settings.zab.tick);
         let is_cut_off = self.status.leaderless_since.is_some_and(|since| now.mono >= since + wait);
-        let may_serve = self.settings.read_only == Switch::On && !self.has_wrong_tree();
+        let is_damaged = self.has_wrong_tree() || self.zab.disk_condition() == DiskCondition::Damaged;
+        let may_serve = self.settings.read_only == Switch::On && !is_damaged;
         if may_serve && is_cut_off && matches!(self.role, ServingRole::Idle) {
             self.role = ServingRole::ReadOnly(self.apply_logged_txns().map(Box::new));
             self.effects.push(Effect::ReadOnly);

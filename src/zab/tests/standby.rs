@@ -8,7 +8,7 @@ use super::histories::{disk_of_history_1, lineage, recovered_at};
 use super::solo::{LINK, Solo, reconfig, zxid};
 use super::*;
 use crate::packet::QuorateExtension;
-use quorate_base::DiskCondition;
+use quorate_base::{DiskCondition, OldFiles};
 
 /// Server 100, which follows an ensemble whose members it knows only by their addresses.
 fn standby() -> Solo {
@@ -104,4 +104,14 @@ fn standby_keeps_its_data_if_the_source_does_not_continue_it() {
         assert_eq!((solo.installed, solo.state), (vec![], before));
         assert_eq!(solo.zab.inspect().last_logged, zxid(2));
     }
+}
+
+#[test]
+fn standby_keeps_replaced_files_also_under_the_same_history_id() {
+    let mut solo = standby_on(disk_of_history_1(DiskCondition::Whole));
+    connect(&mut solo, -3);
+    let mark = Some(QuorateExtension { lineage: solo.state.lineage, ..QuorateExtension::default() });
+    solo.hear(Packet::LeaderInfo { epoch: Epoch(2), mark });
+    solo.hear(Packet::Snap { zxid: Zxid::new(Epoch(2), 9), body: Bytes::new() });
+    assert_eq!(solo.old_files, [OldFiles::Superseded]);
 }

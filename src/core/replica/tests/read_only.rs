@@ -2,7 +2,7 @@
 
 use super::test_ensemble::{ClientConn, TestEnsemble, sync};
 use super::*;
-use quorate_base::Epochs;
+use quorate_base::{DiskCondition, DiskState, Epochs};
 use quorate_zab::ServerState;
 
 const NOT_READ_ONLY: i32 = -119;
@@ -246,4 +246,16 @@ fn connection_is_closed_before_it_reads_an_older_state() {
     ensemble.replicas[&left].service().tree.write(|tree| *tree = Tree::new());
     ensemble.frames(conn, [read(2, Op::GetData, "/n", Watch::No)]);
     assert_eq!((ensemble.take(conn).len(), ensemble.closed[&conn]), (0, CloseMode::Immediate));
+}
+
+#[test]
+fn damaged_disk_serves_no_read_only_clients() {
+    for (condition, is_served) in [(DiskCondition::Whole, true), (DiskCondition::Damaged, false)] {
+        let mut ensemble = read_only_ensemble();
+        let (left, ..) = lose_quorum(&mut ensemble);
+        let (txns, state) = (ensemble.logs[&left].clone(), DiskState { condition, lineage: None });
+        ensemble.start(left, Recovered { txns, state, ..Recovered::default() });
+        ensemble.wait(2_400);
+        assert_eq!(ensemble.replicas[&left].inspect().is_read_only, is_served, "{condition}");
+    }
 }
