@@ -162,11 +162,16 @@ pub fn check_standby(config: &Config, layout: &Layout) -> Result<(), Failure> {
     match record {
         None if content(&config.data_dir)?.max(content(&config.data_log_dir)?) == DataContent::Data => {
             return Err(Failure::WrongEnsemble(format!(
-                "{dir} has data, which following another ensemble would replace: name an empty dataDir"
+                "{} has data, which following another ensemble would replace: name an empty dataDir and dataLogDir",
+                if content(&config.data_dir)? == DataContent::Data {
+                    dir
+                } else {
+                    config.data_log_dir.display()
+                }
             )));
         }
         Some(SourceRecord::Left(_)) => tracing::info!(
-            "not following the ensemble in quorate.follow: this server is promoted. To follow one again, name an empty dataDir instead of {dir}"
+            "not following the ensemble in quorate.follow: this server is promoted. To follow one again, name an empty dataDir and dataLogDir, and keep {dir}"
         ),
         None | Some(SourceRecord::Following { .. } | SourceRecord::Joined { .. }) => {}
     }

@@ -112,6 +112,16 @@ impl ZabContext {
         !self.has_reports(|at| self.idle_time(at) <= self.sync_limit().max(RECENT))
     }
 
+    /// Why this standby does not serve although it has heard from its source; `None` if enough standbys follow.
+    pub(super) fn minority_reason(&self) -> Option<String> {
+        let reported = self.standby_quorum()?.reported_at.get(&self.id())?;
+        let is_following = self.now.mono.since(*reported) <= self.sync_limit().max(RECENT);
+        (is_following && self.has_lost_standby_quorum()).then(|| {
+            "too few standbys follow: start a majority of them, and let them reach the source and each other's election ports"
+                .to_owned()
+        })
+    }
+
     /// The last txn that may be delivered; `None` if there is no such limit.
     pub(super) fn delivery_limit(&self) -> Option<Zxid> {
         self.standby_quorum().map(|quorum| quorum.released.max(quorum.confirmed.unwrap_or_default()))

@@ -154,7 +154,7 @@ impl ZabContext {
         Some(format!(
             "not following: the followed ensemble {reason}, so this standby keeps its data (last zxid {}). If that ensemble has \
              lost its data, stop it, and run `quorate promote --force`. If quorate.follow or its disks were wrong, correct \
-             that, and restart this server. To follow it as it is, name an empty dataDir, and keep this one",
+             that, and restart this server. To follow it as it is, name an empty dataDir and dataLogDir, and keep these",
             self.history.last()
         ))
     }

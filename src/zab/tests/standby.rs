@@ -107,6 +107,17 @@ fn standby_keeps_its_data_if_the_source_does_not_continue_it() {
 }
 
 #[test]
+fn standby_without_a_majority_names_the_remedy() {
+    let settings = Settings { id: id(100), source: Some(ensemble(&[-2, -3, -4], &[])), ..settings() };
+    let mut solo = Solo::with(settings, ensemble(&[100, 101, 102], &[]), Disk::default());
+    connect(&mut solo, -3);
+    synchronize(&mut solo, &ensemble(&[1, 2, 3], &[]));
+    solo.hear(Packet::UpToDate);
+    solo.tell(Input::Tick);
+    assert!(solo.zab.inspect().waiting.is_some_and(|reason| reason.contains("start a majority")));
+}
+
+#[test]
 fn standby_keeps_replaced_files_also_under_the_same_history_id() {
     let mut solo = standby_on(disk_of_history_1(DiskCondition::Whole));
     connect(&mut solo, -3);
