@@ -115,9 +115,10 @@ impl ZabContext {
         }
     }
 
-    /// The ACKEPOCH for a leader. A server is counted only for an epoch that it has not accepted before, since another
+    /// The ACKEPOCH for a leader, before its epoch is accepted. A server is counted only for an epoch that it has not accepted before, since another
     /// candidate may have chosen the same one.
-    pub(super) fn epoch_reply(&self, leader: ServerId, is_new_epoch: bool) -> Packet {
+    pub(super) fn epoch_reply(&self, leader: ServerId, epoch: Epoch) -> Packet {
+        let is_new_epoch = epoch > self.epochs.accepted;
         if self.disk.is_whole() {
             return Packet::AckEpoch {
                 current: is_new_epoch.then_some(self.epochs.current),
@@ -260,7 +261,7 @@ impl ZabContext {
     }
 
     /// The lineage of the history that this server continues as the leader of `epoch`.
-    pub(super) fn lineage_as_leader(&mut self, epoch: Epoch, is_recovery: bool) -> Lineage {
+    pub(super) fn lineage_as_leader(&mut self, epoch: Epoch) -> Lineage {
         let (own, last) = (self.disk.lineage(), self.history.last());
         let branch = Branch { predecessor: own.map(|own| own.id), zxid: last };
 
@@ -277,7 +278,7 @@ impl ZabContext {
         }
 
         let origin = match own {
-            _ if is_recovery => Origin::Recovery(branch),
+            _ if self.is_recovering() => Origin::Recovery(branch),
             Some(own) => return own,
             None if last > Zxid::ZERO => Origin::Unknown,
             None => Origin::Empty,

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * a report is true in every role: no server claims another disk, history or membership than it has;
-//! * a server that hears of a newer membership or history does not go on as before, whatever its role and settings.
+//! * a server that receives a newer membership or history does not go on as before, whatever its role and settings.
 //!
 //! See also: the votes in the same notifications (`election`), the encoding (`vote`).
 

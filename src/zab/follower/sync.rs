@@ -77,12 +77,12 @@ impl Follower {
         }
 
         // The reply waits for this write: from then on this server accepts no earlier leader, also after a restart.
-        let is_new = epoch > ctx.epochs.accepted;
-        if is_new {
+        let reply = ctx.epoch_reply(self.leader, epoch);
+        if epoch > ctx.epochs.accepted {
             ctx.epochs.accepted = epoch;
             ctx.write_epochs();
         }
-        self.send(ctx, ctx.epoch_reply(self.leader, is_new), SendOrder::AfterSync);
+        self.send(ctx, reply, SendOrder::AfterSync);
         self.phase = FollowerPhase::AwaitingSync;
         None
     }

@@ -1,4 +1,4 @@
-//! Histories with ids: which files a snapshot deletes, and what a server does when it hears of a later history.
+//! Histories with ids: which files a snapshot deletes, and what a server does when a peer reports a later history.
 //!
 //! In: one server, and the lineages of its peers. Out: its stored state, its role, and the fate of its files.
 //!

@@ -202,7 +202,7 @@ fn promotion_under_faults_keeps_acknowledged_writes() {
             world.slow_down(&STANDBYS[1..], 3);
             world.run_for_ms(300);
         }
-        // Each standby is told to follow, and gets the id. Then the txn is written.
+        // Each standby gets the announcement with the id. Then the txn is written.
         world.promote_through_faults(&leave(), 7);
         world.check_standbys();
         world.check_epochs();
