@@ -4,11 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirEntry};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tracing::warn;
+use tracing::info;
 
 use crate::net::client::port::ClientPort;
 use quorate_storage::Layout;
@@ -24,7 +25,7 @@ pub async fn run(layout: Layout, clients: Arc<ClientPort>) {
         let layout = layout.clone();
         let Ok(copies) = tokio::task::spawn_blocking(move || copies(&layout)).await else { return };
         for (name, bytes) in copies.iter().filter(|(name, _)| !known.contains_key(*name)) {
-            warn!(name, bytes, "this disk keeps data that was set aside; delete it once it is not needed");
+            info!(name, bytes, "this disk keeps data that was set aside; delete it once it is not needed");
         }
 
         let stats = &clients.context.stats;
@@ -58,7 +59,8 @@ fn entries(dir: &Path) -> impl Iterator<Item = DirEntry> + use<> {
 fn size(entry: &DirEntry) -> u64 {
     match entry.metadata() {
         Ok(metadata) if metadata.is_dir() => entries(&entry.path()).map(|entry| size(&entry)).sum(),
-        Ok(metadata) => metadata.len(),
+        // The padding of a log file may be a hole.
+        Ok(metadata) => metadata.len().min(metadata.blocks() * 512),
         Err(_) => 0,
     }
 }

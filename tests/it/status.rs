@@ -86,7 +86,8 @@ fn status_reads_members_from_the_admin_port_without_quorum() {
         assert_eq!((code, rows(&table).len()), (1, 2), "{table}");
         assert_eq!(rows(&table)[0][..3], ["1", &address, "looking"], "{table}");
         assert!(table.contains("  no quorum\n") && table.contains("  connection refused\n"), "{table}");
-        assert!(table.ends_with("\n\nno quorum: 0 of 2 voters up\n"), "{table}");
+        assert!(table.contains("\n\nno quorum: 0 of 2 voters up\n"), "{table}");
+        assert!(table.contains("waiting for server 2, which may have the data"), "{table}");
     }
     server.kill();
 }
