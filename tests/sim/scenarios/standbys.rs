@@ -133,6 +133,13 @@ impl World {
     fn promote_through_faults(&mut self, options: &PromotionOptions, requests: u64) {
         let faults: [PlannedFault; 2] =
             [(); 2].map(|()| (self.rng.below(requests), World::fault_for_a_while as _));
+        // The command may wait a minute for a txn that was lost. Writes at the full rate would only cost time then.
+        let slow_down = |world: &mut World| {
+            let intervals = world.writers.iter_mut().filter_map(|writer| writer.interval.as_mut());
+            intervals.for_each(|interval| *interval = Micros::of_ms(100));
+        };
+        self.queue.after(Micros::of_s(2), SimEvent::Script(slow_down));
+
         self.is_faulty = true;
         let mut outcome = self.promote(options.clone(), &faults);
         let span = [100, 1_000][self.rng.below(2) as usize];
