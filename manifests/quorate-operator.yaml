@@ -287,7 +287,6 @@ webhooks:
     service:
       name: quorate-webhook
       namespace: quorate-system
-      path: /inject
   failurePolicy: Ignore
   objectSelector:
     matchExpressions:
@@ -309,7 +308,6 @@ webhooks:
     service:
       name: quorate-webhook
       namespace: quorate-system
-      path: /inject
   failurePolicy: Fail
   objectSelector:
     matchExpressions:
@@ -331,7 +329,6 @@ webhooks:
     service:
       name: quorate-webhook
       namespace: quorate-system
-      path: /inject
   failurePolicy: Ignore
   matchConditions:
   - name: by-the-controller
@@ -355,7 +352,6 @@ webhooks:
     service:
       name: quorate-webhook
       namespace: quorate-system
-      path: /inject
   failurePolicy: Ignore
   rules:
   - apiGroups: [apps]

@@ -12,11 +12,13 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use hyper::body::Bytes;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use hyper::{Method, Request, StatusCode};
+use quorate_base::Address;
 use serde_json::Value;
 use tokio::time::timeout;
 
 use crate::http::{self, Reply};
 use crate::recovery::procedure::RunningMember;
+use crate::report::{MemberDocument, OPEN_ROOT};
 use crate::status::server_info::Role;
 use crate::transport::Transport;
 
@@ -142,12 +144,40 @@ impl AdminPort {
         Role::parse(self.ask("server_stats").await.ok()?["server_stats"]["server_state"].as_str()?)
     }
 
-    /// Returns what `GET /v1/member` says about the disk of the server.
+    /// Returns the document of `GET /v1/member`; `None` unless this is a Quorate server that has started.
+    pub async fn member(&self) -> Option<MemberDocument> {
+        serde_json::from_value(self.ask_member().await.ok()?).ok()
+    }
+
+    /// Returns what that document says about the disk of the server.
     pub async fn running_member(&self) -> anyhow::Result<RunningMember> {
-        let report = AdminPort { url: "/v1".to_owned(), ..self.clone() }.ask("member").await?;
-        RunningMember::of_report(&self.host, report).with_context(|| {
+        RunningMember::of_report(&self.host, self.ask_member().await?).with_context(|| {
             format!("{} does not report its disk: stop it, and name its configuration file", self.host)
         })
+    }
+
+    async fn ask_member(&self) -> anyhow::Result<Value> {
+        AdminPort { url: "/v1".to_owned(), ..self.clone() }.ask("member").await
+    }
+
+    /// Returns the admin port of another server, with the settings of this one.
+    pub fn of_peer(&self, address: &Address) -> AdminPort {
+        AdminPort { host: address.to_string(), ..self.clone() }
+    }
+
+    /// Sends a POST request that changes nothing. It passes if the server accepts it, or only objects to its form, as
+    /// `is_form_error` decides by the status and the error. The credential is checked before the form.
+    pub async fn check(&self, name: &str, is_form_error: fn(StatusCode, &str) -> bool) -> anyhow::Result<()> {
+        let command = name.split('?').next().unwrap_or_default();
+        let check = async {
+            let reply = self.send_authorized(self.request(Method::POST, name).body(Bytes::new())?).await?;
+            let status = reply.head.status;
+            match result_of(command, reply).await {
+                Err(error) if !is_form_error(status, &error.to_string()) => Err(error),
+                Ok(_) | Err(_) => Ok(()),
+            }
+        };
+        check.await.with_context(|| format!("cannot run {command} on {}", self.host))
     }
 
     /// Runs a command that needs a credential.
@@ -207,10 +237,16 @@ impl AdminPort {
                 return Ok(reply);
             }
 
-            let prompt = prompt.take().context(
-                "all permissions on / are required: use --auth-file with a file that contains digest USER:PASSWORD, or \
-                 Bearer TOKEN with the admin token",
-            )?;
+            let Some(prompt) = prompt.take() else {
+                // Only this refusal has another remedy than a credential.
+                let error =
+                    json_of(reply).await.ok().and_then(|fields| Some(fields["error"].as_str()?.to_owned()));
+                ensure!(error.as_deref() != Some(OPEN_ROOT), OPEN_ROOT);
+                bail!(
+                    "all permissions on / are required: use --auth-file with a file that contains digest USER:PASSWORD, or \
+                     Bearer TOKEN with the admin token"
+                );
+            };
             credential = prompt(&self.host)?;
         }
     }
@@ -221,7 +257,8 @@ impl AdminPort {
         let stream = timeout(CONNECT_WAIT, self.transport.connect(&self.host)).await;
         let stream = stream.context("connection timed out")??;
 
-        timeout(wait, http::send(stream, request)).await.context("response timed out")?.context("no response")
+        let reply = timeout(wait, http::send(stream, request)).await.context("response timed out")?;
+        reply.context("no response; is this the admin port, by default 8080, and not the client port?")
     }
 }
 

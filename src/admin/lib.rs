@@ -21,6 +21,8 @@ pub mod environment;
 pub mod http;
 #[cfg(feature = "files")]
 pub mod member_disk;
+#[cfg(feature = "tools")]
+pub mod peers;
 pub mod promote;
 pub mod recovery;
 pub mod report;

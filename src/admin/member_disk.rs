@@ -11,12 +11,14 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_base::{Branch, DiskCondition, EnsembleConfig, Epoch, Origin, Recovered, SourceRecord, Zxid};
+use quorate_base::{
+    Branch, DiskCondition, EnsembleConfig, Epoch, HistoryId, Origin, Recovered, SourceRecord, Zxid,
+};
 use quorate_core::replica::Settings;
 use quorate_core::replica::membership::{EffectiveMembership, MembershipSource};
 use quorate_core::tree::Tree;
 use quorate_storage::inspect::read_remains;
-use quorate_storage::restore::{BackupInfo, Restored, restore};
+use quorate_storage::restore::{BackupInfo, Restored, preview, restore};
 use quorate_storage::{Disk, Error, Layout, OnDamage, Options, lock_dirs, source_record, stopped};
 use quorate_zab::{Reconfig, Standing};
 
@@ -62,6 +64,17 @@ pub struct ReadFiles {
     has_source: bool,
     /// The time of the recovery, in seconds since 1970.
     now_seconds: i64,
+}
+
+impl RestoreOptions {
+    /// Ends the sessions of a backup's tree if that is wanted, and describes the result. Doing so twice changes nothing.
+    fn apply(self, tree: &mut Tree, last: Zxid) -> BackupInfo {
+        let RestoreOptions { epoch, epoch_min, end_sessions } = self;
+        if end_sessions {
+            tree.end_sessions(last);
+        }
+        BackupInfo { digest: tree.image().digest(), last, epoch, epoch_min, origin: Origin::Restore }
+    }
 }
 
 impl StartMembership {
@@ -127,6 +140,7 @@ impl MemberDisk {
             place: self.layout.data_dir.display().to_string(),
             condition,
             has_leader: false,
+            is_standby: self.is_standby(),
             epoch: epochs.current,
             last: tree.zxid(),
             time: tree.last_txn_ms().map(compact),
@@ -146,6 +160,7 @@ impl MemberDisk {
             damage: damage.map(|damage| damage.to_string()).into_iter().chain(lost).collect(),
             config_file: config_file.to_owned(),
             missing_lines: lines.into_iter().filter(|(is_set, _)| !is_set).map(|(_, line)| line).collect(),
+            lacks_super: false,
             files: ReadFiles {
                 member: self.clone(),
                 membership,
@@ -182,17 +197,23 @@ impl MemberDisk {
 
     /// Replaces the history with the tree of a backup, whose last txn is `last`.
     pub fn restore(&self, tree: &mut Tree, last: Zxid, options: RestoreOptions) -> Result<Restored, Error> {
-        let RestoreOptions { epoch, epoch_min, end_sessions } = options;
-        if end_sessions {
-            tree.end_sessions(last);
-        }
+        let copy = options.apply(tree, last);
         let image = tree.image();
-        let copy = BackupInfo { digest: image.digest(), last, epoch, epoch_min, origin: Origin::Restore };
         restore(Arc::clone(&self.disk), &self.layout, copy, |out| image.write_body(out))
     }
 
+    /// Returns the first zxid and the history that [`MemberDisk::restore`] would begin. Changes no file.
+    pub fn preview_restore(
+        &self,
+        tree: &mut Tree,
+        last: Zxid,
+        options: RestoreOptions,
+    ) -> Result<(Zxid, HistoryId), Error> {
+        preview(&*self.disk, &self.layout, options.apply(tree, last))
+    }
+
     /// Returns whether the server has followed a source, and is not known to have left it.
-    fn is_standby(&self) -> bool {
+    pub fn is_standby(&self) -> bool {
         !matches!(source_record(&*self.disk, &self.layout), Ok(None | Some(SourceRecord::Left(_))))
     }
 }

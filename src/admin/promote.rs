@@ -1,7 +1,8 @@
 //! The promotion, which makes the standbys of an ensemble, their source, an ensemble of their own.
 //!
 //! Invariants:
-//! * no standby is promoted unless every check succeeds;
+//! * no standby is promoted unless every check succeeds, and a dry run has all of them;
+//! * the way is chosen once: a failed exchange never becomes a promotion by leaving, which cannot be undone;
 //! * one txn in the history of the source decides, so the procedure may fail at any time: either all standbys go on serving the
 //!   source's data, or all of them become members of the new ensemble.
 //!
@@ -18,6 +19,7 @@ use quorate_base::{Millis, Zxid};
 use quorate_zab::PromotionStep;
 
 use self::evidence::Evidence;
+use self::exchange::no_exchange;
 use self::network::{Network, StandbyPort};
 use crate::environment::{Clock, Console};
 use crate::report::{StandbyPhase, StandbyReport};
@@ -27,13 +29,20 @@ use crate::status::server_info::Role;
 const WAIT: Millis = Millis(60_000);
 /// Interval of the queries meanwhile.
 const INTERVAL: Millis = Millis(50);
+/// How long the other standbys may take to receive the txn that has promoted one of them.
+const PROMOTION_SPREAD: Millis = Millis(5_000);
+/// How long a session may take to reconnect or to end before it counts as left at the source, and the interval of that check.
+const SESSION_WAIT: Millis = Millis(2_000);
+const SESSION_INTERVAL: Millis = Millis(250);
+
+const STOP_SOURCE: &str = "once no client uses the followed ensemble, stop it for good";
 
 /// The choices of the administrator. `quorate promote` has a flag for each but `id`.
 #[derive(Clone, Debug, Default)]
 pub struct PromotionOptions {
     /// Letters and digits that no client can guess: a txn with them promotes the standbys.
     pub id: String,
-    /// Show the evidence and the way of the promotion, and promote nothing.
+    /// Show the evidence and run every check, but promote nothing.
     pub dry_run: bool,
     /// Leave the source without a reconfig, even if it allows one.
     pub no_reconfig: bool,
@@ -64,24 +73,60 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
             return self.force().await;
         }
 
-        let evidence = self.show_evidence(self.standbys().await?).await?;
-        if evidence.standbys.iter().any(|standby| standby.phase == StandbyPhase::Promoted) {
+        let evidence = self.settled_evidence().await?;
+        self.console.print(&evidence.to_string())?;
+        if evidence.is_decided() {
             // An earlier run was interrupted after the deciding txn.
             self.console.print("the standbys are promoted already")?;
-            return self.finish(self.clock.now(), &evidence).await;
+            return if self.options.dry_run { Ok(()) } else { self.finish(None, &evidence).await };
         }
 
+        // Any quorum of the first election has one of the others, which have later txns.
+        for left in evidence.promoted() {
+            self.console.print(&format!(
+                "standby {} has left the followed ensemble alone, and serves nobody until the others are promoted",
+                left.id
+            ))?;
+        }
         evidence.check_standbys()?;
         if self.options.stops_source && !self.options.abandon_clients {
             evidence.check_clients()?;
         }
         self.wait_for(evidence.last_zxid()).await?;
 
-        if let Err(reason) = self.exchange(&evidence).await? {
-            self.console.print(&format!("no exchange of members: {reason}"))?;
-            self.leave(&evidence).await?;
+        match self.check_exchange(&evidence).await? {
+            Ok(()) => self.exchange(&evidence).await,
+            Err(reason) if self.wants_exchange() => Err(no_exchange(&reason)),
+            Err(reason) => {
+                self.console.print(&format!("no exchange of members: {reason}"))?;
+                self.leave(&evidence).await
+            }
         }
-        Ok(())
+    }
+
+    fn wants_exchange(&self) -> bool {
+        self.network.has_source_user() && !self.options.no_reconfig
+    }
+
+    /// Collects the evidence once it is no longer about to change: after the txn of an earlier run has reached all standbys, and
+    /// after short-lived sessions have ended.
+    async fn settled_evidence(&self) -> anyhow::Result<Evidence> {
+        let needs_clients =
+            !self.options.abandon_clients && (self.options.stops_source || !self.wants_exchange());
+        let started = self.clock.now();
+        loop {
+            let evidence = Evidence::collect(self.standbys().await?, self.network).await;
+            let wait = match evidence.promoted().next() {
+                _ if evidence.is_decided() => Millis(0),
+                Some(_) => PROMOTION_SPREAD,
+                None if needs_clients && evidence.check_clients().is_err() => SESSION_WAIT,
+                None => Millis(0),
+            };
+            if self.elapsed(started) >= wait {
+                return Ok(evidence);
+            }
+            self.clock.wait(SESSION_INTERVAL).await;
+        }
     }
 
     /// Promotes the standbys by a txn in the history of the source, after which they elect a leader of their own.
@@ -89,21 +134,24 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
         if !self.options.abandon_clients {
             evidence.check_clients()?;
         }
+        let id = &self.options.id;
+        let (port, standby) = self.following(evidence).next().expect("a majority still follows");
+        self.check_all(evidence, &PromotionStep::Announce(id.clone())).await?;
+        self.network.check_promotion(port, standby).await?;
         if self.options.dry_run {
             let ready = "ready: the standbys would leave the followed ensemble, and keep their connections";
             return self.console.print(ready);
         }
 
         // An earlier attempt at an exchange may have been interrupted.
-        self.send_to_all(&PromotionStep::Follow).await?;
+        self.send_to_all(evidence, &PromotionStep::Follow).await?;
         self.wait_for(evidence.last_zxid()).await?;
 
         // Every standby must know the id before the txn exists, or it would pass over that txn and stay behind.
-        let id = &self.options.id;
-        self.send_to_all(&PromotionStep::Announce(id.clone())).await?;
+        self.send_to_all(evidence, &PromotionStep::Announce(id.clone())).await?;
         let started = self.clock.now();
-        self.network.write_promotion(&self.ports[0], &evidence.standbys[0], id).await?;
-        self.finish(started, evidence).await
+        self.network.write_promotion(port, standby, id).await?;
+        self.finish(Some(started), evidence).await
     }
 
     /// Promotes the reachable standbys, which must be a majority, without their source.
@@ -118,34 +166,34 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
         ensure!(!reachable.is_empty(), "no standby is reachable");
 
         let standbys = reachable.iter().map(|(standby, _)| standby.clone()).collect();
-        let evidence = self.show_evidence(standbys).await?;
+        let evidence = Evidence::collect(standbys, self.network).await;
+        self.console.print(&evidence.to_string())?;
+        if evidence.promoted().count() == reachable.len() && evidence.is_decided() {
+            self.console.print("the standbys are promoted already")?;
+            return if self.options.dry_run { Ok(()) } else { self.finish(None, &evidence).await };
+        }
         evidence.check_force()?;
-        self.console.print(&evidence.losses())?;
-        if self.options.dry_run {
-            return Ok(());
+        if !self.options.abandon_clients {
+            evidence.check_source_is_lost()?;
         }
 
         // The standby with the most txns is first, so that every quorum of the first election includes it. Those
         // without a whole disk have no vote, and join once they hear of the promotion.
         reachable.retain(|(standby, _)| standby.phase != StandbyPhase::Promoted && standby.has_whole_disk());
         reachable.sort_by_key(|(standby, _)| std::cmp::Reverse(standby.last_zxid));
+        for (_, port) in &reachable {
+            unless_promoted(*port, port.check(&PromotionStep::Force).await).await?;
+        }
+        self.console.print(&evidence.losses())?;
+        if self.options.dry_run {
+            return self.console.print("ready: the standbys would be promoted without the followed ensemble");
+        }
+
         let started = self.clock.now();
         for (_, port) in reachable {
-            // A standby promotes itself as soon as it finds that the others have a leader.
-            if let Err(error) = port.send(&PromotionStep::Force).await
-                && port.report().await?.phase != StandbyPhase::Promoted
-            {
-                return Err(error);
-            }
+            unless_promoted(port, port.send(&PromotionStep::Force).await).await?;
         }
-        self.finish(started, &evidence).await
-    }
-
-    /// Queries the source of these standbys, and prints the state of both sides.
-    async fn show_evidence(&self, standbys: Vec<StandbyReport>) -> anyhow::Result<Evidence> {
-        let evidence = Evidence::collect(standbys, self.network).await;
-        self.console.print(&evidence.to_string())?;
-        Ok(evidence)
+        self.finish(Some(started), &evidence).await
     }
 
     async fn standbys(&self) -> anyhow::Result<Vec<StandbyReport>> {
@@ -156,19 +204,39 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
         Ok(standbys)
     }
 
-    async fn send_to_all(&self, step: &PromotionStep) -> anyhow::Result<()> {
-        for port in self.ports {
+    /// Returns the standbys that have not left the source. The evidence has a report for each port.
+    fn following<'e>(
+        &'e self,
+        evidence: &'e Evidence,
+    ) -> impl Iterator<Item = (&'e N::Port, &'e StandbyReport)> {
+        self.ports
+            .iter()
+            .zip(&evidence.standbys)
+            .filter(|(_, standby)| standby.phase != StandbyPhase::Promoted)
+    }
+
+    async fn check_all(&self, evidence: &Evidence, step: &PromotionStep) -> anyhow::Result<()> {
+        for (port, _) in self.following(evidence) {
+            port.check(step).await?;
+        }
+        Ok(())
+    }
+
+    async fn send_to_all(&self, evidence: &Evidence, step: &PromotionStep) -> anyhow::Result<()> {
+        for (port, _) in self.following(evidence) {
             port.send(step).await?;
         }
         Ok(())
     }
 
-    /// Waits until every standby serves, and has the txns up to this one.
+    /// Waits until every standby that has not left serves, and has the txns up to this one.
     async fn wait_for(&self, last: Zxid) -> anyhow::Result<()> {
         let started = self.clock.now();
         loop {
             let standbys = self.standbys().await?;
-            let is_behind = |standby: &&StandbyReport| !standby.is_serving || standby.last_zxid < last.0;
+            let is_behind = |standby: &&StandbyReport| {
+                standby.phase != StandbyPhase::Promoted && (!standby.is_serving || standby.last_zxid < last.0)
+            };
             let Some(behind) = standbys.iter().find(is_behind) else { return Ok(()) };
 
             let (id, zxid) = (behind.id, Zxid(behind.last_zxid));
@@ -180,25 +248,27 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
         }
     }
 
-    /// Waits until a majority serves the new ensemble, and prints how to stop the source.
-    async fn finish(&self, started: Millis, evidence: &Evidence) -> anyhow::Result<()> {
+    /// Waits until a majority serves the new ensemble, and prints how to stop the source. `decided` is the time of the deciding
+    /// step; `None` if an earlier run has taken it.
+    async fn finish(&self, decided: Option<Millis>, evidence: &Evidence) -> anyhow::Result<()> {
+        let started = decided.unwrap_or(self.clock.now());
         while !self.has_leader(evidence).await {
             ensure!(
                 self.elapsed(started) <= WAIT,
-                "the new ensemble has no leader yet; see the logs of its servers. If they still follow, run this command again"
+                "the new ensemble has no leader yet; see `quorate status`. If its servers still follow, run this command again"
             );
             self.clock.wait(INTERVAL).await;
         }
         let seconds = self.elapsed(started).as_duration().as_secs_f64();
-        self.console.print(&format!("promoted: the new ensemble serves after {seconds:.1} s"))?;
+        let after = decided.map(|_| format!(" after {seconds:.1} s")).unwrap_or_default();
+        self.console.print(&format!("promoted: the new ensemble serves{after}"))?;
 
-        if self.options.stops_source {
-            return Ok(());
+        match (&self.options.stop_command, evidence.stop_steps()) {
+            _ if self.options.stops_source => Ok(()),
+            (Some(command), _) => self.console.print(&format!("{STOP_SOURCE}:\n\n  {command}")),
+            (None, Some(steps)) => self.console.print(&format!("{STOP_SOURCE}. {steps}")),
+            (None, None) => Ok(()),
         }
-        let command = self.options.stop_command.clone().unwrap_or_else(|| evidence.stop_command());
-        self.console.print(&format!(
-            "once no client uses the followed ensemble, stop it, and keep it stopped:\n\n  {command}"
-        ))
     }
 
     /// Returns whether one of the servers leads, and a majority of them serves.
@@ -208,7 +278,7 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
             match port.role().await {
                 Some(Role::Leader | Role::Standalone) => leaders += 1,
                 Some(Role::Follower) => followers += 1,
-                Some(Role::Observer | Role::ReadOnly | Role::Looking) | None => {}
+                Some(Role::Observer | Role::Standby | Role::ReadOnly | Role::Looking) | None => {}
             }
         }
         leaders > 0 && leaders + followers > evidence.standbys[0].future_voters.len() / 2
@@ -216,6 +286,14 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
 
     fn elapsed(&self, started: Millis) -> Millis {
         self.clock.now().since(started)
+    }
+}
+
+/// Ignores the refusal of a standby that has promoted itself, as it does once the others have a leader.
+async fn unless_promoted(port: &impl StandbyPort, outcome: anyhow::Result<()>) -> anyhow::Result<()> {
+    match outcome {
+        Err(error) if port.report().await?.phase != StandbyPhase::Promoted => Err(error),
+        Ok(()) | Err(_) => Ok(()),
     }
 }
 

@@ -15,14 +15,15 @@ use std::fmt;
 use quorate_base::recovery::best_remains;
 use quorate_base::{DiskCondition, DiskSummary, EnsembleConfig, Epoch, MemberRole, ServerId, Zxid};
 
+use crate::status::table::condition_name;
 use crate::table;
 
-/// What a recovery may do.
+/// What a recovery or a restore may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Only show the disks.
+    /// Show the disks and run every check, but change nothing.
     DryRun,
-    Recover,
+    Apply,
 }
 
 /// What one disk holds.
@@ -34,6 +35,8 @@ pub struct DiskEvidence {
     pub condition: DiskCondition,
     /// Whether its server runs and has a leader.
     pub has_leader: bool,
+    /// Whether its server follows another ensemble.
+    pub is_standby: bool,
     /// The last epoch whose history it has.
     pub epoch: Epoch,
     /// The last txn in its log.
@@ -95,20 +98,11 @@ impl DiskEvidence {
 pub fn describe(disks: &[DiskEvidence]) -> String {
     let head = ["SERVER", "DISK", "STATE", "EPOCH", "LAST ZXID", "WRITTEN"].map(str::to_owned);
     let row = |disk: &DiskEvidence| {
-        let state = match disk.condition {
-            DiskCondition::Whole => "complete",
-            DiskCondition::Empty => "empty",
-            DiskCondition::Restored | DiskCondition::Incomplete => "being filled",
-            DiskCondition::LogLost => "log lost",
-            DiskCondition::Damaged => "damaged",
-            DiskCondition::WrongTree => "wrong tree",
-            DiskCondition::Foreign { .. } => "other history",
-        };
         let time = disk.time.clone().unwrap_or("unknown".to_owned());
         [
             disk.id.to_string(),
             disk.place.clone(),
-            state.to_owned(),
+            condition_name(disk.condition).to_owned(),
             disk.epoch.to_string(),
             disk.last.to_string(),
             time,
@@ -131,10 +125,15 @@ pub fn choose(disks: &[DiskEvidence]) -> Result<&DiskEvidence, String> {
     let best = best.ok_or("no disk with data is left: restore a backup")?;
     let complete = disks.iter().filter(|disk| disk.condition.is_whole()).map(|disk| disk.id).collect();
     if !best.members.members.is_empty() && best.memberships().all(|members| members.is_quorum(&complete)) {
-        return Err(
-            "these disks are a quorum: their servers elect a leader once they run and reach each other"
-                .to_owned(),
-        );
+        let reason = match best.is_standby {
+            true => {
+                "these disks are a majority of the standbys: start them, and run `quorate promote --force`"
+            }
+            false => {
+                "these disks are a quorum: their servers elect a leader once they run and reach each other"
+            }
+        };
+        return Err(reason.to_owned());
     }
     Ok(best)
 }
@@ -195,6 +194,7 @@ mod tests {
             place: format!("zk{id}"),
             condition: DiskCondition::Whole,
             has_leader: false,
+            is_standby: false,
             epoch: Epoch(epoch),
             last: Zxid(last),
             time: None,
@@ -219,6 +219,10 @@ mod tests {
         for (disks, reason) in [
             (vec![follower], "has a leader"),
             (vec![disk(3, 1, 1, 5), disk(3, 2, 1, 4)], "are a quorum"),
+            (
+                vec![DiskEvidence { is_standby: true, ..disk(3, 1, 1, 5) }, disk(3, 2, 1, 4)],
+                "promote --force",
+            ),
             (vec![disk(3, 1, 1, 5), disk(3, 1, 1, 4)], "two disks"),
             (vec![disk(3, 1, 0, 0)], "restore a backup"),
             (vec![], "restore a backup"),

@@ -9,6 +9,24 @@ use std::collections::BTreeSet;
 
 use quorate_base::{EnsembleConfig, Zxid};
 use serde::{Deserialize, Serialize, Serializer};
+use serde_json::json;
+
+/// The four-letter word with which a Quorate server sends its [`MemberDocument`] on the client port.
+pub const MEMBER_WORD: &str = "memb";
+/// The error of the command `restore` if only the body of the request is missing.
+pub const EMPTY_RESTORE: &str = "the request body must be a snapshot file";
+/// The error of a command for a user whose entry in the ACL of `/` proves nothing.
+pub const OPEN_ROOT: &str = "users in the ACL of / do not count while any client may change that ACL: remove the permission `a` \
+                             from world:anyone and from addresses, and skipACL from zoo.cfg. Or use super, or the admin token";
+/// Why a standalone server cannot be followed, with the remedy.
+pub const STANDALONE_SOURCE: &str = "cannot follow a standalone server: it has no quorum port. Restart it as an ensemble of one: \
+                                     add standaloneEnabled=false and server.1=HOST:2888:3888 to its zoo.cfg, and write 1 into \
+                                     `myid` in its dataDir";
+/// The start of the reason of a standby that would serve clients which its source refuses.
+pub const WEAKER_AUTH: &str = "weaker authentication than the source";
+/// Why a standby is not restored, with the remedies.
+pub const STANDBY_RESTORE: &str = "a standby has the data of the ensemble that it follows: restore that one. Or promote the \
+                                   standbys first, with `quorate promote --force` if it is lost";
 
 /// The document of `GET /v1/member`: the state of one member, and its view of the others.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -27,6 +45,8 @@ pub struct MemberDocument {
     pub serving: bool,
     /// Why it does not serve, with the remedy; `None` if it only waits for an election or a synchronization.
     pub waiting: Option<String>,
+    /// Why it accepts no clients, as `/readyz` says it; `None` if it does, and from an older server.
+    pub reason: Option<String>,
     /// `None` if the history on its disk has no id.
     pub history: Option<HistoryReport>,
     pub draining: bool,
@@ -55,6 +75,10 @@ pub struct MemberDocument {
     /// `None` unless the server follows another ensemble, or has followed one.
     #[serde(serialize_with = "serialize_source")]
     pub source: Option<SourceReport>,
+    /// `None` unless the server still follows that ensemble, and from an older server.
+    pub standby: Option<StandbyMembership>,
+    /// `None` if it has no admin port, and from an older server.
+    pub admin_port: Option<u16>,
     pub pending_syncs: usize,
     pub connections: u64,
     pub version: String,
@@ -79,6 +103,16 @@ pub struct SyncedServer {
     pub role: String,
     /// Number of the leader's txns that it lacks.
     pub lag: u64,
+}
+
+/// The two ensembles of a standby.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct StandbyMembership {
+    /// The `server.N` lines of the standbys.
+    pub content: String,
+    /// The client ports of their source.
+    pub source_clients: Vec<String>,
 }
 
 /// The identity of the history on a disk.
@@ -176,6 +210,12 @@ pub struct SourceReport {
     /// After the promotion: the number of client connections there.
     #[serde(skip_serializing)]
     pub clients: Option<u64>,
+    /// After the promotion: its servers that lead an ensemble of their own.
+    #[serde(skip_serializing)]
+    pub leaders: Vec<String>,
+    /// After the promotion: its servers that run, but do not report their connections.
+    #[serde(skip_serializing)]
+    pub uncounted: Vec<String>,
 }
 
 /// The reply to the command `standby`.
@@ -203,6 +243,11 @@ pub struct StandbyReport {
     pub source_clients: Vec<String>,
     /// Whether it has `skipACL=yes`.
     pub skips_acls: bool,
+    /// Whether it refuses anonymous clients, and accepts those with any user of the scheme `digest`.
+    #[serde(default)]
+    pub requires_digest: bool,
+    /// Why it does not serve, with the remedy; `None` if it does, and from an older server.
+    pub reason: Option<String>,
     /// Why its settings allow no exchange of members; `None` if they do.
     pub no_exchange: Option<String>,
     /// Its settings that differ from those of the source.
@@ -235,6 +280,21 @@ pub enum RestoreReport {
 }
 
 impl MemberDocument {
+    /// Returns whether the server follows another ensemble.
+    pub fn is_standby(&self) -> bool {
+        self.source.as_ref().is_some_and(|source| source.clients.is_none())
+    }
+
+    /// Returns the membership of the server's own ensemble, which for a standby is not that of its source. An older standby
+    /// reports none. An error names the key.
+    pub fn own_members(&self) -> Result<EnsembleConfig, String> {
+        if !self.is_standby() {
+            return self.members();
+        }
+        let content = self.standby.as_ref().map_or("", |standby| &standby.content);
+        EnsembleConfig::parse(content).map_err(|error| format!("standby.content: {error}"))
+    }
+
     /// Returns the committed membership with its version. An error names the key.
     pub fn members(&self) -> Result<EnsembleConfig, String> {
         let members = EnsembleConfig::parse(&self.config.content)
@@ -272,18 +332,20 @@ pub fn parse_zxid(key: &str, text: &str) -> Result<Zxid, String> {
     Ok(Zxid(number.cast_signed()))
 }
 
-/// Writes `clients` alone after the promotion, when the other fields have no meaning, and all others before it.
+/// Writes only the fields that have a meaning: some do only after the promotion, and the others only before it.
 fn serialize_source<S: Serializer>(source: &Option<SourceReport>, serializer: S) -> Result<S::Ok, S::Error> {
-    match source.as_ref().and_then(|source| source.clients) {
-        Some(clients) => serializer.collect_map([("clients", clients)]),
-        None => source.serialize(serializer),
+    match source {
+        Some(SourceReport { clients: Some(clients), leaders, uncounted, .. }) => {
+            json!({"clients": clients, "leaders": leaders, "uncounted": uncounted}).serialize(serializer)
+        }
+        Some(_) | None => source.serialize(serializer),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use serde::de::DeserializeOwned;
-    use serde_json::{Value, json};
+    use serde_json::Value;
 
     use super::*;
 
@@ -302,7 +364,8 @@ mod tests {
         "certificates": [{"ports": "members", "accepts": "Both", "connectsWithTls": true, "fingerprint": "ab",
             "trusted": ["cd"], "daysLeft": -3, "refusedFiles": null}],
         "source": {"isConnected": true, "lag": 2, "ageSeconds": null, "differences": [], "errors": ["no route"]},
-        "waiting": null, "history": null,
+        "waiting": null, "reason": null, "history": null, "adminPort": 8080,
+        "standby": {"content": "server.100=b:2888:3888", "sourceClients": ["a:2181"]},
         "pendingSyncs": 0, "connections": 118, "version": "0.2.0", "uptimeSeconds": 77}"#;
 
     fn assert_round_trip<T: Serialize + DeserializeOwned>(json: &Value) {
@@ -314,7 +377,7 @@ mod tests {
         let mut json: Value = serde_json::from_str(MEMBER).unwrap();
         assert_round_trip::<MemberDocument>(&json);
 
-        for source in [json!({"clients": 0}), Value::Null] {
+        for source in [json!({"clients": 0, "leaders": ["a:2181"], "uncounted": []}), Value::Null] {
             json["source"] = source;
             assert_round_trip::<MemberDocument>(&json);
         }
@@ -326,6 +389,7 @@ mod tests {
             "id": 100, "phase": "joined", "is_connected": true, "is_serving": false, "last_zxid": 5, "last_proposed": 6,
             "age_ms": null, "future_members": ["server.100=a:2888:3888"], "future_voters": [100], "client_port": 2181,
             "secure_client_port": null, "source_clients": ["b:2181"], "skips_acls": false, "no_exchange": null,
+            "requires_digest": false, "reason": null,
             "differences": [], "is_whole": true, "sessions_here": [-1, 7], "sessions_elsewhere": [],
         }));
     }

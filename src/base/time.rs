@@ -45,6 +45,11 @@ impl LogThrottle {
         LogThrottle { interval: every, due: AtomicU64::new(0), suppressed: AtomicU64::new(0) }
     }
 
+    /// Returns whether an event at this time would be logged.
+    pub fn is_due(&self, now: Millis) -> bool {
+        now.0 >= self.due.load(Relaxed)
+    }
+
     /// Records an event. If it should be logged, returns the number of suppressed events since the last line.
     #[inline]
     pub fn record(&self, now: Millis) -> Option<u64> {

@@ -1,4 +1,4 @@
-//! Command lines in the form of other programs: kubectl's plugin and zkCli.
+//! Command lines in the form of other programs: kubectl's plugin, zkCli, and words that most programs have.
 //!
 //! In: the arguments of the process. Out: the arguments as this program defines them.
 //!
@@ -17,7 +17,22 @@ pub fn own_form(args: Vec<OsString>) -> Vec<OsString> {
     // `quorate shell` may be a server.
     #[cfg(feature = "operator")]
     let args = super::kubernetes::insert_plugin_subcommand(args);
-    shell::translate_zkcli_options(args)
+    shell::translate_zkcli_options(expand_alias(args))
+}
+
+fn expand_alias(mut args: Vec<OsString>) -> Vec<OsString> {
+    match args.get(1).and_then(|command| command.to_str()) {
+        Some("help") => {
+            args.remove(1);
+            args = expand_alias(args);
+            args.push("--help".into());
+        }
+        Some("version") => args[1] = "--version".into(),
+        Some("backup") => drop(args.splice(1..2, ["snapshot".into(), "save".into()])),
+        Some("restore") => args.insert(1, "snapshot".into()),
+        Some(_) | None => {}
+    }
+    args
 }
 
 #[cfg(test)]
@@ -31,6 +46,13 @@ mod tests {
     #[test]
     fn the_shell_takes_a_server_before_its_command() {
         assert_eq!(adopted("quorate shell main ls /"), ["shell", "--server", "main", "ls", "/"]);
+    }
+
+    #[test]
+    fn usual_words_are_aliases() {
+        assert_eq!(adopted("quorate version"), ["--version"]);
+        assert_eq!(adopted("quorate help restore"), ["snapshot", "restore", "--help"]);
+        assert_eq!(adopted("quorate backup tree.gz"), ["snapshot", "save", "tree.gz"]);
     }
 
     #[cfg(feature = "operator")]

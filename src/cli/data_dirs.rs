@@ -11,17 +11,17 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail, ensure};
 use serde_json::json;
 
 use super::output::{StdoutError, Terminal, report_failure, say};
-use quorate_admin::backup::stopped_server::{DataDirs, find};
-use quorate_base::{EnsembleConfig, ServerId, properties};
+use super::stopped_server::{StoppedServer, is_same_dir};
+use quorate_admin::backup::stopped_server::{DataDirs, find, find_below};
+use quorate_base::{ServerId, properties};
 use quorate_server::Failure;
 use quorate_server::config::{ConfigError, HostInputs, RawConfig, check};
 use quorate_storage::offline::{ExistingData, initialize, purge};
-use quorate_storage::stopped::stored_membership;
-use quorate_storage::{Error, FileSystem, Layout, OnDamage, Options};
+use quorate_storage::{Error, FileSystem, LOCK_FILE, Layout, Options};
 
 /// Returns the given directory; by default the one with this name in the user's data directory, which is `quorate` in
 /// `$XDG_DATA_HOME`, else in `~/.local/share`.
@@ -112,27 +112,41 @@ impl DataDirArgs {
         Ok(self)
     }
 
+    /// Returns the arguments that name the configuration of the server whose `--data-dir` this is, if that is known. Refuses
+    /// a directory that is not a `dataDir`, but close to one.
+    pub fn with_config(&self) -> anyhow::Result<DataDirArgs> {
+        let Some(data) = &self.data_dir else { return Ok(self.clone()) };
+        let named = data.display();
+        if let Some((server, file)) = StoppedServer::of_dir(data) {
+            let Layout { data_dir, log_dir, .. } = &server.layout;
+            ensure!(is_same_dir(data, data_dir), "{named} is a dataLogDir: use --config {}", file.display());
+            if self.data_log_dir.as_ref().is_none_or(|log| is_same_dir(log, log_dir)) {
+                return Ok(DataDirArgs { config: Some(file), data_dir: None, data_log_dir: None });
+            }
+        }
+
+        for dir in [data].into_iter().chain(&self.data_log_dir) {
+            let is_inner = dir.canonicalize().is_ok_and(|dir| dir.ends_with("version-2"));
+            let is_used = dir.join(LOCK_FILE).exists() && !dir.join("../").join(LOCK_FILE).exists();
+            ensure!(
+                !is_inner || is_used,
+                "{} is inside a server's directory: name the one above it",
+                dir.display()
+            );
+        }
+        match find_below(data) {
+            Some(below) => bail!("{named} has no data of a server, but {} has: name that", below.display()),
+            None => Ok(self.clone()),
+        }
+    }
+
     pub fn layout(&self) -> Result<Layout, Failure> {
         self.read().map(|(layout, _)| layout)
     }
 
-    /// Returns how a start treats damage, as far as the files show that the server has peers.
-    pub fn on_damage(&self, layout: &Layout) -> OnDamage {
-        let read = |path: &Path| {
-            let text = properties::decode_text(std::fs::read(path).ok()?);
-            RawConfig::parse(&path.display().to_string(), &text).ok()
-        };
-        let config = self.config.as_deref().and_then(read).unwrap_or_default();
-        let dynamic = config.value("dynamicConfigFile").and_then(|path| read(Path::new(path)));
-        let lines =
-            dynamic.as_ref().unwrap_or(&config).settings().filter(|line| line.key.starts_with("server."));
-        let configured = lines.filter(|line| !line.value.contains(":observer")).count();
-
-        let stored = stored_membership(&FileSystem, layout).ok().and_then(|stored| stored.current);
-        let stored = stored.and_then(|(text, _)| EnsembleConfig::parse(&text).ok());
-        let voters = stored.map_or(configured, |members| members.voters().count());
-        let has_source = ["quorate.follow", "quorate.guestOf"].iter().any(|key| config.value(key).is_some());
-        if voters > 1 || has_source { OnDamage::Report } else { OnDamage::Refuse }
+    /// Returns the server with these directories, which are those of [`DataDirArgs::read`].
+    pub(super) fn server(&self, layout: Layout) -> StoppedServer {
+        StoppedServer::new(layout, self.config.as_deref())
     }
 
     /// Returns the data directories, and the options for reading them, from the configuration or by default.

@@ -24,11 +24,13 @@ pub mod output;
 pub mod password;
 pub mod promote;
 pub mod recover;
+mod runtime;
 pub mod shell;
 pub mod sidecar;
 pub mod snapshot;
 pub mod snapshot_diff;
 pub mod status;
+mod stopped_server;
 pub mod transport;
 
 use std::process::ExitCode;
@@ -68,7 +70,7 @@ Examples:
     Sidecar(sidecar::SidecarArgs),
     /// Run commands on any ZooKeeper ensemble, interactively or from a script.
     Shell(shell::ShellArgs),
-    /// Show the members of an ensemble and whether it has a quorum.
+    /// Show the members of an ensemble and whether it is healthy.
     Status(status::StatusArgs),
     /// Measure throughput and latency of an ensemble.
     Bench(bench::BenchArgs),

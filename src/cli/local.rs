@@ -238,7 +238,7 @@ fn zoo_cfg(member: &Member, members: &[Member], data: &Path, keys: Option<&Local
         "# Written by quorate local at each start.\n\
          tickTime=2000\ninitLimit=10\nsyncLimit=5\ndataDir={}\nstandaloneEnabled=false\nmaxClientCnxns=0\n\
          autopurge.purgeInterval=1\n4lw.commands.whitelist=*\n\
-         admin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\n\
+         admin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\nadmin.rateLimiterIntervalInMS=0\n\
          metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider\n\
          metricsProvider.httpHost=127.0.0.1\nmetricsProvider.httpPort={metrics}\n",
         escape(data)

@@ -18,15 +18,16 @@ use serde_json::{Value, json};
 use super::data_dirs::{DataDirArgs, OutputFormat, check_files};
 use super::log_repair::{CutArgs, FixArgs, cut, fix};
 use super::output::{StdoutError, report_failure, say};
+use super::stopped_server::StoppedServer;
 use quorate_admin::date::text as date;
 use quorate_admin::snapshot::replay;
 use quorate_base::Zxid;
 use quorate_core::proto::Acl;
 use quorate_core::tree::{CreateKind, DeleteReason, SetDataReason, Tree, Txn, TxnBody};
-use quorate_storage::FileSystem;
 use quorate_storage::inspect::{
     LogSummary, LoggedTxn, RecoveryPreview, check_log, preview_recovery, read_log,
 };
+use quorate_storage::{FileSystem, OnDamage};
 
 /// The exit status for damaged files, as in a server.
 const DAMAGED: u8 = 22;
@@ -58,8 +59,8 @@ Examples:
     /// Truncate a log, by default in a copy.
     #[command(after_help = "\
 Without --in-place the log is not changed, and the copy is FILE.chopped<zxid> unless --output is given.
-With --in-place the log must be the last one in its directory, no snapshot in the same directory may include removed txns,
-and the server must be stopped. If dataLogDir is a separate directory, check the snapshots in dataDir yourself.
+With --in-place the log must be the last one in its directory, no snapshot may include removed txns, and the server must be
+stopped. A member of an ensemble and a standby need no cut: they get their data from the others when they start.
 
 Examples:
   quorate log cut --after 0x10000001f version-2/log.100000001
@@ -69,8 +70,8 @@ Examples:
     #[command(after_help = "\
 Txns with a wrong checksum are listed; their content is copied as it is, with a new checksum. An unreadable txn is an
 error with file and offset. The log is not changed, and the copy is FILE.fixed unless --output is given.
-A wrong checksum means that data was damaged, and this command cannot tell which data. For a member of an ensemble it is
-better to stop it, move `version-2` out of dataDir and dataLogDir, and start it: it syncs from the others.
+A wrong checksum means that data was damaged, and this command cannot tell which data. A member of an ensemble and a
+standby need no repair: they get their data from the others when they start.
 `quorate log check --data-dir` reports whether the digests of the txns match the tree.
 
 Examples:
@@ -109,13 +110,22 @@ pub fn run(args: &LogArgs) -> anyhow::Result<ExitCode> {
     match &args.command {
         LogCommand::Dump(args) => Ok(dump(args).map_err(StdoutError)?),
         LogCommand::Check(args) if args.files.is_empty() => {
-            let (layout, mut options) = args.directories.read()?;
-            options.damage = args.directories.on_damage(&layout);
-            print_recovery(preview_recovery(&FileSystem, &layout, &options, &Tree::contents())?, args.form)?;
+            // A wrong directory shows in the result, and a check harms none.
+            let directories = args.directories.with_config().unwrap_or_else(|_| args.directories.clone());
+            let (layout, mut options) = directories.read()?;
+            let server = directories.server(layout);
+            options.damage = server.repair_advice().map_or(OnDamage::Refuse, |_| OnDamage::Report);
+
+            let found = preview_recovery(&FileSystem, &server.layout, &options, &Tree::contents());
+            print_recovery(found.map_err(|error| server.with_remedy(error))?, args.form)?;
             Ok(ExitCode::SUCCESS)
         }
         LogCommand::Check(args) => {
-            check_files(&args.files, args.form, |path| check_log(&FileSystem, path, Txn::check), show_summary)
+            let check = |path: &Path| {
+                let checked = check_log(&FileSystem, path, Txn::check);
+                checked.map_err(|error| StoppedServer::of_file(path).with_remedy(error))
+            };
+            check_files(&args.files, args.form, check, show_summary)
         }
         LogCommand::Cut(args) => cut(args),
         LogCommand::Fix(args) => fix(args),

@@ -4,7 +4,8 @@
 //!
 //! Invariants:
 //! * the log itself is changed by `cut --in-place` only;
-//! * txns that are lost are reported, or the command refuses.
+//! * txns that are lost are reported, or the command refuses;
+//! * a server that can get its data from others is advised to do that instead.
 //!
 //! See also: inspecting logs (`log`), changing files (`storage::offline`).
 
@@ -13,11 +14,14 @@ use std::process::ExitCode;
 
 use super::log::zxid;
 use super::output::say;
+use super::stopped_server::{ServerKind, StoppedServer};
 use quorate_base::Zxid;
 use quorate_core::tree::Txn;
+use quorate_server::check::check_writable;
 use quorate_storage::FileSystem;
 use quorate_storage::offline::{
-    TruncateAt, copy_repaired, copy_truncated, plan_truncation, truncate_in_place,
+    TruncateAt, check_truncation, copy_repaired, copy_truncated, plan_truncation, refuse_existing, repair,
+    truncate_in_place,
 };
 
 /// Arguments of `quorate log cut`.
@@ -38,6 +42,9 @@ pub struct CutArgs {
     /// Truncate the log itself.
     #[arg(long)]
     in_place: bool,
+    /// Run every check, but write nothing.
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// Arguments of `quorate log fix`.
@@ -49,6 +56,9 @@ pub struct FixArgs {
     /// File for the copy.
     #[arg(long, short, value_name = "FILE")]
     output: Option<PathBuf>,
+    /// Run every check, but write nothing.
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// Runs `quorate log cut`.
@@ -56,33 +66,87 @@ pub fn cut(args: &CutArgs) -> anyhow::Result<ExitCode> {
     let at = args.after.map_or(TruncateAt::Damage, TruncateAt::After);
     let path = args.file.canonicalize().unwrap_or_else(|_| args.file.clone());
     let cut = plan_truncation(&FileSystem, &path, at)?;
-    let to = if args.in_place {
-        truncate_in_place(&FileSystem, &cut)?;
-        path
-    } else {
-        let suffix = format!(".chopped{:x}", cut.last.unwrap_or(Zxid::ZERO).0);
-        let copy = args.output.clone().unwrap_or_else(|| with_suffix(&path, &suffix));
-        copy_truncated(&FileSystem, &cut, &copy)?;
-        copy
-    };
-    let last = cut.last.map_or("no txn".to_owned(), |zxid| zxid.to_string());
-    say!("{} ends with {last} at offset {}; {} txns removed", to.display(), cut.end, cut.removed_txns)?;
+    let (server, suffix) =
+        (StoppedServer::of_file(&path), format!(".chopped{:x}", cut.last.unwrap_or(Zxid::ZERO).0));
+    let copy = (!args.in_place).then(|| args.output.clone().unwrap_or_else(|| with_suffix(&path, &suffix)));
+
+    match &copy {
+        Some(copy) => check_target(copy)?,
+        None => {
+            check_truncation(&FileSystem, &cut, server.has_config().then_some(&*server.layout.data_dir))?;
+            check_writable(path.parent().unwrap_or(&path))?;
+            let opened = std::fs::File::options().write(true).open(&path);
+            opened.map_err(|error| anyhow::anyhow!("cannot write {}: {error}", path.display()))?;
+        }
+    }
+    if args.at_damage {
+        advise(&server);
+    }
+
+    let (to, last) = (
+        copy.as_ref().unwrap_or(&path).display(),
+        cut.last.map_or("no txn".to_owned(), |zxid| zxid.to_string()),
+    );
+    if args.dry_run {
+        say!("ready: {to} would end with {last} at offset {}, without {} txns", cut.end, cut.removed_txns)?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    match &copy {
+        Some(copy) => copy_truncated(&FileSystem, &cut, copy)?,
+        None => truncate_in_place(&FileSystem, &cut)?,
+    }
+    say!("{to} ends with {last} at offset {}; {} txns removed", cut.end, cut.removed_txns)?;
+
+    match (args.in_place, server.kind()) {
+        (true, ServerKind::Member) => {
+            say!("this member has no vote until a leader has sent it the txns that the others have")?
+        }
+        (true, ServerKind::Standby) => {
+            say!("this standby counts for no promotion until it has followed its source again")?
+        }
+        (_, _) => {}
+    }
     Ok(ExitCode::SUCCESS)
 }
 
 /// Runs `quorate log fix`.
 pub fn fix(args: &FixArgs) -> anyhow::Result<ExitCode> {
     let to = args.output.clone().unwrap_or_else(|| with_suffix(&args.file, ".fixed"));
-    let fixed = copy_repaired(&FileSystem, &args.file, &to, Txn::check)?;
+    check_target(&to)?;
+    let server = StoppedServer::of_file(&args.file);
+    advise(&server);
+
+    let fixed = match args.dry_run {
+        true => repair(&FileSystem, &args.file, Txn::check).map(|(fixed, _)| fixed),
+        false => copy_repaired(&FileSystem, &args.file, &to, Txn::check),
+    };
+    let fixed = fixed.map_err(|error| server.with_remedy(error))?;
+
+    let (fixes, has) = if args.dry_run { ("would fix", "would have") } else { ("fixed", "has") };
     for txn in &fixed.txns {
-        say!("fixed {} at offset {}: {}", txn.zxid, txn.offset, txn.flaw)?;
+        say!("{fixes} {} at offset {}: {}", txn.zxid, txn.offset, txn.flaw)?;
     }
     let (count, all) = (fixed.txns.len(), fixed.txn_count);
-    say!("{} has {all} txns, {count} of them with a corrected checksum", to.display())?;
+    say!("{} {has} {all} txns, {count} of them with a corrected checksum", to.display())?;
     if let Some((end, torn)) = &fixed.torn {
         say!("{}: incomplete write at offset {end}, which a start removes: {torn}", to.display())?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Checks that a copy can be created under this name.
+fn check_target(copy: &Path) -> anyhow::Result<()> {
+    refuse_existing(&FileSystem, copy)?;
+    let dir = copy.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    anyhow::ensure!(dir.is_dir(), "{}: no such directory", dir.display());
+    Ok(check_writable(dir)?)
+}
+
+fn advise(server: &StoppedServer) {
+    server
+        .repair_advice()
+        .iter()
+        .for_each(|advice| eprintln!("quorate: damage needs no repair here: {advice}"));
 }
 
 /// Returns the file's path with a suffix appended.

@@ -8,49 +8,58 @@ use std::time::Instant;
 
 use anyhow::ensure;
 use quorate_admin::environment::Clock;
-use quorate_admin::promote::remote::RemoteNetwork;
+use quorate_admin::promote::remote::{RemoteNetwork, RemoteStandby, with_other_standbys};
 use quorate_admin::promote::{Promotion, PromotionOptions};
+use quorate_admin::transport::Transport;
 use quorate_base::Millis;
 use quorate_server::random_id;
 
 use super::output::Terminal;
-use super::status::block_on;
+use super::runtime::call;
 use super::transport::{AdminPorts, TransportArgs, admin_ports, parse_ports, read_credential};
 
 const NOTES: &str = "\
-If the followed ensemble allows a reconfig, its members are exchanged, and clients that still use it go on. Otherwise all clients
-must have moved to the standbys, where their connections stay open. The command lists the sessions that have not moved.
+With --source-auth-file the members are exchanged, and clients that still use the followed ensemble go on. If that is not
+possible, nothing changes. Without it, the standbys leave that ensemble, unless it allows a reconfig to everybody. Then all
+clients must have moved to the standbys, where their connections stay open. The command lists the sessions that have not moved.
+
+Below, `token` is a copy of the file in quorate.adminTokenFile.
 
 Examples:
-  quorate promote --admin new1:8080,new2:8080,new3:8080 --dry-run      only show the evidence
-  quorate promote --admin new1:8080,new2:8080,new3:8080
-  quorate promote --admin new1:8080,new2:8080,new3:8080 --force        the followed ensemble is lost";
+  quorate promote --admin new1:8080 --auth-file token --dry-run                  only check
+  quorate promote --admin new1:8080 --auth-file token
+  quorate promote --admin new1:8080 --auth-file token --source-auth-file super   exchange the members
+  quorate promote --admin new1:8080 --auth-file token --force                    the followed ensemble is lost";
 
 /// Arguments of `quorate promote`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = NOTES)]
 pub struct PromoteArgs {
-    /// Admin ports of all standbys.
+    /// Admin ports of the standbys. The command looks for those that are not named.
     #[arg(long, value_name = "HOST:PORT,…", value_parser = parse_ports)]
     admin: AdminPorts,
     /// File with the line `digest USER:PASSWORD` of a user with all permissions on /, or `Bearer TOKEN` with the admin token.
     #[arg(long, value_name = "FILE")]
     auth_file: Option<PathBuf>,
-    /// File with the line `digest USER:PASSWORD` of a user of the followed ensemble who may reconfigure it, such as `super`.
+    /// File with the line `digest USER:PASSWORD` of a user of the followed ensemble who may reconfigure it, such as `super`. With
+    /// --no-reconfig, of one who may create nodes in /zookeeper.
     #[arg(long, value_name = "FILE", conflicts_with = "force")]
     source_auth_file: Option<PathBuf>,
-    /// Show the evidence and the way of the promotion, and promote nothing.
+    /// Show the evidence and run every check, but promote nothing.
     #[arg(long)]
     dry_run: bool,
     /// Leave the followed ensemble without a reconfig, even if it allows one.
-    #[arg(long, conflicts_with_all = ["source_auth_file", "force"])]
+    #[arg(long, conflicts_with = "force")]
     no_reconfig: bool,
     /// Promote the standbys although clients use the followed ensemble. What these write from now on is missing in the new one.
     #[arg(long)]
     abandon_clients: bool,
     /// Promote a majority of the standbys without the followed ensemble, which is lost. Its last writes may be missing.
-    #[arg(long, conflicts_with = "abandon_clients")]
+    #[arg(long)]
     force: bool,
+    /// Use TLS on the admin ports only, and trust the certificate authorities in this PEM file.
+    #[arg(long, value_name = "FILE", conflicts_with = "tls_ca")]
+    admin_tls_ca: Option<PathBuf>,
     /// For `kubectl quorate promote`: the command that stops the followed ensemble.
     #[arg(long, hide = true)]
     stop_command: Option<String>,
@@ -70,6 +79,11 @@ pub fn run(args: &PromoteArgs) -> anyhow::Result<ExitCode> {
         "--source-auth-file: expected digest USER:PASSWORD, since a reconfig needs a user"
     );
     let transport = args.transport.read()?;
+    let of_admin = args.admin_tls_ca.as_ref().map(|trusted| Transport::of_pem(trusted, None)).transpose()?;
+
+    let named = admin_ports(&args.admin, of_admin.as_ref().unwrap_or(&transport), credential.clone());
+    let ports = call(async { Ok(with_other_standbys(named, &transport, &Terminal::Full).await) })?;
+    let standby = |port| RemoteStandby { port, abandons_clients: args.abandon_clients };
 
     let promotion = Promotion {
         options: PromotionOptions {
@@ -81,12 +95,12 @@ pub fn run(args: &PromoteArgs) -> anyhow::Result<ExitCode> {
             stop_command: args.stop_command.clone(),
             stops_source: args.stops_source,
         },
-        ports: &admin_ports(&args.admin, &transport, credential.clone()),
+        ports: &ports.into_iter().map(standby).collect::<Vec<_>>(),
         network: &RemoteNetwork { transport, credential, source_credential },
         clock: &SystemClock(Instant::now()),
         console: &Terminal::Full,
     };
-    block_on(promotion.run())??;
+    call(promotion.run())?;
     Ok(ExitCode::SUCCESS)
 }
 

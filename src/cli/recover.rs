@@ -1,42 +1,46 @@
 //! `quorate recover`: continues with one disk after an ensemble has lost its quorum for good.
 //!
 //! Invariants:
-//! * nothing changes unless every named disk was read.
+//! * nothing changes unless every named disk was read, and every member that they know of was asked.
 //!
 //! See also: the procedure (`admin::recovery`), the files (`admin::member_disk`).
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use anyhow::bail;
 use quorate_admin::admin_port::Login;
+use quorate_admin::peers::KnownPeers;
 use quorate_admin::recovery::Mode;
 use quorate_admin::recovery::procedure::recover;
 use quorate_server::recovery::read_member;
 
 use super::output::Terminal;
-use super::status::block_on;
+use super::runtime::block_on;
+use super::stopped_server::StoppedServer;
 use super::transport::{AdminPorts, TlsArgs, parse_ports};
 
 /// Arguments of `quorate recover`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Shows what each disk holds and which writes may be missing, and asks for a confirmation. Then the member with the latest data
-is the only voter, and the others start with empty disks. No file is deleted.
+Asks the other members, and refuses if one of them has a leader. Shows what each disk holds and which writes may be missing,
+and asks for a confirmation. Then the member with the latest data is the only voter, and the others start with empty disks.
+No file is deleted.
 
 If that disk is damaged or has a wrong tree, what is usable of it is accepted as a new history. This also works for a
 standalone server, and without reconfigEnabled=true: the membership then stays as it is.
 
 Examples:
-  quorate recover /etc/zookeeper/zoo.cfg
-  quorate recover /etc/zookeeper/zoo.cfg --admin zk2:8080      another member still runs")]
+  quorate recover /etc/zookeeper/zoo.cfg --dry-run
+  quorate recover /etc/zookeeper/zoo.cfg")]
 pub struct RecoverArgs {
     /// Configuration files of the stopped members whose disks are on this machine.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// Admin ports of the members that still run.
+    /// Admin ports of running members that the command does not find by itself.
     #[arg(long, value_name = "HOST:PORT,…", value_parser = parse_ports)]
     admin: Option<AdminPorts>,
-    /// Only show the disks.
+    /// Show the disks and run every check, but change nothing.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -46,12 +50,45 @@ pub struct RecoverArgs {
 /// Runs `quorate recover`.
 pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
     let stopped = args.files.iter().map(|file| read_member(file)).collect::<Result<Vec<_>, _>>()?;
+    let transport = args.tls.read()?;
     let mut running = Vec::new();
     for port in args.admin.iter().flatten() {
-        running.push(block_on(port.with(&args.tls.read()?, &Login::ByAddress).running_member())??);
+        running.push(block_on(port.with(&transport, &Login::ByAddress).running_member())??);
     }
 
-    let mode = if args.dry_run { Mode::DryRun } else { Mode::Recover };
+    let mut known = KnownPeers::default();
+    args.files
+        .iter()
+        .filter_map(|file| StoppedServer::of_config(file))
+        .for_each(|server| server.add_peers(&mut known));
+    for disk in stopped.iter().map(|member| &member.disk) {
+        known.own.push(disk.id);
+        known.memberships.extend([Some(disk.members.clone()), disk.proposed.clone()].into_iter().flatten());
+    }
+    let peers = block_on(known.ask(&transport, &Terminal::Full))??;
+
+    if let Some(address) = peers.serving_source() {
+        bail!(
+            "not recovered: this is a standby, and the followed ensemble serves at {address}. Start the standby, which gets its \
+             data from there. If you want the data of the standby instead, stop that ensemble first"
+        );
+    }
+    if let Some((id, address)) = peers.serving_member() {
+        bail!(
+            "not recovered: server {id} has a leader, so the quorum is not lost. Start this member: it gets the data from the \
+             others. See `quorate status --server {address}`"
+        );
+    }
+    if let Some((id, address)) = peers.unlocked_server() {
+        bail!("not recovered: server {id} still runs at {address}; stop it first");
+    }
+    for (_, member) in peers.running() {
+        if running.iter().all(|named| named.id() != member.id()) {
+            running.push(member);
+        }
+    }
+
+    let mode = if args.dry_run { Mode::DryRun } else { Mode::Apply };
     recover(&stopped, &running, mode, &Terminal::Full)?;
     Ok(ExitCode::SUCCESS)
 }

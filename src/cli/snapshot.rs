@@ -24,12 +24,15 @@ use serde_json::json;
 
 use super::data_dirs::{OutputFormat, check_files};
 use super::log::acl_json;
-use super::output::{StdoutError, say};
+use super::output::{StdoutError, Terminal, say};
+use super::runtime::call;
 use super::snapshot_diff::{self, DiffArgs};
+use quorate_admin::backup::restore::Backup;
 use quorate_admin::date::text as date;
 use quorate_admin::snapshot::{Loaded, SubtreeSize, load, load_checked, node, paths, sums};
 use quorate_base::{Compression, Zxid};
 use quorate_core::tree::{NodeKind, Tree};
+use quorate_storage::Error;
 use quorate_storage::inspect::SnapshotSummary;
 
 /// Arguments of `quorate snapshot`.
@@ -76,8 +79,8 @@ Examples:
     /// Restore a server, or a whole ensemble, from a backup.
     #[command(after_help = "\
 A running standalone server is restored at once. For an ensemble the command prints the required steps, with the data
-directories of the members whose admin ports are given, and exits with status 2. Each step restores the data directories
-of one stopped member, and keeps the old files.
+directories of its members, and exits with status 2. Each step restores the data directories of one stopped member, and
+keeps the old files. It is refused while another member serves.
 
 Examples:
   quorate snapshot restore tree.gz
@@ -151,7 +154,7 @@ struct StatArgs {
 pub fn run(args: &SnapshotArgs) -> anyhow::Result<ExitCode> {
     match &args.command {
         SnapshotCommand::Dump(args) => {
-            let loaded = load(&args.file)?;
+            let loaded = with_file(&args.file, load)??;
             let mut out = BufWriter::new(io::stdout().lock());
             let dumped = match args.form.json {
                 true => dump_json(&mut out, &loaded),
@@ -160,14 +163,28 @@ pub fn run(args: &SnapshotArgs) -> anyhow::Result<ExitCode> {
             dumped.and_then(|()| out.flush()).map_err(StdoutError)?;
             Ok(ExitCode::SUCCESS)
         }
-        SnapshotCommand::Check(args) => check_files(&args.files, args.form, load_checked, show_checked),
-        SnapshotCommand::Stat(args) => stat(&load(&args.file)?, args),
+        SnapshotCommand::Check(args) => {
+            let check = |path: &Path| {
+                let refused = |error| Error::Refused { path: path.to_owned(), why: format!("{error:#}") };
+                with_file(path, load_checked).map_err(refused)?
+            };
+            check_files(&args.files, args.form, check, show_checked)
+        }
+        SnapshotCommand::Stat(args) => stat(&with_file(&args.file, load)??, args),
         SnapshotCommand::Save(args) => backup::save(args),
         SnapshotCommand::Restore(args) => backup::restore(args),
         SnapshotCommand::List(args) => backup_folder::list(args),
         SnapshotCommand::Prune(args) => backup_folder::prune(args),
         SnapshotCommand::Diff(args) => snapshot_diff::run(args),
     }
+}
+
+/// Calls `read` with a snapshot file, or with a temporary copy of the backup at an `s3://` URL.
+fn with_file<T>(path: &Path, read: impl Fn(&Path) -> T) -> anyhow::Result<T> {
+    if !path.to_string_lossy().starts_with("s3://") {
+        return Ok(read(path));
+    }
+    Ok(read(call(Backup::fetch(path, &Terminal::WarningsOnly))?.file()))
 }
 
 fn dump(out: &mut dyn Write, loaded: &Loaded, args: &DumpArgs) -> io::Result<()> {
@@ -312,7 +329,7 @@ fn stat(loaded: &Loaded, args: &StatArgs) -> anyhow::Result<ExitCode> {
     say!("TTL nodes:        {ttls}")?;
     say!("digest:           0x{digest:x}")?;
     if let Some((zxid, stated)) = summary.digest {
-        say!("digest:           0x{stated:x} at {zxid}")?;
+        say!("stored digest:    0x{stated:x} at {zxid}")?;
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -4,7 +4,8 @@
 //!
 //! Invariants:
 //! * every call has a timeout and a maximum size of the reply;
-//! * the token is never sent to a server with certificates: authentication is by mutual TLS.
+//! * the token is never sent to a server with certificates: authentication is by mutual TLS;
+//! * a request for a report has no token, since any pod can have the name and the labels of a member.
 //!
 //! See also: decisions based on reports (`plan`).
 
@@ -111,12 +112,13 @@ async fn call(
     body: Bytes,
     limit: Duration,
 ) -> Result<Bytes, Error> {
+    let needs_credential = method != Method::GET;
     let mut request = Request::builder()
         .method(method)
         .uri(path)
         .header("host", &access.address)
         .header("content-type", "application/json");
-    if let AdminCredentials::Token(token) = &access.proof {
+    if let (AdminCredentials::Token(token), true) = (&access.proof, needs_credential) {
         request = request.header("authorization", format!("Bearer {token}"));
     }
 

@@ -25,9 +25,10 @@ use super::desired_state::DesiredState;
 use super::identity::Identity;
 use super::lease::OperatorLease;
 use super::object::{ACCEPTED_DIFFERENCE, INSTANCE, ManagedObject, ObjectKey, ObjectKind, has_instance};
-use super::observed_state::{ObservedState, PodSummary};
+use super::observed_state::{ObservedState, PodSummary, StatefulSetSummary};
 use super::plan::PlanAction;
 use super::reconfig_client::{self, ReconfigTarget};
+use super::render::has_certificates;
 use super::secret::SecretData;
 use super::{pod_summary, render, revalidate};
 use crate::base::{Member, ServerId, Zxid};
@@ -300,6 +301,18 @@ impl ActionExecutor<'_> {
     fn access(&self, server: ServerId) -> Result<AdminClient, admin_client::Error> {
         let unreachable = |error: Error| admin_client::Error::Connection(error.to_string());
         let (pod, identity) = (self.pod(server).map_err(unreachable)?, self.identity().map_err(unreachable)?);
+
+        // Such a pod is not from the templates, and would get the token in plain text.
+        let set = self.observed.sets.get(&pod.pool);
+        let has_tls = |set: &StatefulSetSummary| {
+            has_certificates(&set.template) && set.stable.as_ref().is_some_and(has_certificates)
+        };
+        if !pod.has_certificates && set.is_some_and(has_tls) {
+            return Err(admin_client::Error::Certificate(format!(
+                "pod {} has none, although the members use TLS",
+                pod.name
+            )));
+        }
         AdminClient::to_pod(self.desired, pod, &identity.admin_token, &self.observed.certificates)
     }
 

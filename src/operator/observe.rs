@@ -312,15 +312,14 @@ async fn reports(
     certificates: &Certificates,
 ) -> (BTreeMap<String, MemberReport>, BTreeMap<String, String>) {
     let (mut reports, mut unreachable) = (BTreeMap::new(), BTreeMap::new());
-    let token = match identity {
-        SecretContent::Valid(identity) => identity.admin_token.as_str(),
-        // Reports need no token. A lost Secret is restored from them.
-        SecretContent::Missing => "",
-        SecretContent::Invalid(_) => return (reports, unreachable),
-    };
+
+    // Reports need no token. A lost Secret is restored from them.
+    if let SecretContent::Invalid(_) = identity {
+        return (reports, unreachable);
+    }
 
     let requests = pods.iter().filter(|pod| !pod.address.is_empty()).map(|pod| async {
-        let reply = match AdminClient::to_pod(desired, pod, token, certificates) {
+        let reply = match AdminClient::to_pod(desired, pod, "", certificates) {
             Ok(access) => admin_client::report(access).await,
             Err(error) => Err(error),
         };

@@ -11,7 +11,7 @@
 
 use super::crd::{
     AuthScheme, ClientTls, CoordinationEnsemble, DurationString, EnsembleSpec, EvenReplicas, MemberPodSpec,
-    PinnedStatus, PullPolicy, Retention, RolloutMode, Spread, VolumeSpec, VolumeType,
+    PinnedStatus, PullPolicy, Retention, RolloutMode, Spread, VolumeSpec, VolumeType, is_managed_setting,
 };
 use super::desired_state::{
     CatchUp, CertificateTimes, ConfigReload, DesiredState, Disruption, FsGroup, MEMBERS_MAX, RolloutPolicy,
@@ -90,6 +90,7 @@ pub fn validate(
     check_log(&spec)?;
     check_names(&spec.pod)?;
     check_auth(&spec)?;
+    check_additional_keys(&spec)?;
 
     let pin = pinned(resource, defaults);
     let settings = if supports_tls(&pin.version) { ConfigReload::Live } else { ConfigReload::OnRestart };
@@ -180,6 +181,26 @@ fn check_auth(spec: &EnsembleSpec) -> Result<(), ValidationError> {
     }
     let problem = "x509 needs client TLS; set tls.client to Both or Required";
     Err(ValidationError::new("spec.auth.enforceSchemes", problem))
+}
+
+/// Rejects keys that a server would read as other keys, and that would so pass the API server's rules about managed ones.
+fn check_additional_keys(spec: &EnsembleSpec) -> Result<(), ValidationError> {
+    let refuse = |problem: String| Err(ValidationError::new("spec.config.additional", problem));
+    for (key, value) in &spec.config.additional {
+        if key.is_empty() || !key.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c)) {
+            return refuse(format!(
+                "the key {key:?} may have only letters, digits, dots, hyphens and underscores"
+            ));
+        }
+        if key.strip_prefix("zookeeper.").is_some_and(is_managed_setting) {
+            return refuse(format!("the key {key} is managed by the operator; remove it"));
+        }
+        // It would continue in the next line.
+        if value.chars().rev().take_while(|c| *c == '\\').count() % 2 == 1 {
+            return refuse(format!("the value of {key} ends with a backslash; write two"));
+        }
+    }
+    Ok(())
 }
 
 /// Rejects additional volumes, containers and variables with a name that the operator uses.
@@ -500,6 +521,23 @@ mod tests {
             let refusal = of(&format!("{{pod: {{{part}}}}}")).expect_err(part);
             assert_eq!(refusal.field, field);
         }
+    }
+
+    #[test]
+    fn additional_keys_cannot_disguise_managed_ones() {
+        let with = |entry: &str| of(&format!("{{config: {{additional: {{{entry}}}}}}}"));
+        for entry in [
+            r#"" skipACL": "yes""#,
+            r#""a\nskipACL": "yes""#,
+            r#""skip\\ACL": "yes""#,
+            r#""skipACL=yes;": x"#,
+            r#"zookeeper.skipACL: "yes""#,
+            r#"zookeeper.admin.serverPort: "1""#,
+            r#"a: "b\\""#,
+        ] {
+            assert_eq!(with(entry).expect_err(entry).field, "spec.config.additional");
+        }
+        assert!(with(r#"jute.maxbuffer: "1", zookeeper.extendedTypesEnabled: "true""#).is_ok());
     }
 
     #[test]

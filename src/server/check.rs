@@ -17,10 +17,13 @@ use super::load::{LoadedConfig, load};
 use super::membership::layout_of;
 use super::{ServerArgs, listeners};
 use crate::config::ConfigError;
-use quorate_base::{EnsembleConfig, ServerId};
+use quorate_base::{EnsembleConfig, ServerId, SourceRecord};
 use quorate_storage::inspect::check_dirs;
 use quorate_storage::stopped::stored_membership;
-use quorate_storage::{Error, FileSystem, Layout, Options};
+use quorate_storage::{Error, FileSystem, Layout, Options, source_record};
+
+const LEAVES_SOURCE: &str = "quorate.follow is missing, but this is the disk of a standby: at its next start it leaves the \
+                             followed ensemble for good. Put the line back, and use `quorate promote`";
 
 /// Checks the configuration, and prints notes and warnings if it can be used.
 pub fn run(args: &ServerArgs) -> Result<(), Failure> {
@@ -35,8 +38,12 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
     listeners::check_named(&loaded.config, &stored)?;
     check_client_port(&loaded, &stored)?;
 
+    let is_following =
+        matches!(source_record(&FileSystem, &layout), Ok(Some(SourceRecord::Following { .. })));
+    let leaves = (is_following && loaded.config.source.is_none()).then(|| LEAVES_SOURCE.to_owned());
+
     let mut text = String::new();
-    for line in loaded.notes.iter().chain(&loaded.warnings) {
+    for line in loaded.notes.iter().chain(&loaded.warnings).chain(&leaves) {
         text += &format!("{line}\n");
     }
     text += "configuration is valid\n";
@@ -76,7 +83,7 @@ fn has_prefix(path: &Path, prefix: &str) -> bool {
 }
 
 /// Returns an error if a start could not create files in `dir`, or not create `dir` itself.
-fn check_writable(dir: &Path) -> Result<(), Failure> {
+pub fn check_writable(dir: &Path) -> Result<(), Failure> {
     let failure = |source| Failure::File { path: dir.to_owned(), source };
     let nearest = dir.ancestors().find(|dir| dir.exists()).unwrap_or(dir);
     if !nearest.is_dir() {

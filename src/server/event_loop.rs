@@ -24,7 +24,7 @@ use super::identity::DiskIdentity;
 use super::stage_timer::StageTimer;
 use super::{clock, status_report};
 use crate::net::stats::ServerStats;
-use crate::net::status_report::{LoopRequest, SettingsUpdate, SourceFindings};
+use crate::net::status_report::{LoopRequest, SettingsUpdate};
 use quorate_base::{DiskSpace, Millis, ServerId, WriteSeq, Zxid};
 use quorate_core::replica::Replica;
 use quorate_core::replica::event::{Effect, Event};
@@ -59,8 +59,6 @@ pub struct EventLoop {
     /// When the next purge is due.
     pub next_purge: Option<Millis>,
     pub stats: Arc<ServerStats>,
-    /// The last check of a followed ensemble.
-    pub source: watch::Receiver<SourceFindings>,
     /// Cancelled when the server should stop.
     pub stop: CancellationToken,
 }
@@ -183,7 +181,7 @@ impl EventLoop {
             LoopRequest::Status(reply) => {
                 let age = clock::mono().since(self.executor.status.1);
                 let peers = self.executor.peers.as_ref();
-                let source = self.source.borrow().clone();
+                let source = self.executor.clients.source.borrow().clone();
                 drop(reply.send(status_report::collect(self.id, &self.replica, age, peers, source))); // the requester may have timed out
             }
             LoopRequest::Snapshot(reply) => match self.replica.snapshot_now() {

@@ -162,7 +162,8 @@ pub fn check_standby(config: &Config, layout: &Layout) -> Result<(), Failure> {
     match record {
         None if content(&config.data_dir)?.max(content(&config.data_log_dir)?) == DataContent::Data => {
             return Err(Failure::WrongEnsemble(format!(
-                "{} has data, which following another ensemble would replace: name an empty dataDir and dataLogDir",
+                "{} has data, which following another ensemble would replace. To serve this data, for example after a restore, \
+                 remove quorate.follow. To follow, name an empty dataDir and dataLogDir",
                 if content(&config.data_dir)? == DataContent::Data {
                     dir
                 } else {

@@ -6,9 +6,10 @@
 //!
 //! See also: handling events (`replica`), sockets (`net`), files (`storage`).
 
-mod check;
+pub mod check;
 mod clock;
 pub mod config;
+pub mod config_pointer;
 mod configured_membership;
 mod crash_loop_guard;
 mod credential_watcher;
@@ -35,7 +36,9 @@ mod replication_timer;
 mod set_aside_monitor;
 mod settings;
 mod signals;
+mod source_auth;
 mod source_monitor;
+mod source_probe;
 mod source_settings;
 mod stage_timer;
 mod start;

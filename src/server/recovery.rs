@@ -4,6 +4,7 @@
 
 use std::path::Path;
 
+use super::check::check_writable;
 use super::exit::Failure;
 use super::load::load;
 use super::loaded_data::options_of;
@@ -13,7 +14,7 @@ use crate::config::{ConfigError, ServerMode};
 use quorate_admin::member_disk::ReadFiles;
 use quorate_admin::recovery::procedure::StoppedMember;
 
-/// Reads the configuration of a stopped server, and its disk.
+/// Reads the configuration of a stopped server, and its disk, which this user must be allowed to change.
 pub fn read_member(file: &Path) -> Result<StoppedMember<ReadFiles>, Failure> {
     let loaded = load(&ServerArgs { config: Some(file.to_owned()), ..ServerArgs::default() })?;
     let (settings, options) = (settings::of_replica(&loaded, None, None), options_of(&loaded.config));
@@ -30,5 +31,14 @@ pub fn read_member(file: &Path) -> Result<StoppedMember<ReadFiles>, Failure> {
         let expected = "the server.N lines of an ensemble: a standalone server needs no quorum";
         return Err(ConfigError::new(file.display().to_string(), "", None, expected).into());
     }
-    Ok(member?)
+    let mut member = member?;
+
+    for dir in [&loaded.config.data_dir, &loaded.config.data_log_dir] {
+        check_writable(dir)?;
+        check_writable(&dir.join("version-2"))?;
+    }
+    let has_sasl_super =
+        loaded.config.security.sasl.as_ref().is_some_and(|sasl| !sasl.super_users.is_empty());
+    member.lacks_super = loaded.super_digest.is_none() && !has_sasl_super && !loaded.config.access.skip_acl;
+    Ok(member)
 }

@@ -1,27 +1,28 @@
 //! Checks the ensemble that this server follows or has followed, its source, at its client ports.
 //!
 //! Invariants:
-//! * the source gets only four-letter words that change nothing, and never a connection to its quorum port.
+//! * these checks are four-letter words that change nothing.
 //!
-//! See also: the comparison of settings (`source_settings`), following (`zab`).
+//! See also: the comparison of settings (`source_settings`, `source_auth`), following (`zab`).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
-use tokio::sync::watch;
 use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tracing::{info, warn};
 
+use super::source_probe::{SourceState, send_word, states_of};
 use super::source_settings::{differences_in_conf, differences_in_tree};
-use crate::config::Config;
+use crate::config::{Config, ServerMode};
 use crate::net::client::port::ClientPort;
-use crate::net::status_report::SourceFindings;
-use quorate_base::Address;
+use crate::net::status_report::{OldEnsemble, StatusReport};
+use quorate_admin::report::{MEMBER_WORD, MemberDocument, STANDALONE_SOURCE};
+use quorate_admin::status::server_info::Role;
+use quorate_base::{Address, Epoch, Member, ServerId};
 use quorate_core::replica::Settings;
 use quorate_core::tree::Tree;
+use quorate_zab::effects::ServerState;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval while a standby is not in sync, so that it reports the differences soon after it is.
@@ -31,41 +32,45 @@ const FIRST_WARNING: Duration = Duration::from_secs(5);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after a scan of the tree is at least this multiple of its duration.
 const SCAN_PAUSE_FACTOR: u32 = 100;
-/// Timeout for a four-letter word.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum size of its reply, far above that of `srvr` and `conf`.
-const REPLY_BYTES_MAX: u64 = 64 << 10;
 
 /// The task that checks the source.
 pub struct SourceMonitor {
     pub config: Config,
     pub settings: Settings,
     pub clients: Arc<ClientPort>,
-    pub findings: watch::Sender<SourceFindings>,
 }
 
 impl SourceMonitor {
-    /// Compares the settings while this server is a standby, and counts the clients of the source afterwards.
+    /// Compares the settings while this server is a standby, and watches what is left of the source afterwards.
     pub async fn run(self) {
         let mut next_warning = Instant::now() + FIRST_WARNING;
 
         loop {
             let report = self.clients.context.loop_handle.status().await;
             let pause = match report {
-                Some(report) if report.replica.zab.standby.is_none() => self.count_clients().await,
+                Some(report) if report.replica.zab.standby.is_none() => {
+                    let old = self.check_old_ensemble(&report).await;
+                    if (old.clients > 0 || !old.leaders.is_empty()) && Instant::now() >= next_warning {
+                        warn!(
+                            clients = old.clients,
+                            leaders = old.leaders.join(","),
+                            "the old ensemble is still in use or has a leader: move its clients here, and stop it for good"
+                        );
+                        next_warning = Instant::now() + WARNING_INTERVAL;
+                    }
+                    self.clients.source.send_modify(|findings| findings.old_ensemble = Some(old));
+                    CHECK_INTERVAL
+                }
                 Some(report) if report.status().is_serving() => {
                     let pause = self.compare_settings().await;
                     // The source was reachable just now, so the time until a warning starts over.
                     next_warning = Instant::now() + pause + FIRST_WARNING;
-                    pause
+                    self.wait_while_standby(pause).await;
+                    continue;
                 }
                 // Only a lasting failure is logged: the source may just be electing a leader.
                 Some(report) if Instant::now() >= next_warning && !report.source_errors.is_empty() => {
-                    warn!(
-                        errors = report.source_errors.join("; "),
-                        "cannot follow the source; retrying. Only its leader accepts connections: check firewalls, TLS and SASL \
-                         of the quorum port, and set quorumListenOnAllIPs=true there if its host name is a loopback address"
-                    );
+                    self.explain_failure(&report).await;
                     next_warning = Instant::now() + WARNING_INTERVAL;
                     WAITING_INTERVAL
                 }
@@ -73,6 +78,45 @@ impl SourceMonitor {
             };
             sleep(pause).await;
         }
+    }
+
+    /// Waits for this time, or until the promotion.
+    async fn wait_while_standby(&self, pause: Duration) {
+        let end = Instant::now() + pause;
+        while Instant::now() < end {
+            sleep(WAITING_INTERVAL).await;
+            let report = self.clients.context.loop_handle.status().await;
+            if report.is_some_and(|report| report.replica.zab.standby.is_none()) {
+                return;
+            }
+        }
+    }
+
+    /// Logs why the source cannot be followed, and records the reason if it is a mistake in the settings.
+    async fn explain_failure(&self, report: &StatusReport) {
+        let quorum_ports = self.config.source.iter().flat_map(|source| source.members.values());
+        let quorum_ports: Vec<Address> = quorum_ports.flat_map(Member::quorum).collect();
+        let (of_clients, of_quorum) =
+            tokio::join!(states_of(&self.config.source_clients), states_of(&quorum_ports));
+
+        let is_standalone = |(_, state): &(Address, SourceState)| matches!(state, SourceState::Serving(info) if info.role == Some(Role::Standalone));
+        let is_client_port = |(_, state): &&(Address, SourceState)| {
+            matches!(state, SourceState::Serving(_) | SourceState::Electing)
+        };
+        let obstacle = match of_quorum.iter().find(is_client_port) {
+            _ if of_clients.iter().chain(&of_quorum).any(is_standalone) => Some(STANDALONE_SOURCE.to_owned()),
+            Some((address, _)) => Some(format!(
+                "cannot follow a client port: replace {address} in quorate.follow by the quorum port, usually 2888"
+            )),
+            None => None,
+        };
+
+        let advice = obstacle.as_deref().unwrap_or(
+            "only its leader accepts connections: check firewalls, TLS and SASL of the quorum port, and set \
+             quorumListenOnAllIPs=true there if its host name is a loopback address",
+        );
+        warn!(errors = report.source_errors.join("; "), advice, "cannot follow the source; retrying");
+        self.clients.source.send_modify(|findings| findings.obstacle = obstacle);
     }
 
     /// Returns the pause before the next check.
@@ -89,40 +133,52 @@ impl SourceMonitor {
             }
         }
 
-        let known =
-            self.findings.send_replace(SourceFindings { differences: differences.clone(), clients: None });
-        for difference in differences.iter().filter(|difference| !known.differences.contains(difference)) {
-            info!(difference, "a setting differs from that of the source ensemble");
-        }
+        self.clients.source.send_modify(|findings| {
+            for difference in
+                differences.iter().filter(|difference| !findings.differences.contains(difference))
+            {
+                info!(difference, "a setting differs from that of the source ensemble");
+            }
+            (findings.differences, findings.obstacle) = (differences, None);
+        });
         pause
     }
 
-    /// Returns the pause before the next check.
-    async fn count_clients(&self) -> Duration {
-        let mut clients = 0;
-        for address in &self.config.source_clients {
-            clients += send_word(address, "srvr").await.as_deref().and_then(other_connections).unwrap_or(0);
+    async fn check_old_ensemble(&self, own: &StatusReport) -> OldEnsemble {
+        // After an exchange back, a server at these addresses leads this ensemble. It is then in this server's epoch.
+        let is_own_leader = |epoch| match own.status() {
+            ServerState::Following(_, current) | ServerState::Observing(_, current) => epoch == Some(current),
+            ServerState::Leading(_) | ServerState::Standalone => false,
+            ServerState::Looking | ServerState::Discovering | ServerState::Joining(_) => true,
+        };
+
+        let mut old = OldEnsemble::default();
+        for (address, state) in states_of(&self.config.source_clients).await {
+            match state {
+                SourceState::Serving(_) if self.is_own_member(&address, own).await => {}
+                SourceState::Serving(info) => {
+                    old.clients += info.connections.unwrap_or(0);
+                    if matches!(info.role, Some(Role::Leader | Role::Standalone))
+                        && !is_own_leader(info.epoch)
+                    {
+                        old.leaders.push(address.to_string());
+                    }
+                }
+                SourceState::Closing => old.uncounted.push(address.to_string()),
+                SourceState::Electing | SourceState::Absent => {}
+            }
         }
-        self.findings.send_replace(SourceFindings { differences: Vec::new(), clients: Some(clients) });
-        CHECK_INTERVAL
+        old
     }
-}
 
-/// Returns the reply to a four-letter word; `None` if the server is unreachable.
-async fn send_word(address: &Address, word: &str) -> Option<String> {
-    let exchange = async {
-        let mut stream = TcpStream::connect((address.host.as_str(), address.port)).await.ok()?;
-        stream.write_all(word.as_bytes()).await.ok()?;
-        let mut reply = Vec::new();
-        // The reply may arrive before a reset.
-        let _ = stream.take(REPLY_BYTES_MAX).read_to_end(&mut reply).await;
-        String::from_utf8(reply).ok()
-    };
-    timeout(REPLY_TIMEOUT, exchange).await.ok()?
-}
-
-/// Returns the number of connections in the reply to `srvr`, without the one that sent it.
-fn other_connections(srvr: &str) -> Option<u64> {
-    let count = srvr.lines().find_map(|line| line.strip_prefix("Connections: "))?;
-    Some(count.trim().parse::<u64>().ok()?.saturating_sub(1))
+    /// Returns whether an old address now belongs to a member of this ensemble.
+    async fn is_own_member(&self, address: &Address, own: &StatusReport) -> bool {
+        let ServerMode::Ensemble(mode) = &self.config.mode else { return false };
+        let reply = send_word(address, MEMBER_WORD).await.unwrap_or_default();
+        serde_json::from_str::<MemberDocument>(&reply).is_ok_and(|other| {
+            Epoch(other.epoch) == own.replica.zab.epochs.current
+                && mode.members.members.contains_key(&ServerId(other.id))
+                && other.source.is_some()
+        })
+    }
 }

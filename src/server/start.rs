@@ -34,7 +34,10 @@ use super::membership::{self, disk_of, layout_of};
 use super::peer_transports::PeerTransports;
 use super::reload::Reload;
 use super::source_monitor::SourceMonitor;
-use super::{ServerArgs, clock, credentials, guest, initial_restore, logs, memory, settings, signals};
+use super::{
+    ServerArgs, clock, config_pointer, credentials, guest, initial_restore, logs, memory, settings, signals,
+    source_auth,
+};
 use crate::config::{EmptyDiskVote, ListenAddress, ServerMode};
 use crate::net::admin::health::Health;
 use crate::net::admin::runtime_config::RuntimeConfig;
@@ -45,7 +48,7 @@ use crate::net::client::four_letter::config::FourLetterConfig;
 use crate::net::client::port::{self, ClientPort};
 use crate::net::client::token_bucket::SessionRequest;
 use crate::net::stats::ServerStats;
-use crate::net::status_report::{LoopHandle, QUESTIONS_MAX, SourceFindings};
+use crate::net::status_report::{Admission, LoopHandle, QUESTIONS_MAX};
 use crate::net::tls::ServerTls;
 use crate::net::workers;
 use quorate_base::{DiskSpace, EnsembleConfig, Millis, Recovered, SourceRecord, WriteSeq};
@@ -217,6 +220,7 @@ impl Startup {
         }
 
         let opened = self.open(identity.as_ref()).await?;
+        config_pointer::write(&self.loaded.config);
         self.build(opened, identity, health, ports).await.map(Some)
     }
 
@@ -281,11 +285,12 @@ impl Startup {
             }
         };
 
+        self.monitor_source(settings, &replica, &clients);
+
         // The ports open last: every part that a connection needs exists by now.
         let mut ports = Listeners::new(config, &clients, peers.clone(), &self.tasks, &self.shutdown);
         ports.open(&ensemble, bound).await?;
 
-        let source = self.monitor_source(settings, &clients);
         let (health, tasks, loop_stats) = (Arc::clone(health), self.tasks.clone(), Arc::clone(&stats));
         let parts = ExecutorParts { clients, peers, ports, health, stats, inbox, tasks };
         let mut executor = EffectExecutor::new(writer, snapshots, parts, identity, config);
@@ -303,25 +308,25 @@ impl Startup {
             purge_interval: config.storage.purge_interval,
             next_purge: None,
             stats: loop_stats,
-            source,
             stop: self.stop.clone(),
         })
     }
 
     /// Starts the checks of a followed ensemble, if the configuration names one.
-    fn monitor_source(
-        &self,
-        settings: Settings,
-        clients: &Arc<ClientPort>,
-    ) -> watch::Receiver<SourceFindings> {
-        let (findings, receiver) = watch::channel(SourceFindings::default());
-        let config = &self.loaded.config;
-        if !config.source_clients.is_empty() {
-            let monitor =
-                SourceMonitor { config: config.clone(), settings, clients: Arc::clone(clients), findings };
-            self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor.run()));
+    fn monitor_source(&self, settings: Settings, replica: &Replica, clients: &Arc<ClientPort>) {
+        let (config, clients) = (self.loaded.config.clone(), Arc::clone(clients));
+        if config.source_clients.is_empty() {
+            return;
         }
-        receiver
+
+        if replica.inspect().zab.standby.is_some() && !config.allows_weaker_auth {
+            clients.source.send_modify(|findings| findings.admission = Admission::Pending);
+            let (config, clients) = (config.clone(), Arc::clone(&clients));
+            let check = async move { source_auth::run(&config, &clients).await };
+            self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(check));
+        }
+        let monitor = SourceMonitor { config, settings, clients };
+        self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor.run()));
     }
 
     /// Creates the client port, which does not listen yet.

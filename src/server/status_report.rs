@@ -24,7 +24,7 @@ pub fn collect(
     let link = |learner: &LearnerProgress| {
         Some((learner.link, between.and_then(|between| between.quorum.traffic(learner.link))?))
     };
-    let is_lost = replica_status.zab.standby.is_some_and(|standby| !standby.is_connected);
+    let is_lost = replica_status.zab.standby.as_ref().is_some_and(|standby| !standby.is_connected);
 
     StatusReport {
         id,

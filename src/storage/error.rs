@@ -166,7 +166,7 @@ impl Error {
     }
 
     /// Adds the remedy for damage on a server without peers.
-    pub(super) fn with_remedy(self) -> Error {
+    pub fn with_remedy(self) -> Error {
         Error::WithRemedy { remedy: self.remedy_without_peers(), damage: Box::new(self) }
     }
 

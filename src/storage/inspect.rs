@@ -10,14 +10,13 @@
 //!
 //! See also: decoding txns and nodes (`tree`), changing files (`offline`).
 
-use std::io::ErrorKind::{NotFound, ReadOnlyFilesystem};
 use std::path::{Path, PathBuf};
 use std::slice;
 
 use bytes::Bytes;
 
 use super::compress::split_suffix;
-use super::disk::{Disk, exists, parent};
+use super::disk::{Disk, parent};
 use super::dynamic_config::StoredMembership;
 use super::error::Error;
 use super::layout::{Layout, NamedFile, refuse_missing, zxid_in_name};
@@ -27,7 +26,7 @@ use super::recover::prepare_dirs;
 use super::replay::{LogRepair, ReplayRules, replay};
 use super::rewrite;
 use super::snapshot::{self, BODY_START, Sections};
-use super::store::{OnDamage, Options, lock_dirs};
+use super::store::{OnDamage, Options, lock_used_dirs};
 use super::verdict::Verdict;
 use quorate_base::{
     ByteChunks, CheckTxn, Compression, DiskState, Epochs, RecoveredSnapshot, SourceRecord, StateDecoder, Zxid,
@@ -226,12 +225,7 @@ pub fn read_remains<T>(
     refuse_missing(disk, slice::from_ref(&layout.data_dir))?;
     check_dirs(disk, layout, options)?;
 
-    // Only a server creates the lock file: directories without one are those of Apache ZooKeeper, and may be read-only.
-    let has_lock = layout.locks().any(|path| exists(disk, &path).unwrap_or(false));
-    let _locks = match has_lock.then(|| lock_dirs(disk, layout)) {
-        Some(Err(Error::Io { source, .. })) if matches!(source.kind(), ReadOnlyFilesystem | NotFound) => None,
-        locks => locks.transpose()?,
-    };
+    let _locks = lock_used_dirs(disk, layout)?;
 
     // Until the marker's operation is complete, the files belong to two histories, and completing it would change the
     // disk.

@@ -14,6 +14,8 @@ use quorate_base::{Compression, ServerId, Zxid};
 
 /// The subdirectory of `dataDir` and `dataLogDir` for this version of the file formats.
 const VERSION_DIR: &str = "version-2";
+/// The name of the lock file in `dataDir` and in `dataLogDir`.
+pub const LOCK_FILE: &str = "quorate.lock";
 /// The name of [`Layout::cut_marker`].
 pub(super) const CUT_MARKER: &str = "quorate-cut";
 
@@ -75,7 +77,7 @@ impl Layout {
 
     /// The lock files. Apache ZooKeeper does not read them.
     pub(super) fn locks(&self) -> impl Iterator<Item = PathBuf> {
-        self.dirs().into_iter().map(|dir| dir.with_file_name("quorate.lock"))
+        self.dirs().into_iter().map(|dir| dir.with_file_name(LOCK_FILE))
     }
 
     /// The file `initialize`, with which the administrator confirms that the data directory is meant to be empty.

@@ -24,7 +24,7 @@
 //! | `version-2/quorate-marker` | one line of text | `rewrite` |
 //! | `version-2/quorate-log.<zxid>`, `quorate-unsynced.<zxid>` | a log being replaced; empty | `log_sync` |
 //! | `damaged-<n>/`, `version-2/replaced-<n>.*`, `superseded-<n>.*` | replaced files, unchanged | `set_aside` |
-//! | `quorate.lock` | empty | `store` |
+//! | `quorate.lock` | the path of the configuration, if the server has written it | `store` |
 
 mod aligned;
 mod batch_writer;
@@ -71,7 +71,7 @@ pub use dynamic_config::StoredMembership;
 pub use error::Error;
 pub use free_space::FreeSpaceReport;
 pub use history::LoadTimes;
-pub use layout::{EnsembleFiles, Layout};
+pub use layout::{EnsembleFiles, LOCK_FILE, Layout};
 #[cfg(any(test, feature = "sim"))]
 pub use sim_disk::SimDisk;
 pub use snapshot::Snapshots;

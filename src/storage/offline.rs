@@ -20,7 +20,7 @@ use super::log_format::{self, Entry, HEADER};
 use super::replay::truncate_file;
 use super::snapshot::Snapshots;
 use super::state_record::{load_refusal, store_refusal};
-use super::store::lock_dirs;
+use super::store::{lock_dirs, lock_used_dirs};
 use quorate_base::{CheckTxn, Compression, DiskCondition, ServerId, Zxid};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,26 +126,33 @@ fn not_in(zxids: &[Zxid], requested: Zxid) -> String {
 
 /// Writes the truncated log to another file, which must not exist yet.
 pub fn copy_truncated(disk: &dyn Disk, truncation: &Truncation, target: &Path) -> Result<(), Error> {
-    if exists(disk, target)? {
-        return Err(Error::refused(target, "it already exists"));
-    }
+    refuse_existing(disk, target)?;
     let mut bytes = disk.read(&truncation.path).map_err(Error::io("read", &truncation.path))?;
     bytes.truncate(usize::try_from(truncation.end).expect("the new end lies within the file"));
     replace_file(disk, target, &bytes).map_err(Error::io("write", target))
 }
 
-/// Copies a log file with corrected checksums to another file, which must not exist yet. A txn that is incomplete, that
-/// `check` refuses, or whose zxid is out of order is an error.
+/// Refuses the target of a copy if it exists.
+pub fn refuse_existing(disk: &dyn Disk, target: &Path) -> Result<(), Error> {
+    if exists(disk, target)? { Err(Error::refused(target, "it already exists")) } else { Ok(()) }
+}
+
+/// Copies a log file with corrected checksums to another file, which must not exist yet.
 pub fn copy_repaired(
     disk: &dyn Disk,
     path: &Path,
     target: &Path,
     check: CheckTxn,
 ) -> Result<RepairedLog, Error> {
-    if exists(disk, target)? {
-        return Err(Error::refused(target, "it already exists"));
-    }
+    refuse_existing(disk, target)?;
+    let (repaired, bytes) = repair(disk, path, check)?;
+    replace_file(disk, target, &bytes).map_err(Error::io("write", target))?;
+    Ok(repaired)
+}
 
+/// Returns the content of a log file with corrected checksums. A txn that is incomplete, that `check` refuses, or whose zxid is
+/// out of order is an error.
+pub fn repair(disk: &dyn Disk, path: &Path, check: CheckTxn) -> Result<(RepairedLog, Vec<u8>), Error> {
     let mut bytes = disk.read(path).map_err(Error::io("read", path))?;
     let walked = log_format::scan_lenient(&bytes);
     if let (0, Some(broken)) = (walked.end, &walked.broken) {
@@ -178,22 +185,17 @@ pub fn copy_repaired(
 
     // The result is validated as a start would.
     let scan = log_format::scan(path, &bytes)?;
-    replace_file(disk, target, &bytes).map_err(Error::io("write", target))?;
-
-    Ok(RepairedLog {
-        txns,
-        txn_count: scan.entries.len(),
-        torn: scan.torn.map(|what| (scan.end as u64, what)),
-    })
+    let torn = scan.torn.map(|what| (scan.end as u64, what));
+    Ok((RepairedLog { txns, txn_count: scan.entries.len(), torn }, bytes))
 }
 
-/// Truncates a log file in place. It must be the last one in its directory, since the history would otherwise have a
-/// gap, and no snapshot may include the removed txns, since they would otherwise come back. The server must be stopped.
-/// Its disk is no longer whole afterwards.
-pub fn truncate_in_place(disk: &dyn Disk, order: &Truncation) -> Result<(), Error> {
+/// Checks that a log file may be truncated in place. It must be the last one in its directory, since the history would otherwise
+/// have a gap, and no snapshot may include the removed txns, since they would otherwise come back. The server must be stopped.
+/// `data_dir` is its `dataDir`, if that is known.
+pub fn check_truncation(disk: &dyn Disk, order: &Truncation, data_dir: Option<&Path>) -> Result<(), Error> {
     let dir = parent(&order.path);
     let layout = Layout::in_dir(parent(dir), ServerId(0));
-    let _locks = lock_dirs(disk, &layout)?;
+    let _locks = lock_used_dirs(disk, &layout)?;
     let logs = list_logs(disk, dir)?;
     let own_log = logs.iter().find(|log| log.path == order.path);
     let end = order.last.or(own_log.map(|log| Zxid(log.zxid.0 - 1))).unwrap_or(Zxid::ZERO);
@@ -203,10 +205,22 @@ pub fn truncate_in_place(disk: &dyn Disk, order: &Truncation) -> Result<(), Erro
         let reason = format!("{} continues it, and would lack the txns before it", newer.path.display());
         return Err(Error::refused(&order.path, reason));
     }
-    if let Some(snapshot) = list_snapshots(disk, dir)?.iter().rfind(|file| file.zxid > end) {
-        let reason = format!("{} includes txns after the new end", snapshot.path.display());
-        return Err(Error::refused(&order.path, reason));
+
+    let snapshots = data_dir.map_or(dir.to_owned(), |data| Layout::in_dir(data, ServerId(0)).snapshots());
+    match list_snapshots(disk, &snapshots)?.iter().rfind(|file| file.zxid > end) {
+        Some(snapshot) => Err(Error::refused(
+            &order.path,
+            format!("{} includes txns after the new end", snapshot.path.display()),
+        )),
+        None => Ok(()),
     }
+}
+
+/// Truncates a log file in place, if [`check_truncation`] allows it. The disk is no longer whole afterwards.
+pub fn truncate_in_place(disk: &dyn Disk, order: &Truncation) -> Result<(), Error> {
+    check_truncation(disk, order, None)?;
+    let dir = parent(&order.path);
+    let _locks = lock_dirs(disk, &Layout::in_dir(parent(dir), ServerId(0)))?;
 
     // The state may be in another directory, so the marker stays with the log. Earlier releases know only the refusal.
     let marker = dir.join(CUT_MARKER);

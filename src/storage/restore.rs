@@ -21,7 +21,7 @@ use super::recover::prepare_dirs;
 use super::set_aside::{CopyKind, SetAside};
 use super::snapshot::Snapshots;
 use super::state_record::{StateRecord, refusal_path, state_path};
-use super::store::{Options, lock_dirs};
+use super::store::{Options, lock_dirs, lock_used_dirs};
 use super::synced_mark::mark_path;
 use super::{dynamic_config, epochs, rewrite, source_record};
 use quorate_base::{Compression, DiskCondition, DiskState, Epoch, Epochs, HistoryId, Lineage, Origin, Zxid};
@@ -52,6 +52,7 @@ pub struct BackupInfo {
 pub struct Restored {
     /// The first zxid of the history.
     pub zxid: Zxid,
+    pub history: HistoryId,
     /// The snapshot that it begins with.
     pub snapshot: PathBuf,
     /// The old history's files, under their new names.
@@ -84,11 +85,8 @@ pub fn restore(
         completed => completed?,
     }
 
-    // The copy must begin above every epoch of which this disk or the backup has a trace.
     let (dir, old) = (layout.snapshots(), Evidence::read(disk, layout)?);
-    let newest = old.named_zxids().max().unwrap_or(Zxid::ZERO);
-    let known = old.epochs(newest).accepted.max(copy.last.epoch());
-    let zxid = first_zxid(known, newest, copy).map_err(|reason| Error::refused(&layout.data_dir, reason))?;
+    let (zxid, id) = begin_history(layout, &old, copy)?;
 
     // The snapshot gets its name at the moment of the restore: from then on the copy has the highest zxid, and a start uses it.
     // Its epoch makes the old state stale.
@@ -97,7 +95,6 @@ pub fn restore(
     old_files.take(existing(disk, records).iter().chain(&source_record::damaged_file(disk, layout)))?;
 
     let epoch = zxid.epoch();
-    let id = HistoryId::derive([copy.digest, copy.last.0.cast_unsigned(), epoch.0.into()]);
     let lineage = Some(Lineage { id, epoch, origin: copy.origin });
     let epochs = Epochs { accepted: epoch, current: epoch };
     let record = StateRecord::new(DiskState { condition: DiskCondition::Whole, lineage }, epochs, zxid);
@@ -109,7 +106,22 @@ pub fn restore(
     let snapshot = files.path(zxid);
     let history = old.logs.iter().chain(&old.snapshots).rev().map(|file| &file.path);
     old_files.take(history.filter(|path| **path != snapshot))?;
-    Ok(Restored { zxid, snapshot, renamed: old_files.finish()? })
+    Ok(Restored { zxid, history: id, snapshot, renamed: old_files.finish()? })
+}
+
+/// Returns the first zxid and the id of the history that [`restore`] would begin, or why it would refuse. Changes nothing.
+pub fn preview(disk: &dyn Disk, layout: &Layout, copy: BackupInfo) -> Result<(Zxid, HistoryId), Error> {
+    refuse_missing(disk, &[layout.data_dir.clone(), layout.log_dir.clone()])?;
+    let _locks = lock_used_dirs(disk, layout)?;
+    begin_history(layout, &Evidence::read(disk, layout)?, copy)
+}
+
+/// The first zxid and the id of a copy's history, which begins above every epoch of which the disk or the backup has a trace.
+fn begin_history(layout: &Layout, old: &Evidence, copy: BackupInfo) -> Result<(Zxid, HistoryId), Error> {
+    let newest = old.named_zxids().max().unwrap_or(Zxid::ZERO);
+    let known = old.epochs(newest).accepted.max(copy.last.epoch());
+    let zxid = first_zxid(known, newest, copy).map_err(|reason| Error::refused(&layout.data_dir, reason))?;
+    Ok((zxid, HistoryId::derive([copy.digest, copy.last.0.cast_unsigned(), zxid.epoch().0.into()])))
 }
 
 /// Returns those of the files that are there, readable or not.
@@ -162,7 +174,7 @@ pub(super) fn warn_misplaced(disk: &dyn Disk, layout: &Layout) {
 /// The warning about a misplaced snapshot ([`misplaced_snapshots`]).
 pub fn misplaced_warning(layout: &Layout, file: &Path) -> String {
     format!(
-        "{}: misplaced snapshot: servers read snapshots only from {}; restore it with `quorate snapshot restore`, or remove it",
+        "{}: misplaced snapshot: servers read snapshots only from {}; to use it, run `quorate snapshot restore`",
         file.display(),
         layout.snapshots().display()
     )

@@ -267,5 +267,20 @@ pub fn lock_dirs(disk: &dyn Disk, layout: &Layout) -> Result<Vec<Box<dyn DiskLoc
     layout.locks().map(lock_one).collect()
 }
 
+/// Like [`lock_dirs`], for a reader. Only a server creates the lock file: directories without one are those of Apache ZooKeeper,
+/// and may be read-only.
+pub(super) fn lock_used_dirs(disk: &dyn Disk, layout: &Layout) -> Result<Vec<Box<dyn DiskLock>>, Error> {
+    use io::ErrorKind::{NotFound, ReadOnlyFilesystem};
+    if !layout.locks().any(|path| super::disk::exists(disk, &path).unwrap_or(false)) {
+        return Ok(Vec::new());
+    }
+    match lock_dirs(disk, layout) {
+        Err(Error::Io { source, .. }) if matches!(source.kind(), ReadOnlyFilesystem | NotFound) => {
+            Ok(Vec::new())
+        }
+        locks => locks,
+    }
+}
+
 #[cfg(test)]
 mod tests;

@@ -10,6 +10,7 @@
 //! | no txn, by every other voter, all looking for a leader | the server votes |
 //! | a leader | the server joins it as any learner does; the vote is still deferred |
 //! | nothing, by some voter | the vote is deferred |
+//! | a txn, by a voter that is a standby | this server lacks `quorate.follow`: no vote, even if none was deferred |
 //!
 //! A bootstrap token names the voters of a new ensemble. Only these have to report, and a silent one defers the vote for
 //! at most [`TOKEN_WAIT`]. This limit is a compromise. Without it, one pod that cannot be scheduled would prevent the
@@ -109,6 +110,21 @@ impl ZabContext {
             self.notify(from, PeerState::Looking, self.own_vote());
         }
         is_last
+    }
+
+    /// Evaluates the notification of a standby. Returns whether this server has lost its vote, with which it could begin an empty
+    /// ensemble in the place of the standbys.
+    pub(super) fn on_bootstrap_standby(&mut self, from: ServerId, notification: &Notification) -> bool {
+        let is_blank = self.history.last() == Zxid::ZERO && self.epochs.accepted == Epoch(0);
+        let has_data = notification.report.as_ref().is_some_and(|report| report.disk.last > Zxid::ZERO);
+        let is_revoked = matches!(self.disk.bootstrap, BootstrapVote::Revoked);
+        if !is_blank || !has_data || is_revoked || self.standby.is_some() || !self.membership.is_voter(from) {
+            return false;
+        }
+
+        warn!(%from, "not voting with an empty disk: another voter is a standby with data. Add its quorate.follow here");
+        self.disk.bootstrap = BootstrapVote::Revoked;
+        true
     }
 
     /// Whether the time limit for silent servers has passed, so that this server votes from now on.

@@ -58,6 +58,8 @@ pub struct ZabStatus {
     pub source: Option<ServerId>,
     /// `None` unless this server is a standby of another ensemble.
     pub standby: Option<StandbyStatus>,
+    /// Whether it has been one.
+    pub is_promoted: bool,
     /// Whether an observer master port is configured.
     pub has_observer_port: bool,
     /// The learners of a leader, or the observers of an observer master.
@@ -112,6 +114,7 @@ impl ZabStatus {
             round: ctx.round,
             source: None,
             standby: None,
+            is_promoted: ctx.epoch_min > Epoch(0),
             has_observer_port: ctx.has_observer_masters(),
             peers: Vec::new(),
             outstanding: 0,

@@ -278,7 +278,8 @@ impl Zab {
             if notification.state == PeerState::Looking && self.ctx.standby.is_none() {
                 self.report_to(from);
             }
-            return None;
+            let has_lost_vote = self.ctx.on_bootstrap_standby(from, &notification);
+            return has_lost_vote.then(|| ZabRole::Looking(Looking::start(&mut self.ctx)));
         }
 
         match &self.role {

@@ -163,7 +163,10 @@ impl ZabContext {
             return None;
         }
         if self.is_following() {
-            return self.divergence_reason().or_else(|| self.minority_reason());
+            return self
+                .divergence_reason()
+                .or_else(|| self.id_conflict())
+                .or_else(|| self.minority_reason());
         }
         if self.is_alone() && !self.disk.is_usable() {
             return Some(

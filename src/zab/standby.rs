@@ -93,8 +93,14 @@ pub enum PromotionError {
 }
 
 /// The state of a standby, for metrics and admin commands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StandbyStatus {
+    /// The membership of its own ensemble.
+    pub members: EnsembleConfig,
+    /// The other standbys whose disks are known to be empty or not whole.
+    pub partial_peers: BTreeSet<ServerId>,
+    /// Whether another standby is known to be in sync with the source.
+    pub has_following_peer: bool,
     /// Whether it has joined its source for an exchange of members.
     pub has_joined: bool,
     /// Whether it is in sync with its source. It serves only if a quorum of the standbys is.
@@ -194,11 +200,14 @@ impl Zab {
     /// The state of this standby; `None` for other servers.
     pub fn standby_status(&self) -> Option<StandbyStatus> {
         let ctx = &self.ctx;
-        let (lag, has_joined) = (&ctx.standby.as_ref()?.lag, !ctx.is_following());
+        let (Standby { own, lag, quorum, .. }, has_joined) = (ctx.standby.as_ref()?, !ctx.is_following());
         let is_connected = self.role.follower().is_some_and(Follower::is_in_broadcast);
         // A learner that the source knows is dropped if it lags, so it sends no probes.
         let is_in_sync = has_joined && is_connected;
         Some(StandbyStatus {
+            members: own.clone(),
+            partial_peers: quorum.partial_peers.clone(),
+            has_following_peer: quorum.has_following_peer(ctx.now.mono),
             has_joined,
             is_connected,
             lag: if is_in_sync { 0 } else { lag.txns() },
@@ -348,6 +357,17 @@ impl ZabContext {
         self.standby.as_ref().is_some_and(|standby| !standby.has_joined)
     }
 
+    /// Why this standby cannot serve under its id; `None` unless a member of its source has the same one.
+    pub(super) fn id_conflict(&self) -> Option<String> {
+        let (source, id) = (self.standby.as_ref()?.source_members.as_ref()?, self.id());
+        source.members.contains_key(&id).then(|| {
+            format!(
+                "this standby has the same id as a member of the followed ensemble: replace {id} in `myid` and in the server.N \
+                 lines, for example by 100"
+            )
+        })
+    }
+
     /// The id under which this server introduces itself to a leader.
     pub(super) fn learner_id(&self) -> ServerId {
         if self.is_following() { ServerId(self.id().0 + ID_OFFSET) } else { self.id() }
@@ -463,14 +483,9 @@ impl Follower {
         ctx: &mut ZabContext,
         source: EnsembleConfig,
     ) -> Option<ZabRole> {
-        if !source.members.contains_key(&ctx.id()) {
-            ctx.standby.as_mut()?.source_members = Some(source);
-            return None;
-        }
-        error!(
-            id = %ctx.id(),
-            "not serving: a member of the ensemble that this server follows has the same id. Set another one in `myid`, such as 100"
-        );
+        ctx.standby.as_mut()?.source_members = Some(source);
+        let conflict = ctx.id_conflict()?;
+        error!("{conflict}");
         let pause = ctx.ticks(WRONG_ID_PAUSE_TICKS);
         Some(ZabRole::Looking(Looking::start_after(ctx, pause)))
     }

@@ -39,12 +39,20 @@ pub(super) struct StandbyQuorum {
     /// A txn that was not confirmed at this time.
     pending: Option<(Zxid, Millis)>,
     next_report: Millis,
+    /// When another standby has last reported that it follows the source.
+    peer_followed_at: Option<Millis>,
+    /// The other standbys whose disks were empty or not whole in their last reports.
+    pub(super) partial_peers: BTreeSet<ServerId>,
 }
 
 impl StandbyQuorum {
     /// Keeps the next repeated report from replacing a notification that was just sent.
     pub(super) fn defer_report(&mut self, now: Millis) {
         self.next_report = now + REPORT_INTERVAL;
+    }
+
+    pub(super) fn has_following_peer(&self, now: Millis) -> bool {
+        self.peer_followed_at.is_some_and(|at| now.since(at) <= RECENT)
     }
 
     pub(super) fn stop_waiting(&mut self) {
@@ -163,6 +171,16 @@ impl ZabContext {
         let Some(standby) = self.standby.as_mut().filter(|standby| standby.own.is_voter(from)) else {
             return;
         };
+        if notification.is_standby_report() {
+            standby.quorum.peer_followed_at = Some(self.now.mono);
+        }
+        match notification.report.as_ref().map(|report| report.disk) {
+            Some(disk) if !disk.condition.is_whole() || disk.last <= Zxid::ZERO => {
+                standby.quorum.partial_peers.insert(from)
+            }
+            Some(_) | None => standby.quorum.partial_peers.remove(&from),
+        };
+
         let is_promoted = |text: &str| EnsembleConfig::parse(text).is_ok_and(|own| own.version == promotion);
         let counts =
             notification.is_standby_report() || notification.config.as_deref().is_some_and(is_promoted);

@@ -13,7 +13,7 @@ class Client:
 
     def __init__(self, server, timeout_ms=30000, wait_seconds=10, resume=None):
         """Opens a session, or resumes that of another client. `timeout_ms` is then 0 if the session has expired."""
-        self.socket = socket.create_connection(("127.0.0.1", server.port), wait_seconds)
+        self.socket = socket.create_connection((server.host, server.port), wait_seconds)
         self.xid = 0
         self.zxid, session, password = (resume.zxid, resume.session, resume.password) if resume else (0, 0, bytes(16))
         self.socket.sendall(frame(i32(0) + i64(self.zxid) + i32(timeout_ms) + i64(session) + buf(password) + boolean(False)))
@@ -53,8 +53,8 @@ class Client:
     def ping(self):
         self.call("ping", xid=PING_XID)
 
-    def authenticate_as_super(self):
-        self.call("auth", i32(0) + ustr("digest") + ustr("super:test"), xid=AUTH_XID)
+    def authenticate(self, user_and_password):
+        self.call("auth", i32(0) + ustr("digest") + ustr(user_and_password), xid=AUTH_XID)
 
     def create(self, path, data=b"", is_ephemeral=False):
         return self.call("create", ustr(path) + buf(data) + vec([(31, "world", "anyone")], acl) + i32(int(is_ephemeral)))[0]
@@ -84,7 +84,7 @@ class Client:
         return self.call("sync", ustr("/"))[0]
 
     def send_reconfig(self, joining=None, leaving=None, members=None):
-        self.authenticate_as_super()
+        self.authenticate("super:test")
         self.send("reconfig", ustr(joining) + ustr(leaving) + ustr(members) + i64(-1))
 
     def reconfig(self, **change):

@@ -61,6 +61,8 @@ def apache_launcher():
 class Server:
     """The ports, directories and process of one server."""
 
+    host = HOST
+
     def __init__(self, world, number):
         self.world, self.id, self.role, self.process = world, number, "participant", None
         self.port, self.quorum_port, self.election_port, self.admin_port = (free_port() for _ in range(4))

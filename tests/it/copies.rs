@@ -209,11 +209,17 @@ fn admin_port_in_a_pod_does_not_bypass_client_port_authentication() {
     save("by-token", "Bearer sesame").expect_success();
     save("by-super", "digest super:test").expect_success();
 
-    // A credential counts once an ACL entry on the root names it.
+    // A user in the ACL of the root counts only once anonymous clients cannot add one.
     let bob = "digest:bob:ikIaKsbtGweaHnb/jKn7OHqbunM=:cdrwa";
-    files
-        .run(&format!("shell --server 127.0.0.1:{} setAcl / world:anyone:cdrwa,{bob}", files.port))
-        .expect_success();
+    let set_acl = |world: &str| {
+        files
+            .run(&format!("shell --server 127.0.0.1:{} setAcl / world:anyone:{world},{bob}", files.port))
+            .expect_success()
+    };
+    set_acl("cdrwa");
+    let refusal = save("by-user", "digest bob:pw").expect_failure(1);
+    assert!(refusal.contains("remove the permission `a` from world:anyone"), "{refusal}");
+    set_acl("cdrw");
     save("by-user", "digest bob:pw").expect_success();
 
     let status = |request: &str, headers: &str| http(files.admin, request, headers).0;

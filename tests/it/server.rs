@@ -182,7 +182,10 @@ fn garbage_on_any_port_closes_that_connection_only() {
             let _ = stream.write_all(sample).and_then(|()| stream.shutdown(std::net::Shutdown::Write));
             let mut rest = Vec::new();
             let _ = stream.read_to_end(&mut rest);
-            assert_eq!(rest, b"", "port {port} answered {sample:?}");
+
+            // On the election port any positive number is the id of a server before 3.5, which may get a report.
+            let is_server_id = port == ports[2] && sample.starts_with(b"GET ");
+            assert!(rest.is_empty() || is_server_id, "port {port} answered {sample:?}");
         }
     }
 

@@ -456,7 +456,10 @@ fn connect_error_has_the_address_and_the_reason() {
     let address = format!("127.0.0.1:{}", ports[0]);
     let (output, status) = Terminal::open(&["shell", "--server", &address]).end();
     assert_eq!(status, 1);
-    assert!(output.contains(&format!("\n{address}: no quorum, or an election in progress; ")), "{output}");
+    assert!(
+        output.contains(&format!("\n{address}: this disk is empty or incomplete, so it has no vote")),
+        "{output}"
+    );
     server.kill();
 }
 

@@ -72,8 +72,13 @@ impl EnsembleFiles {
 
     /// Starts a server, and waits until it serves.
     fn start_one(&self, index: usize, more: &str) -> Server {
-        let expected_warnings =
-            ["no voter", "member unreachable", "cannot follow the source", "promoted without this one"];
+        let expected_warnings = [
+            "no voter",
+            "member unreachable",
+            "cannot follow the source",
+            "promoted without this one",
+            "the old ensemble is",
+        ];
         Server::spawn(&self.0[index].0, &self.config(index, more), &expected_warnings)
     }
 
@@ -308,6 +313,12 @@ fn single_reconfig_replaces_the_source_members() {
     assert!(refused.stdout.contains("needs a user in --source-auth-file"), "{}", refused.stdout);
     refused.expect_failure(1);
 
+    // A wrong password selects no other way.
+    dir.write("wrong", "digest super:two\n");
+    let refused =
+        ensemble.promote(&["--abandon-clients", "--source-auth-file", dir.path("wrong").to_str().unwrap()]);
+    assert!(refused.expect_failure(1).contains("not promoted: the user in --source-auth-file"));
+
     let promoted =
         ensemble.promote(&["--source-auth-file", dir.path("super").to_str().unwrap()]).expect_success();
     assert!(promoted.contains("one reconfig has exchanged the members"), "{promoted}");
@@ -394,7 +405,7 @@ fn standby_without_members_becomes_a_standalone_server_in_a_later_epoch() {
         "{}admin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\n{follow}",
         config(&dir, 100, port)
     );
-    let mut standby = Server::start(&dir, &config, &[]);
+    let mut standby = Server::start(&dir, &config, &["the old ensemble is"]);
     let mut client = Client::connect(port);
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     ProgramOutput::new(command.args(["promote", "--admin", &format!("127.0.0.1:{admin}")]).output().unwrap())

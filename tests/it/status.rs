@@ -64,19 +64,27 @@ fn status_discovers_all_members_and_shows_a_dead_one() {
 }
 
 #[test]
-fn status_reads_the_membership_by_session_without_four_letter_words() {
+fn status_finds_the_members_with_the_default_words_and_causes_no_write() {
     let mut members = spawn_members(2, "", &[]);
     members.iter_mut().for_each(|member| member.server.wait_until_serving());
     let (table, code) = status(&["--server", &format!("localhost:{}", members[1].port), "--admin", "0"]);
     assert_eq!((code, rows(&table).len()), (0, 2), "{table}");
     assert!(rows(&table)[1][1].starts_with("localhost:"), "the server is identified by its id: {table}");
-    assert!(table.ends_with("4lw.commands.whitelist does not contain conf, mntr\n"), "{table}");
+    assert!(rows(&table).iter().all(|row| row[6] == "0x100000000" || row[6] == "0x0"), "{table}");
+
+    let again = status(&[&format!("localhost:{}", members[1].port), "--admin", "0"]).0;
+    let zxids = |table| rows(table).iter().map(|row| (row[6], row[7])).collect::<Vec<_>>();
+    assert_eq!(zxids(&again), zxids(&table));
 }
 
 #[test]
 fn status_reads_members_from_the_admin_port_without_quorum() {
     let (dir, ports, admin) = (Dir::new(), [(); 5].map(|()| free_port()), free_port());
-    let more = format!("admin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\n");
+    // With enforced authentication the client port does not report.
+    let more = format!(
+        "admin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\nenforce.auth.enabled=true\nenforce.auth.schemes=digest\n\
+         4lw.commands.whitelist=srvr\n"
+    );
     let mut server = spawn_member_without_quorum(&dir, ports, &more);
     let address = format!("127.0.0.1:{}", ports[0]);
     let (table, code) = status(&["--server", &address, "--admin", "0"]);
@@ -85,9 +93,10 @@ fn status_reads_members_from_the_admin_port_without_quorum() {
         let (table, code) = status(&["--server", &address, "--admin", &admin]);
         assert_eq!((code, rows(&table).len()), (1, 2), "{table}");
         assert_eq!(rows(&table)[0][..3], ["1", &address, "looking"], "{table}");
-        assert!(table.contains("  no quorum\n") && table.contains("  connection refused\n"), "{table}");
-        assert!(table.contains("\n\nno quorum: 0 of 2 voters up\n"), "{table}");
+        assert!(table.contains("so it has no vote\n") && table.contains("  connection refused\n"), "{table}");
+        assert!(table.contains("\n\nno quorum: 1 of 2 voters running\n"), "{table}");
         assert!(table.contains("waiting for server 2, which may have the data"), "{table}");
+        assert!(table.contains("\nnext step: start the missing voters: server 2."), "{table}");
     }
     server.kill();
 }

@@ -184,6 +184,10 @@ spec:
                     description: Another ensemble, which the members follow until `kubectl quorate promote`.
                     nullable: true
                     properties:
+                      allowWeakerAuth:
+                        description: 'Serve clients that the followed ensemble would refuse for lack of authentication. Default: false.'
+                        nullable: true
+                        type: boolean
                       clientPort:
                         description: 'Client port of these members, at which their settings and clients are checked. Default: 2181.'
                         format: int32

@@ -102,7 +102,7 @@ groups:
     for: 5m
     labels: {severity: critical}
     annotations:
-      summary: Clients still use the ensemble that {{ $labels.namespace }}/{{ $labels.ensemble }} has replaced
+      summary: Clients can still use the ensemble that {{ $labels.namespace }}/{{ $labels.ensemble }} has replaced
       description: Unless the members were exchanged, their writes are missing in the new ensemble. Give them its address, and stop the old one.
   - alert: QuorateClientsRejected
     expr: rate(connection_rejected[5m]) > 0.1

@@ -374,7 +374,6 @@ webhooks:
     service:
       name: quorate-webhook
       namespace: {{ .Release.Namespace }}
-      path: /inject
   failurePolicy: Ignore
   objectSelector:
     matchExpressions:
@@ -396,7 +395,6 @@ webhooks:
     service:
       name: quorate-webhook
       namespace: {{ .Release.Namespace }}
-      path: /inject
   failurePolicy: Fail
   objectSelector:
     matchExpressions:
@@ -418,7 +416,6 @@ webhooks:
     service:
       name: quorate-webhook
       namespace: {{ .Release.Namespace }}
-      path: /inject
   failurePolicy: Ignore
   matchConditions:
   - name: by-the-controller
@@ -442,7 +439,6 @@ webhooks:
     service:
       name: quorate-webhook
       namespace: {{ .Release.Namespace }}
-      path: /inject
   failurePolicy: Ignore
   rules:
   - apiGroups: [apps]

@@ -1,7 +1,8 @@
 //! Restores a backup on a stopped server, or on a running standalone one.
 //!
 //! Invariants:
-//! * the tree of a running member of an ensemble is never replaced, neither of Quorate nor of Apache ZooKeeper.
+//! * the tree of a running member of an ensemble is never replaced, neither of Quorate nor of Apache ZooKeeper;
+//! * nothing is restored while another member serves.
 //!
 //! See also: the steps for an ensemble (`restore_steps`).
 
@@ -11,7 +12,9 @@ use std::{fs, io};
 
 use anyhow::{Context as _, bail, ensure};
 use hyper::body::Bytes;
+use quorate_base::{Epoch, HistoryId};
 use quorate_storage::copy::{UNCOMPRESSED_BYTES_MAX, uncompressed};
+use quorate_storage::restore::epoch_after;
 use quorate_storage::{Error, FileSystem, Layout};
 
 use super::folder::{BackupFolder, LocalFile, TempFile};
@@ -21,11 +24,16 @@ use super::stopped_server;
 use crate::admin_port::AdminPort;
 use crate::environment::Console;
 use crate::member_disk::{MemberDisk, RestoreOptions};
+use crate::peers::{KnownPeers, Peers};
+use crate::recovery::Mode;
+use crate::report::{EMPTY_RESTORE, STANDBY_RESTORE};
 use crate::snapshot::{Loaded, load_checked};
+use crate::transport::Transport;
 
 /// The result of a restore on running servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestoreOutcome {
+    /// The server is restored, or would be without a dry run.
     Restored,
     /// Nothing was restored, since the servers are an ensemble. The steps for that were printed.
     StepsPrinted,
@@ -63,6 +71,11 @@ impl Backup {
         Ok(Backup { path: path.to_owned(), local: LocalFile::Copy(copy), origin: Some(found.origin()) })
     }
 
+    /// Returns the file with its content.
+    pub fn file(&self) -> &Path {
+        self.local.path()
+    }
+
     /// Builds the tree, and checks that a server could begin with it alone.
     pub fn load(&self, console: &dyn Console) -> Result<Loaded, Error> {
         // The name of a temporary copy would mean nothing to the administrator.
@@ -87,6 +100,21 @@ impl Backup {
         Ok(loaded)
     }
 
+    /// Checks that a stopped server can be restored, and that no other member contradicts it. Returns the first epoch.
+    pub async fn check_stopped(
+        loaded: &mut Loaded,
+        layout: &Layout,
+        options: RestoreOptions,
+        (known, transport): (KnownPeers, &Transport),
+        console: &dyn Console,
+    ) -> anyhow::Result<Epoch> {
+        let last = loaded.last_zxid();
+        let member = MemberDisk { disk: Arc::new(FileSystem), layout: layout.clone() };
+        let (zxid, history) = member.preview_restore(&mut loaded.tree, last, options)?;
+        check_peers(&known.ask(transport, console).await?, zxid.epoch(), history)?;
+        Ok(zxid.epoch())
+    }
+
     /// Replaces the history in the directories of a stopped server. Returns where the backup was found, and what it holds.
     pub fn restore_stopped(
         &self,
@@ -104,6 +132,7 @@ impl Backup {
         for path in &restored.renamed {
             console.print(&format!("kept: {}", path.display()))?;
         }
+        console.print(&format!("history: {}, which must be the same on every member", restored.history))?;
         if options.epoch.is_none() {
             console.print(&format!(
                 "if this server is a member of an ensemble, restore every other member with --epoch {} before starting any",
@@ -118,13 +147,24 @@ impl Backup {
         &self,
         loaded: Loaded,
         ports: &[AdminPort],
+        mode: Mode,
         console: &dyn Console,
     ) -> anyhow::Result<RestoreOutcome> {
         // Frees the tree, since the whole file may be read into memory below.
         let (holds, epoch) = (loaded.contents(), loaded.last_zxid().epoch());
         drop(loaded);
 
-        if let Some(ensemble) = RestoreSteps::ask(ports).await? {
+        let mut is_quorate = false;
+        for port in ports {
+            let report = port.member().await;
+            ensure!(
+                !report.as_ref().is_some_and(|report| report.is_standby()),
+                "not restored: {STANDBY_RESTORE}"
+            );
+            is_quorate = report.is_some();
+        }
+
+        if let Some(ensemble) = RestoreSteps::ask(ports, console).await? {
             // The commands are run in other directories.
             let path = match split_url(&self.path.to_string_lossy()) {
                 Some(_) => self.path.clone(),
@@ -146,10 +186,48 @@ impl Backup {
             file.display()
         );
 
+        // A refused upload would only break off. ZooKeeper would count this check against its rate limit.
+        if is_quorate {
+            port.check("restore", |_, error| error == EMPTY_RESTORE).await?;
+        } else if mode == Mode::DryRun {
+            console.warn("Apache ZooKeeper cannot check the credential without a restore");
+        }
+        if mode == Mode::DryRun {
+            console.print(&format!("ready: {} would hold {holds}", port.host))?;
+            return Ok(RestoreOutcome::Restored);
+        }
+
         port.restore(content).await?;
         console.print(&format!("{} holds {holds}; its clients reconnect", port.host))?;
         Ok(RestoreOutcome::Restored)
     }
+}
+
+/// Checks that no member serves, and that the restored history would win against those of the members that run.
+fn check_peers(peers: &Peers, epoch: Epoch, history: HistoryId) -> anyhow::Result<()> {
+    if let Some((id, address)) = peers.serving_member() {
+        bail!(
+            "not restored: server {id} serves at {address}. Stop every member first. If the others are restored already, just \
+             start this server: it gets the data from their leader"
+        );
+    }
+    if let Some((id, address)) = peers.unlocked_server() {
+        bail!("not restored: server {id} still runs at {address}; stop it first");
+    }
+
+    let reports = peers.running().filter_map(|(reply, _)| Some((reply, reply.info.report.as_ref()?)));
+    for (reply, report) in reports.filter(|(reply, _)| reply.info.history() != Some(&history.to_string())) {
+        let reached = Epoch(report.accepted_epoch);
+        ensure!(
+            reached < epoch,
+            "not restored: server {} at {} has other data in epoch {reached}. Stop it, and restore every member from the same \
+             backup, with --epoch {}",
+            report.id,
+            reply.address,
+            epoch_after(reached).unwrap_or(reached)
+        );
+    }
+    Ok(())
 }
 
 /// Returns whether a restore has failed for lack of free space, for a temporary copy or for the data itself.

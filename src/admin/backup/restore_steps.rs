@@ -19,7 +19,9 @@ use quorate_storage::restore::epoch_after;
 use serde_json::Value;
 
 use crate::admin_port::AdminPort;
+use crate::environment::Console;
 use crate::status::members::{Admin, survey};
+use crate::status::server_info::ServerReply;
 
 /// An ensemble, as reported by some of its members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,8 +45,8 @@ struct Member {
 }
 
 impl RestoreSteps {
-    /// Asks the servers at these ports for their ensemble; `None` if one of them is standalone.
-    pub async fn ask(ports: &[AdminPort]) -> anyhow::Result<Option<RestoreSteps>> {
+    /// Asks the servers at these ports, and the other members that they name, for their ensemble; `None` if one of them is standalone.
+    pub async fn ask(ports: &[AdminPort], console: &dyn Console) -> anyhow::Result<Option<RestoreSteps>> {
         let (mut ensemble, mut clients, mut admin) = (RestoreSteps::default(), Vec::new(), Vec::new());
         for port in ports {
             let stats = port.ask("stats").await.context(
@@ -60,11 +62,32 @@ impl RestoreSteps {
             clients.push(Address { host: address.host.clone(), port: client.unwrap_or(0) });
             admin.push(address);
         }
-        if let Some(port) = ports.first() {
-            let overview = survey(&clients, &Admin::At(admin), &port.transport).await;
-            ensemble.add_observers(&overview.ensemble.unwrap_or_default());
+
+        let Some(named) = ports.first() else { return Ok(Some(ensemble)) };
+        let overview = survey(&clients, &Admin::At(admin), &named.transport).await;
+        ensemble.add_observers(&overview.ensemble.unwrap_or_default());
+        for (id, reply) in overview.rows.iter().filter_map(|row| Some((row.id?, &row.answer))) {
+            if let Some(fault) = reply.fault.as_ref().filter(|_| !reply.has_replied()) {
+                console.warn(&format!("server {id} at {} does not reply: {fault}", reply.address));
+            }
+            ensemble.add_member(id.0, reply, named).await;
         }
         Ok(Some(ensemble))
+    }
+
+    /// Adds the epoch of a member, and its directories if its admin port has not been named.
+    async fn add_member(&mut self, id: i64, reply: &ServerReply, named: &AdminPort) {
+        let report = reply.info.report.as_ref();
+        let accepted = report.map(|report| Epoch(report.accepted_epoch));
+        self.epoch = self.epoch.max(accepted.max(reply.info.epoch).unwrap_or_default());
+
+        let is_unknown = self.members.get(&id).is_some_and(|member| member.directories.is_none());
+        if let Some(port) = report.and_then(|report| report.admin_port).filter(|_| is_unknown)
+            && let Ok(own) =
+                named.of_peer(&Address { port, ..reply.address.clone() }).ask("configuration").await
+        {
+            self.learn(&Value::Null, &Value::Null, &own);
+        }
     }
 
     /// Adds the observers of a membership, which `voting_view` lacks.

@@ -86,6 +86,16 @@ pub fn find(top: &Path, console: &dyn Console) -> anyhow::Result<DataDirs> {
     }
 }
 
+/// Returns a directory below this one that has the data of a server, unless this one has `version-2` itself. Data that a
+/// server has set aside does not count.
+pub fn find_below(top: &Path) -> Option<PathBuf> {
+    let mut found = Vec::new();
+    collect(top, 0, &mut found, &mut Vec::new());
+    let is_set_aside =
+        |dir: &Path| dir.file_name().is_some_and(|name| name.to_string_lossy().starts_with("stale-"));
+    found.into_iter().find(|dir| dir != top && !is_set_aside(dir) && has_file(dir, "snapshot."))
+}
+
 /// Collects the directories that have `version-2`, and a clause for each one that cannot be read.
 fn collect(dir: &Path, depth: usize, found: &mut Vec<PathBuf>, unreadable: &mut Vec<String>) {
     let entries = match fs::read_dir(dir) {

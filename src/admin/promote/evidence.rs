@@ -10,8 +10,8 @@ use anyhow::{bail, ensure};
 use quorate_base::{Address, SessionId, Zxid};
 
 use super::network::Network;
-use crate::report::{StandbyPhase, StandbyReport};
-use crate::status::server_info::ServerReply;
+use crate::report::{STANDALONE_SOURCE, StandbyPhase, StandbyReport};
+use crate::status::server_info::{Role, ServerReply};
 use crate::table;
 
 /// Maximum number of listed sessions.
@@ -28,7 +28,10 @@ pub struct Evidence {
 impl Evidence {
     /// Queries the source of these standbys.
     pub async fn collect(standbys: Vec<StandbyReport>, network: &impl Network) -> Evidence {
-        let addresses = standbys[0].source_clients.iter().filter_map(|text| Address::parse(text).ok());
+        // One that has left may no longer know the source.
+        let known =
+            standbys.iter().map(|standby| &standby.source_clients).find(|clients| !clients.is_empty());
+        let addresses = known.into_iter().flatten().filter_map(|text| Address::parse(text).ok());
         let source = network.query(addresses.collect()).await;
 
         let mut connections = Vec::new();
@@ -44,9 +47,12 @@ impl Evidence {
         connections: Vec<(SessionId, String)>,
     ) -> Evidence {
         // A standby that lags may still have a session that has ended.
+        let following: Vec<_> =
+            standbys.iter().filter(|standby| standby.phase != StandbyPhase::Promoted).collect();
         let is_known =
-            |session: &&i64| standbys.iter().all(|standby| standby.sessions_elsewhere.contains(session));
-        let global = standbys[0].sessions_elsewhere.iter().filter(is_known);
+            |session: &&i64| following.iter().all(|standby| standby.sessions_elsewhere.contains(session));
+        let global =
+            following.iter().take(1).flat_map(|standby| &standby.sessions_elsewhere).filter(is_known);
         let mut elsewhere: BTreeMap<_, _> = global.map(|session| (SessionId(*session), None)).collect();
         // These include local sessions, which only their server knows.
         let has_moved =
@@ -56,12 +62,27 @@ impl Evidence {
         Evidence { standbys, source, elsewhere }
     }
 
+    /// Returns the standbys that have left the source.
+    pub fn promoted(&self) -> impl Iterator<Item = &StandbyReport> {
+        self.standbys.iter().filter(|standby| standby.phase == StandbyPhase::Promoted)
+    }
+
+    /// Returns whether a promotion has taken place, as opposed to a single standby that has left by mistake.
+    pub fn is_decided(&self) -> bool {
+        // A joined standby that serves would have seen the commit of a reconfig.
+        let may_miss_reconfig =
+            self.standbys.iter().any(|standby| standby.phase == StandbyPhase::Joined && !standby.is_serving);
+        let is_majority = self.promoted().count() > self.standbys[0].future_voters.len() / 2;
+        is_majority || self.promoted().any(|standby| may_miss_reconfig || standby.is_serving)
+    }
+
     /// Returns the last txn that any standby, or any server of the source, has.
     pub fn last_zxid(&self) -> Zxid {
         // The start of an epoch is not a txn.
         let of_source =
             self.source.iter().filter_map(|server| server.info.zxid).filter(|zxid| zxid.counter() > 0);
-        of_source.chain(self.standbys.iter().map(|standby| Zxid(standby.last_zxid))).max().unwrap_or_default()
+        let following = self.standbys.iter().filter(|standby| standby.phase != StandbyPhase::Promoted);
+        of_source.chain(following.map(|standby| Zxid(standby.last_zxid))).max().unwrap_or_default()
     }
 
     /// Returns the client ports of the source that serve.
@@ -73,12 +94,39 @@ impl Evidence {
             .collect()
     }
 
-    /// Returns the command that stops a server of the source, with the hosts in a comment.
-    pub fn stop_command(&self) -> String {
-        let is_quorate = self.source.iter().any(|server| server.info.is_quorate());
-        let command = if is_quorate { "systemctl disable --now quorate" } else { "zkServer.sh stop" };
-        let hosts: BTreeSet<&str> = self.source.iter().map(|server| server.address.host.as_str()).collect();
-        format!("{command}    # on {}", Vec::from_iter(hosts).join(", "))
+    /// Queries the source again, and returns whether one of its servers serves.
+    pub async fn source_serves_now(&self, network: &impl Network) -> bool {
+        let addresses = self.source.iter().map(|server| server.address.clone()).collect();
+        network.query(addresses).await.iter().any(|server| server.fault.is_none())
+    }
+
+    /// Returns the steps that stop the servers of the source, and keep them from starting again.
+    /// `None` if no standby knows them any more.
+    pub fn stop_steps(&self) -> Option<String> {
+        // The old host names may have been given to the promoted servers.
+        let is_promoted = |server: &&ServerReply| {
+            let report = server.info.report.as_ref().filter(|report| report.source.is_some());
+            report.is_some_and(|report| {
+                report.members().is_ok_and(|members| members.lines() == self.standbys[0].future_members)
+                    && self.standbys.iter().any(|standby| standby.id == report.id)
+            })
+        };
+        let old: Vec<&ServerReply> = self.source.iter().filter(|server| !is_promoted(server)).collect();
+        old.first()?;
+
+        let stop = match old.iter().find(|server| server.info.version.is_some()) {
+            Some(server) if server.info.is_quorate() => "systemctl disable --now quorate",
+            Some(_) => "systemctl disable --now zookeeper || zkServer.sh stop",
+            None => {
+                "systemctl disable --now zookeeper || systemctl disable --now quorate || zkServer.sh stop"
+            }
+        };
+        let hosts: BTreeSet<&str> = old.iter().map(|server| server.address.host.as_str()).collect();
+        Some(format!(
+            "On {}:\n\n  {stop}\n  mv myid myid.retired    # in its dataDir; without this file it cannot start\n\n\
+             A container creates that file again and forgets the promotion: remove it from whatever starts it.",
+            Vec::from_iter(hosts).join(", ")
+        ))
     }
 
     /// Checks that the standbys can be promoted together with their source.
@@ -87,27 +135,54 @@ impl Evidence {
         let queried: BTreeSet<i64> = self.standbys.iter().map(|standby| standby.id).collect();
         if let Some(missing) = self.standbys[0].future_voters.difference(&queried).next() {
             bail!(
-                "server {missing} of the new ensemble is missing: --admin needs the admin ports of all standbys"
+                "server {missing} of the new ensemble is missing: start it, or add its admin port to --admin"
             );
         }
-        if let Some(lost) = self.standbys.iter().find(|standby| !standby.is_connected) {
+
+        let following = || self.standbys.iter().filter(|standby| standby.phase != StandbyPhase::Promoted);
+        if let Some(lost) = following().find(|standby| !standby.is_connected) {
+            self.check_source_has_quorum_port()?;
+            if self.serving_addresses().is_empty() {
+                bail!(
+                    "standby {} is not connected to the followed ensemble. If that ensemble is lost for good, use --force",
+                    lost.id
+                );
+            }
+            let reason = lost.reason.as_deref().unwrap_or("see its log");
             bail!(
-                "standby {} is not connected to the followed ensemble. If that ensemble is lost for good, use --force",
+                "standby {} is not connected to the followed ensemble, although that serves: {reason}",
                 lost.id
             );
         }
-        if let Some(partial) = self.standbys.iter().find(|standby| standby.is_whole == Some(false)) {
+        if let Some(partial) = following().find(|standby| standby.is_whole == Some(false)) {
             bail!(
                 "the disk of standby {} is not whole: wait until the followed ensemble has filled it",
                 partial.id
             );
         }
-        if let Some(alone) = self.standbys.iter().find(|standby| !standby.is_serving) {
-            bail!(
-                "standby {} does not serve: it must reach the election ports of the other standbys",
-                alone.id
-            );
+        if let Some(idle) = following().find(|standby| !standby.is_serving) {
+            let reason =
+                idle.reason.as_deref().unwrap_or("it must reach the election ports of the other standbys");
+            bail!("standby {} does not serve: {reason}", idle.id);
         }
+        Ok(())
+    }
+
+    fn check_source_has_quorum_port(&self) -> anyhow::Result<()> {
+        match self.source.iter().find(|server| server.info.role == Some(Role::Standalone)) {
+            Some(server) => bail!("{}: {STANDALONE_SOURCE}", server.address),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that no server of the source serves clients.
+    pub fn check_source_is_lost(&self) -> anyhow::Result<()> {
+        let serving = self.serving_addresses();
+        ensure!(
+            serving.is_empty(),
+            "the followed ensemble still serves at {}: stop it. Or add --abandon-clients, and what is written there is missing",
+            serving.join(", ")
+        );
         Ok(())
     }
 
@@ -124,6 +199,10 @@ impl Evidence {
     /// Checks that a majority of the standbys has whole disks, and that none of them reaches the source.
     pub fn check_force(&self) -> anyhow::Result<()> {
         self.check_members()?;
+        if !self.standbys.iter().any(StandbyReport::has_data) {
+            self.check_source_has_quorum_port()?;
+        }
+
         let voters = &self.standbys[0].future_voters;
         let counts = |standby: &&StandbyReport| {
             standby.has_whole_disk() && (voters.is_empty() || voters.contains(&standby.id))
@@ -287,6 +366,18 @@ mod tests {
             None,
             "a standalone server"
         );
+    }
+
+    #[test]
+    fn single_standby_that_has_left_decides_no_promotion() {
+        let mut split = standbys();
+        (split[0].phase, split[0].is_connected, split[0].is_serving) = (StandbyPhase::Promoted, false, false);
+        split.iter_mut().for_each(|standby| standby.sessions_elsewhere.retain(|session| *session != 100));
+        assert!(!evidence(&split).is_decided());
+        assert_eq!(refusal(&split), None, "the others can be promoted");
+
+        split[1].phase = StandbyPhase::Promoted;
+        assert!(evidence(&split).is_decided());
     }
 
     #[test]

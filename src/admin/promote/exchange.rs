@@ -6,7 +6,7 @@
 //!
 //! See also: a standby that joins (`zab::standby`), the promotion without a reconfig (`promote`).
 
-use anyhow::ensure;
+use anyhow::{anyhow, ensure};
 use quorate_base::{Millis, ServerId};
 use quorate_zab::PromotionStep;
 
@@ -27,8 +27,8 @@ const RETRY_PAUSE: Millis = Millis(500);
 type NoExchange = String;
 
 impl<N: Network, C: Clock> Promotion<'_, N, C> {
-    /// Exchanges the members if the source and the standbys allow it.
-    pub(super) async fn exchange(&self, evidence: &Evidence) -> anyhow::Result<Result<(), NoExchange>> {
+    /// Checks whether the administrator, the source and the standbys allow an exchange. Changes nothing.
+    pub(super) async fn check_exchange(&self, evidence: &Evidence) -> anyhow::Result<Result<(), NoExchange>> {
         let session = match self.connect(evidence).await {
             Ok(session) => session,
             Err(reason) => return Ok(Err(reason)),
@@ -36,30 +36,56 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
 
         // The source has no command that shows `skipACL`, but then a session without a user passes any ACL.
         let skips_acls = session.is_config_read_only().await && session.may_write_config().await;
+        let allowed = self.check_reconfig(&session, evidence).await;
+        session.close().await;
+
         if skips_acls && !evidence.standbys[0].skips_acls {
             self.console.print(
                 "setting: skipACL is no here, and yes there, so ACLs may refuse clients after the promotion",
             )?;
         }
+        Ok(allowed)
+    }
 
-        let allowed = self.check_reconfig(&session, evidence).await;
-        session.close().await;
-        if allowed.is_err() {
-            return Ok(allowed);
-        }
+    /// Exchanges the members. If that fails, the standbys follow as before.
+    pub(super) async fn exchange(&self, evidence: &Evidence) -> anyhow::Result<()> {
+        self.check_all(evidence, &PromotionStep::Join).await?;
         if self.options.dry_run {
-            self.console.print(
-                "ready: one reconfig would exchange the members, and clients of the followed ensemble would go on",
-            )?;
-            return Ok(Ok(()));
+            if evidence.standbys[0].future_voters.len() == 1 {
+                self.console.warn(
+                    "the source needs standaloneEnabled=false for a single voter, which cannot be checked",
+                );
+            }
+            return self.console.print(
+                "ready: one reconfig would exchange the members, and the old ones would serve their clients if they reach the standbys",
+            );
         }
 
-        let exchanged = self.join_and_reconfigure(evidence).await?;
-        match &exchanged {
-            Ok(started) => self.finish(*started, evidence).await?,
-            Err(_) => self.send_to_all(&PromotionStep::Follow).await?,
+        match self.join_and_reconfigure(evidence).await? {
+            Ok(started) => {
+                self.finish(Some(started), evidence).await?;
+                self.check_old_members(evidence).await;
+                Ok(())
+            }
+            Err(reason) => {
+                self.send_to_all(evidence, &PromotionStep::Follow).await?;
+                Err(no_exchange(&reason))
+            }
         }
-        Ok(exchanged.map(drop))
+    }
+
+    /// Warns if no old member follows the new leader, since their clients are then without a server.
+    async fn check_old_members(&self, evidence: &Evidence) {
+        let started = self.clock.now();
+        while !self.options.stops_source && !evidence.source_serves_now(self.network).await {
+            if self.elapsed(started) > JOIN_WAIT {
+                return self.console.warn(
+                    "the old servers do not serve: they must resolve the new ones, and reach their quorum and election \
+                     ports. Move their clients now",
+                );
+            }
+            self.clock.wait(RETRY_PAUSE).await;
+        }
     }
 
     /// Opens a session at the source, without a user.
@@ -70,7 +96,7 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
                 "no client port of the followed ensemble replies; see quorate.follow.clients".to_owned()
             );
         }
-        let opened = self.network.open(&servers.join(",")).await;
+        let opened = self.network.open(&servers.join(","), &evidence.standbys[0]).await;
         opened.map_err(|error| format!("cannot open a session at the followed ensemble: {error}"))
     }
 
@@ -78,6 +104,13 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
     async fn check_reconfig(&self, session: &N::Session, evidence: &Evidence) -> Result<(), NoExchange> {
         if self.options.no_reconfig {
             return Err("--no-reconfig is given".to_owned());
+        }
+
+        if let Some(left) = evidence.promoted().next() {
+            return Err(format!(
+                "standby {} has left already. To follow again, it needs quorate.follow and an empty dataDir",
+                left.id
+            ));
         }
 
         match session.reconfigure(&evidence.standbys[0].future_members, NO_VERSION).await {
@@ -120,9 +153,8 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
             let sent = self.clock.now();
             while self.elapsed(sent) < RETRY_PAUSE {
                 if self.standbys().await?.iter().any(|standby| standby.phase == StandbyPhase::Promoted) {
-                    self.console.print(
-                        "one reconfig has exchanged the members. The old ones have no vote, and still serve their clients",
-                    )?;
+                    self.console
+                        .print("one reconfig has exchanged the members. The old ones have no vote")?;
                     return Ok(Ok(started));
                 }
                 self.clock.wait(INTERVAL).await;
@@ -160,10 +192,20 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
     /// Sends the reconfig, unless the membership of the source shows that an earlier one was committed.
     async fn try_reconfig(&self, evidence: &Evidence) -> Result<(), RequestError> {
         let session = self.connect(evidence).await.map_err(RequestError::NoReply)?;
-        let (members, standby) = (session.membership().await?, &evidence.standbys[0]);
-        if members.members.contains_key(&ServerId(standby.id)) {
-            return Ok(());
-        }
-        session.reconfigure(&standby.future_members, members.version.0).await
+        let standby = &evidence.standbys[0];
+        let outcome = match session.membership().await {
+            Ok(members) if members.members.contains_key(&ServerId(standby.id)) => Ok(()),
+            Ok(members) => session.reconfigure(&standby.future_members, members.version.0).await,
+            Err(error) => Err(error),
+        };
+        session.close().await;
+        outcome
     }
+}
+
+/// Returns the error of a run that was meant to exchange the members.
+pub(super) fn no_exchange(reason: &str) -> anyhow::Error {
+    anyhow!(
+        "not promoted: {reason}. Correct that, or leave the followed ensemble without an exchange: --no-reconfig"
+    )
 }

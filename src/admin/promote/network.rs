@@ -15,6 +15,9 @@ pub trait StandbyPort {
 
     async fn send(&self, step: &PromotionStep) -> anyhow::Result<()>;
 
+    /// Checks that the standby would take this step for this administrator. Changes nothing.
+    async fn check(&self, step: &PromotionStep) -> anyhow::Result<()>;
+
     /// Returns the role of the server; `None` unless it replies and serves.
     async fn role(&self) -> Option<Role>;
 }
@@ -30,8 +33,11 @@ pub trait Network {
     /// Returns the reply of a server to `cons`; `None` without one.
     async fn connections(&self, server: &ServerReply) -> Option<String>;
 
-    /// Writes the txn that promotes the standbys, through the one with this admin port and this report. A missing reply is no
-    /// error, since the txn may be committed all the same.
+    /// Checks that the administrator may write the txn that promotes the standbys. Changes no node.
+    async fn check_promotion(&self, port: &Self::Port, standby: &StandbyReport) -> anyhow::Result<()>;
+
+    /// Writes that txn, by default through the standby with this admin port and this report. A missing reply is no error, since
+    /// the txn may be committed all the same.
     async fn write_promotion(
         &self,
         port: &Self::Port,
@@ -39,8 +45,8 @@ pub trait Network {
         id: &str,
     ) -> anyhow::Result<()>;
 
-    /// Opens a session without a user at one of these servers of the source, `host:port,…`.
-    async fn open(&self, servers: &str) -> Result<Self::Session, RequestError>;
+    /// Opens a session without rights at one of these servers, `host:port,…`, which are the source of this standby.
+    async fn open(&self, servers: &str, standby: &StandbyReport) -> Result<Self::Session, RequestError>;
 
     /// Returns whether the administrator has named a user of the source.
     fn has_source_user(&self) -> bool;
@@ -59,6 +65,7 @@ pub trait SourceSession {
     /// Returns whether this session passes the ACL of the membership. Changes nothing.
     async fn may_write_config(&self) -> bool;
 
+    /// Ends the session, also if its connection was lost. Otherwise it would count as a client that has not moved.
     async fn close(self);
 }
 

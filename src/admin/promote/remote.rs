@@ -2,23 +2,27 @@
 
 use std::time::Duration;
 
-use anyhow::Context as _;
-use hyper::Method;
-use quorate_base::{Address, EnsembleConfig};
+use anyhow::{Context as _, bail};
+use hyper::{Method, StatusCode};
+use quorate_base::{Address, EnsembleConfig, ServerId};
 use quorate_core::proto::ErrorCode;
 use quorate_zab::{PROMOTION_PATH, PromotionStep};
-use zookeeper_client::{Acls, Client, CreateMode, EnsembleUpdate, Error, Permission};
+use tokio::time::timeout;
+use zookeeper_client::{Acls, Client, Connector, CreateMode, EnsembleUpdate, Error, Permission};
 
 use super::network::{Network, RequestError, SourceSession, StandbyPort};
 use crate::admin_port::{AdminPort, Credential};
+use crate::environment::Console;
 use crate::report::StandbyReport;
 use crate::session_tunnel::SessionTunnel;
-use crate::status::members::all_of;
+use crate::status::members::{all_of, ask_members};
 use crate::status::query::{self, AdminPortChoice};
 use crate::status::server_info::{Role, ServerReply};
 use crate::transport::{Transport, close, is_without_reply};
 
 const CONFIG_PATH: &str = "/zookeeper/config";
+/// A node that always exists, and has the same parent as the node of a promotion.
+const QUOTA_PATH: &str = "/zookeeper/quota";
 /// Timeout for a session at the source.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -27,8 +31,15 @@ pub struct RemoteNetwork {
     pub transport: Transport,
     /// The user who writes through a standby.
     pub credential: Option<Credential>,
-    /// The user who reconfigures the source.
+    /// The user who reconfigures the source, or writes there.
     pub source_credential: Option<Credential>,
+}
+
+/// The admin port of a real standby.
+pub struct RemoteStandby {
+    pub port: AdminPort,
+    /// Whether the standby may be forced although its source serves.
+    pub abandons_clients: bool,
 }
 
 /// A session of the client library at the source.
@@ -38,33 +49,126 @@ pub struct RemoteSession {
     _tunnel: Option<SessionTunnel>,
 }
 
-impl StandbyPort for AdminPort {
+/// Returns these admin ports, and those of the other standbys of their ensemble. Prints the standbys that do not reply.
+pub async fn with_other_standbys(
+    mut ports: Vec<AdminPort>,
+    transport: &Transport,
+    console: &dyn Console,
+) -> Vec<AdminPort> {
+    let mut reports = Vec::new();
+    for port in &ports {
+        reports.extend(port.member().await.map(|report| (report, port.clone())));
+    }
+    let Some((first, named)) = reports.first() else { return ports };
+    let Ok(mut others) = first.own_members() else { return ports };
+    others.members.retain(|id, _| reports.iter().all(|(report, _)| report.id != id.0));
+
+    // A named port that is silent may belong to one of the others.
+    let is_named =
+        |address: &Address, ports: &[AdminPort]| ports.iter().any(|port| port.host == address.to_string());
+    let admin = first.admin_port.map_or(AdminPortChoice::Default, AdminPortChoice::At);
+    let is_other = |id: &ServerId| others.members.contains_key(id);
+    for (id, reply) in ask_members(vec![others.clone()], 2181, admin, transport).await {
+        let port = reply.info.report.as_ref().and_then(|report| report.admin_port);
+        match (port.map(|port| Address { port, ..reply.address.clone() }), &reply.fault) {
+            (Some(address), _) if is_other(&id) && !is_named(&address, &ports) => {
+                ports.push(named.of_peer(&address))
+            }
+            (None, Some(fault)) if is_other(&id) && !reply.has_replied() => {
+                console.warn(&format!("standby {id} at {} does not reply: {fault}", reply.address));
+            }
+            (_, _) => {}
+        }
+    }
+    ports
+}
+
+impl RemoteStandby {
+    fn query(&self, step: &str) -> String {
+        format!("promote?{step}{}", if self.abandons_clients { "&abandon=true" } else { "" })
+    }
+}
+
+impl StandbyPort for RemoteStandby {
     fn host(&self) -> &str {
-        &self.host
+        &self.port.host
     }
 
     async fn report(&self) -> anyhow::Result<StandbyReport> {
-        let reply = self.order(Method::GET, "standby").await?;
-        serde_json::from_value(reply).with_context(|| format!("{} sent an unexpected reply", self.host))
+        let reply = self.port.order(Method::GET, "standby").await?;
+        serde_json::from_value(reply).with_context(|| format!("{} sent an unexpected reply", self.host()))
     }
 
     async fn send(&self, step: &PromotionStep) -> anyhow::Result<()> {
-        let query = match step {
+        let step = match step {
             PromotionStep::Announce(id) => &format!("id={id}"),
             PromotionStep::Join => "join=true",
             PromotionStep::Follow => "join=false",
             PromotionStep::Force => "force=true",
         };
-        self.order(Method::POST, &format!("promote?{query}")).await.map(drop)
+        self.port.order(Method::POST, &self.query(step)).await.map(drop)
+    }
+
+    async fn check(&self, step: &PromotionStep) -> anyhow::Result<()> {
+        let step = match step {
+            PromotionStep::Announce(_) | PromotionStep::Follow => "check=announce",
+            PromotionStep::Join => "check=join",
+            PromotionStep::Force => "check=force",
+        };
+        // An older server does not know this request.
+        self.port.check(&self.query(step), |status, _| status == StatusCode::BAD_REQUEST).await
     }
 
     async fn role(&self) -> Option<Role> {
-        self.server_state().await
+        self.port.server_state().await
+    }
+}
+
+impl RemoteNetwork {
+    /// Opens the session that writes the txn of a promotion: at the source if there is a user for it, and otherwise at a standby.
+    async fn open_writer(
+        &self,
+        port: &RemoteStandby,
+        standby: &StandbyReport,
+    ) -> anyhow::Result<RemoteSession> {
+        let (servers, credential) = if self.source_credential.is_some() {
+            (standby.source_clients.join(","), &self.source_credential)
+        } else {
+            let host = port.host().rsplit_once(':').map_or("", |(host, _)| host);
+            let port =
+                if self.transport.has_tls() { standby.secure_client_port } else { standby.client_port };
+            let port = port
+                .with_context(|| format!("standby {} has no client port for this connection", standby.id))?;
+            (format!("{host}:{port}"), &self.credential)
+        };
+
+        // ZooKeeper 3.4 does not know the newer request for creating a node.
+        let connector = Client::connector().with_server_version(3, 4, 0);
+        let session = self.open_session(connector, &servers, standby).await;
+        let session = session.with_context(|| format!("cannot open a session at {servers}"))?;
+        authenticate(&session.client, credential.as_ref()).await?;
+        Ok(session)
+    }
+
+    async fn open_session(
+        &self,
+        connector: Connector,
+        servers: &str,
+        standby: &StandbyReport,
+    ) -> Result<RemoteSession, Error> {
+        // Any user is accepted then, and this one has no rights.
+        let connector = if standby.requires_digest {
+            connector.with_auth("digest", b"quorate:promote")
+        } else {
+            connector
+        };
+        let (client, _tunnel) = self.transport.open(connector, servers).await?;
+        Ok(RemoteSession { client, credential: self.source_credential.clone(), _tunnel })
     }
 }
 
 impl Network for RemoteNetwork {
-    type Port = AdminPort;
+    type Port = RemoteStandby;
     type Session = RemoteSession;
 
     async fn query(&self, servers: Vec<Address>) -> Vec<ServerReply> {
@@ -76,22 +180,35 @@ impl Network for RemoteNetwork {
         query::send_word(server, "cons", &self.transport).await
     }
 
+    async fn check_promotion(&self, port: &RemoteStandby, standby: &StandbyReport) -> anyhow::Result<()> {
+        // Both writes must fail: a server checks the ACL before the version, and before it finds that a node exists.
+        let session = self.open_writer(port, standby).await?;
+        let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
+        let failure = match session.client.set_data(PROMOTION_PATH, b"", Some(i32::MAX)).await.err() {
+            Some(Error::NoNode) => session.client.create(QUOTA_PATH, b"", &options).await.err(),
+            failure => failure,
+        };
+        close(session.client).await;
+
+        match failure {
+            None | Some(Error::BadVersion | Error::NodeExists) => Ok(()),
+            Some(error) if is_without_reply(&error) => {
+                bail!("cannot write to the followed ensemble: {error}")
+            }
+            Some(error) => bail!(
+                "cannot write {PROMOTION_PATH}: {error}. Name a user of the followed ensemble who may create nodes in \
+                 /zookeeper: with --no-reconfig and --source-auth-file, or with --sasl-user"
+            ),
+        }
+    }
+
     async fn write_promotion(
         &self,
-        port: &AdminPort,
+        port: &RemoteStandby,
         standby: &StandbyReport,
         id: &str,
     ) -> anyhow::Result<()> {
-        let host = port.host.rsplit_once(':').map_or("", |(host, _)| host);
-        let port = if self.transport.has_tls() { standby.secure_client_port } else { standby.client_port };
-        let port =
-            port.with_context(|| format!("standby {} has no client port for this connection", standby.id))?;
-
-        // ZooKeeper 3.4 does not know the newer request for creating a node.
-        let connector = Client::connector().with_server_version(3, 4, 0);
-        let (client, _tunnel) = self.transport.open(connector, &format!("{host}:{port}")).await?;
-        authenticate(&client, self.credential.as_ref()).await?;
-
+        let RemoteSession { client, _tunnel, .. } = self.open_writer(port, standby).await?;
         let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
         let written = match client.create(PROMOTION_PATH, id.as_bytes(), &options).await {
             Err(Error::NodeExists) => client.set_data(PROMOTION_PATH, id.as_bytes(), None).await.map(drop),
@@ -103,10 +220,9 @@ impl Network for RemoteNetwork {
         written.with_context(|| format!("cannot write {PROMOTION_PATH} to the followed ensemble"))
     }
 
-    async fn open(&self, servers: &str) -> Result<RemoteSession, RequestError> {
+    async fn open(&self, servers: &str, standby: &StandbyReport) -> Result<RemoteSession, RequestError> {
         let connector = Client::connector().with_connection_timeout(CONNECT_TIMEOUT).with_fail_eagerly();
-        let (client, _tunnel) = self.transport.open(connector, servers).await?;
-        Ok(RemoteSession { client, credential: self.source_credential.clone(), _tunnel })
+        Ok(self.open_session(connector, servers, standby).await?)
     }
 
     fn has_source_user(&self) -> bool {
@@ -139,6 +255,8 @@ impl SourceSession for RemoteSession {
     }
 
     async fn close(self) {
+        // The client library ends a session only while it is connected, and a request waits for that.
+        drop(timeout(CONNECT_TIMEOUT, self.client.sync("/")).await);
         close(self.client).await;
     }
 }

@@ -49,6 +49,10 @@ impl StandbyPort for Standby<'_> {
         Ok(())
     }
 
+    async fn check(&self, _: &PromotionStep) -> anyhow::Result<()> {
+        Ok(())
+    }
+
     async fn role(&self) -> Option<Role> {
         self.world.role
     }
@@ -66,11 +70,15 @@ impl<'a> Network for &'a World {
         None
     }
 
+    async fn check_promotion(&self, _: &Standby<'a>, _: &StandbyReport) -> anyhow::Result<()> {
+        anyhow::bail!("the source is lost")
+    }
+
     async fn write_promotion(&self, _: &Standby<'a>, _: &StandbyReport, _: &str) -> anyhow::Result<()> {
         anyhow::bail!("the source is lost")
     }
 
-    async fn open(&self, _: &str) -> Result<NoSession, RequestError> {
+    async fn open(&self, _: &str, _: &StandbyReport) -> Result<NoSession, RequestError> {
         Err(RequestError::NoReply("the source is lost".to_owned()))
     }
 

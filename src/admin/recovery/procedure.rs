@@ -1,13 +1,14 @@
 //! The steps of `quorate recover`, on the disks of one machine.
 //!
 //! Invariants:
-//! * nothing changes unless the latest disk is on this machine, and the administrator has confirmed it.
+//! * nothing changes unless the latest disk is on this machine, and the administrator has confirmed it;
+//! * a dry run ends at that confirmation, after every check.
 //!
 //! See also: the files (`member_disk`).
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use quorate_base::recovery::next_epoch;
 use quorate_base::{DiskCondition, EnsembleConfig, Epoch, ServerId, Zxid};
 use serde_json::Value;
@@ -28,6 +29,8 @@ pub struct StoppedMember<F> {
     pub config_file: PathBuf,
     /// The lines that its configuration lacks for a membership with one voter.
     pub missing_lines: Vec<&'static str>,
+    /// Whether its configuration has no user who may send a `reconfig`.
+    pub lacks_super: bool,
     pub files: F,
 }
 
@@ -62,20 +65,29 @@ impl RunningMember {
             return None;
         }
 
-        let report: MemberDocument = serde_json::from_value(report).ok()?;
+        RunningMember::of_document(place, &serde_json::from_value(report).ok()?)
+    }
+
+    /// Like [`RunningMember::of_report`], for a report that is known to have every key.
+    pub fn of_document(place: &str, report: &MemberDocument) -> Option<RunningMember> {
         let of_older = if report.disk.complete? { DiskCondition::Whole } else { DiskCondition::Incomplete };
         let disk = DiskEvidence {
             id: ServerId(report.id),
             place: place.to_owned(),
             condition: report.disk.condition.as_deref().and_then(DiskCondition::parse).unwrap_or(of_older),
             has_leader: report.serving,
+            is_standby: report.is_standby(),
             epoch: Epoch(report.epoch),
             last: parse_zxid("lastZxid", &report.last_zxid).ok()?,
-            members: report.members().ok()?,
+            members: report.own_members().ok()?,
             proposed: report.proposed_members().ok()?,
-            time: report.last_txn_time.filter(|time| !time.is_empty()),
+            time: report.last_txn_time.clone().filter(|time| !time.is_empty()),
         };
         Some(RunningMember { disk, accepted: Epoch(report.accepted_epoch) })
+    }
+
+    pub fn id(&self) -> ServerId {
+        self.disk.id
     }
 }
 
@@ -95,11 +107,19 @@ pub fn recover(
     for StoppedMember { disk, damage, .. } in stopped {
         damage.iter().try_for_each(|damage| console.print(&format!("{}: {damage}", disk.name())))?;
     }
+    if let Some(done) = stopped.iter().find(|member| is_recovered(&member.disk, &disks)) {
+        console.print(&next_steps(done, done.disk.members.clone()))?;
+        bail!("server {} is recovered already: take these steps", done.disk.id);
+    }
+
     let best = choose(&disks).map_err(|reason| anyhow!("not recovered: {reason}"))?;
     let seen = stopped.iter().map(|member| member.reached).max().unwrap_or_default();
     console.print(&possible_loss(&disks, best, seen))?;
-    if mode == Mode::DryRun {
-        return Ok(());
+    if best.is_standby {
+        console.print(
+            "This is a standby. If a majority of the standbys has its disks, start them, and run `quorate promote --force` \
+             instead: that keeps every write which they have acknowledged.",
+        )?;
     }
 
     let id = best.id;
@@ -116,7 +136,7 @@ pub fn recover(
     let are_all_left = best.members.voters().all(|voter| disks.iter().any(|disk| disk.id == voter.id));
     let is_static = !kept.missing_lines.is_empty();
     if !best.condition.is_whole() && (is_only_voter || is_static) || is_static && are_all_left {
-        return accept(kept, epoch, console);
+        return accept(kept, epoch, mode, console);
     }
 
     let (file, lines) = (kept.config_file.display(), kept.missing_lines.join(" and "));
@@ -126,9 +146,12 @@ pub fn recover(
     );
 
     console.print(&format!(
-        "Server {id} becomes the only voter. Keep the lost members stopped until it runs: together they could elect a leader.\n\
-         To continue, type its id:"
+        "Server {id} becomes the only voter. Keep the lost members stopped until it runs: together they could elect a leader."
     ))?;
+    if mode == Mode::DryRun {
+        return Ok(());
+    }
+    console.print("To continue, type its id:")?;
     confirm(id, console)?;
 
     // The epoch comes first. With the new membership alone, the member would lead in an epoch that the lost ones may have used.
@@ -147,16 +170,33 @@ pub fn recover(
         files.retire(epoch)?;
         console.print(&format!("the data of server {} is set aside in {}/stale-*", disk.id, disk.place))?;
     }
-    console.print(&next_steps(members, id, &file.to_string()))
+    console.print(&next_steps(kept, members))
+}
+
+/// Returns whether an earlier run has made this disk the only voter, and no other disk is in a later epoch.
+fn is_recovered(disk: &DiskEvidence, all: &[DiskEvidence]) -> bool {
+    let members = &disk.members;
+    disk.condition.is_whole()
+        && members.members.len() > 1
+        && *members == next_members(members, disk.id, members.version.epoch())
+        && all.iter().all(|other| other.epoch <= disk.epoch)
 }
 
 /// After a confirmation, accepts what is usable of a disk as a new history, and keeps the membership.
-fn accept(kept: &StoppedMember<impl MemberFiles>, epoch: Epoch, console: &dyn Console) -> anyhow::Result<()> {
+fn accept(
+    kept: &StoppedMember<impl MemberFiles>,
+    epoch: Epoch,
+    mode: Mode,
+    console: &dyn Console,
+) -> anyhow::Result<()> {
     let (DiskEvidence { id, last, members, .. }, name) = (&kept.disk, kept.disk.name());
     console.print(&format!(
-        "The data of {name} up to {last} is accepted as it is, as a new history. The membership does not change.\n\
-         To continue, type {id}:"
+        "The data of {name} up to {last} is accepted as it is, as a new history. The membership does not change."
     ))?;
+    if mode == Mode::DryRun {
+        return Ok(());
+    }
+    console.print(&format!("To continue, type {id}:"))?;
     confirm(*id, console)?;
 
     kept.files.begin_epoch(epoch)?;
@@ -182,13 +222,21 @@ fn confirm(id: ServerId, console: &dyn Console) -> anyhow::Result<()> {
 }
 
 /// Returns the steps that give the other members their votes back.
-fn next_steps(mut members: EnsembleConfig, kept: ServerId, file: &str) -> String {
-    members.members.remove(&kept);
+fn next_steps(kept: &StoppedMember<impl MemberFiles>, mut members: EnsembleConfig) -> String {
+    members.members.remove(&kept.disk.id);
     let lines = members.lines().join(",").replace(":observer", ":participant");
+    let first = match kept.lacks_super {
+        true => {
+            "Step 3 needs the user super. Write a password into a file, name that in quorate.superPasswordFile, and start it"
+        }
+        false => "Start it",
+    };
     format!(
-        "\n1. Start it:\n\n     quorate server {file}\n\n\
+        "\n1. {first}:\n\n     quorate server {}\n\n\
          2. Start the other members, on new machines if need be. They observe, and get its data.\n\n\
-         3. Give them their votes, in `quorate shell` as the user super:\n\n     reconfig -add '{lines}'"
+         3. Give them their votes: run `quorate shell` on its machine, and there `addauth digest super:PASSWORD`, and then\n\n     \
+         reconfig -add '{lines}'",
+        kept.config_file.display()
     )
 }
 

@@ -4,25 +4,21 @@
 //!
 //! Invariants:
 //! * servers are queried in parallel, so that an unresponsive one delays the result by at most [`WAIT`];
-//! * the membership comes from the servers; a session is opened only if there is no other way to read it.
+//! * the membership comes from the servers. If one of them is a standby, it is that of the standbys.
 //!
 //! See also: one server (`query`), conclusions from the answers (`overview`).
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::time::Duration;
 
 use quorate_base::{Address, EnsembleConfig, Member, PeerAddress, ServerId};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
-use zookeeper_client::Client;
+use tokio::time::Instant;
 
 use super::overview::{AddressSource, EnsembleOverview, Row};
 use super::query::{AdminPortChoice, ask, ask_admin, resolve};
-use super::server_info::{Role, ServerInfo, ServerReply, UnavailableReason, WAIT, read_membership};
-use crate::transport::{Transport, close};
-
-/// Timeout of a session that reads the membership: short, in case the session cannot be closed.
-const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
+use super::server_info::{Role, ServerInfo, ServerReply, UnavailableReason, WAIT};
+use crate::transport::Transport;
 
 /// Where to find the admin ports.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,26 +45,110 @@ pub async fn survey(named: &[Address], admin: &Admin, transport: &Transport) -> 
     let (mut named, reports) =
         tokio::join!(named, all_of(admin_addresses, |address| ask_admin(address, transport.clone())));
     let reports: Vec<ServerInfo> = reports.into_iter().flatten().collect();
-    let reported =
-        named.iter().map(|answer| &answer.info).chain(&reports).filter_map(|info| info.ensemble.clone());
+    named.iter_mut().for_each(|answer| add_report(answer, &reports));
+
+    let infos: Vec<&ServerInfo> = named.iter().map(|answer| &answer.info).chain(&reports).collect();
+    let (ensemble, source) = choose_ensemble(&infos);
+    let rows = async {
+        let Some(ensemble) = &ensemble else { return named.into_iter().map(Row::of_other).collect() };
+        rows_of(ensemble, named, admin_port, transport).await
+    };
+
+    // In parallel, since the last txns of the standbys are compared with those of their source.
+    let source = all_of(source, |address| ask(address, AdminPortChoice::Skip, transport.clone()));
+    let (mut rows, source) = tokio::join!(rows, source);
+    rows.retain(|row| row.id.is_some() || !source.iter().any(|server| is_same_port(server, &row.answer)));
+    for row in &mut rows {
+        row.answer.info.id = row.answer.info.id.or(row.id);
+        add_report(&mut row.answer, &reports);
+    }
+
+    let old_leaders = old_leaders(&rows, transport).await;
+    EnsembleOverview { rows, ensemble, source: source.into_iter().map(Row::of_other).collect(), old_leaders }
+}
+
+/// Returns the membership to show, and the client ports of its source if it is that of standbys.
+fn choose_ensemble(infos: &[&ServerInfo]) -> (Option<EnsembleConfig>, Vec<Address>) {
     // Standalone servers report a membership without members.
     let has_members = |ensemble: &EnsembleConfig| !ensemble.members.is_empty();
-    let ensemble = match reported.filter(has_members).max_by_key(|ensemble| ensemble.version) {
-        Some(ensemble) => Some(ensemble),
-        None => read_by_session(&mut named, transport).await.filter(has_members),
-    };
-    let mut rows = match &ensemble {
-        None => named.into_iter().map(Row::of_other).collect(),
-        Some(ensemble) => rows_of(ensemble, named, admin_port, transport).await,
-    };
-    for row in &mut rows {
-        let ServerReply { address, info, .. } = &mut row.answer;
-        info.id = info.id.or(row.id);
-        if let Some(report) = reports.iter().find(|report| report.is_of(address, info)) {
-            info.fill(report.clone());
+    match infos.iter().find(|info| info.role == Some(Role::Standby)) {
+        Some(standby) => (standby.ensemble.clone().filter(has_members), standby.source()),
+        None => {
+            let reported = infos.iter().filter_map(|info| info.ensemble.clone()).filter(has_members);
+            (reported.max_by_key(|ensemble| ensemble.version), Vec::new())
         }
     }
-    EnsembleOverview { rows, ensemble }
+}
+
+/// Adds the report of the server's admin port, if it is among these.
+fn add_report(ServerReply { address, info, fault, .. }: &mut ServerReply, reports: &[ServerInfo]) {
+    if let Some(report) = reports.iter().find(|report| info.report.is_none() && report.is_of(address, info)) {
+        info.fill(report.clone());
+        *fault = fault.take().or(info.fault());
+    }
+}
+
+/// Returns the servers of a former source that lead, by the reports of promoted members. A report may be some seconds old, so
+/// each is queried again. So are those that the members cannot query, since this program may have a certificate.
+async fn old_leaders(rows: &[Row], transport: &Transport) -> Vec<Address> {
+    let sources = rows.iter().filter_map(|row| row.answer.info.report.as_ref()?.source.as_ref());
+    let reported: BTreeSet<&String> = sources.clone().flat_map(|source| &source.leaders).collect();
+    let all: BTreeSet<&String> =
+        sources.flat_map(|source| source.leaders.iter().chain(&source.uncounted)).collect();
+    let addresses = all.into_iter().filter_map(|text| Address::parse(text).ok()).collect();
+
+    let answers = all_of(addresses, |address| ask(address, AdminPortChoice::Skip, transport.clone())).await;
+    let may_lead = |row: &Row| {
+        (row.serves() || row.may_serve() && reported.contains(&row.answer.address.to_string()))
+            && !rows.iter().any(|member| member.id.is_some() && is_same_port(&member.answer, &row.answer))
+            && !matches!(row.answer.info.role, Some(Role::Follower | Role::Observer | Role::Standby))
+    };
+    answers.into_iter().map(Row::of_other).filter(may_lead).map(|row| row.answer.address).collect()
+}
+
+/// Queries the members of these memberships, and those of the memberships that they report. A member whose client port is not
+/// listed is assumed to have `port`. A server of another ensemble counts as [`UnavailableReason::Foreign`].
+pub async fn ask_members(
+    mut memberships: Vec<EnsembleConfig>,
+    port: u16,
+    admin_port: AdminPortChoice,
+    transport: &Transport,
+) -> Vec<(ServerId, ServerReply)> {
+    let mut answers: Vec<(ServerId, ServerReply)> = Vec::new();
+    while let Some(ensemble) = memberships.pop() {
+        let place = |member: &Member| (member.id, ClientAddress::of(member, &ensemble, port).address);
+        let is_new = |(id, address): &(ServerId, Address)| {
+            !answers
+                .iter()
+                .any(|(known, answer)| known == id && (answer.address == *address || answer.has_replied()))
+        };
+        let (ids, addresses): (Vec<_>, Vec<_>) = ensemble.members.values().map(place).filter(is_new).unzip();
+
+        for (id, mut answer) in ids
+            .into_iter()
+            .zip(all_of(addresses, |address| ask(address, admin_port, transport.clone())).await)
+        {
+            // Without reconfig, the same servers may have other names in each configuration, so only an id tells them apart.
+            let is_other = answer.info.id.is_some_and(|reported| reported != id);
+            if is_other || answer.info.role == Some(Role::Standalone) && ensemble.members.len() > 1 {
+                (answer.info, answer.fault) = (ServerInfo::default(), Some(UnavailableReason::Foreign));
+            }
+            memberships
+                .extend(answer.info.ensemble.clone().filter(|other| is_same_ensemble(other, &ensemble)));
+            answers.push((id, answer));
+        }
+    }
+
+    // Silence at an outdated address means nothing if the member has replied at another one.
+    let replied: BTreeSet<ServerId> =
+        answers.iter().filter(|(_, answer)| answer.has_replied()).map(|(id, _)| *id).collect();
+    answers.retain(|(id, answer)| answer.has_replied() || !replied.contains(id));
+    answers.sort_by_key(|(id, _)| *id);
+    answers
+}
+
+fn is_same_port(one: &ServerReply, other: &ServerReply) -> bool {
+    one.address == other.address || one.sockets.iter().any(|socket| other.sockets.contains(socket))
 }
 
 /// Runs a task for each address in parallel, and returns the results in order.
@@ -86,46 +166,6 @@ where
     done.into_iter().map(|(_, result)| result).collect()
 }
 
-/// Reads the membership from the first server that opens a session.
-async fn read_by_session(named: &mut [ServerReply], transport: &Transport) -> Option<EnsembleConfig> {
-    let is_member = |answer: &&mut ServerReply| answer.info.role.is_some_and(|role| role != Role::Standalone);
-    for answer in named.iter_mut().filter(is_member) {
-        if let Some((id, ensemble)) = read_config_by_session(answer.address.clone(), transport.clone()).await
-        {
-            answer.info.id = id;
-            return Some(ensemble);
-        }
-    }
-    None
-}
-
-/// Returns a server's id and membership, read through a short session. The id is `None` if it cannot be derived from
-/// the session id.
-async fn read_config_by_session(
-    address: Address,
-    transport: Transport,
-) -> Option<(Option<ServerId>, EnsembleConfig)> {
-    let connector =
-        Client::connector().with_fail_eagerly().with_readonly(true).with_session_timeout(SESSION_TIMEOUT);
-    let (client, _tunnel) =
-        timeout(WAIT, transport.open(connector, &address.to_string())).await.ok()?.ok()?;
-    let session = client.session_id().0;
-    let config = timeout(WAIT, client.get_config()).await;
-    close(client).await;
-    let (text, _) = config.ok()?.ok()?;
-    let ensemble = read_membership(&String::from_utf8_lossy(&text))?;
-    Some((server_of_session(session, &ensemble), ensemble))
-}
-
-/// Returns the member that opened a session: the session's highest byte is the lowest one of the server's id. `None` if
-/// several members share that byte.
-fn server_of_session(session: i64, ensemble: &EnsembleConfig) -> Option<ServerId> {
-    let byte = session.to_be_bytes()[0];
-    let mut ids = ensemble.members.keys().copied().filter(|id| id.0.to_be_bytes()[7] == byte);
-    let first = ids.next()?;
-    ids.next().is_none().then_some(first)
-}
-
 /// Returns a row for each member, and for each given server that is not a member.
 async fn rows_of(
     ensemble: &EnsembleConfig,
@@ -139,7 +179,7 @@ async fn rows_of(
         .values()
         .map(|member| (member.id, ClientAddress::of(member, ensemble, port)))
         .collect();
-    identify(&mut named, &places, transport).await;
+
     // A server of another ensemble may have the id of a member.
     let is_outside = |answer: &mut ServerReply| {
         let other = answer.info.ensemble.as_ref();
@@ -175,29 +215,12 @@ async fn rows_of(
     // What remains are members that were given under a second name, and servers outside the ensemble.
     named.retain(|answer| match answer.info.id {
         Some(id) => !ensemble.members.contains_key(&id),
-        None => {
-            !rows.iter().any(|row| row.answer.sockets.iter().any(|socket| answer.sockets.contains(socket)))
-        }
+        None => !rows.iter().any(|row| is_same_port(&row.answer, answer)),
     });
+    outsiders.retain(|answer| !rows.iter().any(|row| is_same_port(&row.answer, answer)));
     outsiders.append(&mut named);
     rows.extend(outsiders.into_iter().map(Row::of_other));
     rows
-}
-
-/// Determines the ids of servers that were given under other names than in the membership.
-async fn identify(named: &mut [ServerReply], places: &[(ServerId, ClientAddress)], transport: &Transport) {
-    let is_unidentified = |answer: &&mut ServerReply| {
-        let is_listed = places.iter().any(|(_, place)| place.address == answer.address);
-        answer.fault.is_none() && answer.info.id.is_none() && !is_listed
-    };
-    let unidentified: Vec<&mut ServerReply> = named.iter_mut().filter(is_unidentified).collect();
-    let addresses = unidentified.iter().map(|answer| answer.address.clone()).collect();
-    let configs = all_of(addresses, |address| read_config_by_session(address, transport.clone())).await;
-    for (answer, config) in unidentified.into_iter().zip(configs) {
-        if let Some((id, ensemble)) = config {
-            (answer.info.id, answer.info.ensemble) = (id, Some(ensemble));
-        }
-    }
 }
 
 /// Assigns ids to servers that cannot report theirs, from their hosts: a classic `zoo.cfg` names no client ports. If
@@ -288,6 +311,7 @@ impl ClientAddress {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::status::server_info::read_membership;
 
     fn places(text: &str) -> Vec<String> {
         let ensemble = read_membership(text).expect("it is a membership");
@@ -337,13 +361,5 @@ mod tests {
         assert!(
             !is_same("server.1=c:1:2\nserver.2=d:1:2") && !is_same("server.1=a:3:4") && !is_same("version=0")
         );
-    }
-
-    #[test]
-    fn a_session_tells_an_id_above_255_unless_two_members_share_its_byte() {
-        let text = "server.1=a:1:2\nserver.257=b:1:2\nserver.258=c:1:2";
-        let ensemble = read_membership(text).expect("it is a membership");
-        let opener = |byte: i64| server_of_session(byte << 56 | 5, &ensemble);
-        assert_eq!([opener(2), opener(1), opener(3)], [Some(ServerId(258)), None, None]);
     }
 }

@@ -7,3 +7,4 @@ pub mod overview;
 pub mod query;
 pub mod server_info;
 pub mod table;
+pub mod verdict;

@@ -5,11 +5,11 @@
 //! Invariants:
 //! * a quorum is reported only if a server reports that it is serving, and enough voters may be alive.
 //!
-//! See also: finding and querying the members (`members`), printing (`table`).
+//! See also: finding and querying the members (`members`), what is wrong and what to do (`verdict`), printing (`table`).
 
 use std::collections::BTreeSet;
 
-use quorate_base::{EnsembleConfig, ServerId};
+use quorate_base::{Address, EnsembleConfig, ServerId};
 
 use super::server_info::{Role, ServerReply, UnavailableReason};
 
@@ -38,6 +38,10 @@ pub struct EnsembleOverview {
     pub rows: Vec<Row>,
     /// The membership; `None` if no server reported it, or for a standalone server.
     pub ensemble: Option<EnsembleConfig>,
+    /// The servers that the members follow, if they are standbys.
+    pub source: Vec<Row>,
+    /// The servers that the members have followed before their promotion, and that lead an ensemble of their own.
+    pub old_leaders: Vec<Address>,
 }
 
 impl Row {
@@ -51,8 +55,16 @@ impl Row {
         self.answer.fault.is_none()
     }
 
+    pub fn is_standby(&self) -> bool {
+        self.answer.info.role == Some(Role::Standby)
+    }
+
+    pub fn leads(&self) -> bool {
+        self.serves() && self.answer.info.role == Some(Role::Leader)
+    }
+
     /// Returns whether the server may be serving: it is, or this machine cannot reach it.
-    fn may_serve(&self) -> bool {
+    pub(super) fn may_serve(&self) -> bool {
         match &self.answer.fault {
             None
             | Some(
@@ -62,7 +74,8 @@ impl Row {
                 | UnavailableReason::Closes
                 | UnavailableReason::Tls(_)
                 | UnavailableReason::TlsOnly
-                | UnavailableReason::PortUnknown,
+                | UnavailableReason::PortUnknown
+                | UnavailableReason::Suspended,
             ) => true,
             Some(UnavailableReason::Refused | UnavailableReason::Foreign) => {
                 self.address_is == AddressSource::Assumed
@@ -83,22 +96,37 @@ impl EnsembleOverview {
     }
 
     /// Returns the members; every server if the membership is unknown.
-    fn members(&self) -> impl Iterator<Item = &Row> {
+    pub(super) fn members(&self) -> impl Iterator<Item = &Row> {
         self.rows.iter().filter(|row| row.id.is_some() || self.ensemble.is_none())
     }
 
-    /// Returns the leader; `None` if it is unknown.
+    /// Returns the leader; `None` if it is unknown, or if several members lead.
     pub fn leader(&self) -> Option<&Row> {
-        self.members().find(|row| row.serves() && row.answer.info.role == Some(Role::Leader))
+        let mut leaders = self.members().filter(|row| row.leads());
+        leaders.next().filter(|first| leaders.all(|other| other.id == first.id))
     }
 
-    /// Returns the number of the leader's txns that a server lacks; `None` if it is unknown.
+    /// Returns the number of txns that a server lacks of its leader's, which for a standby is that of the source. `None` if it
+    /// is unknown, or if the server has another history.
     pub fn lag(&self, row: &Row) -> Option<u64> {
-        let (own, last) = (row.answer.info.zxid?, self.leader()?.answer.info.zxid?);
-        let behind = match own.epoch() == last.epoch() {
-            true => last.0.saturating_sub(own.0),
+        let leader = match row.is_standby() {
+            true => self.source.iter().find(|server| server.leads()).filter(|_| row.serves()),
+            false => self.leader(),
+        };
+        let Some(leader) = leader else {
+            let source = row.answer.info.report.as_ref()?.source.as_ref();
+            return source.filter(|source| source.is_connected).map(|source| source.lag);
+        };
+
+        let (own, of_leader) = (&row.answer.info, &leader.answer.info);
+        let (own_zxid, last) = (own.zxid?, of_leader.zxid?);
+        let is_member = row.id.is_some() || row.is_standby() || self.ensemble.is_none();
+        let is_foreign = own.history().zip(of_leader.history()).is_some_and(|(own, other)| own != other);
+        let behind = match own_zxid.epoch() == last.epoch() {
+            _ if is_foreign && !row.serves() || row.leads() && !std::ptr::eq(row, leader) => return None,
+            true => last.0.saturating_sub(own_zxid.0),
             // A follower has every txn from before its leader's epoch.
-            false if row.serves() && own < last => i64::from(last.counter()),
+            false if is_member && row.serves() && own_zxid < last => i64::from(last.counter()),
             false => return None,
         };
         Some(u64::try_from(behind).unwrap_or(0))
@@ -109,7 +137,7 @@ impl EnsembleOverview {
 pub(super) mod tests {
     use super::*;
     use crate::status::server_info::ServerInfo;
-    use quorate_base::{Address, Zxid};
+    use quorate_base::Zxid;
 
     /// Returns the overview of three members with these answers: a zxid if the member serves, else the reason. The last
     /// member that serves leads.
@@ -133,6 +161,8 @@ pub(super) mod tests {
         EnsembleOverview {
             rows: answers.into_iter().enumerate().map(row).collect(),
             ensemble: Some(ensemble),
+            source: Vec::new(),
+            old_leaders: Vec::new(),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Queries one server on its client port and its admin port.
 //!
 //! Invariants:
+//! * no session is opened, since that would be a write;
 //! * a reply is ready within [`WAIT`], whatever the server does;
 //! * at most one connection to a server is open at a time, so that it can be subtracted from the reported number.
 //!
@@ -15,12 +16,15 @@ use hyper::header::HOST;
 use hyper::{Request, StatusCode};
 use quorate_base::Address;
 use quorate_security::HandshakeError;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, timeout_at};
 
-use super::server_info::{ServerInfo, ServerReply, UnavailableReason, WAIT};
+use super::server_info::{Role, ServerInfo, ServerReply, UnavailableReason, WAIT};
 use crate::http::{self, AnyStream};
+use crate::report::MEMBER_WORD;
 use crate::transport::Transport;
 
 /// Timeout for the admin port, whose packets firewalls often drop.
@@ -78,23 +82,31 @@ pub async fn ask(address: Address, admin: AdminPortChoice, transport: Transport)
     };
     let target = Target { sockets: &sockets, deadline, host: &address.host, transport: &transport };
     let (mut info, fault) = match target.words().await {
-        Ok(info) => {
-            let fault = info.fault();
-            (info, fault)
-        }
+        Ok(info) => (info, None),
         Err(fault) => (ServerInfo::default(), Some(fault)),
     };
-    if fault == Some(UnavailableReason::NoQuorum) || info.is_quorate() && !info.not_allowed.is_empty() {
-        let deadline = deadline.min(Instant::now() + ADMIN_WAIT);
-        for socket in admin.sockets(&sockets) {
-            let report = Target { sockets: &[socket], deadline, ..target }.report().await;
-            if let Some(report) = report.filter(|report| report.is_of(&address, &info)) {
-                info.fill(report);
-                break;
-            }
-        }
+
+    // A server without a leader does not say which product it is.
+    if info.is_quorate() || fault == Some(UnavailableReason::NoQuorum) {
+        let reply = target.exchange(MEMBER_WORD.as_bytes()).await.unwrap_or_default();
+        let report = serde_json::from_str(&reply).ok();
+        report.as_ref().and_then(ServerInfo::of_report).into_iter().for_each(|report| info.fill(report));
     }
-    ServerReply { address, sockets, info, fault }
+
+    // Older servers, and those that enforce authentication or TLS, report only on their admin ports.
+    let deadline = deadline.min(Instant::now() + ADMIN_WAIT);
+    let is_apache = fault.is_none() && !info.is_quorate();
+    for socket in admin.sockets(&sockets) {
+        let target = Target { sockets: &[socket], deadline, ..target };
+        let report = match is_apache {
+            true if info.ensemble.is_some() || info.role == Some(Role::Standalone) => break,
+            true => target.commands(address.port).await,
+            false if info.report.is_some() => break,
+            false => target.report().await.filter(|report| report.is_of(&address, &info)),
+        };
+        report.into_iter().for_each(|report| info.fill(report));
+    }
+    ServerReply { fault: fault.or(info.fault()), address, sockets, info }
 }
 
 /// Returns the values from the admin port at this address; `None` if it is not an admin port of Quorate.
@@ -149,14 +161,24 @@ impl Target<'_> {
 
     /// Queries the admin port; `None` if this is not an admin port of Quorate.
     async fn report(&self) -> Option<ServerInfo> {
+        ServerInfo::of_report(&self.fetch("/v1/member").await?)
+    }
+
+    /// Queries the admin port of Apache ZooKeeper; `None` unless its server has this client port.
+    async fn commands(&self, client_port: u16) -> Option<ServerInfo> {
+        let configuration: Value = self.fetch("/commands/configuration").await?;
+        ServerInfo::of_commands(client_port, &configuration, &self.fetch("/commands/voting_view").await?)
+    }
+
+    /// Returns the JSON document at this path of the admin port.
+    async fn fetch<T: DeserializeOwned>(&self, path: &str) -> Option<T> {
         let fetch = async {
             let (stream, _) = self.open().await.ok()?;
-            let request = Request::get("/v1/member").header(HOST, "quorate").body(Bytes::new()).ok()?;
+            let request = Request::get(path).header(HOST, "quorate").body(Bytes::new()).ok()?;
             let reply = http::send(stream, request).await.ok();
             reply.filter(|reply| reply.head.status == StatusCode::OK)?.bytes(ANSWER_BYTES_MAX).await.ok()
         };
-        let body = timeout_at(self.deadline, fetch).await.ok()??;
-        ServerInfo::of_report(&serde_json::from_slice(&body).ok()?)
+        serde_json::from_slice(&timeout_at(self.deadline, fetch).await.ok()??).ok()
     }
 
     /// Connects, with TLS if the port has it. Also returns what it means if the server sends no reply.

@@ -8,7 +8,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use quorate_base::{Address, EnsembleConfig, Epoch, ServerId, Zxid};
+use quorate_base::{Address, DiskCondition, EnsembleConfig, Epoch, ServerId, Zxid};
+use serde_json::Value;
 
 use crate::report::MemberDocument;
 
@@ -30,6 +31,19 @@ pub struct ServerReply {
     pub info: ServerInfo,
     /// Why it is not serving; `None` if it is.
     pub fault: Option<UnavailableReason>,
+}
+
+impl ServerReply {
+    /// Returns whether a ZooKeeper server runs at this address, with or without a leader.
+    pub fn has_replied(&self) -> bool {
+        use UnavailableReason::{NoQuorum, ReadsOnly, Suspended};
+        matches!(self.fault, None | Some(NoQuorum | ReadsOnly | Suspended)) || self.info.report.is_some()
+    }
+
+    /// Returns whether the server has a leader, or needs none.
+    pub fn has_leader(&self) -> bool {
+        self.fault.is_none() || self.info.report.as_ref().is_some_and(|report| report.serving)
+    }
 }
 
 /// Why a server is not serving, as seen by a client.
@@ -68,6 +82,9 @@ pub enum UnavailableReason {
     /// The server runs without a leader, in read-only mode.
     #[error("no quorum, reads only")]
     ReadsOnly,
+    /// The server has a role in its ensemble, but accepts no clients.
+    #[error("accepts no clients")]
+    Suspended,
 }
 
 /// The role of a server in its ensemble.
@@ -78,6 +95,8 @@ pub enum Role {
     Follower,
     /// An observer, which has no vote.
     Observer,
+    /// A server that follows another ensemble.
+    Standby,
     Standalone,
     /// A server without a leader, in read-only mode.
     ReadOnly,
@@ -103,25 +122,24 @@ pub struct ServerInfo {
     pub disk_used_bytes: Option<u64>,
     /// Whether it refuses writes since its disk is nearly full.
     pub disk_is_low: bool,
-    /// The leader that refuses its history, and that leader's epoch.
-    pub refused_by: Option<(ServerId, Epoch)>,
-    /// Why it does not serve, with the remedy.
-    pub waiting: Option<String>,
     /// The size of the data that it has set aside, in bytes.
     pub set_aside_bytes: Option<u64>,
-    /// The membership that it reports; without members for a standalone server.
+    /// The membership that it reports; without members for a standalone server. For a standby, that of the standbys.
     pub ensemble: Option<EnsembleConfig>,
+    /// What a Quorate server reports about itself.
+    pub report: Option<MemberDocument>,
     /// Words that `4lw.commands.whitelist` does not contain.
     pub not_allowed: Vec<&'static str>,
 }
 
 impl Role {
-    /// Returns ZooKeeper's name of the role.
+    /// Returns the name of the role, which is ZooKeeper's if that has the role.
     pub fn name(self) -> &'static str {
         match self {
             Role::Leader => "leader",
             Role::Follower => "follower",
             Role::Observer => "observer",
+            Role::Standby => "standby",
             Role::Standalone => "standalone",
             Role::ReadOnly => "read-only",
             Role::Looking => "looking",
@@ -160,7 +178,34 @@ impl ServerInfo {
 
     /// Returns why a server that replies to `srvr` is not serving; `None` if it is.
     pub fn fault(&self) -> Option<UnavailableReason> {
-        (self.role == Some(Role::ReadOnly)).then_some(UnavailableReason::ReadsOnly)
+        match self.role {
+            Some(Role::ReadOnly) => Some(UnavailableReason::ReadsOnly),
+            _ => self.reason().map(|_| UnavailableReason::Suspended),
+        }
+    }
+
+    /// Returns why the server accepts no clients, in its own words and with the remedy.
+    pub fn reason(&self) -> Option<&str> {
+        let report = self.report.as_ref()?;
+        report.reason.as_deref().or(report.waiting.as_deref())
+    }
+
+    /// Returns the id of the history on its disk.
+    pub fn history(&self) -> Option<&str> {
+        Some(&self.report.as_ref()?.history.as_ref()?.id)
+    }
+
+    pub fn condition(&self) -> Option<DiskCondition> {
+        DiskCondition::parse(self.report.as_ref()?.disk.condition.as_deref()?)
+    }
+
+    /// Returns the client ports of the ensemble that a standby follows; none for other servers.
+    pub fn source(&self) -> Vec<Address> {
+        let standby = self.report.iter().flat_map(|report| &report.standby);
+        standby
+            .flat_map(|standby| &standby.source_clients)
+            .filter_map(|text| Address::parse(text).ok())
+            .collect()
     }
 
     /// Returns whether the server runs Quorate.
@@ -198,18 +243,18 @@ impl ServerInfo {
 
     /// Returns the values in the document of `/v1/member`; `None` if it has no membership, or an unknown role.
     pub fn of_report(report: &MemberDocument) -> Option<ServerInfo> {
-        let ensemble = read_membership(&report.config.content)?;
-        let ensemble = EnsembleConfig { version: zxid_of(&report.config.version)?, ..ensemble };
+        let ensemble = report.own_members().ok()?;
 
         // A standalone server reports itself as the leader of an empty membership.
         let is_alone = ensemble.members.is_empty();
         let role = match &*report.role {
+            _ if report.is_standby() => Role::Standby,
             "Leader" if is_alone => Role::Standalone,
             role => Role::parse(&role.to_lowercase())?,
         };
 
         Some(ServerInfo {
-            id: (!is_alone).then_some(ServerId(report.id)),
+            id: (role != Role::Standalone).then_some(ServerId(report.id)),
             role: Some(role),
             version: Some(format!("quorate {}", report.version)),
             epoch: Some(Epoch(report.epoch)),
@@ -217,10 +262,27 @@ impl ServerInfo {
             connections: Some(report.connections),
             disk_free_bytes: report.disk.free_bytes,
             disk_is_low: report.disk.room.as_ref().is_some_and(|room| room != "Enough"),
-            refused_by: report.refused_by.as_ref().map(|by| (ServerId(by.leader_id), Epoch(by.epoch))),
-            waiting: report.waiting.clone(),
+            report: Some(report.clone()),
             set_aside_bytes: Some(report.disk.set_aside_bytes).filter(|bytes| *bytes > 0),
             ensemble: Some(ensemble),
+            ..ServerInfo::default()
+        })
+    }
+
+    /// Returns the values in the replies of ZooKeeper's admin port to `configuration` and `voting_view`, which lacks observers.
+    /// `None` unless they are those of the server with this client port.
+    pub fn of_commands(client_port: u16, configuration: &Value, view: &Value) -> Option<ServerInfo> {
+        let line = |(id, voter): (&String, &Value)| {
+            let (quorum, election) =
+                (voter["server_addresses"][0].as_str()?, voter["election_addresses"][0].as_str()?);
+            let client =
+                voter["client_address"].as_str().map(|client| format!(";{client}")).unwrap_or_default();
+            Some(format!("server.{id}={quorum}:{}{client}\n", election.rsplit(':').next()?))
+        };
+        let lines: Option<String> = view["current_config"].as_object()?.iter().map(line).collect();
+        (configuration["client_port"] == client_port).then_some(ServerInfo {
+            id: configuration["server_id"].as_i64().map(ServerId),
+            ensemble: read_membership(&lines?),
             ..ServerInfo::default()
         })
     }
@@ -238,27 +300,32 @@ impl ServerInfo {
                 None => ensemble.members.values().filter(|member| member.hosts() == own.hosts()).count() == 1,
             },
             None => {
-                answer.role == Some(Role::Standalone) && self.role == answer.role && self.zxid >= answer.zxid
+                // Older standbys report no membership, and are observers to their clients.
+                let roles = (self.role, answer.role);
+                matches!(
+                    roles,
+                    (Some(Role::Standalone), Some(Role::Standalone))
+                        | (Some(Role::Standby), Some(Role::Observer))
+                ) && self.zxid >= answer.zxid
             }
         }
     }
 
-    /// Merges in the values from the admin port. Role, last txn and connections keep the values from the client port.
+    /// Merges in the values of a report. Role, last txn and connections keep the values from the client port.
     pub fn fill(&mut self, report: ServerInfo) {
         let own = std::mem::take(self);
         *self = ServerInfo {
             id: report.id.or(own.id),
-            role: own.role.or(report.role),
+            role: report.role.filter(|role| *role == Role::Standby).or(own.role).or(report.role),
             version: report.version.or(own.version),
             epoch: report.epoch.or(own.epoch),
             zxid: own.zxid.or(report.zxid),
             connections: own.connections.or(report.connections),
             disk_free_bytes: report.disk_free_bytes.or(own.disk_free_bytes),
             disk_is_low: own.disk_is_low || report.disk_is_low,
-            refused_by: report.refused_by.or(own.refused_by),
-            waiting: report.waiting,
             set_aside_bytes: report.set_aside_bytes.or(own.set_aside_bytes),
             ensemble: report.ensemble.or(own.ensemble),
+            report: report.report.or(own.report),
             ..own
         };
     }
@@ -363,6 +430,24 @@ mod tests {
             "connections": 4, "disk": {"freeBytes": 10, "room": "Low"}, "config": {"content": content, "version": "0x0"},
         });
         ServerInfo::of_report(&serde_json::from_value(report).unwrap()).expect("it is a report")
+    }
+
+    #[test]
+    fn membership_is_read_from_zookeepers_admin_commands() {
+        let voter = |host: &str| {
+            json!({"server_addresses": [format!("{host}:2888")], "election_addresses": [format!("{host}:3888")],
+                   "client_address": null})
+        };
+        let view = json!({"current_config": {"1": voter("a"), "2": voter("[::1]")}});
+        let configuration = json!({"server_id": 2, "client_port": 2181});
+
+        let info = ServerInfo::of_commands(2181, &configuration, &view).expect("it is this server");
+        let lines = ["server.1=a:2888:3888:participant", "server.2=[::1]:2888:3888:participant"];
+        assert_eq!(
+            (info.id, info.ensemble.unwrap().lines()),
+            (Some(ServerId(2)), lines.map(str::to_owned).to_vec())
+        );
+        assert_eq!(ServerInfo::of_commands(2182, &configuration, &view), None, "another server on the host");
     }
 
     #[test]

@@ -10,54 +10,87 @@
 
 use std::collections::BTreeMap;
 
-use quorate_base::MemberRole;
+use quorate_base::{DiskCondition, MemberRole};
 use serde_json::{Value, json};
 
 use super::overview::{EnsembleOverview, Row};
-use super::server_info::{Role, ServerInfo, UnavailableReason};
+use super::server_info::{Role, ServerInfo, ServerReply, UnavailableReason};
 use crate::table;
 
-const HEAD: [&str; 10] =
-    ["ID", "ADDRESS", "ROLE", "VERSION", "EPOCH", "LAST ZXID", "LAG", "CONNECTIONS", "DISK", "STATE"];
+const HEAD: [&str; 11] = [
+    "ID",
+    "ADDRESS",
+    "ROLE",
+    "VERSION",
+    "EPOCH",
+    "LAST ZXID",
+    "LAG",
+    "CONNECTIONS",
+    "HISTORY",
+    "DISK",
+    "STATE",
+];
+/// Number of digits of a history's id in the table.
+const HISTORY_DIGITS: usize = 8;
 
 /// Formats the table, and the state of the whole ensemble.
 pub fn text(survey: &EnsembleOverview) -> String {
-    let head = HEAD.map(str::to_owned);
-    let lines: Vec<[String; 10]> =
-        std::iter::once(head).chain(survey.rows.iter().map(|row| cells(survey, row))).collect();
-    let table = table(&lines);
-    let notes = remarks(survey).chain(notes(survey)).map(|note| format!("{note}\n"));
-    format!("{table}\n{}{}", summary(survey), notes.collect::<String>())
+    let members = survey.rows.iter().map(|row| cells(row, survey.lag(row), state(survey, row)));
+    let source = survey.source.iter().map(|row| {
+        let state = row.answer.fault.as_ref().map_or("serves".to_owned(), ToString::to_string);
+        cells(row, None, format!("source: {state}"))
+    });
+    let table =
+        table(&std::iter::once(HEAD.map(str::to_owned)).chain(members).chain(source).collect::<Vec<_>>());
+
+    let problems = survey.problems().into_iter().map(|problem| problem.text);
+    let next_step = survey.next_step().map(|step| format!("next step: {step}"));
+    let lines = summary(survey)
+        .into_iter()
+        .chain(problems)
+        .chain(remarks(survey))
+        .chain(notes(survey))
+        .chain(next_step);
+    format!("{table}\n{}", lines.map(|line| line + "\n").collect::<String>())
 }
 
-fn cells(survey: &EnsembleOverview, row: &Row) -> [String; 10] {
+fn cells(row: &Row, lag: Option<u64>, state: String) -> [String; 11] {
     let info = &row.answer.info;
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+    let flaw = info.condition().filter(|condition| !condition.is_whole()).map(condition_name);
+    let disk: Vec<String> = flaw.map(str::to_owned).into_iter().chain(disk(info)).collect();
     [
         or_dash(row.id.map(|id| id.to_string())),
         address(row),
         or_dash(info.role.map(|role| role.name().to_owned())),
         or_dash(info.version.clone()),
-        or_dash(epoch(survey, row).map(|epoch| epoch.to_string())),
+        or_dash(info.epoch.map(|epoch| epoch.to_string())),
         or_dash(info.zxid.map(|zxid| zxid.to_string())),
-        or_dash(survey.lag(row).map(|lag| lag.to_string())),
+        or_dash(lag.map(|lag| lag.to_string())),
         or_dash(info.connections.map(|count| count.to_string())),
-        or_dash(disk(info)),
-        state(survey, row),
+        or_dash(info.history().map(|id| id.chars().take(HISTORY_DIGITS).collect())),
+        or_dash((!disk.is_empty()).then(|| disk.join(", "))),
+        state,
     ]
+}
+
+/// Returns the condition of a disk, for tables.
+pub fn condition_name(condition: DiskCondition) -> &'static str {
+    match condition {
+        DiskCondition::Whole => "complete",
+        DiskCondition::Empty => "empty",
+        DiskCondition::Restored | DiskCondition::Incomplete => "being filled",
+        DiskCondition::LogLost => "log lost",
+        DiskCondition::Damaged => "damaged",
+        DiskCondition::WrongTree => "wrong tree",
+        DiskCondition::Foreign { .. } => "other history",
+    }
 }
 
 /// Returns the address of a server; only its host if the port is unknown.
 fn address(row: &Row) -> String {
     let address = &row.answer.address;
     if address.port == 0 { address.host.clone() } else { address.to_string() }
-}
-
-/// Returns the current epoch of a member. Its last txn may be from an earlier one.
-fn epoch(survey: &EnsembleOverview, row: &Row) -> Option<u32> {
-    let own = row.answer.info.epoch?;
-    let leaders = survey.leader().and_then(|leader| leader.answer.info.epoch).filter(|_| row.serves());
-    Some(leaders.map_or(own, |leaders| leaders.max(own)).0)
 }
 
 /// Returns the free disk space, or else the used space.
@@ -82,14 +115,26 @@ fn size(bytes: u64) -> String {
 
 /// Returns the problem of a server; `None` if there is none.
 fn error(survey: &EnsembleOverview, row: &Row) -> Option<String> {
-    let refused_by = row.answer.info.refused_by;
-    match row.answer.fault.as_ref()? {
-        UnavailableReason::NoQuorum if let Some((leader, epoch)) = refused_by => {
-            Some(format!("stays out: leader {leader} refuses its history in epoch {epoch}, see its log"))
-        }
-        UnavailableReason::NoQuorum if survey.has_quorum() => Some("joining the quorum".to_owned()),
-        fault => Some(fault.to_string()),
+    let (info, fault) = (&row.answer.info, row.answer.fault.as_ref()?);
+    if let Some(by) = info.report.as_ref().and_then(|report| report.refused_by.as_ref()) {
+        return Some(format!(
+            "stays out: leader {} refuses its history in epoch {}, see its log",
+            by.leader_id, by.epoch
+        ));
     }
+
+    // The whole reason stands below the table.
+    let cause =
+        info.reason().filter(|_| row.answer.has_replied()).and_then(|reason| reason.split(": ").next());
+    Some(match (fault, cause) {
+        (UnavailableReason::NoQuorum | UnavailableReason::Suspended, Some(cause))
+            if cause != "not serving" =>
+        {
+            cause.to_owned()
+        }
+        (UnavailableReason::NoQuorum, _) if survey.has_quorum() => "joining the quorum".to_owned(),
+        (fault, _) => fault.to_string(),
+    })
 }
 
 fn state(survey: &EnsembleOverview, row: &Row) -> String {
@@ -101,40 +146,71 @@ fn state(survey: &EnsembleOverview, row: &Row) -> String {
     }
 }
 
-/// Returns a line about the quorum; empty for standalone servers.
-fn summary(survey: &EnsembleOverview) -> String {
+/// Returns a line about the quorum; `None` for standalone servers.
+fn summary(survey: &EnsembleOverview) -> Option<String> {
     let Some(ensemble) = &survey.ensemble else {
-        let is_alone = survey.rows.iter().any(|row| row.answer.info.role == Some(Role::Standalone));
-        return match (is_alone, survey.has_quorum()) {
-            (true, _) => String::new(),
+        let is_alone = |row: &Row| row.is_standby() || row.answer.info.role == Some(Role::Standalone);
+        return match (survey.rows.iter().any(is_alone), survey.has_quorum()) {
+            (true, _) => None,
             (false, true) => {
-                "quorum: these servers are serving; the membership is unknown, so there may be others\n"
-                    .to_owned()
+                Some("quorum: these servers are serving; the membership is unknown, so there may be others")
             }
-            (false, false) => {
-                "no quorum found: none of these servers is serving; specify others with --server\n".to_owned()
-            }
-        };
+            (false, false) => Some("no quorum found: none of these servers is serving"),
+        }
+        .map(str::to_owned);
     };
+
     let votes = |row: &&Row| row.id.and_then(|id| ensemble.role(id)) == Some(MemberRole::Participant);
-    let serving = survey.rows.iter().filter(votes).filter(|row| row.serves()).count();
-    let voters = format!("{serving} of {} voters", ensemble.voters().count());
-    match (survey.has_quorum(), survey.leader().and_then(|leader| leader.id)) {
-        (true, Some(leader)) => format!("quorum: {voters} up, {leader} leads\n"),
-        (true, None) => format!("quorum: {voters} reachable, but not the leader\n"),
-        (false, _) => format!("no quorum: {voters} up\n"),
-    }
+    let voters = || survey.rows.iter().filter(votes);
+    let (serving, running) = (
+        voters().filter(|row| row.serves()).count(),
+        voters().filter(|row| row.answer.has_replied()).count(),
+    );
+    let all = ensemble.voters().count();
+
+    Some(match (survey.has_quorum(), survey.leader().and_then(|leader| leader.id)) {
+        (_, None) if voters().any(Row::is_standby) => {
+            format!(
+                "standbys: {running} of {all} running, {serving} serving. They have no leader of their own"
+            )
+        }
+        (true, Some(leader)) => format!("quorum: {serving} of {all} voters up, {leader} leads"),
+        (true, None) if voters().any(Row::leads) => {
+            format!("split: {serving} of {all} voters serve, but not together")
+        }
+        (true, None) => format!("quorum: {serving} of {all} voters reachable, but not the leader"),
+        (false, _) => format!("no quorum: {running} of {all} voters running"),
+    })
 }
 
-/// Returns a line for each server that waits for an administrator, and for each that keeps replaced data.
-fn remarks(survey: &EnsembleOverview) -> impl Iterator<Item = String> {
-    survey.rows.iter().flat_map(|row| {
+/// Returns the reasons of servers that accept no clients, and what else an administrator should know about them. Servers with the
+/// same remark share a line.
+fn remarks(survey: &EnsembleOverview) -> Vec<String> {
+    let mut remarks: Vec<(String, Vec<String>)> = Vec::new();
+    for row in &survey.rows {
         let info = &row.answer.info;
+        let source = info.report.as_ref().and_then(|report| report.source.as_ref());
         let kept = info
             .set_aside_bytes
             .map(|bytes| format!("keeps {} of data that was set aside, see its log", size(bytes)));
-        info.waiting.clone().into_iter().chain(kept).map(|text| format!("{}: {text}", address(row)))
-    })
+        let differences =
+            source.iter().flat_map(|source| &source.differences).map(|text| format!("setting: {text}"));
+        let clients = source.and_then(|source| source.clients).filter(|clients| *clients > 0);
+        let clients =
+            clients.map(|clients| format!("the old ensemble still has client connections: {clients}"));
+        let uncounted = source.filter(|source| !source.uncounted.is_empty()).map(|source| {
+            format!("the old ensemble still runs at {}, probably only with TLS", source.uncounted.join(", "))
+        });
+
+        let reason = info.reason().map(str::to_owned);
+        for text in reason.into_iter().chain(kept).chain(differences).chain(clients).chain(uncounted) {
+            match remarks.iter_mut().find(|(known, _)| *known == text) {
+                Some((_, addresses)) => addresses.push(address(row)),
+                None => remarks.push((text, vec![address(row)])),
+            }
+        }
+    }
+    remarks.into_iter().map(|(text, addresses)| format!("{}: {text}", addresses.join(", "))).collect()
 }
 
 /// Returns a line for each set of disabled four-letter words, with the servers whose disk space is unknown because of
@@ -165,14 +241,17 @@ pub fn json(survey: &EnsembleOverview) -> Value {
             "address": address(row),
             "serves": row.serves(),
             "error": error(survey, row),
-            "waiting": info.waiting,
+            "waiting": info.report.as_ref().and_then(|report| report.waiting.as_ref()),
+            "reason": info.reason(),
+            "history": info.history(),
             "role": info.role.map(Role::name),
             "version": info.version,
-            "epoch": epoch(survey, row),
+            "epoch": info.epoch.map(|epoch| epoch.0),
             "lastZxid": info.zxid.map(|zxid| zxid.to_string()),
             "lag": survey.lag(row),
             "connections": info.connections,
             "disk": {
+                "condition": info.condition().map(DiskCondition::name),
                 "freeBytes": info.disk_free_bytes,
                 "usedBytes": info.disk_used_bytes,
                 "setAsideBytes": info.set_aside_bytes.unwrap_or(0),
@@ -181,7 +260,20 @@ pub fn json(survey: &EnsembleOverview) -> Value {
             "notAllowed": info.not_allowed,
         })
     };
+    let source = |row: &Row| {
+        let ServerReply { address, info, fault, .. } = &row.answer;
+        json!({
+            "address": address.to_string(),
+            "error": fault.as_ref().map(ToString::to_string),
+            "role": info.role.map(Role::name),
+            "lastZxid": info.zxid.map(|zxid| zxid.to_string()),
+        })
+    };
     json!({
+        "healthy": survey.is_healthy(),
+        "problems": survey.problems().into_iter().map(|problem| problem.text).collect::<Vec<_>>(),
+        "nextStep": survey.next_step(),
+        "source": survey.source.iter().map(source).collect::<Vec<_>>(),
         "quorum": survey.has_quorum(),
         "leader": survey.leader().and_then(|leader| leader.id).map(|id| id.0),
         "members": survey.rows.iter().map(member).collect::<Vec<_>>(),
@@ -191,8 +283,8 @@ pub fn json(survey: &EnsembleOverview) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::report::RefusingLeader;
     use crate::status::overview::tests::survey;
-    use quorate_base::{Epoch, ServerId};
 
     #[test]
     fn columns_are_as_wide_as_what_stands_in_them() {
@@ -204,10 +296,10 @@ mod tests {
         (info.connections, info.disk_free_bytes) = (Some(12), Some(77 << 30));
         info.set_aside_bytes = Some(3 << 20);
         let want = "\
-ID  ADDRESS  ROLE      VERSION          EPOCH  LAST ZXID    LAG  CONNECTIONS  DISK         STATE
-1   a:2181   follower  zookeeper 3.9.5  -      0x100000002  3    -            -            serves
-2   b:2181   -         -                -      -            -    -            -            connection refused
-3   c:2181   leader    -                -      0x100000005  0    12           77 GiB free  serves
+ID  ADDRESS  ROLE      VERSION          EPOCH  LAST ZXID    LAG  CONNECTIONS  HISTORY  DISK         STATE
+1   a:2181   follower  zookeeper 3.9.5  -      0x100000002  3    -            -        -            serves
+2   b:2181   -         -                -      -            -    -            -        -            connection refused
+3   c:2181   leader    -                -      0x100000005  0    12           -        77 GiB free  serves
 
 quorum: 2 of 3 voters up, 3 leads
 c:2181: keeps 3.0 MiB of data that was set aside, see its log
@@ -232,7 +324,8 @@ disk space unknown for a:2181: 4lw.commands.whitelist does not contain conf
             "no quorum"
         );
         let mut refused = survey([Err(UnavailableReason::NoQuorum), Ok(1), Ok(1)]);
-        refused.rows[0].answer.info.refused_by = Some((ServerId(3), Epoch(5)));
+        refused.rows[0].answer.info.report.get_or_insert_default().refused_by =
+            Some(RefusingLeader { leader_id: 3, epoch: 5 });
         assert_eq!(state(&refused), "stays out: leader 3 refuses its history in epoch 5, see its log");
     }
 

@@ -6,17 +6,24 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::SystemTime;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
+use quorate_admin::admin_port::AdminPort;
 use quorate_admin::backup::restore::{Backup, RestoreOutcome, is_disk_full};
 use quorate_admin::backup::save::{NewBackup, SaveOptions};
 use quorate_admin::member_disk::RestoreOptions;
-use quorate_admin::report::RestoreReport;
-use quorate_base::Epoch;
+use quorate_admin::peers::KnownPeers;
+use quorate_admin::recovery::Mode;
+use quorate_admin::report::{RestoreReport, STANDBY_RESTORE};
+use quorate_admin::status::query::{AdminPortChoice, ask};
+use quorate_admin::transport::Transport;
+use quorate_base::{Address, Epoch};
+use quorate_server::check::check_writable;
 use serde_json::json;
 
 use crate::data_dirs::DataDirArgs;
-use crate::output::{Interrupted, Terminal, say, to_failure};
-use crate::status::block_on;
+use crate::output::{Terminal, say, to_failure};
+use crate::runtime::{block_on, call};
+use crate::stopped_server::ServerKind;
 use crate::transport::{AdminPorts, TlsArgs, admin_ports, parse_ports, read_credential};
 
 /// Arguments of `quorate snapshot save`.
@@ -27,10 +34,9 @@ pub struct SaveArgs {
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Admin port of the server, followed by its admin.commandURL if that is not /commands. Of several servers, a follower is
-    /// preferred.
-    #[arg(long, value_name = "HOST:PORT,…", value_parser = parse_ports, default_value = "localhost:8080")]
-    #[arg(conflicts_with_all = ["config", "data_dir"])]
-    admin: AdminPorts,
+    /// preferred [default: localhost:8080, or else that of the server at localhost:2181].
+    #[arg(long, value_name = "HOST:PORT,…", value_parser = parse_ports, conflicts_with_all = ["config", "data_dir"])]
+    admin: Option<AdminPorts>,
     /// File with the line `digest USER:PASSWORD` of a user with all permissions on /, or `Bearer TOKEN` with the admin
     /// token.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["config", "data_dir"])]
@@ -54,7 +60,7 @@ pub struct RestoreArgs {
     /// directory without backups is searched for the `version-2` of a stopped server.
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Admin port of a running server, or of all members of an ensemble [default: localhost:8080].
+    /// Admin port of a running server, or of members of an ensemble [default: as for `save`].
     #[arg(long, value_name = "HOST:PORT,…", value_parser = parse_ports, conflicts_with_all = ["config", "data_dir"])]
     admin: Option<AdminPorts>,
     /// File with the line `digest USER:PASSWORD` of a user with all permissions on /, or `Bearer TOKEN` with the admin
@@ -72,8 +78,11 @@ pub struct RestoreArgs {
     /// End the sessions of the backup, and delete their ephemeral nodes. Only for a stopped server; the same for every member.
     #[arg(long, conflicts_with_all = ["admin", "auth_file"])]
     end_sessions: bool,
+    /// Run every check, but change nothing.
+    #[arg(long)]
+    dry_run: bool,
     /// For a starting server: print only the result, as JSON, also if the restore fails.
-    #[arg(long, requires = "data_dir", hide = true)]
+    #[arg(long, requires = "data_dir", conflicts_with = "dry_run", hide = true)]
     report: bool,
     #[command(flatten)]
     tls: TlsArgs,
@@ -86,8 +95,7 @@ pub fn save(args: &SaveArgs) -> anyhow::Result<ExitCode> {
         let (layout, options) = args.directories.clone().search()?.read()?;
         backup.read_stopped(&layout, &options)?
     } else {
-        let credential = read_credential(&args.auth_file)?;
-        let ports = admin_ports(&args.admin, &args.tls.read()?, credential);
+        let ports = ports_or_default(&args.admin, &args.tls, &args.auth_file)?;
         backup.read_downloaded(call(backup.download(ports, &Terminal::Full))?)?
     };
 
@@ -100,7 +108,7 @@ pub fn save(args: &SaveArgs) -> anyhow::Result<ExitCode> {
 /// Runs `quorate snapshot restore`.
 pub fn restore(args: &RestoreArgs) -> anyhow::Result<ExitCode> {
     if args.report {
-        let report = match restore_stopped(args, Terminal::WarningsOnly) {
+        let report = match restore_new(args) {
             Ok(summary) => RestoreReport::Restored(summary),
             Err(error) => RestoreReport::Failed {
                 is_disk_full: is_disk_full(&error),
@@ -109,7 +117,7 @@ pub fn restore(args: &RestoreArgs) -> anyhow::Result<ExitCode> {
         };
         say!("{}", json!(report))?;
     } else if args.directories.are_given() {
-        restore_stopped(args, Terminal::Full)?;
+        restore_stopped(args)?;
     } else if restore_running(args)? == RestoreOutcome::StepsPrinted {
         eprintln!("quorate: not restored: the server is a member of an ensemble");
         // Nothing was restored, and scripts must notice.
@@ -118,17 +126,60 @@ pub fn restore(args: &RestoreArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Restores the directories of a stopped server. Returns where the backup was found, and what it holds.
-fn restore_stopped(args: &RestoreArgs, terminal: Terminal) -> anyhow::Result<String> {
-    let backup = call(Backup::fetch(&args.file, &terminal))?;
-    let loaded = backup.load(&terminal)?;
+impl RestoreArgs {
+    fn options(&self) -> RestoreOptions {
+        RestoreOptions {
+            epoch: self.epoch.map(Epoch),
+            epoch_min: Epoch(self.min_epoch),
+            end_sessions: self.end_sessions,
+        }
+    }
+}
 
-    let options = RestoreOptions {
-        epoch: args.epoch.map(Epoch),
-        epoch_min: Epoch(args.min_epoch),
-        end_sessions: args.end_sessions,
-    };
-    backup.restore_stopped(loaded, &args.directories.layout()?, options, &terminal)
+/// Restores the new disk of a starting server, which has checked it. Returns where the backup was found, and what it holds.
+fn restore_new(args: &RestoreArgs) -> anyhow::Result<String> {
+    let terminal = &Terminal::WarningsOnly;
+    let backup = call(Backup::fetch(&args.file, terminal))?;
+    backup.restore_stopped(backup.load(terminal)?, &args.directories.layout()?, args.options(), terminal)
+}
+
+/// Restores the directories of a stopped server.
+fn restore_stopped(args: &RestoreArgs) -> anyhow::Result<()> {
+    let (terminal, directories) = (&Terminal::Full, args.directories.with_config()?);
+    let server = directories.server(directories.layout()?);
+    ensure!(
+        server.kind() != ServerKind::Standby,
+        "not restored: {STANDBY_RESTORE}. If this server is no standby any more, remove quorate.follow from its zoo.cfg"
+    );
+
+    let backup = call(Backup::fetch(&args.file, terminal))?;
+    let mut loaded = backup.load(terminal)?;
+    let (layout, mut peers) = (&server.layout, KnownPeers::default());
+    server.add_peers(&mut peers);
+    if !server.has_config() && peers.memberships.is_empty() {
+        say!(
+            "no other server is asked: this directory names none. For a member of an ensemble, use --config"
+        )?;
+    }
+    let epoch = call(Backup::check_stopped(
+        &mut loaded,
+        layout,
+        args.options(),
+        (peers, &args.tls.read()?),
+        terminal,
+    ))?;
+    for dir in [&layout.data_dir, &layout.log_dir] {
+        check_writable(&dir.join("version-2"))?;
+    }
+
+    if args.dry_run {
+        return Ok(say!(
+            "ready: {} would hold {}, in epoch {epoch}",
+            layout.data_dir.display(),
+            loaded.contents()
+        )?);
+    }
+    backup.restore_stopped(loaded, layout, args.options(), terminal).map(drop)
 }
 
 fn restore_running(args: &RestoreArgs) -> anyhow::Result<RestoreOutcome> {
@@ -139,21 +190,33 @@ fn restore_running(args: &RestoreArgs) -> anyhow::Result<RestoreOutcome> {
         "--end-sessions needs the directories of a stopped server: --config or --data-dir"
     );
 
-    let default = ["localhost:8080".parse().map_err(anyhow::Error::msg)?];
-    let ports = args.admin.as_deref().unwrap_or(&default);
-    let ports = admin_ports(ports, &args.tls.read()?, read_credential(&args.auth_file)?);
-    call(backup.restore_running(loaded, &ports, &Terminal::Full))
+    let ports = ports_or_default(&args.admin, &args.tls, &args.auth_file)?;
+    let mode = if args.dry_run { Mode::DryRun } else { Mode::Apply };
+    call(backup.restore_running(loaded, &ports, mode, &Terminal::Full))
 }
 
-/// Runs a call to a server or a store until it is done, or Ctrl-C is pressed. Either way its temporary files are removed.
-pub(super) fn call<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
-    block_on(async {
-        tokio::select! {
-            done = work => done,
-            pressed = tokio::signal::ctrl_c() => {
-                pressed.context("cannot listen for Ctrl-C")?;
-                Err(Interrupted.into())
-            }
-        }
-    })?
+/// Returns the named admin ports, or else the one on this machine.
+fn ports_or_default(
+    named: &Option<AdminPorts>,
+    tls: &TlsArgs,
+    auth_file: &Option<PathBuf>,
+) -> anyhow::Result<Vec<AdminPort>> {
+    let (transport, credential) = (tls.read()?, read_credential(auth_file)?);
+    let ports = match named {
+        Some(ports) => ports.clone(),
+        None => parse_ports(&format!("localhost:{}", block_on(local_admin_port())?))
+            .map_err(anyhow::Error::msg)?,
+    };
+    Ok(admin_ports(&ports, &transport, credential))
+}
+
+/// Returns the usual admin port if it is open, and otherwise the one that the server at the usual client port reports.
+async fn local_admin_port() -> u16 {
+    const USUAL: u16 = 8080;
+    if tokio::net::TcpStream::connect(("localhost", USUAL)).await.is_ok() {
+        return USUAL;
+    }
+    let client = Address { host: "localhost".to_owned(), port: 2181 };
+    let reply = ask(client, AdminPortChoice::Skip, Transport::default()).await;
+    reply.info.report.and_then(|report| report.admin_port).unwrap_or(USUAL)
 }

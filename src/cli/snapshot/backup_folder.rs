@@ -8,9 +8,9 @@ use std::process::ExitCode;
 use quorate_admin::backup::folder::{BackupFolder, StoredBackup, time_and_zxid};
 use serde_json::json;
 
-use super::backup::call;
 use crate::data_dirs::OutputFormat;
 use crate::output::{Terminal, say};
+use crate::runtime::call;
 
 /// Arguments of `quorate snapshot list`.
 #[derive(Debug, clap::Args)]

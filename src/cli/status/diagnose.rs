@@ -17,9 +17,9 @@ use quorate_base::Address;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::block_on;
 use crate::bench::connection::Connection;
 use crate::connect_string::ConnectString;
+use crate::runtime::block_on;
 
 /// Returns why no session can be opened: a line for each server.
 pub fn why_unreachable(servers: &ConnectString, transport: &Transport) -> String {
@@ -33,7 +33,13 @@ pub fn why_unreachable(servers: &ConnectString, transport: &Transport) -> String
 /// Returns why this server opens no session.
 async fn reason(server: &Address, transport: &Transport) -> String {
     let fault = match failed_handshake(server, transport).await {
-        None => ask(server.clone(), AdminPortChoice::Skip, transport.clone()).await.fault,
+        None => {
+            let reply = ask(server.clone(), AdminPortChoice::Default, transport.clone()).await;
+            match reply.info.reason().filter(|_| reply.fault != Some(UnavailableReason::ReadsOnly)) {
+                Some(reason) => return format!("{reason}; see `quorate status --server {server}`"),
+                None => reply.fault,
+            }
+        }
         fault => fault,
     };
     match fault {

@@ -28,6 +28,8 @@ pub enum RestoreError {
     Busy,
     #[error("the snapshot cannot be decoded: {0}")]
     Unreadable(#[from] quorate_base::wire::DecodeError),
+    #[error("{0} ACLs of the snapshot's nodes are missing, and only the log after it has them")]
+    MissingAcls(usize),
 }
 
 impl Replica {
@@ -45,6 +47,9 @@ impl Replica {
         let next = self.zab.next_zxid().ok_or(RestoreError::ZxidsExhausted)?;
         let zxid = next.max(last);
         let tree = Tree::from_body(zxid, body.clone(), None)?;
+        if tree.acl_pending_count() > 0 {
+            return Err(RestoreError::MissingAcls(tree.acl_pending_count()));
+        }
 
         // The role stays idle until the new history is durable: `end_restore` resumes serving.
         self.clients.close_all(CloseMode::Immediate, &mut self.effects);

@@ -75,6 +75,9 @@ pub struct FollowSpec {
     /// SASL on these ports. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sasl: Option<FollowSaslSpec>,
+    /// Serve clients that the followed ensemble would refuse for lack of authentication. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allow_weaker_auth: Option<bool>,
 }
 
 /// TLS on the quorum ports of the followed ensemble.

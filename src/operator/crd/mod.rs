@@ -31,7 +31,7 @@ pub use network::{
     PortsSpec, ServiceType,
 };
 pub use placement::{MemberPodSpec, Spread, SpreadSpec};
-pub use rules::{RULES, Rule};
+pub use rules::{RULES, Rule, is_managed_setting};
 pub use settings::{ConfigSpec, LogFormat, LogLevel, LoggingSpec};
 pub use spec::{
     CatchUpSpec, CoordinationEnsemble, DisruptionSpec, DurationString, EnsembleSpec, EvenReplicas, ImageSpec,

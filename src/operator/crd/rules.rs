@@ -201,6 +201,14 @@ pub const RULES: &[Rule] = &[
     },
 ];
 
+/// Returns whether the rules reject this key in `config.additional`.
+pub fn is_managed_setting(key: &str) -> bool {
+    // The rules are the only list: their string literals are the keys, and the prefixes, which end with a dot.
+    let rules = RULES.iter().filter(|rule| rule.rule.contains("self.additional.all("));
+    let mut literals = rules.flat_map(|rule| rule.rule.split('\'').skip(1).step_by(2));
+    literals.any(|literal| key == literal || literal.ends_with('.') && key.starts_with(literal))
+}
+
 /// Adds every rule to the schema.
 pub fn add_to(schema: &mut Value) {
     for rule in RULES {

@@ -17,6 +17,7 @@ mod sidecar;
 mod tests;
 mod webhook;
 mod webhook_certificate;
+mod webhook_path;
 
 pub use admission::{INJECT, sidecar_version};
 pub use member_admission::INJECT_MEMBER;

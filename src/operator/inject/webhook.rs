@@ -3,7 +3,7 @@
 //! Invariants:
 //! * every replica of the operator serves requests, with and without the lease;
 //! * a certificate is used only after the webhook configuration has its CA;
-//! * a request has a size and a time limit.
+//! * a request has a size and a time limit, and is answered only at the secret path (`webhook_path`).
 //!
 //! See also: the content of the reply (`admission`), the certificate (`webhook_certificate`).
 
@@ -17,6 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::webhook_path::WebhookPath;
 use super::{admission, webhook_certificate};
 use crate::http_server;
 use crate::kube_clients::KubeClients;
@@ -45,11 +46,12 @@ pub struct Webhook {
 /// Serves requests until the operator ends.
 pub async fn serve(webhook: Webhook, listener: TcpListener) {
     let (mut logged, mut connections) = (String::new(), JoinSet::new());
+    let path = Arc::new(WebhookPath::default());
     // The last certificate stays in use while the next one cannot be loaded.
     let mut last: Option<(IssuedCertificate, Arc<TlsContext>)> = None;
     loop {
         // A lasting error is logged once, not on every retry.
-        let loaded = webhook.load_certificate().await;
+        let loaded = webhook.load_certificate(&path).await;
         let (is_loaded, interval) = if loaded.is_ok() { (true, CHECK) } else { (false, RETRY) };
         match loaded {
             Ok((issued, tls)) => {
@@ -70,8 +72,9 @@ pub async fn serve(webhook: Webhook, listener: TcpListener) {
 
         let namespace = &webhook.defaults.namespace;
         let serve = |stream| {
-            let (webhook, tls) = (webhook.clone(), Arc::clone(tls));
-            async move { webhook.serve_connection(stream, &tls).await }
+            let (webhook, tls, path, key) =
+                (webhook.clone(), Arc::clone(tls), Arc::clone(&path), issued.key.clone());
+            async move { webhook.serve_connection(stream, &tls, (&path, &key)).await }
         };
         // After a failure the Secret may have another certificate than the one in use, and `replaced` would return at once.
         tokio::select! {
@@ -83,27 +86,35 @@ pub async fn serve(webhook: Webhook, listener: TcpListener) {
 }
 
 impl Webhook {
-    /// Loads the certificate, and waits until the webhook configuration has its CA.
-    async fn load_certificate(&self) -> Result<(IssuedCertificate, TlsContext), String> {
+    /// Loads the certificate, and waits until the webhook configuration has the path and its CA.
+    async fn load_certificate(&self, path: &WebhookPath) -> Result<(IssuedCertificate, TlsContext), String> {
         let client = &self.clients.calls;
         let issued = webhook_certificate::load_or_issue(client, &self.defaults.namespace).await?;
         let tls = TlsContext::server_of_pem(&issued).map_err(|error| error.to_string())?;
+        path.refresh(client, &issued.key).await?;
         webhook_certificate::publish_ca_bundle(client, &issued).await?;
         Ok((issued, tls))
     }
 
-    async fn serve_connection(&self, stream: TcpStream, tls: &TlsContext) {
+    async fn serve_connection(&self, stream: TcpStream, tls: &TlsContext, guard: (&WebhookPath, &str)) {
         let stream = match timeout(HANDSHAKE, tls.accept(stream, &[])).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return tracing::debug!(%error, "webhook TLS handshake failed"),
             Err(_) => return,
         };
-        let served = http_server::serve(stream, |request| self.reply(request)).await;
+        let served = http_server::serve(stream, |request| self.reply(request, guard)).await;
         served.unwrap_or_else(|error| tracing::debug!(%error, "webhook connection failed"));
     }
 
-    async fn reply(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
-        let (status, text) = self.answer(request).await;
+    async fn reply(
+        &self,
+        request: Request<Incoming>,
+        (path, key): (&WebhookPath, &str),
+    ) -> Response<Full<Bytes>> {
+        let (status, text) = match path.accepts(request.uri().path(), &self.clients.calls, key).await {
+            true => self.answer(request).await,
+            false => (StatusCode::FORBIDDEN, "only the API server may call this webhook".to_owned()),
+        };
         let reply = Response::builder().status(status).header("content-type", "application/json");
         reply.body(Full::new(Bytes::from(text))).expect("status and header are valid")
     }

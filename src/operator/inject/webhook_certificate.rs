@@ -30,7 +30,7 @@ use crate::security::certificate;
 /// Names of the Secret, the Service and the webhook configuration.
 const SECRET: &str = "quorate-webhook";
 const SERVICE: &str = "quorate-webhook";
-const CONFIGURATION: &str = "quorate-sidecars";
+pub(super) const CONFIGURATION: &str = "quorate-sidecars";
 /// Last line of a certificate in PEM.
 const PEM_END: &str = "-----END CERTIFICATE-----";
 const LIFETIME: Duration = Duration::from_secs(365 * 86_400);

@@ -53,7 +53,7 @@ pub(super) enum Command {
     /// Make the members an ensemble of their own, if they follow another one
     #[command(after_help = "\
 Examples:
-  quorate kubectl promote main --dry-run                only show the evidence
+  quorate kubectl promote main --dry-run                only check
   quorate kubectl promote main --stop statefulset/zk
   quorate kubectl promote main --force                  the followed ensemble is lost")]
     Promote {
@@ -93,7 +93,7 @@ Examples:
     Recover {
         /// Name of the ensemble
         name: String,
-        /// Only show the disks
+        /// Show the disks and run every check, but change nothing
         #[arg(long)]
         dry_run: bool,
     },
@@ -147,13 +147,13 @@ pub(super) enum RolloutCommand {
 /// The flags of a promotion.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct PromoteFlags {
-    /// Scale the followed ensemble to 0 afterwards. No client may use it any more
+    /// Stop the followed ensemble for good afterwards. No client may use it any more
     #[arg(long, value_name = "statefulset/NAME")]
     pub(super) stop: Option<String>,
     /// File with the line `digest USER:PASSWORD` of a user of the followed ensemble who may reconfigure it
     #[arg(long, value_name = "FILE")]
     pub(super) source_auth_file: Option<std::path::PathBuf>,
-    /// Show the evidence and the way of the promotion, and promote nothing
+    /// Show the evidence and run every check, but promote nothing
     #[arg(long)]
     pub(super) dry_run: bool,
     /// Leave the followed ensemble without a reconfig, even if it allows one

@@ -27,6 +27,7 @@ use super::forward::Forward;
 use super::{Print, tables};
 use crate::admin_client::{self, AdminClient};
 use crate::crd::{ClientTls, CoordinationEnsemble};
+use crate::inject::member::container_of;
 use crate::render::ENSEMBLE;
 
 /// A client of a cluster, with the configuration and the rights of kubectl's user.
@@ -165,36 +166,47 @@ impl Cluster {
         self.client.request(Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?).await
     }
 
-    /// Returns the pod of a member whose server runs.
-    pub(super) async fn running_member(&self, name: &str) -> anyhow::Result<String> {
+    /// Checks that this user may change the ensemble. Changes nothing.
+    pub(super) async fn check_change(&self, name: &str) -> anyhow::Result<()> {
+        let checked =
+            self.ensembles().patch(name, &PatchParams::default().dry_run(), &Patch::Merge(json!({}))).await;
+        checked.map(drop).with_context(|| format!("cannot change the ensemble {name}"))
+    }
+
+    /// Returns the pods of the members whose servers run, at least one. The first is the least likely to be on a lost node.
+    pub(super) async fn running_members(&self, name: &str) -> anyhow::Result<Vec<Pod>> {
         let pods = Api::<Pod>::namespaced(self.client.clone(), &self.namespace);
         let own = ListParams::default().labels(&format!("{ENSEMBLE}={name}"));
-        let pods = pods.list(&own).await.context("cannot list the pods of the ensemble")?.items;
-        let runs = |pod: &&Pod| {
-            let mut containers =
-                pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
-            containers.any(|one| {
-                one.name == "server" && one.state.as_ref().is_some_and(|state| state.running.is_some())
+        let mut pods = pods.list(&own).await.context("cannot list the pods of the ensemble")?.items;
+        pods.retain(|pod| {
+            let lists = pod
+                .status
+                .iter()
+                .flat_map(|status| [&status.container_statuses, &status.init_container_statuses]);
+            lists.flatten().flatten().any(|one| {
+                one.name == container_of(pod)
+                    && one.state.as_ref().is_some_and(|state| state.running.is_some())
             })
-        };
+        });
+
         // The status of a pod on a lost node is outdated. Such a pod is being evicted after a while.
-        let is_evicted = |pod: &&Pod| {
+        pods.sort_by_key(|pod| {
             let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
             pod.metadata.deletion_timestamp.is_some() || conditions.any(|one| one.type_ == "DisruptionTarget")
-        };
-        let pod = pods.iter().filter(runs).min_by_key(is_evicted);
-        pod.map(Pod::name_any).with_context(|| format!("no member of {name} runs"))
+        });
+        anyhow::ensure!(!pods.is_empty(), "no member of {name} runs");
+        Ok(pods)
     }
 
     /// Returns the `kubectl exec` that runs a command of `quorate` in a member's pod.
-    pub(super) fn exec(&self, pod: &str, command: &str) -> tokio::process::Command {
+    pub(super) fn exec(&self, pod: &Pod, command: &str) -> tokio::process::Command {
         let mut kubectl = tokio::process::Command::new("kubectl");
         kubectl.args(["exec", "--stdin", "--namespace", &self.namespace]);
         if let Some(context) = &self.context {
             kubectl.args(["--context", context]);
         }
         // The server's own program, wherever the image has it.
-        kubectl.args([pod, "--container=server", "--", "/proc/1/exe", command]);
+        kubectl.args([&pod.name_any(), "--container", container_of(pod), "--", "/proc/1/exe", command]);
         kubectl
     }
 

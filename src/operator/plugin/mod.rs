@@ -75,7 +75,7 @@ async fn perform(cluster: &Cluster, command: Command, print: &Print) -> anyhow::
             print(&backup::restored(&cluster.ensemble(&name).await?, &to, file)?)?;
         }
         Command::Recover { name, dry_run } => {
-            let mode = if dry_run { Mode::DryRun } else { Mode::Recover };
+            let mode = if dry_run { Mode::DryRun } else { Mode::Apply };
             recover::run(cluster, &name, mode, print).await?;
         }
         Command::Shell { name, arguments } => return cluster.shell(&name, &arguments).await,

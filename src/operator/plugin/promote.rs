@@ -4,7 +4,8 @@
 //!
 //! Invariants:
 //! * only a StatefulSet whose pods are in `bootstrap.follow.servers` is stopped, and only after the promotion;
-//! * stopping deletes no volume.
+//! * stopping deletes no volume, and lasts if Helm or Argo CD restore the number of replicas;
+//! * the right to stop it is checked before the promotion.
 //!
 //! See also: the promotion itself (`admin::promote`).
 
@@ -14,14 +15,17 @@ use std::process::{ExitCode, Stdio};
 
 use anyhow::{Context as _, bail, ensure};
 use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use kube::api::{Api, Patch, PatchParams};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::Print;
 use super::args::PromoteFlags;
 use super::cluster::{Cluster, exit_code};
-use crate::render::IDENTITY_PATH;
+use crate::crd::CoordinationEnsemble;
+use crate::inject::member::template_of;
+use crate::render::{IDENTITY_PATH, TLS_PATH, has_certificates};
 
 /// The StatefulSet of a followed ensemble, as far as the names of its servers show it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,11 +51,13 @@ pub(super) async fn run(
         Some(wanted) => Some(check_stop(cluster, wanted, source.as_ref()).await?),
         None => None,
     };
-    let port = ensemble.spec.network.ports.admin;
-    let ports: Vec<String> =
-        (0..ensemble.spec.replicas).map(|ordinal| format!("{name}-{ordinal}.{name}-peers:{port}")).collect();
-    let mut arguments =
-        vec![format!("--admin={}", ports.join(",")), format!("--auth-file={IDENTITY_PATH}/adminToken")];
+    let pods = cluster.running_members(name).await?;
+    let mut arguments = vec![format!("--auth-file={IDENTITY_PATH}/adminToken")];
+    arguments.push(format!("--admin={}", admin_ports(&ensemble, name, &cluster.namespace).join(",")));
+    if uses_admin_tls(cluster, &pods, flags).await {
+        arguments.push(format!("--admin-tls-ca={TLS_PATH}/ca.crt"));
+    }
+
     let switches = [
         (flags.force, "--force"),
         (flags.dry_run, "--dry-run"),
@@ -62,14 +68,18 @@ pub(super) async fn run(
     ];
     arguments.extend(switches.into_iter().filter(|(is_set, _)| *is_set).map(|(_, switch)| switch.to_owned()));
     arguments.extend(source.map(|SourceSet { name, namespace, .. }| {
-        format!("--stop-command=kubectl scale statefulset/{name} --replicas=0 --namespace {namespace}")
+        format!(
+            "--stop-command=kubectl patch statefulset/{name} --namespace {namespace} --patch '{}'",
+            stop_patch()
+        )
     }));
+
     // The password reaches the pod through standard input, which no list of processes shows.
     let input = match &flags.source_auth_file {
         Some(file) => File::open(file).with_context(|| format!("cannot read {}", file.display()))?.into(),
         None => Stdio::null(),
     };
-    let mut kubectl = cluster.exec(&cluster.running_member(name).await?, "promote");
+    let mut kubectl = cluster.exec(&pods[0], "promote");
     let status = kubectl
         .args(arguments)
         .args(&flags.arguments)
@@ -77,17 +87,55 @@ pub(super) async fn run(
         .status()
         .await
         .context("cannot run kubectl exec")?;
-    if let Some(SourceSet { name, namespace, .. }) = stopped.filter(|_| status.success() && !flags.dry_run) {
-        let sets = Api::<StatefulSet>::namespaced(cluster.client.clone(), &namespace);
-        let scale = Patch::Merge(json!({"spec": {"replicas": 0}}));
-        let scaled = sets.patch_scale(&name, &PatchParams::default(), &scale).await;
-        scaled
-            .with_context(|| format!("the members are promoted, but statefulset/{name} cannot be stopped"))?;
+
+    if let Some(source) = stopped.filter(|_| status.success() && !flags.dry_run) {
+        let SourceSet { name, namespace, .. } = &source;
+        let stopped = stop(cluster, &source, &PatchParams::default()).await;
+        stopped.with_context(|| {
+            format!(
+                "the members are promoted, but statefulset/{name} cannot be stopped; run this command again"
+            )
+        })?;
         print(&format!(
-            "statefulset/{name} in the namespace {namespace} is scaled to 0. Its volumes are kept\n"
+            "statefulset/{name} in the namespace {namespace} is scaled to 0, and its pods cannot start if it is scaled up again. \
+             Its volumes are kept. Remove it from Helm or Git, too\n"
         ))?;
     }
     Ok(exit_code(status))
+}
+
+/// Returns the admin ports of the members, under the names in their certificate.
+fn admin_ports(ensemble: &CoordinationEnsemble, name: &str, namespace: &str) -> Vec<String> {
+    let network = &ensemble.spec.network;
+    let (domain, port) = (network.cluster_domain.as_deref().unwrap_or("cluster.local"), network.ports.admin);
+    let service = |ordinal| match ensemble.spec.deployment {
+        Some(_) => format!("{name}-member-{ordinal}"),
+        None => format!("{name}-{ordinal}.{name}-peers"),
+    };
+    (0..ensemble.spec.replicas)
+        .map(|ordinal| format!("{}.{namespace}.svc.{domain}:{port}", service(ordinal)))
+        .collect()
+}
+
+/// Returns whether the token can travel with TLS: all members have certificates, and their program has the flag.
+async fn uses_admin_tls(cluster: &Cluster, pods: &[Pod], flags: &PromoteFlags) -> bool {
+    let has_own_tls = flags.arguments.iter().any(|argument| argument.contains("tls-ca"));
+    if has_own_tls || !pods.iter().all(|pod| has_certificates(&template_of(pod))) {
+        return false;
+    }
+    let help = cluster.exec(&pods[0], "promote").arg("--help").stdin(Stdio::null()).output().await;
+    help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("--admin-tls-ca"))
+}
+
+/// Returns the patch that stops a StatefulSet for good. Helm and Argo CD restore its replicas, but keep a field that their
+/// manifests do not have, and no pod with a scheduling gate starts.
+fn stop_patch() -> Value {
+    json!({"spec": {"replicas": 0, "template": {"spec": {"schedulingGates": [{"name": "quorate.dev/replaced"}]}}}})
+}
+
+async fn stop(cluster: &Cluster, source: &SourceSet, params: &PatchParams) -> kube::Result<StatefulSet> {
+    let sets = Api::<StatefulSet>::namespaced(cluster.client.clone(), &source.namespace);
+    sets.patch(&source.name, params, &Patch::Strategic(stop_patch())).await
 }
 
 /// Returns the StatefulSet whose pods these servers are: `SET-0.SERVICE[.NAMESPACE…]`. `None` if they have other names.
@@ -128,6 +176,8 @@ async fn check_stop(
         .await
         .with_context(|| format!("cannot read {wanted} in the namespace {}", source.namespace))?;
     check_set(&set, source).with_context(|| format!("--stop {wanted}"))?;
+    let tried = stop(cluster, source, &PatchParams::default().dry_run()).await;
+    tried.with_context(|| format!("--stop {wanted}: cannot change it"))?;
     Ok(source.clone())
 }
 

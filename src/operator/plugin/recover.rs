@@ -40,16 +40,21 @@ pub(super) async fn run(cluster: &Cluster, name: &str, mode: Mode, print: &Print
     );
     let status = ensemble.status.clone().unwrap_or_default();
     let (reports, silent) = reports(cluster, &ensemble, &status).await;
-    let disks: Vec<DiskEvidence> = reports.iter().map(|(pod, report)| evidence(pod, report)).collect();
-    print(&format!("{}{}\n", describe(&disks), silent.concat()))?;
+    let all: Vec<DiskEvidence> = reports.iter().map(|(pod, report)| evidence(pod, report)).collect();
+    print(&format!("{}{}\n", describe(&all), silent.concat()))?;
+
+    // The additional observers can show that there is a leader, or later txns. But the operator cannot make one a voter.
+    let is_voter =
+        |id| status.members.iter().any(|member| member.id == id && member.pool == MemberPool::Voters);
+    let disks: Vec<DiskEvidence> =
+        all.iter().filter(|disk| disk.has_leader || is_voter(disk.id.0)).cloned().collect();
     let best = choose(&disks).map_err(|reason| anyhow!("not recovered: {reason}"))?;
     let state = &status.quorum.state;
     ensure!(*state == QuorumHealth::Lost, "not recovered: the state of the quorum is {state}, not Lost");
     let seen = i64::from_str_radix(status.highest_zxid_seen.trim_start_matches("0x"), 16).unwrap_or(0);
-    print(&format!("{}\n", possible_loss(&disks, best, Zxid(seen))))?;
-    if mode == Mode::DryRun {
-        return Ok(());
-    }
+    let seen = all.iter().map(|disk| disk.last).fold(Zxid(seen), Zxid::max);
+    print(&format!("{}\n", possible_loss(&disks, best, seen)))?;
+
     let pod = &best.place;
     let kept = reports.iter().find(|(_, report)| report.id == best.id && report.can_recover);
     let Some(kept) = kept.and_then(|(_, report)| report.incarnation.clone()) else {
@@ -57,6 +62,11 @@ pub(super) async fn run(cluster: &Cluster, name: &str, mode: Mode, print: &Print
             "not recovered: the server in {pod} is too old for that; restore its volume with spec.bootstrap.restore"
         );
     };
+    cluster.check_change(name).await?;
+    if mode == Mode::DryRun {
+        return Ok(());
+    }
+
     print(&format!(
         "{pod} becomes the only voter, and the data on all other disks is set aside.\n\
          To continue, type the name of the ensemble:\n"
@@ -83,7 +93,7 @@ pub(super) async fn run(cluster: &Cluster, name: &str, mode: Mode, print: &Print
     ))
 }
 
-/// Returns the reports of the members with volumes, by pod, and a line for each member without a report.
+/// Returns the reports of the members, by pod, and a line for each member without a report.
 async fn reports(
     cluster: &Cluster,
     ensemble: &CoordinationEnsemble,
@@ -95,10 +105,10 @@ async fn reports(
         let report = MemberReport::parse(report.ok()?.ok()?.to_string().as_bytes()).ok()?;
         (report.ensemble_id.as_ref() == Some(&status.ensemble_id)).then_some(report)
     };
-    let members: Vec<_> = status.members.iter().filter(|member| member.pool == MemberPool::Voters).collect();
+    let members = &status.members;
     let replies = futures_util::future::join_all(members.iter().map(|member| ask(&member.pod))).await;
     let (mut reports, mut silent) = (Vec::new(), Vec::new());
-    for (member, reply) in members.into_iter().zip(replies) {
+    for (member, reply) in members.iter().zip(replies) {
         match reply {
             Some(report) => reports.push((member.pod.clone(), report)),
             None => silent.push(format!("server {} does not respond\n", member.id)),
@@ -117,6 +127,7 @@ fn evidence(pod: &str, report: &MemberReport) -> DiskEvidence {
             DiskCondition::Incomplete
         },
         has_leader: report.leader.is_some(),
+        is_standby: report.source.as_ref().is_some_and(|source| source.clients.is_none()),
         epoch: crate::base::Epoch(report.epoch),
         last: report.last_zxid,
         time: report.last_txn_time.clone(),

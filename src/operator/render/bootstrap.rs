@@ -35,6 +35,9 @@ pub(super) fn settings(bootstrap: &BootstrapSpec) -> Vec<(&'static str, String)>
         lines.push(("quorate.follow.ssl.keyStore.location", SOURCE_PATH.to_owned()));
         lines.push(("quorate.follow.ssl.trustStore.location", format!("{SOURCE_PATH}/ca.crt")));
     }
+    if source.allow_weaker_auth == Some(true) {
+        lines.push(("quorate.follow.allowWeakerAuth", "true".to_owned()));
+    }
     if let Some(sasl) = &source.sasl {
         lines.push(("quorate.follow.user", sasl.user.clone()));
         lines.push(("quorate.follow.passwordFile", format!("{SOURCE_PATH}/password")));

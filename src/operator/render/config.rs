@@ -36,7 +36,7 @@ pub const IDENTITY_PATH: &str = "/etc/quorate/identity";
 /// Mount path of the SASL users.
 pub(super) const USERS_PATH: &str = "/etc/quorate/users";
 /// Mount path of the certificates.
-pub(super) const TLS_PATH: &str = "/etc/quorate/tls";
+pub const TLS_PATH: &str = "/etc/quorate/tls";
 /// Settings that running servers reload from their file.
 pub const LIVE_SETTINGS: &[&str] = &[
     "4lw.commands.whitelist",

@@ -22,8 +22,8 @@ pub use backup::{BACKUP_OF, VOLUME_PATH, backup_job, backup_secret};
 pub use bootstrap::has_restore_volume;
 pub use certificates::{certificate, certificate_spec, issuer, tls_secret};
 pub use config::{
-    IDENTITY_PATH, LIVE_SETTINGS, config_map, has_sasl, member_template, peer_tls_mode, settings_of,
-    settings_text,
+    IDENTITY_PATH, LIVE_SETTINGS, TLS_PATH, config_map, has_sasl, member_template, peer_tls_mode,
+    settings_of, settings_text,
 };
 pub use discovery::{discovery, endpoints, external_addresses};
 pub use names::{

@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 
 use super::conditions::{FOLLOWING, NewCondition};
-use crate::admin::report::SourceReport;
+use crate::admin::report::{SourceReport, WEAKER_AUTH};
 use crate::member_report::{MemberReport, ServingState};
 use crate::plan::EnsembleView;
 
@@ -66,6 +66,15 @@ fn connected(view: &EnsembleView<'_>, sources: &[&SourceReport]) -> NewCondition
     }
 
     if !waiting.is_empty() {
+        let reason = waiting.iter().find_map(|report| report.source.as_ref()?.errors.first());
+        if let Some(reason) = reason.filter(|reason| reason.starts_with(WEAKER_AUTH)) {
+            let text = format!(
+                "servers {} follow, but serve no clients: {reason}. In the spec, set auth as in that ensemble, or \
+                 bootstrap.follow.allowWeakerAuth",
+                ids(&waiting)
+            );
+            return NewCondition::no("SourceConnected", "WeakerAuthentication", text);
+        }
         let text = format!(
             "servers {} follow, but serve no clients until they reach a majority of members that follow, too",
             ids(&waiting)
@@ -104,15 +113,33 @@ fn settings(sources: &[&SourceReport]) -> Option<NewCondition> {
     })
 }
 
-/// Returns whether clients use the source after the promotion; `None` before a member has checked.
+/// Returns whether the source can still take writes after the promotion; `None` before a member has checked.
 fn in_use(sources: &[&SourceReport]) -> Option<NewCondition> {
     // The lowest count, since a member may count the check of another one.
-    Some(match sources.iter().filter_map(|source| source.clients).min()? {
-        0 => NewCondition::no("SourceInUse", "NoClients", "no client is known to use the old ensemble"),
-        _ => NewCondition::yes(
+    let clients = sources.iter().filter_map(|source| source.clients).min()?;
+    let leader = sources.iter().find_map(|source| source.leaders.first());
+    let uncounted = sources.iter().find_map(|source| source.uncounted.first());
+
+    Some(match (clients, leader, uncounted) {
+        (1.., _, _) => NewCondition::yes(
             "SourceInUse",
             "ClientsConnected",
             "clients are connected to the old ensemble: give them the address of this one, and stop it",
         ),
+        (0, Some(leader), _) => {
+            let text = format!(
+                "{leader} leads the old ensemble, so a client can still write there: stop it for good"
+            );
+            NewCondition::yes("SourceInUse", "OldLeader", text)
+        }
+        (0, None, Some(server)) => {
+            let text = format!(
+                "{server} still runs, but its clients cannot be counted, perhaps since it needs TLS: stop it"
+            );
+            NewCondition::yes("SourceInUse", "ClientsUnknown", text)
+        }
+        (0, None, None) => {
+            NewCondition::no("SourceInUse", "NoClients", "no client is known to use the old ensemble")
+        }
     })
 }

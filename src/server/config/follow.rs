@@ -40,13 +40,22 @@ impl ConfigValidator<'_> {
 
     /// Returns the client ports of the source: by default the usual one on each of its hosts.
     pub(super) fn source_clients(&mut self, source: Option<&EnsembleConfig>) -> Vec<Address> {
-        self.addresses("quorate.follow.clients", "client", CLIENT_PORT).unwrap_or_else(|| {
+        let clients = self.addresses("quorate.follow.clients", "client", CLIENT_PORT).unwrap_or_else(|| {
             let members = source.into_iter().flat_map(|source| source.members.values().rev());
             let mut addresses: Vec<Address> =
                 members.flat_map(|member| member.at_port(CLIENT_PORT)).collect();
             addresses.dedup();
             addresses
-        })
+        });
+
+        let mut quorum =
+            source.into_iter().flat_map(|source| source.members.values()).flat_map(Member::quorum);
+        let mistaken = quorum.find(|address| address.port == CLIENT_PORT || clients.contains(address));
+        if let Some((setting, address)) = self.raw.non_empty("quorate.follow").zip(mistaken) {
+            let expected = format!("quorum ports, as HOST:{QUORUM_PORT},…, but {address} is a client port");
+            self.problems.push(setting.problem(&expected));
+        }
+        clients
     }
 
     /// Returns the mode of a standby, or `None` after a problem. One that will be standalone needs the limits of a learner, too.

@@ -80,6 +80,7 @@ const USED: &[&str] = &[
     "quorate.diskReserveInKb",
     "quorate.ensembleIdFile",
     "quorate.follow",
+    "quorate.follow.allowWeakerAuth",
     "quorate.follow.clients",
     "quorate.follow.passwordFile",
     "quorate.follow.sslQuorum",

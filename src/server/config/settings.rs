@@ -38,6 +38,8 @@ pub struct Config {
     pub source: Option<EnsembleConfig>,
     /// `quorate.follow.clients`: the client ports of the ensemble that this server follows or has followed.
     pub source_clients: Vec<Address>,
+    /// `quorate.follow.allowWeakerAuth`: whether a standby may serve clients that its source would refuse. Default false.
+    pub allows_weaker_auth: bool,
     /// Txn log, snapshots and purge.
     pub storage: StorageSettings,
     /// Authentication, and who may bypass ACLs.

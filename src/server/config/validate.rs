@@ -29,10 +29,10 @@ const JAVA_INT_MAX: u64 = i32::MAX.unsigned_abs() as u64;
 pub(super) const DAY: u32 = 86_400_000;
 /// The highest server id that ZooKeeper allows together with TTL nodes, which mark their owner field with the byte 255.
 const SERVER_ID_MAX_WITH_TTL: i64 = 254;
-/// ZooKeeper's four-letter words.
+/// The four-letter words.
 const WORDS: &[&str] = &[
-    "conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "isro", "mntr", "ruok", "srst", "srvr",
-    "stat", "stmk", "wchc", "wchp", "wchs",
+    "conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "isro", "memb", "mntr", "ruok", "srst",
+    "srvr", "stat", "stmk", "wchc", "wchp", "wchs",
 ];
 /// Values that mean no, besides `false`.
 const NO: [&str; 4] = ["", "no", "off", "0"];
@@ -98,6 +98,7 @@ pub fn check(raw: &RawConfig, found: &HostInputs) -> Result<(Config, Vec<String>
         startup_wait: checker.millis("quorate.startupWaitInMs", 0),
         guest,
         source_clients: checker.source_clients(source.as_ref()),
+        allows_weaker_auth: checker.flag("quorate.follow.allowWeakerAuth").unwrap_or(false),
         source,
         mode,
     };

@@ -11,6 +11,7 @@
 
 pub mod environment;
 pub mod incoming;
+mod readiness;
 pub mod stats;
 pub mod stream;
 

@@ -60,8 +60,45 @@ pub struct StatusReport {
 pub struct SourceFindings {
     /// Before the promotion: one sentence for each setting that differs.
     pub differences: Vec<String>,
-    /// After the promotion: the number of client connections that its servers still have.
-    pub clients: Option<u64>,
+    pub admission: Admission,
+    /// Why it can never be followed with these settings, with the remedy.
+    pub obstacle: Option<String>,
+    /// `None` before the promotion.
+    pub old_ensemble: Option<OldEnsemble>,
+}
+
+/// Whether a standby may serve clients, by the authentication that its source enforces.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Admission {
+    #[default]
+    Open,
+    /// The source has not been checked since the start. New connections wait.
+    Pending,
+    /// No client port of the source can be reached, so the standby serves by its own settings.
+    Unchecked,
+    /// The reason, with the remedy.
+    Refused(String),
+}
+
+/// What still runs of the source after the promotion.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OldEnsemble {
+    /// Number of client connections.
+    pub clients: u64,
+    /// The servers that lead an ensemble of their own.
+    pub leaders: Vec<String>,
+    /// The servers that accept connections, but do not reply to `srvr`.
+    pub uncounted: Vec<String>,
+}
+
+impl SourceFindings {
+    /// Returns one sentence for each setting that differs, or may differ.
+    pub fn all_differences(&self) -> Vec<String> {
+        let unchecked = (self.admission == Admission::Unchecked).then(|| {
+            "enforce.auth.* may differ: no port in quorate.follow.clients can be reached".to_owned()
+        });
+        self.differences.iter().cloned().chain(unchecked).collect()
+    }
 }
 
 /// Sessions by their expiry time on the monotonic clock.

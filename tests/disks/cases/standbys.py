@@ -7,7 +7,7 @@ import kit
 from client import Client
 from steps import (WATCH_SECONDS, assert_served, connect, converge, damage_txn, force_promotion, in_session, kill,
                    leader, promote, recover, root_paths, serve, spawn, start, stored_paths, until, write)
-from world import SYNC_LIMIT_SECONDS, follow
+from world import SYNC_LIMIT_SECONDS, Relay, follow
 
 
 def start_following(world, source):
@@ -115,8 +115,10 @@ def test_whole_standby_that_missed_a_forced_promotion_is_not_counted_as_empty(wo
     standbys, paths = lose_source_while_one_standby_lags(world)
     damaged, lagging, whole = standbys
     for standby in damaged, lagging:
+        # Each leaves the source alone, so that they elect no leader.
+        standby.edit_config("quorate.follow=")
         standby.start()
-        take_step(standby, "force=true")
+        until("%s has left" % standby, lambda: standby.readiness().startswith(("no quorum", "not serving")))
         standby.kill()
     damage_txn(damaged, "/early-005")
 
@@ -189,6 +191,10 @@ def test_standby_without_a_majority_completes_no_sync(world):
     source = world.ensemble(ids=[1])
     standbys = *promoted, isolated = world.standbys(source)
     world.relay_links(standbys)
+    for standby in promoted:
+        relay = Relay(source[0].quorum_port)
+        world.relays.append(((standby, source[0]), relay))
+        standby.edit_config("quorate.follow=%s:%d" % (standby.host, relay.port))
     start(source)
     start(standbys)
     path, = write(isolated, "value", 1)
@@ -197,9 +203,10 @@ def test_standby_without_a_majority_completes_no_sync(world):
 
     # From here on the source has no txn, which would show the standby that it is alone.
     world.cut_off(isolated)
+    world.cut_off(source[0])
     limit = time.monotonic() + 2 * SYNC_LIMIT_SECONDS
     for standby in promoted:
-        take_step(standby, "force=true")
+        take_step(standby, "force=true&abandon=true")
     in_session("a write succeeds", leader(promoted), lambda writer: writer.set(path, b"new") == 0)
 
     with contextlib.suppress(OSError):

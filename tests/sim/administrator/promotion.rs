@@ -51,7 +51,7 @@ impl World {
         Ok(admin.output.take())
     }
 
-    /// Runs `quorate promote --force`, once the standbys have noticed that their source is lost.
+    /// Runs `quorate promote --force`, once the standbys have lost their source. It may still serve behind a partition.
     pub fn promote_by_force(&mut self, faults: &[PlannedFault]) -> anyhow::Result<String> {
         let is_connected =
             |world: &World, slot| world.standby_report(slot).is_some_and(|report| report.is_connected);
@@ -60,7 +60,10 @@ impl World {
                 self.run_for_ms(100);
             }
         }
-        self.promote(PromotionOptions { force: true, ..PromotionOptions::default() }, faults)
+        self.promote(
+            PromotionOptions { force: true, abandon_clients: true, ..PromotionOptions::default() },
+            faults,
+        )
     }
 
     /// Takes a step of a promotion as the admin port does: it returns once the step is durable. `None` if the process ends.
@@ -95,18 +98,19 @@ impl World {
             running.replica.service().tree.read(|tree| tree.sessions().keys().map(|id| id.0).collect());
 
         let (zab, own) = (running.replica.inspect().zab, self.setup.standby_ensemble());
+        let standby = zab.standby.as_ref();
         Some(StandbyReport {
             id: self.servers[slot.0].id.0,
-            phase: match zab.standby {
+            phase: match standby {
                 Some(standby) if standby.has_joined => StandbyPhase::Joined,
                 Some(_) => StandbyPhase::Following,
                 None => StandbyPhase::Promoted,
             },
-            is_connected: zab.standby.is_some_and(|standby| standby.is_connected),
+            is_connected: standby.is_some_and(|standby| standby.is_connected),
             is_serving: zab.status.is_serving(),
             last_zxid: zab.last_logged.0,
-            last_proposed: zab.standby.map_or(0, |standby| standby.last_proposed.0),
-            age_ms: zab.standby.and_then(|standby| standby.age).map(|age| age.0),
+            last_proposed: standby.map_or(0, |standby| standby.last_proposed.0),
+            age_ms: standby.and_then(|standby| standby.age).map(|age| age.0),
             is_whole: Some(zab.disk.condition.is_whole()),
             future_members: own.lines(),
             future_voters: own.voters().map(|member| member.id.0).collect(),
@@ -152,6 +156,11 @@ impl StandbyPort for AdminPort<'_, '_> {
         reply.context("no reply")?.map_err(|error| anyhow!("{error}"))
     }
 
+    /// The admin port has these checks, and not the replica.
+    async fn check(&self, _: &PromotionStep) -> anyhow::Result<()> {
+        self.report().await.map(drop)
+    }
+
     async fn role(&self) -> Option<Role> {
         self.0.world.borrow().role(self.1)
     }
@@ -179,6 +188,11 @@ impl<'a, 'w> Network for &'a Administrator<'w> {
         None
     }
 
+    /// No ACL restricts /zookeeper in these runs.
+    async fn check_promotion(&self, _: &Self::Port, _: &StandbyReport) -> anyhow::Result<()> {
+        Ok(())
+    }
+
     async fn write_promotion(&self, port: &Self::Port, _: &StandbyReport, id: &str) -> anyhow::Result<()> {
         let session = Session::open(self, &[port.1])?;
         self.on_request();
@@ -192,7 +206,7 @@ impl<'a, 'w> Network for &'a Administrator<'w> {
         Ok(())
     }
 
-    async fn open(&self, servers: &str) -> Result<Self::Session, RequestError> {
+    async fn open(&self, servers: &str, _: &StandbyReport) -> Result<Self::Session, RequestError> {
         let slots: Vec<Slot> =
             servers.split(',').map(|address| self.world.borrow().slot_at(address)).collect();
         Session::open(self, &slots)

@@ -40,7 +40,7 @@ impl World {
             server.member_disk().read(&settings, &Options::default(), Path::new("zoo.cfg"), now_seconds)
         };
         let stopped = slots.iter().map(read).collect::<Result<Vec<_>, _>>()?;
-        recover(&stopped, &[], Mode::Recover, &Administrator::new(self, &[]))
+        recover(&stopped, &[], Mode::Apply, &Administrator::new(self, &[]))
     }
 
     /// Stops a server, and runs `quorate snapshot restore` with this backup.

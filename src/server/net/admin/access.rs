@@ -4,7 +4,7 @@
 //!
 //! Invariants:
 //! * the port of a sidecar serves only the probes;
-//! * an address counts as a credential only on loopback and outside pods, where the caller has an account on this machine.
+//! * an address counts as a credential only if it is this machine's, and outside pods: then the caller has an account here.
 //!
 //! See also: the token (`token`), users and the ACL of `/` (`commands::authorization`), TLS (`net::tls`).
 
@@ -40,6 +40,8 @@ impl AdminScope {
 pub(super) struct Caller {
     /// The caller's address. An IPv4 address that is mapped to IPv6 is an IPv4 address here.
     pub(super) address: IpAddr,
+    /// Whether that is a loopback address, or the one that the caller has connected to.
+    pub(super) is_local: bool,
     /// Whether the caller showed a certificate that replaces the token.
     pub(super) is_member: bool,
 }
@@ -69,7 +71,7 @@ impl Access {
             Access::Full
         } else if token.is_some_and(|token| token.permits_backup(headers)) {
             Access::Backup
-        } else if scope == AdminScope::Machine && caller.address.is_loopback() {
+        } else if scope == AdminScope::Machine && caller.is_local {
             Access::Local
         } else {
             Access::Remote
@@ -92,8 +94,9 @@ mod tests {
             if let Some(value) = header {
                 headers.insert(AUTHORIZATION, value.parse().expect("a valid header value"));
             }
-            let address = address.parse().expect("an address");
-            Access::for_caller(Caller { address, is_member: false }, scope, &headers, Some(&token))
+            let address: IpAddr = address.parse().expect("an address");
+            let caller = Caller { address, is_local: address.is_loopback(), is_member: false };
+            Access::for_caller(caller, scope, &headers, Some(&token))
         };
         for own in ["127.0.0.1", "127.8.8.8", "::1"] {
             assert_eq!(access(AdminScope::Machine, own, None), Access::Local);
@@ -104,7 +107,8 @@ mod tests {
             assert_eq!(access(AdminScope::Pod, other, Some("Bearer secret")), Access::Full);
             let backup = format!("Bearer {}", backup_token("secret"));
             assert_eq!(access(AdminScope::Pod, other, Some(&backup)), Access::Backup);
-            let member = Caller { address: other.parse().expect("an address"), is_member: true };
+            let member =
+                Caller { address: other.parse().expect("an address"), is_local: false, is_member: true };
             assert_eq!(Access::for_caller(member, AdminScope::Pod, &HeaderMap::new(), None), Access::Full);
         }
     }

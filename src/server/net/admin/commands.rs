@@ -184,6 +184,10 @@ impl Commands {
             "set_trace_mask" => return outcome_in_json(name, answers::set_trace_mask(&clients, query)),
             _ => {}
         }
+        if name == "standby" && clients.is_serving() {
+            // The first check has a session at the source, which must not count as a client there.
+            clients.admits_clients().await;
+        }
         let Some(report) = clients.context.loop_handle.status().await else { return not_serving() };
         match name {
             "zabstate" => return success(name, answers::zabstate(&report)),
@@ -194,7 +198,7 @@ impl Commands {
             }
             _ => {}
         }
-        if !report.status().is_serving() && !report.replica.is_read_only {
+        if !report.is_serving() && !report.replica.is_read_only {
             return not_serving();
         }
         outcome_in_json(name, self.of_server(name, &report, &clients).await)

@@ -33,7 +33,7 @@ use super::access::{Access, AdminScope, Caller};
 use super::commands::{CommandRequest, Commands};
 use super::health::Health;
 use super::http_body::{HttpResponse, text_response};
-use super::report::member_report;
+use super::report::admin_report;
 use super::runtime_config::RuntimeConfig;
 use super::token::AdminToken;
 use crate::config::AcceptedTls;
@@ -56,9 +56,6 @@ const STREAM_WAIT: Duration = Duration::from_secs(3600);
 const DRAIN_SECONDS: u64 = 5;
 const DRAIN_SECONDS_MAX: u64 = 600;
 
-/// Reply of `/readyz` while the server has a role, but answers no client.
-const NO_LEASE: &str = "lease lapsed: this server cannot confirm that its tree is current. Check its disk, and its \
-                        connections to the other servers";
 /// Reply of `/readyz` while the disk is too full for writes.
 const NO_ROOM: &str = "ok for reads: the disk is nearly full, so writes are refused until space is freed\n";
 /// Reply of `/readyz` while the disk is too full for new sessions as well.
@@ -203,6 +200,7 @@ async fn serve(
     state: Arc<HttpConnectionState>,
 ) {
     let (tls, accepts) = port.tls(&context.tls);
+    let is_local = stream.local_addr().is_ok_and(|own| own.ip().to_canonical() == from.ip());
     let accepted = tokio::select! {
         () = state.stop.cancelled() => return,
         accepted = timeout(context.timeouts.head, tls.accept(stream, accepts)) => accepted,
@@ -215,6 +213,7 @@ async fn serve(
     let names_member = |certificate| context.tls.members.names_member(certificate);
     let caller = Caller {
         address: from.ip(),
+        is_local: is_local || from.ip().is_loopback(),
         is_member: context.trusts_members && certificate.as_ref().is_some_and(names_member),
     };
     let service = service_fn(|request| {
@@ -354,17 +353,8 @@ fn unreachable(peer: &PeerStatus) -> Option<String> {
 }
 
 fn is_ready(clients: &ClientPort, report: Option<StatusReport>) -> Result<DiskSpace, String> {
-    if clients.is_draining() {
-        return Err("server is draining".to_owned());
-    }
     let report = report.ok_or("server loop does not respond")?;
-    if report.replica.has_lease_lapsed {
-        return Err(NO_LEASE.to_owned());
-    }
-    if report.status().is_serving() {
-        return Ok(report.replica.disk_space);
-    }
-    Err(report.replica.zab.waiting.clone().unwrap_or_else(|| format!("not serving: {:?}", report.status())))
+    report.outage(clients).map_or(Ok(report.replica.disk_space), Err)
 }
 
 fn probe(outcome: Result<(), String>) -> HttpResponse {
@@ -393,7 +383,7 @@ async fn metrics(context: &AdminContext) -> HttpResponse {
 async fn member(context: &AdminContext) -> Result<HttpResponse, Refusal> {
     let clients = started(context)?;
     let report = clients.context.loop_handle.status().await.ok_or_else(loop_stalled)?;
-    Ok(json_answer(StatusCode::OK, &json!(member_report(context, &report, &clients))))
+    Ok(json_answer(StatusCode::OK, &json!(admin_report(context, &report, &clients))))
 }
 
 /// Serves `POST /v1/transfer`: transfers leadership, and replies with the new leader.

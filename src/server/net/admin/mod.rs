@@ -13,7 +13,7 @@ pub mod commands;
 pub mod health;
 mod http;
 mod http_body;
-mod report;
+pub mod report;
 pub mod runtime_config;
 mod token;
 

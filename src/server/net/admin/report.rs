@@ -1,4 +1,4 @@
-//! Fills the document of `GET /v1/member` from the status of the event loop, the certificates and the disk.
+//! Fills the document of `GET /v1/member` and of the word `memb` from the status of the event loop, the certificates and the disk.
 //!
 //! See also: its keys (`admin::report`), serving it (`http`).
 
@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use quorate_admin::report::{
     ConfigReport, DiskReport, HistoryReport, MemberDocument, PeerReport, PortCertificate, RefusedServer,
-    RefusingLeader, SourceReport, SyncedServer,
+    RefusingLeader, SourceReport, StandbyMembership, SyncedServer,
 };
 
 use super::http::AdminContext;
 use crate::net::client::port::ClientPort;
 use crate::net::peer_monitor::PeerStatus;
-use crate::net::status_report::StatusReport;
+use crate::net::status_report::{OldEnsemble, StatusReport};
 use crate::net::tls::PortTls;
 use quorate_admin::date::compact;
 use quorate_base::{Lineage, MemberRole, ServerId};
@@ -20,7 +20,21 @@ use quorate_zab::RefusedMember;
 use quorate_zab::effects::ServerState;
 
 /// Returns the document of `GET /v1/member`.
-pub fn member_report(context: &AdminContext, report: &StatusReport, clients: &ClientPort) -> MemberDocument {
+pub fn admin_report(context: &AdminContext, report: &StatusReport, clients: &ClientPort) -> MemberDocument {
+    let disk = context.disk.get();
+    MemberDocument {
+        ensemble_id: disk.map(|disk| disk.ensemble_id.clone()),
+        incarnation: disk.map(|disk| disk.incarnation.clone()),
+        start_mode: disk.map_or("Plain", |disk| disk.start_mode).to_owned(),
+        restored: disk.and_then(|disk| disk.restored.clone()),
+        certificates: context.tls.each().into_iter().filter_map(certificate_report).collect(),
+        uptime_seconds: context.health.uptime().0 / 1000,
+        ..member_report(report, clients)
+    }
+}
+
+/// Returns the part of that document which every client may read.
+pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocument {
     let (replica, zab) = (&report.replica, &report.replica.zab);
     let role = match zab.status {
         ServerState::Leading(_) | ServerState::Standalone => "Leader",
@@ -37,17 +51,15 @@ pub fn member_report(context: &AdminContext, report: &StatusReport, clients: &Cl
         | ServerState::Joining(_)
         | ServerState::Standalone => zab.epochs.current,
     };
-    let (disk, has_leader) = (context.disk.get(), zab.status.is_serving());
+    let (config, has_leader) = (&clients.context.four_letter, report.is_serving());
 
     MemberDocument {
         api_version: 1,
-        ensemble_id: disk.map(|disk| disk.ensemble_id.clone()),
-        incarnation: disk.map(|disk| disk.incarnation.clone()),
-        start_mode: disk.map_or("Plain", |disk| disk.start_mode).to_owned(),
         id: report.id.0,
         role: role.to_owned(),
         serving: has_leader,
         waiting: zab.waiting.clone(),
+        reason: report.outage(clients),
         history: zab.lineage.map(history_report),
         draining: clients.is_draining(),
         leader_id: report.leader().filter(|_| has_leader).map(|leader| leader.0),
@@ -56,7 +68,6 @@ pub fn member_report(context: &AdminContext, report: &StatusReport, clients: &Cl
         leader_since_seconds: has_leader.then_some(report.status_age.0 / 1000),
         last_zxid: zab.last_logged.to_string(),
         last_txn_time: Some(replica.last_txn_ms.map(compact).unwrap_or_default()),
-        restored: disk.and_then(|disk| disk.restored.clone()),
         applied_zxid: replica.zxid.to_string(),
         config: ConfigReport {
             version: replica.ensemble.version.to_string(),
@@ -80,12 +91,16 @@ pub fn member_report(context: &AdminContext, report: &StatusReport, clients: &Cl
             free_bytes: Some(clients.context.stats.disk_free.value()),
             reserve_bytes: Some(clients.context.stats.disk_reserve.value()),
         },
-        certificates: context.tls.each().into_iter().filter_map(certificate_report).collect(),
         source: source_report(report),
+        standby: zab.standby.as_ref().map(|standby| StandbyMembership {
+            content: standby.members.lines().join("\n"),
+            source_clients: config.source_clients().iter().map(ToString::to_string).collect(),
+        }),
+        admin_port: config.admin_port(),
         pending_syncs: zab.pending_syncs,
         connections: clients.count() as u64,
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        uptime_seconds: context.health.uptime().0 / 1000,
+        ..MemberDocument::default()
     }
 }
 
@@ -135,21 +150,20 @@ fn peer_report(PeerStatus { id, outage }: &PeerStatus) -> PeerReport {
 
 /// Returns `None` unless this server follows another ensemble, or has followed one.
 fn source_report(report: &StatusReport) -> Option<SourceReport> {
-    let Some(standby) = report.replica.zab.standby else {
-        return Some(SourceReport { clients: Some(report.source.clients?), ..SourceReport::default() });
+    let Some(standby) = &report.replica.zab.standby else {
+        let OldEnsemble { clients, leaders, uncounted } = report.source.old_ensemble.clone()?;
+        return Some(SourceReport { clients: Some(clients), leaders, uncounted, ..SourceReport::default() });
     };
+
+    let obstacle = report.source.obstacle.as_deref().filter(|_| !standby.is_connected);
+    let reason = report.replica.zab.waiting.as_deref().or(report.refusal()).or(obstacle);
     Some(SourceReport {
         is_connected: standby.is_connected,
         lag: standby.lag,
         age_seconds: standby.age.map(|age| age.0 / 1000),
-        errors: report
-            .replica
-            .zab
-            .waiting
-            .clone()
-            .map_or_else(|| report.source_errors.clone(), |reason| vec![reason]),
-        differences: report.source.differences.clone(),
-        clients: None,
+        errors: reason.map_or_else(|| report.source_errors.clone(), |reason| vec![reason.to_owned()]),
+        differences: report.source.all_differences(),
+        ..SourceReport::default()
     })
 }
 

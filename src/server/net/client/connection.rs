@@ -78,7 +78,8 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
     }
 
     // Words get a reply in every state, sessions only while this server serves. The client then tries another server.
-    if !clients.is_serving() || clients.is_draining() || clients.is_reading_stopped() {
+    let is_admitted = clients.is_serving() && clients.admits_clients().await;
+    if !is_admitted || clients.is_draining() || clients.is_reading_stopped() {
         clients.context.stats.closed_not_serving.add(1);
         return;
     }

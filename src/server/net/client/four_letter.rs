@@ -1,7 +1,7 @@
 //! Four-letter words: commands in the first four bytes of a connection.
 //!
 //! Invariants:
-//! * a reply is identical to ZooKeeper's, except for the version;
+//! * a reply is identical to ZooKeeper's, except for the version. Only `memb` is Quorate's own;
 //! * the reply to a word that is not allowed says so.
 //!
 //! See also: reading the word and writing its reply (`connection`), the lists themselves (`connection_lists`).
@@ -12,9 +12,12 @@ mod listing;
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering::Relaxed;
 
+use serde_json::json;
+
 use self::config::FourLetterConfig;
 use super::connection_lists::{self, Detail, ListTooLong};
 use super::port::ClientPort;
+use crate::net::admin::report::member_report;
 use crate::net::environment::{VERSION, environment};
 use crate::net::metrics::{self, decimal};
 use crate::net::status_report::StatusReport;
@@ -30,7 +33,7 @@ const TELNET_INTERRUPT: [u8; 4] = [0xff, 0xf4, 0xff, 0xfd];
 /// Declares the words together with the list that `find` searches, so that the list is complete.
 macro_rules! words {
     ($($word:ident = $name:literal,)*) => {
-        /// The four-letter words of ZooKeeper. Any other four bytes are the length of a frame.
+        /// The four-letter words. Any other four bytes are the length of a frame.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum FourLetterWord {
             $(#[doc = concat!("`", $name, "`")] $word,)*
@@ -59,6 +62,7 @@ words! {
     Gtmk = "gtmk",
     Hash = "hash",
     Isro = "isro",
+    Memb = "memb",
     Mntr = "mntr",
     Ruok = "ruok",
     Srst = "srst",
@@ -107,9 +111,15 @@ pub async fn answer(word: FourLetterWord, argument: &[u8], clients: &ClientPort)
             mask.to_string()
         }
         FourLetterWord::TelnetClose => String::new(),
+        FourLetterWord::Memb => {
+            let Some(report) = clients.context.loop_handle.status().await else { return String::new() };
+            let mut document = member_report(&report, clients);
+            document.connections = document.connections.saturating_sub(1); // this one
+            format!("{}\n", json!(document))
+        }
         serving_word => {
             let report = clients.context.loop_handle.status().await;
-            match report.filter(|report| report.status().is_serving() || report.replica.is_read_only) {
+            match report.filter(|report| report.is_serving() || report.replica.is_read_only) {
                 Some(report) => answer_serving(serving_word, &report, clients).await,
                 None if word == FourLetterWord::Isro => "null".to_owned(),
                 None if word == FourLetterWord::Hash => NOT_SERVING.to_owned(),
@@ -156,6 +166,7 @@ async fn answer_serving(word: FourLetterWord, report: &StatusReport, clients: &C
         FourLetterWord::Ruok
         | FourLetterWord::Envi
         | FourLetterWord::Gtmk
+        | FourLetterWord::Memb
         | FourLetterWord::Stmk
         | FourLetterWord::TelnetClose => {
             unreachable!("{word:?} is answered by every server")

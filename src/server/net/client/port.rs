@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering::R
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
@@ -26,7 +26,7 @@ use super::token_bucket::{SessionRequest, TokenBucket};
 use crate::config::{ConnectionSettings, X509};
 use crate::net::lock;
 use crate::net::stats::ServerStats;
-use crate::net::status_report::{LoopHandle, StatusReport};
+use crate::net::status_report::{Admission, LoopHandle, SourceFindings, StatusReport};
 use crate::net::tls::ServerTls;
 use crate::net::workers::Workers;
 use quorate_base::{ConnId, Millis, Now, SessionId, Zxid};
@@ -35,6 +35,8 @@ use quorate_core::replica::event::{CloseMode, ConnectionMessage, Event};
 
 /// ZooKeeper's mask at the start: client requests, server packets, sessions, warnings.
 const TRACE_MASK: i64 = 306;
+/// How long a connection waits for the first check of a standby's source.
+const ADMISSION_WAIT: Duration = Duration::from_secs(5);
 
 /// Settings, clocks and queues that every connection needs.
 pub struct ClientPortContext {
@@ -69,6 +71,8 @@ pub struct ClientPortContext {
 /// The client port: its connections and the limits that they share.
 pub struct ClientPort {
     pub context: ClientPortContext,
+    /// The last checks of the ensemble that this server follows or has followed.
+    pub source: watch::Sender<SourceFindings>,
     is_serving: AtomicBool,
     is_draining: AtomicBool,
     /// The number of drains: only the latest one may end the drain.
@@ -131,6 +135,7 @@ impl ClientPort {
             gate: RequestThrottler::new(context.limits.requests),
             workers: Workers::current(),
             context,
+            source: watch::Sender::default(),
             is_serving: AtomicBool::new(false),
             is_draining: AtomicBool::new(false),
             drains: AtomicU64::new(0),
@@ -314,6 +319,18 @@ impl ClientPort {
 
     pub fn is_serving(&self) -> bool {
         self.is_serving.load(Relaxed)
+    }
+
+    /// Returns whether the source of a standby allows clients here. Waits for its first check.
+    pub async fn admits_clients(&self) -> bool {
+        if self.source.borrow().admission == Admission::Pending {
+            let mut findings = self.source.subscribe();
+            let checked = findings.wait_for(|findings| findings.admission != Admission::Pending);
+
+            // Boxed, since the task of a connection is as large as the largest future that it awaits.
+            drop(Box::pin(timeout(ADMISSION_WAIT, checked)).await);
+        }
+        matches!(self.source.borrow().admission, Admission::Open | Admission::Unchecked)
     }
 
     /// Returns every connection, in the order of their ids.

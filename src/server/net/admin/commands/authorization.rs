@@ -5,11 +5,13 @@
 //! Invariants:
 //! * a caller without the token or a member's certificate must hold every permission on `/`, or be super; the token for backups
 //!   is enough for snapshots;
-//! * on loopback, the permissions of `world:anyone` count, as for clients; elsewhere only those of named users;
+//! * on this machine, the permissions of `world:anyone` count, as for clients; elsewhere only those of named users;
+//! * a named user counts only while no anonymous client could have added its entry;
 //! * a disabled command is refused before it uses up a permit.
 //!
 //! See also: the copy of the tree (`snapshot_transfer`).
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -25,6 +27,7 @@ use super::{CommandRequest, Commands, HttpResponse, NOT_SERVING, refused, succes
 use crate::net::admin::access::Access;
 use crate::net::client::port::ClientPort;
 use crate::net::dial::human_duration;
+use quorate_admin::report::{EMPTY_RESTORE, OPEN_ROOT};
 use quorate_base::{LogThrottle, Millis};
 use quorate_core::proto::{Acl, Id, perms};
 use quorate_core::tree::{AclCheck, acl};
@@ -109,8 +112,8 @@ impl Commands {
         let Some(limit) = &self.limits.snapshot else {
             return switched_off("snapshot", "admin.snapshot.enabled");
         };
-        // A scheduled backup must neither fail because of another recent one nor prevent one.
-        let is_limited = access != Access::Backup && self.limits.interval > Millis(0);
+        // A backup with a token, such as a scheduled one, must neither fail because of another recent one nor prevent one.
+        let is_limited = !matches!(access, Access::Backup | Access::Full) && self.limits.interval > Millis(0);
         if is_limited && limit.record((clients.context.clock)()).is_none() {
             stats.snapshots_limited.add(1);
             return self.limits.rate_limited("snapshot");
@@ -130,14 +133,19 @@ impl Commands {
         let Some(limit) = &self.limits.restore else {
             return switched_off("restore", "admin.restore.enabled");
         };
-        if body.is_end_stream() {
-            let error = "the request body must be a snapshot file"; // the client's fault, but a 500 in ZooKeeper
-            return refused(StatusCode::INTERNAL_SERVER_ERROR, "restore", error);
-        }
-        if limit.record((clients.context.clock)()).is_none() && self.limits.interval > Millis(0) {
+
+        // A request without a body shows whether a restore would be accepted, and uses up no permit.
+        let now = (clients.context.clock)();
+        let is_permitted = if body.is_end_stream() { limit.is_due(now) } else { limit.record(now).is_some() };
+        if !is_permitted && self.limits.interval > Millis(0) {
             stats.restores_limited.add(1);
             return self.limits.rate_limited("restore");
         }
+        if body.is_end_stream() {
+            // The client's fault, but a 500 in ZooKeeper.
+            return refused(StatusCode::INTERNAL_SERVER_ERROR, "restore", EMPTY_RESTORE);
+        }
+
         let started = Instant::now();
         match super::snapshot_transfer::restore(body, clients, self.read_snapshot).await {
             Ok(last) => {
@@ -200,14 +208,23 @@ fn authorize(command: &CommandRequest<'_>, clients: &ClientPort) -> Result<(), R
     let schemes = &service.settings.schemes;
     let identities = schemes.authenticate(Some(scheme), credential, command.from);
     let identities = identities.map_err(|_| not_authenticated)?;
-    let holds_all = service.tree.read(|tree| {
+
+    let check = service.settings.acl_check;
+    service.tree.read(|tree| {
         let root = tree.node("/").expect("the root always exists").acl();
-        match command.access {
-            Access::Full | Access::Local => holds_all(service.settings.acl_check, root, &identities),
-            Access::Backup | Access::Remote => is_named_user(root, &identities),
+        let is_local = command.access == Access::Local;
+        if identities.iter().any(|id| id.scheme == "super")
+            || is_local && holds_all(check, root, &[acl::ip_id(command.from)])
+        {
+            return Ok(());
         }
-    });
-    if holds_all { Ok(()) } else { Err((StatusCode::FORBIDDEN, not_authorized)) }
+
+        match is_named_user(root, &identities, is_local.then_some(command.from)) {
+            true if is_open(check, root) => Err((StatusCode::FORBIDDEN, OPEN_ROOT)),
+            true => Ok(()),
+            false => Err((StatusCode::FORBIDDEN, not_authorized)),
+        }
+    })
 }
 
 fn holds_all(check: AclCheck, root: &[Acl], identities: &[Id]) -> bool {
@@ -215,14 +232,26 @@ fn holds_all(check: AclCheck, root: &[Acl], identities: &[Id]) -> bool {
     all_perms.into_iter().all(|perm| acl::allows(check, root, perm, identities))
 }
 
-/// Returns whether the identities include `super`, or a user to whom this ACL grants everything by name.
-fn is_named_user(root: &[Acl], identities: &[Id]) -> bool {
-    // An address is no user: clients behind the same proxy share it.
-    let is_user = |entry: &&Acl| !["world", "ip"].contains(&entry.id.scheme.as_ref());
-    let users: Vec<Acl> = root.iter().filter(is_user).cloned().collect();
+/// Returns whether this ACL grants everything to a user by name. For a caller on this machine, with this address, the
+/// permissions of everybody add to those of the user.
+fn is_named_user(root: &[Acl], identities: &[Id], local: Option<IpAddr>) -> bool {
+    let entries: Vec<Acl> =
+        root.iter().filter(|entry| local.is_some() || !is_anonymous(entry)).cloned().collect();
+    let identities: Vec<Id> = identities.iter().cloned().chain(local.map(acl::ip_id)).collect();
+
     // An empty ACL allows everything, so it is no proof of a user.
-    identities.iter().any(|id| id.scheme == "super")
-        || !users.is_empty() && holds_all(AclCheck::Enforced, &users, identities)
+    !entries.is_empty() && holds_all(AclCheck::Enforced, &entries, &identities)
+}
+
+/// Returns whether a client without a password may change this ACL.
+fn is_open(check: AclCheck, root: &[Acl]) -> bool {
+    check != AclCheck::Enforced
+        || root.iter().any(|entry| is_anonymous(entry) && entry.perms & perms::ADMIN != 0)
+}
+
+/// An address is no user: clients behind the same proxy share it.
+fn is_anonymous(entry: &Acl) -> bool {
+    ["world", "ip"].contains(&entry.id.scheme.as_ref())
 }
 
 /// Closes a share of the connections, whose clients then reconnect to this server or another one.
@@ -261,14 +290,24 @@ mod tests {
         let entry = |perms, scheme: &str, id: &str| Acl { perms, id: Id::new(scheme, id) };
         let (world, network) = (entry(31, "world", "anyone"), entry(31, "ip", "10.0.0.0/8"));
         let bob = [Id::new("digest", "bob:x")];
-        let named = |acl: &[Acl], ids: &[Id]| is_named_user(acl, ids);
+        let named = |acl: &[Acl], ids: &[Id]| is_named_user(acl, ids, None);
         let address = [Id::new("ip", "10.0.0.1")];
         for acl in [&[world.clone()][..], &[network.clone(), world.clone()], &[]] {
             assert!(!named(acl, &bob) && !named(acl, &address) && !named(acl, &[]), "{acl:?}");
-            assert!(named(acl, &[Id::new("digest", "super:x"), Id::new("super", "")]), "{acl:?}");
         }
         assert!(named(&[world.clone(), entry(31, "digest", "bob:x")], &bob));
         assert!(!named(&[world.clone(), entry(31, "digest", "bob:y")], &bob), "another password");
         assert!(!named(&[world, entry(perms::READ, "digest", "bob:x")], &bob), "a reader");
+    }
+
+    #[test]
+    fn root_is_open_while_an_anonymous_client_may_change_its_acl() {
+        let entry = |perms, scheme: &str, id: &str| Acl { perms, id: Id::new(scheme, id) };
+        let with_bob = |other| [entry(31, "digest", "bob:x"), other];
+        assert!(is_open(AclCheck::Enforced, &with_bob(entry(perms::ADMIN, "world", "anyone"))));
+        assert!(is_open(AclCheck::Enforced, &with_bob(entry(31, "ip", "10.0.0.0/8"))));
+
+        let closed = with_bob(entry(31 - perms::ADMIN, "world", "anyone"));
+        assert!(!is_open(AclCheck::Enforced, &closed) && is_open(AclCheck::Skipped, &closed));
     }
 }

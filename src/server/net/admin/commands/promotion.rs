@@ -3,15 +3,18 @@
 //! In: requests of `quorate promote`. Out: the sessions that are known here, and a step of the promotion.
 //!
 //! Invariants:
-//! * a server that has never followed another ensemble refuses both commands.
+//! * a server that has never followed another ensemble refuses both commands;
+//! * a standby refuses every step that `quorate promote` would not send, as far as it can know.
 //!
 //! See also: what a promotion is (`zab::standby`), the order of the steps (`admin::promote`).
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
 use quorate_admin::report::{StandbyPhase, StandbyReport};
-use serde_json::{Value, json};
+use serde_json::json;
+use tokio::time::sleep;
 use tracing::info;
 
 use super::answers::CommandResult;
@@ -19,15 +22,20 @@ use super::{HttpResponse, NOT_SERVING, parameter, refused, success};
 use crate::config::{Config, ServerMode};
 use crate::net::client::port::ClientPort;
 use crate::net::status_report::StatusReport;
-use quorate_base::{Address, SessionId};
-use quorate_zab::{PromotionError, PromotionStep};
+use crate::source_probe::{SourceState, states_of};
+use quorate_base::{Address, ServerId, SessionId, Zxid};
+use quorate_zab::{PromotionError, PromotionStep, StandbyStatus};
 
 /// Maximum length of a promotion's id.
 const ID_BYTES_MAX: usize = 64;
+/// How long a step waits for its conditions, and the interval of their check. Reports of other standbys count for a second, so
+/// they may be older than what the command has seen.
+const CONDITIONS_WAIT: Duration = Duration::from_secs(2);
+const CONDITIONS_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Returns the part of a standby's report that comes from its settings; `None` for servers without a source.
+/// Returns the part of a standby's report that comes from its settings; `None` for standalone servers.
 pub fn standby_settings(config: &Config) -> Option<StandbyReport> {
-    let (Some(_), ServerMode::Ensemble(mode)) = (&config.source, &config.mode) else { return None };
+    let ServerMode::Ensemble(mode) = &config.mode else { return None };
 
     // For an exchange, the standbys and the source must be able to form one ensemble.
     let security = &config.security;
@@ -50,6 +58,7 @@ pub fn standby_settings(config: &Config) -> Option<StandbyReport> {
         secure_client_port: security.secure_client.as_ref().map(|client| client.port),
         source_clients: config.source_clients.iter().map(Address::to_string).collect(),
         skips_acls: config.access.skip_acl,
+        requires_digest: config.access.required_schemes.iter().any(|scheme| scheme == "digest"),
         no_exchange: no_exchange.map(str::to_owned),
         ..StandbyReport::default()
     })
@@ -61,6 +70,8 @@ pub(super) fn standby(
     report: &StatusReport,
     clients: &ClientPort,
 ) -> CommandResult {
+    let (zab, standby) = (&report.replica.zab, report.replica.zab.standby.as_ref());
+    let settings = settings.filter(|_| standby.is_some() || zab.is_promoted);
     let settings = settings.cloned().ok_or(PromotionError::NoStandby.to_string())?;
 
     let activities = clients.entries().into_iter().map(|(_, entry)| entry.connection_stats.activity());
@@ -72,21 +83,21 @@ pub(super) fn standby(
         .tree
         .read(|tree| tree.sessions().keys().copied().filter(is_elsewhere).collect::<Vec<SessionId>>());
 
-    let zab = &report.replica.zab;
     Ok(json!(StandbyReport {
         id: report.id.0,
-        phase: match zab.standby {
+        phase: match standby {
             Some(standby) if standby.has_joined => StandbyPhase::Joined,
             Some(_) => StandbyPhase::Following,
             None => StandbyPhase::Promoted,
         },
-        is_connected: zab.standby.is_some_and(|standby| standby.is_connected),
-        is_serving: report.status().is_serving(),
+        is_connected: standby.is_some_and(|standby| standby.is_connected),
+        is_serving: report.is_serving(),
+        reason: report.outage(clients),
         is_whole: Some(zab.disk.condition.is_whole()),
         last_zxid: zab.last_logged.0,
-        last_proposed: zab.standby.map_or(0, |standby| standby.last_proposed.0),
-        age_ms: zab.standby.and_then(|standby| standby.age).map(|age| age.0),
-        differences: report.source.differences.clone(),
+        last_proposed: standby.map_or(0, |standby| standby.last_proposed.0),
+        age_ms: standby.and_then(|standby| standby.age).map(|age| age.0),
+        differences: report.source.all_differences(),
         sessions_here: connected.iter().map(|session| session.0).collect(),
         sessions_elsewhere: elsewhere.iter().map(|session| session.0).collect(),
         ..settings
@@ -94,31 +105,116 @@ pub(super) fn standby(
 }
 
 /// Announces the promotion `?id=ID`, joins the source with `?join=true` and undoes that with `?join=false`, or promotes this
-/// standby at once with `?force=true`.
+/// standby at once with `?force=true`, with `&abandon=true` even if the source serves. `?check=STEP` only checks the conditions.
 pub(super) async fn promote(query: Option<&str>, clients: &ClientPort) -> HttpResponse {
     let name = "promote";
     let is_valid = |id: &&str| {
         (1..=ID_BYTES_MAX).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_alphanumeric())
     };
-    let (step, logged) = match (
-        parameter(query, "id").filter(is_valid),
-        parameter(query, "join"),
-        parameter(query, "force"),
-    ) {
+    let [id, join, force, check] = ["id", "join", "force", "check"].map(|key| parameter(query, key));
+    let (step, logged) = match (id.filter(is_valid), join, force, check) {
         // The id is not logged, since others could promote the standby with it.
-        (Some(id), None, None) => (PromotionStep::Announce(id.to_owned()), "announce"),
-        (None, Some("true"), None) => (PromotionStep::Join, "join"),
-        (None, Some("false"), None) => (PromotionStep::Follow, "follow"),
-        (None, None, Some("true")) => (PromotionStep::Force, "force"),
-        (_, _, _) => {
-            let error = "expected ?id=ID, of letters and digits, ?join=true, ?join=false or ?force=true";
+        (Some(id), None, None, None) => (PromotionStep::Announce(id.to_owned()), "announce"),
+        (None, None, None, Some("announce")) => (PromotionStep::Announce(String::new()), "announce"),
+        (None, Some("true"), None, None) | (None, None, None, Some("join")) => (PromotionStep::Join, "join"),
+        (None, Some("false"), None, None) => (PromotionStep::Follow, "follow"),
+        (None, None, Some("true"), None) | (None, None, None, Some("force")) => {
+            (PromotionStep::Force, "force")
+        }
+        (_, _, _, _) => {
+            let error =
+                "expected ?id=ID, of letters and digits, ?join=true, ?join=false, ?force=true or ?check=STEP";
             return refused(StatusCode::BAD_REQUEST, name, error);
         }
     };
+
+    let mut checked = wait_for_conditions(&step, clients).await;
+    if checked.is_ok() && step == PromotionStep::Force && parameter(query, "abandon") != Some("true") {
+        checked = check_source_is_lost(clients).await;
+    }
+    if let Err(error) = checked {
+        return refused(StatusCode::CONFLICT, name, &error);
+    }
+    if check.is_some() {
+        return success(name, json!({}));
+    }
+
     info!(step = logged, "step of a promotion requested");
     match clients.context.loop_handle.promote(step).await {
-        Some(Ok(_)) => success(name, Value::Object(serde_json::Map::new())),
+        Some(Ok(_)) => success(name, json!({})),
         Some(Err(error)) => refused(StatusCode::CONFLICT, name, &error),
         None => refused(StatusCode::OK, name, NOT_SERVING),
     }
+}
+
+async fn wait_for_conditions(step: &PromotionStep, clients: &ClientPort) -> Result<(), String> {
+    let deadline = Instant::now() + CONDITIONS_WAIT;
+    loop {
+        let report = clients.context.loop_handle.status().await.ok_or(NOT_SERVING)?;
+        let standby = report.replica.zab.standby.as_ref().ok_or(PromotionError::NoStandby.to_string())?;
+        let checked = match step {
+            PromotionStep::Announce(_) => check_in_sync(&report, clients),
+            PromotionStep::Join if !standby.has_joined => check_in_sync(&report, clients),
+            PromotionStep::Join | PromotionStep::Follow => Ok(()),
+            PromotionStep::Force => check_force(&report, standby),
+        };
+        if checked.is_ok() || Instant::now() >= deadline {
+            return checked;
+        }
+        sleep(CONDITIONS_INTERVAL).await;
+    }
+}
+
+fn check_in_sync(report: &StatusReport, clients: &ClientPort) -> Result<(), String> {
+    match report.outage(clients) {
+        Some(reason) if !report.is_serving() => Err(reason),
+        Some(_) | None => check_whole(report),
+    }
+}
+
+fn check_whole(report: &StatusReport) -> Result<(), String> {
+    match report.replica.zab.disk.condition {
+        condition if condition.is_whole() => Ok(()),
+        condition => Err(format!("the disk of this standby is not whole, but {}", condition.name())),
+    }
+}
+
+/// Checks that no standby reaches the source, and that a majority of them has whole disks.
+fn check_force(report: &StatusReport, standby: &StandbyStatus) -> Result<(), String> {
+    if standby.is_connected || standby.has_following_peer {
+        let which = if standby.is_connected { "this" } else { "another" };
+        return Err(format!(
+            "{which} standby is still connected to the followed ensemble: promote without --force"
+        ));
+    }
+    if report.replica.zab.last_logged <= Zxid::ZERO {
+        return Err(PromotionError::NoData.to_string());
+    }
+    check_whole(report)?;
+
+    let reachable = report.peers.iter().filter(|peer| peer.outage.is_none()).map(|peer| peer.id);
+    let whole: BTreeSet<ServerId> =
+        reachable.filter(|id| !standby.partial_peers.contains(id)).chain([report.id]).collect();
+    if !standby.members.members.is_empty() && !standby.members.is_quorum(&whole) {
+        return Err(
+            "this standby does not reach the election ports of a majority of standbys with whole disks"
+                .to_owned(),
+        );
+    }
+    Ok(())
+}
+
+async fn check_source_is_lost(clients: &ClientPort) -> Result<(), String> {
+    let states = states_of(&clients.context.four_letter.source_clients()).await;
+    for (address, state) in states {
+        let activity = match state {
+            SourceState::Serving(_) => "serves",
+            SourceState::Closing => "accepts connections, perhaps only with TLS,",
+            SourceState::Electing | SourceState::Absent => continue,
+        };
+        return Err(format!(
+            "the followed ensemble still {activity} at {address}: stop it, or add --abandon-clients"
+        ));
+    }
+    Ok(())
 }

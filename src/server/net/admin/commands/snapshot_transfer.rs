@@ -24,6 +24,7 @@ use tracing::info;
 
 use super::{HttpBody, HttpResponse, ReadSnapshot, parameter, success};
 use crate::net::client::port::ClientPort;
+use quorate_admin::report::STANDBY_RESTORE;
 use quorate_base::Zxid;
 use quorate_zab::effects::ServerState;
 
@@ -72,6 +73,9 @@ pub(super) async fn restore(
     read: ReadSnapshot,
 ) -> Result<Zxid, String> {
     let report = clients.context.loop_handle.status().await.ok_or("server loop does not respond")?;
+    if report.replica.zab.standby.is_some() {
+        return Err(STANDBY_RESTORE.to_owned());
+    }
     if report.status() != ServerState::Standalone {
         return Err(ON_A_MEMBER.to_owned());
     }

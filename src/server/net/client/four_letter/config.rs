@@ -11,6 +11,7 @@ use std::sync::Mutex;
 use crate::config::{Config, ServerMode};
 use crate::net::lock;
 use crate::net::status_report::StatusReport;
+use quorate_admin::report::MEMBER_WORD;
 use quorate_base::{Address, EnsembleConfig, Member, MemberRole};
 
 /// The configuration, as four-letter words show it.
@@ -35,7 +36,19 @@ impl FourLetterConfig {
 
     /// Returns whether a word is allowed.
     pub fn allows(&self, word: &str) -> bool {
-        lock(&self.config).words.allow(word)
+        let config = lock(&self.config);
+
+        // An anonymous client learns from `memb` little more than from /zookeeper/config, which it can read unless it is refused.
+        config.words.allow(word) || word == MEMBER_WORD && config.access.required_schemes.is_empty()
+    }
+
+    /// Returns the client ports of the ensemble that this server follows or has followed.
+    pub fn source_clients(&self) -> Vec<Address> {
+        lock(&self.config).source_clients.clone()
+    }
+
+    pub fn admin_port(&self) -> Option<u16> {
+        lock(&self.config).admin.as_ref().map(|admin| admin.listen.port)
     }
 
     /// Returns the reply to the command `configuration`.

@@ -1,0 +1,175 @@
+//! What the files of a stopped server say about it: its kind, its directories and its peers.
+//!
+//! Invariants:
+//! * the configuration is read leniently, since it may be valid only with files that are lost, such as `myid`.
+//!
+//! See also: the flags for its directories (`data_dirs`), asking its peers (`admin::peers`).
+
+use std::path::{Path, PathBuf};
+
+use quorate_admin::peers::KnownPeers;
+use quorate_base::{Address, EnsembleConfig, ServerId, SourceRecord, properties};
+use quorate_server::config::RawConfig;
+use quorate_server::config_pointer;
+use quorate_storage::stopped::stored_membership;
+use quorate_storage::{Error, FileSystem, Layout, source_record};
+
+use super::connect_string::ConnectString;
+
+/// Where a server gets its data from if its disk is damaged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServerKind {
+    /// From the other members.
+    Member,
+    /// From the ensemble that it follows.
+    Standby,
+    /// From nowhere: it is standalone, or the only voter.
+    Alone,
+    /// The files do not show it.
+    Unknown,
+}
+
+pub struct StoppedServer {
+    pub layout: Layout,
+    /// `None` if its file is unknown or unreadable.
+    config: Option<RawConfig>,
+}
+
+impl StoppedServer {
+    pub fn new(layout: Layout, config: Option<&Path>) -> StoppedServer {
+        StoppedServer { layout, config: config.and_then(read_config) }
+    }
+
+    /// Returns the server with this configuration; `None` if that is unreadable or has no `dataDir`.
+    pub fn of_config(file: &Path) -> Option<StoppedServer> {
+        let config = read_config(file)?;
+        let data = PathBuf::from(config.value("dataDir")?);
+        let log_dir = config.value("dataLogDir").map_or(data.clone(), PathBuf::from);
+        Some(StoppedServer {
+            layout: Layout { log_dir, ..Layout::in_dir(&data, ServerId(0)) },
+            config: Some(config),
+        })
+    }
+
+    /// Returns the server that has last used this directory as `dataDir` or `dataLogDir`, and its configuration file.
+    pub fn of_dir(dir: &Path) -> Option<(StoppedServer, PathBuf)> {
+        let file = config_pointer::read(dir)?;
+        let server = StoppedServer::of_config(&file)?;
+        let is_named = is_same_dir(dir, &server.layout.data_dir) || is_same_dir(dir, &server.layout.log_dir);
+        is_named.then_some((server, file))
+    }
+
+    /// Returns the server to which a file in `version-2` belongs.
+    pub fn of_file(file: &Path) -> StoppedServer {
+        let file = file.canonicalize().unwrap_or_else(|_| file.to_owned());
+        let dir = file.ancestors().nth(2).unwrap_or(Path::new("."));
+        let by_dir = || StoppedServer::new(Layout::in_dir(dir, ServerId(0)), None);
+        StoppedServer::of_dir(dir).map_or_else(by_dir, |(server, _)| server)
+    }
+
+    pub fn has_config(&self) -> bool {
+        self.config.is_some()
+    }
+
+    fn value(&self, key: &str) -> Option<&str> {
+        self.config.as_ref()?.value(key)
+    }
+
+    pub fn kind(&self) -> ServerKind {
+        let is_standby = match source_record(&FileSystem, &self.layout) {
+            Ok(Some(SourceRecord::Left(_))) => false,
+            Ok(Some(SourceRecord::Following { .. } | SourceRecord::Joined { .. })) if !self.has_config() => {
+                true
+            }
+            Ok(_) | Err(_) => self.value("quorate.follow").is_some(),
+        };
+        let voters: Vec<ServerId> = self
+            .memberships()
+            .last()
+            .iter()
+            .flat_map(|members| members.voters())
+            .map(|voter| voter.id)
+            .collect();
+        match (&voters[..], self.id()) {
+            _ if is_standby => ServerKind::Standby,
+            ([_, _, ..], _) => ServerKind::Member,
+            ([voter], Some(own)) if *voter != own => ServerKind::Member,
+            _ if self.value("quorate.guestOf").is_some() => ServerKind::Member,
+            _ if self.has_config() => ServerKind::Alone,
+            _ => ServerKind::Unknown,
+        }
+    }
+
+    fn id(&self) -> Option<ServerId> {
+        std::fs::read_to_string(self.layout.data_dir.join("myid")).ok()?.trim().parse().ok().map(ServerId)
+    }
+
+    /// Returns the configured membership, and then the stored one.
+    fn memberships(&self) -> Vec<EnsembleConfig> {
+        let dynamic = self.value("dynamicConfigFile").and_then(|file| read_config(Path::new(file)));
+        let settings = dynamic.as_ref().or(self.config.as_ref()).into_iter().flat_map(RawConfig::settings);
+        let lines = settings.filter(|line| line.key.starts_with("server."));
+        let configured: String = lines.map(|line| format!("{}={}\n", line.key, line.value)).collect();
+
+        let stored = stored_membership(&FileSystem, &self.layout).ok().and_then(|stored| stored.current);
+        let texts = [configured].into_iter().chain(stored.map(|(text, _)| text));
+        texts
+            .filter_map(|text| EnsembleConfig::parse(&text).ok())
+            .filter(|it| !it.members.is_empty())
+            .collect()
+    }
+
+    /// Adds the servers that this one knows of.
+    pub fn add_peers(&self, peers: &mut KnownPeers) {
+        peers.own.extend(self.id());
+        peers.memberships.extend(self.memberships());
+
+        let port = |key| self.value(key).and_then(|port| port.parse().ok());
+        peers.client_port = peers.client_port.or(port("clientPort"));
+        peers.secure_client_port = peers.secure_client_port.or(port("secureClientPort"));
+        peers.admin_port = peers.admin_port.or(port("admin.serverPort"));
+
+        if self.kind() == ServerKind::Standby && peers.source.is_empty() {
+            let addresses = |key| Some(ConnectString::parse(self.value(key)?).ok()?.addresses);
+            let on_hosts =
+                addresses("quorate.follow").into_iter().flatten().map(|at| Address { port: 2181, ..at });
+            peers.source = addresses("quorate.follow.clients").unwrap_or_else(|| on_hosts.collect());
+        }
+    }
+
+    /// Returns what to do about a damaged file, if the server can get its data from others.
+    pub fn repair_advice(&self) -> Option<&'static str> {
+        match self.kind() {
+            ServerKind::Member => Some(
+                "just start the server, and change none of its files: it gets the data from the other members",
+            ),
+            ServerKind::Standby => Some(
+                "just start the standby, and change none of its files: it gets the data from the followed ensemble, or after a \
+                 promotion from the other standbys",
+            ),
+            ServerKind::Alone | ServerKind::Unknown => None,
+        }
+    }
+
+    /// Replaces the remedy in an error about damage by the one that fits this server.
+    pub fn with_remedy(&self, error: Error) -> Error {
+        match (error, self.repair_advice()) {
+            (Error::WithRemedy { damage, .. }, Some(remedy)) => {
+                Error::WithRemedy { damage, remedy: remedy.to_owned() }
+            }
+            (Error::WithRemedy { damage, .. }, None) if self.kind() == ServerKind::Alone => {
+                damage.with_remedy()
+            }
+            (error, _) => error,
+        }
+    }
+}
+
+pub fn is_same_dir(one: &Path, other: &Path) -> bool {
+    matches!((one.canonicalize(), other.canonicalize()), (Ok(one), Ok(other)) if one == other)
+}
+
+fn read_config(path: &Path) -> Option<RawConfig> {
+    let text = properties::decode_text(std::fs::read(path).ok()?);
+    RawConfig::parse(&path.display().to_string(), &text).ok()
+}

@@ -1,0 +1,90 @@
+//! Why a server accepts no clients: the one text that `/readyz`, `quorate status` and the shell show.
+//!
+//! Invariants:
+//! * a reason has a short cause, and after a colon the details and the remedy;
+//! * the remedy fits the server: a standby is never sent to a recovery.
+//!
+//! See also: the reasons that the protocol knows (`zab::reports`).
+
+use std::collections::BTreeSet;
+
+use super::client::port::ClientPort;
+use super::status_report::{Admission, StatusReport};
+use quorate_base::ServerId;
+use quorate_zab::effects::ServerState;
+
+const NO_LEASE: &str = "lease lapsed: this server cannot confirm that its tree is current. Check its disk, and its \
+                        connections to the other servers";
+
+impl StatusReport {
+    /// Returns why a standby refuses clients although it is in sync.
+    pub fn refusal(&self) -> Option<&str> {
+        match &self.source.admission {
+            Admission::Refused(reason) if self.replica.zab.standby.is_some() => Some(reason),
+            Admission::Refused(_) | Admission::Open | Admission::Pending | Admission::Unchecked => None,
+        }
+    }
+
+    /// Returns whether the server has a role in which it accepts clients.
+    pub fn is_serving(&self) -> bool {
+        self.status().is_serving() && self.refusal().is_none()
+    }
+
+    /// Returns why the server accepts no clients; `None` if it does.
+    pub fn outage(&self, clients: &ClientPort) -> Option<String> {
+        if clients.is_draining() {
+            return Some("server is draining".to_owned());
+        }
+        if self.replica.has_lease_lapsed {
+            return Some(NO_LEASE.to_owned());
+        }
+        if self.status().is_serving() {
+            return self.refusal().map(str::to_owned);
+        }
+
+        let zab = &self.replica.zab;
+        Some(zab.waiting.clone().unwrap_or_else(|| match (&zab.standby, self.status()) {
+            (Some(standby), _) if standby.is_connected => {
+                "not serving: waiting for the other standbys".to_owned()
+            }
+            (Some(_), _) => self.source_outage(),
+            (None, ServerState::Joining(leader)) => {
+                format!("not serving: synchronizing with leader {leader}")
+            }
+            (None, _) => self.election_outage(),
+        }))
+    }
+
+    /// Returns why a standby is not in sync with its source.
+    fn source_outage(&self) -> String {
+        self.source.obstacle.clone().unwrap_or_else(|| {
+            let errors = match &self.source_errors[..] {
+                [] => "it is not in sync with the followed ensemble".to_owned(),
+                errors => errors.join("; "),
+            };
+            format!(
+                "standby without its source: {errors}. Start the followed ensemble, or correct quorate.follow. If that \
+                 ensemble is lost for good, run `quorate promote --force`"
+            )
+        })
+    }
+
+    /// Returns why a member has no leader.
+    fn election_outage(&self) -> String {
+        let ensemble = &self.replica.ensemble;
+        let is_unreachable =
+            |id: &ServerId| self.peers.iter().any(|peer| peer.id == *id && peer.outage.is_some());
+        let (unreachable, reachable): (BTreeSet<ServerId>, _) =
+            ensemble.voters().map(|voter| voter.id).partition(is_unreachable);
+        if unreachable.is_empty() || ensemble.is_quorum(&reachable) {
+            return "not serving: an election is in progress".to_owned();
+        }
+
+        let names: Vec<String> = unreachable.iter().map(|id| format!("server {id}")).collect();
+        format!(
+            "no quorum: cannot reach {}. Start the missing voters, or check their election ports. If their disks are lost for \
+             good, see `quorate recover`",
+            names.join(", ")
+        )
+    }
+}
