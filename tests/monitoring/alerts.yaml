@@ -157,7 +157,7 @@ tests:
     exp_alerts:
     - exp_labels: {severity: critical, namespace: shop, ensemble: zk, condition: SourceInUse}
       exp_annotations:
-        summary: Clients still use the ensemble that shop/zk has replaced
+        summary: Clients can still use the ensemble that shop/zk has replaced
         description: Unless the members were exchanged, their writes are missing in the new ensemble. Give them its address, and stop the old one.
   - eval_time: 10m
     alertname: QuorateClientsRejected

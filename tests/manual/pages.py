@@ -1,0 +1,50 @@
+"""The commands and settings in the code blocks of the manual."""
+import functools
+import os
+import re
+import textwrap
+
+import kit
+
+PAGES = ("migration", "backup", "recovery")
+# The commands in these sections need a cluster, and belong to tests/e2e.
+ON_A_CLUSTER = re.compile("(to|[Oo]n) Kubernetes|Charts and operators")
+
+# The commands that this process has asked for, as `PAGE: COMMAND`.
+used = set()
+
+
+@functools.cache
+def blocks(page):
+    """Returns the language and the text of each code block that needs no cluster."""
+    with open(os.path.join(kit.ROOT, "docs", page + ".md")) as file:
+        sections = re.split(r"^(?=#+ )", file.read(), flags=re.MULTILINE)
+    sections = [section for section in sections if not ON_A_CLUSTER.search(section.split("\n")[0])]
+    found = re.findall(r"^ *```(\w+)\n(.*?)^ *```", "".join(sections), re.DOTALL | re.MULTILINE)
+    return [(language, textwrap.dedent(text)) for language, text in found]
+
+
+def commands(page):
+    found = []
+    for language, text in blocks(page):
+        lines = text.replace("\\\n", "").splitlines()
+        found += lines if language == "sh" else [line[2:] for line in lines if language == "console" and line.startswith("$ ")]
+    return list(dict.fromkeys(found))
+
+
+def all_commands():
+    return ["%s: %s" % (page, line) for page in PAGES for line in commands(page)]
+
+
+def command(page, end):
+    """Returns the only command of a page that ends like this."""
+    found = [line for line in commands(page) if line.endswith(end)]
+    assert len(found) == 1, "%d commands in %s.md end with %r" % (len(found), page, end)
+    used.add("%s: %s" % (page, found[0]))
+    return found[0]
+
+
+def settings(page, part):
+    """Returns the lines of the only block of settings that has this part."""
+    text, = (text for language, text in blocks(page) if language == "properties" and part in text)
+    return text.splitlines()

@@ -1,0 +1,87 @@
+"""The ensembles that the manual assumes, and the steps that several cases take."""
+import base64
+import hashlib
+import re
+import subprocess
+
+import pages
+from hosts import serve
+
+# The manual's stand-in is the real password here.
+PASSWORD = "PASSWORD"
+SUPER = "DigestAuthenticationProvider.superDigest=super:" + base64.b64encode(hashlib.sha1(b"super:" + PASSWORD.encode()).digest()).decode()
+BASICS = ("dataDir=/var/lib/zookeeper", "tickTime=2000", "initLimit=10", "syncLimit=5", "preAllocSize=64", SUPER)
+
+
+def server_lines(hosts, first=1, role=""):
+    return ["server.%d=%s:2888:3888%s;2181" % (number, host, role) for number, host in enumerate(hosts, first)]
+
+
+def start_ensemble(network, *lines, is_apache=False):
+    """Starts zk1 to zk3, and gives the desk the password of super."""
+    network.desk.write("super", "digest super:" + PASSWORD)
+    for number, host in enumerate(network.old, 1):
+        host.configure(number, *BASICS, *server_lines(network.old), *lines)
+        host.start_apache() if is_apache else host.start()
+    serve(network.old)
+    return network.old
+
+
+def start_tls_ensemble(network, *lines):
+    """Starts zk1 to zk3, which can be asked only with a certificate, on port 2281. Returns the flags for that."""
+    key, certificate, store = (network.dir + name for name in ("/key.pem", "/certificate.pem", "/store.pem"))
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=zk",
+                    "-addext", "subjectAltName=DNS:zk1,DNS:zk2,DNS:zk3", "-addext", "basicConstraints=critical,CA:FALSE",
+                    "-keyout", key, "-out", certificate], check=True, capture_output=True)
+    network.desk.run("cat %s %s >%s" % (key, certificate, store))
+
+    tls = ("secureClientPort=2281", "ssl.keyStore.location=" + store, "ssl.trustStore.location=" + certificate, "admin.serverAddress=127.0.0.1")
+    members = [line.partition(";")[0] for line in server_lines(network.old)]
+    for number, host in enumerate(network.old, 1):
+        host.configure(number, *BASICS, *members, *tls, *lines)
+        host.start()
+    flags = " --tls-ca %s --tls-cert %s --tls-key %s" % (certificate, certificate, key)
+    network.desk.run_until("quorate status zk1:2281,zk2:2281,zk3:2281" + flags, "leader")
+    return flags
+
+
+def start_standalone(network, is_apache=False):
+    host = network.old[0]
+    network.desk.write("super", "digest super:" + PASSWORD)
+    host.configure(None, *BASICS, "clientPort=2181")
+    host.start_apache() if is_apache else host.start()
+    serve([host])
+    return host
+
+
+def configure_standbys(network, *lines):
+    network.desk.write("token", "sesame")
+    for number, host in enumerate(network.new, 100):
+        host.write("/etc/quorate/token", "sesame")
+        host.configure(number, *pages.settings("migration", "quorate.follow="), "preAllocSize=64", *lines)
+    return network.new
+
+
+def start_standbys(network, *lines):
+    for host in configure_standbys(network, *lines):
+        host.start()
+    network.desk.run_until(pages.command("migration", "status new1:2181"), "3 of 3 running, 3 serving")
+    return network.new
+
+
+def promote(*flags):
+    """Returns the manual's command for a promotion, with more flags."""
+    return " ".join([pages.command("migration", "--auth-file token"), *flags])
+
+
+def printed(output, start):
+    """Returns the indented lines of an output that begin like this."""
+    return re.findall(r"^ +(%s.*)$" % re.escape(start), output, re.MULTILINE)
+
+
+def stop_for_good(hosts, output):
+    """Takes the steps that a promotion has printed."""
+    (stop,), (rename,) = printed(output, "systemctl"), printed(output, "mv ")
+    for host in hosts:
+        host.run(stop)
+        host.run("cd %s && %s" % (host.data_dir, rename))
