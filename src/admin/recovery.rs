@@ -120,9 +120,12 @@ pub fn choose(disks: &[DiskEvidence]) -> Result<&DiskEvidence, String> {
     if let Some(disk) = disks.iter().find(|disk| disk.has_leader) {
         return Err(format!("server {} has a leader, so the quorum is not lost", disk.id));
     }
+
     let best = best_remains(&disks.iter().map(|disk| (disk.id, disk.summary())).collect());
     let best = disks.iter().find(|disk| Some(disk.id) == best);
     let best = best.ok_or("no disk with data is left: restore a backup")?;
+
+    // A recovery is needless if these disks can elect a leader, which loses nothing.
     let complete = disks.iter().filter(|disk| disk.condition.is_whole()).map(|disk| disk.id).collect();
     if !best.members.members.is_empty() && best.memberships().all(|members| members.is_quorum(&complete)) {
         let reason = match best.is_standby {
@@ -144,13 +147,17 @@ pub fn possible_loss(disks: &[DiskEvidence], kept: &DiskEvidence, seen: Zxid) ->
     let voters = kept.memberships().flat_map(EnsembleConfig::voters).map(|voter| voter.id);
     let unread: BTreeSet<ServerId> = voters.filter(|id| !is_read(id)).collect();
     let DiskEvidence { id, last, .. } = kept;
+
     if !kept.condition.is_whole() && kept.members.voters().all(|voter| voter.id == *id) {
         let had = if seen > *last { format!(" The disk had txns up to {seen}.") } else { String::new() };
         return format!("Writes after {last} may be missing.{had}");
     }
+
+    // A write needs a quorum. If the other voters cannot form one, a disk here has every write.
     if !kept.memberships().any(|members| members.is_quorum(&unread)) {
         return format!("Server {id} has every acknowledged write: no quorum could do without these disks.");
     }
+
     let unseen = unread.iter().filter(|id| disks.iter().all(|disk| disk.id != **id));
     let unseen: Vec<String> = unseen.map(ServerId::to_string).collect();
     if !kept.condition.is_whole() && !unseen.is_empty() {
@@ -160,6 +167,7 @@ pub fn possible_loss(disks: &[DiskEvidence], kept: &DiskEvidence, seen: Zxid) ->
             unseen.join(", ")
         );
     }
+
     let unread: Vec<String> = unread.iter().map(ServerId::to_string).collect();
     let mut text = format!(
         "Server {id} has the latest data that is left. Writes after {last} may be missing: servers {} could acknowledge them alone.",

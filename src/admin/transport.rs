@@ -103,14 +103,17 @@ impl Transport {
                 password_file: value(&format!("ssl.{name}.passwordPath")).map(PathBuf::from),
             }))
         };
+
         if is("ssl.hostnameVerification", "false") {
             bail!("ssl.hostnameVerification=false is not supported: the certificate must name the server");
         }
+
         let mut settings = TlsSettings {
             key_store: store("keyStore")?,
             trust_store: store("trustStore")?,
             ..TlsSettings::default()
         };
+
         // Without `enabledProtocols`, ZooKeeper's client allows only the version in `protocol`. Versions before 1.2 are
         // ignored; if no other is named, the default versions apply.
         let names = value("ssl.enabledProtocols").or_else(|| value("ssl.protocol")).unwrap_or_default();

@@ -158,6 +158,7 @@ impl DataDirArgs {
                     std::fs::read(path).map_err(|source| Failure::File { path: path.clone(), source })?;
                 let raw = RawConfig::parse(&path.display().to_string(), &properties::decode_text(text));
                 let raw = raw.map_err(|problem| Failure::Config(vec![problem]))?;
+
                 // Only this setting is validated: the others may be valid only on the server's machine.
                 let mut alone = RawConfig::default();
                 alone.be_strict();
@@ -165,6 +166,7 @@ impl DataDirArgs {
                 alone.take_from(&raw, |key| key == "snapshot.trust.empty");
                 let (settings, _) = check(&alone, &HostInputs::default()).map_err(Failure::Config)?;
                 options.trust_empty = settings.storage.trust_empty;
+
                 let data = raw.value("dataDir").map(PathBuf::from);
                 let data = data.ok_or_else(|| missing(raw.file(), "dataDir", "a directory"))?;
                 (data, raw.value("dataLogDir").map(PathBuf::from))

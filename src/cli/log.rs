@@ -152,9 +152,11 @@ fn dump(args: &DumpArgs) -> io::Result<ExitCode> {
                 continue;
             }
         };
+
         if let (Some(version), false) = (content.version, args.form.json) {
             writeln!(out, "{}: ZooKeeper transaction log, version {version}", path.display())?;
         }
+
         let is_asked =
             |zxid| args.from.is_none_or(|from| from <= zxid) && args.to.is_none_or(|to| zxid <= to);
         for logged in content.txns.iter().filter(|logged| is_asked(logged.zxid)) {
@@ -168,12 +170,14 @@ fn dump(args: &DumpArgs) -> io::Result<ExitCode> {
                     status = ExitCode::from(DAMAGED);
                 }
             }
+
             if let Some(mismatch) = &logged.mismatch {
                 out.flush()?;
                 eprintln!("quorate: {} is damaged at offset {}: {mismatch}", path.display(), logged.offset);
                 status = ExitCode::from(DAMAGED);
             }
         }
+
         if !args.form.json {
             writeln!(
                 out,
@@ -189,6 +193,7 @@ fn dump(args: &DumpArgs) -> io::Result<ExitCode> {
             status = ExitCode::from(DAMAGED);
         }
     }
+
     out.flush()?;
     Ok(status)
 }
@@ -223,6 +228,7 @@ fn print_recovery(found: RecoveryPreview<Tree>, form: OutputFormat) -> Result<()
     let tree = replay(found);
     let (last, nodes, digest) = (tree.zxid(), tree.node_count(), tree.digest());
     let mismatches = tree.digest_mismatch_count();
+
     if form.json {
         let passed: Vec<Value> =
             skipped_snapshots.iter().map(|(path, why)| json!({"file": path, "why": why})).collect();
@@ -234,6 +240,7 @@ fn print_recovery(found: RecoveryPreview<Tree>, form: OutputFormat) -> Result<()
                    "digestMismatches": mismatches, "condition": condition.name()})
         );
     }
+
     for (path, why) in skipped_snapshots {
         say!("{}: skipped: {why}", path.display())?;
     }
@@ -250,6 +257,7 @@ fn print_recovery(found: RecoveryPreview<Tree>, form: OutputFormat) -> Result<()
     for mend in &repairs {
         say!("a start repairs: {mend}")?;
     }
+
     say!("result: last txn {last}, {nodes} nodes, digest 0x{digest:x}")?;
     if let Some(shown) = tree.fuzzy_until() {
         say!("fuzzy snapshot without a log: the tree may lack changes of txns up to {shown}")?;

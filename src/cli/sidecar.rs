@@ -53,6 +53,7 @@ pub fn run(args: &SidecarArgs) -> anyhow::Result<ExitCode> {
         super::output::print(patch.as_bytes())?;
         return Ok(ExitCode::SUCCESS);
     }
+
     let data = super::data_dirs::given_or_default(args.data.as_deref(), "sidecar")?;
     let own = [
         ("quorate.guestOf", args.ensemble.clone()),
@@ -69,6 +70,7 @@ pub fn run(args: &SidecarArgs) -> anyhow::Result<ExitCode> {
         ("autopurge.purgeInterval", "1".to_owned()),
         ("4lw.commands.whitelist", "srvr,mntr,ruok,isro".to_owned()),
     ];
+
     let own = own.into_iter().map(|(key, value)| format!("{key}={value}"));
     let settings = own.chain(args.settings.iter().cloned()).collect();
     Ok(server::run(&ServerArgs { settings, ..ServerArgs::default() }))

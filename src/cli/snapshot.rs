@@ -191,6 +191,7 @@ fn dump(out: &mut dyn Write, loaded: &Loaded, args: &DumpArgs) -> io::Result<()>
     let Loaded { summary, tree } = loaded;
     // ZooKeeper's tool counts the root twice.
     writeln!(out, "ZNode Details (count={}):", tree.node_count() + 1)?;
+
     let mut last = summary.zxid.unwrap_or(Zxid::NONE);
     for path in paths(tree, "/") {
         let node = node(tree, &path);
@@ -208,6 +209,7 @@ fn dump(out: &mut dyn Write, loaded: &Loaded, args: &DumpArgs) -> io::Result<()>
             false => writeln!(out, "  dataLength = {}", data.len())?,
         }
     }
+
     writeln!(out, "----\nSession Details (sid, timeout, ephemeralCount):")?;
     for (session, timeout_ms) in tree.sessions() {
         let count = tree.ephemerals(*session).len();
@@ -216,6 +218,7 @@ fn dump(out: &mut dyn Write, loaded: &Loaded, args: &DumpArgs) -> io::Result<()>
     if let Some((zxid, digest)) = summary.digest {
         writeln!(out, "Target zxid digest is: {:x}, {digest}", zxid.0)?;
     }
+
     // As ZooKeeper's tool: the zxid in the file name, or the highest one of any node.
     writeln!(out, "----\nLast zxid: {last}")
 }

@@ -86,6 +86,7 @@ pub fn plan_truncation(disk: &dyn Disk, path: &Path, at: TruncateAt) -> Result<T
     let kept = scan.entries.iter().take_while(|(entry, flaw)| is_kept(entry.zxid, flaw.is_none()));
     let kept: Vec<_> = kept.collect();
 
+    // What is kept must be intact. And if the scan ends at damage, it cannot tell whether the requested txn follows.
     if let Some((entry, Some(flaw))) = kept.iter().find(|(_, flaw)| flaw.is_some()) {
         return Err(Error::damaged(path, entry.offset, flaw.clone()));
     }

@@ -46,6 +46,8 @@ impl<T> Verdict<T> {
             Ok(source) => (source, None),
             Err(error) => (None, Some(error)),
         };
+
+        // An I/O error says nothing about the data, so it must not count as damage.
         if let Some(error) = interrupted.iter().chain(&source_damage).find(|error| !error.is_damage()) {
             return Err(error.clone());
         }
@@ -55,12 +57,14 @@ impl<T> Verdict<T> {
         let rules = ReplayRules { check: contents.check, links, allows_hole: evidence.record.is_some() };
         let history = find_history(disk, layout, (&evidence.snapshots, &evidence.logs), rules, contents)?;
 
+        // The first damage is reported. The tree is checked only if the files are intact.
         let checked = check_files(layout, options, &evidence, &history);
         let damage = interrupted.or(checked.err()).or(source_damage);
         let found = damage.map(|damage| (DiskCondition::Damaged, damage));
         let found = found.or_else(|| check_tree(layout, &evidence, &history, contents));
         let (condition, damage) = found.unzip();
 
+        // Txns behind the damage still show which epochs this server has accepted.
         let mut epochs = evidence.epochs(history.end());
         let reached = if damage.is_some() { reached(disk, &evidence, &history) } else { Zxid::ZERO };
         epochs.accepted = epochs.accepted.max(reached.epoch().min(Epoch::MAX));

@@ -400,6 +400,7 @@ impl ZabContext {
             PendingLinkTimeout::None => None,
         };
 
+        // Above the limit, a link that has just been accepted still gets time for its first packet.
         let mut waiting = 0;
         let mut expired = Vec::new();
         for (id, link) in &self.links {

@@ -171,6 +171,7 @@ impl ZabContext {
             false if !self.disk.is_usable() => "this disk is damaged, so it has no vote",
             false => "this disk is empty or incomplete, so it has no vote",
         };
+
         let rest = match &self.recovery.phase {
             RecoveryPhase::NotNeeded | RecoveryPhase::Mandate(_) => return None,
             RecoveryPhase::AwaitingVoters(ids) => {

@@ -171,9 +171,12 @@ impl ZabContext {
         let Some(standby) = self.standby.as_mut().filter(|standby| standby.own.is_voter(from)) else {
             return;
         };
+
         if notification.is_standby_report() {
             standby.quorum.peer_followed_at = Some(self.now.mono);
         }
+
+        // A peer that reports no disk is taken to have a whole one.
         match notification.report.as_ref().map(|report| report.disk) {
             Some(disk) if !disk.condition.is_whole() || disk.last <= Zxid::ZERO => {
                 standby.quorum.partial_peers.insert(from)

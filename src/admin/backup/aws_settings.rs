@@ -35,12 +35,15 @@ impl AwsSettings {
         let file = |name: &str, default: &str| {
             variable(name).map_or_else(|| Path::new(&home).join(".aws").join(default), PathBuf::from)
         };
+
+        // A variable wins over the credentials file, and that over the configuration file.
         let profile = variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
         let mut keys = section(&file("AWS_CONFIG_FILE", "config"), &profile)?;
         keys.extend(section(&file("AWS_SHARED_CREDENTIALS_FILE", "credentials"), &profile)?);
         let value = |names: &[&str], key: &str| {
             names.iter().find_map(|name| variable(name)).or_else(|| keys.get(key).cloned())
         };
+
         let key = value(&["AWS_ACCESS_KEY_ID"], "aws_access_key_id");
         let secret = value(&["AWS_SECRET_ACCESS_KEY"], "aws_secret_access_key");
         let (Some(key), Some(secret)) = (key, secret) else {
@@ -53,6 +56,7 @@ impl AwsSettings {
             Some(token) => Credentials::new_with_token(key, secret, token),
             None => Credentials::new(key, secret),
         };
+
         let region = value(&["AWS_REGION", "AWS_DEFAULT_REGION"], "region");
         Ok(AwsSettings {
             credentials,

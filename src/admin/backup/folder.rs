@@ -160,6 +160,8 @@ impl BackupFolder {
                 objects.filter_map(backup).collect()
             }
         };
+
+        // A name begins with its time, so this order is that of the backups. Other files are not ours.
         backups.retain(|backup| time_and_zxid(&backup.name).is_some());
         backups.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(backups)

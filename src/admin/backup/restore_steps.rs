@@ -100,6 +100,7 @@ impl RestoreSteps {
     fn learn(&mut self, stats: &Value, view: &Value, own: &Value) {
         let zxid = stats["server_stats"]["last_processed_zxid"].as_i64().map_or(Zxid::ZERO, Zxid);
         self.epoch = self.epoch.max(zxid.epoch());
+
         for (id, voter) in view["current_config"].as_object().into_iter().flatten() {
             let Ok(id) = id.parse() else { continue };
             let quorum = voter["server_addresses"][0].as_str().unwrap_or_default();
@@ -109,6 +110,8 @@ impl RestoreSteps {
             host.clone_into(&mut member.host);
             member.client = client.map(|(_, port)| format!("{host}:{port}"));
         }
+
+        // The server reports its `version-2`. A relative path would mean something else in the administrator's shell.
         let directory = |name: &str| {
             let path = Path::new(own[name].as_str()?);
             path.is_absolute().then(|| path.parent().map(Path::to_owned)).flatten()
@@ -128,12 +131,14 @@ impl RestoreSteps {
         let names: Vec<String> = names.chain(observers).collect();
         let epoch =
             epoch_after(self.epoch.max(epoch)).map_or(String::new(), |epoch| format!(" --epoch {epoch}"));
+
         let mut text = format!(
             "An ensemble is restored while all of its members are stopped:\n\n\
              1. Stop every member, including observers: {}.\n\n\
              2. On each host, as the user that runs the server, and before any member is started again:\n\n",
             names.join(", ")
         );
+
         for (id, member) in &self.members {
             let place = match &member.directories {
                 Some([data, log]) if data == log => format!("--data-dir {}", quoted(data)),
@@ -148,12 +153,14 @@ impl RestoreSteps {
                 member.host
             );
         }
+
         if self.members.values().any(|member| member.directories.is_none()) {
             text += "\n   zoo.cfg: the configuration file of that member. With the admin ports of all members, --admin A:8080,B:8080,…,\n   \
                      this list contains their data directories.\n";
         }
         text += "\n   The old data is kept in version-2, as replaced-N.*.\n\n\
                  3. Start every member. Observers need no restore: they sync from the leader.\n";
+
         let clients: Vec<&str> =
             self.members.values().filter_map(|member| member.client.as_deref()).collect();
         if !clients.is_empty() {

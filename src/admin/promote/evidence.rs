@@ -242,6 +242,7 @@ impl Evidence {
         let last = Zxid(whole.map(|standby| standby.last_zxid).max().unwrap_or(0));
         let of_pings = self.standbys.iter().map(|standby| Zxid(standby.last_proposed));
         let known = of_pings.chain([self.last_zxid()]).max().unwrap_or(last);
+
         let mut text =
             format!("the new ensemble continues with the txns up to {last}. Later ones are missing");
         match self.standbys.iter().filter_map(|standby| standby.age_ms).min() {
@@ -251,6 +252,7 @@ impl Evidence {
         if known > last {
             text += &format!("\nthe followed ensemble had txns up to {known} at least");
         }
+
         text += "\nevery write that a standby has acknowledged is kept, since a majority of the standbys has whole disks";
         text += match self.serving_addresses().is_empty() {
             true => {
@@ -276,6 +278,7 @@ impl fmt::Display for Evidence {
             [Some(address.to_string()), role, info.version.clone(), zxid, clients].map(or_dash)
         }));
         writeln!(f, "{}", table(&rows))?;
+
         let mut rows = vec![["STANDBY", "SOURCE", "LAST ZXID", "CLIENTS"].map(str::to_owned)];
         rows.extend(self.standbys.iter().map(|standby| {
             let source = match (standby.phase, standby.is_connected) {
@@ -288,6 +291,7 @@ impl fmt::Display for Evidence {
             [standby.id.to_string(), source.to_owned(), zxid.to_string(), clients.to_string()]
         }));
         write!(f, "{}", table(&rows))?;
+
         if !self.elsewhere.is_empty() {
             let mut rows = vec![["SESSION ELSEWHERE", "CLIENT"].map(str::to_owned)];
             let listed = self.elsewhere.iter().take(LISTED_MAX);
@@ -297,6 +301,7 @@ impl fmt::Display for Evidence {
         if self.elsewhere.len() > LISTED_MAX {
             writeln!(f, "and {} more", self.elsewhere.len() - LISTED_MAX)?;
         }
+
         let differences: BTreeSet<&String> =
             self.standbys.iter().flat_map(|standby| &standby.differences).collect();
         differences.into_iter().try_for_each(|difference| write!(f, "\nsetting: {difference}"))

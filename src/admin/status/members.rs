@@ -234,6 +234,7 @@ async fn identify_by_host(named: &mut [ServerReply], places: &[(ServerId, Client
         .filter(|(_, place)| place.address_is == AddressSource::Assumed)
         .filter(|place| !is_found(place))
         .collect();
+
     let is_unidentified = |answer: &&mut ServerReply| {
         let is_listed = places.iter().any(|(_, place)| place.address == answer.address);
         answer.info.id.is_none() && answer.fault != Some(UnavailableReason::Foreign) && !is_listed

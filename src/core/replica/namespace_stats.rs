@@ -73,6 +73,7 @@ impl Namespaces {
             return;
         }
 
+        // Consecutive writes mostly have the same namespace, which then needs no lookup.
         if self.stats.get(self.latest).is_none_or(|(latest, _)| latest != namespace) {
             match self.indexes.get(namespace) {
                 Some(index) => self.latest = *index,

@@ -314,6 +314,7 @@ fn multi_read(tree: &Tree, context: &ReadContext<'_>, reads: &[ReadOp]) -> (i32,
             ReadOp::GetChildren(_) => (names_bytes(&node), (Op::GetChildren, Response::Names(names(&node)))),
         });
 
+        // The error of one read is only its result, but a marshalling error fails the whole request.
         match outcome {
             Ok((more, result)) => {
                 bytes += more;

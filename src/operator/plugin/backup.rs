@@ -29,10 +29,13 @@ pub(super) async fn take(cluster: &Cluster, name: &str, print: &Print) -> anyhow
     if cluster.ensemble(name).await?.spec.backup.is_none() {
         bail!("{name} has no spec.backup, which names the folder; `quorate snapshot save` needs none");
     }
+
     let schedules = Api::<CronJob>::namespaced(cluster.client.clone(), &cluster.namespace);
     let schedule = schedules.get_opt(&format!("{name}-backup")).await.context("cannot read the CronJob")?;
     let schedule =
         schedule.with_context(|| format!("the operator has not created the CronJob {name}-backup yet"))?;
+
+    // The Job is a run of the CronJob, which owns it, so that it has the same credential and is deleted with it.
     let template = schedule.spec.clone().unwrap_or_default().job_template;
     let mut metadata = template.metadata.unwrap_or_default();
     metadata.name = Some(format!("{name}-backup-{}", Timestamp::now().as_second()));
@@ -40,6 +43,7 @@ pub(super) async fn take(cluster: &Cluster, name: &str, print: &Print) -> anyhow
     let job = Job { metadata, spec: template.spec, status: None };
     let jobs = Api::<Job>::namespaced(cluster.client.clone(), &cluster.namespace);
     let job = jobs.create(&PostParams::default(), &job).await.context("cannot create the Job")?.name_any();
+
     let ended = await_condition(jobs, &job, |job: Option<&Job>| outcome(job).is_some());
     let ended = ended.await.context("cannot wait for the Job")?;
     print(&log(cluster, &job).await?)?;

@@ -79,9 +79,11 @@ impl Cluster {
                 Some(_) => tables::as_json(&ensembles)?,
             })
         };
+
         if !form.watch {
             return print(&text().await?);
         }
+
         // The first event of a watch reports the existing ensembles, so there is no need to print them before.
         let mut last = String::new();
         let mut changes =
@@ -113,11 +115,13 @@ impl Cluster {
                 Some(_) => tables::as_json(&part(serde_json::to_value(&ensemble.status)?))?,
             })
         };
+
         let mut last = text(&self.ensemble(name).await?)?;
         print(&last)?;
         if !form.watch {
             return Ok(());
         }
+
         let one = watcher::Config::default().fields(&format!("metadata.name={name}"));
         let mut changes = std::pin::pin!(watcher(self.ensembles(), one).default_backoff().applied_objects());
         while let Some(ensemble) = changes.try_next().await.context("cannot watch the ensemble")? {
@@ -138,6 +142,7 @@ impl Cluster {
         if leader.is_empty() {
             bail!("{name} has no leader; see `kubectl quorate status {name}`");
         }
+
         let id = match to {
             None => None,
             Some(pod) => {
@@ -145,12 +150,14 @@ impl Cluster {
                 Some(member.with_context(|| format!("{name} has no member with the pod {pod}"))?.id)
             }
         };
+
         let secrets = Api::<Secret>::namespaced(self.client.clone(), &self.namespace);
         let secret =
             secrets.get(&format!("{name}-identity")).await.context("cannot read the ensemble's identity")?;
         let token = secret.data.and_then(|mut data| data.remove("adminToken")).map(|bytes| bytes.0);
         let token = String::from_utf8(token.unwrap_or_default())
             .context("cannot read the token for the admin port")?;
+
         let port = ensemble.spec.network.ports.admin;
         let forward = Forward::open(self, &format!("pod/{leader}"), port).await?;
         let order = json!({"to": id});

@@ -42,6 +42,7 @@ const HIDDEN: &str = "(hidden)";
 pub(super) async fn write(cluster: &Cluster, name: &str, print: &Print) -> anyhow::Result<()> {
     let ensemble = cluster.ensemble(name).await?;
     print(&document(&ensemble)?)?;
+
     for resource in KINDS.iter().map(|kind| kind.resource()) {
         let api: Api<DynamicObject> =
             Api::namespaced_with(cluster.client.clone(), &cluster.namespace, &resource);
@@ -57,7 +58,9 @@ pub(super) async fn write(cluster: &Cluster, name: &str, print: &Print) -> anyho
             Err(error) => print(&missing(&kind, &error)?)?,
         }
     }
+
     print(&document(&json!({"kind": "Events", "items": events(cluster, name).await?}))?)?;
+
     let api: Api<Pod> = Api::namespaced(cluster.client.clone(), &cluster.namespace);
     let pods = api.list(&of(name)).await.context("cannot list the pods")?.items;
     for pod in pods {
@@ -66,6 +69,7 @@ pub(super) async fn write(cluster: &Cluster, name: &str, print: &Print) -> anyho
         print(&document(&pod)?)?;
         let pod = pod.name_any();
         print(&report(cluster, &pod, ensemble.spec.network.ports.admin).await?)?;
+
         for previous in [false, true] {
             let container = container.clone();
             let params =

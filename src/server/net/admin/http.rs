@@ -201,6 +201,7 @@ async fn serve(
 ) {
     let (tls, accepts) = port.tls(&context.tls);
     let is_local = stream.local_addr().is_ok_and(|own| own.ip().to_canonical() == from.ip());
+
     let accepted = tokio::select! {
         () = state.stop.cancelled() => return,
         accepted = timeout(context.timeouts.head, tls.accept(stream, accepts)) => accepted,
@@ -210,12 +211,14 @@ async fn serve(
         Ok(Err(error)) => return tls.log_rejection(port.name(), from, &error),
         Err(_) => return tls.log_rejection(port.name(), from, &HANDSHAKE_TIMEOUT),
     };
+
     let names_member = |certificate| context.tls.members.names_member(certificate);
     let caller = Caller {
         address: from.ip(),
         is_local: is_local || from.ip().is_loopback(),
         is_member: context.trusts_members && certificate.as_ref().is_some_and(names_member),
     };
+
     let service = service_fn(|request| {
         let (context, state) = (&context, &state);
         async move {
@@ -228,12 +231,14 @@ async fn serve(
             Ok::<_, Infallible>(answer)
         }
     });
+
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
         .header_read_timeout(context.timeouts.head)
         .max_buf_size(16 << 10)
         .keep_alive(false);
     let connection = http.serve_connection(TokioIo::new(stream), service);
+
     // Whether more time is needed is known only once the request has arrived.
     let limit = async {
         sleep(context.timeouts.all).await;
@@ -263,11 +268,13 @@ async fn answer(
     if port == HttpPort::Admin && !context.scope.serves(&path) {
         return refusal(StatusCode::NOT_FOUND, "a sidecar serves /livez, /startupz and /readyz only");
     }
+
     if let (HttpPort::Admin, Some(name)) = (port, context.commands.name_in(&path)) {
         let access = Access::for_caller(caller, context.scope, request.headers(), context.token.as_deref());
         let request = CommandRequest { name, request, from: caller.address, access };
         return context.commands.answer(request, context.health.clients()).await;
     }
+
     let is_reading = matches!(*request.method(), Method::GET | Method::HEAD);
     let outcome = match (port, path.as_str()) {
         (HttpPort::Metrics | HttpPort::SecureMetrics, "/metrics") if is_reading => Ok(metrics(context).await),

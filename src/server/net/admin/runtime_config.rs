@@ -174,6 +174,7 @@ impl RuntimeConfig {
             let mut changed = written.clone();
             change(&mut changed);
             let (old, new) = (self.check(&written)?, self.check(&changed)?);
+
             // The event loop may be too busy to reply, so it comes first. None of the later steps can fail.
             let applied = clients.context.loop_handle.change(SettingsUpdate {
                 replica: of_replica(&new),
@@ -183,12 +184,15 @@ impl RuntimeConfig {
             let applied = applied.ok_or("server loop does not respond")?;
             self.apply_to_components(clients, &new);
             *written = changed;
+
             let old = values(&old);
             for (key, value) in values(&new).iter().filter(|(key, value)| old.get(*key) != Some(value)) {
                 info!(key, %value, "setting changed");
             }
             applied
         };
+
+        // The lock is released before the wait.
         applied.await;
         Ok(())
     }

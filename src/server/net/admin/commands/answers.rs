@@ -219,6 +219,7 @@ pub(super) fn server_stats(report: &StatusReport, clients: &ClientPort) -> Value
         "client_response": sizes(stats.response_sizes.all()),
         "node_count": report.node_count(),
     });
+
     if let ServerState::Leading(_) = report.status() {
         info["proposal_stats"] = sizes(stats.proposal_sizes.all());
     }
@@ -319,10 +320,12 @@ pub(super) fn zabstate(report: &StatusReport) -> Value {
         ServerState::Joining(_) => "synchronization",
         ServerState::Leading(_) | ServerState::Following(..) | ServerState::Observing(..) => "broadcast",
     };
+
     let EnsembleConfig { members, .. } = &report.replica.ensemble;
     let Some(member) = members.get(&report.id) else {
         return json!({"voting": false, "zabstate": phase});
     };
+
     let zxid = report.replica.zab.last_logged;
     json!({
         "myid": report.id.0,

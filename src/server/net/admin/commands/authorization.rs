@@ -258,6 +258,7 @@ fn is_anonymous(entry: &Acl) -> bool {
 async fn shed(request: Request<Incoming>, clients: &ClientPort) -> HttpResponse {
     let name = "shed_connections";
     let refuse = |error: &str| refused(StatusCode::BAD_REQUEST, name, error);
+
     let body = timeout(ORDER_WAIT, Limited::new(request.into_body(), ORDER_BYTES_MAX).collect()).await;
     let Ok(Ok(body)) = body else {
         return refuse("Invalid JSON or failed to read request body: too long, or not received in time");
@@ -266,6 +267,7 @@ async fn shed(request: Request<Incoming>, clients: &ClientPort) -> HttpResponse 
     if bytes.is_empty() {
         return refuse("Request body is required");
     }
+
     let order: Value = match serde_json::from_slice(&bytes) {
         Ok(order) => order,
         Err(error) => return refuse(&format!("Invalid JSON or failed to read request body: {error}")),
@@ -276,6 +278,7 @@ async fn shed(request: Request<Incoming>, clients: &ClientPort) -> HttpResponse 
     let Some(percentage) = percentage.as_u64().filter(|percentage| *percentage <= 100) else {
         return refuse("Percentage must be between 0 and 100");
     };
+
     let closed = clients.shed(percentage);
     info!(percentage, shed = closed, "connections shed");
     success(name, json!({"percentage_requested": percentage, "connections_shed": closed}))
