@@ -128,7 +128,7 @@ pub async fn ask_members(
             .into_iter()
             .zip(all_of(addresses, |address| ask(address, admin_port, transport.clone())).await)
         {
-            // Without reconfig, the same servers may have other names in each configuration, so only an id tells them apart.
+            // Static configurations may use different host names for the same server, so compare ids instead.
             let is_other = answer.info.id.is_some_and(|reported| reported != id);
             if is_other || answer.info.role == Some(Role::Standalone) && ensemble.members.len() > 1 {
                 (answer.info, answer.fault) = (ServerInfo::default(), Some(UnavailableReason::Foreign));

@@ -36,7 +36,7 @@ struct KnownPath {
 }
 
 impl WebhookPath {
-    /// Reads the path, and writes a new one if the configuration has none. `secret` is text that nobody else knows.
+    /// Reads the path from the configuration, or creates one from `secret` if it is missing. `secret` must be unguessable.
     pub async fn refresh(&self, client: &Client, secret: &str) -> Result<(), String> {
         self.0.lock().await.path = publish(client, secret).await?;
         Ok(())
