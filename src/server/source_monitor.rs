@@ -178,7 +178,7 @@ impl SourceMonitor {
         serde_json::from_str::<MemberDocument>(&reply).is_ok_and(|other| {
             Epoch(other.epoch) == own.replica.zab.epochs.current
                 && mode.members.members.contains_key(&ServerId(other.id))
-                && other.source.is_some()
+                && other.members().is_ok_and(|members| members.lines() == own.replica.ensemble.lines())
         })
     }
 }

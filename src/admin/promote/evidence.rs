@@ -105,8 +105,7 @@ impl Evidence {
     pub fn stop_steps(&self) -> Option<String> {
         // The old host names may have been given to the promoted servers.
         let is_promoted = |server: &&ServerReply| {
-            let report = server.info.report.as_ref().filter(|report| report.source.is_some());
-            report.is_some_and(|report| {
+            server.info.report.as_ref().is_some_and(|report| {
                 report.members().is_ok_and(|members| members.lines() == self.standbys[0].future_members)
                     && self.standbys.iter().any(|standby| standby.id == report.id)
             })

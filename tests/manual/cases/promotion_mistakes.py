@@ -227,4 +227,14 @@ def test_old_host_names_may_be_given_to_the_promoted_servers(network):
         host.write("/etc/hosts", "127.0.0.1 localhost", *("%s %s %s" % (new.host, new, old) for new, old in zip(standbys, source)))
 
     desk.run_until("quorate status new1", "3 of 3 voters up")
-    assert "systemctl" not in desk.run(promote(), "promoted already")
+    output = desk.run(promote(), "promoted already")
+    assert "systemctl" not in output, output
+
+    # A server that has just started has not checked the old ensemble yet, and is still none of its members.
+    for host in standbys:
+        host.stop()
+    for host in standbys:
+        host.start()
+    desk.run_until("quorate status new1", "3 of 3 voters up")
+    output = desk.run("quorate status new1") + desk.run(promote(), "promoted already")
+    assert "systemctl" not in output and "old ensemble still" not in output, output
