@@ -16,13 +16,13 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tracing::{error, info};
 
-use super::source_probe::{PROBE_TIMEOUT, SourceState, connect, in_parallel, state_of};
+use super::source_probe::{PROBE_TIMEOUT, SourceState, connect, in_parallel, source_membership, state_of};
 use crate::config::{AcceptedTls, Config};
 use crate::net::client::port::ClientPort;
 use crate::net::status_report::Admission;
 use quorate_admin::report::WEAKER_AUTH;
 use quorate_base::wire::Writer;
-use quorate_base::{Address, EnsembleConfig, Epoch, Member};
+use quorate_base::{Address, Epoch, Member};
 use quorate_core::proto::{ErrorCode, Op};
 use quorate_security::ClientAuth;
 
@@ -174,19 +174,13 @@ async fn check_source(config: &Config, clients: &ClientPort) -> Finding {
     }
 }
 
-/// Returns the client ports in the membership of the source, which this server has in its tree.
+/// Returns the client ports in the membership of the source.
 fn listed_client_ports(clients: &ClientPort) -> Vec<Address> {
-    let text = clients
-        .context
-        .service
-        .tree
-        .read(|tree| Some(String::from_utf8_lossy(tree.node("/zookeeper/config")?.data()?).into_owned()));
-    let ensemble = text.and_then(|text| EnsembleConfig::parse(&text).ok()).unwrap_or_default();
     let ports = |member: &Member| {
         let listed = member.client.iter().chain(&member.secure_client);
         listed.flat_map(|client| member.at_port(client.port)).collect::<Vec<_>>()
     };
-    ensemble.members.values().flat_map(ports).collect()
+    source_membership(clients).members.values().flat_map(ports).collect()
 }
 
 async fn check_server(address: &Address) -> Finding {

@@ -12,8 +12,9 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::net::client::port::ClientPort;
 use quorate_admin::status::server_info::{ServerInfo, UnavailableReason};
-use quorate_base::Address;
+use quorate_base::{Address, EnsembleConfig};
 
 /// Timeout for connecting, and again for the reply.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,6 +33,23 @@ pub enum SourceState {
     Closing,
     /// It is stopped or unreachable, or the port belongs to another program.
     Absent,
+}
+
+impl SourceState {
+    /// Returns whether the server has connections besides that of the query.
+    pub fn has_clients(&self) -> bool {
+        matches!(self, SourceState::Serving(info) if info.connections.is_some_and(|count| count > 0))
+    }
+}
+
+/// Returns the membership of the source, which a standby has in its tree.
+pub fn source_membership(clients: &ClientPort) -> EnsembleConfig {
+    let text = clients
+        .context
+        .service
+        .tree
+        .read(|tree| Some(String::from_utf8_lossy(tree.node("/zookeeper/config")?.data()?).into_owned()));
+    text.and_then(|text| EnsembleConfig::parse(&text).ok()).unwrap_or_default()
 }
 
 /// Returns the states of these servers, in the same order.

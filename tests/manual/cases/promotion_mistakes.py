@@ -79,6 +79,8 @@ def test_forgotten_client_and_forgotten_stop_are_named(network):
     desk, old = network.desk, start_ensemble(network)
     forgotten, application = Application(old), Application(start_standbys(network))
     desk.run(promote(), "0x%x" % forgotten.client.session, "Give their clients the addresses", status=1)
+    status, text = post(network.new[0], "promote?id=byhand")
+    assert status == 409 and "still has clients" in text, text
     assert_served(network.new, forgotten.acknowledged[:])
 
     output = desk.run(promote("--abandon-clients"))
@@ -203,6 +205,14 @@ def test_force_beside_a_source_with_tls_is_refused_and_status_finds_its_leader(n
     desk.run_until(promote("--force", "--abandon-clients"), "promoted")
     desk.run_until("quorate status new1", "the old ensemble still runs at zk1:2281")
     desk.run_until("quorate status new1" + flags, "two leaders: the old ensemble", status=1)
+
+
+def test_blocked_election_ports_fail_the_dry_run_of_an_exchange(network):
+    start_ensemble(network, "reconfigEnabled=true")
+    for host in start_standbys(network):
+        host.run("ip rule add ipproto tcp dport 3888 to %s0/30 prohibit" % SUBNET)
+    network.desk.run(promote(EXCHANGE, "--dry-run"), "reaches no election port", status=1)
+    assert_following(network)
 
 
 def test_standby_that_left_during_an_interrupted_exchange_decides_nothing(network):

@@ -22,8 +22,8 @@ use super::{HttpResponse, NOT_SERVING, parameter, refused, success};
 use crate::config::{Config, ServerMode};
 use crate::net::client::port::ClientPort;
 use crate::net::status_report::StatusReport;
-use crate::source_probe::{SourceState, states_of};
-use quorate_base::{Address, ServerId, SessionId, Zxid};
+use crate::source_probe::{SourceState, connect, in_parallel, source_membership, state_of, states_of};
+use quorate_base::{Address, Member, ServerId, SessionId, Zxid};
 use quorate_zab::{PromotionError, PromotionStep, StandbyStatus};
 
 /// Maximum length of a promotion's id.
@@ -32,6 +32,8 @@ const ID_BYTES_MAX: usize = 64;
 /// they may be older than what the command has seen.
 const CONDITIONS_WAIT: Duration = Duration::from_secs(2);
 const CONDITIONS_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval of a check that queries the source.
+const SOURCE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns the part of a standby's report that comes from its settings; `None` for standalone servers.
 pub fn standby_settings(config: &Config) -> Option<StandbyReport> {
@@ -74,15 +76,7 @@ pub(super) fn standby(
     let settings = settings.filter(|_| standby.is_some() || zab.is_promoted);
     let settings = settings.cloned().ok_or(PromotionError::NoStandby.to_string())?;
 
-    let activities = clients.entries().into_iter().map(|(_, entry)| entry.connection_stats.activity());
-    let connected: BTreeSet<SessionId> = activities.filter_map(|activity| activity.session()).collect();
-    let is_elsewhere = |session: &SessionId| !connected.contains(session);
-    let elsewhere = clients
-        .context
-        .service
-        .tree
-        .read(|tree| tree.sessions().keys().copied().filter(is_elsewhere).collect::<Vec<SessionId>>());
-
+    let (connected, elsewhere) = sessions(clients);
     Ok(json!(StandbyReport {
         id: report.id.0,
         phase: match standby {
@@ -104,8 +98,21 @@ pub(super) fn standby(
     }))
 }
 
+/// Returns the sessions that are connected to this server, and all others.
+fn sessions(clients: &ClientPort) -> (BTreeSet<SessionId>, Vec<SessionId>) {
+    let activities = clients.entries().into_iter().map(|(_, entry)| entry.connection_stats.activity());
+    let connected: BTreeSet<SessionId> = activities.filter_map(|activity| activity.session()).collect();
+    let is_elsewhere = |session: &SessionId| !connected.contains(session);
+    let elsewhere = clients
+        .context
+        .service
+        .tree
+        .read(|tree| tree.sessions().keys().copied().filter(is_elsewhere).collect());
+    (connected, elsewhere)
+}
+
 /// Announces the promotion `?id=ID`, joins the source with `?join=true` and undoes that with `?join=false`, or promotes this
-/// standby at once with `?force=true`, with `&abandon=true` even if the source serves. `?check=STEP` only checks the conditions.
+/// standby at once with `?force=true`. `&abandon=true` ignores the source's clients. `?check=STEP` only checks the conditions.
 pub(super) async fn promote(query: Option<&str>, clients: &ClientPort) -> HttpResponse {
     let name = "promote";
     let is_valid = |id: &&str| {
@@ -129,8 +136,14 @@ pub(super) async fn promote(query: Option<&str>, clients: &ClientPort) -> HttpRe
     };
 
     let mut checked = wait_for_conditions(&step, clients).await;
-    if checked.is_ok() && step == PromotionStep::Force && parameter(query, "abandon") != Some("true") {
-        checked = check_source_is_lost(clients).await;
+    if checked.is_ok() {
+        let abandons_clients = parameter(query, "abandon") == Some("true");
+        checked = match step {
+            PromotionStep::Announce(_) if !abandons_clients => wait_for_source_clients(clients).await,
+            PromotionStep::Force if !abandons_clients => check_source_is_lost(clients).await,
+            PromotionStep::Join => check_election_ports(clients).await,
+            PromotionStep::Announce(_) | PromotionStep::Force | PromotionStep::Follow => Ok(()),
+        };
     }
     if let Err(error) = checked {
         return refused(StatusCode::CONFLICT, name, &error);
@@ -202,6 +215,45 @@ fn check_force(report: &StatusReport, standby: &StandbyStatus) -> Result<(), Str
         );
     }
     Ok(())
+}
+
+/// Waits until the source has no client with a session. A standby cannot see whether a session is at another standby, and the
+/// source counts probes as connections, too. So only both signs together count.
+async fn wait_for_source_clients(clients: &ClientPort) -> Result<(), String> {
+    let deadline = Instant::now() + CONDITIONS_WAIT;
+    while !sessions(clients).1.is_empty() {
+        let Some(address) = source_with_clients(clients).await else { break };
+        if Instant::now() >= deadline {
+            return Err(format!(
+                "the followed ensemble still has clients at {address}: move them, or add --abandon-clients"
+            ));
+        }
+        sleep(SOURCE_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Returns a server of the source that has connections besides that of this query.
+async fn source_with_clients(clients: &ClientPort) -> Option<Address> {
+    // Those that serve are asked again one by one: several addresses may lead to one server, which would count the other queries.
+    for (address, state) in states_of(&clients.context.four_letter.source_clients()).await {
+        if state.has_clients() && state_of(&address).await.has_clients() {
+            return Some(address);
+        }
+    }
+    None
+}
+
+/// Checks that this standby reaches an election port of the source, which it needs only once it has joined.
+async fn check_election_ports(clients: &ClientPort) -> Result<(), String> {
+    let ports: Vec<Address> = source_membership(clients).voters().flat_map(Member::election).collect();
+    let reached = in_parallel(&ports, |address| async move { connect(&address).await.is_some() }).await;
+    match ports.first() {
+        Some(port) if !reached.contains(&true) => {
+            Err(format!("this standby reaches no election port of the followed ensemble, such as {port}"))
+        }
+        Some(_) | None => Ok(()),
+    }
 }
 
 async fn check_source_is_lost(clients: &ClientPort) -> Result<(), String> {
