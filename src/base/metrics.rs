@@ -190,6 +190,26 @@ impl Histogram {
     }
 }
 
+/// The largest value since the last reset.
+#[derive(Debug, Default)]
+pub struct Maximum(AtomicU64);
+
+impl Maximum {
+    pub fn raise(&self, value: u64) {
+        if value > self.value() {
+            self.0.fetch_max(value, Relaxed);
+        }
+    }
+
+    pub fn value(&self) -> u64 {
+        self.0.load(Relaxed)
+    }
+
+    pub fn reset(&self) {
+        self.0.store(0, Relaxed);
+    }
+}
+
 #[derive(Debug, Default)]
 pub struct Gauge(AtomicU64);
 

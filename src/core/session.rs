@@ -3,7 +3,7 @@
 //! In: requested timeouts, touches, moves between servers, the clock. Out: ids, negotiated timeouts, expired sessions.
 //!
 //! Invariants:
-//! * a session never expires before its timeout has passed since the last touch, and at most one tick after that;
+//! * a session never expires before its timeout has passed since the last touch, and is due at most one tick after that;
 //! * time during which this process was paused, and so could not receive a touch, does not count;
 //! * an id is never assigned twice, and never if the replicated table contains it;
 //! * a session that is closing is never revived.
@@ -27,6 +27,8 @@ const CLOCK_BACK_SPREAD: u64 = 0xff_ffff_0000;
 /// Maximum time between two steps that counts for expiry. The event loop ticks every 25 ms, so a longer gap means that the
 /// process was paused or starved.
 const STEP_MAX: Millis = Millis(250);
+/// Maximum number of local sessions that expire at one tick.
+const LOCAL_EXPIRY_PORTION: usize = 1024;
 /// As the owner of a znode this id marks a container, so no session may have it.
 const CONTAINER_OWNER: i64 = i64::MIN;
 /// ZooKeeper XORs this into a session id to get the seed of its password.
@@ -248,12 +250,12 @@ impl SessionTracker {
         true
     }
 
-    /// Extends a session that a client resumes on the server `owner`, and makes that server its owner. Returns `false` if
-    /// the session is unknown or closing.
-    pub fn reopen(&mut self, at: Millis, session: SessionId, timeout: Millis, owner: ServerId) -> bool {
-        let is_alive = self.touch(at, session, timeout);
-        if let Some(tracked) = self.sessions.get_mut(&session).filter(|_| is_alive) {
-            tracked.owner = Some(owner);
+    /// Restarts the timeout of a session that a client resumes on the server `owner`, and makes that server its owner. As
+    /// in ZooKeeper, a shorter timeout than before applies at once. Returns `false` if the session is unknown or closing.
+    pub fn reopen(&mut self, now: Millis, session: SessionId, timeout: Millis, owner: ServerId) -> bool {
+        let is_alive = self.is_alive(session);
+        if is_alive {
+            self.open(now, session, timeout, owner);
         }
         is_alive
     }
@@ -289,23 +291,18 @@ impl SessionTracker {
         }
     }
 
-    /// Returns the expired sessions in the order of their expiry, and marks them as closing. None expires within
+    /// Returns the session that has been expired longest at `now`, and marks it as closing. None expires within
     /// `STEP_MAX` after a pause, while the touches that arrived during it are being read.
-    pub fn expire(&mut self, now: Millis) -> Vec<SessionId> {
+    pub fn pop_expired(&mut self, now: Millis) -> Option<SessionId> {
         self.resumed.take_if(|resumed| now.since(*resumed) >= STEP_MAX);
         if self.resumed.is_some() {
-            return Vec::new();
+            return None;
         }
 
-        let later = self.due.split_off(&Millis(self.clock.time_at(now).0.saturating_add(1)));
-        let due = std::mem::replace(&mut self.due, later);
-        let expired: Vec<SessionId> = due.into_values().flatten().collect();
-
-        for session in &expired {
-            let tracked = self.sessions.get_mut(session).expect("every session with an expiry is tracked");
-            tracked.phase = SessionPhase::Closing;
-        }
-        expired
+        let (_, sessions) = self.due.first_key_value().filter(|(at, _)| **at <= self.clock.time_at(now))?;
+        let session = *sessions.first().expect("an expiry without sessions is removed");
+        self.close(session);
+        Some(session)
     }
 
     /// Returns whether the session is known and not closing.
@@ -409,9 +406,10 @@ impl LocalSessions {
         self.timeouts.remove(&session)
     }
 
-    /// Removes and returns the expired sessions.
+    /// Removes and returns a portion of the expired sessions.
     pub fn expire(&mut self, now: Millis) -> Vec<SessionId> {
-        let expired = self.tracker.expire(now);
+        let expired: Vec<SessionId> =
+            std::iter::from_fn(|| self.tracker.pop_expired(now)).take(LOCAL_EXPIRY_PORTION).collect();
         for session in &expired {
             self.remove(*session);
         }
@@ -513,6 +511,12 @@ mod tests {
         assert_ne!(again.next_id(), id);
     }
 
+    impl SessionTracker {
+        fn expire(&mut self, now: Millis) -> Vec<SessionId> {
+            std::iter::from_fn(|| self.pop_expired(now)).collect()
+        }
+    }
+
     #[test]
     fn zero_and_the_container_marker_are_never_session_ids() {
         let at_its_zero = |server: i64| {
@@ -592,6 +596,15 @@ mod tests {
     fn session_due_exactly_at_a_tick_gets_the_whole_next_one() {
         let mut tracker = tracker();
         assert_eq!(tracker.expire(Millis(4_000)), []);
+        assert_eq!(tracker.expire(Millis(6_000)), [SESSION]);
+    }
+
+    #[test]
+    fn session_resumed_with_a_shorter_timeout_expires_by_it() {
+        let mut tracker = tracker();
+        assert!(tracker.touch(Millis(0), SESSION, Millis(40_000)));
+        assert!(tracker.reopen(Millis(1_000), SESSION, Millis(4_000), ServerId(1)));
+        assert_eq!(tracker.expire(Millis(5_999)), []);
         assert_eq!(tracker.expire(Millis(6_000)), [SESSION]);
     }
 

@@ -10,34 +10,34 @@
 //!
 //! Locking: a connection's task registers a watch while it holds the tree's read lock; the event loop fires watches
 //! while it holds the write lock. So a read and its watch are atomic, and events are queued before any client can read
-//! the change.
+//! the change. A shard is locked before a connection's state.
 //!
 //! See also: what a txn changes (`tree`), writing events to a socket (`replica::conn`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 pub mod list;
 pub mod meters;
-mod path_watchers;
+mod shard;
 
 use bytes::{Bytes, BytesMut};
-use rustc_hash::{FxBuildHasher, FxHashMap};
+use rustc_hash::FxHashSet;
 
 use self::meters::Meters;
-use self::path_watchers::{PathWatchers, TriggeredWatchers, WatchModes};
+use self::shard::{Entry, HashedPath, Shard};
 use crate::proto::request::WatcherKind;
 use crate::proto::response::encode_notification;
 use crate::proto::{Acl, EventKind, Id, WatchedEvent, perms};
 use crate::tree::{AclCheck, NodeChange, acl};
 use quorate_base::path::parent_of;
-use quorate_base::wire::Writer;
 use quorate_base::{ConnId, Zxid};
 
 /// Number of locks that the paths are distributed over, to reduce contention between connections.
 const SHARDS: usize = 64;
+/// Number of watches of a closed connection that are removed at once: less than a millisecond of work.
+const REMOVAL_PORTION: usize = 2048;
 /// Maximum size of the events queued for one connection, in bytes. A slower client is disconnected.
 const MAILBOX_BYTES_MAX: usize = 16 << 20;
 /// Watched paths above this size, in bytes, count as long. It is the limit of Linux for paths of files, and no client
@@ -47,24 +47,29 @@ const LONG_PATH_BYTES: usize = 4 << 10;
 /// thousands of them would fill the memory. Other watches have no limit, as in ZooKeeper.
 const LONG_PATHS_BYTES_MAX: usize = 4 << 20;
 
-/// The table of a watch.
+/// The events that a watch gets, and its lifetime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WatchTable {
-    /// Creation, deletion and data of the path itself.
+pub enum WatchKind {
+    /// The next creation, deletion or change of the path itself.
     Data,
-    /// The list of the path's children.
+    /// The next change of the list of the path's children.
     Child,
+    /// As `Data`, until the watch is removed.
+    PersistentData,
+    /// As `Child`, until the watch is removed.
+    PersistentChild,
+    /// As `PersistentData`, for all descendants of the path, too.
+    Recursive,
 }
 
-/// The lifetime of a watch, and the paths that it covers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WatcherMode {
-    /// One-shot: removed when it fires.
-    Standard,
-    /// Until it is removed, for this path only.
-    Persistent,
-    /// Until it is removed, for this path and all of its descendants.
-    Recursive,
+impl WatchKind {
+    /// Returns whether ZooKeeper counts and lists such a watch among the data watches.
+    fn is_data(self) -> bool {
+        match self {
+            WatchKind::Data | WatchKind::PersistentData | WatchKind::Recursive => true,
+            WatchKind::Child | WatchKind::PersistentChild => false,
+        }
+    }
 }
 
 /// Every watch of one server.
@@ -72,18 +77,43 @@ pub enum WatcherMode {
 pub struct Watches {
     watchers: Mutex<BTreeMap<ConnId, Arc<Watcher>>>,
     shards: Vec<Mutex<Shard>>,
-    /// Number of watched paths in each shard, so that a change does not lock empty shards. The tree's lock, held while
+    /// Number of entries in each shard, so that a change does not lock empty shards. The tree's lock, held while
     /// registering and firing, makes updates visible.
-    path_counts: Vec<AtomicUsize>,
-    /// Number of watched paths in all shards. While it is 0, changes skip this module.
-    path_count: AtomicUsize,
+    entry_counts: Vec<AtomicUsize>,
+    /// Number of entries in all shards. While it is 0, changes skip this module.
+    entry_count: AtomicUsize,
     /// Number of recursive watches. While it is 0, changes skip the lookup of ancestors.
     recursive_count: AtomicUsize,
     meters: Meters,
     acl_check: AclCheck,
 }
 
-type Shard = FxHashMap<Arc<str>, PathWatchers>;
+/// The shard of an entry and its number there, in four bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct EntryId(u32);
+
+impl EntryId {
+    fn new(shard: usize, number: u32) -> EntryId {
+        let id = u32::try_from(number as usize * SHARDS + shard);
+        EntryId(id.expect("memory is too small for four billion paths"))
+    }
+
+    fn shard(self) -> usize {
+        self.0 as usize % SHARDS
+    }
+
+    fn number(self) -> u32 {
+        self.0 / SHARDS as u32
+    }
+}
+
+/// The watches of a closed connection that are still in the table, where they get no events.
+#[derive(Debug)]
+#[must_use = "the watches stay until they are removed"]
+pub struct ClosedWatches {
+    watcher: Arc<Watcher>,
+    entries: std::collections::hash_set::IntoIter<EntryId>,
+}
 
 /// The watches and queued events of one connection.
 #[derive(Debug)]
@@ -98,7 +128,9 @@ pub struct Watcher {
 #[derive(Debug, Default)]
 struct WatcherState {
     identities: Arc<Vec<Id>>,
-    registered: FxHashMap<Arc<str>, WatchModes>,
+    registered: FxHashSet<EntryId>,
+    /// Number of data watches among them.
+    data_count: usize,
     /// Size of the long paths among them, in bytes.
     long_paths_bytes: usize,
     mailbox: VecDeque<(Zxid, Bytes)>,
@@ -123,8 +155,8 @@ impl Watches {
         Watches {
             watchers: Mutex::default(),
             shards,
-            path_counts: (0..SHARDS).map(|_| AtomicUsize::new(0)).collect(),
-            path_count: AtomicUsize::new(0),
+            entry_counts: (0..SHARDS).map(|_| AtomicUsize::new(0)).collect(),
+            entry_count: AtomicUsize::new(0),
             recursive_count: AtomicUsize::new(0),
             meters: Meters::default(),
             acl_check,
@@ -145,163 +177,193 @@ impl Watches {
     }
 
     /// Registers a watch. Repeated registrations and closed connections are ignored.
-    pub fn register(&self, watcher: &Arc<Watcher>, table: WatchTable, path: &str, mode: WatcherMode) {
-        let Some(path) = watcher.add_registration(table, path, mode) else { return };
-        if mode == WatcherMode::Recursive {
-            self.recursive_count.fetch_add(1, Ordering::Relaxed);
-        }
-        let index = shard_of(&path);
-        self.change(index, |shard| shard.entry(path).or_default().table_mut(table).insert(watcher, mode));
-    }
-
-    /// Returns whether this connection has a watch of the kind on exactly this path.
-    pub fn has(&self, watcher: &Watcher, path: &str, kind: WatcherKind) -> bool {
-        let modes = watcher.lock().registered.get(path).copied().unwrap_or_default();
-        tables_and_modes(kind, WatchOp::Check).iter().any(|(table, mode)| modes.table(*table).has(*mode))
-    }
-
-    /// Removes this connection's watches of the kind on exactly this path. Returns `false` if it had none.
-    pub fn remove(&self, watcher: &Watcher, path: &str, kind: WatcherKind) -> bool {
-        let mut removed = false;
-        for (table, mode) in tables_and_modes(kind, WatchOp::Remove) {
-            if watcher.forget(*table, path, *mode) {
-                removed = true;
-                self.unlist(watcher.conn, *table, path, *mode);
+    pub fn register(&self, watcher: &Arc<Watcher>, path: &str, kind: WatchKind) {
+        let key = HashedPath::new(path);
+        let index = shard_of(key);
+        self.change(index, |shard| {
+            if shard.find(key, kind).is_some_and(|(_, entry)| entry.watchers.contains(watcher)) {
+                return;
             }
-        }
-        removed
-    }
 
-    /// Removes a connection with all of its watches and events.
-    pub fn close(&self, watcher: &Watcher) {
-        lock(&self.watchers).remove(&watcher.conn);
-
-        // The connection's lock is released before the shards are locked.
-        let registered = {
             let mut state = watcher.lock();
-            state.phase = QueueState::Closed;
-            state.mailbox.clear();
-            state.mailbox_bytes = 0;
-            std::mem::take(&mut state.registered)
-        };
-
-        for (path, modes) in registered {
-            for table in [WatchTable::Data, WatchTable::Child] {
-                for mode in [WatcherMode::Standard, WatcherMode::Persistent, WatcherMode::Recursive] {
-                    if modes.table(table).has(mode) {
-                        self.unlist(watcher.conn, table, &path, mode);
-                    }
-                }
+            if state.long_paths_bytes + long_bytes(path) > LONG_PATHS_BYTES_MAX {
+                watcher.overflow(&mut state);
             }
-        }
-    }
-
-    /// Queues the events of a change, in ZooKeeper's order, and adds the connections that get one to `notified`.
-    pub fn fire(&self, zxid: Zxid, change: NodeChange<'_>, notified: &mut BTreeSet<ConnId>) {
-        if self.path_count.load(Ordering::Relaxed) == 0 {
-            return;
-        }
-
-        let no_watchers = TriggeredWatchers::new();
-        let mut post = |table, kind, path: &str, acl: &[Acl], excluded: &TriggeredWatchers| {
-            let fired = self.collect(table, path);
-            if !fired.is_empty() {
-                self.meters.of(kind).observe(fired.len() as u64);
+            if state.phase != QueueState::Open {
+                return;
             }
-            let mut frame = None; // encoded once for all connections, if any of them gets the event
-            for (conn, watcher) in fired.iter().filter(|(conn, _)| !excluded.contains_key(conn)) {
-                let frame = frame.get_or_insert_with(|| encode(kind, path, zxid));
-                if watcher.may_read(self.acl_check, acl) && watcher.deliver(zxid, frame) {
-                    self.meters.bytes.add(frame.len() as u64);
-                    notified.insert(*conn);
-                }
-            }
-            fired
-        };
 
-        match change {
-            NodeChange::Created { path, acl, .. } => {
-                post(WatchTable::Data, EventKind::Created, path, acl, &no_watchers);
-            }
-            NodeChange::Deleted { path, acl, .. } => {
-                // A connection with a data watch and a child watch on the deleted path gets only one event.
-                let fired = post(WatchTable::Data, EventKind::Deleted, path, acl, &no_watchers);
-                post(WatchTable::Child, EventKind::Deleted, path, acl, &fired);
-            }
-            NodeChange::DataChanged { path, acl } => {
-                post(WatchTable::Data, EventKind::DataChanged, path, acl, &no_watchers);
-            }
-        }
-
-        // The event for the parent comes after that for the node itself.
-        if let NodeChange::Created { path, parent_acl, .. } | NodeChange::Deleted { path, parent_acl, .. } =
-            change
-        {
-            post(WatchTable::Child, EventKind::ChildrenChanged, parent_of(path), parent_acl, &no_watchers);
-        }
-    }
-
-    /// Returns the number of watches in the data table: one for each pair of connection and path.
-    pub fn data_count(&self) -> usize {
-        let count =
-            |shard: &Mutex<Shard>| lock(shard).values().map(|watchers| watchers.data.count()).sum::<usize>();
-        self.shards.iter().map(count).sum()
-    }
-
-    /// Collects the connections that watch a path, and removes its standard watches. The caller holds the tree's write lock,
-    /// so no connection can register a watch between the two removals.
-    fn collect(&self, table: WatchTable, path: &str) -> TriggeredWatchers {
-        let mut fired = TriggeredWatchers::new();
-        let index = shard_of(path);
-        if self.path_counts[index].load(Ordering::Relaxed) > 0 {
-            self.change(index, |shard| {
-                let Some(on_path) = shard.get_mut(path) else { return };
-                on_path.table_mut(table).take_triggered(&mut fired);
-                if on_path.is_empty() {
-                    shard.remove(path);
-                }
-            });
-        }
-
-        // Standard watches are one-shot, so they also leave each connection's own list.
-        for watcher in fired.values() {
-            watcher.forget(table, path, WatcherMode::Standard);
-        }
-
-        // As in ZooKeeper, recursive watches get no event for a changed list of children: they get that of the child itself.
-        if table == WatchTable::Data && self.recursive_count.load(Ordering::Relaxed) > 0 {
-            for ancestor in ancestors(path) {
-                if let Some(on_path) = lock(&self.shards[shard_of(ancestor)]).get(ancestor) {
-                    on_path.data.list_recursive(&mut fired);
-                }
-            }
-        }
-
-        fired
-    }
-
-    /// Removes a watch from the table of its path.
-    fn unlist(&self, conn: ConnId, table: WatchTable, path: &str, mode: WatcherMode) {
-        self.change(shard_of(path), |shard| {
-            let Some(on_path) = shard.get_mut(path) else { return };
-            on_path.table_mut(table).remove(conn, mode);
-            if on_path.is_empty() {
-                shard.remove(path);
-            }
-            if mode == WatcherMode::Recursive {
-                self.recursive_count.fetch_sub(1, Ordering::Relaxed);
+            state.registered.insert(EntryId::new(index, shard.insert(key, kind, watcher)));
+            state.long_paths_bytes += long_bytes(path);
+            state.data_count += usize::from(kind.is_data());
+            if kind == WatchKind::Recursive {
+                self.recursive_count.fetch_add(1, Ordering::Relaxed);
             }
         });
     }
 
-    /// Changes a shard, and then updates the numbers of watched paths.
+    /// Returns whether this connection has a watch of the kind on exactly this path.
+    pub fn has(&self, watcher: &Watcher, path: &str, kind: WatcherKind) -> bool {
+        let key = HashedPath::new(path);
+        let shard = lock(&self.shards[shard_of(key)]);
+        let mut entries = kinds_of(kind).iter().filter_map(|kind| shard.find(key, *kind));
+        entries.any(|(_, entry)| entry.watchers.contains(watcher))
+    }
+
+    /// Removes this connection's watches of the kind on exactly this path. Returns `false` if it had none.
+    pub fn remove(&self, watcher: &Watcher, path: &str, kind: WatcherKind) -> bool {
+        let key = HashedPath::new(path);
+        let (index, mut removed) = (shard_of(key), false);
+        for kind in kinds_of(kind) {
+            self.change(index, |shard| {
+                let Some((number, _)) = shard.find(key, *kind) else { return };
+                if watcher.forget(EntryId::new(index, number), path, *kind) {
+                    self.unlist(shard, number, watcher);
+                    removed = true;
+                }
+            });
+        }
+        removed
+    }
+
+    /// Removes a connection and its events. Its watches are left for [`Watches::remove_portion`].
+    pub fn close(&self, watcher: &Arc<Watcher>) -> ClosedWatches {
+        lock(&self.watchers).remove(&watcher.conn);
+        let closed = WatcherState { phase: QueueState::Closed, ..WatcherState::default() };
+        let state = std::mem::replace(&mut *watcher.lock(), closed);
+        ClosedWatches { watcher: Arc::clone(watcher), entries: state.registered.into_iter() }
+    }
+
+    /// Removes some watches of a closed connection. Returns whether more are left.
+    pub fn remove_portion(&self, closed: &mut ClosedWatches) -> bool {
+        // An entry may have fired since, and its number may be that of another path. The connection is not in that one.
+        for id in closed.entries.by_ref().take(REMOVAL_PORTION) {
+            self.change(id.shard(), |shard| self.unlist(shard, id.number(), &closed.watcher));
+        }
+        closed.entries.len() > 0
+    }
+
+    /// Queues the events of a change, in ZooKeeper's order, and adds the connections that get one to `notified`.
+    pub fn fire(&self, zxid: Zxid, change: NodeChange<'_>, notified: &mut BTreeSet<ConnId>) {
+        if self.entry_count.load(Ordering::Relaxed) == 0 {
+            return;
+        }
+
+        let mut post = |fired: &[Arc<Watcher>], kind, path: &str, acl: &[Acl], excluded: &[Arc<Watcher>]| {
+            if fired.is_empty() {
+                return;
+            }
+            self.meters.of(kind).observe(fired.len() as u64);
+            let frame = encode(kind, path, zxid); // once for all connections
+            for watcher in fired {
+                let is_excluded = excluded.binary_search_by_key(&watcher.conn, |other| other.conn).is_ok();
+                if !is_excluded && watcher.may_read(self.acl_check, acl) && watcher.deliver(zxid, &frame) {
+                    self.meters.bytes.add(frame.len() as u64);
+                    notified.insert(watcher.conn);
+                }
+            }
+        };
+
+        let (kind, path, acl) = match change {
+            NodeChange::Created { path, acl, .. } => (EventKind::Created, path, acl),
+            NodeChange::Deleted { path, acl, .. } => (EventKind::Deleted, path, acl),
+            NodeChange::DataChanged { path, acl } => (EventKind::DataChanged, path, acl),
+        };
+        let of_data = self.trigger_data(path);
+        post(&of_data, kind, path, acl, &[]);
+
+        // A connection with a data watch and a child watch on a deleted path gets only one event.
+        if kind == EventKind::Deleted {
+            post(&self.trigger_children(path), kind, path, acl, &of_data);
+        }
+
+        // The event for the parent comes after that for the node itself.
+        if let NodeChange::Created { parent_acl, .. } | NodeChange::Deleted { parent_acl, .. } = change {
+            let parent = parent_of(path);
+            post(&self.trigger_children(parent), EventKind::ChildrenChanged, parent, parent_acl, &[]);
+        }
+    }
+
+    /// Returns the number of data watches: one for each pair of connection and path.
+    pub fn data_count(&self) -> usize {
+        self.shards.iter().map(|shard| lock(shard).data_watches).sum()
+    }
+
+    /// Returns the connections to notify of a change of a node, ordered by id, and removes their one-shot watches.
+    fn trigger_data(&self, path: &str) -> Vec<Arc<Watcher>> {
+        let mut fired = Vec::new();
+        self.collect(path, Some(WatchKind::Data), WatchKind::PersistentData, &mut fired);
+        if self.recursive_count.load(Ordering::Relaxed) > 0 {
+            ancestors(path).for_each(|path| self.collect(path, None, WatchKind::Recursive, &mut fired));
+        }
+        distinct(fired)
+    }
+
+    /// Returns the same for a change of a list of children. As in ZooKeeper, recursive watches get no event for it: they get
+    /// that of the child itself.
+    fn trigger_children(&self, path: &str) -> Vec<Arc<Watcher>> {
+        let mut fired = Vec::new();
+        self.collect(path, Some(WatchKind::Child), WatchKind::PersistentChild, &mut fired);
+        distinct(fired)
+    }
+
+    /// Adds the watchers of two kinds on a path to `fired`, and removes the watches of the kind `one_shot`.
+    fn collect(
+        &self,
+        path: &str,
+        one_shot: Option<WatchKind>,
+        lasting: WatchKind,
+        fired: &mut Vec<Arc<Watcher>>,
+    ) {
+        let key = HashedPath::new(path);
+        let index = shard_of(key);
+        if self.entry_counts[index].load(Ordering::Relaxed) == 0 {
+            return;
+        }
+
+        self.change(index, |shard| {
+            if let Some((_, entry)) = shard.find(key, lasting) {
+                fired.extend(entry.watchers.iter().cloned());
+            }
+            if let Some(kind) = one_shot
+                && let Some((number, _)) = shard.find(key, kind)
+            {
+                for watcher in shard.take(number).iter() {
+                    watcher.forget(EntryId::new(index, number), path, kind);
+                    fired.push(Arc::clone(watcher));
+                }
+            }
+        });
+    }
+
+    /// Removes a connection from an entry, if it is there.
+    fn unlist(&self, shard: &mut Shard, number: u32, watcher: &Watcher) {
+        let is_recursive =
+            |entry: &Entry| entry.kind == WatchKind::Recursive && entry.watchers.contains(watcher);
+        if shard.entry(number).is_some_and(is_recursive) {
+            self.recursive_count.fetch_sub(1, Ordering::Relaxed);
+        }
+        shard.remove(number, watcher);
+    }
+
+    /// Changes a shard, and then updates the numbers of entries.
     fn change(&self, index: usize, change: impl FnOnce(&mut Shard)) {
         let mut shard = lock(&self.shards[index]);
+        let previous = shard.count();
         change(&mut shard);
-        // The difference may be negative. Both operations wrap, so the sum is correct.
-        let previous = self.path_counts[index].swap(shard.len(), Ordering::Relaxed);
-        self.path_count.fetch_add(shard.len().wrapping_sub(previous), Ordering::Relaxed);
+        if shard.count() != previous {
+            self.entry_counts[index].store(shard.count(), Ordering::Relaxed);
+            // The difference may be negative. Both operations wrap, so the sum is correct.
+            self.entry_count.fetch_add(shard.count().wrapping_sub(previous), Ordering::Relaxed);
+        }
     }
+}
+
+/// Orders connections by id, and removes repetitions.
+fn distinct(mut watchers: Vec<Arc<Watcher>>) -> Vec<Arc<Watcher>> {
+    watchers.sort_unstable_by_key(|watcher| watcher.conn);
+    watchers.dedup_by_key(|watcher| watcher.conn);
+    watchers
 }
 
 /// Returns the size of a long path, or 0 for others.
@@ -309,9 +371,9 @@ fn long_bytes(path: &str) -> usize {
     if path.len() > LONG_PATH_BYTES { path.len() } else { 0 }
 }
 
-fn shard_of(path: &str) -> usize {
+fn shard_of(key: HashedPath<'_>) -> usize {
     // Uses the high bits, since the low ones select the bucket in the shard's hash table.
-    (FxBuildHasher.hash_one(path) >> 32) as usize % SHARDS
+    (key.hash >> 32) as usize % SHARDS
 }
 
 impl Watcher {
@@ -343,48 +405,24 @@ impl Watcher {
         if state.phase == QueueState::Overflowed { Err(Overflow) } else { Ok(count) }
     }
 
-    /// Records a registration for the connection, and returns its path for the shard. Returns `None` if the registration
-    /// already exists, or exceeds the limit.
-    fn add_registration(&self, table: WatchTable, path: &str, mode: WatcherMode) -> Option<Arc<str>> {
-        let mut state = self.lock();
-        if state.phase != QueueState::Open {
-            return None;
-        }
-
-        let key = match state.registered.get_key_value(path) {
-            Some((key, places)) if places.table(table).has(mode) => {
-                debug_assert_eq!(&**key, path);
-                return None;
-            }
-            Some((key, _)) => Arc::clone(key),
-            None => {
-                let bytes = state.long_paths_bytes + long_bytes(path);
-                if bytes > LONG_PATHS_BYTES_MAX {
-                    state.phase = QueueState::Overflowed;
-
-                    // Without this `drain` would return early, and not report the overflow.
-                    self.waiting.fetch_add(1, Ordering::Release);
-                    return None;
-                }
-                state.long_paths_bytes = bytes;
-                Arc::from(path)
-            }
-        };
-
-        state.registered.entry(Arc::clone(&key)).or_default().table_mut(table).add(mode);
-        Some(key)
-    }
-
     /// Removes a registration from the connection. Returns `false` if there was none.
-    fn forget(&self, table: WatchTable, path: &str, mode: WatcherMode) -> bool {
+    fn forget(&self, id: EntryId, path: &str, kind: WatchKind) -> bool {
         let mut state = self.lock();
-        let Some(modes) = state.registered.get_mut(path) else { return false };
-        let was_registered = modes.table_mut(table).remove(mode);
-        if *modes == WatchModes::default() {
-            state.registered.remove(path);
+        let was_registered = state.registered.remove(&id);
+        if was_registered {
             state.long_paths_bytes -= long_bytes(path);
+            state.data_count -= usize::from(kind.is_data());
         }
         was_registered
+    }
+
+    /// Records that a limit was exceeded.
+    fn overflow(&self, state: &mut WatcherState) {
+        if state.phase == QueueState::Open {
+            state.phase = QueueState::Overflowed;
+            // Without this `drain` would return early, and not report the overflow.
+            self.waiting.fetch_add(1, Ordering::Release);
+        }
     }
 
     fn may_read(&self, check: AclCheck, acl: &[Acl]) -> bool {
@@ -400,8 +438,7 @@ impl Watcher {
         }
 
         if state.mailbox_bytes + frame.len() > MAILBOX_BYTES_MAX {
-            state.phase = QueueState::Overflowed;
-            self.waiting.fetch_add(1, Ordering::Release);
+            self.overflow(&mut state);
             return true;
         }
 
@@ -424,38 +461,26 @@ impl Watcher {
 )]
 pub struct Overflow;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum WatchOp {
-    Check,
-    Remove,
-}
-
-/// Returns the tables and modes that `checkWatches` and `removeWatches` mean by a kind of watch, as in Apache
-/// ZooKeeper.
-fn tables_and_modes(kind: WatcherKind, op: WatchOp) -> &'static [(WatchTable, WatcherMode)] {
-    const PERSISTENT: [(WatchTable, WatcherMode); 2] =
-        [(WatchTable::Data, WatcherMode::Persistent), (WatchTable::Child, WatcherMode::Persistent)];
+/// Returns the watches that `checkWatches` and `removeWatches` mean by a kind, as in Apache ZooKeeper.
+fn kinds_of(kind: WatcherKind) -> &'static [WatchKind] {
     match kind {
-        WatcherKind::Children => &[(WatchTable::Child, WatcherMode::Standard)],
-        WatcherKind::Data => &[(WatchTable::Data, WatcherMode::Standard)],
+        WatcherKind::Children => &[WatchKind::Child],
+        WatcherKind::Data => &[WatchKind::Data],
         WatcherKind::Any => &[
-            (WatchTable::Data, WatcherMode::Standard),
-            (WatchTable::Data, WatcherMode::Persistent),
-            (WatchTable::Data, WatcherMode::Recursive),
-            (WatchTable::Child, WatcherMode::Standard),
-            (WatchTable::Child, WatcherMode::Persistent),
+            WatchKind::Data,
+            WatchKind::Child,
+            WatchKind::PersistentData,
+            WatchKind::PersistentChild,
+            WatchKind::Recursive,
         ],
-        WatcherKind::Persistent if op == WatchOp::Check => &PERSISTENT[..1],
-        WatcherKind::Persistent => &PERSISTENT,
-        WatcherKind::PersistentRecursive => &[(WatchTable::Data, WatcherMode::Recursive)],
+        WatcherKind::Persistent => &[WatchKind::PersistentData, WatchKind::PersistentChild],
+        WatcherKind::PersistentRecursive => &[WatchKind::Recursive],
     }
 }
 
 /// Returns the complete frame of a notification.
 fn encode(kind: EventKind, path: &str, zxid: Zxid) -> Bytes {
-    let mut writer = Writer::new();
-    encode_notification(&WatchedEvent { kind, path: path.to_owned(), zxid }, &mut writer);
-    writer.finish()
+    encode_notification(&WatchedEvent { kind, path: path.to_owned(), zxid })
 }
 
 /// Returns the path itself, then its ancestors up to `/`.

@@ -134,7 +134,7 @@ impl EffectExecutor {
         stats.looking.add(u64::from(peers.is_some())); // a member starts in this state, and a standalone server has none
 
         EffectExecutor {
-            writes: WriteScheduler::new(writer),
+            writes: WriteScheduler::new(writer, clients.context.workers.clone()),
             clients,
             ports,
             health,

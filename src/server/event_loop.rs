@@ -21,6 +21,7 @@ use tracing::{info, warn};
 
 use super::effect_executor::EffectExecutor;
 use super::identity::DiskIdentity;
+use super::inbox::Inbox;
 use super::stage_timer::StageTimer;
 use super::{clock, status_report};
 use crate::net::stats::ServerStats;
@@ -34,9 +35,6 @@ use quorate_zab::effects::ServerState;
 const TICK: Duration = Duration::from_millis(25);
 /// Delay from which a tick counts as late. The event loop drains its inbox before a late tick.
 const LATE_TICK: Duration = Duration::from_millis(250);
-/// Maximum number of events in one iteration. Each may bring many requests, so small batches let the disk work while the
-/// next requests are prepared.
-const EVENT_BATCH_MAX: usize = 32;
 /// Timeout for pending requests and the leadership transfer after the stop signal.
 const STOP_WAIT: Millis = Millis(1200);
 
@@ -46,7 +44,7 @@ pub struct EventLoop {
     pub replica: Replica,
     pub executor: EffectExecutor,
     /// Events of connections, links and background work.
-    pub inbox: mpsc::Receiver<Event>,
+    pub inbox: Inbox,
     /// The last write that is durable.
     pub durable: watch::Receiver<WriteSeq>,
     pub disk_space: watch::Receiver<DiskSpace>,
@@ -66,7 +64,7 @@ pub struct EventLoop {
 /// The parts that remain when the event loop ends.
 pub struct EndedLoop {
     pub executor: EffectExecutor,
-    pub inbox: mpsc::Receiver<Event>,
+    pub inbox: Inbox,
 }
 
 /// The reply to a restore, or to a step of a promotion, that is not durable yet.
@@ -85,7 +83,7 @@ impl EventLoop {
     /// The sources of each iteration are polled in order. Reports of the disk come before new events, because replies and
     /// acknowledgements wait for them. Deferred writes are flushed when no other source is ready.
     pub async fn run(mut self) -> EndedLoop {
-        let mut batch = Vec::with_capacity(EVENT_BATCH_MAX);
+        let mut batch = Vec::new();
         let mut next_tick = Instant::now();
         let mut tick = pin!(sleep_until(next_tick)); // reused: a new timer in each iteration would wake the runtime
         let mut stages = StageTimer::new(Arc::clone(&self.stats));
@@ -139,14 +137,14 @@ impl EventLoop {
                     None
                 }
                 request = self.requests.recv() => request,
-                _ = self.inbox.recv_many(&mut batch, EVENT_BATCH_MAX) => None,
+                () = self.inbox.receive(&mut batch) => None,
                 // No other source is ready, so waiting would bring no further writes.
                 () = ready(()), if self.executor.writes.has_pending() => None,
                 () = tick.as_mut() => None,
             };
 
             let started = std::time::Instant::now();
-            let (waiting, waited) = (self.inbox.len(), self.executor.clients.take_queue_mark());
+            let (waiting, waited) = (self.inbox.count(), self.executor.clients.take_queue_mark());
             stages.on_events(&batch, waiting, waited, self.executor.status.0);
 
             if !batch.is_empty() {
@@ -215,8 +213,7 @@ impl EventLoop {
     /// Handles all queued events after a pause of the event loop, before the tick that expires sessions. Otherwise a session
     /// could expire although its client has sent something during the pause.
     fn drain_inbox(&mut self) {
-        let count = self.inbox.len(); // later events can wait: with them this might never end
-        let events: Vec<Event> = std::iter::from_fn(|| self.inbox.try_recv().ok()).take(count).collect();
+        let events = self.inbox.take_queued();
         self.step_all(events.into_iter());
     }
 
@@ -227,12 +224,13 @@ impl EventLoop {
     /// Passes events to the replica, and performs the effects. One flush serves all events, so that their txns share a sync.
     /// Returns how long the event loop has waited for the disk.
     fn step_all(&mut self, events: impl Iterator<Item = Event>) -> Duration {
-        let now = clock::now();
+        let (now, started) = (clock::now(), Instant::now());
         for event in events {
             for effect in self.replica.step(now, event) {
                 self.executor.perform(effect);
             }
         }
+        self.stats.longest_step.raise(u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX));
         self.executor.flush()
     }
 

@@ -19,6 +19,7 @@ mod event_loop;
 mod exit;
 mod guest;
 mod identity;
+mod inbox;
 mod initial_restore;
 mod limits;
 mod listeners;

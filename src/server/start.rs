@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use tokio::runtime::Handle;
 use tokio::signal::unix::Signal;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
@@ -26,6 +27,7 @@ use super::effect_executor::{EffectExecutor, ExecutorParts};
 use super::event_loop::{EndedLoop, EventLoop};
 use super::exit::{Failure, PortKind, WRITE_FAILED};
 use super::identity::{self, DiskIdentity};
+use super::inbox::Inbox;
 use super::limits::clients_max;
 use super::listeners::{self, BoundPorts, Listeners};
 use super::load::{LoadedConfig, load};
@@ -50,14 +52,14 @@ use crate::net::client::token_bucket::SessionRequest;
 use crate::net::stats::ServerStats;
 use crate::net::status_report::{Admission, LoopHandle, QUESTIONS_MAX};
 use crate::net::tls::ServerTls;
-use crate::net::workers;
+use crate::net::workers::{self, Workers};
 use quorate_base::{DiskSpace, EnsembleConfig, Millis, Recovered, SourceRecord, WriteSeq};
 use quorate_core::replica::event::Event;
 use quorate_core::replica::{Replica, Settings};
 use quorate_core::tree::Tree;
 use quorate_storage::{DiskReport, DiskWriter, Layout, Store};
 
-/// Capacity of the event loop's inbox. When it is full, connections and links wait, which gives backpressure.
+/// Capacity of each queue of the event loop's inbox. When it is full, connections or links wait, which gives backpressure.
 const INBOX_MAX: usize = 4096;
 /// Timeout for the last replies at shutdown, and again for the end of the tasks.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(300);
@@ -82,8 +84,11 @@ pub fn serve(args: &ServerArgs) -> Result<(), Failure> {
     }
 
     // Signals are caught before the data is loaded, so that an early one does not kill the process.
-    let runtime = workers::start()
-        .map_err(|error| Failure::Unexpected(format!("cannot start the async runtime: {error}")))?;
+    let start_pool = |name| {
+        workers::start(name)
+            .map_err(|error| Failure::Unexpected(format!("cannot start the async runtime: {error}")))
+    };
+    let (runtime, overflow) = (start_pool("worker")?, start_pool("client-worker")?);
     let shutdown = CancellationToken::new();
     let stop = signals::listen_for_stop(&runtime, args)?;
     let reload_signal = signals::listen_for_reload(&runtime)?;
@@ -99,6 +104,7 @@ pub fn serve(args: &ServerArgs) -> Result<(), Failure> {
         stop,
         shutdown: shutdown.clone(),
         tasks,
+        overflow: overflow.handle().clone(),
         tls,
         authenticator,
         proxy: None,
@@ -107,6 +113,7 @@ pub fn serve(args: &ServerArgs) -> Result<(), Failure> {
 
     let outcome = runtime.block_on(start.run(args, reload_signal));
     shutdown.cancel();
+    overflow.shutdown_background();
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
 
     if let Err(failure) = &outcome {
@@ -124,6 +131,8 @@ struct Startup {
     /// Cancelled after the last replies are sent, or when the start fails. Ends every task.
     shutdown: CancellationToken,
     tasks: TaskTracker,
+    /// The workers for connections that have no place beside the event loop.
+    overflow: Handle,
     tls: ServerTls,
     /// SASL for clients; `None` if it is not configured.
     authenticator: Option<Authenticator>,
@@ -169,7 +178,7 @@ impl Startup {
         let monitor = super::set_aside_monitor::run(self.layout(), Arc::clone(&event_loop.executor.clients));
         self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor));
 
-        // A task like those of the connections: on a separate thread every batch would cost two more wake-ups.
+        // A task beside the first connections: on a separate thread every batch would cost two more wake-ups.
         let ended = self.tasks.spawn(event_loop.run()).await.expect(TASK_ENDS);
         let EndedLoop { executor, inbox } = ended;
 
@@ -265,6 +274,7 @@ impl Startup {
         let replica = replica(settings.clone(), recovered, identity.as_ref(), empty_disk_vote)?;
 
         let (inbox, events) = mpsc::channel(INBOX_MAX);
+        let (client_inbox, client_events) = mpsc::channel(INBOX_MAX);
         let (requests, pending_requests) = mpsc::channel(QUESTIONS_MAX);
         let snapshots = store.snapshots();
         let slow_sync = Arc::new(AtomicU64::new(config.storage.sync_warning.0));
@@ -272,7 +282,7 @@ impl Startup {
             start_writer(store, Arc::clone(&stats), Arc::clone(health), Arc::clone(&slow_sync))?;
 
         let loop_handle = LoopHandle::new(requests);
-        let clients = self.client_port(&replica, loop_handle, slow_sync, (inbox.clone(), Arc::clone(&stats)));
+        let clients = self.client_port(&replica, loop_handle, slow_sync, (client_inbox, Arc::clone(&stats)));
         self.proxy.iter().for_each(|proxy| proxy.serve(&clients));
 
         let peers = match &config.mode {
@@ -300,7 +310,7 @@ impl Startup {
             id: config.id(),
             replica,
             executor,
-            inbox: events,
+            inbox: Inbox::new(events, client_events),
             durable,
             disk_space,
             requests: pending_requests,
@@ -354,13 +364,14 @@ impl Startup {
             loop_handle,
             clock: clock::mono,
             now: clock::now,
+            workers: Workers::new(self.overflow.clone()),
             tasks: self.tasks.clone(),
             stop: self.shutdown.clone(),
         })
     }
 
     /// Sends the last replies and packets, and then ends connections, tasks and the disk thread, in this order.
-    async fn finish(&self, executor: EffectExecutor, inbox: mpsc::Receiver<Event>) -> Result<(), Failure> {
+    async fn finish(&self, executor: EffectExecutor, inbox: Inbox) -> Result<(), Failure> {
         let EffectExecutor { writes, clients, peers, .. } = executor;
         // Let connections and links write what is queued, for a limited time.
         clients.close_gracefully();

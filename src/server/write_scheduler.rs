@@ -38,7 +38,7 @@ pub struct WriteScheduler {
     gathered: Vec<(WriteSeq, Write)>,
     /// When the first write was added to the batch.
     since: Instant,
-    pub workers: Workers,
+    workers: Workers,
     /// The time from which the event loop may write inline.
     inline_writes_from: Millis,
     /// Moving mean of the duration of inline writes.
@@ -46,13 +46,13 @@ pub struct WriteScheduler {
 }
 
 impl WriteScheduler {
-    /// Creates a scheduler with an empty batch. Must be called within the runtime whose workers it checks.
-    pub fn new(writer: DiskWriter) -> WriteScheduler {
+    /// Creates a scheduler with an empty batch.
+    pub fn new(writer: DiskWriter, workers: Workers) -> WriteScheduler {
         WriteScheduler {
             writer,
             gathered: Vec::new(),
             since: Instant::now(),
-            workers: Workers::current(),
+            workers,
             inline_writes_from: clock::mono(),
             disk_mean: Duration::ZERO,
         }
@@ -138,7 +138,7 @@ mod tests {
     use std::sync::Arc;
 
     use bytes::Bytes;
-    use tokio::runtime::Builder;
+    use tokio::runtime::{Builder, Handle};
 
     use super::*;
     use quorate_base::{ServerId, StateDecoder, Zxid};
@@ -148,7 +148,7 @@ mod tests {
         let (layout, options) = (Layout::in_dir(Path::new("/d"), ServerId(1)), Options::default());
         let store =
             Store::open(Arc::new(SimDisk::new(1)), layout, options, &StateDecoder::unread(&[])).unwrap().0;
-        WriteScheduler::new(DiskWriter::start(store, |_| {}).unwrap())
+        WriteScheduler::new(DiskWriter::start(store, |_| {}).unwrap(), Workers::new(Handle::current()))
     }
 
     fn push(writes: &mut WriteScheduler, count: usize) {

@@ -306,9 +306,9 @@ impl World {
         let Some(served) = running.clients.get_mut(&conn) else { return };
         events.extend(served.conn.take_events());
 
-        let mut bytes = served.conn.take_bytes();
+        let mut bytes = served.conn.take_bytes().finish().to_vec();
         while served.conn.has_ready_reads() {
-            bytes.unsplit(served.conn.take_bytes());
+            bytes.extend(served.conn.take_bytes().finish());
         }
 
         let (client, serial) = served.client;
@@ -321,7 +321,7 @@ impl World {
             let connection = &mut self.connections[client];
             let at = (now + Micros(100 + self.rng.below(400))).max(connection.last_down);
             connection.last_down = at;
-            self.queue.at(at, SimEvent::ToClient(client, serial, now, bytes.freeze()));
+            self.queue.at(at, SimEvent::ToClient(client, serial, now, bytes.into()));
         }
 
         if closing.is_some() {

@@ -12,6 +12,7 @@ pub mod handshake;
 pub mod multi;
 pub mod op;
 pub mod record;
+pub mod reply_bytes;
 pub mod request;
 pub mod response;
 mod wire_enum;

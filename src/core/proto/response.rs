@@ -5,12 +5,19 @@
 //!
 //! See also: the zxid of a reply, and the order of replies (`replica`).
 
+use std::fmt;
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::op::Op;
 use super::record::{Acl, ClientInfo, Stat, WatchedEvent};
+use super::reply_bytes::{ReplyBytes, SHARED_BYTES_MIN};
 use quorate_base::Zxid;
 use quorate_base::wire::{FixedRecord, Writer};
+
+/// Estimated size of a child's name in a reply.
+pub const NAME_BYTES: usize = 20;
 
 /// The body of a successful reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,11 +46,11 @@ pub enum Response {
         stat: Stat,
     },
     /// getChildren: names in no particular order. getEphemerals: full paths.
-    Names(Vec<String>),
+    Names(Names),
     /// getChildren2.
     Children {
         /// Names in no particular order.
-        names: Vec<String>,
+        names: Names,
         stat: Stat,
     },
     /// getAllChildrenNumber.
@@ -57,6 +64,54 @@ pub enum Response {
     Multi(Vec<MultiResult>),
     /// multiRead: one result for each read.
     MultiRead(Vec<MultiResult>),
+}
+
+/// A list of names or paths.
+#[derive(Clone)]
+pub enum Names {
+    /// The count and the strings, as they are sent.
+    Encoded(Bytes),
+    /// Returns the same for a list that takes too long to encode while the tree is locked.
+    Deferred(Arc<dyn Fn() -> Bytes + Send + Sync>),
+}
+
+impl Names {
+    /// Encodes `count` names.
+    pub fn encode<N: AsRef<[u8]>>(count: usize, names: impl IntoIterator<Item = N>) -> Bytes {
+        let mut bytes = Vec::with_capacity(4 + count * NAME_BYTES);
+        let length = |length: usize| i32::try_from(length).expect("names fit in a frame").to_be_bytes();
+        bytes.extend_from_slice(&length(count));
+        for name in names {
+            bytes.extend_from_slice(&length(name.as_ref().len()));
+            bytes.extend_from_slice(name.as_ref());
+        }
+        bytes.into()
+    }
+
+    pub fn of(names: &[impl AsRef<[u8]>]) -> Names {
+        Names::Encoded(Names::encode(names.len(), names))
+    }
+
+    fn to_bytes(&self) -> Bytes {
+        match self {
+            Names::Encoded(bytes) => bytes.clone(),
+            Names::Deferred(encode) => encode(),
+        }
+    }
+}
+
+impl PartialEq for Names {
+    fn eq(&self, other: &Names) -> bool {
+        self.to_bytes() == other.to_bytes()
+    }
+}
+
+impl Eq for Names {}
+
+impl fmt::Debug for Names {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.to_bytes().fmt(f)
+    }
 }
 
 /// The result of one operation of a multi or multiRead: its type and reply, or an error code. In a failed multi that is 0
@@ -84,57 +139,58 @@ impl ReplyHeader {
 
 /// Appends a reply frame. A failed reply has no body, except that of a multiRead, which has the results before the
 /// failure, as in ZooKeeper.
-pub fn encode_reply(header: ReplyHeader, response: &Response, writer: &mut Writer) {
-    in_frame(writer, |writer| {
-        header.encode(writer);
+pub fn encode_reply(header: ReplyHeader, response: &Response, replies: &mut ReplyBytes) {
+    replies.frame(|replies| {
+        header.encode(&mut replies.own);
         if header.err == 0 || matches!(response, Response::MultiRead(_) | Response::Sasl(_)) {
-            response.encode(writer);
+            response.encode(replies);
         }
     });
 }
 
 /// Appends a reply frame whose body is written by `fill`, so that reads are encoded directly from the tree.
-pub fn encode_reply_with(header: ReplyHeader, writer: &mut Writer, fill: impl FnOnce(&mut Writer)) {
-    in_frame(writer, |writer| {
-        header.encode(writer);
-        fill(writer);
+pub fn encode_reply_with(header: ReplyHeader, replies: &mut ReplyBytes, fill: impl FnOnce(&mut Writer)) {
+    replies.frame(|replies| {
+        header.encode(&mut replies.own);
+        fill(&mut replies.own);
     });
 }
 
-pub fn encode_notification(event: &WatchedEvent, writer: &mut Writer) {
-    in_frame(writer, |writer| {
-        ReplyHeader { xid: -1, zxid: event.zxid, err: 0 }.encode(writer);
-        event.encode(writer);
+/// Returns the frame of a watch event.
+pub fn encode_notification(event: &WatchedEvent) -> Bytes {
+    let mut frame = ReplyBytes::default();
+    encode_reply_with(ReplyHeader { xid: -1, zxid: event.zxid, err: 0 }, &mut frame, |writer| {
+        event.encode(writer)
     });
-}
-
-fn in_frame(writer: &mut Writer, fill: impl FnOnce(&mut Writer)) {
-    let start = writer.bytes.len();
-    writer.i32(0); // replaced by the length
-    fill(writer);
-    let size = writer.bytes.len() - start - 4;
-    let len = i32::try_from(size).expect("a tree's node or its children's names fit in a frame");
-    writer.bytes[start..start + 4].copy_from_slice(&len.to_be_bytes());
+    frame.finish()
 }
 
 impl Response {
-    /// Returns the size of the node data in the reply, in bytes; 0 without data.
-    pub fn data_bytes(&self) -> usize {
+    /// Returns whether the reply has data or names that are shared instead of copied. Such a reply is encoded by its
+    /// connection, and not while the tree is locked.
+    pub fn is_large(&self) -> bool {
         match self {
-            Response::Data { data: Some(data), .. } => data.len(),
-            _ => 0,
+            Response::Data { data: Some(bytes), .. }
+            | Response::Names(Names::Encoded(bytes))
+            | Response::Children { names: Names::Encoded(bytes), .. } => bytes.len() >= SHARED_BYTES_MIN,
+            Response::Names(Names::Deferred(_)) | Response::Children { names: Names::Deferred(_), .. } => {
+                true
+            }
+            Response::MultiRead(results) => results.iter().flatten().any(|(_, response)| response.is_large()),
+            _ => false,
         }
     }
 
     /// Returns the bytes after the reply header.
     pub fn to_body(&self) -> Bytes {
-        let mut writer = Writer::new();
-        self.encode(&mut writer);
-        writer.finish()
+        let mut body = ReplyBytes::default();
+        self.encode(&mut body);
+        body.finish()
     }
 
     /// Appends the bytes after the reply header.
-    pub fn encode(&self, writer: &mut Writer) {
+    fn encode(&self, replies: &mut ReplyBytes) {
+        let writer = &mut replies.own;
         match self {
             Response::Empty => {}
             Response::Path(path) => {
@@ -145,18 +201,20 @@ impl Response {
                 stat.encode(writer);
             }
             Response::Stat(stat) => stat.encode(writer),
-            Response::Data { data, stat } => {
-                writer.buffer(data.as_deref());
-                stat.encode(writer);
+            Response::Data { data: None, stat } => stat.encode(writer.buffer(None)),
+            Response::Data { data: Some(data), stat } => {
+                writer.count(data.len());
+                replies.append(data);
+                stat.encode(&mut replies.own);
             }
             Response::Acl { acl, stat } => {
                 Acl::encode_list(acl, writer);
                 stat.encode(writer);
             }
-            Response::Names(names) => encode_names(names, writer),
+            Response::Names(names) => replies.append(&names.to_bytes()),
             Response::Children { names, stat } => {
-                encode_names(names, writer);
-                stat.encode(writer);
+                replies.append(&names.to_bytes());
+                stat.encode(&mut replies.own);
             }
             Response::Count(count) => {
                 writer.i32(*count);
@@ -177,24 +235,17 @@ impl Response {
                 for result in results {
                     match result {
                         Ok((op, response)) => {
-                            writer.i32(op.as_wire()).bool(false).i32(0);
-                            response.encode(writer);
+                            replies.own.i32(op.as_wire()).bool(false).i32(0);
+                            response.encode(replies);
                         }
                         Err(code) => {
-                            writer.i32(Op::Error.as_wire()).bool(false).i32(*code).i32(*code);
+                            replies.own.i32(Op::Error.as_wire()).bool(false).i32(*code).i32(*code);
                         }
                     }
                 }
-                writer.i32(-1).bool(true).i32(-1);
+                replies.own.i32(-1).bool(true).i32(-1);
             }
         }
-    }
-}
-
-fn encode_names(names: &[String], writer: &mut Writer) {
-    writer.count(names.len());
-    for name in names {
-        writer.string(name);
     }
 }
 

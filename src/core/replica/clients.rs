@@ -16,10 +16,10 @@ use super::event::{
 };
 use super::lease::SessionLease;
 use super::read::{LocalRequest, Reply};
+use crate::proto::reply_bytes::ReplyBytes;
 use crate::proto::response::encode_reply;
 use crate::proto::{ConnectRequest, Id, Request};
 use crate::tree::{SharedTree, Tree};
-use quorate_base::wire::Writer;
 use quorate_base::{ConnId, Millis, SessionId, Zxid};
 
 /// Size of most replies to writes: length, header and a stat.
@@ -33,7 +33,7 @@ pub struct Clients {
     by_conn: FxHashMap<ConnId, Client>,
     by_session: BTreeMap<SessionId, ConnId>,
     /// Clients that wait for their admission. They are not in `by_conn` yet.
-    deferred: Vec<DeferredClient>,
+    deferred: BTreeMap<ConnId, DeferredClient>,
     /// Connections with pending syncs, oldest first: the order in which the leader completes them. An entry outlives its
     /// connection, so that a completion is never taken for a later sync.
     syncs: VecDeque<ConnId>,
@@ -171,7 +171,7 @@ impl Clients {
     /// Forgets a closed connection, whether or not its client was admitted.
     pub fn on_disconnected(&mut self, conn: ConnId) {
         self.remove(conn);
-        self.deferred.retain(|client| client.conn != conn);
+        self.deferred.remove(&conn);
     }
 
     /// Closes every connection. Unsent replies and pending syncs are dropped.
@@ -182,7 +182,7 @@ impl Clients {
         // Sorted, since the order of the table must not show in the effects.
         let mut conns: Vec<ConnId> = self.by_conn.drain().map(|(conn, _)| conn).collect();
         conns.sort_unstable();
-        conns.extend(self.deferred.drain(..).map(|client| client.conn));
+        conns.extend(std::mem::take(&mut self.deferred).into_keys());
         effects.extend(
             conns.into_iter().map(|conn| Effect::SendToClient(conn, ConnectionMessage::Close(closing))),
         );
@@ -190,12 +190,12 @@ impl Clients {
 
     /// Defers the admission of a client.
     pub fn defer(&mut self, client: DeferredClient) {
-        self.deferred.push(client);
+        self.deferred.insert(client.conn, client);
     }
 
-    /// Takes all deferred clients, oldest first.
-    pub fn take_deferred(&mut self) -> Vec<DeferredClient> {
-        std::mem::take(&mut self.deferred)
+    /// Takes all deferred clients, in the order in which they connected.
+    pub fn take_deferred(&mut self) -> impl Iterator<Item = DeferredClient> + use<> {
+        std::mem::take(&mut self.deferred).into_values()
     }
 
     /// Returns the number of clients, including those whose session is not granted yet.
@@ -429,14 +429,19 @@ impl RequestState {
 #[derive(Debug)]
 struct ReplyBuffer {
     runs: Vec<ReplyRun>,
-    writer: Writer,
+    frames: ReplyBytes,
     pending_bytes: usize,
     after: AfterReply,
 }
 
 impl Default for ReplyBuffer {
     fn default() -> ReplyBuffer {
-        ReplyBuffer { runs: Vec::new(), writer: Writer::new(), pending_bytes: 0, after: AfterReply::KeepOpen }
+        ReplyBuffer {
+            runs: Vec::new(),
+            frames: ReplyBytes::default(),
+            pending_bytes: 0,
+            after: AfterReply::KeepOpen,
+        }
     }
 }
 
@@ -456,26 +461,28 @@ impl ReplyBuffer {
         let expected = 1 + following.min(REPLIES_EXPECTED_MAX);
         if self.runs.is_empty() {
             self.runs.reserve_exact(expected);
-            self.writer = Writer::with_capacity(expected * REPLY_BYTES + answer.response.data_bytes());
+            self.frames = ReplyBytes::with_capacity(expected * REPLY_BYTES);
         }
 
-        let start = self.writer.bytes.len();
-        encode_reply(answer.header, &answer.response, &mut self.writer);
-        let bytes = self.writer.bytes.len() - start;
+        let start = self.frames.len();
+        let large = answer.response.is_large().then(|| Box::new(answer.clone()));
+        if large.is_none() {
+            encode_reply(answer.header, &answer.response, &mut self.frames);
+        }
+        let bytes = self.frames.len() - start;
 
         match self.runs.last_mut() {
-            Some(run) if run.state == state => {
-                run.count += 1;
-                run.bytes += bytes;
+            Some(run) if run.state == state && run.large.is_none() => {
+                (run.count, run.bytes, run.large) = (run.count + 1, run.bytes + bytes, large);
             }
-            Some(_) | None => self.runs.push(ReplyRun { state, count: 1, bytes }),
+            Some(_) | None => self.runs.push(ReplyRun { state, count: 1, bytes, large }),
         }
         self.after = answer.then;
     }
 
     /// Takes all replies, or `None` if there are none.
     fn take(&mut self) -> Option<Replies> {
-        let ReplyBuffer { runs, writer, pending_bytes, after: then } = std::mem::take(self);
-        (!runs.is_empty()).then(|| Replies { runs, frames: writer.finish(), pending_bytes, then })
+        let ReplyBuffer { runs, frames, pending_bytes, after: then } = std::mem::take(self);
+        (!runs.is_empty()).then(|| Replies { runs, frames: frames.finish(), pending_bytes, then })
     }
 }

@@ -17,6 +17,7 @@ mod lease;
 mod prefetch;
 mod requests;
 pub mod sasl;
+pub mod unsent;
 mod waiting_reads;
 
 use std::collections::VecDeque;
@@ -24,20 +25,22 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use tracing::info;
 
 use self::auth_info::{AuthInfo, TooManyIds};
 use self::sasl::Sasl;
+use self::unsent::UnsentBytes;
 use self::waiting_reads::WaitingRead;
 use super::event::{AfterReply, CloseMode, ConnectionMessage, Event, NegotiatedSession};
 use super::lease::{ServerLease, SessionLease};
 use super::meters::Meters;
+use crate::proto::reply_bytes::ReplyBytes;
+use crate::proto::response::encode_reply;
 use crate::proto::{ConnectRequest, ConnectResponse, Id, Op};
 use crate::tree::{AclCheck, HINTS_MAX, Schemes, SharedTree};
-use crate::watch::{Overflow, Watcher, Watches};
+use crate::watch::{ClosedWatches, Overflow, Watcher, Watches};
 use quorate_base::sasl::Exchange;
-use quorate_base::wire::Writer;
 use quorate_base::{ConnId, LogThrottle, Millis, Zxid};
 
 /// High watermark of unsent replies: no further read is answered above it. It may be exceeded by the size of one reply,
@@ -53,6 +56,7 @@ pub struct ServerContext {
     pub watches: Watches,
     pub settings: ClientSettings,
     pub lease: ServerLease,
+    pub unsent: UnsentBytes,
     /// Whether this server orders writes itself, as a leader or standalone. Others forward them to their leader.
     pub is_leading: AtomicBool,
     /// Whether the event loop reports ephemeral nodes that are deleted with their sessions.
@@ -117,8 +121,8 @@ pub struct ConnectionCore {
     last_traffic: Millis,
     /// Whether `last_traffic` came after that report.
     has_unreported_touch: bool,
-    output: Writer,
-    /// Size of the last write to the socket, up to [`OUTPUT_HIGH_WATERMARK`]: the expected size of the next one.
+    output: ReplyBytes,
+    /// Size of the last write to the socket without its shared parts: the expected size of the next one.
     written_bytes: usize,
     events: Vec<Event>,
 }
@@ -176,7 +180,7 @@ impl ConnectionCore {
             touch_reported_at: now,
             last_traffic: Millis(0),
             has_unreported_touch: false,
-            output: Writer::new(),
+            output: ReplyBytes::default(),
             written_bytes: 0,
             events: Vec::new(),
         }
@@ -262,14 +266,17 @@ impl ConnectionCore {
                 self.pending_bytes -= replies.pending_bytes;
 
                 let mut remaining = &replies.frames[..];
-                self.output.reserve(remaining.len());
+                self.output.own.reserve(remaining.len());
 
                 // The events of a change precede the first reply that includes it.
                 for run in &replies.runs {
                     self.drain(run.state);
                     self.last_operation.zxid = run.state;
                     let (frames, rest) = remaining.split_at(run.bytes);
-                    self.output.raw(frames);
+                    self.output.own.raw(frames);
+                    if let Some(reply) = &run.large {
+                        encode_reply(reply.header, &reply.response, &mut self.output);
+                    }
                     remaining = rest;
                 }
 
@@ -320,13 +327,16 @@ impl ConnectionCore {
         }
     }
 
-    /// Handles a disconnect: removes the watches, and notifies the event loop.
-    pub fn on_disconnect(&mut self, now: Millis) {
+    /// Handles a disconnect: notifies the event loop, and removes a first portion of the watches. Returns the others, for
+    /// [`Watches::remove_portion`].
+    pub fn on_disconnect(&mut self, now: Millis) -> Option<ClosedWatches> {
         // Before the disconnect, after which the event loop does not know this connection's session.
         self.report_touch(now);
-        self.service.watches.close(&self.watcher);
         self.state = ConnectionPhase::Closed(CloseMode::Immediate);
         self.events.push(Event::ClientDisconnected(self.id));
+
+        let mut closed = self.service.watches.close(&self.watcher);
+        self.service.watches.remove_portion(&mut closed).then_some(closed)
     }
 
     /// Returns whether more may be read from the socket: not while the client waits for its session, or has too many
@@ -336,27 +346,37 @@ impl ConnectionCore {
             ConnectionPhase::Handshake | ConnectionPhase::Draining(_) => true,
             ConnectionPhase::Open(_) => {
                 self.in_loop + self.waiting_reads.len() < self.service.settings.pending_max
-                    && self.pending_bytes < self.service.settings.pending_high_watermark
-                    && self.output.bytes.len() < OUTPUT_HIGH_WATERMARK
+                    && self.pending_bytes
+                        < self.service.unsent.limit(self.service.settings.pending_high_watermark)
+                    && self.has_output_room()
             }
             ConnectionPhase::AwaitingSession(_) | ConnectionPhase::Closed(_) => false,
         }
     }
 
+    fn has_output_room(&self) -> bool {
+        self.output.len() < self.service.unsent.limit(OUTPUT_HIGH_WATERMARK)
+    }
+
+    /// Returns the size of the pending requests and of their expected replies.
+    pub fn pending_bytes(&self) -> usize {
+        self.pending_bytes
+    }
+
     /// Takes the bytes for the client. There are more as long as the connection
     /// [`has ready reads`](ConnectionCore::has_ready_reads).
-    pub fn take_bytes(&mut self) -> BytesMut {
+    pub fn take_bytes(&mut self) -> ReplyBytes {
         self.answer_ready_reads();
-        let bytes = std::mem::take(&mut self.output.bytes);
+        let bytes = std::mem::take(&mut self.output);
         if !bytes.is_empty() {
-            self.written_bytes = bytes.len().min(OUTPUT_HIGH_WATERMARK);
+            self.written_bytes = bytes.own.bytes.len();
         }
         bytes
     }
 
     /// Returns whether there are bytes for the client that can be sent together with the next reply of the event loop.
     pub fn may_delay_write(&self) -> bool {
-        !self.output.bytes.is_empty() && self.in_loop > 0 && self.can_read()
+        !self.output.is_empty() && self.in_loop > 0 && self.can_read()
     }
 
     /// Takes the number of reads answered here since the last call, by arrival time.
@@ -412,7 +432,7 @@ impl ConnectionCore {
     }
 
     fn on_connected(&mut self, now: Millis, response: &ConnectResponse) {
-        response.encode(&mut self.output);
+        response.encode(&mut self.output.own);
         if response.is_refusal() {
             self.state = ConnectionPhase::Closed(CloseMode::Graceful);
             return;
@@ -450,7 +470,7 @@ impl ConnectionCore {
     }
 
     fn drain(&mut self, zxid: Zxid) {
-        match self.watcher.drain(zxid, &mut self.output.bytes) {
+        match self.watcher.drain(zxid, &mut self.output.own.bytes) {
             Ok(count) => self.event_count += count,
             Err(error @ Overflow) => {
                 // Without a rate limit: each connection logs this once, after megabytes of requests or events.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::lease::SessionLease;
-use super::read::LocalRequest;
+use super::read::{LocalRequest, Reply};
 use crate::proto::{ConnectRequest, ConnectResponse, Id, Op, Request};
 use crate::tree::{ExceededLimit, NodeIndex, NodeLocation, Schemes, TreeSnapshot};
 use quorate_base::{
@@ -181,7 +181,7 @@ pub enum AfterReply {
 pub struct Replies {
     /// The replies, grouped by their state. Never empty.
     pub runs: Vec<ReplyRun>,
-    /// The frames, including their lengths.
+    /// The frames, including their lengths. Large replies have none.
     pub frames: Bytes,
     /// The sum of their requests' `pending_bytes`.
     pub pending_bytes: usize,
@@ -189,13 +189,15 @@ pub struct Replies {
 }
 
 /// Consecutive replies with the same state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplyRun {
     /// Watch events up to this txn are sent before the replies, later ones after them.
     pub state: Zxid,
     pub count: usize,
     /// The size of their frames.
     pub bytes: usize,
+    /// The last of the replies, if it is large. The connection encodes it, so that the event loop copies nothing.
+    pub large: Option<Box<Reply>>,
 }
 
 impl Replies {
@@ -203,15 +205,18 @@ impl Replies {
         self.runs.iter().map(|run| run.count).sum()
     }
 
-    /// Returns each frame, including its length.
-    pub fn each(&self) -> impl Iterator<Item = &[u8]> {
+    /// Returns each frame, including its length; `None` for a large reply.
+    pub fn each(&self) -> impl Iterator<Item = Option<&[u8]>> {
         let mut remaining = &self.frames[..];
-        std::iter::from_fn(move || {
+        let mut next_frame = move || {
             let len = u32::from_be_bytes(*remaining.first_chunk()?) as usize;
-            let (frame, rest) = remaining.split_at_checked(4 + len)?;
-            remaining = rest;
-            Some(frame)
-        })
+            remaining.split_off(..4 + len)
+        };
+        let is_large = self
+            .runs
+            .iter()
+            .flat_map(|run| (1..=run.count).map(|nth| nth == run.count && run.large.is_some()));
+        is_large.map(move |is_large| if is_large { None } else { next_frame() })
     }
 }
 

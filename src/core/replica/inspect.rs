@@ -80,7 +80,7 @@ impl Replica {
         self.zab.committed()
     }
 
-    /// Returns the current state. The cost grows with the number of watches, which are counted.
+    /// Returns the current state. The cost grows with the number of sessions, whose requests and nodes are counted.
     pub fn inspect(&self) -> ReplicaStatus {
         let outstanding_count = match &self.role {
             ServingRole::Idle | ServingRole::ReadOnly(_) => 0,

@@ -4,7 +4,7 @@
 //!
 //! Invariants:
 //! * every write gets its own zxid and exactly one proposal, even if it fails or cannot be decoded;
-//! * a session ends only by a proposal;
+//! * a session ends only by a proposal, and however many expire at once, a write waits for one portion of them;
 //! * no write of a client is accepted while this server's disk or those of a quorum are nearly full.
 //!
 //! See also: turning writes into txns (`prepare`), the replication of proposals (`zab`).
@@ -36,11 +36,22 @@ use quorate_zab::{ReconfigError, Zab};
 /// Size of a buffer that many txns share, which costs less than a buffer for each.
 const TXNS_BYTES: usize = 64 << 10;
 
+/// Number of sessions and ephemeral nodes at which a portion of expiry ends: about 2 ms of work on each server.
+const EXPIRY_PORTION: usize = 1024;
+/// Maximum number of deferred changes that one call proposes.
+const DEFERRED_PORTION: usize = 1024;
+
 /// The state of a leader or standalone server, besides the tree.
 #[derive(Debug)]
 pub(super) struct Leading {
     /// Expiry and owners of all global sessions.
     pub tracker: SessionTracker,
+    /// The time of the last tick, by which sessions expire. Only then has the event loop handled all earlier touches.
+    last_tick: Millis,
+    /// The last txn of the latest portion of expiry.
+    expiry_portion_end: Zxid,
+    /// Owners of ephemeral nodes that were no sessions when this leader began, and are not closed yet. Ordered by id.
+    orphans: VecDeque<SessionId>,
     /// The free space of a quorum of the voters.
     quorum_space: DiskSpace,
     /// The settings that requests are checked against.
@@ -73,8 +84,6 @@ pub(super) enum PendingProposal {
     Malformed { conn: ConnId, session: SessionId, xid: i32 },
     /// A write from a learner, or the opening or closing of a session there. That learner may be this server before its promotion.
     Forwarded(ServerId, ForwardedRequest, ReplyTo),
-    /// Closes a session without a request of its client.
-    CloseSession(SessionId),
     /// Deletes a container or TTL node.
     DeleteExpired(String),
     /// A sync from a learner.
@@ -96,8 +105,12 @@ impl Leading {
             .sessions()
             .iter()
             .map(|(session, timeout_ms)| (*session, Millis(u64::try_from(*timeout_ms).unwrap_or(0))));
+        let owners = tree.ephemeral_owners().map(|(session, _)| session);
         Leading {
             tracker: SessionTracker::new(settings.zab.tick, now, sessions),
+            last_tick: now,
+            expiry_portion_end: Zxid::ZERO,
+            orphans: owners.filter(|session| !tree.sessions().contains_key(session)).collect(),
             quorum_space: DiskSpace::Enough,
             rules: settings.rules(),
             in_flight: OutstandingChanges::new(tree),
@@ -139,51 +152,55 @@ impl Leading {
 impl Replica {
     /// Starts to order writes. Ephemeral nodes without a session are deleted by txns, so that all servers delete them.
     pub(super) fn start_leading(&mut self, now: Now) {
-        let (leading, unknown_sessions) = self.service.tree.read(|tree| {
-            let owners = tree.ephemeral_owners().map(|(session, _)| session);
-            let unknown: Vec<SessionId> =
-                owners.filter(|session| !tree.sessions().contains_key(session)).collect();
-            (Leading::new(now.mono, &self.settings, tree), unknown)
-        });
+        let leading = self.service.tree.read(|tree| Leading::new(now.mono, &self.settings, tree));
         self.role = ServingRole::Leading(Box::new(leading));
 
         // As in ZooKeeper, replies carry the zxid at which the epoch begins until its first txn is applied.
         if let ServerState::Leading(epoch) = self.status.current() {
             self.service.tree.write(|tree| tree.begin_epoch(epoch));
         }
-
-        for session in unknown_sessions {
-            self.submit(now, PendingProposal::CloseSession(session));
-        }
+        self.close_expired(now);
     }
 
     /// Closes expired sessions, and deletes containers and TTL nodes that are due.
     pub(super) fn on_leading_tick(&mut self, now: Now) {
         self.update_quorum_space();
-        let space = self.free_space();
         let ServingRole::Leading(leading) = &mut self.role else { return };
+        leading.last_tick = now.mono;
+        self.close_expired(now);
 
-        // `expire` marks sessions as closing, so their end must be proposed at once.
-        if self.zab.next_zxid().is_none() {
-            return;
-        }
-        if space == DiskSpace::Scarce {
-            return; // sessions expire once there is space for their txns
-        }
-
-        let expired = leading.tracker.expire(now.mono);
-        self.service.meters.sessions_expired.add(expired.len() as u64);
-        let reaped = if space == DiskSpace::Enough {
-            leading.reaper.poll(now, &self.service.tree)
-        } else {
-            Vec::new()
-        };
-
-        for session in expired {
-            self.submit(now, PendingProposal::CloseSession(session));
-        }
-        for path in reaped {
+        let may_reap = self.free_space() == DiskSpace::Enough && self.zab.next_zxid().is_some();
+        let (ServingRole::Leading(leading), true) = (&mut self.role, may_reap) else { return };
+        for path in leading.reaper.poll(now, &self.service.tree) {
             self.submit(now, PendingProposal::DeleteExpired(path));
+        }
+    }
+
+    /// Proposes the end of a portion of the expired sessions, once the previous portion is applied. So expiry advances
+    /// as fast as the ensemble commits, and no queue of it forms in front of clients' writes or of pings.
+    fn close_expired(&mut self, now: Now) {
+        let ServingRole::Leading(leading) = &self.role else { return };
+        let is_pending =
+            leading.proposed.front().is_some_and(|due| due.txn.header.zxid <= leading.expiry_portion_end);
+        if is_pending || self.free_space() == DiskSpace::Scarce {
+            return; // with a full disk, sessions expire once there is space for their txns
+        }
+
+        // An expired session refuses requests, so it is taken only if its end can be proposed at once.
+        let mut work = 0;
+        while work < EXPIRY_PORTION
+            && let ServingRole::Leading(leading) = &mut self.role
+            && let Some(zxid) = self.zab.next_zxid()
+        {
+            let expired = leading.tracker.pop_expired(leading.last_tick);
+            let Some(session) = expired.or_else(|| leading.orphans.pop_front()) else { return };
+            leading.expiry_portion_end = zxid;
+            self.service.meters.sessions_expired.add(u64::from(expired.is_some()));
+            work += 1 + self.service.tree.read(|tree| tree.ephemeral_count(session));
+
+            let requester = Requester { session, server: self.settings.zab.id, identities: &[] };
+            let (request, origin) = (PrepRequest::CloseSession, ReplyTo::Nobody);
+            self.propose(now, ProposalRequest { requester, cxid: 0, request, origin });
         }
     }
 
@@ -219,19 +236,19 @@ impl Replica {
             return self.propose_pending(now, proposal);
         }
         leading.waiting.push_back(proposal);
-        self.resume(now);
     }
 
-    /// Proposes the deferred changes, if this server can propose again.
+    /// Proposes a portion of the deferred changes if this server can propose again, and continues with expiry. The
+    /// commit of a portion is the next step.
     pub(super) fn resume(&mut self, now: Now) {
-        loop {
+        for _ in 0..DEFERRED_PORTION {
             let ServingRole::Leading(leading) = &mut self.role else { return };
-            if self.zab.next_zxid().is_none() {
-                return;
-            }
-            let Some(proposal) = leading.waiting.pop_front() else { return };
+            let Some(proposal) = leading.waiting.pop_front_if(|_| self.zab.next_zxid().is_some()) else {
+                break;
+            };
             self.propose_pending(now, proposal);
         }
+        self.close_expired(now);
     }
 
     fn propose_pending(&mut self, now: Now, proposal: PendingProposal) {
@@ -256,11 +273,6 @@ impl Replica {
                 self.propose_forwarded(now, server, forwarded, origin)
             }
             PendingProposal::LearnerSync(link) => self.zab.sync_learner(link),
-            PendingProposal::CloseSession(session) => {
-                let requester = Requester { session, server, identities: &[] };
-                let (prep, origin) = (PrepRequest::CloseSession, ReplyTo::Nobody);
-                self.propose(now, ProposalRequest { requester, cxid: 0, request: prep, origin });
-            }
             PendingProposal::DeleteExpired(path) => {
                 let requester = Requester { session: SessionId::NONE, server, identities: &[] };
                 let (prep, origin) = (PrepRequest::DeleteExpired(&path), ReplyTo::Nobody);

@@ -18,6 +18,7 @@ use bytes::Bytes;
 
 use super::clients::Clients;
 use super::conn::ServerContext;
+use super::conn::unsent::UnsentBytes;
 use super::event::{Effect, Event};
 use super::guests::Guests;
 use super::lead::PendingProposal;
@@ -141,6 +142,7 @@ impl Replica {
             watches: Watches::new(settings.clients.acl_check),
             settings: settings.clients.clone(),
             lease: ServerLease::default(),
+            unsent: UnsentBytes::default(),
             is_leading: AtomicBool::new(false),
             is_audited: AtomicBool::new(false),
             meters: Meters::default(),

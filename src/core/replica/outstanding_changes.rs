@@ -7,7 +7,7 @@
 //!
 //! See also: checks of requests (`prepare`), pending requests of clients (`clients`).
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::Hasher;
 use std::sync::Arc;
 
@@ -47,8 +47,8 @@ pub struct OutstandingChanges {
     free: Vec<usize>,
     /// The proposal and the record of each write, oldest first.
     written: VecDeque<(Zxid, usize)>,
-    /// Bytes of all records' paths.
-    path_bytes: usize,
+    /// The records of ephemeral nodes by owner, so that closing a session does not visit those of others.
+    by_owner: BTreeMap<SessionId, OwnedRecords>,
     digest: u64,
     /// Records that the current request replaced, oldest first; `None` where there was none.
     undo_log: Vec<(usize, Option<PendingChange>)>,
@@ -65,12 +65,29 @@ struct ChangeRecord {
     written: Option<PendingChange>,
 }
 
+/// The records of one session's ephemeral nodes.
+#[derive(Debug, Default)]
+struct OwnedRecords {
+    indexes: BTreeSet<usize>,
+    path_bytes: usize,
+}
+
 #[derive(Debug)]
 struct PendingChange {
     /// The last proposal that wrote the path.
     zxid: Zxid,
     /// `None` if that proposal deletes the node.
     node: Option<NodeState>,
+}
+
+impl PendingChange {
+    /// Returns the session that owns the node, if it is ephemeral.
+    fn owner(&self) -> Option<SessionId> {
+        match self.node.as_ref()?.kind() {
+            NodeKind::Ephemeral(session) => Some(session),
+            NodeKind::Persistent | NodeKind::Container | NodeKind::Ttl(_) => None,
+        }
+    }
 }
 
 /// The view of one request: the tree, the outstanding changes, and the request's own changes so far.
@@ -105,7 +122,7 @@ impl OutstandingChanges {
         while let Some((index, written)) = self.undo_log.pop() {
             self.written.pop_back();
             match written {
-                Some(_) => self.records[index].written = written,
+                Some(_) => drop(self.replace(index, written)),
                 None => self.free_record(index),
             }
         }
@@ -137,9 +154,30 @@ impl OutstandingChanges {
     fn write(&mut self, zxid: Zxid, path: &str, node: Option<NodeState>) {
         let hash = hash_of(path);
         let index = self.find(hash, path).unwrap_or_else(|| self.add(hash, path));
-        let replaced = self.records[index].written.replace(PendingChange { zxid, node });
+        let replaced = self.replace(index, Some(PendingChange { zxid, node }));
         self.written.push_back((zxid, index));
         self.undo_log.push((index, replaced));
+    }
+
+    /// Replaces the change of a record, and moves the record to its new owner.
+    fn replace(&mut self, index: usize, change: Option<PendingChange>) -> Option<PendingChange> {
+        let record = &mut self.records[index];
+        let owner = |change: &Option<PendingChange>| change.as_ref()?.owner();
+        if let Some(session) = owner(&record.written) {
+            let owned = self.by_owner.get_mut(&session).expect("the record is listed under its owner");
+            owned.indexes.remove(&index);
+            owned.path_bytes -= record.path.len();
+            if owned.indexes.is_empty() {
+                self.by_owner.remove(&session);
+            }
+        }
+
+        if let Some(session) = owner(&change) {
+            let owned = self.by_owner.entry(session).or_default();
+            owned.indexes.insert(index);
+            owned.path_bytes += record.path.len();
+        }
+        std::mem::replace(&mut record.written, change)
     }
 
     fn find(&self, hash: u64, path: &str) -> Option<usize> {
@@ -154,18 +192,16 @@ impl OutstandingChanges {
         let record = &mut self.records[index];
         record.path.push_str(path);
         record.hash = hash;
-        self.path_bytes += path.len();
         let records = &self.records;
         self.by_path.insert_unique(hash, index, |index| records[*index].hash);
         index
     }
 
     fn free_record(&mut self, index: usize) {
+        self.replace(index, None);
         let record = &mut self.records[index];
-        self.path_bytes -= record.path.len();
         record.path.clear();
         record.path.shrink_to(PATH_BYTES_KEPT);
-        record.written = None;
         if let Ok(entry) = self.by_path.find_entry(record.hash, |other| *other == index) {
             entry.remove();
         }
@@ -228,22 +264,20 @@ impl PendingView<'_> {
 
     /// Returns the sorted paths of a session's ephemeral nodes after the outstanding changes.
     pub fn ephemerals(&self, session: SessionId) -> Vec<String> {
-        // Starts with the nodes in the tree, and then applies the outstanding creates and deletes.
-        let mut paths: BTreeSet<String> = self.tree.ephemerals(session).into_iter().collect();
-        for ChangeRecord { path, written, .. } in &self.in_flight.records {
-            let Some(written) = written else { continue };
-            match &written.node {
-                Some(node) if node.kind() == NodeKind::Ephemeral(session) => paths.insert(path.clone()),
-                Some(_) | None => paths.remove(path),
-            };
-        }
-        paths.into_iter().collect()
+        // An outstanding change of a path replaces its node in the tree, whoever owns either.
+        let mut paths = self.tree.ephemerals(session);
+        paths.retain(|path| self.in_flight.get(path).is_none());
+        let outstanding = self.in_flight.by_owner.get(&session).into_iter().flat_map(|owned| &owned.indexes);
+        paths.extend(outstanding.map(|index| self.in_flight.records[*index].path.clone()));
+        paths.sort_unstable();
+        paths
     }
 
     /// Returns an upper limit for the total size of the paths of a session's ephemeral nodes: those in the tree, and
-    /// all outstanding ones, even of other sessions.
+    /// those with outstanding changes.
     pub fn ephemeral_path_bytes_max(&self, session: SessionId) -> usize {
-        self.tree.ephemeral_path_bytes(session) + self.in_flight.path_bytes
+        let outstanding = self.in_flight.by_owner.get(&session).map_or(0, |owned| owned.path_bytes);
+        self.tree.ephemeral_path_bytes(session) + outstanding
     }
 }
 

@@ -12,17 +12,18 @@ use bytes::Bytes;
 
 use super::event::AfterReply;
 use crate::proto::request::{AddWatchMode, ReadRequest, SetWatchesRequest, WatcherRequest};
+use crate::proto::response::{NAME_BYTES, Names};
 use crate::proto::{ErrorCode, EventKind, Id, Op, ReadOp, ReplyHeader, Request, Response, perms};
 use crate::tree::{AclCheck, Hint, NodeRef, Tree, acl};
-use crate::watch::{WatchTable, Watcher, WatcherMode, Watches};
+use crate::watch::{WatchKind, Watcher, Watches};
 use quorate_base::{SessionId, Zxid};
-
-/// Estimated size of a child's name in a reply.
-const NAME_BYTES: usize = 20;
 
 /// Limit for the data and names in the reply to a multiRead, in bytes. A larger one is refused, since a short request
 /// may read the same nodes many times. ZooKeeper's own clients accept 1 MiB, unless configured otherwise.
 const MULTI_READ_BYTES_MAX: usize = 16 << 20;
+
+/// Maximum number of watches that a connection restores under one read lock of the tree.
+const WATCHES_PER_HOLD: usize = 512;
 
 /// A request that this server executes itself, in the client's order.
 #[derive(Clone, Debug, PartialEq)]
@@ -54,6 +55,31 @@ pub enum LocalRequest {
 }
 
 impl LocalRequest {
+    /// Splits the first watches off a long `setWatches`, as a request that needs no reply. Each watch is compared with the
+    /// tree by itself, so txns may come between the portions.
+    pub fn take_portion(&mut self) -> Option<LocalRequest> {
+        let LocalRequest::Read(Request::SetWatches(set) | Request::SetWatches2(set)) = self else {
+            return None;
+        };
+
+        // Lists after a null list are not handled.
+        let lists = [&mut set.data, &mut set.exist, &mut set.child, &mut set.persistent, &mut set.recursive];
+        let lists: Vec<&mut Vec<String>> = lists.into_iter().map_while(Option::as_mut).collect();
+        if lists.iter().map(|list| list.len()).sum::<usize>() <= WATCHES_PER_HOLD {
+            return None;
+        }
+
+        let (mut lists, mut room) = (lists.into_iter(), WATCHES_PER_HOLD);
+        let [data, exist, child, persistent, recursive] = std::array::from_fn(|_| {
+            let taken: Vec<String> = lists.next().map(|list| list.drain(..room.min(list.len())).collect())?;
+            room -= taken.len();
+            Some(taken)
+        });
+        let portion =
+            SetWatchesRequest { relative_zxid: set.relative_zxid, data, exist, child, persistent, recursive };
+        Some(LocalRequest::Read(Request::SetWatches2(Box::new(portion))))
+    }
+
     /// Returns the path of a read that is frequent enough to prefetch its node.
     pub fn path(&self) -> Option<&str> {
         match self {
@@ -177,17 +203,17 @@ fn read(
     match request {
         Request::Exists(read) => exists(tree, context, read, hint),
         Request::GetData(read) => data(tree, context, read, hint)
-            .map(|node| Response::Data { data: copy(&node), stat: node.stat() }),
+            .map(|node| Response::Data { data: node.data_for_reply(), stat: node.stat() }),
         Request::GetAcl { path } => read_acl(tree, context, path.as_deref()),
         Request::GetChildren(read) => {
             let node = readable(tree, context, read.path.as_deref(), hint)?;
-            context.register_watch(read, WatchTable::Child);
-            Ok(Response::Names(names(&node)))
+            context.register_watch(read, WatchKind::Child);
+            Ok(Response::Names(node.children_for_reply()))
         }
         Request::GetChildren2(read) => {
             let node = readable(tree, context, read.path.as_deref(), hint)?;
-            context.register_watch(read, WatchTable::Child);
-            Ok(Response::Children { names: names(&node), stat: node.stat() })
+            context.register_watch(read, WatchKind::Child);
+            Ok(Response::Children { names: node.children_for_reply(), stat: node.stat() })
         }
         Request::CheckWatches(check) => {
             watcher_request(check, |path| context.watches.has(context.watcher, path, check.kind))
@@ -204,7 +230,7 @@ fn read(
             set_watches(tree, context, set).map(|()| Response::Empty)
         }
         Request::GetEphemerals { prefix } => {
-            Ok(Response::Names(ephemerals(tree, context, prefix.as_deref())))
+            Ok(Response::Names(Names::of(&ephemerals(tree, context, prefix.as_deref()))))
         }
         Request::GetAllChildrenNumber { path } => {
             let node = readable(tree, context, path.as_deref(), None)?;
@@ -238,7 +264,7 @@ pub fn data<'a>(
     hint: Option<Hint<'a>>,
 ) -> Result<NodeRef<'a>, ErrorCode> {
     let node = readable(tree, context, read.path.as_deref(), hint)?;
-    context.register_watch(read, WatchTable::Data);
+    context.register_watch(read, WatchKind::Data);
     Ok(node)
 }
 
@@ -262,14 +288,6 @@ fn find<'a>(tree: &'a Tree, path: &str) -> Option<NodeRef<'a>> {
     tree.node(path)
 }
 
-fn copy(node: &NodeRef<'_>) -> Option<Bytes> {
-    node.data().map(Bytes::copy_from_slice)
-}
-
-fn names(node: &NodeRef<'_>) -> Vec<String> {
-    node.children().map(str::to_owned).collect()
-}
-
 fn exists(
     tree: &Tree,
     context: &ReadContext<'_>,
@@ -286,7 +304,7 @@ fn exists(
     }
 
     // Even if there is no node: the watch then reports its creation.
-    context.register_watch(read, WatchTable::Data);
+    context.register_watch(read, WatchKind::Data);
     Ok(Response::Stat(node.ok_or(ErrorCode::NoNode)?.stat()))
 }
 
@@ -308,10 +326,12 @@ fn multi_read(tree: &Tree, context: &ReadContext<'_>, reads: &[ReadOp]) -> (i32,
         let (ReadOp::GetData(path) | ReadOp::GetChildren(path)) = read;
         let outcome = readable(tree, context, path.as_deref(), None).map(|node| match read {
             ReadOp::GetData(_) => {
-                let response = Response::Data { data: copy(&node), stat: node.stat() };
+                let response = Response::Data { data: node.data_for_reply(), stat: node.stat() };
                 (data_bytes(&node), (Op::GetData, response))
             }
-            ReadOp::GetChildren(_) => (names_bytes(&node), (Op::GetChildren, Response::Names(names(&node)))),
+            ReadOp::GetChildren(_) => {
+                (names_bytes(&node), (Op::GetChildren, Response::Names(node.children_for_reply())))
+            }
         });
 
         // The error of one read is only its result, but a marshalling error fails the whole request.
@@ -345,7 +365,7 @@ fn watcher_request(
 /// As in ZooKeeper, a null list fails the request after the lists before it are handled.
 fn set_watches(tree: &Tree, context: &ReadContext<'_>, set: &SetWatchesRequest) -> Result<(), ErrorCode> {
     let notify = |kind, path: &str| context.watcher.queue_missed_event(tree.zxid(), kind, path);
-    let register = |table, path: &str, mode| context.watches.register(context.watcher, table, path, mode);
+    let register = |path: &str, kind| context.watches.register(context.watcher, path, kind);
 
     // `relative_zxid` is the last zxid that the client has seen, so a later `mzxid` or `pzxid` is a change that it
     // missed.
@@ -353,14 +373,14 @@ fn set_watches(tree: &Tree, context: &ReadContext<'_>, set: &SetWatchesRequest) 
         match find(tree, path) {
             None => notify(EventKind::Deleted, path),
             Some(node) if node.stat().mzxid > set.relative_zxid => notify(EventKind::DataChanged, path),
-            Some(_) => register(WatchTable::Data, path, WatcherMode::Standard),
+            Some(_) => register(path, WatchKind::Data),
         }
     }
 
     // The client holds an exist watch only for a node that was missing.
     for path in require_list(&set.exist)? {
         match find(tree, path) {
-            None => register(WatchTable::Data, path, WatcherMode::Standard),
+            None => register(path, WatchKind::Data),
             Some(_) => notify(EventKind::Created, path),
         }
     }
@@ -369,7 +389,7 @@ fn set_watches(tree: &Tree, context: &ReadContext<'_>, set: &SetWatchesRequest) 
         match find(tree, path) {
             None => notify(EventKind::Deleted, path),
             Some(node) if node.stat().pzxid > set.relative_zxid => notify(EventKind::ChildrenChanged, path),
-            Some(_) => register(WatchTable::Child, path, WatcherMode::Standard),
+            Some(_) => register(path, WatchKind::Child),
         }
     }
 
@@ -398,20 +418,20 @@ impl ReadContext<'_> {
         acl::allows(self.acl_check, node.acl(), perm, self.identities)
     }
 
-    fn register_watch(&self, read: &ReadRequest, table: WatchTable) {
+    fn register_watch(&self, read: &ReadRequest, kind: WatchKind) {
         if let Some(path) = read.path.as_deref().filter(|_| read.watch) {
-            self.watches.register(self.watcher, table, path, WatcherMode::Standard);
+            self.watches.register(self.watcher, path, kind);
         }
     }
 
     fn add_watch(&self, path: &str, mode: AddWatchMode) {
         match mode {
             AddWatchMode::Persistent => {
-                self.watches.register(self.watcher, WatchTable::Data, path, WatcherMode::Persistent);
-                self.watches.register(self.watcher, WatchTable::Child, path, WatcherMode::Persistent);
+                self.watches.register(self.watcher, path, WatchKind::PersistentData);
+                self.watches.register(self.watcher, path, WatchKind::PersistentChild);
             }
             AddWatchMode::PersistentRecursive => {
-                self.watches.register(self.watcher, WatchTable::Data, path, WatcherMode::Recursive);
+                self.watches.register(self.watcher, path, WatchKind::Recursive);
             }
         }
     }

@@ -8,11 +8,13 @@
 use std::collections::VecDeque;
 
 use super::settings::Reaping;
-use crate::tree::{NodeKind, NodeRef, SharedTree};
+use crate::tree::{NodeIndex, NodeKind, NodeRef, SharedTree};
 use quorate_base::{Millis, Now};
 
-/// Maximum number of nodes of one round. The next round finds the others.
-const PER_ROUND_MAX: usize = 10_000;
+/// Number of due nodes at which a round's scan ends. The next round finds the others.
+const DUE_MAX: usize = 10_000;
+/// Number of positions in the tree that a round scans at one tick.
+const SCAN_PORTION: u32 = 16 << 10;
 
 /// Containers and TTL nodes that are due for deletion.
 #[derive(Debug)]
@@ -20,6 +22,8 @@ pub(super) struct Reaper {
     reaping: Reaping,
     /// When the next round begins, unless the current one takes longer.
     round_at: Millis,
+    /// Where the scan of the current round continues; `None` once it has ended.
+    cursor: Option<NodeIndex>,
     due: VecDeque<String>,
     /// When the next node may be deleted.
     next_reap: Millis,
@@ -29,19 +33,25 @@ impl Reaper {
     /// Creates a reaper whose first round begins one interval after `now`.
     pub fn new(reaping: Reaping, now: Millis) -> Reaper {
         let round_at = now + reaping.every;
-        Reaper { reaping, round_at, due: VecDeque::new(), next_reap: round_at }
+        Reaper { reaping, round_at, cursor: None, due: VecDeque::new(), next_reap: round_at }
     }
 
     /// Returns the nodes to delete now, within the limit per minute.
     pub fn poll(&mut self, now: Now, tree: &SharedTree) -> Vec<String> {
         let reaping = self.reaping;
-        if self.due.is_empty() && now.mono >= self.round_at {
+        if self.cursor.is_none() && self.due.is_empty() && now.mono >= self.round_at {
             self.round_at = now.mono + reaping.every;
-            self.next_reap = now.mono;
-            self.due = tree.read(|tree| {
-                let nodes = tree.containers().chain(tree.ttls());
+            self.cursor = Some(NodeIndex::FIRST);
+        }
+        if let Some(start) = self.cursor {
+            if self.due.is_empty() {
+                self.next_reap = self.next_reap.max(now.mono); // time without a due node saves up no deletions
+            }
+            tree.read(|tree| {
+                let (nodes, next) = tree.reapable(start, SCAN_PORTION);
                 let due = nodes.filter(|node| is_over(node, reaping, now.wall_ms));
-                due.take(PER_ROUND_MAX).map(|node| node.path()).collect()
+                self.due.extend(due.take(DUE_MAX - self.due.len()).map(|node| node.path()));
+                self.cursor = next.filter(|_| self.due.len() < DUE_MAX);
             });
         }
 

@@ -13,6 +13,7 @@ use super::acl_table::AclTable;
 use super::apply::ApplyState;
 use super::children::ChildLists;
 use super::digest::{History, NodeChecksums, NodeContent};
+use super::name_cache::NameCache;
 use super::name_index::{ChildKey, NameIndex};
 use super::node::{Node, NodeFields, NodeKind, pack_into};
 use super::node_ref::NodeRef;
@@ -35,6 +36,7 @@ pub struct Tree {
     pub(super) nodes: Slots<Node>,
     pub(super) names: NameIndex,
     pub(super) links: ChildLists,
+    pub(super) name_cache: NameCache,
     pub(super) acls: AclTable,
     pub(super) sessions: BTreeMap<SessionId, i32>,
     ephemerals: BTreeMap<SessionId, SessionNodes>,
@@ -66,6 +68,10 @@ struct SessionNodes {
 /// The position of a node. It is fixed while the node exists, and may be reused afterwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeIndex(pub(super) u32);
+
+impl NodeIndex {
+    pub const FIRST: NodeIndex = NodeIndex(ROOT);
+}
 
 /// The result of replacing a node's data.
 #[derive(Clone, Copy, Debug)]
@@ -113,6 +119,7 @@ impl Tree {
             nodes: Slots::new(),
             names: NameIndex::new(),
             links: ChildLists::default(),
+            name_cache: NameCache::default(),
             acls: AclTable::new(),
             sessions: BTreeMap::new(),
             ephemerals: BTreeMap::new(),
@@ -233,6 +240,11 @@ impl Tree {
         self.ephemerals.get(&session).map_or(0, |owned| owned.path_bytes)
     }
 
+    /// Returns the number of a session's ephemeral nodes.
+    pub fn ephemeral_count(&self, session: SessionId) -> usize {
+        self.ephemerals.get(&session).map_or(0, |owned| owned.nodes.len())
+    }
+
     /// Returns the sessions with ephemeral nodes, and the number of these nodes.
     pub fn ephemeral_owners(&self) -> impl Iterator<Item = (SessionId, usize)> + '_ {
         self.ephemerals.iter().map(|(session, owned)| (*session, owned.nodes.len()))
@@ -244,6 +256,18 @@ impl Tree {
 
     pub fn ttls(&self) -> impl Iterator<Item = NodeRef<'_>> {
         self.ttls.iter().map(|number| self.node_at(*number))
+    }
+
+    /// Returns the containers and TTL nodes among `count` positions from `start`, and the position of the next one.
+    pub fn reapable(
+        &self,
+        start: NodeIndex,
+        count: u32,
+    ) -> (impl Iterator<Item = NodeRef<'_>>, Option<NodeIndex>) {
+        let (sets, end) = ([&self.containers, &self.ttls], start.0.saturating_add(count));
+        let next = sets.iter().filter_map(|set| set.range(end..).next()).min();
+        let numbers = sets.into_iter().flat_map(move |set| set.range(start.0..end));
+        (numbers.map(|number| self.node_at(*number)), next.copied().map(NodeIndex))
     }
 
     pub(super) fn at(&self, number: u32) -> &Node {
@@ -316,6 +340,7 @@ impl Tree {
         let number = self.nodes.insert(node);
         self.names.insert(number, ChildKey { parent, name: parts.name });
         self.links.add(parent, number);
+        self.name_cache.invalidate(parent);
 
         match NodeKind::of_owner(stat.ephemeral_owner) {
             NodeKind::Persistent => {}
@@ -353,6 +378,7 @@ impl Tree {
         let parent = parts.parent;
         self.names.remove(number, ChildKey { parent, name: parts.name });
         self.links.remove(parent, number);
+        self.name_cache.invalidate(parent);
 
         match NodeKind::of_owner(stat.ephemeral_owner) {
             NodeKind::Persistent => {}

@@ -25,6 +25,7 @@ pub mod txn;
 mod acl_table;
 mod apply;
 mod children;
+mod name_cache;
 mod name_index;
 mod slots;
 

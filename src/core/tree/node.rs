@@ -3,14 +3,14 @@
 //! Invariants:
 //! * fields that still have their initial value are not stored: a node with 100 bytes of data that was never changed
 //!   takes 160 bytes;
-//! * an allocation shared with an image is never modified, only replaced.
+//! * an allocation shared with an image or a reply is never modified, only replaced.
 //!
 //! See also: children (`children`, `name_index`), ACLs (`acl_table`).
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut};
+use bytes::{Buf, BufMut, Bytes};
 
 use super::digest::NodeChecksums;
 use crate::proto::StatPersisted;
@@ -182,6 +182,11 @@ impl Node {
             _ => (at + 8, u32::from_le_bytes(self.field(at)) as usize),
         };
         at..at + len
+    }
+
+    /// Returns the data without a copy. It keeps the whole node in memory.
+    pub fn share_data(&self) -> Bytes {
+        Bytes::from_owner(Arc::clone(&self.0)).slice(self.name_range().end..)
     }
 
     pub fn stat(&self) -> StatPersisted {

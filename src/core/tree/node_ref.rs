@@ -4,9 +4,13 @@
 
 use std::sync::Arc;
 
-use super::data_tree::{NodeIndex, Tree};
+use bytes::Bytes;
+
+use super::data_tree::{NodeIndex, ROOT, Tree};
 use super::digest::NodeChecksums;
 use super::node::{NodeFields, NodeKind};
+use crate::proto::reply_bytes::SHARED_BYTES_MIN;
+use crate::proto::response::Names;
 use crate::proto::{Acl, Stat, StatPersisted};
 
 /// A node, unpacked.
@@ -44,6 +48,14 @@ impl<'a> NodeRef<'a> {
         self.parts.data
     }
 
+    /// Returns the data for a reply. Large data is shared with the tree, and with all other replies.
+    pub fn data_for_reply(&self) -> Option<Bytes> {
+        self.parts.data.map(|data| match data.len() {
+            ..SHARED_BYTES_MIN => Bytes::copy_from_slice(data),
+            _ => self.tree.at(self.number).share_data(),
+        })
+    }
+
     pub fn acl(&self) -> &'a Arc<[Acl]> {
         self.tree.acls.list(self.parts.acl)
     }
@@ -58,7 +70,16 @@ impl<'a> NodeRef<'a> {
         tree.links.children(self.number).map(|child| tree.at(child).name())
     }
 
+    /// Returns the same names for a reply.
+    pub fn children_for_reply(&self) -> Names {
+        self.tree.names_of(self.number)
+    }
+
     pub fn descendant_count(&self) -> u64 {
+        if self.number == ROOT {
+            return self.tree.node_count() as u64 - 1;
+        }
+
         let links = &self.tree.links;
         let mut waiting: Vec<u32> = links.children(self.number).collect();
         let mut count = 0;

@@ -1,13 +1,14 @@
 //! Lists data watches, for admin commands.
 //!
-//! Listing holds the lock of only one connection at a time.
+//! Listing holds the lock of only one connection or shard at a time.
 //!
 //! See also: the sessions of the connections, and formatting (`net`).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::meters::Meters;
-use super::{Watcher, Watches, lock};
+use super::{EntryId, Watcher, Watches, lock};
 use quorate_base::ConnId;
 
 /// Counts of data watches.
@@ -26,14 +27,12 @@ impl Watches {
     pub fn summary(&self) -> WatchSummary {
         let mut summary = WatchSummary::default();
         for shard in &self.shards {
-            for on_path in lock(shard).values() {
-                let count = on_path.data.count() as u64;
-                summary.paths += u64::from(count > 0);
-                summary.watches += count;
-            }
+            let shard = lock(shard);
+            summary.paths += shard.data_paths as u64;
+            summary.watches += shard.data_watches as u64;
         }
         let watchers: Vec<Arc<Watcher>> = lock(&self.watchers).values().cloned().collect();
-        summary.connections = watchers.iter().filter(|watcher| watcher.has_data_watch()).count() as u64;
+        summary.connections = watchers.iter().filter(|watcher| watcher.lock().data_count > 0).count() as u64;
         summary
     }
 
@@ -41,28 +40,30 @@ impl Watches {
         &self.meters
     }
 
-    /// Returns the paths that a connection watches in the data table, sorted, at most `limit` of them.
+    /// Returns the paths on which a connection has data watches, sorted, at most `limit` of them.
     pub fn data_paths(&self, conn: ConnId, limit: usize) -> Vec<Arc<str>> {
         let Some(watcher) = self.watcher(conn) else { return Vec::new() };
-        let mut paths: Vec<Arc<str>> = {
-            let state = watcher.lock();
-            let registered = state.registered.iter().filter(|(_, modes)| !modes.data.is_empty());
-            registered.map(|(path, _)| Arc::clone(path)).take(limit).collect()
-        };
-        paths.sort_unstable();
-        paths
-    }
-}
+        let ids: Vec<EntryId> = watcher.lock().registered.iter().copied().collect();
 
-impl Watcher {
-    fn has_data_watch(&self) -> bool {
-        self.lock().registered.values().any(|modes| !modes.data.is_empty())
+        let mut paths = BTreeSet::new();
+        for id in ids {
+            if paths.len() == limit {
+                break;
+            }
+            // The watch may have fired since, and its number may be that of another path.
+            let shard = lock(&self.shards[id.shard()]);
+            let entry = shard
+                .entry(id.number())
+                .filter(|entry| entry.kind.is_data() && entry.watchers.contains(&watcher));
+            paths.extend(entry.map(|entry| Arc::from(&*entry.path)));
+        }
+        paths.into_iter().collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::{WatchTable, WatcherMode};
+    use super::super::WatchKind;
     use super::*;
     use crate::tree::AclCheck;
 
@@ -70,10 +71,11 @@ mod tests {
     fn data_watch_listing_excludes_child_watches() {
         let watches = Watches::new(AclCheck::Skipped);
         let [one, two, idle] = [1, 2, 3].map(|id| watches.open(ConnId(id), Arc::new(Vec::new())));
-        watches.register(&one, WatchTable::Data, "/b", WatcherMode::Standard);
-        watches.register(&one, WatchTable::Data, "/a", WatcherMode::Recursive);
-        watches.register(&two, WatchTable::Data, "/a", WatcherMode::Persistent);
-        watches.register(&idle, WatchTable::Child, "/c", WatcherMode::Standard);
+        watches.register(&one, "/b", WatchKind::Data);
+        watches.register(&one, "/a", WatchKind::Recursive);
+        watches.register(&two, "/a", WatchKind::PersistentData);
+        watches.register(&idle, "/c", WatchKind::Child);
+        watches.register(&two, "/a", WatchKind::Data);
         assert_eq!(watches.summary(), WatchSummary { connections: 2, paths: 2, watches: 3 });
         let listed = |most| watches.data_paths(ConnId(1), most).len();
         assert_eq!(watches.data_paths(ConnId(1), 9), [Arc::from("/a"), Arc::from("/b")]);

@@ -12,6 +12,11 @@ fn fire(watches: &Watches, zxid: i64, path: &str) -> Vec<ConnId> {
     notified.into_iter().collect()
 }
 
+fn close(watches: &Watches, watcher: &Arc<Watcher>) {
+    let mut closed = watches.close(watcher);
+    while watches.remove_portion(&mut closed) {}
+}
+
 fn registered(watcher: &Watcher) -> usize {
     watcher.lock().registered.len()
 }
@@ -20,7 +25,7 @@ fn registered(watcher: &Watcher) -> usize {
 fn events_leave_the_mailbox_up_to_a_zxid() {
     let watches = Watches::new(AclCheck::Enforced);
     let one = watcher(&watches, 1);
-    watches.register(&one, WatchTable::Data, "/a", WatcherMode::Persistent);
+    watches.register(&one, "/a", WatchKind::PersistentData);
     for zxid in 5..8 {
         assert_eq!(fire(&watches, zxid, "/a"), [ConnId(1)]);
     }
@@ -38,15 +43,15 @@ fn all_watchers_of_a_path_are_notified_and_removed() {
     let watches = Watches::new(AclCheck::Enforced);
     let watchers: Vec<_> = (0..1_000).map(|conn| watcher(&watches, conn)).collect();
     for watcher in &watchers {
-        watches.register(watcher, WatchTable::Data, "/a", WatcherMode::Standard);
-        watches.register(watcher, WatchTable::Child, "/a", WatcherMode::Standard);
+        watches.register(watcher, "/a", WatchKind::Data);
+        watches.register(watcher, "/a", WatchKind::Child);
     }
     assert_eq!(watches.data_count(), 1_000);
     assert_eq!(fire(&watches, 1, "/a").len(), 1_000);
     assert_eq!(fire(&watches, 2, "/a").len(), 0);
     assert!(watchers.iter().all(|watcher| registered(watcher) == 1), "the watch on children stays");
-    watchers.iter().for_each(|watcher| watches.close(watcher));
-    assert!(watches.shards.iter().all(|shard| lock(shard).is_empty()), "nothing is left behind");
+    watchers.iter().for_each(|watcher| close(&watches, watcher));
+    assert!(watches.shards.iter().all(|shard| lock(shard).count() == 0), "nothing is left behind");
 }
 
 #[test]
@@ -54,33 +59,70 @@ fn fired_or_closed_watches_leak_no_memory() {
     let watches = Watches::new(AclCheck::Enforced);
     let watchers: Vec<_> = (0..20).map(|conn| watcher(&watches, conn)).collect();
     for (number, watcher) in watchers.iter().cycle().take(200_000).enumerate() {
-        watches.register(watcher, WatchTable::Data, &format!("/n/{number}"), WatcherMode::Standard);
+        watches.register(watcher, &format!("/n/{number}"), WatchKind::Data);
     }
     assert_eq!(watches.data_count(), 200_000);
     for number in 0..100_000 {
         assert_eq!(fire(&watches, number, &format!("/n/{number}")).len(), 1);
     }
     assert_eq!(watches.data_count(), 100_000);
-    watchers.iter().for_each(|watcher| watches.close(watcher));
-    assert!(watches.shards.iter().all(|shard| lock(shard).is_empty()));
+    watchers.iter().for_each(|watcher| close(&watches, watcher));
+    assert!(watches.shards.iter().all(|shard| lock(shard).count() == 0));
     assert!(watchers.iter().all(|watcher| registered(watcher) == 0));
+}
+
+#[test]
+fn watches_of_a_closed_connection_are_removed_in_portions() {
+    let watches = Watches::new(AclCheck::Enforced);
+    let (one, other) = (watcher(&watches, 1), watcher(&watches, 2));
+    let count = 3 * REMOVAL_PORTION;
+    (0..count).for_each(|number| watches.register(&one, &format!("/{number}"), WatchKind::Data));
+
+    let mut closed = watches.close(&one);
+    assert!(watches.remove_portion(&mut closed));
+    assert_eq!(watches.data_count(), count - REMOVAL_PORTION);
+
+    // The other connection gets the numbers of entries that the closed one still refers to.
+    for number in 0..count {
+        assert_eq!(fire(&watches, 1, &format!("/{number}")), [], "a closed connection gets no event");
+        watches.register(&other, &format!("/{number}"), WatchKind::Data);
+    }
+    while watches.remove_portion(&mut closed) {}
+    assert_eq!((watches.data_count(), registered(&other)), (count, count));
+}
+
+#[test]
+fn connection_with_several_kinds_on_a_path_counts_once_and_gets_one_event() {
+    let watches = Watches::new(AclCheck::Enforced);
+    let one = watcher(&watches, 1);
+    for kind in [WatchKind::Data, WatchKind::PersistentData, WatchKind::Recursive] {
+        watches.register(&one, "/a", kind);
+    }
+    assert_eq!(watches.data_count(), 1);
+
+    fire(&watches, 1, "/a");
+    assert_eq!((one.drain(Zxid(1), &mut BytesMut::new()), watches.data_count()), (Ok(1), 1));
+    assert!(watches.remove(&one, "/a", WatcherKind::Persistent));
+    assert_eq!(watches.data_count(), 1);
+    assert!(watches.remove(&one, "/a", WatcherKind::Any));
+    assert_eq!(watches.summary(), list::WatchSummary::default());
 }
 
 #[test]
 fn ancestors_are_checked_only_while_recursive_watches_exist() {
     let watches = Watches::new(AclCheck::Enforced);
     let one = watcher(&watches, 1);
-    watches.register(&one, WatchTable::Data, "/a", WatcherMode::Recursive);
-    watches.register(&one, WatchTable::Data, "/a", WatcherMode::Recursive);
+    watches.register(&one, "/a", WatchKind::Recursive);
+    watches.register(&one, "/a", WatchKind::Recursive);
     assert_eq!(watches.recursive_count.load(Ordering::Relaxed), 1);
     assert_eq!(fire(&watches, 1, "/a/b/c"), [ConnId(1)]);
     assert_eq!(fire(&watches, 1, "/ab"), []);
     assert!(watches.remove(&one, "/a", WatcherKind::Any));
     assert_eq!(watches.recursive_count.load(Ordering::Relaxed), 0);
-    watches.register(&one, WatchTable::Data, "/", WatcherMode::Recursive);
+    watches.register(&one, "/", WatchKind::Recursive);
     assert_eq!(fire(&watches, 2, "/"), [ConnId(1)]);
     assert_eq!(fire(&watches, 3, "/a/b/c"), [ConnId(1)]);
-    watches.close(&one);
+    close(&watches, &one);
     assert_eq!(watches.recursive_count.load(Ordering::Relaxed), 0);
 }
 
@@ -89,7 +131,7 @@ fn connection_that_never_reads_overflows_its_mailbox() {
     let watches = Watches::new(AclCheck::Enforced);
     let one = watcher(&watches, 1);
     let path = format!("/{}", "x".repeat(100_000));
-    watches.register(&one, WatchTable::Data, &path, WatcherMode::Persistent);
+    watches.register(&one, &path, WatchKind::PersistentData);
     (0..400).for_each(|zxid| drop(fire(&watches, zxid, &path)));
     let mut out = BytesMut::new();
     assert_eq!(one.drain(Zxid(400), &mut out), Err(Overflow));
@@ -103,7 +145,7 @@ fn long_watched_paths_cost_a_connection_bounded_memory() {
     let (one, other) = (watcher(&watches, 1), watcher(&watches, 2));
     let path = |number: usize| format!("/{number}{}", "x".repeat(1_000_000));
     let watch = |watcher: &Arc<Watcher>, path: &str| {
-        watches.register(watcher, WatchTable::Data, path, WatcherMode::Standard);
+        watches.register(watcher, path, WatchKind::Data);
         watcher.drain(Zxid(0), &mut BytesMut::new())
     };
     for number in 0..100 {
@@ -122,8 +164,8 @@ fn closed_connection_registers_and_gets_nothing() {
     let watches = Watches::new(AclCheck::Enforced);
     let one = watcher(&watches, 1);
     assert!(watches.watcher(ConnId(1)).is_some());
-    watches.close(&one);
-    watches.register(&one, WatchTable::Data, "/a", WatcherMode::Standard);
+    close(&watches, &one);
+    watches.register(&one, "/a", WatchKind::Data);
     one.queue_missed_event(Zxid(1), EventKind::Created, "/a");
     assert_eq!((watches.data_count(), one.lock().mailbox.len()), (0, 0));
     assert!(watches.watcher(ConnId(1)).is_none());

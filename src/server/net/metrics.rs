@@ -189,6 +189,8 @@ pub fn of_server(report: &StatusReport, clients: &ClientPortMetrics<'_>) -> Vec<
         Metric::counter("ensemble_auth_fail", ensemble_auth(EnsembleMatch::Mismatch)),
         Metric::counter("request_commit_queued", meters.applied.count()),
         Metric::counter("quorate_connections_closed_by_lease", meters.closed_by_lease.count()),
+        Metric::gauge("quorate_longest_step_microseconds", stats.longest_step.value()),
+        Metric::gauge("quorate_unsent_bytes", service.unsent.total() as u64),
         Metric::counter("stale_sessions_expired", meters.sessions_expired.count()),
         Metric::counter("watch_bytes", fired.bytes.count()),
         Metric::basic("node_created_watch_count", &fired.created),

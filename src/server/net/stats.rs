@@ -5,7 +5,7 @@
 //!
 //! See also: counters of the replica (`replica::meters`), the text forms (`metrics`).
 
-use quorate_base::metrics::{Counter, Gauge, Histogram, SizeStats, Summary};
+use quorate_base::metrics::{Counter, Gauge, Histogram, Maximum, SizeStats, Summary};
 
 /// A summary without its distribution in `mntr`.
 pub type Basic = Summary;
@@ -177,6 +177,8 @@ others {
     stage_log: Histogram,
     /// Time of one event loop iteration: preparing and applying txns.
     stage_apply: Histogram,
+    /// The longest time that the event loop has spent on one batch of events or one tick, in microseconds.
+    longest_step: Maximum,
     /// Time of writing replies into a client's socket.
     stage_reply: Histogram,
     /// Bytes that can be written until the fullest disk reaches its reserve.

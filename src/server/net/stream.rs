@@ -9,7 +9,7 @@
 //! See also: the handshake of a layer, the protocols above (`client`, `quorum`, `election`, `admin`).
 
 use std::future::poll_fn;
-use std::io;
+use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
@@ -137,10 +137,10 @@ pub async fn try_read(stream: &mut AnyStream, bytes: &mut BytesMut) -> Option<io
 
 /// Writes without waiting, and leaves the rest. Returns whether everything is written and flushed. An error is returned
 /// by the next write.
-pub async fn try_write(stream: &mut AnyStream, bytes: &mut &[u8]) -> bool {
+pub async fn try_write(stream: &mut AnyStream, bytes: &mut &mut [IoSlice<'_>]) -> bool {
     poll_fn(|context| {
-        if let Poll::Ready(Ok(count)) = Pin::new(&mut *stream).poll_write(context, bytes) {
-            bytes.advance(count);
+        if let Poll::Ready(Ok(count)) = poll_write(stream, context, bytes) {
+            IoSlice::advance_slices(bytes, count);
         }
         let is_flushed = |flushed| matches!(flushed, Poll::Ready(Ok(())));
         Poll::Ready(bytes.is_empty() && is_flushed(Pin::new(&mut *stream).poll_flush(context)))
@@ -152,15 +152,11 @@ pub async fn try_write(stream: &mut AnyStream, bytes: &mut &[u8]) -> bool {
 /// instead.
 pub async fn write_or_read(
     stream: &mut AnyStream,
-    bytes: &[u8],
+    bytes: &[IoSlice<'_>],
     mut into: Option<&mut BytesMut>,
 ) -> io::Result<Progress> {
     poll_fn(|context| {
-        let writing = Pin::new(&mut *stream);
-        let written = match bytes {
-            [] => writing.poll_flush(context).map_ok(|()| 0),
-            bytes => writing.poll_write(context, bytes),
-        };
+        let written = poll_write(stream, context, bytes);
 
         // Both polls register the task, so that it is woken when either side can continue.
         match (written, &mut into) {
@@ -170,6 +166,20 @@ pub async fn write_or_read(
         }
     })
     .await
+}
+
+/// Writes some bytes, or flushes if there are none.
+fn poll_write(
+    stream: &mut AnyStream,
+    context: &mut Context<'_>,
+    bytes: &[IoSlice<'_>],
+) -> Poll<io::Result<usize>> {
+    let stream = Pin::new(stream);
+    match bytes {
+        [] => stream.poll_flush(context).map_ok(|()| 0),
+        [only] => stream.poll_write(context, only), // a cheaper system call
+        parts => stream.poll_write_vectored(context, parts),
+    }
 }
 
 fn poll_read_small(
@@ -276,7 +286,7 @@ pub(super) mod tests {
         for (mut one, mut other) in pairs().await {
             let mut bytes = BytesMut::new();
             assert!(try_read(&mut other, &mut bytes).await.is_none(), "nothing has arrived");
-            let mut rest = &b"ruok"[..];
+            let mut rest = &mut [IoSlice::new(b"ruok")][..];
             assert!(try_write(&mut one, &mut rest).await && rest.is_empty());
             assert_eq!(read_small(&mut other, &mut bytes).await.expect("the bytes arrive"), 4);
             assert_eq!(bytes, "ruok");
@@ -290,11 +300,11 @@ pub(super) mod tests {
     async fn client_that_does_not_read_is_still_read_from_during_a_write() {
         const SENT: usize = 32 << 20;
         for (mut server, mut client) in pairs().await {
-            assert!(try_write(&mut client, &mut &b"ping"[..]).await);
+            assert!(try_write(&mut client, &mut &mut [IoSlice::new(b"ping")][..]).await);
             let sent = vec![7; SENT];
             let (mut rest, mut heard) = (&sent[..], BytesMut::new());
             while heard.is_empty() {
-                match write_or_read(&mut server, rest, Some(&mut heard))
+                match write_or_read(&mut server, &[IoSlice::new(rest)], Some(&mut heard))
                     .await
                     .expect("the connection is open")
                 {
@@ -304,8 +314,13 @@ pub(super) mod tests {
             }
             assert!(!rest.is_empty(), "the client has not read");
             let writing = async {
-                while let Progress::Written(count) =
-                    write_or_read(&mut server, rest, None).await.expect("the connection is open")
+                while let Progress::Written(count) = write_or_read(
+                    &mut server,
+                    (!rest.is_empty()).then(|| IoSlice::new(rest)).as_slice(),
+                    None,
+                )
+                .await
+                .expect("the connection is open")
                     && !rest.is_empty()
                 {
                     rest = &rest[count..];

@@ -1,46 +1,74 @@
-//! The threads that run the event loop and serve clients, and whether one of them is idle.
+//! The threads that run the event loop and serve clients, and whether a processor is idle.
 //!
 //! Invariants:
+//! * at most [`MAIN_CONNECTIONS_MAX`] clients share the workers of the event loop and of the links to peers;
 //! * a worker is idle while it waits for a task, and otherwise busy.
 //!
-//! A system call costs as much for one request as for a hundred. So while every worker is busy, replies and writes wait
-//! to be combined, since each saved call leaves time for other requests. As soon as one worker is idle, nothing waits.
+//! Tasks of one pool of workers wait in one queue. Behind thousands of connections a ping or a vote would wait for seconds,
+//! while the kernel gives every thread its share, even of a single core. So there is a second pool for connections. The first
+//! ones stay in the main pool, because a request that crosses pools costs two more wake-ups.
 //!
-//! See also: work that waits for a busy moment to end (`cork`, `server::writes`).
+//! A system call costs as much for one request as for a hundred. So while the workers are busy, replies and writes wait
+//! to be combined, since each saved call leaves time for other requests. As soon as a processor is idle, nothing waits.
+//!
+//! See also: work that waits for a busy moment to end (`cork`, `write_scheduler`).
 
 use std::io;
+use std::sync::Arc;
 
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeMetrics};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// After this many tasks a busy worker checks sockets and wake-ups of other threads. The disk thread wakes the event
 /// loop, for which all clients wait: with tokio's longer default intervals there were 3 to 4 % fewer writes a second.
 const TASKS_BETWEEN_LOOKS: u32 = 8;
+/// Maximum number of connections in the main pool. Each works for about a millisecond before the next task runs.
+const MAIN_CONNECTIONS_MAX: usize = 128;
 
-/// Starts a server's workers.
-pub fn start() -> io::Result<Runtime> {
-    // One core is left to the disk thread and to snapshots. At least two workers: while the event loop receives a
-    // leader's whole tree, the other one serves probes.
+/// Starts a pool of workers, whose threads get this name.
+pub fn start(name: &str) -> io::Result<Runtime> {
+    // One core is left to the disk thread and to snapshots. At least two workers: while the event loop waits for the disk,
+    // the other one serves probes.
     let count = std::thread::available_parallelism().map_or(2, |cores| (cores.get() - 1).max(2));
     Builder::new_multi_thread()
         .worker_threads(count)
+        .thread_name(name)
         .global_queue_interval(TASKS_BETWEEN_LOOKS)
         .event_interval(TASKS_BETWEEN_LOOKS)
         .enable_all()
         .build()
 }
 
-#[derive(Debug)]
-pub struct Workers(RuntimeMetrics);
+/// The two pools of a server.
+#[derive(Clone, Debug)]
+pub struct Workers {
+    main: RuntimeMetrics,
+    /// The pool for the connections that have no place in the main one.
+    pub overflow: Handle,
+    overflow_metrics: RuntimeMetrics,
+    places: Arc<Semaphore>,
+}
 
 impl Workers {
-    /// Returns the workers of the current runtime.
-    pub fn current() -> Workers {
-        Workers(Handle::current().metrics())
+    /// Combines the current runtime, as the main pool, with another.
+    pub fn new(overflow: Handle) -> Workers {
+        let (main, places) = (Handle::current().metrics(), Arc::new(Semaphore::new(MAIN_CONNECTIONS_MAX)));
+        Workers { main, overflow_metrics: overflow.metrics(), overflow, places }
     }
 
-    /// Returns whether every worker runs a task.
+    /// Takes a place for a connection in the main pool, if one is free.
+    pub fn take_place(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.places).try_acquire_owned().ok()
+    }
+
+    /// Returns whether as many workers run a task as one pool has.
     pub fn are_busy(&self) -> bool {
         // The counter increases when a worker starts to wait for a task, and when it stops.
-        (0..self.0.num_workers()).all(|worker| self.0.worker_park_unpark_count(worker).is_multiple_of(2))
+        let busy_count = |pool: &RuntimeMetrics| {
+            (0..pool.num_workers())
+                .filter(|worker| pool.worker_park_unpark_count(*worker).is_multiple_of(2))
+                .count()
+        };
+        busy_count(&self.main) + busy_count(&self.overflow_metrics) >= self.main.num_workers()
     }
 }

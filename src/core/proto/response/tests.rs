@@ -10,7 +10,7 @@ pub fn hex(text: &str) -> Bytes {
 }
 
 fn reply(header: (i32, i64, i32), response: &Response) -> Bytes {
-    let mut writer = Writer::new();
+    let mut writer = ReplyBytes::default();
     let (xid, zxid, err) = header;
     encode_reply(ReplyHeader { xid, zxid: Zxid(zxid), err }, response, &mut writer);
     writer.finish()
@@ -55,7 +55,7 @@ fn replies_match_captured_bytes() {
         hex("00000010 fffffffe 0000000000000004 00000000")
     );
     let root = Stat { num_children: 2, pzxid: Zxid(2), ..Stat::default() };
-    let names = vec!["zookeeper".to_owned(), "t".to_owned()];
+    let names = Names::of(&["zookeeper", "t"]);
     assert_eq!(
         reply((6, 4, 0), &Response::Children { names, stat: root }),
         hex("0000006a 00000006 0000000000000004 00000000 00000002 00000009 7a6f6f6b6565706572 00000001 74
@@ -67,10 +67,8 @@ fn replies_match_captured_bytes() {
 #[test]
 fn notification_matches_captured_bytes() {
     let event = WatchedEvent { kind: EventKind::DataChanged, path: "/t".to_owned(), zxid: Zxid(3) };
-    let mut writer = Writer::new();
-    encode_notification(&event, &mut writer);
     assert_eq!(
-        writer.finish(),
+        encode_notification(&event),
         hex("0000001e ffffffff 0000000000000003 00000000 00000003 00000003 00000002 2f74")
     );
 }
@@ -103,7 +101,8 @@ fn results_of_a_multi_carry_the_type_that_clients_expect() {
     let body = Response::Multi(vec![Ok(set), Ok((Op::Delete, Response::Empty))]).to_body();
     assert_eq!(body[..9], hex("00000005 00 00000000")[..]);
     assert_eq!(body[9 + 68..18 + 68], hex("00000002 00 00000000")[..]);
-    let body = Response::MultiRead(vec![Ok((Op::GetChildren, Response::Names(Vec::new())))]).to_body();
+    let body =
+        Response::MultiRead(vec![Ok((Op::GetChildren, Response::Names(Names::of(&[""; 0]))))]).to_body();
     assert_eq!(body, hex("00000008 00 00000000 00000000 ffffffff 01 ffffffff"));
 }
 

@@ -8,6 +8,7 @@
 use tracing::warn;
 
 use super::{ConnectionCore, ConnectionPhase};
+use crate::proto::reply_bytes::ReplyBytes;
 use crate::replica::event::{CloseMode, Event};
 use quorate_base::Millis;
 
@@ -35,7 +36,7 @@ impl ConnectionCore {
                 warn!(conn = %self.id, reason, suppressed, "closing client connection: lease lapsed");
             }
         }
-        self.output.bytes.clear();
+        self.output = ReplyBytes::default();
         self.state = ConnectionPhase::Closed(CloseMode::Immediate);
     }
 

@@ -10,8 +10,9 @@
 use std::sync::Arc;
 
 use super::{ConnectionCore, ConnectionPhase, OUTPUT_HIGH_WATERMARK, READS_PER_HOLD};
+use crate::proto::reply_bytes::SHARED_BYTES_MIN;
 use crate::proto::response::{encode_reply, encode_reply_with};
-use crate::proto::{Id, ReplyHeader, Request};
+use crate::proto::{Id, ReplyHeader, Request, Response};
 use crate::replica::event::{AfterReply, ClientRequest, CloseMode, Event, RequestKind};
 use crate::replica::read::{self, LocalRequest, ReadContext, Reply};
 use crate::tree::{Hint, Hints, PrefetchDepth, Tree};
@@ -105,7 +106,7 @@ impl ConnectionCore {
 
     /// Answers the reads that no earlier request holds up, until the output reaches its high watermark.
     pub(super) fn answer_ready_reads(&mut self) {
-        while self.has_ready_reads() && self.output.bytes.len() < OUTPUT_HIGH_WATERMARK {
+        while self.has_ready_reads() && self.has_output_room() {
             self.answer_read_batch();
         }
     }
@@ -116,40 +117,58 @@ impl ConnectionCore {
 
         // Reserves the size of the last write to the socket, since a buffer that grows in steps is copied each time.
         if self.waiting_reads.len() > 1 {
-            self.output.bytes.reserve(self.written_bytes.saturating_sub(self.output.bytes.len()));
+            let expected = self.written_bytes.min(service.unsent.limit(OUTPUT_HIGH_WATERMARK));
+            self.output.own.reserve(expected.saturating_sub(self.output.len()));
         }
 
-        service.tree.read(|tree| {
-            if tree.last_processed() < self.last_operation.zxid {
-                // While there was no leader, the client has read txns of the log that were not committed. The event
-                // loop is about to close the connection, too.
-                self.state = ConnectionPhase::Closed(CloseMode::Immediate);
-                return;
-            }
-
-            // The nodes of the whole batch are prefetched first, so that their cache misses overlap.
-            let hints = (self.waiting_reads.len() > 1).then(|| {
-                Hints::new(tree, PrefetchDepth::Node, self.waiting_reads.iter().map(|read| read.local.path()))
-            });
-            for at in 0..READS_PER_HOLD {
-                let Some(read) = self.waiting_reads.pop_front() else { return };
-                self.pending_bytes -= read.bytes as usize;
-                self.answer(tree, &read, hints.as_ref().and_then(|hints| hints.at(at)));
-                if !self.has_ready_reads() || self.output.bytes.len() >= OUTPUT_HIGH_WATERMARK {
-                    return;
-                }
-            }
-        });
+        if let Some(large) = service.tree.read(|tree| self.answer_under_lock(tree)) {
+            self.send_reply(&large);
+        }
     }
 
-    fn answer(&mut self, tree: &Tree, read: &WaitingRead, hint: Option<Hint<'_>>) {
-        let context = ReadContext {
+    /// Answers a batch of reads. A large reply ends it, and is returned to be encoded without the lock.
+    fn answer_under_lock(&mut self, tree: &Tree) -> Option<Reply> {
+        if tree.last_processed() < self.last_operation.zxid {
+            // While there was no leader, the client has read txns of the log that were not committed. The event loop is
+            // about to close the connection, too.
+            self.state = ConnectionPhase::Closed(CloseMode::Immediate);
+            return None;
+        }
+
+        // The nodes of the whole batch are prefetched first, so that their cache misses overlap.
+        let hints = (self.waiting_reads.len() > 1).then(|| {
+            Hints::new(tree, PrefetchDepth::Node, self.waiting_reads.iter().map(|read| read.local.path()))
+        });
+        for at in 0..READS_PER_HOLD {
+            let mut read = self.waiting_reads.pop_front()?;
+            if let Some(portion) = read.local.take_portion() {
+                read::execute(tree, &self.read_context(&read), read.xid, &portion, None);
+                self.waiting_reads.push_front(read);
+                break;
+            }
+
+            self.pending_bytes -= read.bytes as usize;
+            let large = self.answer(tree, &read, hints.as_ref().and_then(|hints| hints.at(at)));
+            if large.is_some() || !self.has_ready_reads() || !self.has_output_room() {
+                return large;
+            }
+        }
+        None
+    }
+
+    fn read_context<'a>(&'a self, read: &'a WaitingRead) -> ReadContext<'a> {
+        ReadContext {
             session: self.granted().map_or(SessionId::NONE, |granted| granted.session),
             identities: &read.identities,
             acl_check: self.service.settings.acl_check,
             watches: &self.service.watches,
             watcher: &self.watcher,
-        };
+        }
+    }
+
+    /// Executes a read, and sends its reply unless that is large.
+    fn answer(&mut self, tree: &Tree, read: &WaitingRead, hint: Option<Hint<'_>>) -> Option<Reply> {
+        let context = self.read_context(read);
 
         // Most reads are `getData`, whose data is encoded straight from the tree.
         if let LocalRequest::Read(Request::GetData(request)) = &read.local
@@ -157,17 +176,31 @@ impl ConnectionCore {
         {
             let header = ReplyHeader { xid: read.xid, zxid: tree.last_processed(), err: 0 };
             self.begin_reply(header.zxid, read.arrived);
+            if node.data().is_some_and(|data| data.len() >= SHARED_BYTES_MIN) {
+                let response = Response::Data { data: node.data_for_reply(), stat: node.stat() };
+                return Some(Reply { header, response, then: AfterReply::KeepOpen });
+            }
+
             encode_reply_with(header, &mut self.output, |out| {
                 out.buffer(node.data());
                 node.stat().encode(out);
             });
-            return self.after_reply(AfterReply::KeepOpen);
+            self.after_reply(AfterReply::KeepOpen);
+            return None;
         }
 
-        let Reply { header, response, then } = read::execute(tree, &context, read.xid, &read.local, hint);
+        let reply = read::execute(tree, &context, read.xid, &read.local, hint);
         self.begin_reply(tree.last_processed(), read.arrived);
-        encode_reply(header, &response, &mut self.output);
-        self.after_reply(then);
+        if reply.response.is_large() {
+            return Some(reply);
+        }
+        self.send_reply(&reply);
+        None
+    }
+
+    fn send_reply(&mut self, reply: &Reply) {
+        encode_reply(reply.header, &reply.response, &mut self.output);
+        self.after_reply(reply.then);
     }
 
     /// Sends the watch events up to the zxid `state` before the reply, and counts the read, which arrived at `arrived`.

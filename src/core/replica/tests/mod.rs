@@ -17,6 +17,7 @@ mod read_only;
 mod reads;
 mod reap;
 mod sessions;
+mod storms;
 mod test_ensemble;
 mod traps;
 mod watches;
@@ -316,7 +317,7 @@ impl TestServer {
 
     fn collect(&mut self, id: ConnId) -> Vec<Event> {
         let conn = self.conns.get_mut(&id).expect("a connection");
-        self.received.get_mut(&id).expect("a connection").put(conn.take_bytes());
+        self.received.get_mut(&id).expect("a connection").put(conn.take_bytes().finish());
         let mut events = conn.take_events();
         if let Some(closing) = conn.closing()
             && !self.closed.contains_key(&id)

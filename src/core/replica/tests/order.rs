@@ -174,7 +174,7 @@ fn reads_after_a_write_are_served_one_socket_write_at_a_time() {
     let reads = (4..=13).map(|xid| read(xid, Op::GetData, "/n", Watch::No));
     conn.on_frames(Millis(0), &mut std::iter::once(create(3, "/m", 0)).chain(reads));
     drop(conn.take_events());
-    let runs = vec![ReplyRun { state: Zxid(3), count: 1, bytes: 0 }];
+    let runs = vec![ReplyRun { state: Zxid(3), count: 1, bytes: 0, large: None }];
     let replies = Replies { runs, frames: Bytes::new(), pending_bytes: 0, then: AfterReply::KeepOpen };
     conn.on_message(Millis(0), ConnectionMessage::Replies(replies));
     let mut counts = Vec::new();
@@ -235,7 +235,7 @@ fn replies_may_be_corked_while_a_write_is_pending() {
     conn.take_bytes();
     assert!(!conn.may_delay_write(), "there are no bytes to delay");
     conn.on_frame(Millis(0), read(3, Op::GetData, "/n", Watch::No));
-    let runs = vec![ReplyRun { state: Zxid(1), count: 1, bytes: 0 }];
+    let runs = vec![ReplyRun { state: Zxid(1), count: 1, bytes: 0, large: None }];
     conn.on_message(
         Millis(0),
         ConnectionMessage::Replies(Replies {
@@ -289,11 +289,11 @@ fn late_reply_flushes_only_events_up_to_its_zxid() {
     for effect in late {
         conn.on_message(Millis(0), effect);
     }
-    let mut bytes = Reader::new(conn.take_bytes().freeze());
+    let mut bytes = Reader::new(conn.take_bytes().finish());
     let reply = Frame::decode(bytes.buffer("frame").expect("whole").expect("a frame"));
     assert_eq!((reply.xid, reply.err, bytes.remaining()), (2, 0, 0));
     conn.on_frame(Millis(0), empty_request(3, Op::Ping));
-    let mut bytes = Reader::new(conn.take_bytes().freeze());
+    let mut bytes = Reader::new(conn.take_bytes().finish());
     let event = Frame::decode(bytes.buffer("frame").expect("whole").expect("a frame"));
     assert_eq!(event.event(), Some((CREATED, "/n".to_owned())));
 }

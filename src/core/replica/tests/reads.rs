@@ -270,7 +270,7 @@ fn large_writes_cause_backpressure() {
     });
     let requests: Vec<ClientRequest> = requests.collect();
     assert_eq!((requests.len(), conn.can_read()), (8, false), "eight are more than 8 MiB");
-    let runs = vec![ReplyRun { state: Zxid::ZERO, count: 1, bytes: 0 }];
+    let runs = vec![ReplyRun { state: Zxid::ZERO, count: 1, bytes: 0, large: None }];
     let pending_bytes = requests[0].pending_bytes as usize;
     let replies = Replies { runs, frames: Bytes::new(), pending_bytes, then: AfterReply::KeepOpen };
     conn.on_message(Millis(0), ConnectionMessage::Replies(replies));

@@ -281,7 +281,7 @@ impl TestEnsemble {
     pub(super) fn collect(&mut self, at: ClientConn) {
         let now = self.now.mono;
         let conn = self.conns.get_mut(&at).expect("a connection");
-        self.received.entry(at).or_default().put(conn.take_bytes());
+        self.received.entry(at).or_default().put(conn.take_bytes().finish());
         if let Some(closing) = conn.closing()
             && !self.closed.contains_key(&at)
         {

@@ -7,6 +7,7 @@
 //! See also: the limits (`port`), the task (`connection`), TLS (`net::tls`).
 
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -61,12 +62,37 @@ impl ClientPort {
             ClientListener::Standard => context.tls.clients.security().accepts,
             ClientListener::Secure => AcceptedTls::Tls,
         };
-        match accepts {
-            AcceptedTls::Plain => {
-                context.tasks.spawn(connection::run(Box::new(stream), Vec::new(), admitted))
-            }
-            AcceptedTls::Both | AcceptedTls::Tls => context.tasks.spawn(encrypt(stream, accepts, admitted)),
-        };
+
+        if let Some(place) = context.workers.take_place() {
+            context.tasks.spawn(async move {
+                serve(stream, accepts, admitted).await;
+                drop(place);
+            });
+            return;
+        }
+
+        // The socket moves, too: the pool with which it is registered polls it.
+        let (stream, pool) = (stream.into_std(), &context.workers.overflow);
+        let stream = stream.and_then(|stream| {
+            let _entered = pool.enter();
+            TcpStream::from_std(stream)
+        });
+        match stream {
+            Ok(stream) => drop(context.tasks.spawn_on(serve(stream, accepts, admitted), pool)),
+            Err(error) => context.tls.clients.log_accept_error("client", &error),
+        }
+    }
+}
+
+/// Returns the task of a connection. Boxed, since a task is as large as the largest future that it awaits.
+fn serve(
+    stream: TcpStream,
+    accepts: AcceptedTls,
+    admitted: ConnectionGuard,
+) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    match accepts {
+        AcceptedTls::Plain => Box::pin(connection::run(Box::new(stream), Vec::new(), admitted)),
+        AcceptedTls::Both | AcceptedTls::Tls => Box::pin(encrypt(stream, accepts, admitted)),
     }
 }
 

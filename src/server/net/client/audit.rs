@@ -225,7 +225,7 @@ mod tests {
 
     use super::*;
     use quorate_base::Zxid;
-    use quorate_base::wire::Writer;
+    use quorate_core::proto::reply_bytes::ReplyBytes;
     use quorate_core::proto::response::encode_reply;
     use quorate_core::proto::{MultiResult, Op, ReplyHeader, Response};
 
@@ -265,7 +265,7 @@ mod tests {
         let check = MultiOp::Check { path: Some("/c".to_owned()), version: 1 };
         let record = record(Request::Multi(vec![MultiOp::Create(create("/a", 0)), check]));
         let lines_of = |results: &[MultiResult]| {
-            let mut writer = Writer::new();
+            let mut writer = ReplyBytes::default();
             let header = ReplyHeader { xid: 1, zxid: Zxid(1), err: 0 };
             encode_reply(header, &Response::Multi(results.to_vec()), &mut writer);
             record.lines(&writer.finish())

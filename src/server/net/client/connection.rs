@@ -11,7 +11,7 @@ mod accounting;
 mod loop_requests;
 mod read_buffer;
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::task::yield_now;
 use tokio::time::{sleep, timeout, timeout_at};
 use tracing::debug;
 
@@ -33,6 +34,7 @@ use crate::net::stream::{AnyStream, Progress, read_up_to, try_write, write_or_re
 use crate::net::tls::HANDSHAKE;
 use quorate_base::Millis;
 use quorate_core::proto::Id;
+use quorate_core::proto::reply_bytes::ReplyBytes;
 use quorate_core::replica::conn::ConnectionCore;
 use quorate_core::replica::event::CloseMode;
 
@@ -40,6 +42,8 @@ use quorate_core::replica::event::CloseMode;
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for a client that does not read its replies. It restarts whenever the client reads some.
 const WRITE_WAIT: Duration = Duration::from_secs(60);
+/// How long a connection that has more to do works before it lets other tasks run.
+const TURN: Duration = Duration::from_millis(1);
 /// Timeout of a graceful close.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of bytes that a graceful close reads and discards.
@@ -89,6 +93,7 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
         ConnectionCore::new(now, admitted.id, admitted.entry.from.ip(), Arc::clone(&clients.context.service));
     if let Err(error) = conn.add_auth(proven) {
         clients.context.tls.clients.log_rejection("client", admitted.entry.from, &error);
+        conn.on_disconnect(now);
         return;
     }
 
@@ -192,6 +197,8 @@ impl Connection {
         let mut batch = Vec::new();
         let mut idle_check = pin!(sleep(IDLE_CHECK_INTERVAL));
 
+        let mut turn_started = None;
+
         loop {
             if self.input.may_have_frames
                 && self.wants_frames(&clients)
@@ -211,10 +218,15 @@ impl Connection {
             // With work left, pick up the messages of the event loop without waiting.
             let wants_frames = self.wants_frames(&clients);
             if (self.input.may_have_frames && wants_frames) || self.conn.has_ready_reads() {
+                if turn_started.get_or_insert_with(Instant::now).elapsed() >= TURN {
+                    yield_now().await;
+                    turn_started = None;
+                }
                 entry.mailbox.try_recv_all(&mut batch);
                 self.on_loop_messages(&mut batch, &clients);
                 continue;
             }
+            turn_started = None;
 
             let pause = self.next_tick(&clients);
             let is_shrunk = self.input.is_shrunk();
@@ -291,7 +303,7 @@ impl Connection {
         self.requests.send(&mut self.conn, self.stream.socket(), now, &self.admitted).await?;
 
         // While every worker is busy, replies wait for the next message of the event loop, and share its write.
-        if self.cork.allows(now) && self.conn.may_delay_write() && clients.workers.are_busy() {
+        if self.cork.allows(now) && self.conn.may_delay_write() && clients.context.workers.are_busy() {
             self.cork.start_delay(now);
 
             self.publish_queue_length();
@@ -313,15 +325,17 @@ impl Connection {
         }
 
         clients.context.stats.response_bytes.add(bytes.len() as u64);
-        note_sizes(&bytes, &clients.context.stats.response_sizes);
+        note_sizes(bytes.frame_sizes(), &clients.context.stats.response_sizes);
         let started = Instant::now();
 
         // Usually this writes everything. The slow path is boxed, since a task is as large as the largest future that
         // it awaits.
-        let mut remaining = &bytes[..];
-        let written = match try_write(&mut self.stream, &mut remaining).await {
-            true => Ok(()),
-            false => Box::pin(self.write(remaining, clients)).await,
+        let mut own = [IoSlice::new(&bytes.own.bytes)];
+        let mut remaining = &mut own[..];
+        let written = match bytes.is_contiguous() {
+            true if try_write(&mut self.stream, &mut remaining).await => Ok(()),
+            true => Box::pin(self.write(&bytes, remaining, clients)).await,
+            false => Box::pin(self.write_parts(&bytes, clients)).await,
         };
 
         clients.context.stats.stage_reply.observe(started.elapsed());
@@ -331,9 +345,25 @@ impl Connection {
         })
     }
 
-    /// Writes replies, and reads meanwhile: a client may read a large reply slowly, and its pings must keep the session
-    /// alive.
-    async fn write(&mut self, mut bytes: &[u8], clients: &ClientPort) -> io::Result<()> {
+    /// Writes replies with shared parts. They are large, so other tasks get a turn afterwards.
+    async fn write_parts(&mut self, replies: &ReplyBytes, clients: &ClientPort) -> io::Result<()> {
+        let mut parts: Vec<IoSlice<'_>> = replies.parts().map(IoSlice::new).collect();
+        self.write(replies, &mut parts, clients).await?;
+        yield_now().await;
+        Ok(())
+    }
+
+    /// Writes the remaining `bytes` of replies, and reads meanwhile: a client may read a large reply slowly, and its pings
+    /// must keep the session alive.
+    async fn write(
+        &mut self,
+        replies: &ReplyBytes,
+        mut bytes: &mut [IoSlice<'_>],
+        clients: &ClientPort,
+    ) -> io::Result<()> {
+        // The replies to pending requests will wait, too.
+        let _unsent =
+            clients.context.service.unsent.hold(replies.own.bytes.capacity() + self.conn.pending_bytes());
         let mut deadline = tokio::time::Instant::now() + WRITE_WAIT;
         let mut can_read = true;
         loop {
@@ -343,7 +373,7 @@ impl Connection {
                 Progress::Written(_) if bytes.is_empty() => return Ok(()),
                 Progress::Written(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Progress::Written(count) => {
-                    bytes = &bytes[count..];
+                    IoSlice::advance_slices(&mut bytes, count);
                     deadline = tokio::time::Instant::now() + WRITE_WAIT;
                 }
                 // The client has closed its half, and may still read the replies.

@@ -104,7 +104,7 @@ mod tests {
 
     fn reply(len: usize) -> ConnectionMessage {
         let frames = Bytes::from(vec![0; len]);
-        let runs = vec![ReplyRun { state: Zxid(1), count: 1, bytes: len }];
+        let runs = vec![ReplyRun { state: Zxid(1), count: 1, bytes: len, large: None }];
         ConnectionMessage::Replies(Replies { runs, frames, pending_bytes: 0, then: AfterReply::KeepOpen })
     }
 

@@ -62,6 +62,7 @@ pub struct ClientPortContext {
     pub clock: fn() -> Millis,
     /// The monotonic and the wall clock, for times in replies.
     pub now: fn() -> Now,
+    pub workers: Workers,
     /// The tasks that the shutdown waits for.
     pub tasks: TaskTracker,
     /// Cancelled at shutdown.
@@ -85,7 +86,6 @@ pub struct ClientPort {
     throttle: Mutex<TokenBucket>,
     /// Limits on the requests of all connections together.
     pub(super) gate: RequestThrottler,
-    pub(super) workers: Workers,
     created: Instant,
     /// When the first event since the event loop's last iteration was queued, in microseconds since `created`; 0 for
     /// none.
@@ -133,7 +133,6 @@ impl ClientPort {
             total_max: AtomicU32::new(context.limits.total_max),
             throttle: Mutex::new(TokenBucket::new(context.limits.throttle, now, now.0)),
             gate: RequestThrottler::new(context.limits.requests),
-            workers: Workers::current(),
             context,
             source: watch::Sender::default(),
             is_serving: AtomicBool::new(false),

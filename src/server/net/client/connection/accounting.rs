@@ -16,12 +16,10 @@ use quorate_base::metrics::SizeStats;
 use quorate_core::replica::event::ConnectionMessage;
 
 /// Records the sizes of written frames. The smallest, the largest and the last are enough for the statistics.
-pub(super) fn note_sizes(mut frames: &[u8], sizes: &SizeStats) {
+pub(super) fn note_sizes(frames: impl Iterator<Item = usize>, sizes: &SizeStats) {
     let (mut min, mut max, mut last) = (usize::MAX, 0, None);
-    while let Some((len, remaining)) = frames.split_first_chunk() {
-        let size = u32::from_be_bytes(*len) as usize;
+    for size in frames {
         (min, max, last) = (min.min(size), max.max(size), Some(size));
-        frames = remaining.get(size..).unwrap_or_default();
     }
     let Some(last) = last else { return };
     for size in [min, max].into_iter().filter(|size| *size != last).chain([last]) {
@@ -130,11 +128,10 @@ mod tests {
 
     #[test]
     fn each_reply_in_a_socket_write_is_sized_separately() {
-        let frame = |size: u32| [&size.to_be_bytes()[..], &vec![0; size as usize]].concat();
         let sizes = SizeStats::default();
-        note_sizes(&frame(16), &sizes);
+        note_sizes([16].into_iter(), &sizes);
         assert_eq!(sizes.all(), [16, 16, 16]);
-        note_sizes(&[frame(20), frame(12), frame(300), frame(40)].concat(), &sizes);
+        note_sizes([20, 12, 300, 40].into_iter(), &sizes);
         assert_eq!(sizes.all(), [40, 12, 300]);
     }
 }

@@ -13,6 +13,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use tokio::net::TcpStream;
+use tokio::task::yield_now;
 
 use crate::net::client::audit::AuditRecord;
 use crate::net::client::port::ConnectionGuard;
@@ -180,10 +181,10 @@ impl LoopRequests {
     }
 
     /// Removes the oldest request in the event loop, which has this reply, and logs its outcome if it is audited.
-    pub(super) fn on_reply(&mut self, frame: &[u8]) -> Option<InFlightRequest> {
+    pub(super) fn on_reply(&mut self, frame: Option<&[u8]>) -> Option<InFlightRequest> {
         let request = self.in_flight.pop_front()?;
         self.large_bytes -= request.large_bytes;
-        if let Some(record) = &request.audit {
+        if let (Some(record), Some(frame)) = (&request.audit, frame) {
             record.log_result(frame);
         }
         Some(request)
@@ -194,7 +195,7 @@ impl LoopRequests {
         admitted.clients.gate.update(&mut self.share, self.in_flight.len(), self.large_bytes);
     }
 
-    /// Notifies the event loop of the disconnect, if the connection was registered there.
+    /// Notifies the event loop of the disconnect, if the connection was registered there, and removes its watches.
     pub(super) async fn disconnect(
         &mut self,
         conn: &mut ConnectionCore,
@@ -202,11 +203,16 @@ impl LoopRequests {
         admitted: &ConnectionGuard,
     ) {
         admitted.clients.gate.update(&mut self.share, 0, 0);
-        conn.on_disconnect(now);
+        let watches = conn.on_disconnect(now).map(Box::new); // boxed, so that the task stays small
         for event in conn.take_events() {
             if self.is_registered {
                 drop(admitted.clients.context.inbox.send(event).await);
             }
+        }
+
+        let Some(mut watches) = watches else { return };
+        while admitted.clients.context.service.watches.remove_portion(&mut watches) {
+            yield_now().await;
         }
     }
 

@@ -16,6 +16,7 @@ use crate::net::stats::ServerStats;
 use crate::net::status_report::LoopHandle;
 use crate::net::stream::tests::pairs;
 use crate::net::tls::ServerTls;
+use crate::net::workers::Workers;
 use quorate_base::wire::Writer;
 use quorate_base::{LogThrottle, Now, SessionId};
 use quorate_core::proto::{ConnectResponse, Op};
@@ -50,6 +51,7 @@ fn port_with(now: fn() -> Now) -> (Arc<ClientPort>, mpsc::Receiver<Event>) {
         watches: Watches::new(AclCheck::Enforced),
         settings,
         lease: ServerLease::default(),
+        unsent: Default::default(),
         is_leading: AtomicBool::new(true),
         is_audited: AtomicBool::new(false),
         meters: Meters::default(),
@@ -70,6 +72,7 @@ fn port_with(now: fn() -> Now) -> (Arc<ClientPort>, mpsc::Receiver<Event>) {
         loop_handle: LoopHandle::new(questions),
         clock: || Millis(0),
         now,
+        workers: Workers::new(tokio::runtime::Handle::current()),
         tasks: TaskTracker::new(),
         stop: CancellationToken::new(),
     });

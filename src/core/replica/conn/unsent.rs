@@ -1,0 +1,46 @@
+//! The budget for replies that wait for slow clients, for the whole server.
+//!
+//! Invariants:
+//! * no client is refused or delayed for the sake of another: over the budget, each prepares fewer replies in advance;
+//! * shared data and lists do not count, since more readers do not make them larger.
+//!
+//! See also: the limits of one connection (`conn`).
+
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
+const BUDGET_BYTES: usize = 32 << 20;
+
+/// The memory of connections whose sockets are full.
+#[derive(Debug, Default)]
+pub struct UnsentBytes(AtomicUsize);
+
+/// Counts against the budget until it is dropped.
+#[derive(Debug)]
+pub struct UnsentGuard<'a> {
+    all: &'a UnsentBytes,
+    bytes: usize,
+}
+
+impl UnsentBytes {
+    pub fn hold(&self, bytes: usize) -> UnsentGuard<'_> {
+        self.0.fetch_add(bytes, Relaxed);
+        UnsentGuard { all: self, bytes }
+    }
+
+    pub fn total(&self) -> usize {
+        self.0.load(Relaxed)
+    }
+
+    /// Returns a connection's limit: `usual`, or a sixty-fourth of it while the server is over its budget.
+    #[inline]
+    pub(super) fn limit(&self, usual: usize) -> usize {
+        if self.total() < BUDGET_BYTES { usual } else { usual.div_ceil(64) }
+    }
+}
+
+impl Drop for UnsentGuard<'_> {
+    fn drop(&mut self) {
+        self.all.0.fetch_sub(self.bytes, Relaxed);
+    }
+}

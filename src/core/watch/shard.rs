@@ -1,0 +1,218 @@
+//! A part of the table of watches: the connections that watch each of its paths.
+//!
+//! Invariants:
+//! * a path is stored once for each kind of watch, however many connections have it;
+//! * a connection refers to an entry by its number, which may be reused once the entry has no watchers.
+//!
+//! See also: locks, and the paths affected by a change (`watch`).
+
+use std::hash::BuildHasher;
+use std::sync::Arc;
+
+use hashbrown::HashTable;
+use rustc_hash::FxBuildHasher;
+
+use super::{WatchKind, Watcher};
+
+/// Maximum number of watchers of a path that are searched one by one.
+const FEW_MAX: usize = 16;
+
+/// A path with its hash, which is the same for all kinds of watches.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct HashedPath<'a> {
+    pub(super) path: &'a str,
+    pub(super) hash: u64,
+}
+
+impl HashedPath<'_> {
+    pub(super) fn new(path: &str) -> HashedPath<'_> {
+        HashedPath { path, hash: FxBuildHasher.hash_one(path) }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Shard {
+    /// The numbers of the used `entries`.
+    by_path: HashTable<u32>,
+    entries: Vec<Option<Entry>>,
+    free: Vec<u32>,
+    /// Paths with a data watch of any kind.
+    pub(super) data_paths: usize,
+    /// Pairs of such a path and a connection.
+    pub(super) data_watches: usize,
+}
+
+/// The watches of one kind on one path.
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub(super) path: Box<str>,
+    pub(super) kind: WatchKind,
+    pub(super) watchers: WatcherSet,
+}
+
+impl Shard {
+    /// Returns the number of entries.
+    pub(super) fn count(&self) -> usize {
+        self.by_path.len()
+    }
+
+    /// Returns the entry with this number, unless it is free.
+    pub(super) fn entry(&self, number: u32) -> Option<&Entry> {
+        self.entries.get(number as usize)?.as_ref()
+    }
+
+    /// Returns the entry of a path, and its number.
+    pub(super) fn find(&self, key: HashedPath<'_>, kind: WatchKind) -> Option<(u32, &Entry)> {
+        self.entries_of(key).find(|(_, entry)| entry.kind == kind)
+    }
+
+    fn entries_of(&self, key: HashedPath<'_>) -> impl Iterator<Item = (u32, &Entry)> {
+        let candidates = self.by_path.iter_hash(key.hash);
+        let entries = candidates.filter_map(|number| Some((*number, self.entry(*number)?)));
+        entries.filter(move |(_, entry)| *entry.path == *key.path)
+    }
+
+    /// Returns the entries of a path's data watches.
+    fn data_entries(&self, key: HashedPath<'_>) -> impl Iterator<Item = &Entry> {
+        self.entries_of(key).map(|(_, entry)| entry).filter(|entry| entry.kind.is_data())
+    }
+
+    fn has_data_watch(&self, key: HashedPath<'_>) -> bool {
+        self.data_entries(key).next().is_some()
+    }
+
+    /// Returns whether a connection has a data watch of any kind on a path.
+    fn watches_data(&self, key: HashedPath<'_>, watcher: &Watcher) -> bool {
+        self.data_entries(key).any(|entry| entry.watchers.contains(watcher))
+    }
+
+    /// Adds a watch that the connection does not have, and returns the number of its entry.
+    pub(super) fn insert(&mut self, key: HashedPath<'_>, kind: WatchKind, watcher: &Arc<Watcher>) -> u32 {
+        self.data_watches += usize::from(kind.is_data() && !self.watches_data(key, watcher));
+        let number = self.find(key, kind).map(|(number, _)| number);
+        let number = number.unwrap_or_else(|| self.add_entry(key, kind));
+        self.entries[number as usize].as_mut().expect("the entry is used").watchers.insert(watcher);
+        number
+    }
+
+    fn add_entry(&mut self, key: HashedPath<'_>, kind: WatchKind) -> u32 {
+        self.data_paths += usize::from(kind.is_data() && !self.has_data_watch(key));
+        let number = self.free.pop().unwrap_or_else(|| {
+            self.entries.push(None);
+            u32::try_from(self.entries.len() - 1).expect("memory is too small for four billion paths")
+        });
+        self.entries[number as usize] =
+            Some(Entry { path: key.path.into(), kind, watchers: WatcherSet::default() });
+
+        let entries = &self.entries;
+        let hash_of = |number: &u32| {
+            entries[*number as usize].as_ref().map_or(0, |entry| HashedPath::new(&entry.path).hash)
+        };
+        self.by_path.insert_unique(key.hash, number, hash_of);
+        number
+    }
+
+    /// Removes a connection from an entry. Does nothing unless it is there.
+    pub(super) fn remove(&mut self, number: u32, watcher: &Watcher) {
+        let Some(Some(entry)) = self.entries.get_mut(number as usize) else { return };
+        if !entry.watchers.remove(watcher) {
+            return;
+        }
+
+        let entry = self.entry(number).expect("the entry was found above");
+        let (key, is_unused) = (HashedPath::new(&entry.path), entry.watchers.iter().next().is_none());
+        self.data_watches -= usize::from(entry.kind.is_data() && !self.watches_data(key, watcher));
+        if is_unused {
+            self.take(number);
+        }
+    }
+
+    /// Removes a used entry with all of its watchers.
+    pub(super) fn take(&mut self, number: u32) -> WatcherSet {
+        let Entry { path, kind, watchers } = self.entries[number as usize].take().expect("the entry is used");
+        let key = HashedPath::new(&path);
+        self.by_path
+            .find_entry(key.hash, |other| *other == number)
+            .expect("a used entry is indexed")
+            .remove();
+        self.free.push(number);
+
+        if kind.is_data() {
+            self.data_paths -= usize::from(!self.has_data_watch(key));
+            self.data_watches -= watchers.iter().filter(|watcher| !self.watches_data(key, watcher)).count();
+        }
+        watchers
+    }
+}
+
+/// A set of connections in no particular order. Most paths have few, which cost only their pointers.
+#[derive(Debug)]
+pub(super) enum WatcherSet {
+    Few(Box<[Arc<Watcher>]>),
+    Many(Box<HashTable<Arc<Watcher>>>),
+}
+
+impl Default for WatcherSet {
+    fn default() -> WatcherSet {
+        WatcherSet::Few(Box::default())
+    }
+}
+
+impl WatcherSet {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<Watcher>> {
+        let (few, many) = match self {
+            WatcherSet::Few(few) => (&few[..], None),
+            WatcherSet::Many(many) => (&[][..], Some(many.iter())),
+        };
+        few.iter().chain(many.into_iter().flatten())
+    }
+
+    pub(super) fn contains(&self, watcher: &Watcher) -> bool {
+        match self {
+            WatcherSet::Few(few) => few.iter().any(is(watcher)),
+            WatcherSet::Many(many) => many.find(hash_of(watcher), is(watcher)).is_some(),
+        }
+    }
+
+    /// Adds a connection that is not in the set.
+    fn insert(&mut self, watcher: &Arc<Watcher>) {
+        match self {
+            WatcherSet::Few(few) if few.len() < FEW_MAX => {
+                *few = std::mem::take(few).into_iter().chain([Arc::clone(watcher)]).collect();
+            }
+            WatcherSet::Few(few) => {
+                let few = std::mem::take(few);
+                *self = WatcherSet::Many(Box::default());
+                few.iter().chain([watcher]).for_each(|watcher| self.insert(watcher));
+            }
+            WatcherSet::Many(many) => {
+                many.insert_unique(hash_of(watcher), Arc::clone(watcher), |other| hash_of(other));
+            }
+        }
+    }
+
+    /// Removes a connection. Returns `false` if it was not in the set.
+    fn remove(&mut self, watcher: &Watcher) -> bool {
+        match self {
+            WatcherSet::Few(few) => {
+                let Some(index) = few.iter().position(is(watcher)) else { return false };
+                let mut others = std::mem::take(few).into_vec();
+                others.swap_remove(index);
+                *few = others.into_boxed_slice();
+                true
+            }
+            WatcherSet::Many(many) => {
+                many.find_entry(hash_of(watcher), is(watcher)).map(|entry| entry.remove()).is_ok()
+            }
+        }
+    }
+}
+
+/// Returns a test for this watcher. It compares addresses, so that a search reads no other watcher's memory.
+fn is(watcher: &Watcher) -> impl Fn(&Arc<Watcher>) -> bool {
+    move |other| std::ptr::eq(&raw const **other, watcher)
+}
+
+fn hash_of(watcher: &Watcher) -> u64 {
+    FxBuildHasher.hash_one(watcher.conn)
+}
