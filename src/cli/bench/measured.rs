@@ -46,6 +46,17 @@ pub struct LoadResult {
     pub longest: LongestGaps,
 }
 
+/// Formats a number with three digits or more, and its unit. A number without a unit is a count.
+pub fn format_number(number: f64, unit: &str) -> String {
+    let digits = match number {
+        _ if number >= 100.0 || unit.is_empty() => with_commas(number.round() as u64),
+        _ if number >= 10.0 => format!("{number:.1}"),
+        _ => format!("{number:.2}"),
+    };
+    let space = if unit.starts_with(char::is_alphabetic) { " " } else { "" };
+    format!("{digits}{space}{unit}")
+}
+
 fn histogram() -> Histogram<u32> {
     Histogram::new_with_max(LATENCY_US_MAX, LATENCY_DIGITS).expect("the limits make a histogram")
 }

@@ -12,10 +12,12 @@ pub mod connection;
 mod gaps;
 mod load;
 mod measured;
+mod memory;
 mod mix;
 mod nodes;
 mod request;
 mod run;
+mod storm;
 mod worker;
 
 use std::process::ExitCode;
@@ -26,6 +28,7 @@ use tokio::runtime::Builder;
 use compare::CompareArgs;
 use load::LoadArgs;
 use run::{Run, measure};
+use storm::StormArgs;
 
 use super::INTERRUPTED;
 use super::output::say;
@@ -37,6 +40,7 @@ Examples:
   quorate bench --mix read=9,set=1 --duration 30    nine reads to a set
   quorate bench --mix set --connections 1 --pipeline 1 --json
   quorate bench --mix set --connections 1 --keys 1 --watchers 1000
+  quorate bench storm expiry --sessions 5000        sessions that expire at once
   quorate bench compare --zookeeper apache-zookeeper-3.9.5-bin/lib";
 
 /// Arguments of `quorate bench`.
@@ -63,7 +67,9 @@ pub struct BenchArgs {
 #[derive(Clone, Debug, clap::Subcommand)]
 enum BenchCommand {
     /// Compare Quorate with Apache ZooKeeper on this machine.
-    Compare(CompareArgs),
+    Compare(Box<CompareArgs>),
+    /// Put servers through a storm, such as thousands of sessions that expire at once.
+    Storm(Box<StormArgs>),
 }
 
 /// Runs `quorate bench`.
@@ -71,9 +77,12 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<ExitCode> {
     quorate_server::raise_open_files();
     let runtime =
         Builder::new_multi_thread().enable_all().build().context("cannot start the async runtime")?;
-    if let Some(BenchCommand::Compare(compare)) = &args.command {
-        return runtime.block_on(compare::run(compare));
+    match &args.command {
+        Some(BenchCommand::Compare(compare)) => return runtime.block_on(compare::run(compare)),
+        Some(BenchCommand::Storm(storm)) => return runtime.block_on(storm::run(storm)),
+        None => {}
     }
+
     let Run { measured, is_interrupted } = runtime.block_on(measure(args))?;
     let Some(measured) = measured else { return Ok(ExitCode::from(INTERRUPTED)) };
     if args.json {

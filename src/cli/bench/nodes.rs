@@ -13,11 +13,11 @@ use tokio::time::sleep;
 
 use super::connection::{Connection, name_of};
 use super::mix::Operation;
-use super::request::{ParentPaths, Template, digits};
+use super::request::{ParentPaths, Template, digits, write_create};
 use super::worker::HostProvider;
 use crate::transport::Targets;
 use quorate_base::wire::Reader;
-use quorate_core::proto::{Acl, Op};
+use quorate_core::proto::Op;
 
 /// The create flag for sequential nodes.
 const SEQUENTIAL: i32 = 2;
@@ -55,6 +55,11 @@ impl Nodes {
     /// Returns the parent of the keys.
     pub fn keys(&self) -> String {
         format!("{}/{KEYS}", self.root)
+    }
+
+    /// Returns the path of a key.
+    pub fn key(&self, number: u64) -> String {
+        format!("{}/{KEYS}/{}", self.root, digits(number))
     }
 
     /// Returns the parent of the nodes that one client creates.
@@ -138,11 +143,7 @@ async fn children(control: &mut Connection, path: &str) -> anyhow::Result<Vec<St
 
 /// Creates an empty node, and returns its path.
 pub async fn make(connection: &mut Connection, path: &str, flags: i32) -> anyhow::Result<String> {
-    let made = connection.request(Op::Create, |body| {
-        body.string(path).buffer(Some(&[]));
-        Acl::encode_list(&Acl::open(), body);
-        body.i32(flags)
-    });
+    let made = connection.request(Op::Create, |body| write_create(body, path, &[], flags));
     let made = made.await?.map_err(|error| anyhow!("cannot create {path}: {}", name_of(error)))?;
     let path = Reader::new(made).string("path")?.context("the reply to create has no path")?;
     ensure!(path.starts_with('/'), "the reply to create has the invalid path {path:?}");

@@ -17,7 +17,9 @@ const DIGITS: usize = 10;
 /// Offset of the xid in a frame, after the length.
 const XID_AT: usize = 4;
 /// `-1` in a request: any version, or the end of a multi.
-const ANY: i32 = -1;
+pub const ANY: i32 = -1;
+/// The create flag for ephemeral nodes.
+const EPHEMERAL: i32 = 1;
 /// The mode of a persistent watch.
 const PERSISTENT: i32 = 0;
 
@@ -89,9 +91,14 @@ impl Template {
     /// Creates a persistent node below a parent, with an open ACL.
     pub fn create(parent: &str, data: &[u8]) -> Template {
         Self::new(Op::Create, &[parent], |body, paths| {
-            body.string(&paths[0]).buffer(Some(data));
-            Acl::encode_list(&Acl::open(), body);
-            body.i32(0);
+            write_create(body, &paths[0], data, 0);
+        })
+    }
+
+    /// Creates an empty ephemeral node below a parent, with an open ACL.
+    pub fn create_ephemeral(parent: &str) -> Template {
+        Self::new(Op::Create, &[parent], |body, paths| {
+            write_create(body, &paths[0], &[], EPHEMERAL);
         })
     }
 
@@ -122,6 +129,13 @@ impl Template {
             }
         }
     }
+}
+
+/// Writes the body of a create request, with an open ACL.
+pub fn write_create<'a>(body: &'a mut Writer, path: &str, data: &[u8], flags: i32) -> &'a mut Writer {
+    body.string(path).buffer(Some(data));
+    Acl::encode_list(&Acl::open(), body);
+    body.i32(flags)
 }
 
 /// Prepends the length to a payload.

@@ -31,16 +31,16 @@ pub struct Run {
 }
 
 /// Ctrl-C and SIGTERM.
-struct Signals([Signal; 2]);
+pub struct Signals([Signal; 2]);
 
 impl Signals {
-    fn listen() -> anyhow::Result<Signals> {
+    pub fn listen() -> anyhow::Result<Signals> {
         let both = [signal(SignalKind::interrupt()), signal(SignalKind::terminate())];
         let [interrupt, terminate] = both.map(|signal| signal.context("cannot listen for signals"));
         Ok(Signals([interrupt?, terminate?]))
     }
 
-    async fn recv(&mut self) {
+    pub async fn recv(&mut self) {
         let [interrupt, terminate] = &mut self.0;
         tokio::select! {
             _ = interrupt.recv() => {}

@@ -19,6 +19,7 @@ use super::measured::Counts;
 use super::mix::{Mix, Operation};
 use super::request::Template;
 use crate::transport::Targets;
+use quorate_admin::transport::Transport;
 use quorate_base::rng::Rng;
 
 /// Silence, with requests in flight, after which the client disconnects: a third of the session timeout.
@@ -48,6 +49,15 @@ impl HostProvider {
         &self.servers.hosts[self.at]
     }
 
+    pub fn transport(&self) -> &Transport {
+        &self.servers.transport
+    }
+
+    /// Moves on to the next server.
+    pub fn advance(&mut self) {
+        self.at = (self.at + 1) % self.servers.hosts.len();
+    }
+
     /// Opens a session on the first server that accepts one, starting with the current one. If that one failed, its
     /// error is returned, too.
     pub async fn open(&mut self) -> anyhow::Result<(Connection, Option<anyhow::Error>)> {
@@ -57,7 +67,7 @@ impl HostProvider {
                 Ok(connection) => return Ok((connection, first)),
                 Err(error) => drop(first.get_or_insert(error)),
             }
-            self.at = (self.at + 1) % self.servers.hosts.len();
+            self.advance();
         }
         Err(first.context("no server given")?)
     }
@@ -66,7 +76,7 @@ impl HostProvider {
     async fn reopen(&mut self, state: &LoadState) -> Option<Connection> {
         let mut pause = Duration::ZERO;
         loop {
-            self.at = (self.at + 1) % self.servers.hosts.len();
+            self.advance();
             tokio::select! {
                 () = state.stopped() => return None,
                 opened = Connection::open(self.server(), &self.servers.transport) => if let Ok(connection) = opened { return Some(connection) },

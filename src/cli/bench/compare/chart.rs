@@ -16,7 +16,7 @@ const BAR_HEIGHT: f64 = 16.0;
 const TOP: f64 = 48.0;
 
 /// Draws a bar for each ratio.
-pub fn draw(ratios: &[(&str, f64)]) -> String {
+pub fn draw(ratios: &[(String, f64)]) -> String {
     let most = ratios.iter().map(|(_, ratio)| *ratio).fold(1.0, f64::max);
     let scale = BARS_WIDTH / most;
     let height = TOP + ROW_HEIGHT * (ratios.len() as f64 + 0.5);
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn bars_share_one_scale() {
-        let svg = draw(&[("reads <64>", 8.0), ("sets", 2.0)]);
+        let svg = draw(&[("reads <64>".into(), 8.0), ("sets".into(), 2.0)]);
         assert!(svg.contains("reads &lt;64&gt;") && svg.contains("width=\"480.0\""), "{svg}");
         assert!(svg.contains("width=\"120.0\"") && svg.ends_with("</svg>\n"), "{svg}");
     }

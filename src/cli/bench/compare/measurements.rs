@@ -20,6 +20,7 @@ use super::rows::{Group, Row, Value};
 use crate::bench::connection::{Connection, keep};
 use crate::bench::load::{Load, LoadArgs, LoadPhase, LoadState};
 use crate::bench::measured::LoadResult;
+use crate::bench::memory::to_mib;
 use crate::bench::nodes::make;
 use crate::bench::request::{Template, digits};
 use quorate_admin::transport::Transport;
@@ -44,7 +45,7 @@ const SESSIONS: u64 = 10_000;
 /// Connections that open sessions, or fill a tree, in parallel.
 const PARALLEL_CONNECTIONS: u64 = 64;
 /// Children of each parent of a large tree, and bytes of each.
-const CHILDREN: u64 = 1_000;
+pub const CHILDREN: u64 = 1_000;
 const NODE_BYTES: usize = 100;
 /// Interval between checks of a server's memory and snapshots.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -262,7 +263,7 @@ async fn sessions(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Ve
 }
 
 /// Creates parents of 1,000 children each below `/bench`.
-async fn fill(hosts: &str, parents: u64) -> anyhow::Result<()> {
+pub async fn fill(hosts: &str, parents: u64) -> anyhow::Result<()> {
     let mut open = open(hosts, PARALLEL_CONNECTIONS).await?;
     let control = &mut open[0];
     make(control, "/bench", 0).await?;
@@ -283,7 +284,7 @@ async fn fill(hosts: &str, parents: u64) -> anyhow::Result<()> {
 }
 
 /// Waits until no snapshot is being written.
-async fn settle(running: &Running) -> anyhow::Result<()> {
+pub async fn settle(running: &Running) -> anyhow::Result<()> {
     let mut last = (running.snapshots()?, Instant::now());
     while last.1.elapsed() < WHOLE_AFTER {
         tokio::time::sleep(LOOK_EVERY).await;
@@ -302,18 +303,17 @@ async fn tree(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(R
 
     let without = |number: f64| Value { number, has_snapshot: false, is_disturbed: false };
     let during = |number: f64| Value { has_snapshot: true, ..without(number) };
-    let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
-    let filled = mib(running.rss_bytes()?);
+    let filled = to_mib(running.rss_bytes()?);
     let (stall_ms, peak) = during_snapshot(&running).await?;
 
     let restart = running.restart().await?;
     settle(&running).await?;
-    let restarted = mib(running.rss_bytes()?);
+    let restarted = to_mib(running.rss_bytes()?);
     running.stop().await?;
 
     Ok(vec![
         (Row::Filled, without(filled)),
-        (Row::SnapshotPeak, during(mib(peak) / filled)),
+        (Row::SnapshotPeak, during(to_mib(peak) / filled)),
         (Row::Stall, during(stall_ms)),
         (Row::Restart, without(restart.as_secs_f64())),
         (Row::Restarted, without(restarted)),

@@ -13,6 +13,7 @@ mod cpu_time;
 mod measurements;
 mod product;
 mod rows;
+mod storms;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -20,8 +21,9 @@ use std::process::ExitCode;
 use anyhow::{Context as _, bail};
 
 use product::{EnsembleSetup, Product};
-use rows::{Group, LEGEND, Rounds};
+use rows::{Group, LEGEND, Rounds, Row, Value};
 
+use super::storm::{SizeArgs, Storm};
 use crate::data_dirs::given_or_default;
 use crate::output::say;
 
@@ -31,21 +33,22 @@ const GROUPS: [Group; 3] = [Group::Load, Group::Sessions, Group::Tree];
 const JARS: &str = "--zookeeper DIR: the directory with Apache ZooKeeper's jars is missing. Use the folder lib of \
 apache-zookeeper-3.9.5-bin.tar.gz from https://zookeeper.apache.org/releases.html, \
 or org.apache.zookeeper:zookeeper:3.9.5 and its runtime dependencies from Maven Central; \
-or use --only GROUP to measure Quorate alone";
+or use --only GROUP or --storm NAME to measure Quorate alone";
 
 const EXAMPLES: &str = "\
 Examples:
   quorate bench compare --zookeeper apache-zookeeper-3.9.5-bin/lib
   quorate bench compare --zookeeper lib --members 3 --svg chart.svg
   quorate bench compare --only writer --members 3    Quorate alone: one client, one write at a time
-  quorate bench compare --only scale                 cost growth with the size of the tree; needs no ZooKeeper";
+  quorate bench compare --only scale                 cost growth with the size of the tree; needs no ZooKeeper
+  quorate bench compare --storm expiry,failover --members 3 --sessions 5000";
 
 /// Arguments of `quorate bench compare`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = format!("The table:\n{LEGEND}\n\n{EXAMPLES}"))]
 pub struct CompareArgs {
-    /// Directory with Apache ZooKeeper's jars; the published figures are for 3.9.5. Without it, --only measures Quorate
-    /// alone.
+    /// Directory with Apache ZooKeeper's jars; the published figures are for 3.9.5. Without it, --only and --storm
+    /// measure Quorate alone.
     #[arg(long, value_name = "DIR")]
     zookeeper: Option<PathBuf>,
     /// The Quorate binary to measure, such as another build [default: this program].
@@ -66,12 +69,17 @@ pub struct CompareArgs {
     /// Measurements to run [default: load,sessions,tree].
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Group>,
+    /// Storms to run, instead of the default measurements.
+    #[arg(long, value_enum, value_delimiter = ',', value_name = "NAME")]
+    storm: Vec<Storm>,
     /// Print one JSON object instead of the table.
     #[arg(long)]
     json: bool,
     /// Also write the ratios as a bar chart (SVG).
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
+    #[command(flatten)]
+    sizes: SizeArgs,
 }
 
 /// Runs `quorate bench compare`.
@@ -79,9 +87,14 @@ pub async fn run(args: &CompareArgs) -> anyhow::Result<ExitCode> {
     if args.members.is_multiple_of(2) {
         bail!("--members {} is an even number; choose 1, 3, 5 or 7", args.members);
     }
+    if args.members == 1 && args.storm.contains(&Storm::Failover) {
+        bail!("the storm failover kills a leader; add --members 3");
+    }
+    let storms = args.sizes.plan(&args.storm)?;
 
     let dir = given_or_default(args.data.as_deref(), "bench")?;
-    let groups = if args.only.is_empty() { &GROUPS[..] } else { &args.only };
+    let is_default = args.only.is_empty() && storms.is_empty();
+    let groups = if is_default { &GROUPS[..] } else { &args.only };
     let quorate = match &args.quorate {
         Some(program) => program.clone(),
         None => std::env::current_exe().context("cannot locate this executable")?,
@@ -92,7 +105,7 @@ pub async fn run(args: &CompareArgs) -> anyhow::Result<ExitCode> {
             let zookeeper = Product::zookeeper(&args.java, jars, &dir).await?;
             products.insert(0, zookeeper);
         }
-        None if !args.only.is_empty() => {}
+        None if !is_default => {}
         None => bail!("{JARS}"),
     }
 
@@ -102,17 +115,25 @@ pub async fn run(args: &CompareArgs) -> anyhow::Result<ExitCode> {
         for product in &products {
             eprintln!("round {round} of {}: {}", args.rounds, product.name());
             let place = EnsembleSetup { dir: dir.join(format!("round-{round}")), members: args.members };
+            let mut record = |found: Vec<(Row, Value)>| {
+                for (row, value) in found {
+                    let info = row.info();
+                    eprintln!("    {}: {}", info.name, info.format(value));
+                    rounds.add(product, row, value);
+                }
+            };
+
             for group in groups {
                 if *group != Group::Scale || matches!(product, Product::Quorate { .. }) {
                     let found = measurements::measure(*group, product, &place).await;
-                    let found =
-                        found.with_context(|| format!("cannot measure {group:?} of {}", product.name()))?;
-                    for (row, value) in found {
-                        let info = row.info();
-                        eprintln!("    {}: {}", info.name, info.format(value));
-                        rounds.add(product, row, value);
-                    }
+                    record(found.with_context(|| format!("cannot measure {group:?} of {}", product.name()))?);
                 }
+            }
+            for plan in &storms {
+                let found = storms::measure(plan, product, &place).await;
+                record(
+                    found.with_context(|| format!("cannot measure {} of {}", plan.storm, product.name()))?,
+                );
             }
         }
     }

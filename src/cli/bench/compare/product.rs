@@ -17,9 +17,12 @@ use anyhow::{Context as _, bail, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::time::ClockId;
 use nix::unistd::Pid;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tokio::time::{interval, timeout};
 
+use crate::bench::memory::Memory;
 use crate::local::{escape, serves};
 
 /// Interval between checks whether a server is ready.
@@ -108,7 +111,7 @@ impl Product {
     }
 }
 
-struct Member {
+pub struct Member {
     config: PathBuf,
     data: PathBuf,
     log: PathBuf,
@@ -163,7 +166,8 @@ impl Running {
     }
 
     async fn end(&mut self) -> anyhow::Result<()> {
-        for member in &self.members {
+        // A storm may have killed a member.
+        for member in self.members.iter().filter(|member| member.process.id().is_some()) {
             kill(member.pid()?, Signal::SIGTERM).context("cannot stop a member")?;
         }
         for member in &mut self.members {
@@ -176,7 +180,7 @@ impl Running {
 
     /// Returns the members' addresses, for clients.
     pub fn hosts(&self) -> String {
-        let hosts = self.members.iter().map(|member| format!("127.0.0.1:{}", member.client_port));
+        let hosts = self.members.iter().map(Member::host);
         hosts.collect::<Vec<_>>().join(",")
     }
 
@@ -195,13 +199,27 @@ impl Running {
     pub fn rss_bytes(&self) -> anyhow::Result<u64> {
         let mut largest = 0;
         for member in &self.members {
-            let path = format!("/proc/{}/status", member.pid()?);
-            let text = fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
-            let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-            let kib = line.and_then(|line| line.trim().strip_suffix(" kB")).context("cannot find VmRSS")?;
-            largest = largest.max(kib.trim().parse::<u64>().context("cannot parse VmRSS")? * 1_024);
+            largest = largest.max(member.memory()?.resident);
         }
         Ok(largest)
+    }
+
+    /// Returns the process ids of the members that run.
+    pub fn pids(&self) -> Vec<u32> {
+        self.members.iter().filter_map(|member| member.process.id()).collect()
+    }
+
+    /// Returns the first member with one of these modes, such as `leader`.
+    pub async fn member_in(&mut self, modes: &[&str]) -> anyhow::Result<&mut Member> {
+        // An election may be under way.
+        self.serve().await?;
+        for member in &mut self.members {
+            let report = member.query("srvr").await?;
+            if modes.iter().any(|mode| report.contains(&format!("Mode: {mode}\n"))) {
+                return Ok(member);
+            }
+        }
+        bail!("no member has the mode {}", modes.join(" or "))
     }
 
     /// Returns the complete snapshots of all members, with their sizes.
@@ -234,9 +252,8 @@ impl Running {
         let end = Instant::now() + SERVE_WAIT;
         for (id, member) in (1..).zip(&mut self.members) {
             while !serves(member.client_port).await {
-                if let Some(status) = member.process.try_wait().context("cannot check a member")? {
-                    let (name, log) = (self.product.name(), member.log.display());
-                    bail!("member {id} of {name} exited: {status}; see {log}");
+                if let Some(exit) = member.describe_exit()? {
+                    bail!("member {id} of {} {exit}", self.product.name());
                 }
                 ensure!(Instant::now() < end, "member {id} was not ready within {SERVE_WAIT:?}");
                 look.tick().await;
@@ -247,6 +264,48 @@ impl Running {
 }
 
 impl Member {
+    /// Returns the address for clients.
+    pub fn host(&self) -> String {
+        format!("127.0.0.1:{}", self.client_port)
+    }
+
+    pub fn memory(&self) -> anyhow::Result<Memory> {
+        Memory::of(self.process.id().context("a member has exited")?)
+    }
+
+    /// Returns the reply to a four-letter word.
+    pub async fn query(&self, word: &str) -> anyhow::Result<String> {
+        let query = async {
+            let (mut stream, mut reply) = (TcpStream::connect(self.host()).await?, String::new());
+            stream.write_all(word.as_bytes()).await?;
+            stream.read_to_string(&mut reply).await.map(|_| reply)
+        };
+        query.await.with_context(|| format!("cannot send {word} to {}", self.host()))
+    }
+
+    /// Ends the process with SIGKILL.
+    pub async fn kill(&mut self) -> anyhow::Result<()> {
+        self.process.kill().await.context("cannot kill a member")
+    }
+
+    /// Removes the logs, snapshots and epochs of a killed member.
+    pub fn remove_data(&self) -> anyhow::Result<()> {
+        let dir = self.data.join("version-2");
+        fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))
+    }
+
+    /// Starts a killed member, without waiting until it serves.
+    pub fn respawn(&mut self, product: &Product) -> anyhow::Result<()> {
+        self.process = spawn(product, &self.config, &self.log)?;
+        Ok(())
+    }
+
+    /// Returns the exit status and the path of the log; `None` while the process runs.
+    pub fn describe_exit(&mut self) -> anyhow::Result<Option<String>> {
+        let status = self.process.try_wait().context("cannot check a member")?;
+        Ok(status.map(|status| format!("exited: {status}; see {}", self.log.display())))
+    }
+
     fn pid(&self) -> anyhow::Result<Pid> {
         let id = self.process.id().context("a member has exited")?;
         Ok(Pid::from_raw(i32::try_from(id).context("the process id is out of range")?))
@@ -267,7 +326,7 @@ fn spawn(product: &Product, config: &Path, log: &Path) -> anyhow::Result<Child> 
 fn zoo_cfg(data: &Path, client_port: u16, ports: &[[u16; 3]]) -> String {
     let mut text = format!(
         "tickTime=2000\ninitLimit=10\nsyncLimit=5\nmaxClientCnxns=0\nadmin.enableServer=false\n\
-         4lw.commands.whitelist=srvr\ndataDir={}\n",
+         maxSessionTimeout=600000\n4lw.commands.whitelist=srvr,mntr\ndataDir={}\n",
         escape(data)
     );
     if ports.len() == 1 {

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::product::Product;
-use crate::output::with_commas;
+use crate::bench::measured::format_number;
+use crate::bench::storm::{Better, Figure, Storm};
 
 /// Mark of a value during whose measurement a snapshot was taken.
 const SNAPSHOT_MARK: &str = "†";
@@ -90,6 +91,8 @@ pub enum Row {
     WatchedReads,
     /// Slowdown of creates with 200,000 watches.
     WatchedCreates,
+    /// A figure of a storm.
+    Storm(Storm, Figure),
 }
 
 /// The goal of a row.
@@ -102,16 +105,10 @@ enum Goal {
     Open,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Better {
-    More,
-    Less,
-}
-
 /// Name, unit, direction and goals of a row.
 #[derive(Debug)]
 pub struct RowInfo {
-    pub name: &'static str,
+    pub name: String,
     unit: &'static str,
     better: Better,
     minimum: Goal,
@@ -155,16 +152,22 @@ impl Row {
             Row::WideCreates => grown("creates beside 1 M children of one parent, slower by"),
             Row::WatchedReads => grown("reads with 200,000 watches, slower by"),
             Row::WatchedCreates => grown("creates with 200,000 watches, slower by"),
+            Row::Storm(storm, figure) => {
+                let info = figure.info();
+                let name = format!("{storm}: {}", info.name);
+                RowInfo { name, unit: info.unit, better: info.better, minimum: Goal::Open, goal: Goal::Open }
+            }
         }
     }
 }
 
 fn more(name: &'static str, unit: &'static str, minimum: f64, goal: f64) -> RowInfo {
+    let name = name.to_owned();
     RowInfo { name, unit, better: Better::More, minimum: Goal::Times(minimum), goal: Goal::Times(goal) }
 }
 
 fn less(name: &'static str, unit: &'static str, minimum: Goal, goal: Goal) -> RowInfo {
-    RowInfo { name, unit, better: Better::Less, minimum, goal }
+    RowInfo { name: name.to_owned(), unit, better: Better::Less, minimum, goal }
 }
 
 fn grown(name: &'static str) -> RowInfo {
@@ -185,15 +188,9 @@ pub struct Value {
 impl RowInfo {
     /// Formats a value with its unit, then its marks, such as `513,081/s†`.
     pub fn format(&self, value: Value) -> String {
-        let number = match value.number {
-            number if number >= 100.0 => with_commas(number.round() as u64),
-            number if number >= 10.0 => format!("{number:.1}"),
-            number => format!("{number:.2}"),
-        };
-        let space = if self.unit.starts_with(char::is_alphabetic) { " " } else { "" };
         let snapshot = if value.has_snapshot { SNAPSHOT_MARK } else { "" };
         let disturbed = if value.is_disturbed { DISTURBED_MARK } else { "" };
-        format!("{number}{space}{}{snapshot}{disturbed}", self.unit)
+        format!("{}{snapshot}{disturbed}", format_number(value.number, self.unit))
     }
 }
 
@@ -232,16 +229,18 @@ impl Rounds {
     }
 
     /// Returns the factor by which Quorate is better, for each row that both have.
-    pub fn ratios(&self) -> Vec<(&'static str, f64)> {
+    pub fn ratios(&self) -> Vec<(String, f64)> {
         self.quorate.keys().filter_map(|row| Some((row.info().name, self.ratio(*row)?))).collect()
     }
 
     fn ratio(&self, row: Row) -> Option<f64> {
         let (zookeeper, quorate) = (median(&self.zookeeper, row)?, median(&self.quorate, row)?);
-        match row.info().better {
-            Better::More => Some(quorate.number / zookeeper.number),
-            Better::Less => Some(zookeeper.number / quorate.number),
-        }
+        let ratio = match row.info().better {
+            Better::More => quorate.number / zookeeper.number,
+            Better::Less => zookeeper.number / quorate.number,
+            Better::Neither => return None,
+        };
+        ratio.is_finite().then_some(ratio)
     }
 
     /// Returns the medians as a table in Markdown.
@@ -321,7 +320,7 @@ mod tests {
             rounds.add(&zookeeper(), Row::Restart, value(number));
             rounds.add(&quorate, Row::Restart, value(number / 4.0));
         }
-        assert_eq!(rounds.ratios(), [("reads, 64×16", 8.0), ("restart with 1 M znodes", 4.0)]);
+        assert_eq!(rounds.ratios(), [("reads, 64×16".into(), 8.0), ("restart with 1 M znodes".into(), 4.0)]);
         let table = rounds.to_table();
         assert!(table.contains("| reads, 64×16 | 20.0/s‡ | 160/s† | 8.0× | 6× | 10× |"), "{table}");
         assert_eq!(rounds.to_json()["rows"][1]["quorate"][0], 2.5);

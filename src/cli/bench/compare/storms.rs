@@ -1,0 +1,129 @@
+//! Storms on the servers of a comparison, including those that kill a member.
+//!
+//! Invariants:
+//! * each storm has a fresh ensemble, so that the peak of a member's memory belongs to that storm;
+//! * the nodes of a storm go with the ensemble's data.
+//!
+//! See also: the storms (`bench::storm`).
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use tokio::time::sleep;
+
+use super::measurements::{CHILDREN, fill, settle};
+use super::product::{EnsembleSetup, Member, Product, Running};
+use super::rows::{Row, Value};
+use crate::bench::connection::{Connection, name_of};
+use crate::bench::memory::{Memory, to_mib};
+use crate::bench::storm::{Figure, Figures, Recovery, Storm, StormPlan, StormRun, failover};
+use quorate_admin::transport::Transport;
+use quorate_base::wire::Reader;
+use quorate_core::proto::Op;
+
+/// Pause between two attempts to open a session on a member that starts.
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
+/// Maximum time between a start and the reading of the memory.
+const REST_MAX: Duration = Duration::from_secs(12);
+
+/// Measures the rows of a storm.
+pub async fn measure(
+    plan: &StormPlan,
+    product: &Product,
+    place: &EnsembleSetup,
+) -> anyhow::Result<Vec<(Row, Value)>> {
+    let mut running = Running::start(product, place).await?;
+    let storm = async {
+        if plan.storm == Storm::Restart {
+            return restart(plan, product, &mut running).await;
+        }
+        let run = StormRun::new(*plan, &running.hosts(), Transport::default(), running.pids()).await?;
+        if plan.storm == Storm::Failover {
+            return failover(&run, async { running.member_in(&["leader"]).await?.kill().await }).await;
+        }
+        run.measure().await
+    };
+    let figures = plan.within_time_limit(storm).await?;
+    running.stop().await?;
+
+    let value = |number| Value { number, has_snapshot: false, is_disturbed: false };
+    Ok(figures.iter().map(|(figure, number)| (Row::Storm(plan.storm, figure), value(number))).collect())
+}
+
+/// Kills and starts a member with a large tree: with its data, and then, if it has a leader, without.
+async fn restart(plan: &StormPlan, product: &Product, running: &mut Running) -> anyhow::Result<Figures> {
+    let parents = plan.nodes.div_ceil(CHILDREN);
+    fill(&running.hosts(), parents).await?;
+    settle(running).await?;
+
+    let has_leader = running.pids().len() > 1;
+    let member = running.member_in(&["follower", "standalone"]).await?;
+    let mut tree = member.memory()?.resident;
+
+    member.kill().await?;
+    let mut starts = vec![(Figure::Start as fn(Recovery) -> Figure, start(member, product, parents).await?)];
+    if has_leader {
+        member.kill().await?;
+        member.remove_data()?;
+        starts.push((Figure::Refill, start(member, product, parents).await?));
+    }
+
+    // Each reading includes some garbage, so the least is the closest to the size of the tree.
+    tree = starts.iter().map(|(_, start)| start.memory.resident).fold(tree, u64::min);
+
+    let mut figures = Figures::default();
+    figures.add_count(Figure::Nodes, parents * CHILDREN);
+    figures.add(Figure::TreeMemory, to_mib(tree));
+    for (figure, start) in starts {
+        figures.add(figure(Recovery::Seconds), start.time.as_secs_f64());
+        figures.add(figure(Recovery::PeakMemory), to_mib(start.memory.peak));
+        figures.add(figure(Recovery::PeakRatio), start.memory.peak as f64 / tree as f64);
+        if has_leader {
+            figures.add_count(figure(Recovery::Drops), start.drops);
+        }
+    }
+    Ok(figures)
+}
+
+/// The measurement of one start of a member.
+struct MemberStart {
+    /// Time until the member has opened a session.
+    time: Duration,
+    memory: Memory,
+    /// How often the member has lost its leader.
+    drops: u64,
+}
+
+/// Starts a killed member, and checks that it has the tree with this number of parents.
+async fn start(member: &mut Member, product: &Product, parents: u64) -> anyhow::Result<MemberStart> {
+    // A member may report that it follows while it still applies its log. A new session is a write, and waits for that.
+    let begun = Instant::now();
+    member.respawn(product)?;
+    let mut connection = loop {
+        if let Ok(connection) = Connection::open(&member.host(), &Transport::default()).await {
+            break connection;
+        }
+        if let Some(exit) = member.describe_exit()? {
+            bail!("the started member {exit}");
+        }
+        sleep(RETRY_PAUSE).await;
+    };
+    let time = begun.elapsed();
+
+    // The member needs a while to return the memory that its start has used. A small tree is not worth the wait.
+    sleep(REST_MAX.min(time * 2)).await;
+    let memory = member.memory()?;
+
+    // A member looks for a leader once at its start, and again whenever it is dropped.
+    let report = member.query("mntr").await?;
+    let searches =
+        report.lines().find_map(|line| line.strip_prefix("zk_looking_count\t")?.parse::<u64>().ok());
+    let drops = searches.context("the reply to mntr has no zk_looking_count")?.saturating_sub(1);
+
+    let counted = connection.request(Op::GetAllChildrenNumber, |body| body.string("/bench")).await?;
+    let counted = counted.map_err(|error| anyhow!("cannot count the nodes: {}", name_of(error)))?;
+    let (found, expected) = (Reader::new(counted).i32("totalNumber")?, parents * (CHILDREN + 1));
+    ensure!(u64::try_from(found) == Ok(expected), "the started member has {found} of {expected} nodes");
+    connection.close().await?;
+    Ok(MemberStart { time, memory, drops })
+}

@@ -1,0 +1,136 @@
+//! The results of a storm: names, units, text and JSON.
+//!
+//! See also: the same figures as rows of a comparison (`compare::rows`).
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use crate::bench::measured::format_number;
+
+/// A result of a storm, in the order of the output.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Figure {
+    Sessions,
+    Nodes,
+    Watches,
+    ResumedSessions,
+    Replies,
+    ReceivedBytes,
+    Seconds,
+    Rate,
+    LatencyP99,
+    Elections,
+    WorstRead,
+    WorstWrite,
+    BytesPerWatch,
+    MemoryBefore,
+    PeakMemory,
+    TreeMemory,
+    Start(Recovery),
+    Refill(Recovery),
+}
+
+/// A result of a member that was killed and started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Recovery {
+    Seconds,
+    Drops,
+    PeakMemory,
+    PeakRatio,
+}
+
+/// The direction in which a figure is better.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Better {
+    More,
+    Less,
+    /// A count, of which a ratio says nothing.
+    Neither,
+}
+
+/// Key in JSON, name, unit and direction of a figure.
+pub struct FigureInfo {
+    key: &'static str,
+    pub name: &'static str,
+    /// Empty for a count.
+    pub unit: &'static str,
+    pub better: Better,
+}
+
+impl Figure {
+    pub fn info(self) -> FigureInfo {
+        let count = |key, name| FigureInfo { key, name, unit: "", better: Better::Neither };
+        let less = |key, name, unit| FigureInfo { key, name, unit, better: Better::Less };
+        match self {
+            Figure::Sessions => count("sessions", "sessions"),
+            Figure::Nodes => count("nodes", "nodes"),
+            Figure::Watches => count("watches", "watches"),
+            Figure::ResumedSessions => count("resumedSessions", "resumed sessions"),
+            Figure::Replies => count("replies", "replies"),
+            Figure::ReceivedBytes => count("receivedBytes", "received bytes"),
+            Figure::Seconds => less("seconds", "duration", "s"),
+            Figure::Rate => {
+                FigureInfo { key: "operationsPerSecond", name: "requests", unit: "/s", better: Better::More }
+            }
+            Figure::LatencyP99 => less("p99Ms", "p99", "ms"),
+            Figure::Elections => count("elections", "elections"),
+            Figure::WorstRead => less("worstReadMs", "bystander's worst read", "ms"),
+            Figure::WorstWrite => less("worstWriteMs", "bystander's worst write", "ms"),
+            Figure::BytesPerWatch => less("bytesPerWatch", "memory of a watch", "B"),
+            Figure::MemoryBefore => less("memoryBeforeMiB", "RSS before", "MiB"),
+            Figure::PeakMemory => less("peakMemoryMiB", "peak RSS", "MiB"),
+            Figure::TreeMemory => less("treeMiB", "RSS with the tree", "MiB"),
+            Figure::Start(Recovery::Seconds) => less("startSeconds", "start", "s"),
+            Figure::Start(Recovery::Drops) => count("startDrops", "start, times dropped"),
+            Figure::Start(Recovery::PeakMemory) => less("startPeakMiB", "start, peak RSS", "MiB"),
+            Figure::Start(Recovery::PeakRatio) => {
+                less("startPeakRatio", "start, peak relative to the tree", "×")
+            }
+            Figure::Refill(Recovery::Seconds) => less("refillSeconds", "refill", "s"),
+            Figure::Refill(Recovery::Drops) => count("refillDrops", "refill, times dropped"),
+            Figure::Refill(Recovery::PeakMemory) => less("refillPeakMiB", "refill, peak RSS", "MiB"),
+            Figure::Refill(Recovery::PeakRatio) => {
+                less("refillPeakRatio", "refill, peak relative to the tree", "×")
+            }
+        }
+    }
+}
+
+/// The results of one storm.
+#[derive(Clone, Debug, Default)]
+pub struct Figures(BTreeMap<Figure, f64>);
+
+impl Figures {
+    pub fn add(&mut self, figure: Figure, number: f64) {
+        self.0.insert(figure, number);
+    }
+
+    pub fn add_count(&mut self, figure: Figure, count: u64) {
+        self.add(figure, count as f64);
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (Figure, f64)> {
+        self.0.iter().map(|(figure, number)| (*figure, *number))
+    }
+
+    /// Returns the results as a JSON object, in which counts are integers.
+    pub fn to_json(&self) -> serde_json::Value {
+        let entry = |(figure, number): (Figure, f64)| {
+            let info = figure.info();
+            let value = if info.unit.is_empty() { (number as u64).into() } else { number.into() };
+            (info.key.to_owned(), value)
+        };
+        serde_json::Value::Object(self.iter().map(entry).collect())
+    }
+}
+
+impl fmt::Display for Figures {
+    /// Writes a line for each figure.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let line = |(figure, number): (Figure, f64)| {
+            let info = figure.info();
+            format!("{}: {}", info.name, format_number(number, info.unit))
+        };
+        f.write_str(&self.iter().map(line).collect::<Vec<_>>().join("\n"))
+    }
+}

@@ -1,0 +1,166 @@
+//! A session that outlasts its connection, as that of ZooKeeper's client does.
+//!
+//! Invariants:
+//! * a request without a reply is repeated, so it must be one that may be executed twice;
+//! * the watches of [`Session::watch`] are restored before any other request on a new connection.
+//!
+//! See also: one connection (`connection`).
+
+use std::ops::Range;
+use std::pin::pin;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow};
+use bytes::Bytes;
+use tokio::time::{sleep, timeout};
+
+use crate::bench::connection::{Connection, SessionRefused, SessionState, SocketBuffers, name_of};
+use crate::bench::nodes::Nodes;
+use crate::bench::worker::HostProvider;
+use quorate_base::rng::Rng;
+use quorate_base::wire::Writer;
+use quorate_core::proto::Op;
+
+/// Upper limit of the random pause before each attempt to reconnect, in ms.
+const RECONNECT_PAUSE_MS: u64 = 200;
+/// Watches in one setWatches request. ZooKeeper's client splits the request at 128 KiB, too.
+const WATCHES_PER_REQUEST: u64 = 2_000;
+
+/// The timeout and the sockets of a session.
+#[derive(Clone, Copy, Debug)]
+pub struct SessionOptions {
+    pub timeout: Duration,
+    pub buffers: SocketBuffers,
+}
+
+impl Default for SessionOptions {
+    /// Requests a timeout that outlasts a storm. A server may grant less.
+    fn default() -> SessionOptions {
+        SessionOptions { timeout: Duration::from_secs(300), buffers: SocketBuffers::Default }
+    }
+}
+
+/// A session, and its current connection.
+pub struct Session {
+    pub connection: Connection,
+    /// How often the session has moved to a new connection.
+    pub reconnections: u64,
+    nodes: Nodes,
+    route: HostProvider,
+    buffers: SocketBuffers,
+    /// The keys with a data watch.
+    watched: Range<u64>,
+    rng: Rng,
+}
+
+impl Session {
+    /// Opens the session with this number. Sessions are distributed over the servers.
+    pub async fn open(nodes: &Nodes, number: u64, options: SessionOptions) -> anyhow::Result<Session> {
+        let (route, buffers) = (HostProvider::new(&nodes.servers, number), options.buffers);
+        let state = SessionState::new(options.timeout);
+        let connection = Connection::open_with(route.server(), route.transport(), state, buffers).await?;
+        let (nodes, rng) = (nodes.clone(), Rng::new(number));
+        Ok(Session { connection, reconnections: 0, nodes, route, buffers, watched: 0..0, rng })
+    }
+
+    /// Repeats a request until a server replies. Returns the reply's body, or its error code.
+    pub async fn try_request(
+        &mut self,
+        op: Op,
+        write: impl Fn(&mut Writer) -> &mut Writer,
+    ) -> anyhow::Result<Result<Bytes, i32>> {
+        loop {
+            match self.connection.request(op, &write).await {
+                Ok(reply) => return Ok(reply),
+                Err(_) => self.reconnect().await?,
+            }
+        }
+    }
+
+    /// Like [`Session::try_request`], but an error code is an error.
+    pub async fn request(
+        &mut self,
+        op: Op,
+        write: impl Fn(&mut Writer) -> &mut Writer,
+    ) -> anyhow::Result<Bytes> {
+        let reply = self.try_request(op, write).await?;
+        reply.map_err(|error| anyhow!("the server replied to {op:?} with {}", name_of(error)))
+    }
+
+    /// Waits until the session's server has applied all committed writes.
+    pub async fn sync(&mut self) -> anyhow::Result<()> {
+        self.request(Op::Sync, |body| body.string("/")).await.map(drop)
+    }
+
+    /// Keeps the session alive with pings until `until` is ready.
+    pub async fn idle<T>(&mut self, until: impl Future<Output = T>) -> anyhow::Result<T> {
+        let mut until = pin!(until);
+        loop {
+            match timeout(self.connection.session().timeout / 3, &mut until).await {
+                Ok(output) => return Ok(output),
+                Err(_) => self.request(Op::Ping, |body| body).await?,
+            };
+        }
+    }
+
+    /// Sets a data watch on each of these keys, none of which may change afterwards.
+    pub async fn watch(&mut self, keys: Range<u64>) -> anyhow::Result<()> {
+        // A watch on a node that is newer than the session's zxid would fire at once.
+        self.sync().await?;
+        self.watched = keys;
+        match self.set_watches().await {
+            Ok(()) => Ok(()),
+            Err(_) => self.reconnect().await,
+        }
+    }
+
+    /// Sends the watches. A server that refuses them is noticed by whatever relies on them.
+    async fn set_watches(&mut self) -> anyhow::Result<()> {
+        let zxid = self.connection.session().zxid;
+        for first in self.watched.clone().step_by(WATCHES_PER_REQUEST as usize) {
+            let keys = first..self.watched.end.min(first + WATCHES_PER_REQUEST);
+            let request = self.connection.request(Op::SetWatches, |body| {
+                body.i64(zxid).count((keys.end - keys.start) as usize);
+                for key in keys {
+                    body.string(&self.nodes.key(key));
+                }
+                // No watches of existence, and none of children.
+                body.count(0).count(0)
+            });
+            drop(request.await?);
+        }
+        Ok(())
+    }
+
+    /// Resumes the session on the next server that accepts it, and restores its watches. Fails if it has expired.
+    pub async fn reconnect(&mut self) -> anyhow::Result<()> {
+        self.reconnections += 1;
+        loop {
+            sleep(Duration::from_millis(self.rng.below(RECONNECT_PAUSE_MS))).await;
+            self.route.advance();
+
+            let (route, state) = (&self.route, self.connection.session());
+            match Connection::open_with(route.server(), route.transport(), state, self.buffers).await {
+                Ok(connection) => self.connection = connection,
+                Err(error) if error.is::<SessionRefused>() => {
+                    return Err(error)
+                        .context("a session has expired; raise maxSessionTimeout on the servers");
+                }
+                Err(_) => continue,
+            }
+            if self.set_watches().await.is_ok() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Closes the session.
+    pub async fn close(mut self) -> anyhow::Result<()> {
+        self.watched = 0..0;
+        match self.try_request(Op::CloseSession, |body| body).await {
+            // A refusal means that the session has ended, and only the reply was lost.
+            Err(error) if !error.is::<SessionRefused>() => Err(error),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+}
