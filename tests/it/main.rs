@@ -24,6 +24,7 @@ mod shell;
 mod standbys;
 mod start;
 mod status;
+mod storms;
 mod tidy;
 mod tls;
 mod tools;

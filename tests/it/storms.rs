@@ -1,0 +1,205 @@
+//! The storms of `quorate bench` at small sizes: their counts, the memory of the servers, and the removal of their nodes.
+//!
+//! Invariants:
+//! * no test depends on the speed of this machine.
+//!
+//! See also: plain loads (`bench`).
+
+use std::net::TcpListener;
+use std::process::{Command, Stdio};
+
+use nix::sys::signal::Signal;
+use serde_json::Value;
+
+use crate::server::client::Client;
+use crate::server::process::{Dir, ProgramOutput, Server, free_port, signal, spawn_members};
+
+fn quorate(arguments: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.args(arguments.split(' '));
+    command
+}
+
+fn run(arguments: &str) -> ProgramOutput {
+    ProgramOutput::new(quorate(arguments).output().unwrap())
+}
+
+/// A standalone server.
+struct Standalone {
+    port: u16,
+    host: String,
+    _server: Server,
+    _dir: Dir,
+}
+
+impl Standalone {
+    fn start(more: &str) -> Standalone {
+        let (dir, port) = (Dir::new(), free_port());
+        let config = format!("dataDir={}\nclientPort={port}\nadmin.enableServer=false\n{more}", dir.data());
+        let server = Server::start(&dir, &config, &[]);
+        Standalone { port, host: format!("127.0.0.1:{port}"), _server: server, _dir: dir }
+    }
+}
+
+fn assert_no_nodes(hosts: &str) {
+    assert_eq!(run(&format!("shell --server {hosts} ls /")).expect_success(), "[zookeeper]\n");
+}
+
+/// Runs a storm on servers, checks that its nodes are gone, and returns its figures.
+fn storm(hosts: &str, arguments: &str) -> Value {
+    let figures = run(&format!("bench storm {arguments} --server {hosts} --json")).expect_success();
+    assert_no_nodes(hosts);
+    serde_json::from_str(&figures).unwrap()
+}
+
+/// The rows of a comparison with Quorate alone.
+#[derive(Debug)]
+struct Rows(Value);
+
+impl Rows {
+    fn measure(arguments: &str) -> Rows {
+        let dir = Dir::new();
+        let mut command = quorate(&format!("bench compare --rounds 1 --json {arguments} --data"));
+        let output = ProgramOutput::new(command.arg(dir.path("bench")).output().unwrap()).expect_success();
+        assert_eq!(dir.names("bench"), [""; 0], "its data is gone");
+        Rows(serde_json::from_str(&output).unwrap())
+    }
+
+    fn number(&self, name: &str) -> f64 {
+        let row = self.0["rows"].as_array().unwrap().iter().find(|row| row["name"] == name);
+        row.unwrap_or_else(|| panic!("no row {name:?} in {self:?}"))["quorate"][0].as_f64().unwrap()
+    }
+}
+
+#[test]
+fn mass_expiry_removes_every_ephemeral_node() {
+    let server = Standalone::start("tickTime=500\nmaxClientCnxns=0\nmaxSessionTimeout=60000\n");
+    let found = storm(&server.host, "expiry --sessions 200 --ephemerals 5 --session-timeout 8");
+    assert_eq!((&found["sessions"], &found["nodes"]), (&200.into(), &1_000.into()), "{found}");
+    assert!(found["worstReadMs"].as_f64().unwrap() > 0.0, "{found}");
+    assert!(found["worstWriteMs"].as_f64().unwrap() > 0.0, "{found}");
+}
+
+#[test]
+fn mass_close_needs_no_election() {
+    let mut members = spawn_members(3, "maxClientCnxns=0\n", &[]);
+    members.iter_mut().for_each(|member| member.server.wait_until_serving());
+    let hosts: Vec<String> = members.iter().map(|member| format!("127.0.0.1:{}", member.port)).collect();
+
+    let found = storm(&hosts.join(","), "close --sessions 200 --ephemerals 5");
+    assert_eq!((&found["nodes"], &found["elections"]), (&1_000.into(), &0.into()), "{found}");
+}
+
+#[test]
+fn failover_restores_the_watches_of_every_session() {
+    // These are more watches than one setWatches request has. The storm fails if the last of a session is missing.
+    let rows = Rows::measure("--storm failover --members 3 --sessions 9 --watches 2100 --nodes 2100");
+    assert_eq!(rows.number("failover: watches"), 18_900.0);
+    assert!(rows.number("failover: elections") >= 1.0, "{rows:?}");
+    assert!(rows.number("failover: resumed sessions") >= 3.0, "a third was on the leader: {rows:?}");
+}
+
+#[test]
+fn watches_are_counted_with_their_memory() {
+    let rows = Rows::measure("--storm watches --sessions 200 --watches 1000 --nodes 2000");
+    assert_eq!(rows.number("watches: watches"), 200_000.0);
+
+    let bytes = rows.number("watches: memory of a watch");
+    assert!(bytes * 200_000.0 < rows.number("watches: peak RSS") * 1_048_576.0, "{rows:?}");
+}
+
+#[test]
+fn large_node_reaches_every_slow_watcher() {
+    let rows = Rows::measure("--storm large-node --sessions 100 --slow 100");
+
+    // A reply has the length of the data, the data, and a Stat.
+    assert_eq!(rows.number("large-node: replies"), 300.0);
+    assert_eq!(rows.number("large-node: received bytes"), 300.0 * (4.0 + 1e6 + 68.0));
+}
+
+#[test]
+fn large_list_shows_each_change_to_every_watcher() {
+    let server = Standalone::start("");
+    let found = storm(&server.host, "large-list --sessions 4 --nodes 6000");
+
+    // A reply has a count, and each name has a length and ten digits.
+    let bytes: u64 = (6_001..=6_003).map(|names| 4 + names * 14).sum();
+    assert_eq!((&found["replies"], &found["receivedBytes"]), (&12.into(), &(4 * bytes).into()), "{found}");
+}
+
+#[test]
+fn clickhouse_mix_has_no_failed_request_even_with_short_logs() {
+    let server = Standalone::start("");
+    let found = storm(&server.host, "clickhouse --sessions 4 --nodes 1 --warm-up 0 --duration 2");
+    let replies = found["replies"].as_f64().unwrap();
+    assert!(replies > 0.0 && found["operationsPerSecond"] == replies / 2.0, "{found}");
+}
+
+#[test]
+fn restarted_and_emptied_member_has_the_whole_tree() {
+    // The storm fails if the member lacks a node after either start.
+    let rows = Rows::measure("--storm restart --members 3 --nodes 2500");
+    assert_eq!(rows.number("restart: nodes"), 3_000.0);
+
+    let tree = rows.number("restart: RSS with the tree");
+    for start in ["start", "refill"] {
+        let peak = rows.number(&format!("restart: {start}, peak RSS"));
+        let ratio = rows.number(&format!("restart: {start}, peak relative to the tree"));
+        assert!((ratio - peak / tree).abs() < 1e-6 && (1.0..2.0).contains(&ratio), "{rows:?}");
+    }
+}
+
+#[test]
+fn failed_or_interrupted_storm_removes_its_nodes() {
+    let server = Standalone::start("tickTime=2000\n");
+    let endless = "clickhouse --sessions 2 --nodes 10 --duration 600";
+    let command = |arguments: &str| format!("bench storm {arguments} --server {}", server.host);
+
+    let mut running = quorate(&command(endless)).stderr(Stdio::null()).spawn().unwrap();
+    let mut client = Client::connect(server.port);
+    while client.data("/quorate-bench-0000000000/0000000001").is_err() {
+        assert_eq!(running.try_wait().unwrap(), None, "the storm has ended");
+    }
+    signal(running.id(), Signal::SIGINT);
+    assert_eq!(running.wait().unwrap().code(), Some(130));
+    assert_no_nodes(&server.host);
+
+    for (arguments, message) in [
+        (&*format!("{endless} --time-limit 1"), "the storm did not end within 1s"),
+        ("expiry --sessions 2 --session-timeout 100", "grants a session timeout of 40s instead of 100s"),
+        ("close --sessions 100", "cannot open 100 sessions; raise maxClientCnxns"),
+    ] {
+        let stderr = run(&command(arguments)).expect_failure(1);
+        assert!(stderr.contains(message), "{stderr}");
+        assert_no_nodes(&server.host);
+    }
+}
+
+#[test]
+fn bad_arguments_are_refused_before_any_connection() {
+    let (listener, dir) = (TcpListener::bind("127.0.0.1:0").unwrap(), Dir::new());
+    let storm = format!("storm --server {}", listener.local_addr().unwrap());
+    let compare = "compare --data bench";
+
+    for (command, arguments, message) in [
+        (&*storm, "failover", "kills a server; use quorate bench compare --storm failover"),
+        (&storm, "restart", "kills a server; use quorate bench compare --storm restart"),
+        (&storm, "expiry", "20000 sessions needs 20150 open files, but the limit is 256"),
+        (&storm, "watches --nodes 10", "cannot watch 400 of 10 nodes"),
+        (&storm, "close --size 10", "--size applies only to the storms: large-node"),
+        (&storm, "close --sessions 1 --pids 0", "--pids: 0 is not a process"),
+        (compare, "--storm failover", "add --members 3"),
+        (compare, "--storm close", "but the limit is 256"),
+        (compare, "--only writer --sessions 5", "--sessions applies only to the storms"),
+    ] {
+        let script = format!("ulimit -n 256 && exec \"$0\" bench {command} {arguments}");
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &script, env!("CARGO_BIN_EXE_quorate")]).current_dir(dir.path(""));
+        let stderr = ProgramOutput::new(shell.output().unwrap()).expect_failure(1);
+        assert!(stderr.contains(message), "{arguments}: {stderr}");
+    }
+
+    listener.set_nonblocking(true).unwrap();
+    assert!(listener.accept().is_err(), "a command has connected");
+    assert!(!dir.path("bench").exists(), "a server was started");
+}
