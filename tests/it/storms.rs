@@ -100,21 +100,23 @@ fn failover_restores_the_watches_of_every_session() {
 }
 
 #[test]
-fn watches_are_counted_with_their_memory() {
+fn watch_takes_at_most_80_bytes() {
     let rows = Rows::measure("--storm watches --sessions 200 --watches 1000 --nodes 2000");
     assert_eq!(rows.number("watches: watches"), 200_000.0);
-
-    let bytes = rows.number("watches: memory of a watch");
-    assert!(bytes * 200_000.0 < rows.number("watches: peak RSS") * 1_048_576.0, "{rows:?}");
+    assert!(rows.number("watches: memory of a watch") <= 80.0, "{rows:?}");
 }
 
 #[test]
-fn large_node_reaches_every_slow_watcher() {
+fn large_node_is_shared_among_slow_watchers() {
     let rows = Rows::measure("--storm large-node --sessions 100 --slow 100");
 
     // A reply has the length of the data, the data, and a Stat.
     assert_eq!(rows.number("large-node: replies"), 300.0);
     assert_eq!(rows.number("large-node: received bytes"), 300.0 * (4.0 + 1e6 + 68.0));
+
+    // A copy for each watcher would take 95 MiB.
+    let grown = rows.number("large-node: peak RSS") - rows.number("large-node: RSS before");
+    assert!(grown < 30.0, "{rows:?}");
 }
 
 #[test]
