@@ -13,6 +13,7 @@ use super::learn::Write;
 use super::machine::{Replica, ReplyTo};
 use super::read::{self, LocalRequest, ReadContext, Reply};
 use super::role::ServingRole;
+use super::session_closes::close_cost;
 use crate::proto::{ErrorCode, Op, ReplyHeader, Request, Response};
 use crate::tree::{ApplyResult, Txn, TxnBody};
 use quorate_base::{ConnId, DiskSpace, Now};
@@ -67,7 +68,25 @@ impl Replica {
         }
     }
 
-    fn start(&mut self, now: Now, conn: ConnId, start: RunnableRequest) {
+    fn start(&mut self, now: Now, conn: ConnId, request: RunnableRequest) {
+        if ends_session(&request.kind) {
+            self.clients.closes.push(conn, request);
+            self.start_closes(now);
+        } else {
+            self.start_now(now, conn, request);
+        }
+    }
+
+    /// Starts the closes of sessions for which the current portion has room.
+    pub(super) fn start_closes(&mut self, now: Now) {
+        while let Some((conn, request)) =
+            self.clients.closes.start_next(|session| self.service.tree.read(|tree| close_cost(tree, session)))
+        {
+            self.start_now(now, conn, request);
+        }
+    }
+
+    fn start_now(&mut self, now: Now, conn: ConnId, start: RunnableRequest) {
         let RunnableRequest { session, xid, identities, kind } = start;
         match kind {
             RequestKind::Sync(path) => {
@@ -145,6 +164,7 @@ impl Replica {
 
     /// Completes the request that waits for this txn.
     pub(super) fn complete(&mut self, origin: ReplyTo, txn: &Txn, applied: &ApplyResult) {
+        self.clients.closes.on_applied(&txn.header);
         let conn = match origin {
             ReplyTo::Request(conn) | ReplyTo::LocalEphemeral(conn) => conn,
             ReplyTo::Connect(conn) => return self.grant(conn),

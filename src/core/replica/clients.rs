@@ -16,6 +16,7 @@ use super::event::{
 };
 use super::lease::SessionLease;
 use super::read::{LocalRequest, Reply};
+use super::session_closes::SessionCloses;
 use crate::proto::reply_bytes::ReplyBytes;
 use crate::proto::response::encode_reply;
 use crate::proto::{ConnectRequest, Id, Request};
@@ -37,6 +38,7 @@ pub struct Clients {
     /// Connections with pending syncs, oldest first: the order in which the leader completes them. An entry outlives its
     /// connection, so that a completion is never taken for a later sync.
     syncs: VecDeque<ConnId>,
+    pub(super) closes: SessionCloses,
     /// Clients with unsent replies, in the order of their first ones.
     replied: VecDeque<ConnId>,
     /// Connections for which events of this step's txns wait.
@@ -174,10 +176,11 @@ impl Clients {
         self.deferred.remove(&conn);
     }
 
-    /// Closes every connection. Unsent replies and pending syncs are dropped.
+    /// Closes every connection. Unsent replies, pending syncs and waiting closes are dropped.
     pub fn close_all(&mut self, closing: CloseMode, effects: &mut Vec<Effect>) {
         self.by_session.clear();
         self.syncs.clear();
+        self.closes = SessionCloses::default();
 
         // Sorted, since the order of the table must not show in the effects.
         let mut conns: Vec<ConnId> = self.by_conn.drain().map(|(conn, _)| conn).collect();

@@ -22,6 +22,7 @@ use super::outstanding_changes::OutstandingChanges;
 use super::prepare::{PrepContext, PrepRequest, Requester, Rules, prepare};
 use super::reap::Reaper;
 use super::role::ServingRole;
+use super::session_closes::{CLOSE_PORTION, close_cost};
 use super::settings::Settings;
 use crate::proto::request::ReconfigRequest;
 use crate::proto::{ErrorCode, Id, Op, Request};
@@ -36,8 +37,6 @@ use quorate_zab::{ReconfigError, Zab};
 /// Size of a buffer that many txns share, which costs less than a buffer for each.
 const TXNS_BYTES: usize = 64 << 10;
 
-/// Number of sessions and ephemeral nodes at which a portion of expiry ends: about 2 ms of work on each server.
-const EXPIRY_PORTION: usize = 1024;
 /// Maximum number of deferred changes that one call proposes.
 const DEFERRED_PORTION: usize = 1024;
 
@@ -188,7 +187,7 @@ impl Replica {
 
         // An expired session refuses requests, so it is taken only if its end can be proposed at once.
         let mut work = 0;
-        while work < EXPIRY_PORTION
+        while work < CLOSE_PORTION
             && let ServingRole::Leading(leading) = &mut self.role
             && let Some(zxid) = self.zab.next_zxid()
         {
@@ -196,7 +195,7 @@ impl Replica {
             let Some(session) = expired.or_else(|| leading.orphans.pop_front()) else { return };
             leading.expiry_portion_end = zxid;
             self.service.meters.sessions_expired.add(u64::from(expired.is_some()));
-            work += 1 + self.service.tree.read(|tree| tree.ephemeral_count(session));
+            work += self.service.tree.read(|tree| close_cost(tree, session));
 
             let requester = Requester { session, server: self.settings.zab.id, identities: &[] };
             let (request, origin) = (PrepRequest::CloseSession, ReplyTo::Nobody);

@@ -212,6 +212,7 @@ impl Replica {
         self.zab.finish_step(now);
         self.process_zab_effects(now);
         self.resume(now);
+        self.start_closes(now);
         self.renew_lease_if_due(now);
         self.zab.finish_step(now);
         self.process_zab_effects(now);

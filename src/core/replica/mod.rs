@@ -30,6 +30,7 @@ pub mod read;
 mod reap;
 mod restore;
 mod role;
+mod session_closes;
 pub mod settings;
 mod snapshot_scheduler;
 mod source_check;

@@ -100,11 +100,11 @@ impl WriteHalf {
     }
 }
 
-/// The first result of writing and reading at once.
+/// The first result of waiting to write while reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Progress {
-    /// This many bytes are written; 0 after a flush.
-    Written(usize),
+pub enum Progress<T> {
+    /// The socket has room, and it is the caller's turn.
+    Writable(T),
     /// This many bytes were read; 0 at the end of the stream.
     Read(usize),
 }
@@ -135,51 +135,42 @@ pub async fn try_read(stream: &mut AnyStream, bytes: &mut BytesMut) -> Option<io
     .await
 }
 
-/// Writes without waiting, and leaves the rest. Returns whether everything is written and flushed. An error is returned
-/// by the next write.
-pub async fn try_write(stream: &mut AnyStream, bytes: &mut &mut [IoSlice<'_>]) -> bool {
+/// Writes without waiting, and leaves the rest. Returns whether everything is written and flushed.
+pub async fn try_write(stream: &mut AnyStream, bytes: &mut &mut [IoSlice<'_>]) -> io::Result<bool> {
     poll_fn(|context| {
-        if let Poll::Ready(Ok(count)) = poll_write(stream, context, bytes) {
-            IoSlice::advance_slices(bytes, count);
+        let writing = Pin::new(&mut *stream);
+        let written = match &**bytes {
+            [] => Poll::Pending,
+            [only] => writing.poll_write(context, only), // a cheaper system call
+            parts => writing.poll_write_vectored(context, parts),
+        };
+        match written? {
+            Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+            Poll::Ready(count) => IoSlice::advance_slices(bytes, count),
+            Poll::Pending => {}
         }
-        let is_flushed = |flushed| matches!(flushed, Poll::Ready(Ok(())));
-        Poll::Ready(bytes.is_empty() && is_flushed(Pin::new(&mut *stream).poll_flush(context)))
+        Poll::Ready(Ok(bytes.is_empty() && Pin::new(&mut *stream).poll_flush(context)?.is_ready()))
     })
     .await
 }
 
-/// Writes some bytes, or flushes if there are none. If the socket is full, and `into` is given, it reads a few bytes
-/// instead.
-pub async fn write_or_read(
+/// Waits until the socket has room, and then for `turn`. Meanwhile it reads a few bytes, if `into` is given.
+pub async fn writable_or_read<T>(
     stream: &mut AnyStream,
-    bytes: &[IoSlice<'_>],
+    mut turn: Pin<&mut impl Future<Output = T>>,
     mut into: Option<&mut BytesMut>,
-) -> io::Result<Progress> {
+) -> io::Result<Progress<T>> {
     poll_fn(|context| {
-        let written = poll_write(stream, context, bytes);
-
-        // Both polls register the task, so that it is woken when either side can continue.
-        match (written, &mut into) {
-            (Poll::Ready(written), _) => Poll::Ready(written.map(Progress::Written)),
-            (Poll::Pending, Some(into)) => poll_read_small(stream, context, into).map_ok(Progress::Read),
-            (Poll::Pending, None) => Poll::Pending,
+        // Each poll registers the task, so that it is woken when either side can continue.
+        if stream.socket().poll_write_ready(context)?.is_ready()
+            && let Poll::Ready(turn) = turn.as_mut().poll(context)
+        {
+            return Poll::Ready(Ok(Progress::Writable(turn)));
         }
+        into.as_mut()
+            .map_or(Poll::Pending, |into| poll_read_small(stream, context, into).map_ok(Progress::Read))
     })
     .await
-}
-
-/// Writes some bytes, or flushes if there are none.
-fn poll_write(
-    stream: &mut AnyStream,
-    context: &mut Context<'_>,
-    bytes: &[IoSlice<'_>],
-) -> Poll<io::Result<usize>> {
-    let stream = Pin::new(stream);
-    match bytes {
-        [] => stream.poll_flush(context).map_ok(|()| 0),
-        [only] => stream.poll_write(context, only), // a cheaper system call
-        parts => stream.poll_write_vectored(context, parts),
-    }
 }
 
 fn poll_read_small(
@@ -287,7 +278,7 @@ pub(super) mod tests {
             let mut bytes = BytesMut::new();
             assert!(try_read(&mut other, &mut bytes).await.is_none(), "nothing has arrived");
             let mut rest = &mut [IoSlice::new(b"ruok")][..];
-            assert!(try_write(&mut one, &mut rest).await && rest.is_empty());
+            assert!(try_write(&mut one, &mut rest).await.unwrap() && rest.is_empty());
             assert_eq!(read_small(&mut other, &mut bytes).await.expect("the bytes arrive"), 4);
             assert_eq!(bytes, "ruok");
             one.shutdown().await.expect("the connection is open");
@@ -300,30 +291,20 @@ pub(super) mod tests {
     async fn client_that_does_not_read_is_still_read_from_during_a_write() {
         const SENT: usize = 32 << 20;
         for (mut server, mut client) in pairs().await {
-            assert!(try_write(&mut client, &mut &mut [IoSlice::new(b"ping")][..]).await);
+            assert!(try_write(&mut client, &mut &mut [IoSlice::new(b"ping")][..]).await.unwrap());
             let sent = vec![7; SENT];
-            let (mut rest, mut heard) = (&sent[..], BytesMut::new());
+            let (mut rest, mut heard) = (&mut [IoSlice::new(&sent)][..], BytesMut::new());
             while heard.is_empty() {
-                match write_or_read(&mut server, &[IoSlice::new(rest)], Some(&mut heard))
-                    .await
-                    .expect("the connection is open")
-                {
-                    Progress::Written(count) => rest = &rest[count..],
+                match writable_or_read(&mut server, pin!(async {}), Some(&mut heard)).await.unwrap() {
+                    Progress::Writable(()) => {
+                        assert!(!try_write(&mut server, &mut rest).await.unwrap(), "the client has not read")
+                    }
                     Progress::Read(count) => assert_eq!((count, &heard[..]), (4, &b"ping"[..])),
                 }
             }
-            assert!(!rest.is_empty(), "the client has not read");
             let writing = async {
-                while let Progress::Written(count) = write_or_read(
-                    &mut server,
-                    (!rest.is_empty()).then(|| IoSlice::new(rest)).as_slice(),
-                    None,
-                )
-                .await
-                .expect("the connection is open")
-                    && !rest.is_empty()
-                {
-                    rest = &rest[count..];
+                while !try_write(&mut server, &mut rest).await.unwrap() {
+                    writable_or_read(&mut server, pin!(async {}), None).await.unwrap();
                 }
             };
             let reading = async {

@@ -17,7 +17,8 @@ use std::io;
 use std::sync::Arc;
 
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeMetrics};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use tokio::task::yield_now;
 
 /// After this many tasks a busy worker checks sockets and wake-ups of other threads. The disk thread wakes the event
 /// loop, for which all clients wait: with tokio's longer default intervals there were 3 to 4 % fewer writes a second.
@@ -47,18 +48,29 @@ pub struct Workers {
     pub overflow: Handle,
     overflow_metrics: RuntimeMetrics,
     places: Arc<Semaphore>,
+    turns: Arc<Semaphore>,
 }
 
 impl Workers {
     /// Combines the current runtime, as the main pool, with another.
     pub fn new(overflow: Handle) -> Workers {
         let (main, places) = (Handle::current().metrics(), Arc::new(Semaphore::new(MAIN_CONNECTIONS_MAX)));
-        Workers { main, overflow_metrics: overflow.metrics(), overflow, places }
+        let turns = Arc::new(Semaphore::new(main.num_workers()));
+        Workers { main, overflow_metrics: overflow.metrics(), overflow, places, turns }
     }
 
     /// Takes a place for a connection in the main pool, if one is free.
     pub fn take_place(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.places).try_acquire_owned().ok()
+    }
+
+    /// Waits for a turn to write a large reply. Those who wait are not in the workers' queues, so a small request is behind a
+    /// few large writes instead of thousands.
+    pub async fn take_turn(&self) -> SemaphorePermit<'_> {
+        let turn = self.turns.acquire().await.expect("the semaphore is never closed");
+        // Otherwise each task would return its turn before the next one asks, and none would ever wait.
+        yield_now().await;
+        turn
     }
 
     /// Returns whether as many workers run a task as one pool has.

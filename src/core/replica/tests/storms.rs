@@ -64,6 +64,32 @@ fn mass_expiry_is_proposed_in_portions_between_other_writes() {
 }
 
 #[test]
+fn mass_close_starts_in_portions_between_other_writes() {
+    let mut server = TestServer::new();
+    let (bystander, closing) = (server.client(), (0..300).map(|_| server.client()).collect::<Vec<_>>());
+    for id in &closing {
+        server.frames(*id, (0..10).map(|node| create(node, &format!("/{id}-{node}"), EPHEMERAL)));
+    }
+    server.disk = Disk::Manual;
+
+    let before = server.txns.len();
+    for id in &closing {
+        server.frames(*id, [empty_request(10, Op::CloseSession)]);
+    }
+    assert_eq!(server.txns.len() - before, 94);
+    server.frames(bystander, [create(1, "/bystander", 0)]);
+    server.sync_all();
+    assert_eq!(server.replies(bystander).len(), 1, "the write has waited for one portion");
+
+    // A client that does not wait for the reply still ends its session.
+    server.disconnect(closing[299]);
+    while server.sync_if_pending() {}
+    let status = server.replica.inspect();
+    assert_eq!((status.session_count, status.ephemeral_count), (1, 0));
+    assert!(closing[..299].iter().all(|id| server.closed(*id) == Some(CloseMode::Graceful)));
+}
+
+#[test]
 fn outstanding_ephemerals_of_other_sessions_do_not_count_against_the_limit() {
     let mut server = TestServer::new();
     let (one, other) = (server.client(), server.client());

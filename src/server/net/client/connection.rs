@@ -30,7 +30,7 @@ use super::cork::Cork;
 use super::four_letter::{self, FourLetterWord};
 use super::frames::{FrameError, FrameIter};
 use super::port::{ClientPort, ConnectionGuard};
-use crate::net::stream::{AnyStream, Progress, read_up_to, try_write, write_or_read};
+use crate::net::stream::{AnyStream, Progress, read_up_to, try_write, writable_or_read};
 use crate::net::tls::HANDSHAKE;
 use quorate_base::Millis;
 use quorate_core::proto::Id;
@@ -332,10 +332,13 @@ impl Connection {
         // it awaits.
         let mut own = [IoSlice::new(&bytes.own.bytes)];
         let mut remaining = &mut own[..];
-        let written = match bytes.is_contiguous() {
-            true if try_write(&mut self.stream, &mut remaining).await => Ok(()),
-            true => Box::pin(self.write(&bytes, remaining, clients)).await,
-            false => Box::pin(self.write_parts(&bytes, clients)).await,
+        let written = if bytes.is_contiguous() {
+            match try_write(&mut self.stream, &mut remaining).await {
+                Ok(false) => Box::pin(self.write(&bytes, remaining.to_vec(), clients)).await,
+                written => written.map(drop),
+            }
+        } else {
+            Box::pin(self.write(&bytes, bytes.parts().map(IoSlice::new).collect(), clients)).await
         };
 
         clients.context.stats.stage_reply.observe(started.elapsed());
@@ -345,35 +348,30 @@ impl Connection {
         })
     }
 
-    /// Writes replies with shared parts. They are large, so other tasks get a turn afterwards.
-    async fn write_parts(&mut self, replies: &ReplyBytes, clients: &ClientPort) -> io::Result<()> {
-        let mut parts: Vec<IoSlice<'_>> = replies.parts().map(IoSlice::new).collect();
-        self.write(replies, &mut parts, clients).await?;
-        yield_now().await;
-        Ok(())
-    }
-
-    /// Writes the remaining `bytes` of replies, and reads meanwhile: a client may read a large reply slowly, and its pings
+    /// Writes the remaining `parts` of large replies in turns, and reads meanwhile: a client may read slowly, and its pings
     /// must keep the session alive.
     async fn write(
         &mut self,
         replies: &ReplyBytes,
-        mut bytes: &mut [IoSlice<'_>],
+        mut parts: Vec<IoSlice<'_>>,
         clients: &ClientPort,
     ) -> io::Result<()> {
         // The replies to pending requests will wait, too.
         let _unsent =
             clients.context.service.unsent.hold(replies.own.bytes.capacity() + self.conn.pending_bytes());
+        let (mut parts, mut can_read) = (&mut parts[..], true);
         let mut deadline = tokio::time::Instant::now() + WRITE_WAIT;
-        let mut can_read = true;
+        let mut turn = pin!(clients.context.workers.take_turn());
+
         loop {
             can_read &= !self.input.is_full();
             let into = can_read.then_some(&mut self.input.bytes);
-            match timeout_at(deadline, write_or_read(&mut self.stream, bytes, into)).await?? {
-                Progress::Written(_) if bytes.is_empty() => return Ok(()),
-                Progress::Written(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Progress::Written(count) => {
-                    IoSlice::advance_slices(&mut bytes, count);
+            match timeout_at(deadline, writable_or_read(&mut self.stream, turn.as_mut(), into)).await?? {
+                Progress::Writable(_turn) => {
+                    if try_write(&mut self.stream, &mut parts).await? {
+                        return Ok(());
+                    }
+                    turn.set(clients.context.workers.take_turn());
                     deadline = tokio::time::Instant::now() + WRITE_WAIT;
                 }
                 // The client has closed its half, and may still read the replies.
