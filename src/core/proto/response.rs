@@ -76,8 +76,8 @@ pub enum Names {
 }
 
 impl Names {
-    /// Encodes `count` names.
-    pub fn encode<N: AsRef<[u8]>>(count: usize, names: impl IntoIterator<Item = N>) -> Bytes {
+    /// Encodes a list of `count` names. If `names` has fewer, the caller appends the others.
+    pub fn encode<N: AsRef<[u8]>>(count: usize, names: impl IntoIterator<Item = N>) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(4 + count * NAME_BYTES);
         let length = |length: usize| i32::try_from(length).expect("names fit in a frame").to_be_bytes();
         bytes.extend_from_slice(&length(count));
@@ -85,11 +85,11 @@ impl Names {
             bytes.extend_from_slice(&length(name.as_ref().len()));
             bytes.extend_from_slice(name.as_ref());
         }
-        bytes.into()
+        bytes
     }
 
     pub fn of(names: &[impl AsRef<[u8]>]) -> Names {
-        Names::Encoded(Names::encode(names.len(), names))
+        Names::Encoded(Names::encode(names.len(), names).into())
     }
 
     fn to_bytes(&self) -> Bytes {

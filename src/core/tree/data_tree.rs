@@ -340,7 +340,7 @@ impl Tree {
         let number = self.nodes.insert(node);
         self.names.insert(number, ChildKey { parent, name: parts.name });
         self.links.add(parent, number);
-        self.name_cache.invalidate(parent);
+        self.name_cache.on_created(parent, number);
 
         match NodeKind::of_owner(stat.ephemeral_owner) {
             NodeKind::Persistent => {}
@@ -378,7 +378,7 @@ impl Tree {
         let parent = parts.parent;
         self.names.remove(number, ChildKey { parent, name: parts.name });
         self.links.remove(parent, number);
-        self.name_cache.invalidate(parent);
+        self.name_cache.on_deleted(parent, number);
 
         match NodeKind::of_owner(stat.ephemeral_owner) {
             NodeKind::Persistent => {}
