@@ -140,6 +140,11 @@ impl EventLoop {
                 () = self.inbox.receive(&mut batch) => None,
                 // No other source is ready, so waiting would bring no further writes.
                 () = ready(()), if self.executor.writes.has_pending() => None,
+                // The yield lets the links on this thread read and write between two portions.
+                () = yield_now(), if self.replica.has_backlog() => {
+                    batch.push(Event::Tick);
+                    None
+                }
                 () = tick.as_mut() => None,
             };
 

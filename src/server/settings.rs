@@ -50,6 +50,7 @@ pub fn of_replica(
                 observer_bytes_max: config.observer_master().map(|master| master.bytes_max as usize),
                 pinned_bytes_max: zab::PINNED_BYTES_MAX,
                 epoch_txns_max: Zxid::LAST_COUNTER,
+                portion_txns: zab::PORTION_TXNS,
                 ensemble_id: identity.map(|identity| identity.ensemble_id.clone()),
             };
             (zab, mode.members.clone(), mode.snapshot_size_factor)

@@ -15,6 +15,7 @@ use super::log_tail::LogTail;
 use super::membership::{Membership, membership_of};
 use super::packet::{Packet, QuorateExtension};
 use super::pause_monitor::PauseMonitor;
+use super::portion::Portion;
 use super::recovery::Recovery;
 use super::settings::{Settings, Standing};
 use super::standby::Standby;
@@ -84,6 +85,7 @@ pub(super) struct ZabContext {
     pub(super) disk: OwnDisk,
     pub(super) recovery: Recovery,
     pub(super) history: LogTail,
+    pub(super) portion: Portion,
     pub(super) membership: Membership,
     /// The election's logical clock.
     pub(super) round: i64,
@@ -122,6 +124,7 @@ impl ZabContext {
         let vote =
             Vote { leader: settings.id, zxid: history.last(), round: 0, epoch: raw_epoch(epochs.current) };
         ZabContext {
+            portion: Portion::new(settings.portion_txns),
             settings,
             now,
             pauses: PauseMonitor::default(),
@@ -240,10 +243,10 @@ impl ZabContext {
         self.status.unwrap_or(ServerState::Looking)
     }
 
-    /// Delivers committed and durable txns, then reports the syncs that waited for them.
+    /// Delivers committed and durable txns, as far as the portion of this step allows, then reports the syncs that waited for them.
     pub(super) fn deliver(&mut self) {
         self.commit_up_to_promotion();
-        let due = self.history.deliver(self.delivery_limit());
+        let due = self.history.deliver(self.delivery_limit(), &mut self.portion);
         if !due.is_empty() {
             self.effects.emit(ZabEvent::Deliver(due));
         }
@@ -253,6 +256,11 @@ impl ZabContext {
         {
             self.effects.emit(requester.to_event());
         }
+    }
+
+    /// Whether the tree has every txn that is known to be committed.
+    pub(super) fn has_delivered_all(&self) -> bool {
+        self.history.delivered() >= self.history.committed()
     }
 
     /// Reports a sync of this server as complete once everything up to `after` is delivered.
@@ -303,7 +311,8 @@ impl ZabContext {
     /// one.
     pub(super) fn load_proposed_from_log(&mut self) -> bool {
         let version = self.membership.last_seen().version;
-        let logged: Vec<EnsembleConfig> = self.history.after(version).filter_map(membership_of).collect();
+        let logged: Vec<EnsembleConfig> =
+            self.history.reconfigs_after(version).filter_map(membership_of).collect();
         let mut is_any = false;
         for ensemble in logged {
             is_any |= self.membership.propose(ensemble);

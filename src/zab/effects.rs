@@ -34,7 +34,7 @@ pub enum SendOrder {
 pub enum ServerState {
     /// Without a leader. Clients are not served.
     Looking,
-    /// Elected as leader, but the epoch is not established yet.
+    /// Elected as leader, but the epoch is not established yet, or its initial history is not delivered yet.
     Discovering,
     /// Leader of an established epoch. Clients are served.
     Leading(Epoch),

@@ -71,6 +71,8 @@ pub(super) struct Leader {
     next_anonymous_id: i64,
     last_proposed: Zxid,
     uncommitted: OldestPending,
+    /// Requests of learners that wait until the tree has the initial history, oldest first.
+    deferred: Vec<(LinkId, Packet)>,
     /// Syncs of this server's clients and of its lease.
     syncs: VecDeque<(PendingSync, LocalRequester)>,
     /// The last confirmation round that a sync needs.
@@ -93,7 +95,7 @@ enum LeaderPhase {
     ProposingEpoch(WriteSeq),
     /// A quorum must get the leader's history. The write makes the leader's own current epoch durable.
     Synchronization(WriteSeq),
-    /// The epoch is established, and clients are served.
+    /// The epoch is established. Clients are served once its initial history is delivered.
     Broadcast,
 }
 
@@ -127,6 +129,7 @@ impl Leader {
             next_anonymous_id: -1,
             last_proposed: Zxid::ZERO,
             uncommitted: OldestPending::default(),
+            deferred: Vec::new(),
             syncs: VecDeque::new(),
             requested_round: 0,
             confirmation_round: 0,
@@ -232,6 +235,13 @@ impl Leader {
             }
             Packet::Ack(zxid) => self.on_ack(ctx, link, zxid),
             Packet::Pong { touched, .. } if learner.has_up_to_date() => self.on_pong(ctx, link, touched),
+            // A learner with a shorter log to apply serves earlier than this server.
+            Packet::Request(_) | Packet::Revalidate { .. }
+                if learner.has_up_to_date() && !ctx.status().is_serving() =>
+            {
+                self.deferred.push((link, packet));
+                None
+            }
             Packet::Request(request) if learner.has_up_to_date() => self.on_request(ctx, link, request),
             Packet::Revalidate { session, timeout_ms } if learner.has_up_to_date() => {
                 let id = learner.id;
@@ -478,6 +488,7 @@ mod tests {
         let mut ctx = ZabContext::new(settings(), now, Epochs::default(), history, membership, 1);
         let mut leader = Leader::start(&mut ctx);
         (leader.phase, leader.epoch) = (LeaderPhase::Broadcast, Epoch(1));
+        ctx.set_status(ServerState::Leading(Epoch(1)));
         leader.last_proposed = Zxid::new(Epoch(1), Zxid::LAST_COUNTER - 1);
         assert!(leader.next_zxid(&ctx).is_some() && leader.on_tick(&mut ctx).is_none());
         leader.last_proposed = Zxid::new(Epoch(1), Zxid::LAST_COUNTER);

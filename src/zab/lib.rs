@@ -48,6 +48,7 @@ pub mod machine;
 mod membership;
 pub mod packet;
 mod pause_monitor;
+mod portion;
 mod recovery;
 mod reports;
 mod settings;
@@ -69,7 +70,7 @@ pub use lease::LeaseKind;
 pub use machine::{Input, Zab};
 pub use membership::Reconfig;
 pub use packet::{AuthId, ForwardedRequest, Packet, Proposal};
-pub use settings::{PINNED_BYTES_MAX, Settings, Standing, ZabRecovered};
+pub use settings::{PINNED_BYTES_MAX, PORTION_TXNS, Settings, Standing, ZabRecovered};
 pub use standby::{PROMOTION_PATH, PromotionError, PromotionStep, StandbyStatus};
 pub use vote::{Notification, PeerState, Vote};
 

@@ -8,16 +8,20 @@
 //!
 //! See also: deciding which txns are committed (`leader`, `follower`), choosing a synchronization (`sync_plan`).
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
 use super::effects::Effects;
+use super::membership::is_reconfig;
 use super::packet::{PrevTxn, Proposal};
+use super::portion::Portion;
 use quorate_base::{Write, WriteSeq, Zxid};
 
 /// Maximum size of the txns kept for learners beyond the minimum number, in bytes.
 const KEPT_BYTES_MAX: usize = 16 << 20;
+/// The queue of txns is never shrunk below this capacity.
+const CAPACITY_KEPT: usize = 1 << 16;
 
 /// The end of the log, in memory.
 #[derive(Debug)]
@@ -26,6 +30,8 @@ pub(super) struct LogTail {
     base: Zxid,
     entries: VecDeque<Proposal>,
     bytes: usize,
+    /// The zxids of all reconfigs that were among the entries, so that finding them needs no scan of a long log.
+    reconfigs: BTreeSet<Zxid>,
     committed: Zxid,
     delivered: Zxid,
     /// Number of delivered entries, which are the first ones.
@@ -60,11 +66,13 @@ impl LogTail {
 
         let last = entries.back().map_or(snapshot, |entry| entry.zxid);
         let bytes = entries.iter().map(|entry| entry.txn.len()).sum();
+        let reconfigs = entries.iter().filter(|entry| is_reconfig(entry)).map(|entry| entry.zxid).collect();
         let (base, committed, delivered) = (snapshot, snapshot, snapshot);
         LogTail {
             base,
             entries,
             bytes,
+            reconfigs,
             committed,
             delivered,
             delivered_count: 0,
@@ -117,6 +125,9 @@ impl LogTail {
         let seq = fx.write(Write::Append { zxid, txn: proposal.txn.clone() });
         self.unsynced.push_back((seq, zxid));
         self.bytes += proposal.txn.len();
+        if is_reconfig(&proposal) {
+            self.reconfigs.insert(zxid);
+        }
         self.entries.push_back(proposal);
     }
 
@@ -171,13 +182,16 @@ impl LogTail {
         self.committed = self.committed.min(last).max(self.delivered);
     }
 
-    /// Returns the txns that are newly both committed and durable, at most those up to `last`, and marks them as delivered.
-    pub(super) fn deliver(&mut self, last: Option<Zxid>) -> Vec<Proposal> {
+    /// Returns the txns that are newly both committed and durable, at most those up to `last` that fit into `portion`, and
+    /// marks them as delivered.
+    pub(super) fn deliver(&mut self, last: Option<Zxid>, portion: &mut Portion) -> Vec<Proposal> {
         // A quorum may commit a txn before this disk has it. The tree must not get ahead of the log, since a snapshot
         // of it would contain txns that a crash removes from the log.
         let limit = self.committed.min(self.durable).min(last.unwrap_or(self.committed));
-        let end = self.entries.partition_point(|entry| entry.zxid <= limit);
-        if end <= self.delivered_count {
+        let undelivered = self.entries.range(self.delivered_count..);
+        let count = undelivered.take_while(|entry| entry.zxid <= limit && portion.admit(entry)).count();
+        let end = self.delivered_count + count;
+        if count == 0 {
             return Vec::new();
         }
         self.delivered = self.entries[end - 1].zxid;
@@ -187,13 +201,27 @@ impl LogTail {
             let due: Vec<Proposal> = self.entries.drain(..end).collect();
             self.bytes -= due.iter().map(|entry| entry.txn.len()).sum::<usize>();
             self.base = self.delivered;
+            self.shrink();
             return due;
         }
 
         let due = self.entries.range(self.delivered_count..end).cloned().collect();
         self.delivered_count = end;
         self.trim();
+        self.shrink();
         due
+    }
+
+    /// Frees the space that a long log has needed, once few entries are left to move.
+    fn shrink(&mut self) {
+        if self.entries.capacity() / 16 > self.entries.len().max(CAPACITY_KEPT / 16) {
+            self.entries.shrink_to(CAPACITY_KEPT);
+        }
+    }
+
+    /// Whether all undelivered txns up to `last` fit into `portion`.
+    pub(super) fn fits(&self, last: Zxid, mut portion: Portion) -> bool {
+        self.after(self.delivered).take_while(|entry| entry.zxid <= last).all(|entry| portion.admit(entry))
     }
 
     /// Keeps every txn after `pin` in memory until the next call; `None` for no such txns.
@@ -221,6 +249,14 @@ impl LogTail {
     pub(super) fn after(&self, zxid: Zxid) -> impl Iterator<Item = &Proposal> {
         let start = self.entries.partition_point(|entry| entry.zxid <= zxid);
         self.entries.range(start..)
+    }
+
+    /// The reconfigs above `zxid` in memory, in order.
+    pub(super) fn reconfigs_after(&self, zxid: Zxid) -> impl Iterator<Item = &Proposal> {
+        let later = self.reconfigs.iter().filter(move |reconfig| **reconfig > zxid);
+        later
+            .filter_map(|reconfig| Some(&self.entries[self.position(*reconfig)?]))
+            .filter(|entry| is_reconfig(entry))
     }
 
     /// The index of the txn with this zxid; `None` if it is not in memory.
@@ -276,7 +312,7 @@ mod tests {
             history.append(&mut fx, txn(1, counter));
             history.on_synced(WriteSeq(u64::from(counter)));
             history.commit(zxid(1, counter));
-            assert_eq!(history.deliver(None), [txn(1, counter)]);
+            assert_eq!(history.deliver(None, &mut Portion::new(9)), [txn(1, counter)]);
         }
     }
 
@@ -287,13 +323,13 @@ mod tests {
             history.append(&mut fx, txn(1, counter));
         }
         history.commit(zxid(1, 3));
-        assert_eq!(history.deliver(None), []);
+        assert_eq!(history.deliver(None, &mut Portion::new(9)), []);
         history.on_synced(WriteSeq(2));
-        assert_eq!(history.deliver(None), [txn(1, 1), txn(1, 2)]);
-        assert_eq!(history.deliver(None), []);
+        assert_eq!(history.deliver(None, &mut Portion::new(9)), [txn(1, 1), txn(1, 2)]);
+        assert_eq!(history.deliver(None, &mut Portion::new(9)), []);
         history.on_synced(WriteSeq(4));
-        assert_eq!(history.deliver(None), [txn(1, 3)]);
-        assert_eq!(history.deliver(None), []);
+        assert_eq!(history.deliver(None, &mut Portion::new(9)), [txn(1, 3)]);
+        assert_eq!(history.deliver(None, &mut Portion::new(9)), []);
         assert_eq!((history.base(), history.last()), (zxid(1, 1), zxid(1, 4)));
     }
 
@@ -305,11 +341,11 @@ mod tests {
         }
         history.commit(zxid(1, 3));
         history.on_synced(WriteSeq(2));
-        assert_eq!(history.deliver(None), [txn(1, 1), txn(1, 2)]);
+        assert_eq!(history.deliver(None, &mut Portion::new(9)), [txn(1, 1), txn(1, 2)]);
         assert_eq!((history.base(), history.delivered()), (zxid(1, 2), zxid(1, 2)));
         assert_eq!((history.after(Zxid::ZERO).count(), history.bytes()), (1, txn(1, 3).txn.len()));
         history.on_synced(WriteSeq(3));
-        assert_eq!(history.deliver(None), [txn(1, 3)]);
+        assert_eq!(history.deliver(None, &mut Portion::new(9)), [txn(1, 3)]);
         assert_eq!((history.last(), history.bytes()), (zxid(1, 3), 0));
     }
 
@@ -327,7 +363,7 @@ mod tests {
         let txns = (1..=4).map(|counter| (zxid(1, counter), Bytes::new())).collect();
         let (mut fx, mut history) = (Effects::default(), LogTail::new(Zxid::ZERO, txns, 9));
         history.commit(zxid(1, 2));
-        assert_eq!(history.deliver(None).len(), 2);
+        assert_eq!(history.deliver(None, &mut Portion::new(9)).len(), 2);
         assert!(!history.can_truncate(zxid(1, 1)) && !history.can_truncate(zxid(1, 9)));
         history.truncate(&mut fx, zxid(1, 2));
         assert_eq!((history.last(), history.durable()), (zxid(1, 2), zxid(1, 2)));

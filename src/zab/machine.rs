@@ -19,6 +19,7 @@ use super::lease::LocalRequester;
 use super::log_tail::LogTail;
 use super::membership::{Membership, membership_of};
 use super::packet::{Packet, Proposal};
+use super::portion::Portion;
 use super::settings::{Settings, ZabRecovered};
 use super::standalone::Standalone;
 use super::standby_role::StandbyRole;
@@ -125,7 +126,7 @@ impl Zab {
 
         // A logged reconfig may be committed or not. Until a leader's history decides that, elections need a quorum of
         // both memberships.
-        for ensemble in ctx.history.after(ctx.history.base()).filter_map(membership_of) {
+        for ensemble in ctx.history.reconfigs_after(ctx.history.base()).filter_map(membership_of) {
             ctx.membership.propose(ensemble);
         }
 
@@ -174,10 +175,17 @@ impl Zab {
     pub fn finish_step(&mut self, now: Now) {
         self.ctx.set_now(now);
         let next = match &mut self.role {
+            ZabRole::Standalone(_) => return Standalone::finish_step(&mut self.ctx),
             ZabRole::Leading(leader) => leader.finish_step(&mut self.ctx),
             role => role.follower_mut().and_then(|follower| follower.finish_step(&mut self.ctx)),
         };
         self.enter(next);
+    }
+
+    /// Allows the delivery of [`Settings::portion_txns`] further txns. Returns whether txns have waited for that: then the
+    /// next step should follow at once.
+    pub fn renew_portion(&mut self) -> bool {
+        std::mem::replace(&mut self.ctx.portion, Portion::new(self.ctx.settings.portion_txns)).has_refused()
     }
 
     /// Enters a role, and further ones that follow from it at once, as in an ensemble with one voter.
@@ -310,13 +318,9 @@ impl Zab {
         self.ctx.effects.on_synced(seq);
         self.ctx.history.on_synced(seq);
         match &mut self.role {
-            ZabRole::Standalone(_) => {
-                self.ctx.deliver();
-                None
-            }
             ZabRole::Looking(looking) => looking.on_synced(&mut self.ctx),
             ZabRole::Leading(leader) => leader.on_synced(&mut self.ctx),
-            ZabRole::Following(_) => None,
+            ZabRole::Standalone(_) | ZabRole::Following(_) => None,
             ZabRole::Standby(standby) => standby.search(&mut self.ctx),
         }
     }

@@ -13,6 +13,8 @@ use quorate_base::{DiskState, EnsembleConfig, Epochs, Millis, ServerId, SourceRe
 /// Default memory limit for txns kept for joining learners, in bytes: enough for the seconds that sending most trees
 /// takes, even under heavy load.
 pub const PINNED_BYTES_MAX: usize = 64 << 20;
+/// Default number of txns that one step delivers. Applying a txn takes about two microseconds.
+pub const PORTION_TXNS: usize = 2_048;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
@@ -46,6 +48,8 @@ pub struct Settings {
     /// Maximum number of txns in an epoch. After them, the leader steps down, so that the ensemble continues in a new epoch.
     /// At most [`Zxid::LAST_COUNTER`], the value of every real server.
     pub epoch_txns_max: u32,
+    /// Maximum number of txns that one step delivers. Default [`PORTION_TXNS`].
+    pub portion_txns: usize,
     /// The identity of the ensemble; `None` if none is configured.
     pub ensemble_id: Option<String>,
 }
@@ -68,6 +72,7 @@ impl Settings {
             observer_bytes_max: None,
             pinned_bytes_max: 0,
             epoch_txns_max: Zxid::LAST_COUNTER,
+            portion_txns: PORTION_TXNS,
             ensemble_id: None,
         }
     }

@@ -17,9 +17,16 @@ impl Standalone {
     /// Starts the role, and commits the whole recovered history.
     pub(super) fn start(ctx: &mut ZabContext) -> Standalone {
         ctx.history.commit(ctx.history.last());
-        ctx.deliver();
-        ctx.set_status(ServerState::Standalone);
+        Standalone::finish_step(ctx);
         Standalone
+    }
+
+    /// Delivers the txns that are durable. Serving starts once the tree has the whole recovered history.
+    pub(super) fn finish_step(ctx: &mut ZabContext) {
+        ctx.deliver();
+        if ctx.has_delivered_all() {
+            ctx.set_status(ServerState::Standalone);
+        }
     }
 
     /// The zxid of the next proposal; `None` once all epochs are used.

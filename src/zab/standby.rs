@@ -382,7 +382,8 @@ impl ZabContext {
             return;
         }
         let (delivered, committed) = (self.history.delivered(), self.history.committed());
-        let mut due = self.history.after(delivered).take_while(|proposal| proposal.zxid <= committed);
+        let portion = self.history.after(delivered).take(self.settings.portion_txns);
+        let mut due = portion.take_while(|proposal| proposal.zxid <= committed);
         let found = due.find(|proposal| standby.is_promoted_by(proposal)).map(|proposal| proposal.zxid);
         drop(due);
         standby.promotion_txn = standby.promotion_txn.or(found);

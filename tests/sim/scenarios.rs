@@ -68,6 +68,7 @@ pub fn setup_of(founders: usize, variant: u64) -> Setup {
         snapshot_every: 100_000,
         commit_log_count: 500,
         epoch_txns_max: Zxid::LAST_COUNTER,
+        portion_txns: 10,
         sync_max: Micros(500),
         local_sessions: SessionMode::Global,
         diff_per_mille: 0,

@@ -105,6 +105,8 @@ pub struct ServerProcess {
     status: ServerState,
     /// Number of changes of its role.
     pub role_changes: u64,
+    /// Whether a tick is queued with which it continues to apply its backlog.
+    pub is_continuing: bool,
     next_link: u64,
     next_conn: u64,
 }
@@ -151,9 +153,12 @@ impl ServerProcess {
         id
     }
 
-    /// Passes an event to the replica, and appends the effects to `effects`.
-    pub fn step(&mut self, now: Now, event: Event, effects: &mut Vec<Effect>) {
+    /// Passes an event to the replica, and appends the effects to `effects`. Returns the number of applied txns.
+    pub fn step(&mut self, now: Now, event: Event, effects: &mut Vec<Effect>) -> u64 {
+        let service = self.replica.service();
+        let before = service.meters.applied.count();
         effects.extend(self.replica.step(now, event));
+        service.meters.applied.count() - before
     }
 
     /// Returns the observable state of the replica.
@@ -298,6 +303,7 @@ impl Server {
             is_read_only: false,
             status: ServerState::Looking,
             role_changes: 0,
+            is_continuing: false,
             next_link: 0,
             next_conn: 0,
         });

@@ -62,6 +62,8 @@ pub struct Setup {
     pub frozen_leader: FrozenLeader,
     /// Number of txns in an epoch. Few runs reach its end.
     pub epoch_txns_max: u32,
+    /// Number of txns that a step may apply.
+    pub portion_txns: usize,
     /// Maximum duration of a disk sync without faults.
     pub sync_max: Micros,
     /// The interval at which servers read from their links.
@@ -148,6 +150,7 @@ impl Setup {
             pinned_bytes_max: [0, 4 << 10, 1 << 20][(seed / 2 % 3) as usize],
             frozen_leader,
             epoch_txns_max: if seed % 16 == 15 { 50 + (seed / 16 % 400) as u32 } else { Zxid::LAST_COUNTER },
+            portion_txns: [1, 3, 10, 50, 200][(seed % 5) as usize],
             sync_max: Micros(200 + rng.below(4_000)),
             read_interval: [Micros(1), Micros(1), Micros(500), Micros(5_000)][(seed / 3 % 4) as usize],
             local_sessions: match seed % 8 {
@@ -253,6 +256,7 @@ impl Setup {
             observer_bytes_max: self.observer_bytes_max,
             pinned_bytes_max: self.pinned_bytes_max,
             epoch_txns_max: self.epoch_txns_max,
+            portion_txns: self.portion_txns,
             ensemble_id: None,
         };
 

@@ -20,12 +20,15 @@ use crate::invariants::{ServerEvent, ephemerals, quotas};
 use crate::network::{Port, Process, Slot};
 use crate::observations::ServerSummary;
 use crate::oracle::LeaderDecision;
+use crate::queue::Micros;
 use crate::trace::brief;
 use crate::wire::{self, op};
 use crate::world::{SimEvent, TICK_MAX, World};
 
 /// Number of steps between two counts of the quotas, if the tree has changed.
 const QUOTAS_EVERY: u64 = 16;
+/// Duration of applying one txn of a backlog. It is long, since the logs here are short.
+const TXN_MICROS: u64 = 100;
 
 impl World {
     /// Passes an event to a process, performs the effects, and repeats both for the events that follow.
@@ -59,7 +62,18 @@ impl World {
         }
 
         let mut effects = std::mem::take(&mut self.effects);
-        running.step(now, event, &mut effects);
+        running.is_continuing &= event != Event::Tick;
+        let (applied, portion) = (running.step(now, event, &mut effects), self.setup.portion_txns);
+        assert!(
+            applied <= portion as u64,
+            "portions: {slot:?} applies {applied} txns in one step, more than {portion}"
+        );
+
+        // A portion takes time, in which other events and faults occur.
+        if running.replica.has_backlog() && !std::mem::replace(&mut running.is_continuing, true) {
+            let span = Micros(TXN_MICROS * portion as u64);
+            self.queue.after(span, SimEvent::Deliver(process, Box::new(Event::Tick)));
+        }
         self.perform_effects(process, effects, events);
     }
 

@@ -28,7 +28,7 @@ use quorate_zab::vote::Notification;
 /// An input of the replica.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
-    /// Time has passed. Comes at least every 50 ms.
+    /// Time has passed. Comes at least every 50 ms, and at once while `Replica::has_backlog`.
     Tick,
     /// An event of the protocol between servers, other than packets: links, votes, durable writes.
     Zab(Input),

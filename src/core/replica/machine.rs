@@ -63,6 +63,7 @@ pub struct Replica {
     /// The tree of a received snapshot, until the protocol installs or rejects it.
     received_snapshot: Option<Tree>,
     transfer: Transfer,
+    has_backlog: bool,
 }
 
 /// The client of this server that waits for a txn.
@@ -166,6 +167,7 @@ impl Replica {
             membership_source: source,
             received_snapshot: None,
             transfer: Transfer::default(),
+            has_backlog: false,
         })
     }
 
@@ -226,9 +228,17 @@ impl Replica {
             self.effects.push(Effect::TransferFinished(result));
         }
 
+        self.has_backlog = self.zab.renew_portion();
+
         // Last, so that each client gets all replies of this step in one message.
         self.clients.flush_all(&self.service.tree, &mut self.effects);
         self.effects.drain(..)
+    }
+
+    /// Returns whether the last step has left committed txns to apply. Each step applies a portion of them, so
+    /// `Event::Tick` should follow at once if there is no other event.
+    pub fn has_backlog(&self) -> bool {
+        self.has_backlog
     }
 
     /// Returns the source of the effective membership.

@@ -147,7 +147,8 @@ impl Replica {
         let is_cut_off = self.status.leaderless_since.is_some_and(|since| now.mono >= since + wait);
         let is_damaged = self.has_wrong_tree() || self.zab.disk_condition() == DiskCondition::Damaged;
         let may_serve = self.settings.read_only == Switch::On && !is_damaged;
-        if may_serve && is_cut_off && matches!(self.role, ServingRole::Idle) {
+        // A server with a backlog leads or is standalone, and serves as soon as it has applied it.
+        if may_serve && is_cut_off && !self.has_backlog() && matches!(self.role, ServingRole::Idle) {
             self.role = ServingRole::ReadOnly(self.apply_logged_txns().map(Box::new));
             self.effects.push(Effect::ReadOnly);
         }

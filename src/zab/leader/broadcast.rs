@@ -19,7 +19,7 @@ use quorate_base::{LinkId, ServerId, SessionId, Zxid};
 impl Leader {
     /// The zxid of the next proposal; `None` if none can be made.
     pub(crate) fn next_zxid(&self, ctx: &ZabContext) -> Option<Zxid> {
-        let may_propose = self.phase == LeaderPhase::Broadcast && self.transfer.is_none();
+        let may_propose = ctx.status().is_serving() && self.transfer.is_none();
         let has_room = self.last_proposed.counter() < ctx.settings.epoch_txns_max;
         (may_propose && has_room).then(|| self.last_proposed.next())
     }
@@ -96,7 +96,7 @@ impl Leader {
         self.feed(ctx, ctx.id());
         ctx.deliver();
         self.complete_own_syncs(ctx);
-        self.continue_transfer(ctx)
+        self.serve_if_delivered(ctx).or_else(|| self.continue_transfer(ctx))
     }
 
     /// The last txn up to which a quorum has everything on disk; `None` if nothing can be committed. Servers log and
@@ -104,12 +104,14 @@ impl Leader {
     fn next_commit(&self, ctx: &ZabContext) -> Option<Zxid> {
         let first = ctx.history.next_uncommitted()?.zxid;
 
-        // A reconfig changes who counts, so it is committed alone. It also waits for the leader's own disk, so that it is
-        // delivered at the moment it takes effect.
+        // A reconfig changes who counts, so it is committed alone. It also waits for the leader's own disk, and for a step
+        // that can deliver it, so that it is delivered at the moment it takes effect.
         let reconfig =
             ctx.membership.proposed().map(|proposed| proposed.version).filter(|version| *version >= first);
+        let can_deliver =
+            |version| ctx.history.durable() >= version && ctx.history.fits(version, ctx.portion);
         let limit = match reconfig {
-            Some(version) if version == first && ctx.history.durable() < version => return None,
+            Some(version) if version == first && !can_deliver(version) => return None,
             Some(version) if version == first => version,
             Some(version) => ctx.history.before(version),
             None => ctx.history.last(),

@@ -437,7 +437,7 @@ impl Leader {
         }
     }
 
-    /// Establishes the epoch: commits the whole history, sends UPTODATE to the learners, and allows proposals.
+    /// Establishes the epoch: commits the whole history, and sends UPTODATE to the learners.
     fn on_established(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
         let zxid = Zxid::new(self.epoch, 0);
         info!(epoch = %self.epoch, history = %self.summary.1, "leading");
@@ -467,8 +467,18 @@ impl Leader {
         if !ctx.membership.current().is_voter(ctx.id()) {
             return Some(self.step_down(ctx, "the committed membership gives this server no vote"));
         }
+        self.serve_if_delivered(ctx)
+    }
+
+    /// Starts to serve and to propose once the tree has the initial history, against which requests are checked.
+    pub(super) fn serve_if_delivered(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
+        if ctx.status().is_serving() || !ctx.has_delivered_all() {
+            return None;
+        }
         ctx.set_status(ServerState::Leading(self.epoch));
-        None
+        std::mem::take(&mut self.deferred)
+            .into_iter()
+            .find_map(|(link, packet)| self.on_packet(ctx, link, packet))
     }
 }
 

@@ -7,7 +7,7 @@
 
 use tracing::warn;
 
-use super::{Leader, LeaderPhase};
+use super::Leader;
 use crate::context::ZabContext;
 use crate::machine::ZabRole;
 use quorate_base::{Millis, ServerId, WriteSeq};
@@ -41,8 +41,7 @@ impl Leader {
     pub(super) fn check_fitness(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
         self.fitness.sample(ctx);
         let now = ctx.now.mono;
-        if self.phase != LeaderPhase::Broadcast || self.transfer.is_some() || now < self.fitness.next_attempt
-        {
+        if !ctx.status().is_serving() || self.transfer.is_some() || now < self.fitness.next_attempt {
             return None;
         }
 

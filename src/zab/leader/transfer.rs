@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 
 use tracing::{info, warn};
 
-use super::{Leader, LeaderPhase, LearnerHandler};
+use super::{Leader, LearnerHandler};
 use crate::context::{DesignatedLeader, ZabContext};
 use crate::effects::SendOrder;
 use crate::election::Looking;
@@ -251,7 +251,7 @@ impl Leader {
         ctx: &mut ZabContext,
         target: ServerId,
     ) -> Result<Option<ZabRole>, TransferError> {
-        if self.phase != LeaderPhase::Broadcast {
+        if !ctx.status().is_serving() {
             return Err(TransferError::NotLeading);
         }
         if let Some(target) = self.transferring() {

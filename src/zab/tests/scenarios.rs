@@ -386,6 +386,7 @@ fn counter_overflow_stops_proposals() {
         observer_bytes_max: None,
         pinned_bytes_max: 1 << 20,
         epoch_txns_max: Zxid::LAST_COUNTER,
+        portion_txns: usize::MAX,
         ensemble_id: None,
     };
     let mut zab = Zab::new(now, settings, EnsembleConfig::default(), None, disk.recovered(), 1);

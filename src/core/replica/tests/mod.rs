@@ -83,6 +83,7 @@ pub(super) fn settings() -> Settings {
             observer_bytes_max: None,
             pinned_bytes_max: 1 << 20,
             epoch_txns_max: Zxid::LAST_COUNTER,
+            portion_txns: zab::PORTION_TXNS,
             ensemble_id: None,
         },
         ensemble: EnsembleConfig::default(),

@@ -172,6 +172,9 @@ impl TestEnsemble {
         let Some((id, event)) = self.queue.pop_front() else { return false };
         let Some(replica) = self.replicas.get_mut(&id) else { return true };
         let effects: Vec<Effect> = replica.step(self.now, event).collect();
+        if replica.has_backlog() {
+            self.queue.push_back((id, Event::Tick));
+        }
         effects.into_iter().for_each(|effect| self.perform(id, effect));
         true
     }
