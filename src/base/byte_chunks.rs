@@ -33,6 +33,13 @@ impl ByteChunks {
         self.pieces.is_empty()
     }
 
+    /// Appends a piece.
+    pub fn push(&mut self, piece: Bytes) {
+        if !piece.is_empty() {
+            self.pieces.push_back(piece);
+        }
+    }
+
     #[inline]
     pub fn slice(mut self, range: Range<usize>) -> ByteChunks {
         let mut beyond = self.byte_count().checked_sub(range.end).expect("the range is within the bytes");
@@ -68,7 +75,7 @@ impl ByteChunks {
 
             match record {
                 // Doubling the length keeps the cost of repeated copies linear in the size of the record.
-                Err(error) if ends_early(&error) && len < self.byte_count() => {
+                Err(error) if error.may_be_cut_off() && len < self.byte_count() => {
                     len = 2 * len + JOINED_BYTES_MIN
                 }
                 Err(error) => return Err(error),
@@ -126,11 +133,6 @@ impl PartialEq for ByteChunks {
 }
 
 impl Eq for ByteChunks {}
-
-#[inline]
-fn ends_early(error: &DecodeError) -> bool {
-    matches!(error, DecodeError::TooShort { .. } | DecodeError::Length { .. })
-}
 
 #[cfg(test)]
 mod tests {

@@ -8,6 +8,9 @@
 //!
 //! See also: files (`storage`), decoding the bytes (`tree`).
 
+use std::sync::Arc;
+use std::{fmt, io};
+
 use bytes::Bytes;
 
 use super::{ByteChunks, DiskState, EnsembleConfig, Epoch, OldFiles, Zxid};
@@ -62,8 +65,7 @@ pub enum Write {
     Replace {
         /// The last txn included in the snapshot.
         zxid: Zxid,
-        /// Sessions, ACL table and nodes up to and with the end marker, as in a snapshot file after its header.
-        body: Bytes,
+        body: SnapshotBody,
         /// Digest of the tree at `zxid`.
         digest: u64,
         /// What happens to older logs and snapshots once it is durable.
@@ -80,6 +82,52 @@ pub enum Write {
     State(DiskState),
     /// Replaces the record about a followed ensemble.
     Source(SourceRecord),
+}
+
+/// Sessions, ACL table and nodes up to and with the end marker, as in a snapshot file after its header. They are encoded while
+/// they are written, so that a large tree is not in memory twice.
+#[derive(Clone)]
+pub struct SnapshotBody(Arc<EncodeBody>);
+
+type EncodeBody = dyn Fn(&mut dyn io::Write) -> io::Result<()> + Send + Sync;
+
+impl SnapshotBody {
+    /// Wraps a function that writes the same bytes at each call.
+    pub fn new(
+        encode: impl Fn(&mut dyn io::Write) -> io::Result<()> + Send + Sync + 'static,
+    ) -> SnapshotBody {
+        SnapshotBody(Arc::new(encode))
+    }
+
+    pub fn write_to(&self, out: &mut dyn io::Write) -> io::Result<()> {
+        (self.0)(out)
+    }
+
+    pub fn to_bytes(&self) -> Bytes {
+        let mut bytes = Vec::new();
+        self.write_to(&mut bytes).expect("writing to memory cannot fail");
+        Bytes::from(bytes)
+    }
+}
+
+impl From<Bytes> for SnapshotBody {
+    fn from(bytes: Bytes) -> SnapshotBody {
+        SnapshotBody::new(move |out| out.write_all(&bytes))
+    }
+}
+
+impl PartialEq for SnapshotBody {
+    fn eq(&self, other: &SnapshotBody) -> bool {
+        self.to_bytes() == other.to_bytes()
+    }
+}
+
+impl Eq for SnapshotBody {}
+
+impl fmt::Debug for SnapshotBody {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SnapshotBody").finish_non_exhaustive()
+    }
 }
 
 /// A position in the log, for reading txns back.
@@ -128,7 +176,14 @@ pub enum DiskSpace {
 pub type CheckTxn = fn(Zxid, &Bytes) -> Result<(), String>;
 
 /// Applies txns to a copy of a snapshot's tree, or to the empty tree. An error describes the first digest that differs.
-pub type VerifyDigests<T> = fn(Option<&T>, &[(Zxid, Bytes)]) -> Result<(), String>;
+pub type VerifyDigests<T> = fn(Option<&T>, &mut dyn Iterator<Item = (Zxid, Bytes)>) -> Result<(), String>;
+
+/// The body of a snapshot file, which is read piece by piece.
+pub struct BodyStream<'a> {
+    /// The size of all pieces.
+    pub byte_count: u64,
+    pub pieces: &'a mut dyn Iterator<Item = Bytes>,
+}
 
 /// Decodes snapshots and txns for `storage`, to which they are opaque. At a start, the snapshot is decoded to `T` while the
 /// log is still being read.
@@ -136,7 +191,7 @@ pub type VerifyDigests<T> = fn(Option<&T>, &[(Zxid, Bytes)]) -> Result<(), Strin
 pub struct StateDecoder<T> {
     /// Body of an empty tree's snapshot, which is written to an empty disk that may vote.
     pub empty: Bytes,
-    pub read: fn(RecoveredSnapshot) -> Result<T, String>,
+    pub read: fn(RecoveredSnapshot<BodyStream<'_>>) -> Result<T, String>,
     /// Validates each txn of the log.
     pub check: CheckTxn,
     pub verify: VerifyDigests<T>,
@@ -147,7 +202,7 @@ impl StateDecoder<ByteChunks> {
     pub fn unread(empty: &'static [u8]) -> StateDecoder<ByteChunks> {
         StateDecoder {
             empty: Bytes::from_static(empty),
-            read: |snapshot| Ok(snapshot.body),
+            read: |snapshot| Ok(ByteChunks::from(snapshot.body.pieces.collect::<Vec<_>>())),
             check: |_, _| Ok(()),
             verify: |_, _| Ok(()),
         }

@@ -50,6 +50,14 @@ pub enum DecodeError {
     Null { field: &'static str },
 }
 
+impl DecodeError {
+    /// Returns whether the same record may be valid with more bytes.
+    #[inline]
+    pub fn may_be_cut_off(&self) -> bool {
+        matches!(self, DecodeError::TooShort { .. } | DecodeError::Length { .. })
+    }
+}
+
 /// Reads consecutive fields from shared or borrowed bytes. Buffers are slices, not copies.
 #[derive(Clone, Debug)]
 pub struct Reader<B = Bytes> {

@@ -55,7 +55,7 @@ impl PeerTransports {
             sync_silence: ticks(mode.sync_limit_ticks.saturating_add(1)),
             connect_limit: ticks(mode.connect_limit_ticks),
             tick: config.tick.as_duration(),
-            limits: Limits { buffer_bytes_max, ..Limits::default() },
+            limits: Limits { buffer_bytes_max },
             waiting: SendQueueLimits::default(),
             source,
             observer_master: config.observer_master(),

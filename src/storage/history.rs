@@ -8,6 +8,7 @@
 //!
 //! See also: reading one kind of file (`snapshot`, `replay`), whether the history is all of it (`proof`).
 
+use std::io;
 use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -18,6 +19,9 @@ use super::layout::{Layout, NamedFile};
 use super::replay::{Replay, ReplayRules, replay};
 use super::snapshot::{self, Sections};
 use quorate_base::{RecoveredSnapshot, StateDecoder, Zxid};
+
+/// Txns of at most this size stay in memory while their digests are verified.
+const KEPT_BYTES_MAX: usize = 16 << 20;
 
 /// How long recovery took. Snapshot and txns are read in parallel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -58,6 +62,34 @@ impl<T> History<T> {
     /// Returns the last txn; -1 if there is neither a txn nor a snapshot.
     pub(super) fn end(&self) -> Zxid {
         self.replay.end(self.snapshot.as_ref().map_or(Zxid::NONE, |snapshot| snapshot.zxid))
+    }
+
+    /// Applies the txns to a copy of the tree. The inner error describes the first digest that differs.
+    pub(super) fn verify(
+        &mut self,
+        disk: &dyn Disk,
+        logs: &[NamedFile],
+        rules: ReplayRules<'_>,
+        contents: &StateDecoder<T>,
+    ) -> Result<Result<(), String>, Error> {
+        let (base, tree) = self.snapshot.as_ref().map(|snapshot| (snapshot.zxid, &snapshot.body)).unzip();
+        let txns = &mut self.replay.txns;
+        let is_long = txns.iter().map(|(_, txn)| txn.len()).sum::<usize>() > KEPT_BYTES_MAX;
+        let Some(newest) = logs.last().filter(|_| is_long) else {
+            return Ok((contents.verify)(tree, &mut txns.iter().cloned()));
+        };
+
+        // The copy grows by about the size of the txns. So they are dropped while it does, and read again once it is gone.
+        let extent = |txns: &[(Zxid, _)]| (txns.len(), txns.last().map(|(zxid, _)| *zxid));
+        let expected = extent(txns);
+        let verified = (contents.verify)(tree, &mut std::mem::take(txns).into_iter());
+        *txns = replay(disk, logs, base, ReplayRules { check: |_, _| Ok(()), ..rules })?.txns;
+        if extent(txns) != expected {
+            return Err(Error::io("read", &newest.path)(io::Error::other(
+                "a second read has returned other txns",
+            )));
+        }
+        Ok(verified)
     }
 }
 
@@ -178,13 +210,17 @@ fn read_snapshot<T>(
     file: &NamedFile,
     contents: &StateDecoder<T>,
 ) -> Result<Result<(RecoveredSnapshot<T>, Sections), String>, Error> {
-    let found = match snapshot::read_file(disk, file) {
+    // The file is read twice. Only its end has the checksum, and a damaged length could make the decoder wait for gigabytes.
+    let sections = match snapshot::check_file(disk, file) {
+        Ok(Ok(sections)) => sections,
+        Ok(Err(fault)) => return Ok(Err(fault.to_string())),
         Err(error) if error.is_damage() => return Ok(Err(error.to_string())),
-        found => found?,
+        Err(error) => return Err(error),
     };
-    Ok(found.map_err(|fault| fault.to_string()).and_then(|(body, sections)| {
-        let (zxid, digest) = (file.zxid, sections.digest);
-        let body = (contents.read)(RecoveredSnapshot { zxid, body, digest })?;
-        Ok((RecoveredSnapshot { zxid, body, digest }, sections))
-    }))
+
+    let (zxid, digest) = (file.zxid, sections.digest);
+    let decoded = snapshot::stream_body(disk, file, &sections, |body| {
+        (contents.read)(RecoveredSnapshot { zxid, body, digest })
+    })?;
+    Ok(decoded.map(|body| (RecoveredSnapshot { zxid, body, digest }, sections)))
 }

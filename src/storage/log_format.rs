@@ -49,6 +49,22 @@ pub(super) struct Entry {
     pub payload: Range<usize>,
 }
 
+impl Entry {
+    /// Offset of the next entry.
+    pub(super) fn end(&self) -> usize {
+        self.payload.end + 1
+    }
+
+    /// The entry in its file, if it was found in a piece that begins at offset `start`.
+    pub(super) fn in_file(&self, start: usize) -> Entry {
+        Entry {
+            offset: start + self.offset,
+            payload: start + self.payload.start..start + self.payload.end,
+            ..*self
+        }
+    }
+}
+
 /// The result of scanning a file for replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LogScan {
@@ -106,12 +122,21 @@ pub(super) fn scan(path: &Path, bytes: &[u8]) -> Result<LogScan, Error> {
 
 /// Scans a file up to its end or its first damage.
 pub(super) fn scan_prefix(path: &Path, bytes: &[u8]) -> (LogScan, Option<LogDamage>) {
+    scan_after(path, bytes, None)
+}
+
+/// Like [`scan_prefix`], but only the part after the valid entry `previous`. Earlier bytes are not examined.
+pub(super) fn scan_after(
+    path: &Path,
+    bytes: &[u8],
+    previous: Option<&Entry>,
+) -> (LogScan, Option<LogDamage>) {
     let mut scan = LogScan { entries: Vec::new(), end: 0, torn: None };
     let damage =
         |at, what: String, is_hole| Some(LogDamage { error: Error::damaged(path, at, what), is_hole });
 
     // A crash while the file was created leaves a prefix of the header, and zeros. Anything else is damage.
-    if bytes.len() < HEADER.len() || bytes[..4] != HEADER[..4] {
+    if previous.is_none() && !has_header(bytes) {
         let header = &bytes[..bytes.len().min(HEADER.len())];
         let written = header.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1);
         if header[..written] != HEADER[..written] {
@@ -125,7 +150,7 @@ pub(super) fn scan_prefix(path: &Path, bytes: &[u8]) -> (LogScan, Option<LogDama
         return (scan, None);
     }
 
-    scan.end = HEADER.len();
+    scan.end = previous.map_or(HEADER.len(), Entry::end);
     loop {
         let at = scan.end;
         match entry_at(bytes, at) {
@@ -138,7 +163,7 @@ pub(super) fn scan_prefix(path: &Path, bytes: &[u8]) -> (LogScan, Option<LogDama
             ParsedEntry::BadChecksum(_, what) | ParsedEntry::Malformed(what) => {
                 // Dropping the rest of the file is safe only if it was never acknowledged. So no valid txn may follow,
                 // and the bytes must look like an interrupted write.
-                let last = scan.entries.last().map_or(Zxid(i64::MIN), |entry| entry.zxid);
+                let last = scan.entries.last().or(previous).map_or(Zxid(i64::MIN), |entry| entry.zxid);
                 if let Some(next) = valid_entry_after(bytes, at + 1, last) {
                     // The high half of the 64-bit checksum is always zero.
                     let is_hole = has_missing_sector(bytes, at + 4..next.offset);
@@ -155,6 +180,11 @@ pub(super) fn scan_prefix(path: &Path, bytes: &[u8]) -> (LogScan, Option<LogDama
             }
         }
     }
+}
+
+/// Whether a file that begins with these bytes has a complete header.
+pub(super) fn has_header(bytes: &[u8]) -> bool {
+    bytes.len() >= HEADER.len() && bytes[..4] == HEADER[..4]
 }
 
 /// Whether the share that some sector has of `part` is all zeros.
@@ -239,9 +269,10 @@ pub(super) fn complete_entries(bytes: &[u8]) -> Vec<Entry> {
     entries
 }
 
-/// Whether this is padding rather than the start of an entry.
-pub(super) fn is_padding(bytes: &[u8]) -> bool {
-    bytes.iter().take(PREFIX_BYTES).all(|byte| *byte == 0)
+/// Whether the entry at the start of these bytes has a length that exceeds them.
+pub(super) fn is_cut_off(bytes: &[u8]) -> bool {
+    let length = bytes.get(8..).and_then(<[u8]>::first_chunk).map(|length| i32::from_be_bytes(*length));
+    length.is_some_and(|length| usize::try_from(length).is_ok_and(|len| PREFIX_BYTES + len >= bytes.len()))
 }
 
 /// Whether an interrupted write can have caused the damage that begins here: such a write lacks some sectors, or
@@ -273,7 +304,7 @@ fn may_be_torn(bytes: &[u8], at: usize) -> bool {
 /// Every entry with an intact frame, also those with a wrong checksum: for inspecting a damaged file.
 pub(super) fn scan_lenient(bytes: &[u8]) -> LenientScan {
     let mut scan = LenientScan { entries: Vec::new(), end: 0, broken: None };
-    if bytes.len() < HEADER.len() || bytes[..4] != HEADER[..4] {
+    if !has_header(bytes) {
         scan.broken = Some("invalid log header".to_owned());
         return scan;
     }

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use super::disk::Disk;
 use super::error::Error;
 use super::layout::{NamedFile, list_logs, log_path};
-use super::log_format::{self, HEADER};
+use super::log_format::{self, Entry, HEADER};
 use super::snapshot::Snapshots;
 use quorate_base::{LogPosition, TxnBatch};
 
@@ -54,24 +54,8 @@ fn read_file(
     part: &mut TxnBatch,
     remaining: &mut usize,
 ) -> Result<ControlFlow<()>, Error> {
-    let mut piece_bytes = PIECE_BYTES_MIN.max(*remaining);
-    loop {
-        let mut chunk = Vec::new();
-        disk.reader(&log.path, offset)
-            .and_then(|reader| reader.take(piece_bytes as u64).read_to_end(&mut chunk))
-            .map_err(Error::io("read", &log.path))?;
-
-        let entries = log_format::complete_entries(&chunk);
-        let Some(last) = entries.last() else {
-            // Either the next entry is longer than the piece, or the file ends here, with or without padding.
-            if chunk.len() < piece_bytes || log_format::is_padding(&chunk) {
-                return Ok(ControlFlow::Continue(()));
-            }
-            piece_bytes *= 2;
-            continue;
-        };
-
-        let (chunk, end) = (Bytes::from(chunk), last.payload.end as u64 + 1);
+    let piece_bytes = PIECE_BYTES_MIN.max(*remaining);
+    while let Some((chunk, entries)) = read_piece(disk, log, offset, piece_bytes)? {
         for entry in entries {
             let previous = part.next.after;
             if entry.zxid <= previous {
@@ -90,7 +74,39 @@ fn read_file(
             }
         }
 
-        offset += end;
+        offset += chunk.len() as u64;
+    }
+    Ok(ControlFlow::Continue(()))
+}
+
+/// Reads consecutive valid entries from an offset on, with about `piece_bytes` bytes. Their offsets are those in the returned
+/// bytes, which end with the last of them. `None` if no valid entry begins at the offset.
+pub(super) fn read_piece(
+    disk: &dyn Disk,
+    log: &NamedFile,
+    offset: u64,
+    mut piece_bytes: usize,
+) -> Result<Option<(Bytes, Vec<Entry>)>, Error> {
+    loop {
+        let listed_bytes = usize::try_from(log.bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let mut chunk = Vec::with_capacity(piece_bytes.min(listed_bytes));
+        disk.reader(&log.path, offset)
+            .and_then(|reader| reader.take(piece_bytes as u64).read_to_end(&mut chunk))
+            .map_err(Error::io("read", &log.path))?;
+
+        let entries = log_format::complete_entries(&chunk);
+        if let Some(last) = entries.last() {
+            // The txns keep the whole piece in memory, most of which may be padding.
+            chunk.truncate(last.end());
+            chunk.shrink_to_fit();
+            return Ok(Some((Bytes::from(chunk), entries)));
+        }
+
+        // Either the next entry is longer than the piece, or the valid entries end here.
+        if chunk.len() < piece_bytes || !log_format::is_cut_off(&chunk) {
+            return Ok(None);
+        }
+        piece_bytes *= 2;
     }
 }
 

@@ -23,8 +23,15 @@ const READ_BYTES: usize = 64 << 10;
 
 /// Reads the first `bytes` bytes of a file into one piece, without most of the zeros at their end.
 pub(super) fn read_padded(disk: &dyn Disk, path: &Path, bytes: u64) -> io::Result<Bytes> {
+    read_padded_range(disk, path, 0..bytes)
+}
+
+/// Like [`read_padded`], but the bytes before `range` are not read. Zeros take their place, so that offsets stay the same.
+pub(super) fn read_padded_range(disk: &dyn Disk, path: &Path, range: Range<u64>) -> io::Result<Bytes> {
+    let bytes = range.end.max(range.start);
     let mut memory = MappedBuffer::new(usize::try_from(bytes).unwrap_or(usize::MAX))?;
-    let mut used = 0;
+    memory.len = usize::try_from(range.start).expect("the range begins inside the mapped memory");
+    let mut used = memory.len;
     let mut chunk = vec![0; READ_BYTES];
     let is_inside = |part: &Range<u64>| part.start < bytes;
 

@@ -25,7 +25,7 @@ use super::store::{OnDamage, Options};
 use super::synced_mark::SyncedMark;
 use super::verdict::Verdict;
 use super::{epochs, rewrite, set_aside};
-use quorate_base::{DiskCondition, DiskState, Recovered, RecoveredSnapshot, StateDecoder, Zxid};
+use quorate_base::{BodyStream, DiskCondition, DiskState, Recovered, RecoveredSnapshot, StateDecoder, Zxid};
 
 /// Creates missing directories, and refuses misplaced files.
 pub(super) fn prepare_dirs(disk: &dyn Disk, layout: &Layout, options: &Options) -> Result<(), Error> {
@@ -197,7 +197,9 @@ fn first_snapshot<T>(
     let (zxid, digest) = (Zxid::ZERO, None);
     // It is tiny, so it may use the reserve.
     snapshots.clone().with_reserve(0).write(zxid, 0, |out| out.write_all(&contents.empty))?;
-    let body = (contents.read)(RecoveredSnapshot { zxid, body: contents.empty.clone().into(), digest });
+    let pieces = &mut std::iter::once(contents.empty.clone());
+    let body = BodyStream { byte_count: contents.empty.len() as u64, pieces };
+    let body = (contents.read)(RecoveredSnapshot { zxid, body, digest });
     Ok(RecoveredSnapshot { zxid, body: body.expect("an empty tree can be read"), digest })
 }
 

@@ -6,6 +6,7 @@
 //!
 //! See also: the bytes of a file (`log_format`), the choice of a snapshot (`history`).
 
+use std::io::{self, Read};
 use std::path::PathBuf;
 
 use bytes::Bytes;
@@ -13,11 +14,15 @@ use bytes::Bytes;
 use super::disk::{Disk, parent, sync_dir};
 use super::error::Error;
 use super::layout::NamedFile;
-use super::log_format::{self, Entry};
+use super::log_format::{self, Entry, HEADER};
+use super::log_reader::read_piece;
 use super::log_sync::sync_file;
 use super::mapped_buffer;
 use super::state_record::LogLink;
 use quorate_base::{CheckTxn, Zxid};
+
+/// Size of the pieces in which a file is read. A piece stays in memory only while one of its txns is needed.
+const PIECE_BYTES: usize = 1 << 20;
 
 /// What a log must satisfy, besides its format.
 #[derive(Clone, Copy, Debug)]
@@ -110,9 +115,18 @@ fn read_files(
     let mut empty = Vec::new();
 
     for log in logs {
-        let bytes = mapped_buffer::read_padded(disk, &log.path, log.bytes);
-        let bytes = bytes.map_err(Error::io("read", &log.path))?;
-        let (mut scan, mut damage) = log_format::scan_prefix(&log.path, &bytes);
+        // What follows the valid entries is judged as a whole: padding, a torn tail, or damage.
+        let last = read_entries(disk, log, walk, replay)?;
+        let rest = last.as_ref().map_or(0, |last| last.end() as u64)..log.bytes;
+        let bytes =
+            mapped_buffer::read_padded_range(disk, &log.path, rest).map_err(Error::io("read", &log.path))?;
+        let (mut scan, mut damage) = log_format::scan_after(&log.path, &bytes, last.as_ref());
+        if !scan.entries.is_empty() {
+            return Err(Error::io("read", &log.path)(io::Error::other(
+                "a second read has returned other txns",
+            )));
+        }
+
         let allows_hole = walk.rules.allows_hole && Some(log) == logs.last();
         if let Some(hole) = damage.take_if(|damage| damage.is_hole && allows_hole) {
             scan.torn = Some("only later blocks of the last batch were written".to_owned());
@@ -120,26 +134,12 @@ fn read_files(
         }
 
         let torn = scan.torn.clone().map(|what| (log.path.clone(), scan.end, what));
-        if scan.entries.is_empty() && damage.is_none() {
+        if last.is_none() && damage.is_none() {
             walk.torn = walk.torn.take().or(torn);
             empty.push(log.path.clone());
             continue;
         }
 
-        for entry in &scan.entries {
-            let before = walk.last;
-            if walk.step(log, entry)? {
-                let txn = bytes.slice(entry.payload.clone());
-                (walk.rules.check)(entry.zxid, &txn).map_err(|flaw| {
-                    let what = format!("the txn {} cannot be applied: {flaw}", entry.zxid);
-                    Error::damaged(&log.path, entry.offset, what)
-                })?;
-                replay.txns.push((entry.zxid, txn));
-                if entry.zxid == log.zxid {
-                    replay.links.push(LogLink { first: entry.zxid, before });
-                }
-            }
-        }
         if let Some(damage) = damage {
             return Err(damage.error);
         }
@@ -161,6 +161,44 @@ fn read_files(
         replay.repairs.push(LogRepair::Remove(path));
     }
     Ok(())
+}
+
+/// Adds the txns of a file to `replay`, up to the first entry that is not valid. Returns the last valid one.
+fn read_entries(
+    disk: &dyn Disk,
+    log: &NamedFile,
+    walk: &mut Walk<'_>,
+    replay: &mut Replay,
+) -> Result<Option<Entry>, Error> {
+    let mut header = Vec::new();
+    disk.reader(&log.path, 0)
+        .and_then(|reader| reader.take(HEADER.len() as u64).read_to_end(&mut header))
+        .map_err(Error::io("read", &log.path))?;
+    if !log_format::has_header(&header) {
+        return Ok(None);
+    }
+
+    let (mut start, mut last) = (HEADER.len(), None);
+    while let Some((piece, entries)) = read_piece(disk, log, start as u64, PIECE_BYTES)? {
+        for found in entries {
+            let (entry, before) = (last.insert(found.in_file(start)), walk.last);
+            if !walk.step(log, entry)? {
+                continue;
+            }
+
+            let txn = piece.slice(found.payload);
+            (walk.rules.check)(entry.zxid, &txn).map_err(|flaw| {
+                let what = format!("the txn {} cannot be applied: {flaw}", entry.zxid);
+                Error::damaged(&log.path, entry.offset, what)
+            })?;
+            replay.txns.push((entry.zxid, txn));
+            if entry.zxid == log.zxid {
+                replay.links.push(LogLink { first: entry.zxid, before });
+            }
+        }
+        start += piece.len();
+    }
+    Ok(last)
 }
 
 /// Performs the repairs durably.
@@ -253,7 +291,6 @@ mod tests {
 
     use super::*;
     use crate::layout::list_logs;
-    use crate::log_format::HEADER;
     use crate::sim_disk::SimDisk;
 
     fn txn(zxid: i64, kind: i32) -> Vec<u8> {
@@ -296,6 +333,30 @@ mod tests {
         assert_eq!(read(&disk, Some(2)), Ok((vec![3, epoch + 1, epoch + 2], vec![])));
         assert_eq!(read(&disk, Some(epoch)), Ok((vec![epoch + 1, epoch + 2], vec![])));
         assert_eq!(read(&disk, Some(epoch + 9)), Ok((vec![], vec![])));
+    }
+
+    #[test]
+    fn long_file_is_read_in_pieces_with_offsets_of_the_file() {
+        let mut bytes = HEADER.to_vec();
+        for zxid in 1..=9 {
+            let mut txn = txn(zxid, 1);
+            txn.resize(if zxid == 5 { 3 * PIECE_BYTES } else { PIECE_BYTES / 3 }, 1);
+            log_format::encode(&txn, &mut bytes);
+        }
+        let (disk, end) = (SimDisk::new(1), bytes.len());
+        disk.put(Path::new("/log.1"), &[&bytes[..], b"torn"].concat());
+        let cut = vec![LogRepair::Truncate("/log.1".into(), end as u64)];
+        assert_eq!(read(&disk, Some(2)), Ok(((3..=9).collect(), cut)));
+
+        // Only the last piece is kept for the last txn.
+        let rules = ReplayRules { check: |_, _| Ok(()), links: &[], allows_hole: false };
+        let logs = list_logs(&disk, Path::new("/")).unwrap();
+        let (_, last) = replay(&disk, &logs, Some(Zxid(8)), rules).unwrap().txns.remove(0);
+        assert!(last.try_into_mut().is_ok_and(|piece| piece.capacity() <= PIECE_BYTES));
+
+        log_format::encode(&txn(11, 1), &mut bytes);
+        disk.put(Path::new("/log.1"), &bytes);
+        assert!(read(&disk, Some(2)).unwrap_err().contains(&format!("goes on with 0xb at offset {end},")));
     }
 
     #[test]

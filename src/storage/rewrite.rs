@@ -22,7 +22,7 @@ use super::snapshot::{SnapshotMeta, Snapshots, write_file};
 use super::source_record;
 use super::state_file::StateFile;
 use super::state_record::StateRecord;
-use quorate_base::{Compression, OldFiles, Zxid};
+use quorate_base::{Compression, OldFiles, SnapshotBody, Zxid};
 
 /// The temporary name of a snapshot that will replace the history.
 const REPLACEMENT: &str = "quorate-replacement.tmp";
@@ -60,7 +60,7 @@ pub(super) fn replace(
     snapshots: &Snapshots,
     layout: &Layout,
     state: &mut StateFile,
-    (zxid, digest, body): (Zxid, u64, &[u8]),
+    (zxid, digest, body): (Zxid, u64, &SnapshotBody),
     old: OldFiles,
 ) -> Result<(), Error> {
     let disk = &*snapshots.disk;
@@ -69,7 +69,7 @@ pub(super) fn replace(
     let compression = snapshots.compression;
 
     let (replacement, meta) = (dir.join(REPLACEMENT), SnapshotMeta { zxid, digest, compression });
-    let prepared = write_file(disk, &replacement, meta, |out| out.write_all(body))
+    let prepared = write_file(disk, &replacement, meta, |out| body.write_to(out))
         .and_then(|()| sync_dir(disk, &dir))
         .and_then(|()| state.begin_rewrite(zxid, Some(old)));
     if let Err(error) = prepared {
@@ -77,7 +77,7 @@ pub(super) fn replace(
         let _ = disk.remove(&replacement);
         if error.is_full() {
             tracing::error!(
-                %zxid, bytes = body.len(), dir = %dir.display(),
+                %zxid, dir = %dir.display(),
                 "no space for the new snapshot: the old files are unchanged; enlarge the volume, or move other files off it"
             );
         }

@@ -11,6 +11,7 @@ use std::io::{self, Read, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use bytes::Bytes;
 use simd_adler32::Adler32;
 
 use super::compress::{Decoder, Encoder, is_damage};
@@ -19,7 +20,7 @@ use super::error::Error;
 use super::free_space::ReserveWriter;
 use super::layout::{NamedFile, snapshot_path};
 use super::mapped_buffer::TeeReader;
-use quorate_base::{ByteChunks, Compression, Zxid};
+use quorate_base::{BodyStream, ByteChunks, Compression, Zxid};
 
 /// "ZKSN", version 2, database -1.
 const HEADER: [u8; 16] = [0x5a, 0x4b, 0x53, 0x4e, 0, 0, 0, 2, 255, 255, 255, 255, 255, 255, 255, 255];
@@ -286,6 +287,64 @@ pub(super) fn read_file(
     }))
 }
 
+/// Passes the body of a valid file to `decode`, in bounded memory.
+pub(super) fn stream_body<T>(
+    disk: &dyn Disk,
+    file: &NamedFile,
+    sections: &Sections,
+    decode: impl FnOnce(BodyStream<'_>) -> T,
+) -> Result<T, Error> {
+    let (input, byte_count) = (open(disk, file)?, sections.body_end - BODY_START as u64);
+    let mut body = BodyReader { input, adler: Adler32::new(), remaining: byte_count, failure: None };
+    let stream = || {
+        body.read(BODY_START)?;
+        let decoded = decode(BodyStream { byte_count, pieces: &mut body });
+        body.finish().map(|()| decoded)
+    };
+    stream().map_err(Error::io("read", &file.path))
+}
+
+/// Reads the body of a file in pieces.
+struct BodyReader {
+    input: Decoder,
+    adler: Adler32,
+    /// Number of the body's bytes that are not read yet.
+    remaining: u64,
+    /// The error that has ended the pieces.
+    failure: Option<io::Error>,
+}
+
+impl BodyReader {
+    fn read(&mut self, size: usize) -> io::Result<Bytes> {
+        let mut piece = vec![0; size];
+        self.input.read_exact(&mut piece)?;
+        self.adler.write(&piece);
+        Ok(Bytes::from(piece))
+    }
+
+    /// Checks the seal after the body again, since a failing disk may return other bytes for a second read.
+    fn finish(&mut self) -> io::Result<()> {
+        self.by_ref().for_each(drop);
+        self.failure.take().map_or(Ok(()), Err)?;
+        let checksum = u64::from(self.adler.finish()).to_be_bytes();
+        let is_same = self.read(checksum.len())? == checksum[..];
+        is_same.then_some(()).ok_or_else(|| io::Error::other("a second read has returned other bytes"))
+    }
+}
+
+impl Iterator for BodyReader {
+    type Item = Bytes;
+
+    fn next(&mut self) -> Option<Bytes> {
+        if self.remaining == 0 || self.failure.is_some() {
+            return None;
+        }
+        let size = self.remaining.min(PIECE_BYTES as u64);
+        self.remaining -= size;
+        self.read(size as usize).map_err(|error| self.failure = Some(error)).ok()
+    }
+}
+
 fn open(disk: &dyn Disk, file: &NamedFile) -> Result<Decoder, Error> {
     let reader = disk.reader(&file.path, 0).map_err(Error::io("read", &file.path))?;
     Ok(Decoder::new(file.compression, reader))
@@ -446,7 +505,6 @@ pub(super) const BODY_START: usize = HEADER.len();
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use proptest::prelude::*;
 
     use super::*;

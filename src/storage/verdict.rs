@@ -55,13 +55,15 @@ impl<T> Verdict<T> {
         let evidence = Evidence::read(disk, layout)?;
         let links = evidence.record.as_ref().map_or(&[][..], |record| &record.links);
         let rules = ReplayRules { check: contents.check, links, allows_hole: evidence.record.is_some() };
-        let history = find_history(disk, layout, (&evidence.snapshots, &evidence.logs), rules, contents)?;
+        let mut history = find_history(disk, layout, (&evidence.snapshots, &evidence.logs), rules, contents)?;
 
         // The first damage is reported. The tree is checked only if the files are intact.
         let checked = check_files(layout, options, &evidence, &history);
         let damage = interrupted.or(checked.err()).or(source_damage);
-        let found = damage.map(|damage| (DiskCondition::Damaged, damage));
-        let found = found.or_else(|| check_tree(layout, &evidence, &history, contents));
+        let found = match damage {
+            Some(damage) => Some((DiskCondition::Damaged, damage)),
+            None => check_tree(layout, &evidence, || history.verify(disk, &evidence.logs, rules, contents))?,
+        };
         let (condition, damage) = found.unzip();
 
         // Txns behind the damage still show which epochs this server has accepted.
@@ -162,24 +164,22 @@ fn check_without_snapshot<T>(
 }
 
 /// Returns the condition and its cause if an earlier run has stored damage, or if the tree contradicts a digest.
-fn check_tree<T>(
+fn check_tree(
     layout: &Layout,
     evidence: &Evidence,
-    history: &History<T>,
-    contents: &StateDecoder<T>,
-) -> Option<(DiskCondition, Error)> {
+    verify: impl FnOnce() -> Result<Result<(), String>, Error>,
+) -> Result<Option<(DiskCondition, Error)>, Error> {
     let (stored, dir) = (evidence.state.condition, layout.snapshots());
     if stored == DiskCondition::Damaged {
-        return Some((stored, Error::lost(&state_path(&dir), "an earlier start has found damage")));
+        return Ok(Some((stored, Error::lost(&state_path(&dir), "an earlier start has found damage"))));
     }
 
-    let what = if stored == DiskCondition::WrongTree {
-        "an earlier run has found a digest mismatch".to_owned()
+    let mismatch = if stored == DiskCondition::WrongTree {
+        Some("an earlier run has found a digest mismatch".to_owned())
     } else {
-        (contents.verify)(history.snapshot.as_ref().map(|snapshot| &snapshot.body), &history.replay.txns)
-            .err()?
+        verify()?.err()
     };
-    Some((DiskCondition::WrongTree, Error::WrongTree { dir, what }))
+    Ok(mismatch.map(|what| (DiskCondition::WrongTree, Error::WrongTree { dir, what })))
 }
 
 /// Returns the last txn of which a damaged disk has any trace.

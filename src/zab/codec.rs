@@ -62,14 +62,12 @@ pub enum Side {
 pub struct Limits {
     /// Maximum size of a string or buffer in bytes: `jute.maxbuffer` plus `jute.maxbuffer.extrasize`.
     pub buffer_bytes_max: usize,
-    /// Maximum size of a snapshot stream in bytes.
-    pub snapshot_bytes_max: usize,
 }
 
 impl Default for Limits {
-    /// Twice the default `jute.maxbuffer` of 1,048,575, as in Apache ZooKeeper, and 8 GiB for a snapshot.
+    /// Twice the default `jute.maxbuffer` of 1,048,575, as in Apache ZooKeeper.
     fn default() -> Limits {
-        Limits { buffer_bytes_max: 2_097_150, snapshot_bytes_max: 8 << 30 }
+        Limits { buffer_bytes_max: 2_097_150 }
     }
 }
 
@@ -101,12 +99,11 @@ impl Decoder {
         loop {
             // The stream after a SNAP record has no length prefix. Its end is found by scanning its fields.
             if let Some((zxid, scan)) = &mut self.snapshot {
-                let Some(body_bytes) = scan.advance(bytes)? else { return Ok(None) };
+                let Some(body_bytes) = scan.advance(bytes)? else {
+                    return Ok(scan.take_part(bytes).map(Packet::SnapPart));
+                };
                 let packet = Packet::Snap { zxid: *zxid, body: bytes.split_to(body_bytes).freeze() };
                 bytes.advance(4 + SIGNATURE.len());
-
-                // Copies the remaining bytes, which would otherwise keep the snapshot's memory allocated.
-                *bytes = BytesMut::from(&bytes[..]);
                 self.snapshot = None;
                 return Ok(Some(packet));
             }
@@ -357,6 +354,7 @@ pub fn encode(packet: &Packet, out: &mut BytesMut) {
         }
         Packet::Diff(zxid, anchor) => put_anchored(out, DIFF, *zxid, *anchor),
         Packet::Trunc(zxid, anchor) => put_anchored(out, TRUNC, *zxid, *anchor),
+        Packet::SnapPart(_) => unreachable!("only the decoder divides a snapshot into parts"),
         Packet::Snap { zxid, body } => {
             encode_snapshot_head(*zxid, out);
             out.extend_from_slice(body);

@@ -7,7 +7,6 @@
 //!
 //! See also: the conditions (`docs/internals/disks.md`), their proof (`quorate-storage`).
 
-use bytes::Bytes;
 use tracing::{info, warn};
 
 use super::bootstrap_vote::BootstrapVote;
@@ -17,7 +16,7 @@ use super::settings::Standing;
 use super::vote::{Vote, raw_epoch};
 use quorate_base::{
     Branch, Continuity, DiskCondition, DiskState, DiskSummary, Epoch, HistoryId, Lineage, MemberRole, Millis,
-    OldFiles, Origin, ServerId, Write, Zxid,
+    OldFiles, Origin, ServerId, SnapshotBody, Write, Zxid,
 };
 
 /// The round in the notifications of a server without a vote. Apache ZooKeeper repeats its own vote at intervals of up
@@ -191,7 +190,7 @@ impl ZabContext {
         from: LeaderEpoch,
         lineage: Option<Lineage>,
         zxid: Zxid,
-        snapshot: (Bytes, u64),
+        snapshot: (SnapshotBody, u64),
     ) {
         let old = self.old_files(lineage);
 

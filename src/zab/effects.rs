@@ -9,8 +9,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use bytes::Bytes;
-
 use super::packet::{ForwardedRequest, Packet, Proposal};
 use super::vote::Notification;
 use quorate_base::{
@@ -80,13 +78,9 @@ pub enum ZabEvent {
     /// Apply this txn to the tree received last from an Apache ZooKeeper leader, which is not installed yet and may
     /// already contain part of the txn.
     ApplyToSnapshot(Proposal),
-    /// Replace the whole tree with the one received last from a leader, then call `Zab::on_installed`.
-    InstallSnapshot {
-        /// The last txn included in it.
-        zxid: Zxid,
-        /// Sessions, ACL table and nodes as received; `None` if txns were applied to them since.
-        body: Option<Bytes>,
-    },
+    /// Replace the whole tree with the one received last from a leader, which ends with this txn. Then call
+    /// `Zab::on_installed`.
+    InstallSnapshot(Zxid),
     /// Send the tree to this learner, then call `Zab::on_snapshot_sent`.
     SendSnapshot(LinkId),
     /// Leader: a learner forwards a write, or the opening or closing of a session. It must lead to exactly one

@@ -320,6 +320,11 @@ impl Follower {
         }
     }
 
+    /// Whether a snapshot on this link would begin the synchronization.
+    pub(super) fn accepts_snapshot(&self, link: LinkId) -> bool {
+        self.is_link(link) && matches!(self.phase, FollowerPhase::AwaitingSync)
+    }
+
     /// Whether the replica must keep the tree received last, which `ZabEvent::InstallSnapshot` will refer to.
     pub(super) fn is_completing(&self) -> bool {
         matches!(self.phase, FollowerPhase::CompletingSnapshot(_))

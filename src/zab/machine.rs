@@ -6,8 +6,6 @@
 //!
 //! See also: the roles (`election`, `leader`, `follower`, `standby_role`, `standalone`), the tree and sessions (`replica`).
 
-use bytes::Bytes;
-
 use super::context::{LinkKind, PendingLinkTimeout, ZabContext};
 use super::disk::OwnDisk;
 use super::effects::{Effect, ServerState};
@@ -26,7 +24,7 @@ use super::standby_role::StandbyRole;
 use super::vote::{Notification, PeerState};
 use quorate_base::{
     DiskCondition, EnsembleConfig, Epochs, HistoryId, Lineage, LinkId, Millis, Now, OldFiles, Origin,
-    ServerId, SessionId, TxnBatch, Write, WriteSeq, Zxid,
+    ServerId, SessionId, SnapshotBody, TxnBatch, Write, WriteSeq, Zxid,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -359,7 +357,7 @@ impl Zab {
     }
 
     /// Standalone: replaces the history with a snapshot whose tree is installed.
-    pub fn restore(&mut self, now: Now, zxid: Zxid, body: Bytes, digest: u64) {
+    pub fn restore(&mut self, now: Now, zxid: Zxid, body: SnapshotBody, digest: u64) {
         assert!(matches!(self.role, ZabRole::Standalone(_)), "a member's history belongs to its ensemble");
         self.ctx.set_now(now);
         self.ctx.set_lineage(None);
@@ -429,14 +427,19 @@ impl Zab {
         }
     }
 
+    /// Learner: whether a snapshot on this link is worth decoding. Its parts are then reported as `Input::Progress`.
+    pub fn accepts_snapshot(&self, link: LinkId) -> bool {
+        self.role.follower().is_some_and(|follower| follower.accepts_snapshot(link))
+    }
+
     /// Learner: whether the tree received last must be kept, although it is not installed yet. See
     /// `ZabEvent::ApplyToSnapshot`.
     pub fn is_completing(&self) -> bool {
         self.role.follower().is_some_and(Follower::is_completing)
     }
 
-    /// Learner: reports for `ZabEvent::InstallSnapshot` that the tree is installed, with these bytes and this digest.
-    pub fn on_installed(&mut self, now: Now, body: Bytes, digest: u64) {
+    /// Learner: reports for `ZabEvent::InstallSnapshot` that the tree is installed, with this body and this digest.
+    pub fn on_installed(&mut self, now: Now, body: SnapshotBody, digest: u64) {
         self.ctx.set_now(now);
         let next =
             self.role.follower_mut().and_then(|follower| follower.on_installed(&mut self.ctx, body, digest));

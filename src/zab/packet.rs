@@ -109,11 +109,14 @@ pub enum Packet {
     Diff(Zxid, Option<PrevTxn>),
     /// TRUNC (14): the learner truncates its history to this zxid.
     Trunc(Zxid, Option<PrevTxn>),
+    /// The next bytes of a long snapshot stream that is being received. More of them follow, and `Snap` has the last ones.
+    SnapPart(Bytes),
     /// SNAP (15) with the stream after it: sessions, ACL table and nodes including the end marker, but without the
     /// signature `BenWasHere`, which the codec adds and checks.
     Snap {
         /// The last txn included in the stream.
         zxid: Zxid,
+        /// The bytes of the stream after those of `SnapPart`.
         body: Bytes,
     },
     /// NEWLEADER (10): the end of the epoch's initial history.

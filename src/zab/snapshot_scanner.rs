@@ -1,4 +1,4 @@
-//! Finds the end of a snapshot stream, which is sent on the quorum port without its length.
+//! Finds the end of a snapshot stream, which is sent on the quorum port without its length, and divides the stream into parts.
 //!
 //! Invariants:
 //! * every byte is examined only once, even if the stream arrives in many pieces;
@@ -6,11 +6,15 @@
 //!
 //! See also: decoding the fields (`quorate_core::tree::snapshot`).
 
+use bytes::{Bytes, BytesMut};
+
 use super::codec::{Limits, SIGNATURE, checked_len, int_at};
 use quorate_base::wire::DecodeError;
 
 /// Size of a node's fields after its data: ACL id and stat.
 const NODE_REST_BYTES: usize = 8 + 60;
+/// Minimum size of a part of the stream, except the last one.
+const PART_BYTES_MIN: usize = 32 << 10;
 
 #[derive(Debug)]
 pub(super) struct SnapshotScanner {
@@ -37,14 +41,9 @@ impl SnapshotScanner {
         SnapshotScanner { limits, at: 0, next: SnapshotField::Sessions }
     }
 
-    /// Continues the scan. Returns the length of the stream without its signature, once that has arrived, too.
+    /// Continues the scan. Returns the length of the rest of the stream before its signature, once that has arrived, too.
     pub(super) fn advance(&mut self, bytes: &[u8]) -> Result<Option<usize>, DecodeError> {
         loop {
-            if self.at > self.limits.snapshot_bytes_max {
-                let (len, max) = (self.at as i64, self.limits.snapshot_bytes_max);
-                return Err(DecodeError::Length { field: "snapshot", len, max });
-            }
-
             // `at` may be beyond the received bytes, since the previous field has not arrived completely.
             if bytes.len() < self.at {
                 return Ok(None);
@@ -56,6 +55,13 @@ impl SnapshotScanner {
                 return Ok(None);
             }
         }
+    }
+
+    /// Removes the bytes that are scanned, if there are enough for a part.
+    pub(super) fn take_part(&mut self, bytes: &mut BytesMut) -> Option<Bytes> {
+        let scanned = Some(self.at.min(bytes.len())).filter(|scanned| *scanned >= PART_BYTES_MIN)?;
+        self.at -= scanned;
+        Some(bytes.split_to(scanned).freeze())
     }
 
     /// Skips one field; `false` if its length has not arrived yet.
@@ -72,16 +78,17 @@ impl SnapshotScanner {
 
         match self.next {
             SnapshotField::Sessions => {
-                self.at += 4 + 12 * self.count(len, 12, "sessions")?;
+                self.at += 4 + 12 * count(len, usize::MAX / 24, "sessions")?;
                 self.next = SnapshotField::AclLists;
             }
             SnapshotField::AclLists => {
-                let lists = self.count(len, 12, "acl lists")?;
+                let lists = count(len, usize::MAX, "acl lists")?;
                 self.at += 4;
                 self.next = after_lists(lists);
             }
             SnapshotField::AclList { lists_left } => {
-                let acls = self.count(len, 12, "acl list")?;
+                // A list was set by one txn, in which each ACL takes at least 12 bytes.
+                let acls = count(len, max / 12, "acl list")?;
                 self.at += 12;
                 self.next = after_acls(lists_left, acls);
             }
@@ -124,17 +131,12 @@ impl SnapshotScanner {
             Err(DecodeError::Unknown { field: "signature", value: i64::from(found[0]) })
         }
     }
+}
 
-    /// A count of elements that take at least `bytes_min` each.
-    fn count(&self, count: i32, bytes_min: usize, field: &'static str) -> Result<usize, DecodeError> {
-        let max = self.limits.snapshot_bytes_max / bytes_min;
-        let len = i64::from(count);
-        usize::try_from(count).ok().filter(|count| *count <= max).ok_or(DecodeError::Length {
-            field,
-            len,
-            max,
-        })
-    }
+/// Checks a count of elements.
+fn count(count: i32, max: usize, field: &'static str) -> Result<usize, DecodeError> {
+    let len = i64::from(count);
+    usize::try_from(count).ok().filter(|count| *count <= max).ok_or(DecodeError::Length { field, len, max })
 }
 
 fn after_lists(lists_left: usize) -> SnapshotField {

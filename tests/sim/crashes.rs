@@ -226,7 +226,7 @@ impl Workload {
                 self.history = BTreeSet::from([zxid]);
                 let kinds = [OldFiles::Deleted, OldFiles::Superseded, OldFiles::Replaced, OldFiles::Damaged];
                 let old = kinds[self.steps.len() % kinds.len()];
-                self.steps.push(Step::Batch(vec![Write::Replace { zxid, body, digest, old }]));
+                self.steps.push(Step::Batch(vec![Write::Replace { zxid, body: body.into(), digest, old }]));
             }
             4 => {
                 self.version += 1;

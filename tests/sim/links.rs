@@ -29,6 +29,9 @@ const VOTE_RETRY: Micros = Micros::of_ms(40);
 /// Age up to which a notification is sent on a new connection, as in a real server.
 pub const VOTE_AGE_MAX: Micros = Micros::of_ms(2_500);
 
+/// Size of the parts in which a snapshot arrives.
+const SNAPSHOT_PART_BYTES: usize = 701;
+
 impl World {
     /// Dials a port of a server.
     pub fn dial(&mut self, process: Process, to: ServerId, port: Port) {
@@ -166,6 +169,14 @@ impl World {
                 self.counts.add(FaultKind::BreakInSync);
                 let span = Micros(self.rng.below(self.setup.sync_max.0));
                 self.queue.after(span, SimEvent::Break(number));
+            }
+        }
+
+        // A snapshot arrives in parts, which end anywhere in its records.
+        if let Some(Packet::Snap { body, .. }) = packets.first_mut() {
+            while body.len() > SNAPSHOT_PART_BYTES {
+                let part = Packet::SnapPart(body.split_to(SNAPSHOT_PART_BYTES));
+                self.step(end.process, Event::Packets(end.link, vec![part]));
             }
         }
 

@@ -118,6 +118,7 @@ impl World {
                 | Effect::DialMaster(_)
                 | Effect::DropLink(_)
                 | Effect::TakeSnapshot(_)
+                | Effect::Release(_)
                 | Effect::SendToClient(..)
                 | Effect::Notify(..)
                 | Effect::Status(_)
@@ -216,7 +217,7 @@ impl World {
                 running.enter_read_only();
             }
             Effect::Ensemble(_) => self.connect_peers_soon(),
-            Effect::QuotaExceeded(_) => {}
+            Effect::Release(_) | Effect::QuotaExceeded(_) => {}
             Effect::EphemeralsDeleted(_) | Effect::TransferFinished(_) => {}
         }
     }

@@ -14,13 +14,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use bytes::Bytes;
-
 use super::clients::Clients;
 use super::conn::ServerContext;
 use super::conn::unsent::UnsentBytes;
 use super::event::{Effect, Event};
 use super::guests::Guests;
+use super::install::ReceivedSnapshot;
 use super::lead::PendingProposal;
 use super::learn::Validity;
 use super::lease::{LeaseRenewer, ServerLease};
@@ -38,7 +37,7 @@ use quorate_base::{
     ConnId, DiskCondition, DiskSpace, Epoch, LinkId, LogThrottle, Millis, Now, Recovered, ServerId, Zxid,
 };
 use quorate_zab::effects::{self, ZabEvent};
-use quorate_zab::packet::{Packet, Proposal};
+use quorate_zab::packet::Packet;
 use quorate_zab::{Input, Reconfig, Zab, ZabRecovered};
 
 /// One server: replication, sessions, clients, and the tree, which it shares with the connections' tasks.
@@ -60,8 +59,7 @@ pub struct Replica {
     pub(super) snapshots: SnapshotScheduler,
     pub(super) effects: Vec<Effect>,
     membership_source: MembershipSource,
-    /// The tree of a received snapshot, until the protocol installs or rejects it.
-    received_snapshot: Option<Tree>,
+    pub(super) received_snapshot: Option<ReceivedSnapshot>,
     transfer: Transfer,
     has_backlog: bool,
 }
@@ -102,6 +100,7 @@ impl Replica {
 
         // A snapshot keeps a later start from finding an overridden reconfig in the log.
         let mut snapshots = SnapshotScheduler::new(settings.snapshots, seed);
+        snapshots.on_replaced(tree.image_bytes());
         if let Some(reconfig) = last_overridden_reconfig(source, &settings, &recovered.txns) {
             snapshots.require_after(reconfig);
         }
@@ -219,10 +218,7 @@ impl Replica {
         self.zab.finish_step(now);
         self.process_zab_effects(now);
 
-        // A received tree that is neither installed nor being completed was rejected by the protocol.
-        if !self.zab.is_completing() {
-            self.received_snapshot = None;
-        }
+        self.drop_rejected_snapshot();
         self.end_restore(now);
         if let Some(result) = self.transfer.take_result(&self.zab, self.status.current()) {
             self.effects.push(Effect::TransferFinished(result));
@@ -340,7 +336,7 @@ impl Replica {
             }
             ZabEvent::Deliver(due) => self.on_deliver(now, due),
             ZabEvent::ApplyToSnapshot(proposal) => self.apply_to_snapshot(proposal),
-            ZabEvent::InstallSnapshot { zxid, body } => self.on_install(now, zxid, body),
+            ZabEvent::InstallSnapshot(zxid) => self.on_install(now, zxid),
             ZabEvent::SendSnapshot(link) => {
                 let image = self.committed_tree(Tree::image);
                 let zxid = image.zxid();
@@ -366,40 +362,6 @@ impl Replica {
             ZabEvent::LeaseRenewed(started) => self.on_lease_renewed(now, started),
             ZabEvent::SessionIdRange(first) => self.ids.assign_range(first),
         }
-    }
-
-    /// Applies a txn to the received snapshot, which may already have a part of it.
-    fn apply_to_snapshot(&mut self, proposal: Proposal) {
-        let tree = self.received_snapshot.as_mut().expect("a received snapshot is kept until it is complete");
-        tree.reapply(&Txn::decode(proposal.txn).expect("txns are checked when they are received"));
-    }
-
-    /// Replaces the tree with the received snapshot. `body` is its encoding, or `None` if txns were applied to it
-    /// since.
-    fn on_install(&mut self, now: Now, zxid: Zxid, body: Option<Bytes>) {
-        let mut tree =
-            self.received_snapshot.take().expect("a received snapshot is kept until it is installed");
-        assert_eq!(tree.zxid(), zxid, "the installed snapshot is the received one");
-        if self.is_tree_foreign(&tree) {
-            return self.zab.on_source_diverged(now);
-        }
-
-        // As in ZooKeeper, `/zookeeper/config` shows this server's membership, whatever the snapshot has. On a standby it
-        // shows that of the source.
-        if !self.zab.is_following() {
-            let ensemble = self.zab.ensemble();
-            let text = ensemble.to_string();
-            tree.set_config(&text, ensemble.version, now.wall_ms);
-            self.written.on_config(&text);
-        }
-
-        let (body, digest) = (body.unwrap_or_else(|| tree.image().to_body()), tree.digest());
-
-        // The snapshot does not show which of the pending writes it includes.
-        self.abandon_pause();
-        self.service.tree.write(|current| *current = tree);
-        self.snapshots.on_replaced();
-        self.zab.on_installed(now, body, digest);
     }
 
     /// Handles a packet. Txns and trees are validated here, since `zab` reads only a few fields of them: an invalid one
@@ -429,15 +391,16 @@ impl Replica {
                     (decoded, _) => decoded.err(),
                 }
             }
-            // A second tree while one is being completed violates the protocol, or is left over from an earlier link.
-            Packet::Snap { .. } if self.zab.is_completing() => None,
-            Packet::Snap { zxid, body } => match Tree::from_body(*zxid, body.clone(), None) {
-                Ok(tree) => {
-                    self.received_snapshot = Some(tree);
-                    None
+            // Any other snapshot violates the protocol, or is left over from an earlier link.
+            Packet::SnapPart(part) if self.zab.accepts_snapshot(link) => {
+                match self.on_snapshot_part(link, part.clone()) {
+                    Ok(()) => return self.zab.step(now, Input::Progress(link)),
+                    Err(error) => Some(error.to_string()),
                 }
-                Err(error) => Some(error.to_string()),
-            },
+            }
+            Packet::Snap { zxid, body } if self.zab.accepts_snapshot(link) => {
+                self.on_snapshot_end(link, *zxid, body.clone()).err().map(|error| error.to_string())
+            }
             Packet::LeaderInfo { mark, .. } => {
                 self.guests.adopt_policy(mark.as_ref(), &self.settings).err().map(|error| error.to_string())
             }
@@ -447,6 +410,8 @@ impl Replica {
             | Packet::SpaceReport(_)
             | Packet::Diff(..)
             | Packet::Trunc(..)
+            | Packet::SnapPart(_)
+            | Packet::Snap { .. }
             | Packet::NewLeader { .. }
             | Packet::UpToDate
             | Packet::Ack(_)

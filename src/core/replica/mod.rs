@@ -16,6 +16,7 @@ mod deliver;
 pub mod event;
 mod guests;
 pub mod inspect;
+mod install;
 mod lead;
 mod learn;
 mod lease;

@@ -57,10 +57,9 @@ impl Replica {
 
         self.ids.skip_past(tree.sessions().keys().copied());
         let digest = tree.digest();
-        self.service.tree.write(|current| *current = tree);
-        self.snapshots.on_replaced();
+        self.replace_tree(tree);
 
-        self.zab.restore(now, zxid, body, digest);
+        self.zab.restore(now, zxid, body.into(), digest);
         self.process_zab_effects(now);
         self.clients.flush_all(&self.service.tree, &mut self.effects);
         Ok(self.effects.drain(..).collect())

@@ -3,8 +3,8 @@
 //! Invariants:
 //! * one snapshot is written at a time;
 //! * the members of an ensemble do not all write at the same txn;
-//! * a large tree is not written again before the log has grown by the same size, so that snapshots cost a constant
-//!   share of the writes, and a start reads at most twice the size of the tree.
+//! * a large tree is not written again before the log has grown by the size of its last snapshot, so that snapshots
+//!   cost a constant share of the writes, and the log that a start reads is about as large as its snapshot at most.
 //!
 //! See also: writing snapshots (`storage`).
 
@@ -32,6 +32,8 @@ pub(super) struct SnapshotScheduler {
     txns: u64,
     /// The size of those txns.
     bytes: u64,
+    /// The size of that snapshot.
+    snapshot_bytes: u64,
     /// Number of txns until the next one is due: a random value between half of the limit and all of it, as in
     /// ZooKeeper.
     due_after: u64,
@@ -50,6 +52,7 @@ impl SnapshotScheduler {
             rng,
             txns: 0,
             bytes: 0,
+            snapshot_bytes: 0,
             due_after: 0,
             due_bytes: None,
             required_after: None,
@@ -82,20 +85,22 @@ impl SnapshotScheduler {
         begins
     }
 
-    /// Counts an applied txn of `bytes` bytes. Returns whether a snapshot is due, given the size of a snapshot. If so,
+    /// Counts an applied txn of `bytes` bytes. Returns whether a snapshot is due, given the size that it would have. If so,
     /// it counts as started.
     pub fn is_due_after_txn(&mut self, bytes: usize, snapshot_bytes: u64) -> bool {
         self.txns += 1;
         self.bytes += bytes as u64;
-        // A large tree is only written once the log has as many bytes.
-        let is_log_large = snapshot_bytes <= SMALL_BYTES.max(self.bytes);
+
+        // A large tree is only written once the log is as large as the last snapshot. A tree that grows with each txn would
+        // stay ahead of its log.
+        let is_log_large = snapshot_bytes.min(self.snapshot_bytes) <= SMALL_BYTES.max(self.bytes);
         let is_due = self.txns >= self.due_after && is_log_large
             || self.due_bytes.is_some_and(|due| self.bytes >= due);
         if self.is_writing || !is_due {
             return false;
         }
         self.is_writing = true;
-        self.on_replaced();
+        self.on_replaced(snapshot_bytes);
         self.randomize_threshold();
         true
     }
@@ -110,9 +115,9 @@ impl SnapshotScheduler {
         self.is_writing = false;
     }
 
-    /// Records that the tree was replaced by one that is already on disk as a snapshot.
-    pub fn on_replaced(&mut self) {
-        (self.txns, self.bytes) = (0, 0);
+    /// Records that the tree was replaced by one that is already on disk as a snapshot of this size.
+    pub fn on_replaced(&mut self, snapshot_bytes: u64) {
+        (self.txns, self.bytes, self.snapshot_bytes) = (0, 0, snapshot_bytes);
     }
 
     fn randomize_threshold(&mut self) {
@@ -139,12 +144,24 @@ mod tests {
     fn large_tree_is_snapshotted_when_the_log_reaches_its_size() {
         for seed in 0..50 {
             let mut snapshots = SnapshotScheduler::new(SnapshotPolicy { txns: 100, bytes: None }, seed);
+            snapshots.on_replaced(200 << 20);
             for _ in 0..2 {
                 let due = (1..).find(|_| snapshots.is_due_after_txn(1 << 20, 200 << 20)).expect("it is due");
                 assert_eq!(due, 200);
                 snapshots.on_taken();
             }
         }
+    }
+
+    #[test]
+    fn growing_tree_is_snapshotted_when_the_log_reaches_the_last_snapshot() {
+        let mut snapshots = SnapshotScheduler::new(SnapshotPolicy { txns: 2, bytes: None }, 1);
+        snapshots.on_replaced(100 << 20);
+        let is_due = |mebibytes: &u64| {
+            snapshots.on_taken();
+            snapshots.is_due_after_txn(1 << 20, mebibytes << 20)
+        };
+        assert_eq!((101..900).filter(is_due).collect::<Vec<_>>(), [200, 400, 800]);
     }
 
     #[test]

@@ -14,14 +14,18 @@ use quorate_base::Zxid;
 
 impl Tree {
     /// Applies txns to a copy of a tree, or to the empty one. An error describes the first digest that differs.
-    pub(super) fn verify(tree: Option<&Tree>, txns: &[(Zxid, Bytes)]) -> Result<(), String> {
-        if txns.is_empty() {
+    pub(super) fn verify(
+        tree: Option<&Tree>,
+        txns: &mut dyn Iterator<Item = (Zxid, Bytes)>,
+    ) -> Result<(), String> {
+        let mut txns = txns.peekable();
+        if txns.peek().is_none() {
             return Ok(());
         }
         let mut copy = tree.cloned().unwrap_or_default();
         for (zxid, txn) in txns {
-            let txn = Txn::decode(txn.clone())
-                .map_err(|error| format!("the txn {zxid} cannot be decoded: {error}"))?;
+            let txn =
+                Txn::decode(txn).map_err(|error| format!("the txn {zxid} cannot be decoded: {error}"))?;
             if let Some(mismatch) = copy.apply(&txn).mismatch {
                 let (found, expected) = (mismatch.found, mismatch.expected);
                 return Err(format!(

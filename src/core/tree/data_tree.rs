@@ -318,7 +318,8 @@ impl Tree {
     pub(super) fn insert_root(&mut self, acl: u32, data: Option<&[u8]>, stat: &StatPersisted) {
         let sums = NodeChecksums::of("", data, stat);
         let parts = NodeFields { parent: ROOT, acl, name: b"", data, sums: Some(sums) };
-        let number = self.nodes.insert(Node::pack(&parts, stat, &mut self.node_buffer));
+        let number =
+            self.nodes.replace_or_insert(Some(ROOT), Node::pack(&parts, stat, &mut self.node_buffer));
         assert!(number == ROOT, "the root comes first");
         self.digest = self.digest.wrapping_add(u64::from(sums.part));
         self.size_bytes += byte_count("", data);
@@ -332,12 +333,24 @@ impl Tree {
         content: NodeContent<'_>,
         stat: &StatPersisted,
     ) -> u32 {
+        self.insert_as(None, child, acl, content, stat)
+    }
+
+    /// Like `insert`. `number` is that of a node which only an older tree uses, and whose place the new one takes.
+    pub(super) fn insert_as(
+        &mut self,
+        number: Option<u32>,
+        child: NewChild<'_>,
+        acl: u32,
+        content: NodeContent<'_>,
+        stat: &StatPersisted,
+    ) -> u32 {
         let NewChild { path, parent, name } = child;
         let (data, sums) = (content.data, content.sums(path, stat));
         let parts = NodeFields { parent, acl, name: name.as_bytes(), data, sums: Some(sums) };
         let node = Node::pack(&parts, stat, &mut self.node_buffer);
 
-        let number = self.nodes.insert(node);
+        let number = self.nodes.replace_or_insert(number, node);
         self.names.insert(number, ChildKey { parent, name: parts.name });
         self.links.add(parent, number);
         self.name_cache.on_created(parent, number);

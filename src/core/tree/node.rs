@@ -80,7 +80,7 @@ impl NodeKind {
 }
 
 /// A packed node.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Node(Arc<[u8]>);
 
 /// The parts of a node besides its stat.

@@ -57,6 +57,11 @@ impl<T: Clone> Slots<T> {
         self.end as usize - self.free.len()
     }
 
+    /// Returns the highest number that was ever used, plus one.
+    pub fn end(&self) -> u32 {
+        self.end
+    }
+
     /// Returns the value of a number; `None` if it is not in use.
     pub fn at(&self, number: u32) -> Option<&T> {
         at(&self.blocks, number)
@@ -85,11 +90,24 @@ impl<T: Clone> Slots<T> {
         number
     }
 
+    /// Stores a value under `number` if that is in use, and otherwise like `insert`. An equal value is kept, so that it stays
+    /// shared with views and clones.
+    pub fn replace_or_insert(&mut self, number: Option<u32>, value: T) -> u32
+    where
+        T: PartialEq,
+    {
+        let Some((number, old)) = number.and_then(|number| Some((number, self.at(number)?))) else {
+            return self.insert(value);
+        };
+        if *old != value {
+            *self.slot(number) = Some(value);
+        }
+        number
+    }
+
     /// Frees a number and returns its value; `None` if it is not in use.
     pub fn remove(&mut self, number: u32) -> Option<T> {
-        if number >= self.end {
-            return None;
-        }
+        self.at(number)?; // a page that is shared is not copied for nothing
         let value = self.slot(number).take()?;
         self.free.push(number);
         Some(value)

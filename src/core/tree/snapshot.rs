@@ -8,31 +8,27 @@
 //!
 //! See also: files, seals and the sections after the end marker (`storage`).
 
+mod loader;
+
 use std::fmt;
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::acl_table::{Entry, OPEN, OPEN_ID};
-use super::data_tree::{NewChild, ROOT, Tree};
-use super::digest::NodeContent;
-use super::name_index::NameIndex;
+pub use self::loader::TreeLoader;
+use super::acl_table::{Entry, OPEN};
+use super::data_tree::{ROOT, Tree};
 use super::node::Node;
-use super::paths::{path_by, split};
+use super::paths::path_by;
 use super::slots::Frozen;
 use super::txn::Txn;
-use crate::proto::{Acl, StatPersisted};
-use quorate_base::wire::{DecodeError, Reader, Writer};
-use quorate_base::{ByteChunks, RecoveredSnapshot, SessionId, StateDecoder, Zxid};
+use crate::proto::Acl;
+use quorate_base::wire::{DecodeError, Writer};
+use quorate_base::{BodyStream, ByteChunks, RecoveredSnapshot, SessionId, StateDecoder, Zxid};
 
 /// Size of one write, in bytes.
 const CHUNK_BYTES: usize = 64 * 1_024;
-/// Size of the ACL id after a node's data.
-const ACL_ID_BYTES: usize = 8;
-const STAT_BYTES: usize = 60;
-/// Size of the sample from which the number of nodes in a snapshot is estimated, in bytes.
-const SAMPLE_BYTES: usize = 1 << 20;
 /// The path that ends the nodes.
 const END: &str = "/";
 
@@ -196,151 +192,27 @@ impl Tree {
 
     /// Returns the functions that decode snapshots and txns when a server starts.
     pub fn contents() -> StateDecoder<Tree> {
-        let read = |RecoveredSnapshot { zxid, body, digest }| {
-            Tree::from_body(zxid, body, digest).map_err(|error: DecodeError| error.to_string())
+        let read = |RecoveredSnapshot { zxid, body, digest }: RecoveredSnapshot<BodyStream<'_>>| {
+            let load = || {
+                let mut loader = TreeLoader::with_size(body.byte_count);
+                for piece in body.pieces {
+                    loader.feed(piece, None)?;
+                }
+                loader.finish(zxid, digest, None)
+            };
+            load().map_err(|error| error.to_string())
         };
         StateDecoder { empty: Tree::new().image().to_body(), read, check: Txn::check, verify: Tree::verify }
     }
 
-    /// Loads a snapshot of Quorate or Apache ZooKeeper. According to its name it includes every txn up to `zxid`, and
-    /// it may partly include later ones. `digest` is its digest section: the tree's digest after the txn with that
-    /// zxid. It is compared once that txn is applied, see [`Tree::fuzzy_until`].
+    /// Loads a snapshot that is in memory, see [`TreeLoader::finish`].
     pub fn from_body(
         zxid: Zxid,
         body: impl Into<ByteChunks>,
         digest: Option<(Zxid, u64)>,
     ) -> Result<Tree, DecodeError> {
-        let mut body = body.into();
-        let mut tree = Tree::empty();
-        tree.zxid = zxid;
-
-        for _ in 0..body.record(|reader| reader.i32("sessions"))? {
-            let (session, timeout_ms) =
-                body.record(|reader| Ok((reader.i64("session")?, reader.i32("session timeout")?)))?;
-            tree.sessions.insert(SessionId(session), timeout_ms);
-        }
-
-        let acls = load_acls(&mut tree, &mut body)?;
-        load_nodes(&mut tree, body, &acls)?;
-
-        // In a fuzzy snapshot the table is older than the nodes, which may no longer use all of its ACLs.
-        tree.acls.forget_unused(acls.iter().map(|(_, number)| *number));
-        tree.load_quotas();
-
-        match digest {
-            Some((Zxid::ZERO, 0)) | None => {} // unknown
-            Some((at, expected)) if at == zxid => tree.compare_stated(expected),
-            // The snapshot is fuzzy: the tree is correct only once the txn `at` is applied.
-            Some((at, expected)) if at > zxid => tree.digest_due = Some((at, expected)),
-            Some(_) => {}
-        }
-        Ok(tree)
+        TreeLoader::with_body(body.into()).finish(zxid, digest, None)
     }
-}
-
-/// Ids in a snapshot's ACL table and their numbers in `AclTable`, sorted by id.
-type AclNumbers = Vec<(i64, u32)>;
-
-fn load_acls(tree: &mut Tree, body: &mut ByteChunks) -> Result<AclNumbers, DecodeError> {
-    let mut numbers = Vec::new();
-    for _ in 0..body.record(|reader| reader.i32("acl table"))? {
-        let (id, list) = body.record(|reader| Ok((reader.i64("acl id")?, Acl::decode_list(reader)?)))?;
-        let id = check_acl_id(id)?;
-        numbers.push((id, tree.acls.load(id, &list.unwrap_or_default())));
-    }
-    numbers.sort_unstable();
-    Ok(numbers)
-}
-
-/// Estimates the number of nodes from the size of the first ones.
-fn estimate_nodes(body: &ByteChunks) -> usize {
-    let (bytes, sample_bytes) = (body.byte_count(), body.byte_count().min(SAMPLE_BYTES));
-    let mut sample = body.clone().slice(0..sample_bytes);
-    let count = std::iter::from_fn(|| sample.record(skip_node).ok()).count();
-    count * bytes / sample_bytes.max(1)
-}
-
-fn skip_node(reader: &mut Reader<&[u8]>) -> Result<(), DecodeError> {
-    reader.slice("node path")?;
-    reader.slice("node data")?;
-    reader.skip("node stat", ACL_ID_BYTES + STAT_BYTES)
-}
-
-fn load_nodes(tree: &mut Tree, mut body: ByteChunks, acls: &AclNumbers) -> Result<(), DecodeError> {
-    let count = estimate_nodes(&body);
-    tree.names = NameIndex::with_capacity(count);
-    tree.links.reserve(count);
-    let mut last_parent = None;
-    while body.record(|reader| load_node(tree, acls, &mut last_parent, reader))? {}
-    let is_whole = body.is_empty() && tree.node_count() > 0;
-    is_whole.then_some(()).ok_or(invalid("the end marker is misplaced"))
-}
-
-/// Loads one node; `false` at the end marker.
-fn load_node(
-    tree: &mut Tree,
-    acls: &AclNumbers,
-    last_parent: &mut Option<(String, u32)>,
-    reader: &mut Reader<&[u8]>,
-) -> Result<bool, DecodeError> {
-    let path = reader.slice("node path")?.ok_or(DecodeError::Null { field: "node path" })?;
-    let path = String::from_utf8_lossy(path);
-    if path == END {
-        return Ok(false);
-    }
-
-    let data = reader.slice("node data")?;
-    let acl_id = reader.i64("node acl")?;
-    let stat = StatPersisted::decode(reader)?;
-
-    let is_first = tree.node_count() == 0;
-    if is_first != path.is_empty() {
-        return Err(invalid("the root must be the first node, and occur once"));
-    }
-    if is_first {
-        let acl = acquire(tree, acls, acl_id)?;
-        tree.insert_root(acl, data, &stat);
-        return Ok(true);
-    }
-
-    let (parent_path, name) = split(&path).ok_or(invalid("its name is missing"))?;
-
-    // Siblings often follow each other, which saves a lookup of the parent.
-    let parent = match last_parent {
-        Some((path, number)) if path == parent_path => *number,
-        Some(_) | None => {
-            let number = tree.find(parent_path).ok_or(invalid("its parent is missing"))?;
-            *last_parent = Some((parent_path.to_owned(), number));
-            number
-        }
-    };
-
-    if tree.find_child(parent, name).is_some() {
-        return Err(invalid("it occurs twice"));
-    }
-    let acl = acquire(tree, acls, acl_id)?;
-    tree.insert(NewChild { path: &path, parent, name }, acl, NodeContent::of(data), &stat);
-    Ok(true)
-}
-
-fn invalid(reason: &'static str) -> DecodeError {
-    DecodeError::Invalid { field: "snapshot node", reason }
-}
-
-fn acquire(tree: &mut Tree, acls: &AclNumbers, id: i64) -> Result<u32, DecodeError> {
-    if id == OPEN_ID {
-        return Ok(tree.acls.acquire(&[]));
-    }
-    match acls.binary_search_by_key(&id, |(id, _)| *id) {
-        Ok(index) => Ok(tree.acls.acquire_number(acls[index].1)),
-        Err(_) => Ok(tree.acls.acquire_pending(check_acl_id(id)?)),
-    }
-}
-
-/// Checks an ACL id. Ids count up from 1; the upper half of the range is reserved, so that there are always new ones.
-fn check_acl_id(id: i64) -> Result<i64, DecodeError> {
-    let is_valid = (1..i64::MAX / 2).contains(&id);
-    is_valid.then_some(id).ok_or(DecodeError::Unknown { field: "acl id", value: id })
 }
 
 #[cfg(test)]

@@ -129,6 +129,37 @@ fn snapshot_stream_ends_where_its_structure_ends() {
 }
 
 #[test]
+fn long_snapshot_stream_is_passed_on_in_parts() {
+    let mut body = Writer::new();
+    body.count(9_000).raw(&[0; 12 * 9_000]).count(0);
+    for bytes in (0..300).chain([200_000]) {
+        body.string("/node").buffer(Some(&vec![7; bytes])).i64(1).raw(&[0; 60]);
+    }
+    body.string("/");
+    let body = body.finish();
+    let stream =
+        [bytes_of(&Packet::Snap { zxid: Zxid(5), body: body.clone() }), bytes_of(&Packet::UpToDate)].concat();
+
+    for piece_bytes in [1, 1_001, 40_000] {
+        let (mut decoder, mut arrived) = (Decoder::new(Side::Learner, Limits::default()), BytesMut::new());
+        let (mut joined, mut others) = (Vec::new(), Vec::new());
+        for piece in stream.chunks(piece_bytes) {
+            arrived.extend_from_slice(piece);
+            while let Some(packet) = decoder.feed(&mut arrived).expect("a valid stream") {
+                match packet {
+                    Packet::SnapPart(part) | Packet::Snap { zxid: Zxid(5), body: part } => {
+                        joined.extend(part)
+                    }
+                    other => others.push(other),
+                }
+            }
+            assert!(arrived.len() < 40_000, "{} bytes are kept", arrived.len());
+        }
+        assert!(joined == body && others == [Packet::UpToDate], "pieces of {piece_bytes} bytes");
+    }
+}
+
+#[test]
 fn oversized_length_is_rejected_before_its_payload_arrives() {
     let mut bytes = hex("00000002 0000000100000001 00200000");
     assert!(decode(Side::Learner, &bytes).is_err());

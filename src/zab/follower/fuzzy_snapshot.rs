@@ -13,7 +13,6 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
 use tracing::info;
 
 use super::{Follower, FollowerPhase};
@@ -28,8 +27,6 @@ use quorate_base::Zxid;
 pub(super) struct FuzzySnapshot {
     /// Every txn up to this one is in the tree.
     included_up_to: Zxid,
-    /// The tree as received; `None` once a txn was applied to it.
-    body: Option<Bytes>,
     /// The last proposal after the tree; `None` before the first one, which the tree may already contain.
     last: Option<Zxid>,
     /// Uncommitted proposals, oldest first.
@@ -38,8 +35,8 @@ pub(super) struct FuzzySnapshot {
 
 impl FuzzySnapshot {
     /// A tree that contains every txn up to `zxid`, and perhaps parts of later ones.
-    pub(super) fn new(zxid: Zxid, body: Bytes) -> FuzzySnapshot {
-        FuzzySnapshot { included_up_to: zxid, body: Some(body), last: None, proposed: VecDeque::new() }
+    pub(super) fn new(zxid: Zxid) -> FuzzySnapshot {
+        FuzzySnapshot { included_up_to: zxid, last: None, proposed: VecDeque::new() }
     }
 
     /// Whether this proposal can be the next one.
@@ -71,7 +68,7 @@ impl Follower {
 
                 // Earlier txns are in the tree completely.
                 if zxid > fuzzy.included_up_to {
-                    (fuzzy.included_up_to, fuzzy.body) = (zxid, None);
+                    fuzzy.included_up_to = zxid;
                     ctx.effects.emit(ZabEvent::ApplyToSnapshot(proposal));
                 }
                 None
@@ -80,11 +77,11 @@ impl Follower {
             Packet::NewLeader { .. } => {
                 // The tree is complete now. Proposals that are still uncommitted belong in the log after it, so they are
                 // replayed together with NEWLEADER once it is installed.
-                let (zxid, body) = (fuzzy.included_up_to, fuzzy.body.take());
+                let zxid = fuzzy.included_up_to;
                 let proposed = std::mem::take(&mut fuzzy.proposed).into_iter().map(Packet::Proposal);
                 let queue = proposed.chain([packet]).collect();
                 info!(%zxid, "the snapshot is complete");
-                self.install(ctx, zxid, body, queue);
+                self.install(ctx, zxid, queue);
                 None
             }
             Packet::Ping(_) => None,

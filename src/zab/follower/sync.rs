@@ -9,7 +9,6 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
 use tracing::{info, warn};
 
 use super::fuzzy_snapshot::FuzzySnapshot;
@@ -22,7 +21,7 @@ use crate::machine::ZabRole;
 use crate::packet::Packet;
 use crate::settings::Standing;
 use crate::vote::{Vote, raw_epoch};
-use quorate_base::{Continuity, EnsembleConfig, Millis, Origin, Zxid};
+use quorate_base::{Continuity, EnsembleConfig, Millis, Origin, SnapshotBody, Zxid};
 
 /// Ticks after which a refused server tries again, since the ensemble may have reached its epoch.
 const REFUSED_PAUSE_TICKS: u64 = 2;
@@ -156,15 +155,15 @@ impl Follower {
             Packet::Snap { zxid, .. } if zxid < ctx.history.delivered() && ctx.disk.is_whole() => {
                 Some(self.refuse_to_join(ctx))
             }
-            Packet::Snap { zxid, body } => {
-                info!(%zxid, bytes = body.len(), "received a snapshot");
+            Packet::Snap { zxid, .. } => {
+                info!(%zxid, "received a snapshot");
 
                 // An Apache ZooKeeper leader applies txns while it sends its tree, which is complete only with the txns
                 // after it.
                 if self.quorate {
-                    self.install(ctx, zxid, Some(body), VecDeque::new());
+                    self.install(ctx, zxid, VecDeque::new());
                 } else {
-                    self.phase = FollowerPhase::CompletingSnapshot(FuzzySnapshot::new(zxid, body));
+                    self.phase = FollowerPhase::CompletingSnapshot(FuzzySnapshot::new(zxid));
                 }
                 None
             }
@@ -192,19 +191,18 @@ impl Follower {
     }
 
     /// Installs the tree of a snapshot, and then processes these packets.
-    pub(super) fn install(
-        &mut self,
-        ctx: &mut ZabContext,
-        zxid: Zxid,
-        body: Option<Bytes>,
-        queue: VecDeque<Packet>,
-    ) {
-        ctx.effects.emit(ZabEvent::InstallSnapshot { zxid, body });
+    pub(super) fn install(&mut self, ctx: &mut ZabContext, zxid: Zxid, queue: VecDeque<Packet>) {
+        ctx.effects.emit(ZabEvent::InstallSnapshot(zxid));
         self.phase = FollowerPhase::InstallingSnapshot { zxid, queue };
     }
 
     /// Continues once the tree of a snapshot is installed.
-    pub(crate) fn on_installed(&mut self, ctx: &mut ZabContext, body: Bytes, digest: u64) -> Option<ZabRole> {
+    pub(crate) fn on_installed(
+        &mut self,
+        ctx: &mut ZabContext,
+        body: SnapshotBody,
+        digest: u64,
+    ) -> Option<ZabRole> {
         let FollowerPhase::InstallingSnapshot { zxid, queue } = &mut self.phase else { return None };
         let (zxid, queue) = (*zxid, std::mem::take(queue));
         let from = LeaderEpoch { leader: self.leader, epoch: self.epoch };

@@ -77,7 +77,7 @@ impl Disk {
                 assert_eq!(self.last(), to);
             }
             Write::Replace { zxid, body, .. } => {
-                self.snapshot = tree_of(&body);
+                self.snapshot = tree_of(&body.to_bytes());
                 self.log.clear();
                 assert_eq!(self.snapshot_zxid(), zxid);
             }

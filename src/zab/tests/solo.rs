@@ -122,10 +122,10 @@ impl Solo {
                 Effect::CloseLink(link) => self.dropped.push(link),
                 Effect::SendVote(to, notification) => self.votes.push((to, notification)),
                 Effect::Event(ZabEvent::ApplyToSnapshot(proposal)) => self.completed.push(proposal.zxid),
-                Effect::Event(ZabEvent::InstallSnapshot { zxid, body }) => {
+                Effect::Event(ZabEvent::InstallSnapshot(zxid)) => {
                     self.installed.push(zxid);
                     let now = Now { mono: Millis(self.now), wall_ms: 0 };
-                    self.zab.on_installed(now, body.unwrap_or_default(), 0);
+                    self.zab.on_installed(now, Bytes::new().into(), 0);
                 }
                 Effect::DialObserverMaster(server) => self.masters.push(server),
                 Effect::Event(ZabEvent::Deliver(due)) => {

@@ -64,7 +64,7 @@ fn fix_checksums(content: &mut [u8]) {
 /// Returns a decoder that takes snapshots and txns as bytes without a meaning.
 pub fn contents() -> StateDecoder<ByteChunks> {
     let empty = Bytes::from_static(EMPTY_BODY);
-    StateDecoder { empty, read: |snapshot| Ok(snapshot.body), check: |_, _| Ok(()), verify: |_, _| Ok(()) }
+    StateDecoder { empty, ..StateDecoder::unread(&[]) }
 }
 
 /// Returns what a start recovers from the disk. A second start must recover the same from the files that the first

@@ -24,10 +24,18 @@ pub fn check_input(input: &[u8]) {
 fn packets(side: Side, stream: &[u8], piece: usize) -> (Vec<Packet>, Bytes, Option<DecodeError>) {
     let mut decoder = Decoder::new(side, Limits::default());
     let (mut packets, mut arrived) = (Vec::new(), BytesMut::new());
+
+    // Where a snapshot is divided depends on the size of the pieces, so its parts are joined.
+    let mut parts = BytesMut::new();
     for piece in stream.chunks(piece) {
         arrived.extend_from_slice(piece);
         loop {
             match decoder.feed(&mut arrived) {
+                Ok(Some(Packet::SnapPart(part))) => parts.extend_from_slice(&part),
+                Ok(Some(Packet::Snap { zxid, body })) => {
+                    parts.extend_from_slice(&body);
+                    packets.push(Packet::Snap { zxid, body: parts.split().freeze() });
+                }
                 Ok(Some(packet)) => packets.push(packet),
                 Ok(None) => break,
                 // The bytes after an invalid packet depend on the size of the pieces.
@@ -35,5 +43,6 @@ fn packets(side: Side, stream: &[u8], piece: usize) -> (Vec<Packet>, Bytes, Opti
             }
         }
     }
-    (packets, arrived.freeze(), None)
+    parts.extend_from_slice(&arrived);
+    (packets, parts.freeze(), None)
 }

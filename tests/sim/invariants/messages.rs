@@ -135,7 +135,9 @@ impl Sender {
                 (&[InSync], InSync)
             }
             Packet::LeaderInfo { .. } => (&[Fresh], LeaderInfoSent),
-            Packet::Diff(..) | Packet::Trunc(..) | Packet::Snap { .. } => (&[LeaderInfoSent], Syncing),
+            Packet::Diff(..) | Packet::Trunc(..) | Packet::SnapPart(_) | Packet::Snap { .. } => {
+                (&[LeaderInfoSent], Syncing)
+            }
             Packet::NewLeader { .. } => (&[Syncing], NewLeaderSent),
             Packet::UpToDate => (&[NewLeaderSent], Broadcasting),
             Packet::Ping(_) if self.phase == NewLeaderSent => (&[NewLeaderSent], NewLeaderSent),

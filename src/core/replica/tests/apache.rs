@@ -125,11 +125,33 @@ fn fuzzy_snapshot_from_apache_leader_syncs_once_and_converges() {
             Effect::Dial(_) | Effect::DropLink(_) => panic!("the member fetches the tree again: {effect:?}"),
             Effect::Write(_, Write::Replace { zxid, body, digest, .. }) => {
                 snapshots.push((*zxid, *digest));
-                let stored = Tree::from_body(*zxid, body.clone(), Some((*zxid, *digest))).expect("a tree");
+                let stored = Tree::from_body(*zxid, body.to_bytes(), Some((*zxid, *digest))).expect("a tree");
                 assert_eq!((stored.digest(), stored.digest_mismatch_count()), (trees[7].digest(), 0));
             }
             _ => {}
         }
     }
     assert_eq!(snapshots, [(proposals[6].zxid, trees[7].digest())], "the stored snapshot is complete");
+}
+
+#[test]
+fn snapshot_in_parts_is_installed_whole_or_released() {
+    let (_, trees) = history([create("/a", 1), create("/b", 2)]);
+    let (zxid, body) = (trees[2].zxid(), trees[2].image().to_body());
+    let has_released = |member: &Member| member.effects.iter().any(|it| matches!(it, Effect::Release(_)));
+    let receive_parts = || {
+        let mut member = Member::following();
+        body.chunks(50).for_each(|part| member.receive(Packet::SnapPart(body.slice_ref(part))));
+        assert!(!has_released(&member));
+        member
+    };
+
+    let mut member = receive_parts();
+    member.step(Event::Zab(Input::LinkDown(LINK)));
+    assert!(has_released(&member) && member.replica.inspect().digest == trees[0].digest());
+
+    let mut member = receive_parts();
+    member.receive(Packet::Snap { zxid, body: Bytes::new() });
+    member.receive(Packet::NewLeader { zxid: Zxid::new(Epoch(1), 0), config: None });
+    assert!(has_released(&member) && member.replica.inspect().digest == trees[2].digest());
 }

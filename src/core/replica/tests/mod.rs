@@ -10,6 +10,7 @@ mod guests;
 mod lease;
 mod local;
 mod order;
+mod portions;
 mod prepare;
 mod quotas;
 mod random;

@@ -1,6 +1,8 @@
 //! Snapshots of Quorate and of Apache ZooKeeper, complete and fuzzy.
 
+use super::loader::estimate_nodes;
 use super::*;
+use crate::proto::StatPersisted;
 
 #[test]
 fn fresh_tree_snapshot_matches_zookeeper() {
@@ -81,16 +83,54 @@ fn membership_is_stored_in_the_config_node_outside_the_digest() {
 #[test]
 fn nodes_are_counted_or_estimated_before_they_are_read() {
     let nodes = |paths: &[&str]| body(3, paths).slice(8..);
-    assert_eq!(estimate_nodes(&nodes(&["", "/a", "/a/b"]).into()), 3);
-    assert_eq!(estimate_nodes(&nodes(&[]).into()), 0);
+    assert_eq!(estimate_nodes(&nodes(&["", "/a", "/a/b"]).into(), 0), 3);
+    assert_eq!(estimate_nodes(&nodes(&[]).into(), 0), 0);
     let whole = nodes(&["", "/a"]);
     for at in 0..whole.len() {
-        assert!(estimate_nodes(&whole.slice(..at).into()) <= 2, "{at}");
+        assert!(estimate_nodes(&whole.slice(..at).into(), 0) <= 2, "{at}");
     }
-    assert_eq!(estimate_nodes(&Bytes::from_static(&[0x7f; 200]).into()), 0);
-    assert_eq!(estimate_nodes(&Bytes::new().into()), 0);
+    assert_eq!(estimate_nodes(&Bytes::from_static(&[0x7f; 200]).into(), 0), 0);
+    assert_eq!(estimate_nodes(&Bytes::new().into(), 0), 0);
     let paths: Vec<String> = (10_000..50_000).map(|number| format!("/{number}")).collect();
     let paths: Vec<&str> = std::iter::once("").chain(paths.iter().map(|path| &path[..])).collect();
-    let estimate = estimate_nodes(&nodes(&paths).into());
+    let estimate = estimate_nodes(&nodes(&paths).into(), 0);
     assert!(estimate.abs_diff(paths.len()) < 10, "{estimate}");
+}
+
+/// Loads a body in pieces of this size, as the replacement of `old`.
+fn replace(old: &Tree, body: &[u8], piece_bytes: usize) -> Result<Tree, DecodeError> {
+    let mut loader = TreeLoader::replacing(old);
+    for piece in body.chunks(piece_bytes) {
+        loader.feed(Bytes::copy_from_slice(piece), Some(old))?;
+    }
+    loader.finish(Zxid(5), None, Some(old))
+}
+
+#[test]
+fn replacement_has_only_the_snapshots_nodes_at_any_piece_size() {
+    let mut old = read(-1, &["", "/gone", "/gone/x", "/freed", "/a", "/a/b", "/a/gone"]).expect("whole");
+    old.remove("/freed", old.find("/freed").expect("there"));
+    let paths = ["", "/new", "/new/x", "/a", "/a/new", "/a/b"];
+    let (body, expected) = (body(-1, &paths), read(-1, &paths).expect("whole"));
+
+    for piece_bytes in 1..=body.len() {
+        let tree = replace(&old, &body, piece_bytes).expect("whole");
+        let again = Tree::from_body(Zxid(5), tree.image().to_body(), None).expect("whole");
+        for tree in [tree, again] {
+            assert_eq!((tree.digest(), tree.node_count()), (expected.digest(), paths.len()));
+            assert!(paths.iter().all(|path| tree.node(path).is_some()) && tree.node("/gone").is_none());
+        }
+        assert!(replace(&old, &body[..piece_bytes - 1], 7).is_err(), "the end is missing");
+    }
+    assert!(old.node("/gone/x").is_some() && old.node("/new").is_none(), "the old tree is unchanged");
+}
+
+#[test]
+fn replacement_shares_equal_nodes_with_the_old_tree() {
+    let old = read(-1, &["", "/gone", "/a", "/a/b"]).expect("whole");
+    let address = |tree: &Tree| tree.at(tree.find("/a/b").expect("there")).name().as_ptr();
+    let same = replace(&old, &body(-1, &["", "/new", "/other", "/a", "/a/b"]), 50).expect("whole");
+    assert_eq!(address(&same), address(&old));
+    let other_acl = replace(&old, &body(3, &["", "/a", "/a/b"]), 50).expect("whole");
+    assert_ne!(address(&other_acl), address(&old));
 }

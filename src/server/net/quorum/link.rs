@@ -40,6 +40,8 @@ const READ_BYTES_MIN: usize = 8 << 10;
 const BATCH_PACKETS: usize = 1024;
 /// Maximum number of queued chunks of a snapshot. The thread that produces them waits while the queue is full.
 const SNAPSHOT_PIECES_MAX: usize = 4;
+/// While more events than this wait for the event loop, no further part of a snapshot is read.
+const QUEUED_EVENTS_MAX: usize = 32;
 /// The interval of `Input::Progress` while a long packet arrives.
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 /// Timeout for writing the last packets of a closed link.
@@ -181,6 +183,10 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
                 return;
             }
 
+            if matches!(packets.last(), Some(Packet::SnapPart(_))) {
+                wait_for_short_queue(&link.state.inbox).await;
+            }
+
             // The packets of one read are one event, so that they share a step of the event loop.
             if link.state.inbox.send(Event::Packets(link.id, packets)).await.is_err() {
                 return;
@@ -192,7 +198,7 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
             return;
         }
 
-        // A snapshot may take long, so its progress is reported to the event loop.
+        // A large packet may take long, so its progress is reported to the event loop.
         let is_long = !is_complete && !bytes.is_empty() && reported_at.elapsed() >= PROGRESS_EVERY;
         if is_complete || is_long {
             reported_at = Instant::now();
@@ -234,6 +240,14 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
                 return;
             }
         }
+    }
+}
+
+/// Waits until the event loop has nearly caught up. A network is faster than the decoding of a snapshot, whose parts would
+/// fill the inbox with hundreds of MiB, and delay the votes behind them.
+async fn wait_for_short_queue(inbox: &mpsc::Sender<Event>) {
+    while inbox.max_capacity() - inbox.capacity() > QUEUED_EVENTS_MAX && !inbox.is_closed() {
+        sleep(Duration::from_millis(1)).await;
     }
 }
 

@@ -175,7 +175,7 @@ fn steps(rng: &mut Rng) -> Vec<Step> {
                         [OldFiles::Deleted, OldFiles::Superseded, OldFiles::Replaced, OldFiles::Damaged];
                     Write::Replace {
                         zxid,
-                        body: body_at(zxid),
+                        body: body_at(zxid).into(),
                         digest: 7,
                         old: olds[zxid.counter() as usize % 4],
                     }
@@ -370,7 +370,7 @@ fn is_history(path: &Path) -> bool {
 fn refill(disk: &SimDisk, zxid: Zxid) -> Result<(), Error> {
     let (mut store, _) = open_as_member(disk)?;
     let state = |condition| Write::State(DiskState { condition, lineage: None });
-    let replace = Write::Replace { zxid, body: body_at(zxid), digest: 7, old: OldFiles::Damaged };
+    let replace = Write::Replace { zxid, body: body_at(zxid).into(), digest: 7, old: OldFiles::Damaged };
     let writes = [state(DiskCondition::Incomplete), replace, state(DiskCondition::Whole)];
     store.perform(&(1..).map(WriteSeq).zip(writes).collect::<Vec<_>>()).map(drop)
 }

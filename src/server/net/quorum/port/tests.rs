@@ -34,7 +34,7 @@ impl Port {
             init_silence: long,
             sync_silence: long,
             connect_limit: long,
-            limits: Limits { buffer_bytes_max: 4 << 20, snapshot_bytes_max: 4 << 20 },
+            limits: Limits { buffer_bytes_max: 4 << 20 },
             tick: Duration::ZERO,
             waiting,
             source: None,
