@@ -338,7 +338,11 @@ impl Leader {
         ctx.on_in_epoch();
         let adopted = ctx.effects.written();
         self.enter(ctx, LeaderPhase::Synchronization(adopted));
+        self.synchronize_waiting(ctx);
+    }
 
+    /// Starts the synchronization of all learners that have accepted the epoch, and wait for it.
+    fn synchronize_waiting(&mut self, ctx: &mut ZabContext) {
         let accepted = self
             .learners
             .iter()
@@ -365,11 +369,18 @@ impl Leader {
         let summary = StateSummary { last, current, quorate: learner.quorate };
 
         // No learner drops a txn for a tree that lacks it: the txn may be committed.
-        let sends_tree = std::mem::take(&mut learner.needs_snapshot) && ctx.history.delivered() >= last;
+        let sends_tree = learner.needs_snapshot && ctx.history.delivered() >= last;
         let plan = match sends_tree {
             true => SyncPlan::Snap,
             false => sync_plan::plan(&ctx.history, sync_point, ctx.epochs.current, summary),
         };
+
+        // A tree that lacks the backlog would be followed by all of its txns in one step.
+        let has_backlog = self.phase == LeaderPhase::Broadcast && !ctx.status().is_serving();
+        if has_backlog && (plan == SyncPlan::Snap || learner.needs_snapshot) {
+            return;
+        }
+        learner.needs_snapshot = false;
 
         info!(learner = %learner.id, %last, point = %sync_point, ?plan, "synchronizing a learner");
         if let Some(common) = start_sync(ctx, link, plan, sync_point, summary) {
@@ -476,6 +487,7 @@ impl Leader {
             return None;
         }
         ctx.set_status(ServerState::Leading(self.epoch));
+        self.synchronize_waiting(ctx);
         std::mem::take(&mut self.deferred)
             .into_iter()
             .find_map(|(link, packet)| self.on_packet(ctx, link, packet))

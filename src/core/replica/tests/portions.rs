@@ -53,8 +53,18 @@ fn leader_with_a_backlog_pings_and_defers_the_requests_of_its_follower() {
     assert!(ensemble.replicas[&3].has_backlog() && ensemble.status(3) == ServerState::Discovering);
     assert!(ensemble.sent.iter().any(|((from, _), packet)| *from == 3 && matches!(packet, Packet::Ping(_))));
 
+    // An empty member gets the complete tree, not the backlog.
+    ensemble.start(2, Recovered::default());
+    ensemble.queue.push_back((2, Event::Tick));
+
     // The write is checked against the whole history.
     let at = ensemble.client(1);
     assert_eq!(ensemble.err(at, create(1, "/n300", 0)), -110);
+    ensemble.wait_for_service();
     ensemble.assert_in_sync();
+    let trees = ensemble.sent.iter().filter_map(|(_, packet)| match packet {
+        Packet::Snap { zxid, .. } => Some(*zxid),
+        _ => None,
+    });
+    assert!(trees.min() >= Some(zxid));
 }
