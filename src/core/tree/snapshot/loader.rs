@@ -196,7 +196,7 @@ impl TreeLoader {
             Record::NodeEstimate => {
                 let count = estimate_nodes(body, self.remaining_bytes).max(old.map_or(0, Tree::node_count));
                 self.tree.names = NameIndex::with_capacity(count);
-                self.tree.links.reserve(count);
+                self.tree.links.reserve(count + count / 8); // a single node beyond this would move all links
                 Record::Root
             }
             Record::Root | Record::Node => body.record(|reader| self.load_node(reader, old))?,
