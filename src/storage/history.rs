@@ -83,8 +83,7 @@ impl<T> History<T> {
         let extent = |txns: &[(Zxid, _)]| (txns.len(), txns.last().map(|(zxid, _)| *zxid));
         let expected = extent(txns);
         let verified = (contents.verify)(tree, &mut std::mem::take(txns).into_iter());
-        let rules = ReplayRules { check: |_, _| Ok(()), ..rules };
-        *txns = in_parallel(|| replay(disk, logs, base, rules), || ()).0?.txns;
+        *txns = replay(disk, logs, base, ReplayRules { check: |_, _| Ok(()), ..rules })?.txns;
         if extent(txns) != expected {
             return Err(Error::io("read", &newest.path)(io::Error::other(
                 "a second read has returned other txns",
@@ -139,22 +138,6 @@ fn timed<T>(act: impl FnOnce() -> T) -> (T, Duration) {
     (result, started.elapsed())
 }
 
-/// Runs `read_log` on a thread of its own while this one runs `other`, or afterwards if no thread can be started.
-///
-/// That thread has ended when the txns are dropped, so the allocator can use their memory for the tree at once. The memory of
-/// a thread that waits would return only when it runs again.
-fn in_parallel<L: Send, T>(read_log: impl Fn() -> L + Send + Copy, other: impl FnOnce() -> T) -> (L, T) {
-    thread::scope(|scope| {
-        let thread = thread::Builder::new().name("replay".to_owned()).spawn_scoped(scope, read_log);
-        let other = other();
-        let log = match thread {
-            Ok(thread) => thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
-            Err(_) => read_log(),
-        };
-        (log, other)
-    })
-}
-
 /// Tries to recover from this snapshot. The inner error says why the snapshot is unusable.
 fn try_snapshot<T>(
     disk: &dyn Disk,
@@ -163,10 +146,17 @@ fn try_snapshot<T>(
     rules: ReplayRules<'_>,
     contents: &StateDecoder<T>,
 ) -> Result<Result<LoadedSnapshot<T>, SkippedSnapshot>, Error> {
-    let ((replay, txns_took), (read, snapshot_took)) = in_parallel(
-        || timed(|| replay(disk, logs, Some(file.zxid), rules)),
-        || timed(|| read_snapshot(disk, file, contents)),
-    );
+    // Snapshot and log are read in parallel, or one after the other if no thread can be started.
+    let replay = || timed(|| replay(disk, logs, Some(file.zxid), rules));
+    let ((read, snapshot_took), (replay, txns_took)) = thread::scope(|scope| {
+        let replay_thread = thread::Builder::new().name("replay".to_owned()).spawn_scoped(scope, replay);
+        let read = timed(|| read_snapshot(disk, file, contents));
+        let replay = match replay_thread {
+            Ok(thread) => thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+            Err(_) => replay(),
+        };
+        (read, replay)
+    });
 
     let path = file.path.clone();
     let (snapshot, sections) = match read? {
