@@ -95,10 +95,7 @@ impl EventLoop {
         loop {
             // The tick is checked here and not only in `select!`, where a steady stream of events would starve it.
             if let Some(delay) = Instant::now().checked_duration_since(next_tick) {
-                self.stats.pauses.observe(Millis::from(delay).0);
-                if delay >= LATE_TICK {
-                    self.drain_inbox();
-                }
+                self.on_tick_delay(delay);
                 next_tick = Instant::now() + TICK;
                 tick.as_mut().reset(next_tick);
                 self.tick();
@@ -167,6 +164,14 @@ impl EventLoop {
             if let Some(request) = request {
                 self.on_request(request);
             }
+        }
+    }
+
+    /// Records how late a tick is, and handles the events of a long pause before it.
+    fn on_tick_delay(&mut self, delay: Duration) {
+        self.stats.pauses.observe(Millis::from(delay).0);
+        if delay >= LATE_TICK {
+            self.drain_inbox();
         }
     }
 

@@ -38,7 +38,8 @@ pub use node_lookup::NodeLocation;
 pub use node_ref::NodeRef;
 pub use quota::{ExceededLimit, LimitKind, Measure, NamespaceQuotas, UsageDelta, namespace};
 pub use shared::SharedTree;
-pub use snapshot::{TreeLoader, TreeSnapshot};
+pub use snapshot::TreeSnapshot;
+pub use snapshot::loader::TreeLoader;
 pub use txn::{CreateKind, CreateTxn, DeleteReason, SetDataReason, SetDataTxn, Txn, TxnBody, TxnHeader};
 
 #[cfg(test)]

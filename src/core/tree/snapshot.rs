@@ -8,7 +8,7 @@
 //!
 //! See also: files, seals and the sections after the end marker (`storage`).
 
-mod loader;
+pub(super) mod loader;
 
 use std::fmt;
 use std::io;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub use self::loader::TreeLoader;
+use self::loader::TreeLoader;
 use super::acl_table::{Entry, OPEN};
 use super::data_tree::{ROOT, Tree};
 use super::node::Node;

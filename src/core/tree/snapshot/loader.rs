@@ -33,7 +33,7 @@ pub struct TreeLoader {
     /// Bytes that are not decoded yet.
     pending: ByteChunks,
     /// Decoding continues once this many bytes are pending.
-    awaited_bytes: usize,
+    wanted_bytes: usize,
     /// Size of the pieces that are still to come; 0 if it is unknown.
     remaining_bytes: u64,
     next: Record,
@@ -68,7 +68,7 @@ impl TreeLoader {
     pub(super) fn with_size(byte_count: u64) -> TreeLoader {
         TreeLoader {
             pending: ByteChunks::default(),
-            awaited_bytes: 0,
+            wanted_bytes: 0,
             remaining_bytes: byte_count,
             next: Record::SessionCount,
             tree: Tree::empty(),
@@ -96,14 +96,14 @@ impl TreeLoader {
     pub fn feed(&mut self, piece: Bytes, old: Option<&Tree>) -> Result<(), DecodeError> {
         self.remaining_bytes = self.remaining_bytes.saturating_sub(piece.len() as u64);
         self.pending.push(piece);
-        if self.pending.byte_count() < self.awaited_bytes {
+        if self.pending.byte_count() < self.wanted_bytes {
             return Ok(());
         }
 
         match self.decode_pending(old) {
             // Each attempt copies a record that spans pieces. Doubling keeps that linear in its size.
             Err(error) if error.may_be_cut_off() => {
-                self.awaited_bytes = 2 * self.pending.byte_count();
+                self.wanted_bytes = 2 * self.pending.byte_count();
                 Ok(())
             }
             decoded => decoded,
@@ -162,7 +162,7 @@ impl TreeLoader {
         decoded
     }
 
-    /// Decodes one record, and returns the next one; `None` if there is nothing to do. An error changes nothing.
+    /// Decodes one record, and returns the next one; `None` at the end, or while the sample is too small. An error changes nothing.
     fn decode_record(
         &mut self,
         body: &mut ByteChunks,
