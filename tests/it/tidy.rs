@@ -82,7 +82,7 @@ const EXCEPTIONS: &[(&str, &str, &str, &str)] = &[
     ),
     (
         "pure core",
-        "src/core/watch.rs",
+        "src/core/watch",
         "rustc_hash",
         "maps paths to watchers; the order of the table has no effect",
     ),

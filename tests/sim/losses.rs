@@ -125,8 +125,11 @@ impl World {
         let mut memberships: Vec<EnsembleConfig> = self.observed.servers.iter().flat_map(proposed).collect();
         let others = || (0..self.servers.len()).map(Slot).filter(|other| *other != slot);
 
-        // The other voters are a quorum, and every quorum has what is committed.
-        let is_only_loss = others().all(|other| !self.servers[other.0].lacks_data);
+        // The other voters are a quorum, and every quorum has what is committed. Damage that no start has found yet is a
+        // loss, too.
+        let is_only_loss = others()
+            .map(|other| &self.servers[other.0])
+            .all(|other| !other.lacks_data && other.flipped.is_empty());
         if is_only_loss
             && memberships.is_empty()
             && !self.has_reconfig()

@@ -264,7 +264,7 @@ impl PendingView<'_> {
 
     /// Returns the sorted paths of a session's ephemeral nodes after the outstanding changes.
     pub fn ephemerals(&self, session: SessionId) -> Vec<String> {
-        // An outstanding change of a path replaces its node in the tree, whoever owns either.
+        // An outstanding change of a path replaces its node in the tree, even one with another owner.
         let mut paths = self.tree.ephemerals(session);
         paths.retain(|path| self.in_flight.get(path).is_none());
         let outstanding = self.in_flight.by_owner.get(&session).into_iter().flat_map(|owned| &owned.indexes);

@@ -278,7 +278,7 @@ pub(super) mod tests {
             let mut bytes = BytesMut::new();
             assert!(try_read(&mut other, &mut bytes).await.is_none(), "nothing has arrived");
             let mut rest = &mut [IoSlice::new(b"ruok")][..];
-            assert!(try_write(&mut one, &mut rest).await.unwrap() && rest.is_empty());
+            assert!(try_write(&mut one, &mut rest).await.expect("the connection is open") && rest.is_empty());
             assert_eq!(read_small(&mut other, &mut bytes).await.expect("the bytes arrive"), 4);
             assert_eq!(bytes, "ruok");
             one.shutdown().await.expect("the connection is open");
@@ -291,20 +291,32 @@ pub(super) mod tests {
     async fn client_that_does_not_read_is_still_read_from_during_a_write() {
         const SENT: usize = 32 << 20;
         for (mut server, mut client) in pairs().await {
-            assert!(try_write(&mut client, &mut &mut [IoSlice::new(b"ping")][..]).await.unwrap());
+            assert!(
+                try_write(&mut client, &mut &mut [IoSlice::new(b"ping")][..])
+                    .await
+                    .expect("the connection is open")
+            );
             let sent = vec![7; SENT];
             let (mut rest, mut heard) = (&mut [IoSlice::new(&sent)][..], BytesMut::new());
             while heard.is_empty() {
-                match writable_or_read(&mut server, pin!(async {}), Some(&mut heard)).await.unwrap() {
+                match writable_or_read(&mut server, pin!(async {}), Some(&mut heard))
+                    .await
+                    .expect("the connection is open")
+                {
                     Progress::Writable(()) => {
-                        assert!(!try_write(&mut server, &mut rest).await.unwrap(), "the client has not read")
+                        assert!(
+                            !try_write(&mut server, &mut rest).await.expect("the connection is open"),
+                            "the client has not read"
+                        )
                     }
                     Progress::Read(count) => assert_eq!((count, &heard[..]), (4, &b"ping"[..])),
                 }
             }
             let writing = async {
-                while !try_write(&mut server, &mut rest).await.unwrap() {
-                    writable_or_read(&mut server, pin!(async {}), None).await.unwrap();
+                while !try_write(&mut server, &mut rest).await.expect("the connection is open") {
+                    writable_or_read(&mut server, pin!(async {}), None)
+                        .await
+                        .expect("the connection is open");
                 }
             };
             let reading = async {
