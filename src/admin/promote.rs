@@ -15,6 +15,7 @@ pub mod network;
 pub mod remote;
 
 use anyhow::ensure;
+use futures_util::future::try_join_all;
 use quorate_base::{Millis, Zxid};
 use quorate_zab::PromotionStep;
 
@@ -181,9 +182,11 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
         // without a whole disk have no vote, and join once they hear of the promotion.
         reachable.retain(|(standby, _)| standby.phase != StandbyPhase::Promoted && standby.has_whole_disk());
         reachable.sort_by_key(|(standby, _)| std::cmp::Reverse(standby.last_zxid));
-        for (_, port) in &reachable {
-            unless_promoted(*port, port.check(&PromotionStep::Force).await).await?;
-        }
+
+        // In parallel, since each standby waits for the lost source until a timeout, while no client can write.
+        let check =
+            async |port| unless_promoted(port, StandbyPort::check(port, &PromotionStep::Force).await).await;
+        try_join_all(reachable.iter().map(|(_, port)| check(*port))).await?;
         self.console.print(&evidence.losses())?;
         if self.options.dry_run {
             return self.console.print("ready: the standbys would be promoted without the followed ensemble");

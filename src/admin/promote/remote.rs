@@ -104,7 +104,10 @@ impl StandbyPort for RemoteStandby {
             PromotionStep::Announce(id) => &format!("id={id}"),
             PromotionStep::Join => "join=true",
             PromotionStep::Follow => "join=false",
-            PromotionStep::Force => "force=true",
+            // `check` has just had this standby look for the source. A second look would wait for its silence again.
+            PromotionStep::Force => {
+                return self.port.order(Method::POST, "promote?force=true&abandon=true").await.map(drop);
+            }
         };
         self.port.order(Method::POST, &self.query(step)).await.map(drop)
     }
