@@ -101,8 +101,9 @@ fn failover_restores_the_watches_of_every_session() {
 
 #[test]
 fn watch_takes_at_most_80_bytes() {
-    let rows = Rows::measure("--storm watches --sessions 200 --watches 1000 --nodes 2000");
-    assert_eq!(rows.number("watches: watches"), 200_000.0);
+    // Many watches for each session, since the buffers of its requests count, too.
+    let rows = Rows::measure("--storm watches --sessions 50 --watches 10000 --nodes 10000");
+    assert_eq!(rows.number("watches: watches"), 500_000.0);
     assert!(rows.number("watches: memory of a watch") <= 80.0, "{rows:?}");
 }
 

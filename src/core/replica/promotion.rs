@@ -92,6 +92,7 @@ impl Replica {
         for (request, origin) in writes {
             // The client of a closed connection may have written through another one since.
             if origin.conn().is_some_and(|conn| self.clients.client(conn).is_none()) {
+                self.clients.closes.on_dropped(request.session, request.cxid);
                 continue;
             }
             match self.role {

@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! * a close is the last request of its connection, so its wait delays no other request;
-//! * a close starts even if its client has disconnected meanwhile.
+//! * a close starts even if its client has disconnected meanwhile;
+//! * a started close is applied or reported as dropped, or else it would hold up all later ones.
 //!
 //! One close may delete many nodes, and applications that stop send thousands at once. A leader must keep the order of a
 //! learner's requests, so they wait here, where other clients can still overtake them.
@@ -49,7 +50,15 @@ impl SessionCloses {
         Some((conn, request))
     }
 
-    /// Records an applied txn. Every close gets one, even if it fails, and in the order in which they started.
+    /// Records that a write will get no txn. It may be a close.
+    pub fn on_dropped(&mut self, session: SessionId, xid: i32) {
+        let index = self.started.iter().position(|started| (started.0, started.1) == (session, xid));
+        if let Some((_, _, cost)) = index.and_then(|index| self.started.remove(index)) {
+            self.cost -= cost;
+        }
+    }
+
+    /// Records an applied txn. A close gets one even if it fails, and in the order in which they started.
     #[inline]
     pub fn on_applied(&mut self, txn: &TxnHeader) {
         let is_its_txn = |(session, xid, _): &mut _| (*session, *xid) == (txn.session, txn.cxid);

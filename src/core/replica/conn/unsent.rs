@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * no client is refused or delayed for the sake of another: over the budget, each prepares fewer replies in advance;
-//! * shared data and lists do not count, since more readers do not make them larger.
+//! * shared data and lists do not count, although a reply keeps the version that it has read until it is sent.
 //!
 //! See also: the limits of one connection (`conn`).
 

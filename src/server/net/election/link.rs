@@ -91,7 +91,8 @@ pub(super) async fn accept(
         let (handshakes, settings, events) = (Arc::clone(&handshakes), settings.clone(), events.clone());
         settings.tasks.clone().spawn(async move {
             match handshakes.run(handshake(stream, &settings)).await.flatten() {
-                Ok(event) => drop(events.send(event).await),
+                Ok(Some(event)) => drop(events.send(event).await),
+                Ok(None) => {}
                 Err(error) => {
                     if let Some(suppressed) = settings.tls.record_rejection() {
                         warn!(from = %address, %error, suppressed, "closing connection on the election port");
@@ -102,12 +103,17 @@ pub(super) async fn accept(
     }
 }
 
-/// Reads the initial message of an accepted connection, after its TLS handshake and before SASL, as in ZooKeeper.
-async fn handshake(stream: TcpStream, settings: &ElectionSettings) -> io::Result<ConnectionEvent> {
+/// Reads the initial message of an accepted connection, after its TLS handshake and before SASL, as in ZooKeeper. Returns
+/// `None` if it is closed without a byte, as by a check whether the port is reachable.
+async fn handshake(stream: TcpStream, settings: &ElectionSettings) -> io::Result<Option<ConnectionEvent>> {
     stream.set_nodelay(true)?;
     let timeout_error =
         |_| io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for the initial message");
     let opened = async {
+        if stream.peek(&mut [0]).await? == 0 {
+            return Ok(None);
+        }
+
         let security = settings.tls.security();
         let accepted = settings.tls.accept(stream, security.accepts).await.map_err(io::Error::other)?;
         // A guest must not take part in elections.
@@ -120,13 +126,10 @@ async fn handshake(stream: TcpStream, settings: &ElectionSettings) -> io::Result
         if let Some(sasl) = security.sasl {
             sasl.admit(&mut stream, &mut bytes).await?;
         }
-        io::Result::Ok((hello, stream, bytes))
+        let from = stream.socket().peer_addr()?.ip();
+        Ok(Some(ConnectionEvent::Accepted { hello, from, socket: Socket { stream, bytes } }))
     };
-
-    let (hello, stream, bytes) =
-        timeout(settings.handshake_timeout, opened).await.map_err(timeout_error)??;
-    let address = stream.socket().peer_addr()?.ip();
-    Ok(ConnectionEvent::Accepted { hello, from: address, socket: Socket { stream, bytes } })
+    timeout(settings.handshake_timeout, opened).await.map_err(timeout_error)?
 }
 
 async fn read_hello(stream: &mut AnyStream, bytes: &mut BytesMut) -> io::Result<InitialMessage> {
