@@ -1,7 +1,7 @@
 //! The threads that run the event loop and serve clients, and whether a processor is idle.
 //!
 //! Invariants:
-//! * at most [`MAIN_CONNECTIONS_MAX`] clients share the workers of the event loop and of the links to peers;
+//! * at most `MAIN_CONNECTIONS_MAX` clients share the workers of the event loop and of the links to peers;
 //! * a worker is idle while it waits for a task, and otherwise busy.
 //!
 //! Tasks of one pool of workers wait in one queue. Behind thousands of connections a ping or a vote would wait for seconds,
