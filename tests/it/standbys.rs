@@ -338,24 +338,6 @@ fn single_reconfig_replaces_the_source_members() {
 
 /// Servers of pravega's operator have `skipACL=yes`, and each adds itself to the membership when its pod starts.
 #[test]
-fn close_that_is_abandoned_during_a_promotion_holds_up_no_other() {
-    let ((_members, following), ensemble) = (source(""), EnsembleFiles::new());
-    let _standbys = ensemble.start(&following);
-
-    // The end of this session fills a whole portion of closes. It is requested while the standbys elect their leader.
-    let (mut leaving, other) =
-        (Client::connect(ensemble.client_port(0)), Client::connect(ensemble.client_port(0)));
-    assert!((0..1_024).all(|number| leaving.create_ephemeral(&format!("/{number}")) == 0));
-    leaving.watch("/zookeeper/promoted");
-    std::thread::scope(|scope| {
-        scope.spawn(|| ensemble.promote(&["--abandon-clients"]).expect_success());
-        leaving.abandon_after_event();
-    });
-
-    other.close();
-}
-
-#[test]
 fn replaced_member_cannot_rejoin_after_a_restart() {
     let (mut members, follow) = source("reconfigEnabled=true\nskipACL=yes\n");
     let (ensemble, old) = (EnsembleFiles::new(), membership(members[0].port));

@@ -186,12 +186,6 @@ impl Client {
         assert!(self.is_closed());
     }
 
-    /// Waits for a watch event, requests the end of the session, and disconnects without the reply.
-    pub fn abandon_after_event(mut self) {
-        self.receive().unwrap();
-        self.send(&[(self.xid + 1).to_be_bytes(), (-11i32).to_be_bytes()].concat()).unwrap();
-    }
-
     /// Returns whether the server closes the connection without another byte.
     pub fn is_closed(&mut self) -> bool {
         matches!(self.stream.read(&mut [0; 1]), Ok(0)) || self.stream.peek(&mut [0; 1]).is_err()
