@@ -123,6 +123,8 @@ pub struct HistoryReport {
     /// After a recovery or a promotion: the id of the earlier history, and the last txn that both have.
     pub predecessor: Option<String>,
     pub branch_zxid: Option<String>,
+    /// After a recovery: the last epoch before the first leader of this history.
+    pub recovery_epoch: Option<u32>,
 }
 
 /// The leader that refuses the history of this server.
@@ -277,6 +279,17 @@ pub enum RestoreReport {
         reason: String,
         is_disk_full: bool,
     },
+}
+
+/// What `quorate snapshot save --report` leaves for the operator after a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SaveReport {
+    /// URL or path of the new backup.
+    pub file: String,
+    /// Number of backups of other ensembles in its folder, and the newest of them.
+    pub foreign: usize,
+    pub newest_foreign: Option<String>,
 }
 
 impl MemberDocument {

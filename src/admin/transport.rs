@@ -151,6 +151,11 @@ impl Transport {
         })
     }
 
+    /// Returns the user and password for SASL.
+    pub fn user(&self) -> Option<(String, Secret)> {
+        self.user.clone()
+    }
+
     /// Returns a new SASL client; `None` if there is no user.
     pub fn exchange(&self) -> Option<Client> {
         self.user.as_ref().map(|(user, password)| Client::new(SaslService::Clients, user, password.clone()))

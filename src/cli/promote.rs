@@ -16,7 +16,9 @@ use quorate_server::random_id;
 
 use super::output::Terminal;
 use super::runtime::call;
-use super::transport::{AdminPorts, TransportArgs, admin_ports, parse_ports, read_credential};
+use super::transport::{
+    AdminPorts, TlsArgs, TransportArgs, admin_ports, first_line, parse_ports, read_credential,
+};
 
 const NOTES: &str = "\
 With --source-auth-file the members are exchanged, and clients that still use the followed ensemble go on. If that is not
@@ -60,6 +62,12 @@ pub struct PromoteArgs {
     /// Use TLS on the admin ports only, and trust the certificate authorities in this PEM file.
     #[arg(long, value_name = "FILE", conflicts_with = "tls_ca")]
     admin_tls_ca: Option<PathBuf>,
+    /// Use TLS on the standbys' client ports, with ca.crt, tls.crt and tls.key of this directory.
+    #[arg(long, value_name = "DIR", help_heading = "TLS and SASL")]
+    standby_tls_dir: Option<PathBuf>,
+    /// Authenticate to the standbys as `super` by SASL, with the password in this file.
+    #[arg(long, value_name = "FILE", help_heading = "TLS and SASL")]
+    standby_super_file: Option<PathBuf>,
     /// For `kubectl quorate promote`: the command that stops the followed ensemble.
     #[arg(long, hide = true)]
     stop_command: Option<String>,
@@ -79,10 +87,11 @@ pub fn run(args: &PromoteArgs) -> anyhow::Result<ExitCode> {
         "--source-auth-file: expected digest USER:PASSWORD, since a reconfig needs a user"
     );
     let transport = args.transport.read()?;
+    let standby_transport = standby_transport(args, &transport)?;
     let of_admin = args.admin_tls_ca.as_ref().map(|trusted| Transport::of_pem(trusted, None)).transpose()?;
 
     let named = admin_ports(&args.admin, of_admin.as_ref().unwrap_or(&transport), credential.clone());
-    let ports = call(async { Ok(with_other_standbys(named, &transport, &Terminal::Full).await) })?;
+    let ports = call(async { Ok(with_other_standbys(named, &standby_transport, &Terminal::Full).await) })?;
     let standby = |port| RemoteStandby { port, abandons_clients: args.abandon_clients };
 
     let promotion = Promotion {
@@ -96,12 +105,26 @@ pub fn run(args: &PromoteArgs) -> anyhow::Result<ExitCode> {
             stops_source: args.stops_source,
         },
         ports: &ports.into_iter().map(standby).collect::<Vec<_>>(),
-        network: &RemoteNetwork { transport, credential, source_credential },
+        network: &RemoteNetwork { transport, standby_transport, credential, source_credential },
         clock: &SystemClock(Instant::now()),
         console: &Terminal::Full,
     };
     call(promotion.run())?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the transport to the standbys' client ports: that to the source, with what the flags for standbys replace.
+fn standby_transport(args: &PromoteArgs, source: &Transport) -> anyhow::Result<Transport> {
+    let mut transport = source.clone();
+    if let Some(dir) = &args.standby_tls_dir {
+        let file = |name| Some(dir.join(name));
+        let tls = TlsArgs { tls_ca: file("ca.crt"), tls_cert: file("tls.crt"), tls_key: file("tls.key") };
+        transport = tls.read()?.with_user(source.user());
+    }
+    if let Some(file) = &args.standby_super_file {
+        transport = transport.with_user(Some(("super".to_owned(), first_line(file)?)));
+    }
+    Ok(transport)
 }
 
 /// The time since an instant.

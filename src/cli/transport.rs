@@ -79,7 +79,7 @@ impl TlsArgs {
 }
 
 /// Returns the first line of a file with a password.
-fn first_line(file: &Path) -> anyhow::Result<Secret> {
+pub fn first_line(file: &Path) -> anyhow::Result<Secret> {
     let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
     Ok(Secret::new(text.lines().next().unwrap_or_default()))
 }

@@ -202,8 +202,9 @@ impl ActionExecutor<'_> {
 
         tracing::debug!(%key, "apply");
         let api = self.api(key.kind);
-        if key.kind == ObjectKind::PersistentVolumeClaim && observed.is_none() {
-            // Later applies contain only a few fields, and would remove the others if an apply had created the PVC.
+        if matches!(key.kind, ObjectKind::PersistentVolumeClaim | ObjectKind::Job) && observed.is_none() {
+            // A Job never changes. Later applies of a PVC contain only a few fields, and would remove the others if an apply had
+            // created it.
             return self.create(object).await;
         }
         if key.kind == ObjectKind::PersistentVolumeClaim {
@@ -244,7 +245,10 @@ impl ActionExecutor<'_> {
         }
 
         record_server_diff(&api, object, reply).await;
-        if observed.is_some() && self.is_mounted(&key) {
+        // A new identity beside running pods is a rebuilt one, with other passwords.
+        let is_identity = key.name == render::identity_name(self.desired);
+        let is_reloaded = if observed.is_some() { self.is_mounted(&key) } else { is_identity };
+        if is_reloaded {
             self.refresh_pods(&version).await;
         }
         Ok(())

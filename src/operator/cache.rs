@@ -29,7 +29,7 @@ use tokio::time::Instant;
 use super::inject::INJECT;
 use super::kube_clients::{self, KubeClients};
 use super::object::{ObjectKey, ObjectKind};
-use super::render::ENSEMBLE;
+use super::render::{BACKUP_OF, ENSEMBLE};
 
 /// Watched kinds. Secrets are missing, since the operator has no right to list them.
 const WATCHED: &[ObjectKind] = &[
@@ -41,6 +41,7 @@ const WATCHED: &[ObjectKind] = &[
     ObjectKind::NetworkPolicy,
     ObjectKind::PersistentVolumeClaim,
     ObjectKind::CronJob,
+    ObjectKind::Job,
 ];
 /// Time for which the reply to a read is cached if no watch covers the object.
 const REMEMBERED_FOR: Duration = Duration::from_secs(120);
@@ -51,7 +52,8 @@ const FOREIGN_FOR: Duration = Duration::from_secs(5);
 pub struct Cache {
     client: Client,
     stores: BTreeMap<ObjectKind, Stores<DynamicObject>>,
-    /// Pods by their label: [`ENSEMBLE`] for members, [`INJECT`] for pods of applications with a sidecar.
+    /// Pods by their label: [`ENSEMBLE`] for members, [`INJECT`] for pods of applications with a sidecar, [`BACKUP_OF`] for
+    /// those of Jobs.
     pods: BTreeMap<&'static str, Stores<Pod>>,
     /// Replies about objects that no watch covers, by namespace and key.
     replies: Mutex<BTreeMap<(String, ObjectKey), Reply>>,
@@ -93,11 +95,11 @@ impl Cache {
                 |client| Api::all_with(client, &resource),
                 |client, namespace| Api::namespaced_with(client, namespace, &resource),
             );
-            (*kind, Stores::fill(objects, &resource, ENSEMBLE, &mut watches))
+            (*kind, Stores::fill(objects, &resource, label_of(*kind), &mut watches))
         });
 
         let stores = stores.collect();
-        let pods = [ENSEMBLE, INJECT].map(|label| {
+        let pods = [ENSEMBLE, INJECT, BACKUP_OF].map(|label| {
             (label, Stores::fill(clients.watched(Api::all, Api::namespaced), &(), label, &mut watches))
         });
         let client = clients.calls.clone();
@@ -201,7 +203,7 @@ impl ObjectReader<'_> {
         replies.remove(&(namespace.to_owned(), key.clone()));
     }
 
-    /// Lists the pods with an ensemble's name in the label [`ENSEMBLE`] or [`INJECT`].
+    /// Lists the pods with an ensemble's name in the label [`ENSEMBLE`], [`INJECT`] or [`BACKUP_OF`].
     pub async fn pods(
         &self,
         namespace: &str,
@@ -221,7 +223,7 @@ impl ObjectReader<'_> {
     ) -> Result<Vec<Arc<DynamicObject>>, kube::Error> {
         let store = self.cache.and_then(|cache| cache.stores.get(&kind)?.of(namespace));
         let api = Api::namespaced_with(self.client.clone(), namespace, &kind.resource());
-        self.list(store, api, namespace, (ENSEMBLE, ensemble)).await
+        self.list(store, api, namespace, (label_of(kind), ensemble)).await
     }
 
     async fn list<K>(
@@ -254,6 +256,11 @@ impl<'a> From<&'a Client> for ObjectReader<'a> {
     fn from(client: &'a Client) -> ObjectReader<'a> {
         ObjectReader { client, cache: None, source: Source::ApiServer }
     }
+}
+
+/// Returns the label in which objects of this kind have the name of their ensemble.
+fn label_of(kind: ObjectKind) -> &'static str {
+    if kind == ObjectKind::Job { BACKUP_OF } else { ENSEMBLE }
 }
 
 /// Starts a task that updates a store by a watch.

@@ -268,8 +268,8 @@ impl TlsSecret {
         let own_certificate = first(&own.certificate).map_err(|reason| format!("tls.crt: {reason}"))?;
         let readable = |_| "cannot parse tls.crt".to_owned();
 
-        // 852+ The tags of GeneralName in X.509: 2 is a DNS name, 7 an IP address.
         let validity = certificate::validity(&own_certificate).map_err(readable)?;
+        // The tags of GeneralName in X.509: 2 is a DNS name, 7 an IP address.
         let mut names = certificate::alternative_names(&own_certificate, 2).map_err(readable)?;
         names.extend(certificate::alternative_names(&own_certificate, 7).map_err(readable)?);
         names.sort();

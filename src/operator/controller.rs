@@ -192,7 +192,7 @@ async fn run_operator(args: OperatorArgs) -> anyhow::Result<ExitReason> {
     // The guard runs in every replica: the active one may be lost together with a member's node.
     tasks.spawn(endpoint_guard::run(clients.clone()));
 
-    // 1078 The API server sends admission requests to any replica, so the webhook does not wait for the lease either.
+    // The API server sends admission requests to any replica, so the webhook does not wait for the lease either.
     let identity = args.identity.clone().or_else(|| env("POD_NAME")).or_else(|| env("HOSTNAME"));
     let identity = identity.unwrap_or_else(|| format!("operator-{}", std::process::id()));
     let namespace = lease_namespace(&args, &config);

@@ -8,8 +8,8 @@
 use std::collections::BTreeSet;
 
 use super::crd::{
-    ClientTls, EnsembleSpec, EvenReplicas, PinnedStatus, PullPolicy, Retention, RolloutMode, Spread,
-    UnhealthyPodEvictionPolicy, VolumeSpec,
+    BootstrapSpec, ClientTls, EnsembleSpec, EvenReplicas, PinnedStatus, PullPolicy, Retention, RolloutMode,
+    Spread, UnhealthyPodEvictionPolicy, VolumeSpec,
 };
 use crate::base::{Address, Member, MemberRole, Millis, PeerAddress, ServerId};
 
@@ -27,6 +27,8 @@ pub struct DesiredState {
     pub generation: i64,
     /// The spec itself, for values that are copied unchanged: resources, labels, tolerations, settings.
     pub spec: EnsembleSpec,
+    /// The part of `spec.bootstrap` that is in effect. `plan::bootstrap` derives it from the observed state.
+    pub bootstrap: BootstrapSpec,
     /// Version of the servers.
     pub version: String,
     /// Full image reference.

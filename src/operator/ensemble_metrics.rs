@@ -36,6 +36,11 @@ pub fn gather<'a>(ensembles: impl Iterator<Item = &'a CoordinationEnsemble>) -> 
         "Time at which the last successful backup was complete, in seconds since 1970; 0 if there is none.",
         &[],
     );
+    let backup_due = gauge(
+        "quorate_ensemble_backup_due_timestamp_seconds",
+        "Time at which the schedule asks for the backup after the last successful one, in seconds since 1970.",
+        &[],
+    );
 
     for ensemble in ensembles {
         let (namespace, name) = (ensemble.namespace().unwrap_or_default(), ensemble.name_any());
@@ -49,6 +54,9 @@ pub fn gather<'a>(ensembles: impl Iterator<Item = &'a CoordinationEnsemble>) -> 
         if ensemble.spec.backup.is_some() {
             let last = status.backup.last_successful_time.as_ref().map_or(0, |time| time.0.as_second());
             backup.with_label_values(&one).set(last);
+        }
+        if let Some(due) = &status.backup.due_time {
+            backup_due.with_label_values(&one).set(due.0.as_second());
         }
         quorum.with_label_values(&of(&status.quorum.state)).set(1);
         stage.with_label_values(&of(&status.rollout.stage)).set(1);

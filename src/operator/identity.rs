@@ -2,13 +2,14 @@
 //!
 //! Invariants:
 //! * the ensemble's id is generated once;
-//! * the bootstrap token names the servers that may use it, and is deleted forever after the first commit.
+//! * the bootstrap token names the servers that may use it, and is deleted after the first commit.
 //!
 //! See also: the Secret as an object (`render::access`), when it changes (`plan::identity`).
 
 use std::collections::BTreeSet;
 
 use crate::base::{EnsembleConfig, Epoch, ServerId, Zxid};
+use crate::crd::BootstrapSpec;
 use crate::secret::{self, SecretData};
 use crate::security::hex;
 
@@ -42,17 +43,20 @@ pub struct Identity {
     pub super_password: String,
     /// Whether TLS is enabled if the spec does not set it. It is not for ensembles that were created by an operator without TLS.
     pub has_tls: bool,
-    /// Random text that changes whenever a lost Secret is rebuilt, so that members are restarted for the new passwords.
+    /// Random text that changes whenever a lost Secret is rebuilt, so that members are restarted. Servers of earlier releases
+    /// read the new password of `super` only then.
     pub rebuilt: Option<String>,
 }
 
 /// Permission for empty disks to take part in the first election.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Bootstrap {
     /// A random token.
     pub token: String,
     /// Servers that may use the token.
     pub ids: BTreeSet<ServerId>,
+    /// Where these servers get their data. It stays here if it is removed from the spec too early.
+    pub source: BootstrapSpec,
 }
 
 /// Random values and an epoch for a new identity.
@@ -91,15 +95,25 @@ impl GeneratedSecrets {
     }
 }
 
+impl Bootstrap {
+    /// Creates the permission for the voters among `members`.
+    pub fn new(token: String, members: &EnsembleConfig) -> Bootstrap {
+        Bootstrap {
+            token,
+            ids: members.voters().map(|voter| voter.id).collect(),
+            source: BootstrapSpec::default(),
+        }
+    }
+}
+
 impl Identity {
     /// Creates the identity of a new ensemble, whose initial members all vote.
     pub fn first(fresh: GeneratedSecrets, members: EnsembleConfig) -> Identity {
-        let ids = members.members.keys().copied().collect();
         Identity {
             ensemble_id: fresh.ensemble_id,
             former_ids: Vec::new(),
             ensemble: None,
-            bootstrap: Some(Bootstrap { token: fresh.token, ids }),
+            bootstrap: Some(Bootstrap::new(fresh.token, &members)),
             retired: Vec::new(),
             members,
             admin_token: fresh.admin_token,
@@ -116,6 +130,8 @@ impl Identity {
         };
         let required = |key: &str| Ok::<_, String>(secret::required(data, key)?.trim().to_owned());
         let members = text("members")?.unwrap_or_default();
+        let source = text("bootstrap")?.map(|json| serde_json::from_str(&json)).transpose();
+        let source = source.map_err(|error| format!("bootstrap: {error}"))?.unwrap_or_default();
         let ids = required("ensembleId")?;
         let mut ids = ids.lines().map(str::to_owned);
 
@@ -123,7 +139,7 @@ impl Identity {
             ensemble_id: ids.next().unwrap_or_default(),
             former_ids: ids.collect(),
             ensemble: text("ensemble")?,
-            bootstrap: text("bootstrapToken")?.map(|line| parse_bootstrap(&line)).transpose()?,
+            bootstrap: text("bootstrapToken")?.map(|line| parse_bootstrap(&line, source)).transpose()?,
             retired: text("retired")?.unwrap_or_default().lines().map(str::to_owned).collect(),
             members: EnsembleConfig::parse(&members).map_err(|error| format!("members: {error}"))?,
             admin_token: required("adminToken")?,
@@ -142,8 +158,11 @@ impl Identity {
             let ids: Vec<String> = bootstrap.ids.iter().map(ServerId::to_string).collect();
             format!("{} {}", bootstrap.token, ids.join(","))
         });
+        let source = self.bootstrap.as_ref().map(|bootstrap| &bootstrap.source);
+        let source = source.filter(|source| **source != BootstrapSpec::default());
         let optional = [
             ("bootstrapToken", bootstrap),
+            ("bootstrap", source.map(|source| serde_json::json!(source).to_string())),
             ("tls", self.has_tls.then(|| "on by default".to_owned())),
             ("ensemble", self.ensemble.clone()),
             ("rebuilt", self.rebuilt.clone()),
@@ -190,12 +209,12 @@ pub fn any_disk_of(id: ServerId) -> String {
     format!("id={id}")
 }
 
-fn parse_bootstrap(line: &str) -> Result<Bootstrap, String> {
+fn parse_bootstrap(line: &str, source: BootstrapSpec) -> Result<Bootstrap, String> {
     let (token, ids) = line.split_once(' ').ok_or("bootstrapToken: expected \"TOKEN ID[,ID...]\"")?;
     let ids = ids.split(',').map(|id| {
         id.trim().parse().map(ServerId).map_err(|_| format!("bootstrapToken: {id:?} is not a server id"))
     });
-    Ok(Bootstrap { token: token.to_owned(), ids: ids.collect::<Result<_, String>>()? })
+    Ok(Bootstrap { token: token.to_owned(), ids: ids.collect::<Result<_, String>>()?, source })
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@
 pub mod admin_client;
 pub mod application_issues;
 pub mod apply;
+pub mod backup_run;
 pub mod cache;
 pub mod certificates;
 pub mod check;

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::admin::report::{MemberDocument, PortCertificate, SourceReport, parse_zxid};
-use crate::base::{EnsembleConfig, ServerId, Zxid};
+use crate::base::{EnsembleConfig, Epoch, ServerId, Zxid};
 use crate::desired_state::PeerTlsMode;
 
 /// Report of a member about itself.
@@ -56,6 +56,10 @@ pub struct MemberReport {
     pub needs_recovery: bool,
     /// `None` unless the server follows another ensemble, or has followed one.
     pub source: Option<SourceReport>,
+    /// Whether the server has not been promoted yet.
+    pub is_standby: bool,
+    /// Id and epoch of its history, if that began without a quorum of whole disks.
+    pub recovered_history: Option<(String, Epoch)>,
 }
 
 /// Whether the disk of a server has all transactions that the server has acknowledged.
@@ -117,6 +121,10 @@ impl MemberReport {
         Ok(MemberReport {
             disk: disk_state(&document, start, &members),
             needs_recovery: document.disk.needs_recovery,
+            is_standby: document.is_standby(),
+            recovered_history: document
+                .history
+                .and_then(|history| Some((history.id, Epoch(history.recovery_epoch?)))),
             ensemble_id: document.ensemble_id,
             incarnation: document.incarnation,
             id: ServerId(document.id),

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::batch::v1::CronJob;
+use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Secret, Service, ServiceAccount};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -64,6 +64,8 @@ pub enum ObjectKind {
     PersistentVolumeClaim,
     /// Schedule of the backups.
     CronJob,
+    /// One backup.
+    Job,
     /// Certificate of cert-manager.
     Certificate,
 }
@@ -91,6 +93,7 @@ impl ObjectKind {
             ObjectKind::NetworkPolicy => ApiResource::erase::<NetworkPolicy>(&()),
             ObjectKind::PersistentVolumeClaim => ApiResource::erase::<PersistentVolumeClaim>(&()),
             ObjectKind::CronJob => ApiResource::erase::<CronJob>(&()),
+            ObjectKind::Job => ApiResource::erase::<Job>(&()),
             ObjectKind::Certificate => {
                 let kind = GroupVersionKind::gvk("cert-manager.io", "v1", "Certificate");
                 ApiResource::from_gvk_with_plural(&kind, "certificates")

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, PodTemplateSpec, Secret};
+use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod, PodTemplateSpec, Secret};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::api::{Api, ApiResource, DynamicObject, ListParams, TypeMeta};
@@ -19,6 +19,7 @@ use kube::{Client, ResourceExt as _};
 use serde::de::DeserializeOwned;
 
 use super::admin_client::{self, AdminClient};
+use super::backup_run::BackupRun;
 use super::cache::ObjectReader;
 use super::certificates::{CaSecret, Certificates, TlsSecret};
 use super::crd::{CoordinationEnsemble, IssuerType, VolumeType};
@@ -31,7 +32,7 @@ use super::observed_state::{
     ControlAnnotations, NodeReadiness, ObservedState, PlanState, PodSummary, PvcPhase, PvcSummary, PvcUsage,
     StatefulSetSummary,
 };
-use super::render::{self, DETACHED, ENSEMBLE, EXTERNAL, MEMBER, MOVING_VOLUMES, STABLE_TEMPLATE};
+use super::render::{self, BACKUP_OF, DETACHED, ENSEMBLE, EXTERNAL, MEMBER, MOVING_VOLUMES, STABLE_TEMPLATE};
 use super::secret::SecretContent;
 use super::{application_issues, ownership, pod_diagnostics, pod_summary, quantity};
 use crate::admin::recovery::RecoveryOrder;
@@ -83,6 +84,8 @@ pub async fn observe(
     let sidecars = reader.pods(namespace, INJECT, name).await?;
     let sidecars = sidecars.iter().filter_map(|pod| inject::sidecar_version(pod)).collect();
 
+    let backup_runs = collector.backup_runs().await?;
+
     // The members are read after the objects: that needs the addresses of the pods, and the certificates.
     let identity = SecretContent::read(identity, Identity::parse);
     let certificates = collector.certificates().await?;
@@ -105,6 +108,7 @@ pub async fn observe(
         unreachable,
         sidecars,
         application,
+        backup_runs,
         status: resource.status.clone().unwrap_or_default(),
         orders: control_annotations(resource),
         memory,
@@ -180,6 +184,29 @@ impl ObjectCollector<'_> {
             self.read::<Secret>(ObjectKind::Secret, render::users_name(desired)).await?;
         }
         Ok(())
+    }
+
+    /// Returns the Jobs of the CronJob, oldest first; `None` without a CronJob, or without the right to list Jobs.
+    async fn backup_runs(&self) -> Result<Option<Vec<BackupRun>>, kube::Error> {
+        let (reader, namespace, name) = (self.reader, &self.desired.namespace, &self.desired.name);
+        let key = ObjectKey { kind: ObjectKind::CronJob, name: render::backup_name(self.desired) };
+        let Some(schedule) = self.objects.get(&key) else { return Ok(None) };
+        let Some(jobs) = if_allowed(reader.labelled(ObjectKind::Job, namespace, name).await)? else {
+            return Ok(None);
+        };
+        let pods = reader.pods(namespace, BACKUP_OF, name).await?;
+        let pods: Vec<&Pod> = pods.iter().map(|pod| &**pod).collect();
+
+        // A Job of a user may have the label, too.
+        let is_own = |job: &DynamicObject| {
+            job.owner_references().iter().any(|owner| schedule["metadata"]["uid"] == owner.uid)
+        };
+        let mut runs = Vec::new();
+        for job in jobs.iter().filter(|job| is_own(job)) {
+            runs.push(BackupRun::read(reader.client(), &typed(job)?, &pods).await);
+        }
+        runs.sort_by_key(|run| run.created_ms);
+        Ok(Some(runs))
     }
 
     /// Returns the application's StatefulSet, if members are injected into its pods.
@@ -450,5 +477,7 @@ fn control_annotations(resource: &CoordinationEnsemble) -> ControlAnnotations {
         approved: annotations.get("quorate.dev/approved").cloned(),
         copy_of: annotations.get("quorate.dev/copy-of").cloned(),
         recover: annotations.get(render::RECOVER).and_then(|order| RecoveryOrder::parse(order)),
+        restore: annotations.get(render::RESTORE).cloned(),
+        checked_history: annotations.get(render::CHECKED_HISTORY).cloned(),
     }
 }

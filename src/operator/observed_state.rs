@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 
+use super::backup_run::BackupRun;
 use super::certificates::Certificates;
 use super::crd::EnsembleStatus;
 use super::desired_state::Pool;
@@ -53,6 +54,8 @@ pub struct ObservedState {
     pub sidecars: Vec<(String, String)>,
     /// Problems of the application whose pods run the members.
     pub application: ApplicationIssues,
+    /// The Jobs that take backups, oldest first; `None` without a CronJob, or without the right to list them.
+    pub backup_runs: Option<Vec<BackupRun>>,
     /// The status as it was last written.
     pub status: EnsembleStatus,
     /// Annotations of the resource that control the operator.
@@ -94,8 +97,6 @@ pub struct PodSummary {
     pub ordinal: u32,
     /// Hash of the template from which the pod was created; empty if the pod has no such annotation.
     pub template_hash: String,
-    /// Its annotation `quorate.dev/restart-at`; empty if it has none.
-    pub restart_at: String,
     /// Name of the settings file that its server reads; empty if the pod names none.
     pub settings: String,
     /// Creation time, in milliseconds since 1970.
@@ -203,6 +204,10 @@ pub struct ControlAnnotations {
     pub copy_of: Option<String>,
     /// `quorate.dev/recover`: the disk with which the ensemble continues after its quorum was lost for good.
     pub recover: Option<RecoveryOrder>,
+    /// `quorate.dev/restore`: an empty disk of an ensemble that has lost all of its data, and begins again with a backup.
+    pub restore: Option<String>,
+    /// `quorate.dev/checked-history`: the id of a recovered history that is no longer reported as `DataLossPossible`.
+    pub checked_history: Option<String>,
 }
 
 /// State that one plan leaves to the next.

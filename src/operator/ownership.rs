@@ -26,12 +26,13 @@ pub fn foreign_owner(desired: &DesiredState, meta: &ObjectMeta) -> Option<String
         return None;
     }
 
-    // 249+ A resource that was deleted and created again has another uid. Objects of the old one must not be adopted, since
-    // the garbage collector is about to delete them.
     let controller = owners.iter().find(|owner| owner.controller == Some(true));
     if controller.is_none() && label(meta, ENSEMBLE) == Some(desired.name.as_str()) {
         return None;
     }
+
+    // A resource that was deleted and created again has another uid. Objects of the old one must not be adopted, since the
+    // garbage collector is about to delete them.
     let is_former = |owner: &&OwnerReference| owner.kind == RESOURCE && owner.name == desired.name;
     if owners.iter().any(|owner| is_former(&owner)) {
         return Some(format!(

@@ -61,6 +61,14 @@ pub async fn pod_create_errors(
     refusals.into_iter().collect()
 }
 
+/// Returns the text of the last warning about an object.
+pub async fn last_warning(client: &Client, namespace: &str, kind: &str, name: &str) -> Option<String> {
+    let selected = format!("regarding.kind={kind},regarding.name={name},type=Warning");
+    let api = Api::<Event>::namespaced(client.clone(), namespace);
+    let events = api.list(&ListParams::default().fields(&selected)).await.ok()?;
+    events.iter().max_by_key(|event| last_time_ms(event))?.note.as_deref().map(first_characters)
+}
+
 /// Adds the last log lines of crash-looping servers to the summaries of their pods.
 pub async fn attach_crash_logs(client: &Client, desired: &DesiredState, pods: &mut [PodSummary]) {
     let api = Api::<Pod>::namespaced(client.clone(), &desired.namespace);
@@ -100,18 +108,23 @@ fn is_crash_looping(pod: &PodSummary) -> bool {
 fn refusal(event: &Event, missing: &[String], now_ms: i64) -> Option<String> {
     let is_meant =
         event.type_.as_deref() == Some("Warning") && event.reason.as_deref() == Some("FailedCreate");
-    // Depending on its API version, an event has the time of its last occurrence in one of three fields.
-    let series = event.series.as_ref().map(|series| series.last_observed_time.0.as_millisecond());
-    let last = event.deprecated_last_timestamp.as_ref().map(|time| time.0.as_millisecond());
-    let first = event.event_time.as_ref().map(|time| time.0.as_millisecond());
-    let is_recent = now_ms - series.or(last).or(first)? < EVENT_AGE_MS;
+    let is_recent = now_ms - last_time_ms(event)? < EVENT_AGE_MS;
     let note = event.note.as_ref()?;
     let mut words = note.split(|c: char| !(c.is_ascii_alphanumeric() || c == '-' || c == '.'));
     let is_about_missing = words.any(|word| missing.iter().any(|pod| pod == word));
     (is_meant && is_recent && is_about_missing).then(|| first_characters(note))
 }
 
-fn first_characters(text: &str) -> String {
+/// Returns the time of an event's last occurrence, which is in one of three fields, depending on its API version.
+fn last_time_ms(event: &Event) -> Option<i64> {
+    let series = event.series.as_ref().map(|series| series.last_observed_time.0);
+    let last = event.deprecated_last_timestamp.as_ref().map(|time| time.0);
+    let first = event.event_time.as_ref().map(|time| time.0);
+    series.or(last).or(first).map(Timestamp::as_millisecond)
+}
+
+/// Returns the start of a text, as a status may quote it.
+pub fn first_characters(text: &str) -> String {
     printable(text).take(TEXT_CHARS_MAX).collect()
 }
 

@@ -11,9 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use super::desired_state::{DesiredState, Pool};
 use super::inject::member;
 use super::observed_state::{PodState, PodSummary};
-use super::render::{
-    POOL, RESTART_AT, SECURE_CLIENT, TEMPLATE_HASH, has_certificates, has_log_claim, settings_of,
-};
+use super::render::{POOL, SECURE_CLIENT, TEMPLATE_HASH, has_certificates, has_log_claim, settings_of};
 
 /// Reasons of waiting containers that will not start by themselves, or not soon.
 const STUCK: &[&str] = &[
@@ -67,7 +65,6 @@ pub fn summary(desired: &DesiredState, pod: &Pod) -> Option<PodSummary> {
         pool,
         ordinal,
         template_hash: annotation(TEMPLATE_HASH),
-        restart_at: annotation(RESTART_AT),
         settings: settings_of(&template),
         created_ms: meta.creation_timestamp.as_ref().map_or(0, |time| time.0.as_millisecond()),
         condition: state(pod, container),
@@ -127,7 +124,8 @@ pub fn condition<'a>(pod: &'a Pod, kind: &str, status: &str) -> Option<&'a PodCo
     conditions.iter().find(|condition| condition.type_ == kind && condition.status == status)
 }
 
-fn state(pod: &Pod, container: Option<&ContainerStatus>) -> PodState {
+/// Returns the state of a pod with its main container.
+pub fn state(pod: &Pod, container: Option<&ContainerStatus>) -> PodState {
     if pod.metadata.deletion_timestamp.is_some() {
         return PodState::Terminating;
     }

@@ -29,13 +29,15 @@ use super::crd::{
     VersionStatus,
 };
 use super::desired_state::{DesiredState, Pool};
-use super::member_report::{ServingState, StartMode};
+use super::member_report::ServingState;
 use super::observed_state::{ControlAnnotations, ObservedState, PodState, PodSummary};
 use super::plan::{self, EnsembleView, Plan, RolloutStage, annotation, max_unavailable};
 use super::render::{self, MEMBER_VERSION};
 use super::secret::SecretContent;
 use crate::base::ServerId;
+pub use conditions::FOLLOWING;
 use conditions::{NewCondition, QuorumState};
+pub use disks::ALL_DISKS_LOST;
 
 /// Returns the status of an ensemble.
 pub fn status(desired: &DesiredState, observed: &ObservedState, plan: &Plan, now_ms: i64) -> EnsembleStatus {
@@ -281,7 +283,7 @@ fn member(view: &EnsembleView<'_>, id: ServerId) -> MemberStatus {
         }
         (None, _) if synced && voting == desired_voting => (MemberState::Active, String::new()),
         (None, _) if synced => (MemberState::CatchingUp, "waiting for its vote".to_owned()),
-        (None, Some(report)) if report.start == StartMode::Join || view.has_incomplete_disk(id) => (
+        (None, Some(_)) if view.has_incomplete_disk(id) => (
             MemberState::Joining,
             "its disk is empty or incomplete: it has no vote until a leader has filled the disk".to_owned(),
         ),

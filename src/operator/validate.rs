@@ -100,6 +100,7 @@ pub fn validate(
         namespace: text(&meta.namespace),
         uid: text(&meta.uid),
         generation: meta.generation.unwrap_or(0),
+        bootstrap: spec.bootstrap.clone(),
         version: pin.version.clone(),
         image: image(resource, &pin.image),
         pinned: pin_if_reachable(resource, defaults, pin),

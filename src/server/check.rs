@@ -21,9 +21,7 @@ use quorate_base::{EnsembleConfig, ServerId, SourceRecord};
 use quorate_storage::inspect::check_dirs;
 use quorate_storage::stopped::stored_membership;
 use quorate_storage::{Error, FileSystem, Layout, Options, source_record};
-
-const LEAVES_SOURCE: &str = "quorate.follow is missing, but this is the disk of a standby: at its next start it leaves the \
-                             followed ensemble for good. Put the line back, and use `quorate promote`";
+use quorate_zab::NO_SOURCE;
 
 /// Checks the configuration, and prints notes and warnings if it can be used.
 pub fn run(args: &ServerArgs) -> Result<(), Failure> {
@@ -40,10 +38,10 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
 
     let is_following =
         matches!(source_record(&FileSystem, &layout), Ok(Some(SourceRecord::Following { .. })));
-    let leaves = (is_following && loaded.config.source.is_none()).then(|| LEAVES_SOURCE.to_owned());
+    let no_source = (is_following && loaded.config.source.is_none()).then(|| NO_SOURCE.to_owned());
 
     let mut text = String::new();
-    for line in loaded.notes.iter().chain(&loaded.warnings).chain(&leaves) {
+    for line in loaded.notes.iter().chain(&loaded.warnings).chain(&no_source) {
         text += &format!("{line}\n");
     }
     text += "configuration is valid\n";

@@ -1,8 +1,8 @@
-//! Credentials that are replaced while the server runs: TLS stores, SASL users and the admin token.
+//! Credentials that are replaced while the server runs: TLS stores, SASL users, the password of `super` and the admin token.
 //!
 //! Invariants:
 //! * if new files are unusable, the server keeps the credentials that it has, and logs a warning unless it is the admin
-//!   token;
+//!   token or that password;
 //! * files are read on a blocking thread, so that a volume that hangs delays only the checks here.
 //!
 //! See also: the first load (`credentials`).
@@ -18,6 +18,7 @@ use tracing::{info, warn};
 
 use super::credentials::{Accounts, Authenticator, read_accounts};
 use super::load::LoadedConfig;
+use super::super_user::SuperUser;
 use crate::config;
 use crate::net::admin::AdminToken;
 use crate::net::tls::{PortTls, ServerTls};
@@ -32,6 +33,7 @@ pub struct CredentialWatcher {
     ports: ServerTls,
     sasl: Option<(config::Sasl, Authenticator)>,
     admin_token: Option<Arc<AdminToken>>,
+    super_user: Option<Arc<SuperUser>>,
     /// Why the SASL users could not be read at the last check, to warn once.
     last_error: String,
     /// The remaining days of each port's revocation lists at the last check, to warn once a day.
@@ -48,6 +50,7 @@ impl CredentialWatcher {
             ports,
             sasl: loaded.config.security.sasl.clone().zip(authenticator),
             admin_token: loaded.admin_token.clone(),
+            super_user: loaded.super_user.clone(),
             last_error: String::new(),
             list_days: BTreeMap::new(),
         }
@@ -97,6 +100,9 @@ impl CredentialWatcher {
 
         if self.admin_token.as_ref().is_some_and(|token| token.reload()) {
             info!("admin token replaced");
+        }
+        if self.super_user.as_ref().is_some_and(|user| user.reload()) {
+            info!("password of super replaced");
         }
         self.reload_users();
     }

@@ -45,6 +45,7 @@ mod stage_timer;
 mod start;
 mod stateful_set;
 mod status_report;
+mod super_user;
 mod watchdog;
 mod write_scheduler;
 

@@ -14,16 +14,14 @@ use bytes::Bytes;
 use super::ServerArgs;
 use super::credentials::Credentials;
 use super::exit::{Failure, if_exists, in_file};
+use super::super_user::SuperUser;
 use super::{clock, stateful_set};
-use crate::config::{
-    AdminSettings, AuthSettings, Config, ConfigError, HostInputs, RawConfig, ServerMode, check,
-};
+use crate::config::{AdminSettings, Config, ConfigError, HostInputs, RawConfig, ServerMode, check};
 use crate::net::admin::commands::Commands;
 use crate::net::admin::commands::authorization::CommandLimits;
 use crate::net::admin::commands::promotion::standby_settings;
 use crate::net::admin::{AdminScope, AdminToken, HttpTimeouts};
 use quorate_base::{LogThrottle, Millis, ServerId, Zxid, properties};
-use quorate_core::tree::acl;
 use quorate_storage::copy::uncompressed;
 use quorate_storage::inspect::read_snapshot_bytes;
 
@@ -38,8 +36,8 @@ pub struct LoadedConfig {
     pub notes: Vec<String>,
     /// Warnings about the settings, one line each.
     pub warnings: Vec<String>,
-    /// The digest of the user `super`, as `super:…`; `None` if it has no password.
-    pub super_digest: Option<String>,
+    /// `None` if the user `super` has no password.
+    pub super_user: Option<Arc<SuperUser>>,
     /// The token of the admin port for requests that change something; without it they are all refused.
     pub admin_token: Option<Arc<AdminToken>>,
     pub credentials: Credentials,
@@ -147,7 +145,7 @@ fn load_beside(raw: &RawConfig, notes: Vec<String>) -> Result<LoadedConfig, Fail
     config.data_dir = absolute(&config.data_dir);
     config.data_log_dir = absolute(&config.data_log_dir);
 
-    let super_digest = super_digest(&config.access)?;
+    let super_user = SuperUser::load(&config.access)?.map(Arc::new);
     let token_file = config.admin.as_ref().and_then(|admin| admin.token_file.as_deref());
     let load_token = |path: &Path| AdminToken::load(path).map(Arc::new).map_err(in_file(path));
     let admin_token = token_file.map(load_token).transpose()?;
@@ -155,7 +153,7 @@ fn load_beside(raw: &RawConfig, notes: Vec<String>) -> Result<LoadedConfig, Fail
     warnings.extend(credentials.sasl_warning(&config));
 
     let raw = raw.clone();
-    Ok(LoadedConfig { config, raw, found, notes, warnings, super_digest, admin_token, credentials })
+    Ok(LoadedConfig { config, raw, found, notes, warnings, super_user, admin_token, credentials })
 }
 
 /// Sets the defaults of a server without a configuration file: its ports are open to this machine only, and its data is in the
@@ -217,10 +215,4 @@ pub fn read_secret(path: &Path) -> Result<String, Failure> {
         return Err(in_file(path)(source));
     }
     Ok(secret)
-}
-
-fn super_digest(access: &AuthSettings) -> Result<Option<String>, Failure> {
-    let Some(path) = &access.super_password_file else { return Ok(access.super_digest.clone()) };
-    let password = read_secret(path)?;
-    Ok(Some(acl::hashed_id(access.digest_algorithm, &format!("super:{password}"))))
 }

@@ -39,6 +39,6 @@ pub fn read_member(file: &Path) -> Result<StoppedMember<ReadFiles>, Failure> {
     }
     let has_sasl_super =
         loaded.config.security.sasl.as_ref().is_some_and(|sasl| !sasl.super_users.is_empty());
-    member.lacks_super = loaded.super_digest.is_none() && !has_sasl_super && !loaded.config.access.skip_acl;
+    member.lacks_super = loaded.super_user.is_none() && !has_sasl_super && !loaded.config.access.skip_acl;
     Ok(member)
 }

@@ -16,7 +16,7 @@ use quorate_base::{EnsembleConfig, Millis, Zxid};
 use quorate_core::replica::prepare::Switch;
 use quorate_core::replica::{ClientSettings, Reaping, Sasl, Settings};
 use quorate_core::session::SessionMode;
-use quorate_core::tree::acl::SchemeState;
+use quorate_core::tree::acl::{SchemeState, SuperDigest};
 use quorate_core::tree::{AclCheck, Schemes};
 use quorate_zab::{self as zab, Reconfig, Standing};
 
@@ -98,7 +98,7 @@ fn schemes(loaded: &LoadedConfig, authenticator: Option<&Authenticator>) -> Sche
         digest_algorithm: access.digest_algorithm,
         sasl: state(authenticator.is_some()),
         x509: state(loaded.raw.value("ssl.keyStore.location").is_some()),
-        super_digest: loaded.super_digest.clone(),
+        super_digest: loaded.super_user.clone().map(|user| user as Arc<dyn SuperDigest>),
         ensemble_names: access.ensemble_names.clone(),
         required: access.required_schemes.clone(),
     }

@@ -72,6 +72,7 @@ pub use membership::Reconfig;
 pub use packet::{AuthId, ForwardedRequest, Packet, Proposal};
 pub use settings::{PINNED_BYTES_MAX, PORTION_TXNS, Settings, Standing, ZabRecovered};
 pub use standby::{PROMOTION_PATH, PromotionError, PromotionStep, StandbyStatus};
+pub use standby_role::NO_SOURCE;
 pub use vote::{Notification, PeerState, Vote};
 
 #[cfg(test)]

@@ -129,7 +129,7 @@ impl Zab {
         }
 
         let role = ZabRole::Looking(Looking::start_after(&mut ctx, pause));
-        Zab { role: if ctx.is_following() { StandbyRole::of(role) } else { role }, ctx }
+        Zab { role: StandbyRole::of(role, &ctx), ctx }
     }
 
     /// Processes one input. [`Zab::finish_step`] must follow.
@@ -189,7 +189,7 @@ impl Zab {
     /// Enters a role, and further ones that follow from it at once, as in an ensemble with one voter.
     pub(super) fn enter(&mut self, mut next: Option<ZabRole>) {
         while let Some(role) = next {
-            self.role = if self.ctx.is_following() { StandbyRole::of(role) } else { role };
+            self.role = StandbyRole::of(role, &self.ctx);
             next = match &mut self.role {
                 ZabRole::Standalone(_) | ZabRole::Following(_) => None,
                 ZabRole::Looking(looking) => looking.on_entry(&mut self.ctx),

@@ -238,19 +238,14 @@ impl Standby {
 impl ZabContext {
     /// Compares the record on disk with the settings at the start. Returns the pause before this server looks for a leader.
     pub(super) fn recover_standby(&mut self, record: Option<SourceRecord>) -> Millis {
-        let has_source = self.settings.source.is_some();
         match record {
-            None if !has_source => {}
+            None if self.settings.source.is_none() => {}
             Some(SourceRecord::Left(epoch)) => self.promise(epoch, self.membership.current().clone()),
             Some(SourceRecord::Joined { current, proposed }) => {
                 self.become_standby(Vec::new());
                 self.join_source(current, proposed);
             }
-            // `quorate.follow` was removed from a standby's configuration, which promotes it like `PromotionStep::Force`.
-            Some(SourceRecord::Following { promotions }) if !has_source => {
-                self.become_standby(promotions);
-                self.leave_source(self.epoch_after_source());
-            }
+            // Also if `quorate.follow` was removed: an edit of a file must not make a second ensemble.
             Some(SourceRecord::Following { promotions }) => return self.start_following(promotions),
             None => {
                 let pause = self.start_following(Vec::new());
@@ -288,7 +283,7 @@ impl ZabContext {
     /// Observes the source, whose members it knows only by their addresses.
     fn follow_source(&mut self) {
         self.standby.iter_mut().for_each(|standby| standby.has_joined = false);
-        let source = self.settings.source.clone().expect("only a server with a source follows");
+        let source = self.settings.source.clone().unwrap_or_default();
         self.membership = Membership::new(source, None, Reconfig::Disabled);
         self.search = MasterSearch::default();
     }

@@ -18,13 +18,17 @@ use quorate_base::{Continuity, DiskCondition, Lineage, Millis, Now, ServerId, Zx
 /// Why a standby does not follow a leader of its source that has less data than it has itself.
 const BEHIND: &str = "is behind this standby";
 
+/// Why a standby whose setting was removed serves nobody.
+pub const NO_SOURCE: &str = "quorate.follow is missing, but this is the disk of a standby: it serves nobody until its ensemble \
+                             is promoted. Put the line back, and use `quorate promote`";
+
 #[derive(Debug)]
 pub(super) enum StandbyRole {
     /// Waits before it tries the members of the source again.
     Searching(Pause),
     /// Connects to one of them, or observes it.
     Connected(Box<Follower>),
-    /// The source has another history. Only a restart or a promotion ends this.
+    /// The source has another history, or the settings name none. Only a restart or a promotion ends this.
     Stopped,
 }
 
@@ -40,9 +44,11 @@ pub(super) struct SourceCheck {
 }
 
 impl StandbyRole {
-    /// Returns the role of a standby for the one that a member would enter.
-    pub(super) fn of(role: ZabRole) -> ZabRole {
+    /// Returns the role of a standby for the one that a member would enter. Other servers enter that role itself.
+    pub(super) fn of(role: ZabRole, ctx: &ZabContext) -> ZabRole {
         match role {
+            _ if !ctx.is_following() => role,
+            _ if ctx.settings.source.is_none() => ZabRole::Standby(StandbyRole::Stopped),
             ZabRole::Looking(looking) => ZabRole::Standby(StandbyRole::Searching(looking.pause)),
             ZabRole::Following(follower) => ZabRole::Standby(StandbyRole::Connected(follower)),
             ZabRole::Standalone(_) | ZabRole::Leading(_) | ZabRole::Standby(_) => role,
@@ -150,6 +156,9 @@ impl ZabContext {
 
     /// Why this standby does not follow its source, with the remedies; `None` if it does.
     pub(super) fn divergence_reason(&self) -> Option<String> {
+        if self.is_following() && self.settings.source.is_none() {
+            return Some(NO_SOURCE.to_owned());
+        }
         let reason = self.standby.as_ref()?.check.divergence?;
         Some(format!(
             "not following: the followed ensemble {reason}, so this standby keeps its data (last zxid {}). If that ensemble has \

@@ -20,7 +20,7 @@ use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, address};
 use crate::sizes::delete_with_data;
 
 /// The store with its credentials, and a volume for other backups.
-const STORE: &str = r#"
+pub const STORE: &str = r#"
 apiVersion: v1
 kind: Secret
 metadata: {name: store}
@@ -54,15 +54,16 @@ spec:
 "#;
 
 /// Fields of the spec for the bucket, without the URL.
-const BUCKET: &str = "endpoint: 'http://store:8333', credentialsSecret: store";
+pub const BUCKET: &str = "endpoint: 'http://store:8333', credentialsSecret: store";
 
 /// Returns the patch that changes the credentials of the ensemble, and not those that the store accepts.
 fn secret_key(key: &str) -> String {
     format!(r#"{{"stringData": {{"AWS_SECRET_ACCESS_KEY": "{key}"}}}}"#)
 }
 
-/// Waits until the store has a bucket.
-async fn start_store(namespace: &str) -> anyhow::Result<()> {
+/// Starts the store, and waits until it has a bucket.
+pub async fn start_store(namespace: &str) -> anyhow::Result<()> {
+    apply(namespace, STORE).await?;
     wait(namespace, "pod/store", "condition=Ready", CHANGE_TIMEOUT).await?;
     let exec = ["--namespace", namespace, "exec", "-i", "store", "--", "/usr/local/bin/weed", "shell"];
     let created = || async {
@@ -74,12 +75,11 @@ async fn start_store(namespace: &str) -> anyhow::Result<()> {
 
 /// Backups go to the bucket by a schedule, and to a volume after a change of the spec. A failure is reported.
 pub async fn scheduled(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    apply(namespace, STORE).await?;
+    start_store(namespace).await?;
     let to = format!("{{s3: {{url: 's3://backups/main', {BUCKET}}}}}");
     let backup = format!("backup: {{schedule: '* * * * *', retain: 2, to: {to}}}");
     ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}, {backup}}}")).await?;
     settled(namespace, READY_TIMEOUT).await?;
-    start_store(namespace).await?;
     let checker = Checker::start(&address(namespace).await?).await?;
 
     let healthy = |status: &'static str| async move {
@@ -124,13 +124,12 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(300);
 /// E-19: an ensemble is deleted with all of its data, and a new one with another name is restored from its backup. A client that has
 /// seen later txns learns that its session has expired.
 pub async fn restore_from_s3(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    apply(namespace, STORE).await?;
+    start_store(namespace).await?;
     apply(namespace, CLIENTS).await?;
     let backup =
         format!("backup: {{schedule: '@yearly', to: {{s3: {{url: 's3://backups/main', {BUCKET}}}}}}}");
     ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}, {LONG_SESSIONS}, {backup}}}")).await?;
     settled(namespace, READY_TIMEOUT).await?;
-    start_store(namespace).await?;
     let address = client_address(namespace, "clients").await?;
     let client = Client::connector().with_session_timeout(SESSION_TIMEOUT).connect(&address).await?;
     let (persistent, ephemeral) = (CreateMode::Persistent, CreateMode::Ephemeral);

@@ -7,8 +7,8 @@ use crate::losses::OperatorNode;
 use crate::scenarios::{Concurrency, Requirement, Scenario};
 use crate::{
     access, apache, application, backups, cert_manager, charts, crashes, drift, edits, faults, losses,
-    monitoring, operator_faults, outages, plugin, recovery, restores, rollouts, rules, sidecars, sizes,
-    standbys, tls, volume_restores, volumes, zookeeper_chart,
+    manifests, monitoring, operator_faults, outages, plugin, recovery, restores, rollouts, rules, sidecars,
+    sizes, standbys, tls, volume_restores, volumes, zookeeper_chart,
 };
 
 /// The scenarios that gate every commit, longest first. Together they must take less than ten minutes on two cores, need nothing
@@ -131,6 +131,8 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "E-32-outside", Limited, needs [Kazoo] => standbys::migrate(namespace, "outside", report);
         /// The source ensemble, in another namespace, stops without warning; its standbys serve after `--force`.
         "E-32-forced", Limited, needs [Kazoo] => standbys::migrate(namespace, "forced", report);
+        /// Standbys that require TLS and SASL are promoted without flags; until then `bootstrap.follow` cannot be removed.
+        "E-32-secured", Limited, needs [Kazoo] => standbys::migrate(namespace, "secured", report);
         /// TLS is enabled on every port and disabled again, while clients write.
         "E-24", Limited => tls::enabled_and_disabled(namespace, report);
         /// Certificates are renewed every half minute; a CA rotation waits for a frozen member.
@@ -171,6 +173,12 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "bad-backups", Limited => volume_restores::bad_input(namespace, report);
         /// Scheduled and manual backups reach S3 and a volume; a failed one is reported.
         "backups", Limited, needs [SeaweedFs] => backups::scheduled(namespace, report);
+        /// An ensemble that comes back empty keeps the backups of its predecessor, and names the command that restores one.
+        "foreign-backups", Limited, needs [SeaweedFs] => manifests::foreign_backups(namespace);
+        /// A Job without its Secret is named within a minute, and replaced after the spec is corrected.
+        "backup-job", Limited, needs [SeaweedFs] => manifests::stuck_job(namespace, report);
+        /// Passwords and CA survive the deletion of the resource, and a restore after all disks were lost.
+        "all-disks-lost", Limited, needs [SeaweedFs] => manifests::all_disks_lost(namespace, report);
         /// Every command of `kubectl quorate` works.
         "plugin", Limited => plugin::every_command(namespace);
     }

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::chaos;
 use crate::checker::{Checker, ClientStats};
-use crate::cluster::{self, ensemble, json, kube, kubectl, pods, settled, until, wait};
+use crate::cluster::{self, condition, ensemble, json, kube, kubectl, pods, settled, until, wait};
 use crate::report::{Disruption, Report};
 use crate::rollouts::{leader, transfer_leadership};
 use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, address};
@@ -33,8 +33,10 @@ pub async fn wiped_disks(namespace: &str, report: &Report) -> anyhow::Result<()>
     settled(namespace, CHANGE_TIMEOUT).await?;
     let stats = checker.end().await?;
     report.check_clients(Disruption::Restarts, &stats)?;
+    ensure!(condition(namespace, "DataLossPossible").await.is_err(), "one disk of three was lost");
     wipe(namespace, &["main-0", "main-1"]).await?;
     settled(namespace, CHANGE_TIMEOUT).await?;
+    wait(namespace, "ens/main", "condition=DataLossPossible", CHANGE_TIMEOUT).await?;
     stats.verify(&address(namespace).await?).await?;
     let claims = kubectl(namespace, &["get", "pvc", "-o", "name"]).await?;
     ensure!(claims.lines().count() == 3, "not three PVCs: {claims}");

@@ -21,6 +21,7 @@ mod faults;
 mod figures;
 mod interposer;
 mod losses;
+mod manifests;
 mod monitoring;
 mod operator_faults;
 mod outages;

@@ -30,7 +30,7 @@ pub async fn identity_deleted(namespace: &str, report: &Report) -> anyhow::Resul
     kubectl(namespace, &["delete", "secret/main-identity"]).await?;
     until("the Secret is recreated", CHANGE_TIMEOUT, || async { Ok(id().await.ok()) }).await?;
     ensure!(id().await? == before, "the new Secret has another ensemble id");
-    // Scaling needs the new password, so it must wait until the members have restarted.
+    // Scaling needs the new password, which the running members must read.
     patch(namespace, r#"{"replicas": 5}"#).await?;
     settled(namespace, ROLLOUT_TIMEOUT).await?;
     let stats = checker.end().await?;

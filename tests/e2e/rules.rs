@@ -72,7 +72,8 @@ pub async fn every_rule(namespace: &str) -> anyhow::Result<()> {
         tested.insert(rule);
     }
     shrink(namespace).await?;
-    tested.insert("R20");
+    // The scenario E-32-secured has members that follow.
+    tested.extend(["R20", "R47"]);
     let missing: Vec<&str> = RULES.iter().map(|rule| rule.id).filter(|id| !tested.contains(id)).collect();
     ensure!(missing.is_empty(), "rules without a test: {missing:?}");
     ensemble(namespace, "{replicas: 0}").await?;

@@ -121,7 +121,7 @@ pub async fn bad_input(namespace: &str, report: &Report) -> anyhow::Result<()> {
 }
 
 /// Returns the message of an ensemble's condition.
-async fn message(namespace: &str, name: &str, kind: &str) -> anyhow::Result<String> {
+pub async fn message(namespace: &str, name: &str, kind: &str) -> anyhow::Result<String> {
     let path = format!(r#"jsonpath={{.status.conditions[?(@.type=="{kind}")].message}}"#);
     kubectl(namespace, &["get", &format!("ens/{name}"), "-o", &path]).await
 }

@@ -164,6 +164,30 @@ fn sasl_digest_md5_authenticates_jaas_users() {
     assert!(server.stop().success());
 }
 
+#[test]
+fn changed_super_password_needs_no_restart() {
+    let (dir, port) = (Dir::new(), free_port());
+    dir.write("super", "one\n");
+    let config = format!(
+        "dataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\nquorate.superPasswordFile={}\n",
+        dir.data(),
+        dir.path("super").display()
+    );
+    let mut server = Server::start(&dir, &config, &[]);
+    assert_eq!(Client::connect(port).create_for("/closed", "digest", "other:hash"), 0);
+    let is_super = |password: &str| {
+        let mut client = Client::connect(port);
+        client.authenticate("digest", &format!("super:{password}")).unwrap();
+        client.data("/closed").is_ok()
+    };
+    assert_eq!((is_super("one"), is_super("two")), (true, false));
+
+    dir.write("super", "two\n");
+    server.wait_for("password of super replaced");
+    assert_eq!((is_super("one"), is_super("two")), (false, true));
+    assert!(server.stop().success());
+}
+
 /// Uses the settings of the test `test_auth_failed` of the crate zookeeper-client, and of
 /// `testServerRequireClientSASL` of ZooKeeper's C client: no user has a password.
 #[test]

@@ -10,6 +10,7 @@ tests:
   - {series: 'quorate_ensemble_condition{namespace="shop", ensemble="zk", condition="Degraded"}', values: '1x14'}
   - {series: 'quorate_ensemble_condition{namespace="shop", ensemble="zk", condition="Available"}', values: '-1x9'}
   - {series: 'quorate_ensemble_condition{namespace="shop", ensemble="zk", condition="BackupHealthy"}', values: '0x9'}
+  - {series: 'quorate_ensemble_backup_due_timestamp_seconds{namespace="shop", ensemble="zk"}', values: '60x125'}
   - {series: 'quorate_operator_acting{pod="a"}', values: '0x19'}
   - {series: 'quorate_operator_pass_failures_total{pod="a"}', values: '0+1x30'}
   alert_rule_test:
@@ -50,8 +51,16 @@ tests:
     exp_alerts:
     - exp_labels: {severity: warning, namespace: shop, ensemble: zk, condition: BackupHealthy}
       exp_annotations:
-        summary: The last backup of shop/zk failed
-        description: The condition BackupHealthy of the resource names the last good one, and the command that shows the error.
+        summary: A backup of shop/zk is missing
+        description: The condition BackupHealthy of the resource names the last good one, and the cause.
+  - {eval_time: 121m, alertname: QuorateBackupTooOld, exp_alerts: []}
+  - eval_time: 122m
+    alertname: QuorateBackupTooOld
+    exp_alerts:
+    - exp_labels: {severity: critical, namespace: shop, ensemble: zk}
+      exp_annotations:
+        summary: The last backup of shop/zk is older than its schedule allows
+        description: The next one has been due for more than two hours. The condition BackupHealthy of the resource names the cause.
   - eval_time: 5m
     alertname: QuorateUnreachable
     exp_alerts:

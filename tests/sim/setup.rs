@@ -265,7 +265,10 @@ impl Setup {
             session_wait: Millis(10_000),
             pending_max: 1_000,
             pending_high_watermark: 8 << 20,
-            schemes: Schemes { super_digest: Some(User::Super.id().to_owned()), ..Schemes::default() },
+            schemes: Schemes {
+                super_digest: Some(Arc::new(User::Super.id().to_owned())),
+                ..Schemes::default()
+            },
             sasl: None,
             acl_check: AclCheck::Enforced,
         };

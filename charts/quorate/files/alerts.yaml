@@ -34,8 +34,14 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: The last backup of {{ $labels.namespace }}/{{ $labels.ensemble }} failed
-      description: The condition BackupHealthy of the resource names the last good one, and the command that shows the error.
+      summary: A backup of {{ $labels.namespace }}/{{ $labels.ensemble }} is missing
+      description: The condition BackupHealthy of the resource names the last good one, and the cause.
+  - alert: QuorateBackupTooOld
+    expr: time() - quorate_ensemble_backup_due_timestamp_seconds > 2 * 3600
+    labels: {severity: critical}
+    annotations:
+      summary: The last backup of {{ $labels.namespace }}/{{ $labels.ensemble }} is older than its schedule allows
+      description: The next one has been due for more than two hours. The condition BackupHealthy of the resource names the cause.
   - alert: QuorateUnreachable
     expr: quorate_ensemble_condition{condition="Available"} == -1
     for: 5m

@@ -62,6 +62,10 @@ rules:
 - apiGroups: [batch]
   resources: [cronjobs]
   verbs: [create, delete, get, list, patch, watch]
+# The first backup, and the replacement of one that cannot start.
+- apiGroups: [batch]
+  resources: [jobs]
+  verbs: [create, delete, list, watch]
 # Pods are replaced one at a time. PVCs of removed members are labelled, or deleted if the ensemble's retention is Delete.
 - apiGroups: [""]
   resources: [persistentvolumeclaims, pods]

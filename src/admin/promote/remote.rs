@@ -28,7 +28,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The client ports of real servers.
 pub struct RemoteNetwork {
+    /// The transport to the source.
     pub transport: Transport,
+    /// The transport to the standbys, which may have another CA and other users.
+    pub standby_transport: Transport,
     /// The user who writes through a standby.
     pub credential: Option<Credential>,
     /// The user who reconfigures the source, or writes there.
@@ -134,20 +137,23 @@ impl RemoteNetwork {
         port: &RemoteStandby,
         standby: &StandbyReport,
     ) -> anyhow::Result<RemoteSession> {
-        let (servers, credential) = if self.source_credential.is_some() {
-            (standby.source_clients.join(","), &self.source_credential)
+        let (servers, transport, credential) = if self.source_credential.is_some() {
+            (standby.source_clients.join(","), &self.transport, &self.source_credential)
         } else {
             let host = port.host().rsplit_once(':').map_or("", |(host, _)| host);
-            let port =
-                if self.transport.has_tls() { standby.secure_client_port } else { standby.client_port };
+            let port = if self.standby_transport.has_tls() {
+                standby.secure_client_port
+            } else {
+                standby.client_port
+            };
             let port = port
                 .with_context(|| format!("standby {} has no client port for this connection", standby.id))?;
-            (format!("{host}:{port}"), &self.credential)
+            (format!("{host}:{port}"), &self.standby_transport, &self.credential)
         };
 
         // ZooKeeper 3.4 does not know the newer request for creating a node.
         let connector = Client::connector().with_server_version(3, 4, 0);
-        let session = self.open_session(connector, &servers, standby).await;
+        let session = self.open_session(transport, connector, &servers, standby).await;
         let session = session.with_context(|| format!("cannot open a session at {servers}"))?;
         authenticate(&session.client, credential.as_ref()).await?;
         Ok(session)
@@ -155,6 +161,7 @@ impl RemoteNetwork {
 
     async fn open_session(
         &self,
+        transport: &Transport,
         connector: Connector,
         servers: &str,
         standby: &StandbyReport,
@@ -165,7 +172,7 @@ impl RemoteNetwork {
         } else {
             connector
         };
-        let (client, _tunnel) = self.transport.open(connector, servers).await?;
+        let (client, _tunnel) = transport.open(connector, servers).await?;
         Ok(RemoteSession { client, credential: self.source_credential.clone(), _tunnel })
     }
 }
@@ -225,7 +232,7 @@ impl Network for RemoteNetwork {
 
     async fn open(&self, servers: &str, standby: &StandbyReport) -> Result<RemoteSession, RequestError> {
         let connector = Client::connector().with_connection_timeout(CONNECT_TIMEOUT).with_fail_eagerly();
-        Ok(self.open_session(connector, servers, standby).await?)
+        Ok(self.open_session(&self.transport, connector, servers, standby).await?)
     }
 
     fn has_source_user(&self) -> bool {

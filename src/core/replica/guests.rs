@@ -236,7 +236,7 @@ mod tests {
 
     #[test]
     fn guest_decodes_the_policy_of_a_member() {
-        let own = Schemes { super_digest: Some("super:x".to_owned()), ..Schemes::default() };
+        let own = Schemes { super_digest: Some(Arc::new("super:x".to_owned())), ..Schemes::default() };
         let schemes = Schemes {
             digest_algorithm: DigestAlgorithm::Sha3Bits256,
             required: ["sasl", "digest"].map(str::to_owned).into(),

@@ -12,6 +12,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr};
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -43,6 +44,27 @@ pub enum AclCheck {
     Skipped,
 }
 
+/// The digest identity of the superuser, whose password may change while the server runs.
+pub trait SuperDigest: std::fmt::Debug + Send + Sync {
+    /// Returns the identity, as `user:base64`.
+    fn current(&self) -> String;
+}
+
+/// An identity that never changes.
+impl SuperDigest for String {
+    fn current(&self) -> String {
+        self.clone()
+    }
+}
+
+impl PartialEq for dyn SuperDigest {
+    fn eq(&self, other: &dyn SuperDigest) -> bool {
+        self.current() == other.current()
+    }
+}
+
+impl Eq for dyn SuperDigest {}
+
 /// The configured authentication schemes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Schemes {
@@ -54,8 +76,8 @@ pub struct Schemes {
     pub sasl: SchemeState,
     /// Whether ACLs may name subjects of certificates. Default: disabled.
     pub x509: SchemeState,
-    /// The digest identity of the superuser, as `user:base64`; `None` if there is none.
-    pub super_digest: Option<String>,
+    /// `None` if there is no superuser.
+    pub super_digest: Option<Arc<dyn SuperDigest>>,
     /// The names of this ensemble that clients may present with the scheme `ensemble`; empty for any. `None`: the
     /// scheme does not exist.
     pub ensemble_names: Option<Vec<String>>,
@@ -108,7 +130,7 @@ impl Schemes {
             (Some("ip"), _) => Ok(vec![ip_id(address)]),
             (Some("digest"), Some(credential)) if self.digest == SchemeState::Enabled => {
                 let id = hashed_id(self.digest_algorithm, &decode_string(credential));
-                let is_super = self.super_digest.as_ref() == Some(&id);
+                let is_super = self.super_digest.as_ref().is_some_and(|digest| digest.current() == id);
                 let extra = is_super.then(|| Id::new("super", ""));
                 let id = Id { scheme: Cow::Borrowed("digest"), id: Cow::Owned(id) };
                 Ok(std::iter::once(id).chain(extra).collect())
@@ -556,7 +578,8 @@ mod tests {
 
     #[test]
     fn credentials_become_identities() {
-        let schemes = Schemes { super_digest: Some(digest_id("super:secret")), ..Schemes::default() };
+        let schemes =
+            Schemes { super_digest: Some(Arc::new(digest_id("super:secret"))), ..Schemes::default() };
         let with = |scheme, credential: &str| {
             schemes.authenticate(Some(scheme), Some(credential.as_bytes()), localhost())
         };

@@ -155,7 +155,8 @@ pub(super) async fn delete<K>(api: &Api<K>, name: &str, preconditions: Precondit
 where
     K: Clone + Debug + DeserializeOwned,
 {
-    let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
+    // By default, a Job would leave its pods behind.
+    let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::background() };
     removed("delete", name, tokio::time::timeout(revalidate::VALID_FOR, api.delete(name, &params)).await)
 }
 

@@ -1,12 +1,13 @@
 //! The part of the spec about scheduled backups.
 //!
-//! Invariants:
-//! * credentials are only in Secrets.
-//!
 //! See also: the CronJob (`render::backup`), the files (`docs/backup.md`).
 
+use k8s_openapi::api::core::v1::PodTemplateSpec;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+use super::parts_of_pods;
+use super::store::StoreSpec;
 
 /// Scheduled backups. Default: none.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
@@ -19,44 +20,23 @@ pub struct BackupSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1000))]
     pub retain: Option<i32>,
-    /// Where the backups are stored: s3 or volume.
+    /// Where the backups are stored: s3, gcs, azure or volume.
     pub to: BackupTarget,
+    /// A pod template that is merged into that of the Jobs, as for another service account. The container is called backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "parts_of_pods::template")]
+    pub pod_overrides: Option<PodTemplateSpec>,
 }
 
-/// Where the backups are stored: s3 or volume.
+/// Where the backups are stored: s3, gcs, azure or volume.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupTarget {
-    /// A bucket in an S3-compatible store.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub s3: Option<BucketSpec>,
+    #[serde(flatten)]
+    pub store: StoreSpec,
     /// An existing PVC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume: Option<BackupVolumeSpec>,
-}
-
-/// A bucket in an S3-compatible store.
-#[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct BucketSpec {
-    /// Bucket and path, as `s3://BUCKET/PATH`. No other ensemble may use the same path.
-    #[schemars(regex(pattern = r"^s3://[-a-z0-9.]{3,63}(/[-A-Za-z0-9._]+)*$"), length(max = 512))]
-    pub url: String,
-    /// URL of a store other than AWS.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(regex(pattern = r"^https?://[^/ ]{1,253}$"))]
-    pub endpoint: Option<String>,
-    /// Region of the bucket. Default: us-east-1.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 63))]
-    pub region: Option<String>,
-    /// Secret with the credentials. Its keys are AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
-    #[schemars(length(min = 1, max = 253))]
-    pub credentials_secret: String,
-    /// Secret with the CA of the store (ca.crt). Default: the public authorities in the image.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 253))]
-    pub ca_secret: Option<String>,
 }
 
 /// An existing PVC. The backups are in a directory with the ensemble's name.

@@ -1,14 +1,11 @@
 //! The part of the spec about the first data of an ensemble.
 //!
-//! Invariants:
-//! * once the ensemble has elected a leader of its own, a change of these fields may restart members, and has no other effect.
-//!
-//! See also: following another ensemble (`docs/migration.md`).
+//! See also: when these fields have an effect (`plan::bootstrap`), following another ensemble (`docs/migration.md`).
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::backup::BucketSpec;
+use super::store::StoreSpec;
 
 /// Where the first members get their data. Default: the ensemble begins empty.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
@@ -26,17 +23,16 @@ pub struct BootstrapSpec {
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RestoreSpec {
-    /// Where the backup is: s3 or volume.
+    /// A backup, or a path whose newest backup is restored: in s3, gcs, azure or volume.
     pub from: RestoreSource,
 }
 
-/// Where the backup is: s3 or volume.
+/// A backup, or a path whose newest backup is restored: in s3, gcs, azure or volume.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RestoreSource {
-    /// The file in a bucket, or a path whose newest backup is restored.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub s3: Option<BucketSpec>,
+    #[serde(flatten)]
+    pub store: StoreSpec,
     /// An existing PVC with backups, or with the data of a stopped server of Quorate or Apache ZooKeeper.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume: Option<RestoreVolumeSpec>,

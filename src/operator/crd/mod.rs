@@ -20,10 +20,11 @@ mod spec;
 mod status;
 mod status_enums;
 mod storage;
+mod store;
 mod tls;
 
 pub use auth::{AuthScheme, AuthSpec, ClientSasl};
-pub use backup::{BackupSpec, BackupTarget, BackupVolumeSpec, BucketSpec};
+pub use backup::{BackupSpec, BackupTarget, BackupVolumeSpec};
 pub use bootstrap::{BootstrapSpec, FollowSpec, RestoreSource, RestoreSpec, RestoreVolumeSpec};
 pub use deployment::{DeploymentMode, DeploymentSpec};
 pub use network::{
@@ -45,6 +46,7 @@ pub use status_enums::{
     EnsemblePhase, MemberPool, MemberState, OpenEnum, OperationKind, OperationStep, QuorumHealth,
 };
 pub use storage::{Retention, RetentionSpec, StorageSpec, VolumeSpec, VolumeType};
+pub use store::{AzureSpec, BucketSpec, GcsSpec, StoreSpec};
 pub use tls::{
     CertManagerIssuer, ClientAuth, ClientTls, IssuerSpec, IssuerType, QuorumTls, TlsSpec, TlsStatus,
 };

@@ -22,6 +22,8 @@ pub struct Rule {
     pub message: &'static str,
 }
 
+const ONE_PLACE: &str =
+    "[has(self.s3), has(self.gcs), has(self.azure), has(self.volume)].exists_one(set, set)";
 const TYPE_IS_FIXED: &str = "self.type == oldSelf.type";
 const TYPE_MESSAGE: &str = "the volume type is fixed for the life of the ensemble; copy the data to a new ensemble of the other type";
 const SIZE_MESSAGE: &str = "a volume can't shrink; set at least the size in status.storage, or copy the data to a new ensemble with smaller volumes";
@@ -62,8 +64,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "R43",
         at: "spec.backup.to",
-        rule: "has(self.s3) != has(self.volume)",
-        message: "set either s3 or volume",
+        rule: ONE_PLACE,
+        message: "set one of s3, gcs, azure and volume",
     },
     Rule {
         id: "R44",
@@ -74,14 +76,20 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "R45",
         at: "spec.bootstrap.restore.from",
-        rule: "has(self.s3) != has(self.volume)",
-        message: "restore from either s3 or volume",
+        rule: ONE_PLACE,
+        message: "restore from one of s3, gcs, azure and volume",
     },
     Rule {
         id: "R46",
         at: "spec",
         rule: "!has(self.bootstrap) || !has(self.bootstrap.restore) || !has(self.bootstrap.restore.from.volume) || !has(self.deployment) && self.storage.data.type == 'Persistent' && (!has(self.storage.dataLog) || self.storage.dataLog.type == 'Persistent')",
         message: "a restore from a volume needs members with their own pods and persistent storage; restore from s3 instead",
+    },
+    Rule {
+        id: "R47",
+        at: "",
+        rule: "!has(self.status) || !has(self.status.phase) || self.status.phase != 'Bootstrapping' || !has(oldSelf.spec.bootstrap) || !has(oldSelf.spec.bootstrap.follow) || has(self.spec.bootstrap) && has(self.spec.bootstrap.follow)",
+        message: "bootstrap.follow can't be removed while the members follow; run `kubectl quorate promote` first",
     },
     Rule {
         id: "R08",

@@ -91,6 +91,15 @@ pub struct BackupStatus {
     /// Time at which the last backup was due.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_schedule_time: Option<Time>,
+    /// Time at which the schedule asks for the backup after the last successful one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub due_time: Option<Time>,
+    /// URL or path of the last successful backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_file: Option<String>,
+    /// URL or path of the newest backup of another ensemble in the same folder.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub newest_foreign_file: Option<String>,
 }
 
 /// The operator that manages the ensemble, and another one that also watches it.

@@ -128,7 +128,7 @@ async fn sidecar_patch(
         return Ok(None);
     }
 
-    // 254+ Unless TLS between members is disabled, the sidecar needs the guests' certificate.
+    // Unless TLS between members is disabled, the sidecar needs the guests' certificate.
     check_version(client, name).await?;
     let (ensemble, desired) = ensemble(request, name, client, defaults).await?;
     let has_certificate = ensemble

@@ -1,15 +1,19 @@
-//! Plans the CronJob for backups, and the Secret with its credential.
+//! Plans the CronJob for backups, the Secret with its credential, and Jobs outside of the schedule.
 //!
 //! Invariants:
-//! * both objects are deleted when the spec has no backups any more, and the backups themselves never.
+//! * both objects are deleted when the spec has no backups any more, and the backups themselves never;
+//! * a Job is started only while no backup is as recent as promised, since each success may push an older backup out;
+//! * a Job that may still succeed is not deleted.
 //!
 //! See also: the content of the objects (`render::backup`).
 
 use super::action::{PlanAction, Reason};
 use super::objects::{apply_if_changed, delete, uid};
 use super::view::EnsembleView;
-use crate::object::{ObjectKey, ObjectKind};
+use crate::backup_run::{BackupRun, RunState};
+use crate::object::{ManagedObject, ObjectKey, ObjectKind};
 use crate::render;
+use crate::status::condition;
 
 /// Plans the objects for scheduled backups.
 pub fn decide(view: &EnsembleView<'_>) -> Vec<PlanAction> {
@@ -18,7 +22,34 @@ pub fn decide(view: &EnsembleView<'_>) -> Vec<PlanAction> {
         let reason = Reason::new("BackupRemoved", "deleting the CronJob for backups: spec.backup is not set");
         return delete(view, &key, reason).into_iter().collect();
     };
-    let secret = uid(view, &key).map(|job| render::backup_secret(view.desired, &view.identity, &job));
-    let objects = std::iter::once(render::backup_job(view.desired, backup)).chain(secret);
-    objects.filter_map(|object| apply_if_changed(view, object)).collect()
+    let schedule = render::backup_schedule(view.desired, backup, &view.identity);
+    let Some(uid) = uid(view, &key) else { return Vec::from_iter(apply_if_changed(view, schedule)) };
+
+    let objects = [schedule.clone(), render::backup_secret(view.desired, &view.identity, &uid)];
+    let actions: Vec<PlanAction> =
+        objects.into_iter().filter_map(|object| apply_if_changed(view, object)).collect();
+    if actions.is_empty() { Vec::from_iter(job(view, &schedule, &uid)) } else { actions }
+}
+
+/// Deletes a Job of an earlier spec that blocks the schedule, or starts one that shows whether this spec works.
+fn job(view: &EnsembleView<'_>, schedule: &ManagedObject, uid: &str) -> Option<PlanAction> {
+    let (runs, hash) = (view.observed.backup_runs.as_ref()?, render::backup_hash(schedule));
+    let blocks = |run: &&BackupRun| {
+        run.is_active
+            && run.template_hash != hash
+            && !matches!(run.state, RunState::Starting | RunState::Running)
+    };
+    if let Some(BackupRun { name, uid, .. }) = runs.iter().find(blocks) {
+        let reason = Reason::new(
+            "ReplacingBackup",
+            format!("deleting Job {name}: the spec has changed since it started"),
+        );
+        let object = ObjectKey { kind: ObjectKind::Job, name: name.clone() };
+        return Some(PlanAction::Delete { object, uid: uid.clone(), reason });
+    }
+
+    let is_true = |kind| condition(&view.observed.status, kind).map(|condition| condition.status == "True");
+    let is_needed = is_true("BackupHealthy") == Some(false) && is_true("Available") == Some(true);
+    let is_tried = runs.iter().any(|run| run.is_active || run.template_hash == hash);
+    (is_needed && !is_tried).then(|| PlanAction::Create(Box::new(render::backup_job(schedule, uid))))
 }

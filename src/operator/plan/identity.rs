@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * disks outlive their Secret: a lost Secret is rebuilt with the id on the disks, since members reject disks with another id;
-//! * the bootstrap token is deleted after the first election and never returns;
+//! * the bootstrap token is deleted after the first election, and returns only for a restore after the loss of all disks;
 //! * the Secret of another ensemble is changed only if the user confirms that this ensemble is a copy.
 //!
 //! See also: the data of the Secret (`crate::identity`), the object (`render::access`).
@@ -13,7 +13,7 @@ use super::action::PlanAction;
 use super::objects::apply_if_changed;
 use super::rollout::RolloutPlan;
 use super::view::EnsembleView;
-use super::{membership, recovery};
+use super::{bootstrap, membership, recovery};
 use crate::base::{EnsembleConfig, Member, MemberRole, ServerId, Zxid};
 use crate::crd::MemberState;
 use crate::desired_state::{DesiredState, PeerTlsMode, Pool};
@@ -23,6 +23,7 @@ use crate::object::{ObjectKey, ObjectKind};
 use crate::observed_state::ObservedState;
 use crate::render;
 use crate::secret::SecretContent;
+use crate::status;
 
 /// Returns the current identity: from the Secret, or the one that is about to be written. `None` if the Secret is invalid.
 pub fn current(desired: &DesiredState, observed: &ObservedState) -> Option<Identity> {
@@ -36,6 +37,7 @@ pub fn current(desired: &DesiredState, observed: &ObservedState) -> Option<Ident
             }
             Some(_) => Identity::clone(identity),
             None => recovery::ordered(observed, identity)
+                .or_else(|| bootstrap::restored(desired, observed, identity))
                 .or_else(|| with_restored_disks(observed, identity))
                 .unwrap_or_else(|| Identity::clone(identity)),
         }),
@@ -46,7 +48,7 @@ pub fn current(desired: &DesiredState, observed: &ObservedState) -> Option<Ident
 /// Creates the identity of a new ensemble.
 fn first(desired: &DesiredState, observed: &ObservedState) -> Identity {
     let mut members = first_members(desired);
-    if desired.spec.bootstrap.restore.is_some() {
+    if desired.bootstrap.restore.is_some() {
         members.version = assigned_version(Zxid::new(observed.generated.epoch, 0));
     }
     Identity::first(observed.generated.clone(), members)
@@ -155,8 +157,10 @@ pub fn decide(view: &EnsembleView<'_>) -> Option<PlanAction> {
 fn next(view: &EnsembleView<'_>) -> Identity {
     let mut next = Identity { ensemble: Some(full_name(view.desired)), ..view.identity.clone() };
     let has_ready_pod = view.observed.pods.iter().any(|pod| pod.ready_since_ms.is_some());
+    let follows = view.follows() || view.reports.values().any(|report| report.is_standby);
 
-    if view.leader.is_some() || has_ready_pod && !view.follows() {
+    next.bootstrap.iter_mut().for_each(|bootstrap| bootstrap.source.clone_from(&view.desired.bootstrap));
+    if view.leader.is_some() || has_ready_pod && !follows {
         // A pod is ready only while its server follows a leader, so this works even if the operator cannot read the reports. But
         // that leader may be one of another ensemble.
         next.bootstrap = None;
@@ -183,7 +187,7 @@ fn next(view: &EnsembleView<'_>) -> Identity {
     next
 }
 
-/// Restarts the members after their Secret was lost and rebuilt, as they still have the old passwords.
+/// Restarts the members after their Secret was lost and rebuilt.
 pub fn with_restart(desired: &DesiredState, observed: &ObservedState) -> DesiredState {
     let mut desired = desired.clone();
     if let SecretContent::Valid(identity) = &observed.identity
@@ -195,12 +199,18 @@ pub fn with_restart(desired: &DesiredState, observed: &ObservedState) -> Desired
     desired
 }
 
-/// Returns whether a server has not been restarted since the Secret was rebuilt.
-pub fn has_old_password(view: &EnsembleView<'_>, id: ServerId) -> bool {
-    // The template gets the mark only once the Secret is written. Pods of applications may have the template without the mark.
-    let is_written = view.observed.identity.present().is_some();
-    let pod = view.pod_of(id).filter(|pod| !is_written || view.is_outdated(pod));
-    pod.zip(view.identity.rebuilt.as_ref()).is_some_and(|(pod, mark)| !pod.restart_at.ends_with(mark))
+/// Returns whether an ensemble without its Secret has had a leader of its own.
+pub(super) fn has_led(observed: &ObservedState) -> bool {
+    let initialized = status::condition(&observed.status, "Initialized");
+    let mut reports = observed.reports.values();
+
+    // The epochs of standbys are those of their source.
+    let follows = match observed.reports.is_empty() {
+        true => initialized.is_some_and(|condition| condition.reason == status::FOLLOWING),
+        false => reports.clone().all(|report| report.is_standby),
+    };
+    let has_epoch = observed.status.highest_epoch_seen > 0 || reports.any(|report| report.epoch > 0);
+    initialized.is_some_and(|condition| condition.status == "True") || has_epoch && !follows
 }
 
 /// Rebuilds a lost identity from the members' reports and the status; `None` if neither has an ensemble id.
@@ -218,7 +228,7 @@ fn rebuilt(desired: &DesiredState, observed: &ObservedState) -> Option<Identity>
         .unwrap_or_else(|| first_members(desired));
 
     // After the first election no bootstrap token may exist: empty disks could elect a leader without the data.
-    let has_led = observed.status.highest_epoch_seen > 0 || reports.iter().any(|report| report.epoch > 0);
+    let has_led = has_led(observed);
 
     // The list of retired disks is lost, too. Disks of removed members must not be used again.
     let of_claims = observed.claims.iter().map(|claim| desired.id(Pool::Voters, claim.ordinal));
@@ -230,11 +240,10 @@ fn rebuilt(desired: &DesiredState, observed: &ObservedState) -> Option<Identity>
         || observed.status.tls.phase != PeerTlsMode::Disabled;
 
     // The passwords are lost for good. `rebuilt` marks the new ones, and makes the members restart with them.
-    let voters = members.voters().map(|voter| voter.id).collect();
     let token = observed.generated.token.clone();
     Some(Identity {
         ensemble_id,
-        bootstrap: (!has_led).then_some(Bootstrap { token, ids: voters }),
+        bootstrap: (!has_led).then(|| Bootstrap::new(token, &members)),
         retired: if has_led { left.into_iter().map(any_disk_of).collect() } else { Vec::new() },
         has_tls: has_certificates,
         rebuilt: Some(observed.generated.ensemble_id.chars().take(8).collect()),
@@ -273,7 +282,7 @@ fn members_of_status(desired: &DesiredState, observed: &ObservedState) -> Option
 }
 
 /// Returns the first members of a new ensemble, which all vote.
-fn first_members(desired: &DesiredState) -> EnsembleConfig {
+pub(super) fn first_members(desired: &DesiredState) -> EnsembleConfig {
     let voter = |ordinal| desired.member(Pool::Voters, ordinal, MemberRole::Participant);
     let members = (0..desired.voters).map(voter).map(|member| (member.id, member));
     EnsembleConfig { members: members.collect(), ..EnsembleConfig::default() }

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use super::action::{PlanAction, Reason};
 use super::repair::is_unschedulable;
 use super::view::EnsembleView;
-use super::{identity, volume_migration};
+use super::volume_migration;
 use crate::base::{EnsembleConfig, MemberRole, ServerId};
 use crate::crd::{OperationKind, OperationStatus, OperationStep, VolumeType};
 use crate::desired_state::{Pool, voters_of};
@@ -72,7 +72,7 @@ pub fn disks_to_retire(view: &EnsembleView<'_>, pool: Pool) -> Vec<String> {
         return Vec::new();
     }
 
-    // 1022 Without a known incarnation, any disk of that server is retired.
+    // Without a known incarnation, any disk of that server is retired.
     let left: Vec<u32> = if view.desired.application.is_some() {
         // The application has fewer pods already, while the config still has their members.
         view.ordinals(pool).filter(|ordinal| *ordinal >= view.desired.size).collect()
@@ -120,11 +120,6 @@ pub fn decide(view: &EnsembleView<'_>) -> MembershipPlan {
     if leader.pending.is_some() {
         let text = "waiting for the pending reconfig to be committed";
         return MembershipPlan { blocks_restarts: true, ..change.wait(view, "OperationInFlight", text) };
-    }
-    if view.in_sync_voters().into_iter().any(|id| identity::has_old_password(view, id)) {
-        // As the leader, that server would refuse the reconfig, which would block its restart forever.
-        let text = "waiting for the members to restart with the passwords of the rebuilt identity Secret";
-        return change.wait(view, "RolloutInProgress", text);
     }
 
     if change.is_leave() {

@@ -11,6 +11,7 @@
 mod action;
 mod backup;
 mod balance;
+pub mod bootstrap;
 mod disruption;
 pub mod endpoints;
 pub mod identity;
@@ -21,7 +22,6 @@ mod objects;
 pub mod recovery;
 mod repair;
 mod restart_gate;
-mod restore;
 mod rollout;
 pub mod tls;
 mod upgrade_slot;
@@ -55,14 +55,13 @@ const REQUEUE_IDLE: Duration = Duration::from_secs(10);
 
 /// Returns the desired state for the existing volumes and certificates, and the storage requests that cannot be met.
 pub fn effective_state(desired: &DesiredState, observed: &ObservedState) -> (DesiredState, String) {
-    let desired = &identity::with_restart(desired, observed);
+    let desired = &bootstrap::effective_bootstrap(identity::with_restart(desired, observed), observed);
     if desired.application.is_some() {
         return (injected_members::effective_state(desired, observed), String::new());
     }
 
     // Volumes and certificates limit the spec in turn. The log volume comes last: it waits until the members run the
     // template that all the other steps produce.
-    let desired = &restore::effective_restore(desired.clone(), observed);
     let (desired, storage) = volumes::effective_volumes(desired, observed);
     let tls = tls::effective_tls(&desired, observed);
     (log_volume::defer_log_volume(DesiredState { tls, ..desired }, observed), storage)

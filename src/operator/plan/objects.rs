@@ -26,7 +26,8 @@ use crate::render;
 /// Plans the objects of an ensemble, except for the identity, the StatefulSets and the PVCs.
 pub fn supporting_objects(view: &EnsembleView<'_>) -> Vec<PlanAction> {
     let desired = view.desired;
-    let account = desired.application.is_none().then(|| render::service_account(desired));
+    let has_own_pods = desired.application.is_none() || desired.spec.backup.is_some();
+    let account = has_own_pods.then(|| render::service_account(desired));
     let trusted = view.observed.certificates.pair().map_or("", |pair| &pair.trusted);
     let objects = [
         render::peers(desired),
@@ -43,23 +44,17 @@ pub fn supporting_objects(view: &EnsembleView<'_>) -> Vec<PlanAction> {
     actions.extend(injected_members::services(view));
     actions.extend(stale_external_services(view));
     actions.extend(users(view));
-    actions.extend(orphaned_secrets(view));
+    actions.extend(secret_owners(view));
     actions
 }
 
-/// Adopts Secrets that have lost their owner, for example after a restore from a backup, and keeps their content. All other
-/// objects are compared with their desired state, which includes the owner.
-fn orphaned_secrets(view: &EnsembleView<'_>) -> Vec<PlanAction> {
+/// Corrects the owners of Secrets whose content stays, for example after a restore from a backup or a change of the retention.
+/// All other objects are compared with their desired state, which includes the owner.
+fn secret_owners(view: &EnsembleView<'_>) -> Vec<PlanAction> {
     let names = [render::ca_secret_name, render::tls_secret_name, render::guests_name, render::users_name];
     let keys = names.map(|name| ObjectKey { kind: ObjectKind::Secret, name: name(view.desired) });
-    let orphan = |key: ObjectKey| {
-        let existing = view.observed.objects.get(&key)?;
-        let owners = existing.pointer("/metadata/ownerReferences").and_then(Value::as_array);
-        owners
-            .is_none_or(Vec::is_empty)
-            .then(|| PlanAction::Apply(Box::new(render::adopt(view.desired, existing))))
-    };
-    keys.into_iter().filter_map(orphan).collect()
+    let changed = keys.iter().filter_map(|key| render::adopt(view.desired, view.observed.objects.get(key)?));
+    changed.map(|secret| PlanAction::Apply(Box::new(secret))).collect()
 }
 
 /// Creates the Secret with the SASL users, unless the spec names another one. An existing Secret is never changed, so that
@@ -119,8 +114,16 @@ fn config_map(view: &EnsembleView<'_>) -> ManagedObject {
     };
 
     // A member that is added later gets its data from the leader. It must not follow another ensemble.
-    let bootstrap = Some(&view.desired.spec.bootstrap).filter(|_| view.is_bootstrapping());
-    render::config_map(view.desired, &members, bootstrap, &existing, in_use, injected_members::template(view))
+    let mut bootstrap = view.desired.bootstrap.clone();
+    bootstrap.follow.take_if(|_| is_settled);
+    render::config_map(
+        view.desired,
+        &members,
+        &bootstrap,
+        &existing,
+        in_use,
+        injected_members::template(view),
+    )
 }
 
 /// Returns the settings files in the existing ConfigMap, by name.

@@ -33,6 +33,7 @@ pub fn decide(view: &EnsembleView<'_>) -> Vec<PlanAction> {
     // return one pod at most.
     let failed = |pod| Some((pod, failure_reason(view, pod)?));
     let mut pods = recovery::outdated_pods(view);
+    pods.extend(super::bootstrap::outdated_pods(view));
     if pods.is_empty() {
         pods.extend(log_volume::pods_to_update(view).filter_map(failed).chain(unretried_pods(view)));
     }
@@ -91,7 +92,6 @@ fn unretried_pods<'a>(view: &EnsembleView<'a>) -> Vec<(&'a PodSummary, String)> 
         return Vec::new();
     }
 
-    // 97 114+ A restart empties an ephemeral disk, which may have the only copy of the data.
     let was_repelled =
         |pod: &PodSummary| matches!(&pod.condition, PodState::Unschedulable(why) if why.contains(REPELLED));
     let is_forgotten =
@@ -131,6 +131,7 @@ fn pod_blocking_scheduling<'a>(view: &EnsembleView<'a>) -> Option<(&'a PodSummar
     let nobody_serves = view.observed.pods.iter().all(|pod| pod.ready_since_ms.is_none());
     let since = quorum.since.as_ref().filter(|_| quorum.state == QuorumHealth::Lost || nobody_serves);
     let is_lost = since.is_some_and(|since| view.now_ms - since.0.as_millisecond() > ELECTION_MS);
+    // A restart empties an ephemeral disk, which may have the only copy of the data.
     let keeps_disk = view.desired.data.kind == VolumeType::Persistent || view.is_bootstrapping();
     let is_moving = view.observed.pods.iter().any(|pod| pod.condition == PodState::Terminating);
     if view.leader.is_some() || !is_lost || !keeps_disk || is_moving {

@@ -100,7 +100,7 @@ impl<'a> EnsembleView<'a> {
 
     /// Returns whether the members follow another ensemble, unless they were promoted just now.
     pub fn follows(&self) -> bool {
-        self.is_bootstrapping() && self.desired.spec.bootstrap.follow.is_some()
+        self.is_bootstrapping() && self.desired.bootstrap.follow.is_some()
     }
 
     pub fn templates(&self, pool: Pool) -> &PoolTemplates {

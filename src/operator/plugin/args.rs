@@ -68,18 +68,17 @@ Examples:
         /// Name of the ensemble
         name: String,
     },
-    /// Print an ensemble that begins with the newest scheduled backup of this one
+    /// Restore the newest scheduled backup: into a new ensemble, or into this one if all of its disks are lost
     #[command(after_help = "\
-The printed ensemble has another name, so that this one can stay. Apply it with kubectl.
-
 Examples:
-  quorate kubectl restore main --to main-2 | kubectl apply -f -")]
+  quorate kubectl restore main --to main-2 | kubectl apply -f -    main stays as it is
+  quorate kubectl restore main                                     with the same name, passwords and CA")]
     Restore {
         /// Name of the ensemble
         name: String,
-        /// Name of the new ensemble
+        /// Only print a new ensemble with this name
         #[arg(long, value_name = "NAME")]
-        to: String,
+        to: Option<String>,
         /// Another backup than the newest one: its URL in the same store, or its path on the same volume
         #[arg(long, value_name = "FILE")]
         file: Option<String>,

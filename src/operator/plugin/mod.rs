@@ -15,6 +15,7 @@ mod cluster;
 mod forward;
 mod promote;
 mod recover;
+mod restore;
 mod support_bundle;
 mod tables;
 
@@ -71,8 +72,11 @@ async fn perform(cluster: &Cluster, command: Command, print: &Print) -> anyhow::
         Command::Transfer { name, to } => print(&cluster.transfer(&name, to.as_deref()).await?)?,
         Command::Promote { name, flags } => return promote::run(cluster, &name, &flags, print).await,
         Command::Backup { name } => backup::take(cluster, &name, print).await?,
-        Command::Restore { name, to, file } => {
-            print(&backup::restored(&cluster.ensemble(&name).await?, &to, file)?)?;
+        Command::Restore { name, to: None, file } => {
+            restore::in_place(cluster, &name, file.as_deref(), print).await?
+        }
+        Command::Restore { name, to: Some(to), file } => {
+            print(&restore::manifest(&cluster.ensemble(&name).await?, &to, file.as_deref())?)?;
         }
         Command::Recover { name, dry_run } => {
             let mode = if dry_run { Mode::DryRun } else { Mode::Apply };

@@ -25,7 +25,8 @@ use super::args::PromoteFlags;
 use super::cluster::{Cluster, exit_code};
 use crate::crd::CoordinationEnsemble;
 use crate::inject::member::template_of;
-use crate::render::{IDENTITY_PATH, TLS_PATH, has_certificates};
+use crate::pod_summary;
+use crate::render::{IDENTITY_PATH, SECURE_CLIENT, TLS_PATH, has_certificates, has_sasl};
 
 /// The StatefulSet of a followed ensemble, as far as the names of its servers show it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,9 +55,7 @@ pub(super) async fn run(
     let pods = cluster.running_members(name).await?;
     let mut arguments = vec![format!("--auth-file={IDENTITY_PATH}/adminToken")];
     arguments.push(format!("--admin={}", admin_ports(&ensemble, name, &cluster.namespace).join(",")));
-    if uses_admin_tls(cluster, &pods, flags).await {
-        arguments.push(format!("--admin-tls-ca={TLS_PATH}/ca.crt"));
-    }
+    arguments.extend(access_flags(cluster, &ensemble, &pods, flags).await);
 
     let switches = [
         (flags.force, "--force"),
@@ -117,14 +116,32 @@ fn admin_ports(ensemble: &CoordinationEnsemble, name: &str, namespace: &str) -> 
         .collect()
 }
 
-/// Returns whether the token can travel with TLS: all members have certificates, and their program has the flag.
-async fn uses_admin_tls(cluster: &Cluster, pods: &[Pod], flags: &PromoteFlags) -> bool {
-    let has_own_tls = flags.arguments.iter().any(|argument| argument.contains("tls-ca"));
-    if has_own_tls || !pods.iter().all(|pod| has_certificates(&template_of(pod))) {
-        return false;
-    }
+/// Returns the flags for the TLS and SASL of the members, as far as the user has given none and their program has them.
+async fn access_flags(
+    cluster: &Cluster,
+    ensemble: &CoordinationEnsemble,
+    pods: &[Pod],
+    flags: &PromoteFlags,
+) -> Vec<String> {
+    let is_given = |flag: &str| flags.arguments.iter().any(|argument| argument.contains(flag));
+    let has_tls = pods.iter().all(|pod| has_certificates(&template_of(pod)));
+    let has_client_tls = pods.iter().all(|pod| pod_summary::port(pod, SECURE_CLIENT).is_some());
+    let wanted = [
+        (has_tls && !is_given("tls-ca"), "--admin-tls-ca", format!("{TLS_PATH}/ca.crt")),
+        (has_client_tls, "--standby-tls-dir", TLS_PATH.to_owned()),
+        (
+            has_sasl(&ensemble.spec.auth) && !is_given("--sasl-user"),
+            "--standby-super-file",
+            format!("{IDENTITY_PATH}/superPassword"),
+        ),
+    ];
+
     let help = cluster.exec(&pods[0], "promote").arg("--help").stdin(Stdio::null()).output().await;
-    help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("--admin-tls-ca"))
+    let help = help.map(|help| String::from_utf8_lossy(&help.stdout).into_owned()).unwrap_or_default();
+    let usable = wanted
+        .into_iter()
+        .filter(|(is_needed, flag, _)| *is_needed && help.contains(flag) && !is_given(flag));
+    usable.map(|(_, flag, value)| format!("{flag}={value}")).collect()
 }
 
 /// Returns the patch that stops a StatefulSet for good. Helm and Argo CD restore its replicas, but keep a field that their

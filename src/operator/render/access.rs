@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * the ServiceAccount of the pods has no rights, and its token is not mounted;
-//! * the identity has no owner if it outlives the ensemble.
+//! * the identity, the users and the CA have no owner if the volumes outlive the ensemble.
 //!
 //! See also: the content of the identity (`identity`).
 
@@ -18,7 +18,7 @@ use crate::crd::{Retention, UnhealthyPodEvictionPolicy};
 use crate::desired_state::{DesiredState, Pool};
 use crate::identity::Identity;
 use crate::inject::INJECT;
-use crate::object::{ManagedObject, ObjectKind};
+use crate::object::{ManagedObject, ObjectKind, has_instance};
 use crate::observed_state::PvcUsage;
 use crate::secret;
 
@@ -33,11 +33,7 @@ pub fn service_account(desired: &DesiredState) -> ManagedObject {
 
 /// Builds the identity Secret. `version` is the `resourceVersion` that it replaces; `None` for a new one.
 pub fn identity(desired: &DesiredState, identity: &Identity, version: Option<String>) -> ManagedObject {
-    let mut metadata = names::without_instance(names::owned(desired, names::identity_name(desired)));
-    if desired.when_deleted == Retention::Retain {
-        // The volumes outlive the ensemble, and a recreated ensemble needs the identity that is stored on them.
-        metadata["ownerReferences"] = Value::Null;
-    }
+    let mut metadata = names::secret(desired, names::identity_name(desired));
     let pinned = serde_json::to_string(&desired.pinned).expect("versions serialize to JSON");
     metadata["annotations"] = json!({names::PINNED: pinned});
     metadata["resourceVersion"] = json!(version);
@@ -48,21 +44,25 @@ pub fn identity(desired: &DesiredState, identity: &Identity, version: Option<Str
 /// Builds the Secret with the SASL users: one user for applications.
 pub fn users(desired: &DesiredState, password: &str) -> ManagedObject {
     let secret = json!({
-        "metadata": names::owned(desired, names::users_name(desired)),
+        "metadata": names::secret(desired, names::users_name(desired)),
         "type": "Opaque",
         "data": secret::data([("client", password.to_owned())]),
     });
     ManagedObject::new::<Secret>(ObjectKind::Secret, secret)
 }
 
-/// Makes the ensemble the owner of an existing Secret.
-pub fn adopt(desired: &DesiredState, existing: &Value) -> ManagedObject {
+/// Gives an existing Secret its owner and labels, and keeps its content. Returns `None` if it has them.
+pub fn adopt(desired: &DesiredState, existing: &Value) -> Option<ManagedObject> {
     let old = &existing["metadata"];
-    let mut metadata = names::owned(desired, old["name"].as_str().unwrap_or_default().to_owned());
+    let mut metadata = names::secret(desired, old["name"].as_str().unwrap_or_default().to_owned());
     metadata["resourceVersion"] = old["resourceVersion"].clone();
     let mut secret = existing.clone();
     secret["metadata"] = metadata;
-    ManagedObject::new::<Secret>(ObjectKind::Secret, secret)
+
+    let has_owner = |secret: &Value| secret["metadata"]["ownerReferences"].get(0).is_some();
+    let is_met =
+        has_owner(&secret) == has_owner(existing) && (has_instance(&secret) || !has_instance(existing));
+    (!is_met).then(|| ManagedObject::new::<Secret>(ObjectKind::Secret, secret))
 }
 
 /// Builds the NetworkPolicy: members accept each other, sidecars, the operator, backups, and the peers in the spec.

@@ -1,37 +1,46 @@
-//! Builds the CronJob that takes backups, and the Secret with its credential.
+//! Builds the CronJob that takes backups, a Job outside of its schedule, and the Secret with their credential.
 //!
 //! Invariants:
 //! * the pods of the job can take snapshots of the members, and have no other right on them;
-//! * they have no label by which Services, budgets or the operator select members.
+//! * they have no label by which the operator selects members, and get no traffic of a Service.
 //!
 //! See also: what the job runs (`cli::snapshot`), its state (`status::backup`).
 
-use k8s_openapi::api::batch::v1::CronJob;
-use k8s_openapi::api::core::v1::{PodTemplateSpec, Secret};
+use k8s_openapi::DeepMerge as _;
+use k8s_openapi::api::batch::v1::{CronJob, Job};
+use k8s_openapi::api::core::v1::{EnvVar, PodTemplateSpec, Secret};
 use serde_json::{Value, json};
 
 use super::config::TLS_PATH;
-use super::{names, pod};
-use crate::crd::{BackupSpec, BucketSpec};
+use super::names::{ENSEMBLE, POOL, TEMPLATE_HASH};
+use super::store::secret_volume;
+use super::{names, pod, store};
+use crate::crd::{BackupSpec, MemberPodSpec};
 use crate::desired_state::{DesiredState, Pool};
 use crate::identity::Identity;
-use crate::object::{ManagedObject, ObjectKind, typed};
+use crate::inject::INJECT;
+use crate::object::{self, ManagedObject, ObjectKind, typed};
 use crate::secret;
 use crate::security::backup_token;
 
-/// Label of the job's pods: the name of their ensemble.
+/// Label of the Jobs and their pods: the name of their ensemble.
 pub const BACKUP_OF: &str = "quorate.dev/backup-of";
+/// Name of the container of a Job.
+pub const BACKUP_CONTAINER: &str = "backup";
+/// Fields of `pod.overrides` that do not depend on the server's container or volumes.
+const SHARED_OVERRIDES: [&str; 6] =
+    ["dnsConfig", "dnsPolicy", "hostAliases", "priorityClassName", "securityContext", "serviceAccountName"];
 /// Number of backups that are kept by default.
 const RETAINED: i32 = 7;
 /// Mount path of the Secret with the credential.
 const TOKEN_PATH: &str = "/etc/quorate/backup";
-/// Mount path of the CA of the store.
-const STORE_PATH: &str = "/etc/quorate/store";
 /// Mount path of the volume with the backups.
 pub const VOLUME_PATH: &str = "/backup";
 
 /// Builds the CronJob, which is suspended while the ensemble is hibernated.
-pub fn backup_job(desired: &DesiredState, backup: &BackupSpec) -> ManagedObject {
+pub fn backup_schedule(desired: &DesiredState, backup: &BackupSpec, identity: &Identity) -> ManagedObject {
+    let template = template(desired, backup, identity);
+    let hash = object::hash(&json!(template));
     let job = json!({
         "metadata": names::owned(desired, names::backup_name(desired)),
         "spec": {
@@ -43,13 +52,28 @@ pub fn backup_job(desired: &DesiredState, backup: &BackupSpec) -> ManagedObject 
             "successfulJobsHistoryLimit": 1,
             "failedJobsHistoryLimit": 3,
             "jobTemplate": {
-                "metadata": {"labels": {BACKUP_OF: desired.name}},
+                "metadata": {"labels": {BACKUP_OF: desired.name}, "annotations": {TEMPLATE_HASH: hash}},
                 // A store that hangs must not prevent all later backups.
-                "spec": {"backoffLimit": 2, "activeDeadlineSeconds": 21600, "template": template(desired, backup)},
+                "spec": {"backoffLimit": 2, "activeDeadlineSeconds": 21600, "template": template},
             },
         },
     });
     ManagedObject::new::<CronJob>(ObjectKind::CronJob, job)
+}
+
+/// Returns the hash of the pod template in a CronJob of [`backup_schedule`].
+pub fn backup_hash(schedule: &ManagedObject) -> &str {
+    let hash = schedule.json["spec"]["jobTemplate"]["metadata"]["annotations"][TEMPLATE_HASH].as_str();
+    hash.expect("the CronJob is built with a hash")
+}
+
+/// Builds a run of the CronJob with this uid. Its name has the hash, so that each template is tried once.
+pub fn backup_job(schedule: &ManagedObject, uid: &str) -> ManagedObject {
+    let (name, mut job) = (schedule.key().name, schedule.json["spec"]["jobTemplate"].clone());
+    job["metadata"]["name"] = json!(format!("{name}-{}", backup_hash(schedule)));
+    job["metadata"]["ownerReferences"] =
+        json!([{"apiVersion": "batch/v1", "kind": "CronJob", "name": name, "uid": uid, "controller": true}]);
+    ManagedObject::new::<Job>(ObjectKind::Job, job)
 }
 
 /// Builds the Secret with the credential. It belongs to the CronJob with this uid, and is deleted with it.
@@ -65,7 +89,7 @@ pub fn backup_secret(desired: &DesiredState, identity: &Identity, job: &str) -> 
     )
 }
 
-fn template(desired: &DesiredState, backup: &BackupSpec) -> PodTemplateSpec {
+fn template(desired: &DesiredState, backup: &BackupSpec, identity: &Identity) -> PodTemplateSpec {
     let spec = &desired.spec.pod;
     let pull_secrets: Vec<Value> =
         desired.spec.image.pull_secrets.iter().map(|name| json!({"name": name})).collect();
@@ -74,10 +98,13 @@ fn template(desired: &DesiredState, backup: &BackupSpec) -> PodTemplateSpec {
     let mounts: Vec<Value> = volumes.iter().map(mount).collect();
 
     let mut template: PodTemplateSpec = typed(json!({
-        "metadata": {"labels": {BACKUP_OF: desired.name, "app.kubernetes.io/name": "quorate-backup"}},
+        "metadata": {"labels": spec.labels, "annotations": names::non_empty(&spec.annotations)},
         "spec": {
             "restartPolicy": "Never",
-            "serviceAccountName": names::account_name(desired),
+            "serviceAccountName": spec.service_account_name.clone().unwrap_or_else(|| names::account_name(desired)),
+            "priorityClassName": spec.priority_class_name,
+            // Never ready: a Service of the user may select the labels of the members.
+            "readinessGates": [{"conditionType": "quorate.dev/serves-clients"}],
             "automountServiceAccountToken": false,
             "enableServiceLinks": false,
             "imagePullSecrets": names::non_empty(&pull_secrets),
@@ -90,12 +117,12 @@ fn template(desired: &DesiredState, backup: &BackupSpec) -> PodTemplateSpec {
             "nodeSelector": names::non_empty(&spec.node_selector),
             "tolerations": names::non_empty(&spec.tolerations),
             "containers": [{
-                "name": "backup",
+                "name": BACKUP_CONTAINER,
                 "image": desired.image,
                 "imagePullPolicy": desired.pull_policy,
                 "args": arguments(desired, backup),
-                "env": backup.to.s3.as_ref().map(variables),
-                "envFrom": backup.to.s3.as_ref().map(|s3| [credentials(s3)]),
+                "env": variables(desired, backup, identity),
+                "envFrom": store::credentials(&backup.to.store),
                 "resources": desired.spec.resources,
                 "terminationMessagePolicy": "FallbackToLogsOnError",
                 "securityContext": {
@@ -109,15 +136,44 @@ fn template(desired: &DesiredState, backup: &BackupSpec) -> PodTemplateSpec {
         },
     }));
 
+    template.merge_from(shared_overrides(spec));
+    template.merge_from(backup.pod_overrides.clone().unwrap_or_default());
+    let labels = template.metadata.get_or_insert_default().labels.get_or_insert_default();
+    labels.retain(|label, _| ![ENSEMBLE, POOL, INJECT].contains(&label.as_str()));
+    labels.insert(BACKUP_OF.to_owned(), desired.name.clone());
+    labels.insert("app.kubernetes.io/name".to_owned(), "quorate-backup".to_owned());
+
     pod::add_requests(&mut template);
     template
 }
 
-fn arguments(desired: &DesiredState, backup: &BackupSpec) -> Vec<String> {
-    let folder = match &backup.to.s3 {
-        Some(s3) => s3.url.clone(),
-        None => format!("{VOLUME_PATH}/{}/", desired.name),
+/// Returns the part of the members' overrides that policies of the cluster also demand of a Job.
+fn shared_overrides(pod: &MemberPodSpec) -> PodTemplateSpec {
+    let mut overrides = json!(pod.overrides);
+    if let Some(spec) = overrides.get_mut("spec").and_then(Value::as_object_mut) {
+        spec.retain(|field, _| SHARED_OVERRIDES.contains(&field.as_str()));
+    }
+    typed(overrides)
+}
+
+fn variables(desired: &DesiredState, backup: &BackupSpec, identity: &Identity) -> Vec<Value> {
+    // Variables instead of flags: the image may be that of an earlier release, which would refuse them.
+    let own = [
+        json!({"name": "QUORATE_BACKUP_ENSEMBLE", "value": identity.ensemble_id}),
+        json!({"name": "QUORATE_BACKUP_REPORT", "value": "/dev/termination-log"}),
+    ];
+
+    // A reference to the resources of the server's container would make the pod invalid.
+    let is_usable = |variable: &&EnvVar| {
+        variable.value_from.as_ref().is_none_or(|source| source.resource_field_ref.is_none())
     };
+    let of_members = desired.spec.pod.env.iter().filter(is_usable).map(|variable| json!(variable));
+    of_members.chain(store::variables(&backup.to.store)).chain(own).collect()
+}
+
+fn arguments(desired: &DesiredState, backup: &BackupSpec) -> Vec<String> {
+    let on_volume = || format!("{VOLUME_PATH}/{}/", desired.name);
+    let folder = backup.to.store.url().cloned().unwrap_or_else(on_volume);
     let port = desired.spec.network.ports.admin;
     let members = (0..desired.size).map(|ordinal| format!("{}:{port}", desired.host(Pool::Voters, ordinal)));
 
@@ -135,26 +191,6 @@ fn arguments(desired: &DesiredState, backup: &BackupSpec) -> Vec<String> {
     arguments
 }
 
-/// Returns the Secret whose data are the variables with the credentials for the store.
-pub(super) fn credentials(s3: &BucketSpec) -> Value {
-    json!({"secretRef": {"name": s3.credentials_secret}})
-}
-
-/// Builds the volume with the CA of the store. Returns it with the path at which it is mounted; `None` for public authorities.
-pub(super) fn store_volume(volume: &str, s3: &BucketSpec) -> Option<(Value, &'static str)> {
-    Some((secret_volume(volume, s3.ca_secret.clone()?, "ca.crt"), STORE_PATH))
-}
-
-/// Returns the variables for the store that are not secret.
-pub(super) fn variables(s3: &BucketSpec) -> Vec<Value> {
-    let all = [
-        ("AWS_ENDPOINT_URL", s3.endpoint.clone()),
-        ("AWS_REGION", s3.region.clone()),
-        ("AWS_CA_BUNDLE", s3.ca_secret.as_ref().map(|_| format!("{STORE_PATH}/ca.crt"))),
-    ];
-    all.into_iter().filter_map(|(name, value)| Some(json!({"name": name, "value": value?}))).collect()
-}
-
 /// Builds the volumes, each with the path at which it is mounted.
 fn volumes(desired: &DesiredState, backup: &BackupSpec) -> Vec<(Value, &'static str)> {
     let token = secret_volume("token", names::backup_name(desired), "token");
@@ -163,16 +199,10 @@ fn volumes(desired: &DesiredState, backup: &BackupSpec) -> Vec<(Value, &'static 
     if desired.tls.is_some() {
         volumes.push((secret_volume("ca", names::tls_secret_name(desired), "ca.crt"), TLS_PATH));
     }
-    volumes.extend(backup.to.s3.as_ref().and_then(|s3| store_volume("store", s3)));
+    volumes.extend(store::ca_volume("store", &backup.to.store));
     if let Some(volume) = &backup.to.volume {
         let claim = json!({"name": "backups", "persistentVolumeClaim": {"claimName": volume.claim_name}});
         volumes.push((claim, VOLUME_PATH));
     }
     volumes
-}
-
-/// Builds a volume with one key of a Secret.
-fn secret_volume(volume: &str, name: String, key: &str) -> Value {
-    let items = [json!({"key": key, "path": key})];
-    json!({"name": volume, "secret": {"secretName": name, "items": items, "defaultMode": 0o444}})
 }

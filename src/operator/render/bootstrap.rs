@@ -1,32 +1,30 @@
 //! What members need for their first data: that of a followed ensemble, or of a backup.
 //!
 //! Invariants:
-//! * members also start without the Secrets, which are not needed any more once the ensemble has data of its own.
+//! * members also start without the Secrets for a followed ensemble, whose volume they keep after the promotion.
 //!
-//! See also: the settings themselves (`config`).
+//! See also: the settings themselves (`config`), how long all this is needed (`plan::bootstrap`).
 
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use serde_json::{Value, json};
 
-use super::backup;
+use super::store;
 use crate::base::Address;
-use crate::crd::{BootstrapSpec, BucketSpec};
+use crate::crd::{BootstrapSpec, RestoreSpec, StoreSpec};
 
 /// Mount path of the Secrets for the followed ensemble.
 const SOURCE_PATH: &str = "/etc/quorate/source";
 /// Mount path of the volume whose data is restored.
 const RESTORE_PATH: &str = "/restore";
+/// The setting with the backup that members with a bootstrap token restore.
+pub const RESTORE_SETTING: &str = "quorate.restore";
 /// Names of the volumes.
 pub(super) const VOLUMES: [&str; 3] = ["source", "store", "quorate-restore"];
 
 /// Returns the settings of members without data of their own. TLS of a followed ensemble does not depend on theirs.
 pub(super) fn settings(bootstrap: &BootstrapSpec) -> Vec<(&'static str, String)> {
     let mut lines = Vec::new();
-    if let Some(restore) = &bootstrap.restore {
-        let path = restore.from.volume.as_ref().and_then(|volume| volume.path.as_deref());
-        let on_volume = format!("{RESTORE_PATH}/{}", path.unwrap_or_default().trim_matches('/'));
-        lines.push(("quorate.restore", bucket(bootstrap).map_or(on_volume, |s3| s3.url.clone())));
-    }
+    lines.extend(bootstrap.restore.as_ref().map(|restore| (RESTORE_SETTING, restore_location(restore))));
 
     let Some(source) = &bootstrap.follow else { return lines };
     lines.push(("quorate.follow", source.servers.join(",")));
@@ -43,6 +41,13 @@ pub(super) fn settings(bootstrap: &BootstrapSpec) -> Vec<(&'static str, String)>
         lines.push(("quorate.follow.passwordFile", format!("{SOURCE_PATH}/password")));
     }
     lines
+}
+
+/// Returns the URL of the backup, or its path in the pod.
+pub fn restore_location(restore: &RestoreSpec) -> String {
+    let path = restore.from.volume.as_ref().and_then(|volume| volume.path.as_deref());
+    let on_volume = || format!("{RESTORE_PATH}/{}", path.unwrap_or_default().trim_matches('/'));
+    restore.from.store.url().cloned().unwrap_or_else(on_volume)
 }
 
 /// Returns the client ports of the followed ensemble. Members check them after the promotion, too.
@@ -68,7 +73,7 @@ pub(super) fn volumes(bootstrap: &BootstrapSpec) -> Vec<(Value, &'static str)> {
     let sources: Vec<Value> = tls.into_iter().chain(sasl).collect();
     let source = (!sources.is_empty())
         .then(|| json!({"name": VOLUMES[0], "projected": {"defaultMode": 0o444, "sources": sources}}));
-    let store = bucket(bootstrap).and_then(|s3| backup::store_volume(VOLUMES[1], s3));
+    let store = store_of(bootstrap).and_then(|store| store::ca_volume(VOLUMES[1], store));
 
     // Read-only, so that Kubernetes does not give its files to the group of the pod.
     let data = bootstrap.restore.as_ref().and_then(|restore| restore.from.volume.as_ref()).map(|volume| {
@@ -80,20 +85,29 @@ pub(super) fn volumes(bootstrap: &BootstrapSpec) -> Vec<(Value, &'static str)> {
 
 /// Reports whether the pods of a template mount a volume whose data is restored.
 pub fn has_restore_volume(template: &PodTemplateSpec) -> bool {
+    has_mount(template, RESTORE_PATH)
+}
+
+/// Reports whether the pods of a template mount Secrets for a followed ensemble.
+pub fn has_source_volume(template: &PodTemplateSpec) -> bool {
+    has_mount(template, SOURCE_PATH)
+}
+
+fn has_mount(template: &PodTemplateSpec, path: &str) -> bool {
     let mut mounts = template
         .spec
         .iter()
         .flat_map(|spec| &spec.containers)
         .flat_map(|one| one.volume_mounts.iter().flatten());
-    mounts.any(|mount| mount.name == VOLUMES[2])
+    mounts.any(|mount| mount.mount_path == path && VOLUMES.contains(&mount.name.as_str()))
 }
 
-fn bucket(bootstrap: &BootstrapSpec) -> Option<&BucketSpec> {
-    bootstrap.restore.as_ref()?.from.s3.as_ref()
+fn store_of(bootstrap: &BootstrapSpec) -> Option<&StoreSpec> {
+    Some(&bootstrap.restore.as_ref()?.from.store)
 }
 
-/// Returns the variables of the server for the store of the backup, and the Secret with further ones.
+/// Returns `env` and `envFrom` of the server for the store of the backup.
 pub(super) fn variables(bootstrap: &BootstrapSpec) -> (Vec<Value>, Option<Value>) {
-    let store = bucket(bootstrap);
-    (store.map(backup::variables).unwrap_or_default(), store.map(backup::credentials))
+    let store = store_of(bootstrap);
+    (store.map(store::variables).unwrap_or_default(), store.and_then(store::credentials))
 }

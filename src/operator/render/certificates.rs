@@ -73,7 +73,7 @@ pub fn tls_secret(
     data: SecretData,
     version: Option<String>,
 ) -> ManagedObject {
-    let mut metadata = names::owned(desired, name);
+    let mut metadata = names::secret(desired, name);
     metadata["resourceVersion"] = json!(version);
     let secret = json!({"metadata": metadata, "type": "kubernetes.io/tls", "data": data});
     ManagedObject::new::<Secret>(ObjectKind::Secret, secret)

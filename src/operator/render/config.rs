@@ -220,14 +220,14 @@ pub fn member_template(config_map: &Value) -> Option<PodTemplateSpec> {
 pub fn config_map(
     desired: &DesiredState,
     members: &EnsembleConfig,
-    bootstrap: Option<&BootstrapSpec>,
+    bootstrap: &BootstrapSpec,
     existing: &BTreeMap<String, String>,
     in_use: impl Fn(&str) -> bool,
     members_template: Option<&PodTemplateSpec>,
 ) -> ManagedObject {
     let link = desired.tls.map(|tls| tls.members);
-    let mut start = bootstrap.map(bootstrap::settings).unwrap_or_default();
-    start.extend(bootstrap::source_clients(&desired.spec.bootstrap));
+    let mut start = bootstrap::settings(bootstrap);
+    start.extend(bootstrap::source_clients(&desired.bootstrap));
 
     // Files of older templates keep their settings, but get the current members and TLS mode, which all pods must share.
     let mut data = BTreeMap::new();

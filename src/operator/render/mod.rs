@@ -16,10 +16,13 @@ mod names;
 mod pod;
 mod services;
 mod statefulset;
+mod store;
 
 pub use access::{adopt, budget, claim, identity, network_policy, service_account, users};
-pub use backup::{BACKUP_OF, VOLUME_PATH, backup_job, backup_secret};
-pub use bootstrap::has_restore_volume;
+pub use backup::{
+    BACKUP_CONTAINER, BACKUP_OF, VOLUME_PATH, backup_hash, backup_job, backup_schedule, backup_secret,
+};
+pub use bootstrap::{RESTORE_SETTING, has_restore_volume, has_source_volume, restore_location};
 pub use certificates::{certificate, certificate_spec, issuer, tls_secret};
 pub use config::{
     IDENTITY_PATH, LIVE_SETTINGS, TLS_PATH, config_map, has_sasl, member_template, peer_tls_mode,
@@ -27,11 +30,11 @@ pub use config::{
 };
 pub use discovery::{discovery, endpoints, external_addresses};
 pub use names::{
-    DETACHED, ENSEMBLE, EVICTABLE_VOLUMES, LISTED_MEMBER, MEMBER, MEMBER_VERSION, MOVING_VOLUMES, PINNED,
-    POOL, RECOVER, RESTART_AT, SERVICE_LABEL, STABLE_TEMPLATE, TEMPLATE_HASH, account_name, backup_name,
-    budget_name, ca_secret_name, client_name, config_name, discovery_name, external_name, guests_name,
-    identity_name, identity_name_of, is_optional, peers_name, selector, selector_text, tls_secret_name,
-    users_name,
+    CHECKED_HISTORY, DETACHED, ENSEMBLE, EVICTABLE_VOLUMES, LISTED_MEMBER, MEMBER, MEMBER_VERSION,
+    MOVING_VOLUMES, PINNED, POOL, RECOVER, RESTART_AT, RESTORE, SERVICE_LABEL, STABLE_TEMPLATE,
+    TEMPLATE_HASH, account_name, backup_name, budget_name, ca_secret_name, client_name, config_name,
+    discovery_name, external_name, guests_name, identity_name, identity_name_of, is_optional, peers_name,
+    selector, selector_text, tls_secret_name, users_name,
 };
 pub use pod::{
     CERTIFICATES, SECURE_CLIENT, has_certificates, has_log_claim, image_group, matches_spec, taken_name,

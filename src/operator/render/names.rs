@@ -12,6 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use crate::crd::Retention;
 use crate::desired_state::{DesiredState, Pool};
 use crate::object::{self, INSTANCE, ObjectKey, ObjectKind};
 
@@ -41,6 +42,10 @@ pub const EVICTABLE_VOLUMES: &str = "cluster-autoscaler.kubernetes.io/safe-to-ev
 pub const STABLE_TEMPLATE: &str = "quorate.dev/stable-template";
 /// Annotation of the resource: the order to continue with one disk.
 pub const RECOVER: &str = "quorate.dev/recover";
+/// Annotation of the resource: the order to restore a backup after all disks were lost. It names one of the empty disks.
+pub const RESTORE: &str = "quorate.dev/restore";
+/// Annotation of the resource: the id of a recovered history whose possible loss of writes an administrator has checked.
+pub const CHECKED_HISTORY: &str = "quorate.dev/checked-history";
 
 /// Annotation of a StatefulSet: the volumes that are migrated to another StorageClass.
 pub const MOVING_VOLUMES: &str = "quorate.dev/moving-volumes";
@@ -178,6 +183,18 @@ pub(super) fn owned(desired: &DesiredState, name: String) -> Value {
         "labels": labels(desired),
         "ownerReferences": [owner],
     })
+}
+
+/// Returns the metadata of a Secret. Those that the disks or the clients depend on live as long as the volumes.
+pub(super) fn secret(desired: &DesiredState, name: String) -> Value {
+    if ![identity_name(desired), ca_secret_name(desired), users_name(desired)].contains(&name) {
+        return owned(desired, name);
+    }
+    let mut metadata = without_instance(owned(desired, name));
+    if desired.when_deleted == Retention::Retain {
+        metadata["ownerReferences"] = Value::Null;
+    }
+    metadata
 }
 
 /// Returns an owner reference to the ensemble, which is not the controller.

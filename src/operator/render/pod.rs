@@ -191,7 +191,7 @@ fn container(desired: &DesiredState, pool: Pool) -> Value {
     };
 
     let pod_name = json!({"name": POD_NAME, "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}});
-    let (variables, credentials) = bootstrap::variables(&desired.spec.bootstrap);
+    let (variables, credentials) = bootstrap::variables(&desired.bootstrap);
     let variables = [vec![pod_name], variables].concat();
 
     json!({
@@ -205,7 +205,7 @@ fn container(desired: &DesiredState, pool: Pool) -> Value {
             format!("quorate.myid.offset={}", desired.offset(pool)),
         ],
         "env": with(variables, &pod.env),
-        "envFrom": credentials.map(|one| [one]),
+        "envFrom": credentials,
         "ports": ports(desired),
         "resources": desired.spec.resources,
         // Loading a large snapshot may take up to twenty minutes. The server fails the probe itself if it makes no progress.
@@ -252,7 +252,7 @@ fn mounts(desired: &DesiredState) -> Vec<Value> {
     if has_sasl(&desired.spec.auth) {
         mounts.push(read_only(USERS, USERS_PATH));
     }
-    for (volume, path) in bootstrap::volumes(&desired.spec.bootstrap) {
+    for (volume, path) in bootstrap::volumes(&desired.bootstrap) {
         mounts.push(read_only(volume["name"].as_str().expect("every volume has a name"), path));
     }
     mounts
@@ -274,7 +274,7 @@ fn volumes(desired: &DesiredState, pool: Pool) -> Vec<Value> {
     if has_sasl(&desired.spec.auth) {
         volumes.push(secret(USERS, names::users_name(desired)));
     }
-    volumes.extend(bootstrap::volumes(&desired.spec.bootstrap).into_iter().map(|(volume, _)| volume));
+    volumes.extend(bootstrap::volumes(&desired.bootstrap).into_iter().map(|(volume, _)| volume));
     volumes
 }
 

@@ -1,59 +1,150 @@
-//! The status of scheduled backups: the condition `BackupHealthy`, and `status.backup`.
+//! The status of scheduled backups: `status.backup`, and the conditions `BackupHealthy` and `ForeignBackups`.
 //!
 //! Invariants:
-//! * an ensemble without scheduled backups has neither.
+//! * an ensemble without scheduled backups has none of them;
+//! * `BackupHealthy` is True only while a verified backup is as recent as the schedule promises.
 //!
-//! See also: the CronJob (`render::backup`).
+//! See also: the CronJob (`render::backup`), its Jobs (`backup_run`).
 
-use k8s_openapi::api::batch::v1::CronJobStatus;
+use croner::parser::CronParser;
+use k8s_openapi::api::batch::v1::CronJob;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::jiff::Timestamp;
+use serde::Deserialize as _;
 
 use super::conditions::NewCondition;
+use crate::backup_run::{BackupRun, RunState};
 use crate::crd::BackupStatus;
 use crate::object::{ObjectKey, ObjectKind};
-use crate::plan::EnsembleView;
+use crate::plan::{EnsembleView, Reason};
 use crate::render;
 
-/// Returns the state of the CronJob; `None` without scheduled backups.
-fn job_status(view: &EnsembleView<'_>) -> Option<CronJobStatus> {
-    view.desired.spec.backup.as_ref()?;
-    let key = ObjectKey { kind: ObjectKind::CronJob, name: render::backup_name(view.desired) };
-    let status = view.observed.objects.get(&key).and_then(|job| job.get("status")).cloned();
-    Some(status.and_then(|status| serde_json::from_value(status).ok()).unwrap_or_default())
-}
+/// How late a backup may be: while no Job runs, and while its first attempt does.
+const START_GRACE_MS: i64 = 120_000;
+const RUN_GRACE_MS: i64 = 3_600_000;
 
-/// Returns the times of the last backups.
+/// Returns the last successful backup, and when the next one is due.
 pub(super) fn status(view: &EnsembleView<'_>) -> BackupStatus {
-    let job = job_status(view).unwrap_or_default();
-    BackupStatus {
-        last_successful_time: job.last_successful_time,
-        last_schedule_time: job.last_schedule_time,
+    if view.desired.spec.backup.is_none() {
+        return BackupStatus::default();
+    }
+    let key = ObjectKey { kind: ObjectKind::CronJob, name: render::backup_name(view.desired) };
+    let schedule = view.observed.objects.get(&key).and_then(|json| CronJob::deserialize(json).ok());
+    let CronJob { metadata, spec, status: recorded } = schedule.unwrap_or_default();
+    let recorded = recorded.unwrap_or_default();
+
+    // The last status remembers what Jobs have reported that are deleted by now.
+    let mut status = view.observed.status.backup.clone();
+    for run in runs(view) {
+        let RunState::Succeeded(time, report) = &run.state else { continue };
+        if let Some(report) = report {
+            status.last_file = Some(report.file.clone());
+            status.newest_foreign_file.clone_from(&report.newest_foreign);
+        }
+        status.last_successful_time = status.last_successful_time.max(Some(Time(*time)));
+    }
+    if view.observed.backup_runs.is_none() || status.last_successful_time.is_none() {
+        status.last_successful_time = status.last_successful_time.max(recorded.last_successful_time);
+    }
+
+    // A CronJob records no run that it has missed, so the time comes from its schedule. `@every` has no fixed times.
+    status.last_schedule_time = recorded.last_schedule_time;
+    status.due_time = match &status.last_successful_time {
+        _ if view.desired.size == 0 => None,
+        None => metadata.creation_timestamp,
+        Some(last) => spec
+            .and_then(|spec| next_run(&spec.schedule, last.0))
+            .or_else(|| status.last_schedule_time.clone().filter(|scheduled| scheduled > last)),
+    };
+    status
+}
+
+/// Returns the first time of a cron expression after `last`.
+fn next_run(schedule: &str, last: Timestamp) -> Option<Time> {
+    let cron = CronParser::builder().sloppy_ranges(true).build().parse(schedule).ok()?;
+    let next =
+        cron.find_next_occurrence(&chrono::DateTime::from_timestamp(last.as_second(), 0)?, false).ok()?;
+    Timestamp::from_second(next.timestamp()).ok().map(Time)
+}
+
+fn runs<'a>(view: &EnsembleView<'a>) -> &'a [BackupRun] {
+    view.observed.backup_runs.as_deref().unwrap_or_default()
+}
+
+/// Returns the conditions. A hibernated ensemble has no schedule, and so promises nothing.
+pub(super) fn conditions(view: &EnsembleView<'_>) -> Vec<NewCondition> {
+    if view.desired.spec.backup.is_none() {
+        return Vec::new();
+    }
+    let status = status(view);
+    let health = (view.desired.size > 0).then(|| health(view, &status));
+    health.into_iter().chain(foreign(view, &status)).collect()
+}
+
+fn health(view: &EnsembleView<'_>, status: &BackupStatus) -> NewCondition {
+    let last_ms = status.last_successful_time.as_ref().map(|time| time.0.as_millisecond());
+    let last = match &status.last_successful_time {
+        Some(time) => format!("the last backup is from {}", time.0),
+        None => "there is no backup yet".to_owned(),
+    };
+
+    // A failure counts until a backup succeeds, also while the next Job runs.
+    let problem = |run: &BackupRun| match &run.state {
+        RunState::Stuck(reason) => {
+            Some(Reason::new("JobCannotStart", format!("Job {} cannot start: {reason}", run.name)))
+        }
+        RunState::Failed(error) => {
+            Some(Reason::new("BackupFailed", format!("Job {} failed: {error}", run.name)))
+        }
+        RunState::Starting | RunState::Running | RunState::Succeeded(..) => None,
+    };
+    let is_relevant = |run: &&BackupRun| run.is_active || Some(run.created_ms) >= last_ms;
+    let problem = runs(view).iter().rev().filter(is_relevant).find_map(problem);
+    let running = runs(view).iter().find(|run| run.state == RunState::Running);
+
+    let grace_ms = match (&problem, running) {
+        (Some(_), _) => 0,
+        (None, Some(_)) => RUN_GRACE_MS,
+        (None, None) => START_GRACE_MS,
+    };
+    let is_late =
+        status.due_time.as_ref().is_some_and(|due| view.now_ms >= due.0.as_millisecond() + grace_ms);
+    let Reason { code, text } = match (problem, running) {
+        (Some(problem), _) => Reason { text: format!("{last}; {}", problem.text), ..problem },
+        _ if last_ms.is_none() => Reason::new("NoBackupYet", last),
+        _ if !is_late => Reason::new("AsScheduled", last),
+        (None, Some(run)) => {
+            Reason::new("BackupOverdue", format!("{last}; Job {} is still running", run.name))
+        }
+        (None, None) => {
+            let name = render::backup_name(view.desired);
+            Reason::new(
+                "BackupOverdue",
+                format!("{last}; no Job runs: see `kubectl describe cronjob {name}`"),
+            )
+        }
+    };
+
+    match last_ms.is_some() && !is_late {
+        true => NewCondition::yes("BackupHealthy", "AsScheduled", text),
+        false => NewCondition::no("BackupHealthy", code, text),
     }
 }
 
-/// Returns whether the last scheduled backup has succeeded.
-pub(super) fn condition(view: &EnsembleView<'_>) -> Option<NewCondition> {
-    let job = job_status(view)?;
-    let name = render::backup_name(view.desired);
-
-    // 1041+ A CronJob records no failures. A run that was scheduled after the last success, and is over, has failed.
-    let is_running = job.active.is_some_and(|active| !active.is_empty());
-    let (scheduled, succeeded) = (job.last_schedule_time, job.last_successful_time);
-    if !is_running && scheduled > succeeded {
-        let last = succeeded.map_or_else(
-            || "there is none yet".to_owned(),
-            |time| format!("the last one is from {}", time.0),
-        );
-        let text = format!(
-            "the last scheduled backup failed, and {last}; see `kubectl logs -l {}={} --tail=-1`",
-            render::BACKUP_OF,
-            view.desired.name
-        );
-        return Some(NewCondition::no("BackupHealthy", "BackupFailed", text));
-    }
-
-    let text = match succeeded {
-        Some(_) => "the last backup succeeded".to_owned(),
-        None => format!("CronJob {name} has not taken a backup yet"),
+/// Returns `ForeignBackups`; `None` before a Job has looked at the folder.
+fn foreign(view: &EnsembleView<'_>, status: &BackupStatus) -> Option<NewCondition> {
+    status.last_file.as_ref()?;
+    let Some(file) = &status.newest_foreign_file else {
+        return Some(NewCondition::no(
+            "ForeignBackups",
+            "NoneFound",
+            "the folder has no backups of other ensembles",
+        ));
     };
-    Some(NewCondition::yes("BackupHealthy", "AsScheduled", text))
+    let text = format!(
+        "the folder has backups of another ensemble, which are never deleted. If this ensemble should have their data, create \
+         one with the newest in bootstrap.restore: kubectl quorate restore -n {} {} --to NEW --file {file}",
+        view.desired.namespace, view.desired.name
+    );
+    Some(NewCondition::yes("ForeignBackups", "OtherEnsemble", text))
 }

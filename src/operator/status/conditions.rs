@@ -26,7 +26,7 @@ pub(super) const UNREACHABLE: &str = "VotersUnreachable";
 /// Reason of `Available` while the ensemble is hibernated, and after that until the members have a leader again.
 const HIBERNATED: &str = "NoClientEndpoint";
 /// Reason of conditions while the members follow another ensemble.
-pub(super) const FOLLOWING: &str = "Following";
+pub const FOLLOWING: &str = "Following";
 /// Message of conditions while the members follow another ensemble.
 pub(super) const FOLLOWING_TEXT: &str =
     "the members follow another ensemble; promote them with `kubectl quorate promote`";
@@ -132,8 +132,6 @@ pub(super) fn quorum(view: &EnsembleView<'_>) -> QuorumState {
         } else {
             QuorumState::Lost
         };
-
-        // 1270 1344 1371 1380+ Servers that someone else added stay for good, so that difference is no progress.
     }
     let level = view.in_sync_voters();
     if !view.members.is_quorum(&level) {
@@ -219,7 +217,7 @@ pub(super) fn all(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> 
         sole_operator(view),
         paused(view.observed),
     ];
-    let optional = [backup::condition(view), restore::data_loss(view)].into_iter().flatten();
+    let optional = backup::conditions(view).into_iter().chain(restore::data_loss(view));
     conditions.into_iter().chain(optional).chain(source::conditions(view)).collect()
 }
 
@@ -257,6 +255,8 @@ fn progressing(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> New
     if quorum == QuorumState::Starting {
         return NewCondition::yes("Progressing", "Scaling", RESUMING);
     }
+
+    // Servers that someone else added stay for good, so that difference is no progress.
     if let Some(difference) = &plan.progress.membership_difference
         && difference.code != "ExternalDrift"
     {
@@ -425,6 +425,7 @@ fn spec_accepted(view: &EnsembleView<'_>) -> NewCondition {
     let desired = view.desired;
     let mut warnings: Vec<String> =
         messages::list(view.observed.application.warnings.iter().cloned()).into_iter().collect();
+    warnings.extend(restore::bootstrap_warning(view));
     if desired.voters < desired.size {
         let (size, voters) = (desired.size, desired.voters);
         warnings.push(format!(

@@ -5,6 +5,8 @@
 //!
 //! See also: whether the spec is applied (`ready`).
 
+use std::collections::BTreeSet;
+
 use super::conditions::{NewCondition, QuorumState, UNREACHABLE};
 use super::{certificates, condition, messages};
 use crate::base::ServerId;
@@ -34,10 +36,14 @@ fn fault(view: &EnsembleView<'_>, plan: &Plan) -> Option<Reason> {
         Some(NodeReadiness::NotReady(since)) => view.now_ms - since > NODE_LOST_MS,
         Some(NodeReadiness::Ready | NodeReadiness::Deleted) | None => false,
     };
-    if let Some(PodSummary { name, node, .. }) = view.observed.pods.iter().find(is_on_lost_node) {
+    let lost = view.observed.pods.iter().filter(is_on_lost_node);
+    let (pods, nodes): (Vec<&str>, BTreeSet<&str>) = lost.map(|pod| (&*pod.name, &*pod.node)).unzip();
+    if !pods.is_empty() {
         let text = format!(
-            "node {node} of pod {name} is unreachable; bring it back, or, if it is shut down for good: \
-             kubectl taint node {node} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
+            "the node of pod {} is unreachable; bring it back, or, if it is shut down for good: \
+             kubectl taint node {} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute",
+            pods.join(" and of pod "),
+            Vec::from_iter(nodes).join(" ")
         );
         return Some(Reason::new("MemberNodeLost", text));
     }

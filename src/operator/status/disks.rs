@@ -10,9 +10,13 @@ use std::collections::BTreeSet;
 use super::conditions::NewCondition;
 use super::messages;
 use crate::base::{ServerId, Zxid};
+use crate::desired_state::DesiredState;
 use crate::member_report::DiskState;
 use crate::observed_state::{NodeReadiness, PodState};
-use crate::plan::{EnsembleView, list};
+use crate::plan::{EnsembleView, bootstrap, list};
+
+/// Reason of `DisksComplete` while every disk is known to be empty.
+pub const ALL_DISKS_LOST: &str = "AllDisksLost";
 
 /// Returns the condition `DisksComplete`.
 pub(super) fn condition(view: &EnsembleView<'_>) -> NewCondition {
@@ -23,6 +27,7 @@ pub(super) fn condition(view: &EnsembleView<'_>) -> NewCondition {
 
     let (code, outlook) = match view.leader {
         Some(leader) => ("FillingDisks", format!(" until leader {} has filled their disks", leader.id)),
+        None if let Some(advice) = restore_advice(view) => (ALL_DISKS_LOST, format!("; {advice}")),
         None if needs_recovery(view) => ("RecoveryNeeded", format!("; {}", recovery_advice(view))),
         None if awaited_voters(view).is_empty() => {
             let text = "; all voters are reachable, and the latest history among them will be used";
@@ -56,6 +61,21 @@ fn awaited_voters(view: &EnsembleView<'_>) -> BTreeSet<ServerId> {
 /// Returns whether the voters have compared their disks, and wait for an administrator.
 fn needs_recovery(view: &EnsembleView<'_>) -> bool {
     view.reports.values().any(|report| report.needs_recovery)
+}
+
+/// Returns the remedy if every disk is known to be empty.
+fn restore_advice(view: &EnsembleView<'_>) -> Option<String> {
+    let DesiredState { name, namespace, spec, .. } = view.desired;
+    bootstrap::lost_disks(view.desired, view.observed, &view.identity)?;
+    let command = format!("kubectl quorate restore -n {namespace} {name}");
+    let remedy = match spec.backup.is_some() || spec.bootstrap.restore.is_some() {
+        _ if spec.deployment.is_some() => "restore a backup into a new ensemble".to_owned(),
+        true => {
+            format!("to restore a backup under this name, with the same passwords and CA, run `{command}`")
+        }
+        false => format!("name a backup in bootstrap.restore, and run `{command}`"),
+    };
+    Some(format!("no disk has any data: {remedy}"))
 }
 
 fn recovery_advice(view: &EnsembleView<'_>) -> String {
@@ -98,7 +118,9 @@ pub(super) fn quorum_lost_message(view: &EnsembleView<'_>) -> String {
     }
 
     let incomplete = list(&incomplete_disks(view));
-    if !incomplete.is_empty() && !awaited_voters(view).is_empty() {
+    if let Some(advice) = restore_advice(view) {
+        text = format!("{text}; {advice}");
+    } else if !incomplete.is_empty() && !awaited_voters(view).is_empty() {
         let way_out = way_out(view);
         text = format!("{text}; the disks of servers {incomplete} are empty or incomplete, and {way_out}");
     } else if needs_recovery(view) {

@@ -3,27 +3,60 @@
 //! Invariants:
 //! * what was restored stays in the status after the pod that reported it is gone.
 //!
-//! See also: the steps (`plan::restore`, `plan::recovery`).
+//! See also: the steps (`plan::bootstrap`, `plan::recovery`).
 
 use super::conditions::NewCondition;
 use super::{condition, messages};
+use crate::admin::recovery::RecoveryOrder;
+use crate::base::recovery::next_epoch;
+use crate::crd::BootstrapSpec;
 use crate::observed_state::PodSummary;
 use crate::plan::{EnsembleView, Reason, recovery};
-use crate::render::RECOVER;
+use crate::render::{self, CHECKED_HISTORY, RECOVER};
 
 /// Reason of `Initialized` for an ensemble that began with a backup.
 const RESTORED: &str = "Restored";
 
-/// Returns `DataLossPossible` from a recovery until its annotation is removed.
+/// Returns `DataLossPossible` from a recovery until an administrator has changed an annotation.
 pub(super) fn data_loss(view: &EnsembleView<'_>) -> Option<NewCondition> {
+    let (code, epoch, annotation) = match recovery::applied(view) {
+        Some(order) => ("Recovered", order.epoch, format!("{RECOVER}-")),
+        None => {
+            let histories = view.reports.values().filter_map(|report| report.recovered_history.as_ref());
+            let (id, epoch) = histories.max_by_key(|(_, epoch)| *epoch)?;
+
+            // The history of an order begins in its epoch, and that of any later recovery after another jump.
+            let mut orders = view.identity.retired.iter().filter_map(|line| RecoveryOrder::parse(line));
+            let is_ordered = orders.any(|order| *epoch < next_epoch(order.epoch));
+            if is_ordered || view.observed.orders.checked_history.as_ref() == Some(id) {
+                return None;
+            }
+            ("ContinuedFromMinority", *epoch, format!("--overwrite {CHECKED_HISTORY}={id}"))
+        }
+    };
+
     let text = format!(
-        "the ensemble has continued with one disk in epoch {}: writes that only lost disks had are missing. After you have \
-         checked the applications: kubectl annotate -n {} ens/{} {RECOVER}-",
-        recovery::applied(view)?.epoch,
-        view.desired.namespace,
-        view.desired.name
+        "the ensemble has continued without a quorum of whole disks in epoch {epoch}: writes that only lost disks had are \
+         missing. After you have checked the applications: kubectl annotate -n {} ens/{} {annotation}",
+        view.desired.namespace, view.desired.name
     );
-    Some(NewCondition::yes("DataLossPossible", "Recovered", text))
+    Some(NewCondition::yes("DataLossPossible", code, text))
+}
+
+/// Returns a warning if `spec.bootstrap` is not what the ensemble begins with, or began with.
+pub(super) fn bootstrap_warning(view: &EnsembleView<'_>) -> Option<String> {
+    let (wanted, effective) = (&view.desired.spec.bootstrap, &view.desired.bootstrap);
+    if view.is_bootstrapping() {
+        let field = if effective.follow.is_some() { "follow" } else { "restore" };
+        return (wanted != effective).then(|| {
+            format!("bootstrap.{field} was removed before its end, and stays in effect: put it back")
+        });
+    }
+
+    let BootstrapSpec { restore: Some(restore), .. } = wanted else { return None };
+    let location = render::restore_location(restore);
+    let is_used = effective.restore.is_some() || restored(view).is_some_and(|it| it.text.contains(&location));
+    (!is_used).then(|| "bootstrap.restore has no effect: only a new ensemble begins with a backup".to_owned())
 }
 
 /// Returns what the members have restored; `None` if the ensemble began without a backup.

@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 
 use super::conditions::{FOLLOWING, NewCondition};
 use crate::admin::report::{SourceReport, WEAKER_AUTH};
+use crate::base::Zxid;
 use crate::member_report::{MemberReport, ServingState};
 use crate::plan::EnsembleView;
 
@@ -24,7 +25,7 @@ pub(super) fn conditions(view: &EnsembleView<'_>) -> Vec<NewCondition> {
     if view.follows() {
         [Some(connected(view, &sources)), settings(&sources)].into_iter().flatten().collect()
     } else {
-        Vec::from_iter(view.desired.spec.bootstrap.follow.as_ref().and_then(|_| in_use(&sources)))
+        Vec::from_iter(view.desired.bootstrap.follow.as_ref().and_then(|_| in_use(&sources)))
     }
 }
 
@@ -59,9 +60,12 @@ fn connected(view: &EnsembleView<'_>, sources: &[&SourceReport]) -> NewCondition
             text += &format!(". The data is up to {} min old", age.div_ceil(60));
         }
         let name = &view.desired.name;
-        text += &format!(
-            ". If that ensemble is lost for good, promote them with `kubectl quorate promote {name} --force`"
-        );
+        text += &match view.reports.values().any(|report| report.last_zxid > Zxid::ZERO) {
+            true => format!(". If that ensemble is lost for good, promote them with `kubectl quorate promote {name} --force`"),
+            false => ". They have no data yet: check bootstrap.follow, and that membership.myidOffset gives them other ids than \
+                      the followed servers have"
+                .to_owned(),
+        };
         return NewCondition::no("SourceConnected", "SourceLost", text);
     }
 

@@ -1,5 +1,6 @@
 //! Tests of the conditions. Each changes one part of the observed state of a settled ensemble.
 
+mod backups;
 mod certificates;
 mod disks;
 mod scene;

@@ -30,7 +30,7 @@ async fn backup_schedule_creates_a_job_with_a_snapshot_only_credential() {
     let mock = Mock::start().await;
     let to = json!({"s3": {"url": "s3://backups/zk", "credentialsSecret": "aws", "endpoint": "http://store:8333"}});
     let spec = json!({"replicas": 3, "backup": {"schedule": "0 3 * * *", "to": to}});
-    assert_eq!(condition(&mock, spec.clone()).await.expect("there is a schedule")["status"], "True");
+    assert_eq!(condition(&mock, spec.clone()).await.expect("there is a schedule")["reason"], "NoBackupYet");
 
     let job = mock.object(JOB).expect("it was created");
     let pod = &job["spec"]["jobTemplate"]["spec"]["template"];
@@ -51,16 +51,57 @@ async fn backup_schedule_creates_a_job_with_a_snapshot_only_credential() {
         Identity::parse(&data("/api/v1/namespaces/shop/secrets/zk-identity")).expect("an identity");
     assert_eq!(data(SECRET)["token"].0, backup_token(&identity.admin_token).into_bytes());
 
-    // The last backup was due after the last good one.
-    let mut failed = job;
-    failed["status"] =
-        json!({"lastSuccessfulTime": "2026-12-23T03:00:09Z", "lastScheduleTime": "2026-12-24T03:00:00Z"});
-    mock.put(JOB, failed);
-    let condition_of_failure = condition(&mock, spec).await.expect("there is a schedule");
-    assert_eq!(condition_of_failure["status"], "False");
-    let message = condition_of_failure["message"].as_str().expect("a text");
-    assert!(message.contains("2026-12-23T03:00:09Z"), "{message}");
+    // A Job of the CronJob, whose pod lacks its Secret.
+    let labels = json!({"quorate.dev/backup-of": "zk", "batch.kubernetes.io/job-name": "zk-backup-1"});
+    let owner = json!({"apiVersion": "batch/v1", "kind": "CronJob", "name": "zk-backup", "uid": job["metadata"]["uid"]});
+    let mut run = job["spec"]["jobTemplate"].clone();
+    run["metadata"]["ownerReferences"] = json!([owner]);
+    (run["apiVersion"], run["kind"]) = (json!("batch/v1"), json!("Job"));
+    mock.put("/apis/batch/v1/namespaces/shop/jobs/zk-backup-1", run);
+    let waiting = json!({"reason": "CreateContainerConfigError", "message": "secret \"aws\" not found"});
+    let status = json!({"containerStatuses": [{"name": "backup", "state": {"waiting": waiting}}]});
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"labels": labels}, "status": status});
+    mock.put("/api/v1/namespaces/shop/pods/zk-backup-1-x", pod);
+    let stuck = condition(&mock, spec).await.expect("there is a schedule");
+    assert_eq!(stuck["reason"], "JobCannotStart");
+    assert!(
+        stuck["message"].as_str().is_some_and(|text| text.ends_with("secret \"aws\" not found")),
+        "{stuck}"
+    );
 
     assert_eq!(condition(&mock, json!({"replicas": 3})).await, None);
     assert_eq!(mock.object(JOB), None, "a job without a schedule");
+}
+
+#[tokio::test]
+async fn backup_pod_takes_labels_account_and_overrides_from_the_spec() {
+    let mock = Mock::start().await;
+    let overrides = json!({"spec": {"securityContext": {"runAsUser": 7}, "containers": [{"name": "server", "image": "x"}]}});
+    let pod = json!({"labels": {"team": "a"}, "annotations": {"mesh": "off"}, "serviceAccountName": "members", "overrides": overrides});
+    let to = json!({"azure": {"url": "az://backups/zk", "account": "shop"}});
+    let backup =
+        json!({"schedule": "@daily", "to": to, "podOverrides": {"spec": {"serviceAccountName": "backups"}}});
+    condition(&mock, json!({"pod": pod, "backup": backup})).await;
+
+    let job = mock.object(JOB).expect("it was created");
+    let pod = &job["spec"]["jobTemplate"]["spec"]["template"];
+    assert_eq!(
+        (&pod["metadata"]["labels"]["team"], &pod["metadata"]["annotations"]["mesh"]),
+        (&json!("a"), &json!("off"))
+    );
+    assert_eq!(
+        (&pod["spec"]["serviceAccountName"], &pod["spec"]["securityContext"]["runAsUser"]),
+        (&json!("backups"), &json!(7))
+    );
+    let [container] = &pod["spec"]["containers"].as_array().expect("a list")[..] else { panic!("{pod}") };
+    assert_eq!((&container["env"][0]["value"], container.get("envFrom")), (&json!("shop"), None));
+}
+
+#[tokio::test]
+async fn members_in_an_application_get_a_service_account_for_backups() {
+    let mock = Mock::start().await;
+    let backup = json!({"schedule": "@daily", "to": {"gcs": {"url": "gs://backups/zk"}}});
+    condition(&mock, json!({"deployment": {"mode": "Sidecar", "statefulSet": "shop"}, "backup": backup}))
+        .await;
+    assert!(mock.object("/api/v1/namespaces/shop/serviceaccounts/zk-server").is_some());
 }

@@ -25,7 +25,7 @@ pub fn read(object: &ManagedObject, certificates: &mut Certificates) -> Option<I
         certificates.authorities = SecretContent::read(Some(secret), CaSecret::parse);
     } else if name.ends_with("-guest") {
         certificates.guests = SecretContent::read(Some(secret), TlsSecret::parse);
-    } else {
+    } else if !name.ends_with("-users") && !name.ends_with("-backup") {
         certificates.pair = SecretContent::read(Some(secret), TlsSecret::parse);
     }
     None

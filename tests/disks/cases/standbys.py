@@ -115,8 +115,9 @@ def test_whole_standby_that_missed_a_forced_promotion_is_not_counted_as_empty(wo
     standbys, paths = lose_source_while_one_standby_lags(world)
     damaged, lagging, whole = standbys
     for standby in damaged, lagging:
-        # Each leaves the source alone, so that they elect no leader.
-        standby.edit_config("quorate.follow=")
+        # Each has left the source alone, so that they elect no leader.
+        with open(standby.data_dir + "/quorate-source", "w") as file:
+            file.write("left 65536\n")
         standby.start()
         until("%s has left" % standby, lambda: standby.readiness().startswith(("no quorum", "not serving")))
         standby.kill()

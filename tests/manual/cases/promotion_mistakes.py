@@ -112,15 +112,39 @@ def test_interrupted_promotions_are_finished_by_the_next_run(network):
     application.end()
 
 
+def leave_alone(standby):
+    """Makes a standby leave its source, as earlier releases did if quorate.follow was missing."""
+    standby.stop()
+    standby.write("/var/lib/quorate/quorate-source", "left 65536")
+    standby.start()
+
+
+def test_removing_the_follow_setting_promotes_nobody(network):
+    desk, old, standbys = network.desk, start_ensemble(network), start_standbys(network)
+    paths = write(standbys[0], "node")
+    for standby in standbys:
+        standby.stop()
+        standby.edit_config(without="quorate.follow")
+        standby.run("quorate server --check " + CONFIG, "Put the line back")
+        standby.start()
+    desk.run_until("quorate status new1", "quorate.follow is missing", status=1)
+    paths += write(old[0], "later")
+
+    for standby in standbys:
+        standby.stop()
+        standby.edit_config("quorate.follow=zk1:2888,zk2:2888,zk3:2888")
+        standby.start()
+    desk.run_until(promote("--dry-run"), "ready")
+    desk.run(promote(), "the new ensemble serves")
+    assert_served(standbys, paths)
+
+
 def test_standby_that_has_left_alone_is_promoted_with_the_others(network):
     desk = network.desk
     start_ensemble(network, "reconfigEnabled=true")
     left, *others = start_standbys(network)
     application = Application(others)
-    left.stop()
-    left.edit_config(without="quorate.follow")
-    left.run("quorate server --check " + CONFIG, "Put the line back")
-    left.start()
+    leave_alone(left)
     desk.run_until("quorate status new2", "some members are standbys, but not new1:2181", "to promote all members, run `quorate promote`", status=1)
 
     desk.run(promote(EXCHANGE), "standby 100 has left already", "--no-reconfig", status=1)
@@ -220,9 +244,7 @@ def test_standby_that_left_during_an_interrupted_exchange_decides_nothing(networ
     left, joined, _ = standbys = start_standbys(network)
     paths = write(left, "node")
     assert post(joined, "promote?join=true")[0] == 200
-    left.stop()
-    left.edit_config(without="quorate.follow")
-    left.start()
+    leave_alone(left)
 
     network.desk.run_until(promote("--dry-run"), "has left the followed ensemble alone", "ready")
     network.desk.run(promote(), "promoted: the new ensemble serves")

@@ -97,7 +97,7 @@ pub(super) fn settings() -> Settings {
             pending_max: 1_000,
             pending_high_watermark: 8 << 20,
             schemes: Schemes {
-                super_digest: Some("super:D/InIHSb7yEEbrWz8b9l71RjZJU=".to_owned()),
+                super_digest: Some(Arc::new("super:D/InIHSb7yEEbrWz8b9l71RjZJU=".to_owned())),
                 ..Schemes::default()
             },
             sasl: None,

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 
-use super::world::{Disk, World};
+use super::world::{DataOrigin, Disk, World};
 use crate::base::{EnsembleConfig, ServerId};
 use crate::desired_state::Pool;
 use crate::member_report::StartMode;
@@ -99,13 +99,15 @@ impl World {
             let serves = pod.condition == PodState::Running
                 && self.leader.is_some()
                 && self.members.members.contains_key(&id);
-            match (serves, pod.ready_since_ms) {
+            let follows = pod.condition == PodState::Running
+                && self.disks.get(&id).is_some_and(|disk| disk.origin == DataOrigin::Source);
+            match (serves || follows, pod.ready_since_ms) {
                 (true, None) => pod.ready_since_ms = Some(self.now_ms),
                 (false, Some(_)) => pod.ready_since_ms = None,
                 (true, Some(_)) | (false, None) => {}
             }
             if serves && let Some(disk) = self.disks.get_mut(&id) {
-                disk.level = true;
+                (disk.level, disk.origin) = (true, DataOrigin::Own);
                 disk.config = Some(self.members.clone());
                 self.has_served = true;
             }
@@ -168,17 +170,12 @@ impl World {
         let start_ms =
             START_MS * (1 + self.hostility.as_mut().map_or(0, |it| it.dice.below(12).cast_signed()));
         self.placements.insert(uid.clone(), Placement { start_ms, ..Placement::of(&set.template) });
-        let annotations = set.template.metadata.as_ref().and_then(|meta| meta.annotations.as_ref());
         self.pods.push(PodSummary {
             name,
             uid,
             pool,
             ordinal,
             template_hash: template_hash(&set.template),
-            restart_at: annotations
-                .and_then(|all| all.get(crate::render::RESTART_AT))
-                .cloned()
-                .unwrap_or_default(),
             settings: crate::render::settings_of(&set.template),
             created_ms: self.now_ms,
             condition: PodState::Starting,
@@ -256,6 +253,7 @@ impl World {
 
     /// Starts a server on its disk, or on an empty one.
     fn start(&mut self, index: usize) {
+        let origin = self.origin_in_settings(&self.pods[index]);
         let pod = &mut self.pods[index];
         let placement = &self.placements[&pod.uid];
         let is_due = self.now_ms - placement.since_ms >= placement.start_ms;
@@ -282,7 +280,13 @@ impl World {
         let may_bootstrap = identity.bootstrap.as_ref().is_some_and(|bootstrap| bootstrap.ids.contains(&id));
         match self.disks.get_mut(&id) {
             Some(disk) if !is_retired(disk) => {
-                (disk.start, disk.is_log_apart) = (StartMode::Resume, pod.has_log_claim);
+                // An empty disk stays one, and has no vote.
+                let is_empty =
+                    disk.start == StartMode::Join && disk.config.is_none() && self.manifests.has_lost_all;
+                let start = if is_empty { StartMode::Join } else { StartMode::Resume };
+                (disk.start, disk.is_log_apart) = (start, pod.has_log_claim);
+                let leaves = disk.origin == DataOrigin::Source && origin != DataOrigin::Source;
+                assert!(!leaves, "two ensembles: standby {id} starts without its source\n{}", self.trace);
             }
             Some(_) | None => {
                 let start = if may_bootstrap { StartMode::Bootstrap } else { StartMode::Join };
@@ -292,6 +296,7 @@ impl World {
                     level: may_bootstrap,
                     config: None,
                     is_log_apart: pod.has_log_claim,
+                    origin: if may_bootstrap { origin } else { DataOrigin::Own },
                 };
                 self.disks.insert(id, disk);
             }
@@ -306,15 +311,17 @@ impl World {
 
     fn elect(&mut self) {
         let up = self.up();
+        let votes = |disk: &Disk| disk.level && disk.origin != DataOrigin::Source;
         let level: BTreeSet<ServerId> =
-            up.iter().copied().filter(|id| self.disks.get(id).is_some_and(|disk| disk.level)).collect();
+            up.iter().copied().filter(|id| self.disks.get(id).is_some_and(votes)).collect();
         let may_lead = |id: &ServerId| level.contains(id) && self.members.is_voter(*id);
         let has_quorum = self.members.is_quorum(&level);
 
         match self.leader {
             Some((id, _, _)) if may_lead(&id) && has_quorum => {}
             Some(_) | None if has_quorum => {
-                let blank = level.iter().copied().filter(|id| self.disks[id].config.is_none()).collect();
+                let is_blank = |disk: &Disk| disk.config.is_none() && disk.origin == DataOrigin::Own;
+                let blank = level.iter().copied().filter(|id| is_blank(&self.disks[id])).collect();
                 assert!(
                     !self.has_served || !self.members.is_quorum(&blank),
                     "a quorum without the data: {blank:?}"

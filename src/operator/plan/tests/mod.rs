@@ -16,6 +16,7 @@ mod copies;
 mod disruption;
 mod edits;
 mod hostile;
+mod manifests;
 mod recoveries;
 mod volumes;
 mod world;
@@ -137,6 +138,12 @@ fn run(story: &str) -> String {
             "retained" => world.list_retained(),
             "operator" => world.upgrade(rest),
             "delete-identity" => world.delete_identity(),
+            "revert" => world.revert(),
+            "recreate-resource" => world.recreate_resource(),
+            "recreate-namespace" => world.recreate_namespace(),
+            "promote" => world.promote(),
+            "lose-all-disks" => world.lose_all_disks(),
+            "restore" => world.restore(),
             "kill" => rest.split(' ').for_each(|pod| world.kill(pod)),
             "wipe" => rest.split(' ').for_each(|pod| world.wipe(pod)),
             "approve" => world.approve(),

@@ -136,7 +136,7 @@ fn restored_data_starts_in_an_epoch_derived_from_the_clock() {
     (observed.identity, observed.status) = (SecretContent::Missing, Default::default());
     observed.reports.clear();
     assert_eq!(current(&desired, &observed).members.version.epoch(), Epoch(0));
-    desired.spec.bootstrap =
+    desired.bootstrap =
         serde_yaml::from_str("restore: {from: {volume: {claimName: old}}}").expect("a valid spec");
     assert_eq!(current(&desired, &observed).members.version.epoch(), Epoch(31_000_000));
 }

@@ -14,6 +14,7 @@ mod checks;
 mod facts;
 mod foreign_edits;
 mod hostile;
+mod manifests;
 mod tls;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,6 +50,17 @@ pub(super) struct Disk {
     pub(super) config: Option<EnsembleConfig>,
     /// Whether the transaction log has a separate volume.
     pub(super) is_log_apart: bool,
+    pub(super) origin: DataOrigin,
+}
+
+/// Where the data on a disk is from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DataOrigin {
+    /// From this ensemble, if there is any.
+    Own,
+    Backup,
+    /// From a followed ensemble: the server is a standby.
+    Source,
 }
 
 /// Whether the operator can reach the servers.
@@ -69,7 +81,7 @@ pub(super) struct World {
     pub(super) identity: Option<Identity>,
     /// Ensemble id on the disks; empty before the first start.
     ensemble_id: String,
-    /// UIDs of the pods whose servers have read the password of a Secret that was deleted since.
+    /// UIDs of the pods whose servers have not read the password of a rebuilt Secret yet.
     with_old_password: BTreeSet<String>,
     certificates: Certificates,
     /// Files that the servers have read, by the UIDs of their pods.
@@ -106,6 +118,7 @@ pub(super) struct World {
     pub(super) has_served: bool,
     /// Whether a fault has not taken effect yet.
     is_stirred: bool,
+    pub(super) manifests: manifests::ManifestHistory,
     /// Log of the events.
     pub(super) trace: String,
 }
@@ -147,15 +160,17 @@ impl World {
             hostility: None,
             has_served: false,
             is_stirred: false,
+            manifests: manifests::ManifestHistory::default(),
             trace: String::new(),
         }
     }
 
-    /// Merges YAML into the spec.
+    /// Merges YAML into the spec. `null` removes a field.
     pub(super) fn spec(&mut self, yaml: &str) {
         let patch: serde_json::Value = serde_yaml::from_str(yaml).expect("a script's spec is YAML");
-        merge(&mut self.spec, patch);
-        self.desired = desired(&self.spec, &self.status, &self.defaults);
+        let mut spec = self.spec.clone();
+        merge(&mut spec, patch);
+        self.replace_spec(spec);
     }
 
     /// Replaces the operator by another version, with another pull policy for its images.
@@ -412,7 +427,11 @@ fn merge(into: &mut serde_json::Value, patch: serde_json::Value) {
     match (into, patch) {
         (serde_json::Value::Object(into), serde_json::Value::Object(patch)) => {
             for (key, value) in patch {
-                merge(into.entry(key).or_insert(serde_json::Value::Null), value);
+                if value.is_null() {
+                    into.remove(&key);
+                } else {
+                    merge(into.entry(key).or_insert_with(|| serde_json::json!({})), value);
+                }
             }
         }
         (into, patch) => *into = patch,

@@ -2,9 +2,10 @@
 
 use super::pair;
 use super::scene::StatusFixture;
-use crate::base::ServerId;
-use crate::member_report::DiskState;
+use crate::base::{Epoch, ServerId};
+use crate::member_report::{DiskState, StartMode};
 use crate::plan::{EnsembleView, max_unavailable};
+use crate::status::condition;
 
 /// Marks the disk of a pod's server as incomplete.
 fn lose_data(scene: &mut StatusFixture, pod: &str, missing_voters: &[i64]) {
@@ -59,6 +60,24 @@ fn empty_disks_do_not_stall_once_every_voter_responds() {
     assert_eq!(scene.says("DisksComplete"), pair("False", "FillingDisks"));
     assert_eq!(scene.says("QuorumLost"), pair("True", "VotersRestarting"));
     assert_eq!(scene.says("Stalled"), pair("False", "NotStalled"));
+}
+
+#[test]
+fn refilled_disk_is_not_called_incomplete_without_a_quorum() {
+    let mut scene = StatusFixture::settled();
+    scene.lose_leader();
+    scene.observed.reports.values_mut().for_each(|report| report.start = StartMode::Join);
+    assert!(scene.tell().members.iter().all(|member| !member.message.contains("incomplete")));
+}
+
+#[test]
+fn automatic_recovery_sets_data_loss_possible_until_it_is_checked() {
+    let mut scene = StatusFixture::settled();
+    let history = Some(("5a".to_owned(), Epoch(1_000)));
+    scene.observed.reports.values_mut().for_each(|report| report.recovered_history.clone_from(&history));
+    assert!(scene.condition("DataLossPossible").message.ends_with("quorate.dev/checked-history=5a"));
+    scene.observed.orders.checked_history = Some("5a".to_owned());
+    assert_eq!(condition(&scene.tell(), "DataLossPossible"), None);
 }
 
 #[test]

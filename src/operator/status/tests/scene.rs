@@ -63,6 +63,7 @@ impl StatusFixture {
             unreachable: BTreeMap::new(),
             sidecars: Vec::new(),
             application: ApplicationIssues::default(),
+            backup_runs: None,
             status: EnsembleStatus::default(),
             orders: ControlAnnotations::default(),
             memory: PlanState::default(),
@@ -193,7 +194,6 @@ impl StatusFixture {
             pool: Pool::Voters,
             ordinal,
             template_hash: templates.target_hash.clone(),
-            restart_at: String::new(),
             settings: render::settings_of(&templates.target),
             created_ms: self.now_ms,
             condition: PodState::Running,
@@ -211,6 +211,8 @@ impl StatusFixture {
 
         let report = MemberReport {
             needs_recovery: false,
+            is_standby: false,
+            recovered_history: None,
             ensemble_id: Some(view.identity.ensemble_id.clone()),
             incarnation: Some(format!("disk-{ordinal}")),
             id: desired.id(Pool::Voters, ordinal),

@@ -15,7 +15,7 @@ use crate::net::peer_monitor::PeerStatus;
 use crate::net::status_report::{OldEnsemble, StatusReport};
 use crate::net::tls::PortTls;
 use quorate_admin::date::compact;
-use quorate_base::{Lineage, MemberRole, ServerId};
+use quorate_base::{Lineage, MemberRole, Origin, ServerId};
 use quorate_zab::RefusedMember;
 use quorate_zab::effects::ServerState;
 
@@ -127,6 +127,7 @@ fn history_report(lineage: Lineage) -> HistoryReport {
         id: lineage.id.to_string(),
         predecessor: branch.and_then(|branch| branch.predecessor).map(|id| id.to_string()),
         branch_zxid: branch.map(|branch| branch.zxid.to_string()),
+        recovery_epoch: matches!(lineage.origin, Origin::Recovery(_)).then_some(lineage.epoch.0),
     }
 }
 

@@ -48,7 +48,9 @@ impl World {
                 };
                 let is_refused =
                     self.pods.iter().filter(leads).any(|pod| self.with_old_password.contains(&pod.uid));
-                assert!(!is_refused, "the leader does not know the password for the reconfig");
+                if is_refused {
+                    return self.say("the leader does not know the password for the reconfig yet".to_owned());
+                }
                 self.reconfigure(join, leave, desired);
                 let voters: Vec<String> = self.members.voters().map(|member| member.id.to_string()).collect();
                 self.say(format!("{}: {}; voters {}", reason.code, reason.text, voters.join(",")));
@@ -148,6 +150,7 @@ impl World {
             | ObjectKind::PodDisruptionBudget
             | ObjectKind::NetworkPolicy
             | ObjectKind::CronJob
+            | ObjectKind::Job
             | ObjectKind::Certificate => {}
         }
         self.say(format!("delete {:?} {}", object.kind, object.name));
@@ -209,6 +212,7 @@ impl World {
                 let others = if policy == Some("AlwaysAllow") { ", and every broken one" } else { "" };
                 self.say(format!("budget: {number} may be evicted{others}"));
             }
+            ObjectKind::Job => return self.take_backup(&object.json),
             ObjectKind::ConfigMap => self.tell_links(&typed(json.clone())),
             ObjectKind::ServiceAccount
             | ObjectKind::Service
@@ -236,6 +240,10 @@ impl World {
         assert_eq!(self.ensemble_id, identity.ensemble_id, "a new id locks the members out of their disks");
         let has_token = identity.bootstrap.is_some();
         let had_token = self.identity.as_ref().is_some_and(|old| old.bootstrap.is_some());
+        if has_token && identity.members.version > self.members.version {
+            self.members = identity.members.clone();
+            self.moving.clear();
+        }
         if had_token && !has_token {
             self.say("the bootstrap token is gone".to_owned());
         }

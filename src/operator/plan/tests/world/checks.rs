@@ -51,6 +51,7 @@ impl World {
 
     /// Checks what must hold after every reconcile.
     pub(super) fn check(&self) {
+        self.check_credentials();
         assert!(
             self.unconfirmed_copy.is_none() || self.up().is_empty(),
             "members of a copy start unasked\n{}",

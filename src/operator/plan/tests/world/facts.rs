@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Network, World};
+use super::{DataOrigin, Network, World};
 use crate::base::Zxid;
 use crate::identity::GeneratedSecrets;
 use crate::member_report::{DiskState, MemberReport, Role, ServingState};
@@ -30,6 +30,7 @@ impl World {
             // A write of a Secret must name the version that it replaces.
             secret["metadata"]["resourceVersion"] = "1".into();
         }
+        let random = std::array::from_fn(|index| (self.now_ms / 1000).to_le_bytes()[index % 3]);
         ObservedState {
             objects,
             foreign: self.foreign.clone(),
@@ -37,7 +38,7 @@ impl World {
             identity,
             certificates: self.certificates.clone(),
             // New values in each reconcile, so that an identity that is created twice gets two ids.
-            generated: GeneratedSecrets::new(&[(self.now_ms / 1000) as u8; 80], 0),
+            generated: GeneratedSecrets::new(&random, 0),
             sets: self.sets.clone(),
             pods: self.pods.clone(),
             claims: self.claims.values().cloned().collect(),
@@ -48,6 +49,7 @@ impl World {
             unreachable: BTreeMap::new(),
             sidecars: Vec::new(),
             application: ApplicationIssues::default(),
+            backup_runs: Some(self.manifests.runs.clone()),
             status: self.status.clone(),
             orders: self.orders.clone(),
             memory: self.memory.clone(),
@@ -82,6 +84,8 @@ impl World {
 
             let report = MemberReport {
                 needs_recovery: false,
+                is_standby: disk.origin == DataOrigin::Source,
+                recovered_history: None,
                 ensemble_id: Some(self.ensemble_id.clone()).filter(|id| !id.is_empty()),
                 incarnation: Some(disk.incarnation.clone()),
                 id,
@@ -94,7 +98,7 @@ impl World {
                 last_txn_time: None,
                 can_recover: true,
                 restored: None,
-                last_zxid: Zxid(1),
+                last_zxid: Zxid((disk.level || disk.config.is_some()).into()),
                 members: self.members.clone(),
                 pending: None,
                 proposed: None,

@@ -30,6 +30,7 @@ impl World {
             | ObjectKind::PersistentVolumeClaim
             | ObjectKind::NetworkPolicy
             | ObjectKind::CronJob
+            | ObjectKind::Job
             | ObjectKind::Certificate => false,
         };
         self.change_object(index, is_editable, |object| {
@@ -60,7 +61,9 @@ impl World {
 
     /// Simulates a restore of the volumes and Secrets into another namespace, without anything else.
     pub(super) fn restore_copy(&mut self) {
-        let Some(identity) = self.identity.clone().filter(|identity| identity.bootstrap.is_none()) else {
+        let Some(identity) =
+            self.identity.clone().filter(|identity| identity.bootstrap.is_none() && self.has_data())
+        else {
             return;
         };
         self.say("the volumes and Secrets are restored in another namespace".to_owned());

@@ -35,6 +35,11 @@ impl World {
         }
     }
 
+    /// Empties the cache, which never has objects of a resource that was deleted.
+    pub(super) fn forget_past(&mut self) {
+        self.hostility.iter_mut().for_each(|faults| faults.past.clear());
+    }
+
     fn roll(&mut self, sides: u64) -> u64 {
         self.hostility.as_mut().expect("faults are injected").dice.below(sides)
     }
@@ -146,7 +151,8 @@ impl World {
                     self.wipe(&name);
                 }
             }
-            3 => {
+            // Without the status, nobody knows the id of disks whose servers do not run.
+            3 if !self.status.ensemble_id.is_empty() && self.has_data() => {
                 self.say("the identity's Secret is deleted".to_owned());
                 self.delete_identity();
             }

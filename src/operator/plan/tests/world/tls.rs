@@ -39,6 +39,9 @@ impl World {
                 let settings = files.and_then(|text| text.as_str()).unwrap_or_default().to_owned();
                 let files = Files { settings, pair: self.certificates.pair().cloned() };
                 self.files.insert(pod.uid.clone(), files);
+                if self.identity.is_some() {
+                    self.with_old_password.remove(&pod.uid);
+                }
             }
         }
         self.check_links();

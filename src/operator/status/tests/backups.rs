@@ -1,0 +1,130 @@
+//! Tests of the conditions about backups and restores.
+
+use k8s_openapi::jiff::Timestamp;
+
+use super::pair;
+use super::scene::{DAY_MS, StatusFixture};
+use crate::admin::report::SaveReport;
+use crate::backup_run::{BackupRun, RunState};
+use crate::plan::{PlanAction, plan};
+
+const HOUR_MS: i64 = DAY_MS / 24;
+
+/// Returns an ensemble with this schedule, at midnight.
+fn scheduled(schedule: &str) -> StatusFixture {
+    let mut scene = StatusFixture::settled();
+    scene.apply(&format!("{{backup: {{schedule: '{schedule}', to: {{s3: {{url: 's3://backups/main'}}}}}}}}"));
+    scene.write_objects();
+    scene.observed.backup_runs = Some(Vec::new());
+    scene
+}
+
+/// Adds a Job of an earlier spec that starts now.
+fn add_run(scene: &mut StatusFixture, state: RunState) {
+    let runs = scene.observed.backup_runs.get_or_insert_default();
+    let (name, is_active) =
+        (format!("run-{}", runs.len()), matches!(state, RunState::Running | RunState::Stuck(_)));
+    let (uid, template_hash) = (name.clone(), String::new());
+    runs.push(BackupRun { name, uid, created_ms: scene.now_ms, template_hash, is_active, state });
+}
+
+fn succeed(scene: &mut StatusFixture, newest_foreign: Option<&str>) {
+    let report = SaveReport { newest_foreign: newest_foreign.map(str::to_owned), ..SaveReport::default() };
+    let now = Timestamp::from_millisecond(scene.now_ms).expect("a time");
+    add_run(scene, RunState::Succeeded(now, Some(report)));
+}
+
+/// Returns what the next plan does to Jobs.
+fn job_actions(scene: &mut StatusFixture) -> Vec<&'static str> {
+    scene.tell();
+    let verb =
+        |action: &PlanAction| if matches!(action, PlanAction::Delete { .. }) { "delete" } else { "create" };
+    let is_of_job =
+        |action: &&PlanAction| action.object().is_some_and(|key| key.to_string().starts_with("Job "));
+    plan(&scene.desired(), "", &scene.observed, scene.now_ms)
+        .actions
+        .iter()
+        .filter(is_of_job)
+        .map(verb)
+        .collect()
+}
+
+#[test]
+fn backup_is_healthy_only_while_it_is_as_recent_as_the_schedule() {
+    let mut scene = scheduled("0 3 * * *");
+    assert_eq!(scene.says("BackupHealthy"), pair("False", "NoBackupYet"));
+    succeed(&mut scene, None);
+    scene.now_ms += 3 * HOUR_MS;
+    assert_eq!(scene.says("BackupHealthy"), pair("True", "AsScheduled"));
+
+    // The CronJob has missed its time, and records nothing.
+    scene.now_ms += HOUR_MS / 2;
+    assert_eq!(scene.says("BackupHealthy"), pair("False", "BackupOverdue"));
+    add_run(&mut scene, RunState::Running);
+    assert_eq!(scene.says("BackupHealthy"), pair("True", "AsScheduled"));
+    scene.now_ms += 56 * DAY_MS;
+    assert_eq!(scene.says("BackupHealthy"), pair("False", "BackupOverdue"), "a Job that hangs");
+}
+
+#[test]
+fn failed_backup_counts_while_the_next_job_runs() {
+    let mut scene = scheduled("* * * * *");
+    succeed(&mut scene, None);
+    scene.now_ms += 60_000;
+    add_run(&mut scene, RunState::Failed("wrong key".to_owned()));
+    add_run(&mut scene, RunState::Running);
+    assert_eq!(scene.says("BackupHealthy"), pair("False", "BackupFailed"));
+    assert!(scene.condition("BackupHealthy").message.ends_with("Job run-1 failed: wrong key"));
+
+    scene.now_ms += 1_000;
+    succeed(&mut scene, None);
+    assert_eq!(scene.says("BackupHealthy"), pair("True", "AsScheduled"));
+}
+
+#[test]
+fn every_kind_of_schedule_has_a_due_time() {
+    for (schedule, hours) in
+        [("@daily", 24), ("@midnight", 24), ("0 1/6 * * ?", 1), ("0 0 * JAN MON-fri", 24)]
+    {
+        let mut scene = scheduled(schedule);
+        scene.now_ms += DAY_MS;
+        succeed(&mut scene, None);
+        let due_ms = scene.tell().backup.due_time.map(|due| due.0.as_millisecond());
+        assert_eq!(due_ms, Some(scene.now_ms + hours * HOUR_MS), "{schedule}");
+    }
+}
+
+#[test]
+fn stuck_job_is_named_and_replaced_after_a_change_of_the_spec() {
+    let mut scene = scheduled("@daily");
+    add_run(&mut scene, RunState::Running);
+    assert_eq!(job_actions(&mut scene), [""; 0], "it may still succeed");
+
+    scene.observed.backup_runs = None;
+    add_run(&mut scene, RunState::Stuck("secret not found".to_owned()));
+    assert_eq!(scene.says("BackupHealthy"), pair("False", "JobCannotStart"));
+    assert_eq!(job_actions(&mut scene), ["delete"]);
+    scene.observed.backup_runs = Some(Vec::new());
+    assert_eq!(job_actions(&mut scene), ["create"]);
+    succeed(&mut scene, None);
+    assert_eq!(job_actions(&mut scene), [""; 0]);
+}
+
+#[test]
+fn foreign_backups_point_to_a_restore_after_their_job_is_gone() {
+    let mut scene = scheduled("@daily");
+    succeed(&mut scene, Some("s3://backups/main/old.gz"));
+    scene.tell();
+    scene.observed.backup_runs = Some(Vec::new());
+    let condition = scene.condition("ForeignBackups");
+    assert_eq!(condition.status, "True");
+    assert!(condition.message.contains("bootstrap.restore") && condition.message.ends_with("main/old.gz"));
+}
+
+#[test]
+fn restore_in_a_living_ensemble_is_reported_as_having_no_effect() {
+    let mut scene = StatusFixture::settled();
+    scene.apply("{bootstrap: {restore: {from: {s3: {url: 's3://backups/main', credentialsSecret: aws}}}}}");
+    assert!(scene.condition("SpecAccepted").message.contains("bootstrap.restore has no effect"));
+    assert_eq!(scene.says("RolloutComplete"), pair("True", "UpToDate"));
+}
