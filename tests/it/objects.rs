@@ -112,6 +112,7 @@ fn render(spec: &str) -> String {
         unreachable: BTreeMap::new(),
         sidecars: Vec::new(),
         application: ApplicationIssues::default(),
+        backup_runs: None,
         status: EnsembleStatus::default(),
         orders: ControlAnnotations::default(),
         memory: PlanState::default(),

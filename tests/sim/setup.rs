@@ -8,6 +8,8 @@
 //!
 //! See also: the events of a run (`faults`, `workload`).
 
+use std::sync::Arc;
+
 use quorate_base::rng::Rng;
 use quorate_base::{EnsembleConfig, Millis, ServerId, Zxid};
 use quorate_core::replica::prepare::Switch;

@@ -23,6 +23,8 @@ mod test_ensemble;
 mod traps;
 mod watches;
 
+use std::sync::Arc;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr};
 
