@@ -1,4 +1,7 @@
-# One static program, no shell, no root. `docker build -t quorate:0.2.0 .`
+# One static program, no shell, no root:  docker build -t quorate:0.2.0 .
+# The same with busybox, for sh and nc:   docker build -t quorate:0.2.0-shell --build-arg BASE=busybox:musl .
+ARG BASE=scratch
+
 FROM rust:1.95-alpine AS build
 RUN apk add --no-cache musl-dev
 WORKDIR /src
@@ -6,8 +9,18 @@ COPY Cargo.toml Cargo.lock ./
 COPY src src
 COPY tests tests
 RUN cargo build --profile dist --locked --bin quorate
+# As in manifests/artifacts/image.py. Any user may write the directories.
+WORKDIR /image
+RUN cp /src/target/dist/quorate . && mkdir -p usr/local/bin \
+ && for name in quorate zkCli.sh zkServer.sh; do ln -s /quorate usr/local/bin/$name; done \
+ && mkdir -p -m 1777 tmp && mkdir -p -m 777 data datalog bitnami/zookeeper var/lib/zookeeper/data var/lib/zookeeper/log
 
-FROM scratch
-COPY --from=build /src/target/dist/quorate /quorate
+FROM $BASE
+COPY --from=build /image /
+ENV PATH=/usr/local/bin:/usr/bin:/bin
 USER 65532:65532
+VOLUME /data /datalog /var/lib/zookeeper/data /var/lib/zookeeper/log
+EXPOSE 2181
+HEALTHCHECK --interval=5s --start-period=1m CMD ["/quorate", "server", "--container", "--status"]
 ENTRYPOINT ["/quorate"]
+CMD ["server", "--container"]

@@ -9,7 +9,7 @@ import tarfile
 
 
 def tar(files, time=0):
-    """A tar of files."""
+    """A tar of files. The content of a directory is None, and that of a link its target as text."""
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w", format=tarfile.USTAR_FORMAT) as archive:
         for name, (content, mode) in files.items():
@@ -17,6 +17,9 @@ def tar(files, time=0):
             entry.mode, entry.mtime = mode, time
             if content is None:
                 entry.type = tarfile.DIRTYPE
+                archive.addfile(entry)
+            elif isinstance(content, str):
+                entry.type, entry.linkname = tarfile.SYMTYPE, content
                 archive.addfile(entry)
             else:
                 entry.size = len(content)

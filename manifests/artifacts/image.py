@@ -3,11 +3,28 @@
 import hashlib
 import json
 
-from artifacts.archives import compress, tar
+from artifacts.archives import compress, tar, with_directories
 from artifacts.program import VERSION
 
 # As in the Dockerfile.
 USER = "65532:65532"
+VOLUMES = ["/data", "/datalog", "/var/lib/zookeeper/data", "/var/lib/zookeeper/log"]
+COMMAND = ["server", "--container"]
+CONFIG = {
+    "Cmd": COMMAND,
+    "Entrypoint": ["/quorate"],
+    "Env": ["PATH=/usr/local/bin:/usr/bin:/bin"],
+    "ExposedPorts": {"2181/tcp": {}},
+    "Healthcheck": {"Test": ["CMD", "/quorate", *COMMAND, "--status"], "Interval": 5 * 10**9, "StartPeriod": 60 * 10**9},
+    "User": USER,
+    "Volumes": {volume: {} for volume in VOLUMES},
+}
+# The content and the mode of everything but the program.
+FILES = {
+    **{f"usr/local/bin/{name}": ("/quorate", 0o777) for name in ("quorate", "zkCli.sh", "zkServer.sh")},
+    **{path[1:]: (None, 0o777) for path in [*VOLUMES, "/bitnami/zookeeper"]},
+    "tmp": (None, 0o1777),
+}
 
 
 class Layout:
@@ -26,11 +43,11 @@ class Layout:
 
     def image(self, architecture, program):
         """Adds the image of one architecture."""
-        layer = tar({"quorate": (program.read_bytes(), 0o755)})
+        layer = tar(with_directories({"quorate": (program.read_bytes(), 0o755), **FILES}))
         config = {
             "architecture": architecture,
             "os": "linux",
-            "config": {"Entrypoint": ["/quorate"], "User": USER},
+            "config": CONFIG,
             "rootfs": {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]},
         }
         manifest = {

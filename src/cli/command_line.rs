@@ -1,4 +1,4 @@
-//! Command lines in the form of other programs: kubectl's plugin, zkCli, and words that most programs have.
+//! Command lines in the form of other programs: kubectl's plugin, zkServer, zkCli, and words that most programs have.
 //!
 //! In: the arguments of the process. Out: the arguments as this program defines them.
 //!
@@ -8,6 +8,7 @@
 //! See also: the plugin's name (`kubernetes`), the options of zkCli (`shell::args`).
 
 use std::ffi::OsString;
+use std::path::Path;
 
 use super::shell;
 
@@ -17,7 +18,28 @@ pub fn own_form(args: Vec<OsString>) -> Vec<OsString> {
     // `quorate shell` may be a server.
     #[cfg(feature = "operator")]
     let args = super::kubernetes::insert_plugin_subcommand(args);
-    shell::translate_zkcli_options(expand_alias(args))
+    shell::translate_zkcli_options(expand_alias(translate_script(args)))
+}
+
+/// Translates ZooKeeper's scripts, which may be the name of the program, or its first argument as in the command of a container.
+fn translate_script(mut args: Vec<OsString>) -> Vec<OsString> {
+    let script = |index: usize| Some((index, Path::new(args.get(index)?).file_name()?.to_str()?));
+    let Some((index, name)) = [0, 1]
+        .into_iter()
+        .filter_map(script)
+        .find(|(_, name)| name.starts_with("zk") && name.ends_with(".sh"))
+    else {
+        return args;
+    };
+    let (words, replaced): (&[&str], _) = match (name, args.get(index + 1).and_then(|word| word.to_str())) {
+        ("zkCli.sh", _) => (&["quorate", "shell"], index + 1),
+        ("zkServer.sh", Some("start-foreground")) => (&["quorate", "server", "--container"], index + 2),
+        ("zkServer.sh", Some("status")) => (&["quorate", "server", "--container", "--status"], index + 2),
+        // Left to the usage error, which lists the commands.
+        _ => return args,
+    };
+    args.splice(..replaced, words.iter().map(OsString::from));
+    args
 }
 
 fn expand_alias(mut args: Vec<OsString>) -> Vec<OsString> {
@@ -46,6 +68,16 @@ mod tests {
     #[test]
     fn the_shell_takes_a_server_before_its_command() {
         assert_eq!(adopted("quorate shell main ls /"), ["shell", "--server", "main", "ls", "/"]);
+    }
+
+    #[test]
+    fn scripts_of_zookeeper_are_names_of_the_program() {
+        assert_eq!(adopted("/bin/zkServer.sh status"), ["server", "--container", "--status"]);
+        assert_eq!(
+            adopted("/quorate zkServer.sh start-foreground a.cfg"),
+            ["server", "--container", "a.cfg"]
+        );
+        assert_eq!(adopted("zkCli.sh -server zk:2181 ls /"), ["shell", "--server", "zk:2181", "ls", "/"]);
     }
 
     #[test]

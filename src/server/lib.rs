@@ -11,6 +11,7 @@ mod clock;
 pub mod config;
 pub mod config_pointer;
 mod configured_membership;
+mod container;
 mod crash_loop_guard;
 mod credential_watcher;
 mod credentials;
@@ -31,6 +32,7 @@ mod membership;
 mod memory;
 pub mod net;
 mod peer_transports;
+mod probe;
 pub mod recovery;
 mod reload;
 mod replication_timer;
@@ -91,6 +93,12 @@ pub struct ServerArgs {
     /// Treat warnings about settings as errors: unknown keys, values that cannot be read.
     #[arg(long)]
     pub strict: bool,
+    /// Print the mode of the running server with this configuration, and exit with 1 unless it serves.
+    #[arg(long, conflicts_with = "check")]
+    pub status: bool,
+    /// Without FILE: take the configuration from the variables and volumes of ZooKeeper's common images.
+    #[arg(long)]
+    pub container: bool,
     /// Stop when standard input is closed.
     #[arg(long, hide = true)]
     pub stop_with_stdin: bool,
@@ -120,8 +128,11 @@ impl ServerArgs {
 /// Runs one server until a stop signal.
 pub fn run(args: &ServerArgs) -> ExitCode {
     raise_open_files();
-    let outcome =
-        args.normalized().and_then(|args| if args.check { check::run(&args) } else { start::serve(&args) });
+    let outcome = args.normalized().and_then(|args| match (args.check, args.status) {
+        (true, _) => check::run(&args),
+        (false, true) => probe::run(&args),
+        (false, false) => start::serve(&args),
+    });
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::ServerArgs;
+use super::container::{Container, jvm_flags};
 use super::credentials::Credentials;
 use super::exit::{Failure, if_exists, in_file};
 use super::super_user::SuperUser;
@@ -41,6 +42,8 @@ pub struct LoadedConfig {
     /// The token of the admin port for requests that change something; without it they are all refused.
     pub admin_token: Option<Arc<AdminToken>>,
     pub credentials: Credentials,
+    /// What the variables and volumes of a container have contributed; `None` without `--container`.
+    pub(crate) container: Option<Container>,
 }
 
 impl LoadedConfig {
@@ -66,8 +69,8 @@ impl LoadedConfig {
 
     /// Returns which requests the admin port serves, and to whom.
     pub fn admin_scope(&self) -> AdminScope {
-        // Kubernetes sets this variable in every container.
-        let is_in_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
+        // Kubernetes sets this variable in every container. Other runtimes may forward published ports from loopback.
+        let is_in_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() || self.container.is_some();
         match self.config.guest {
             Some(_) => AdminScope::Sidecar,
             None if is_in_pod => AdminScope::Pod,
@@ -94,11 +97,14 @@ fn read_snapshot(content: &Bytes) -> Result<(Zxid, Bytes), String> {
 
 /// Reads the configuration that the arguments name.
 pub fn load(args: &ServerArgs) -> Result<LoadedConfig, Failure> {
-    let (name, text) = match &args.config {
+    let container = (args.container && args.config.is_none()).then(Container::of_process).transpose()?;
+    let file = container.as_ref().map_or(&args.config, |container| &container.file);
+    let (name, text) = match file {
         Some(path) => (path.display().to_string(), read(path)?),
         None => (String::new(), String::new()),
     };
     let mut raw = RawConfig::parse(&name, &text)?;
+    container.iter().for_each(|container| container.add_to(&mut raw));
 
     for setting in &args.settings {
         raw.set(setting)?;
@@ -107,6 +113,9 @@ pub fn load(args: &ServerArgs) -> Result<LoadedConfig, Failure> {
         raw.set(&format!("quorate.follow={source}"))?;
     }
 
+    if let Some(file) = &args.config {
+        jvm_flags::report_ignored(&mut raw, file);
+    }
     if args.check || args.strict {
         raw.be_strict();
     }
@@ -120,20 +129,25 @@ pub fn load(args: &ServerArgs) -> Result<LoadedConfig, Failure> {
     if let (Some(members), Some(service)) = (args.members, &args.service) {
         stateful_set::add_members(&mut raw, members, service, &host_name().unwrap_or_default())?;
     }
-    if args.config.is_none() {
+    if args.config.is_none() && container.is_none() {
         notes = set_defaults(&mut raw)?;
     }
 
-    load_beside(&raw, notes).map_err(|failure| failure.with_setting(&raw, ServerId(0))) // only errors about ports need the id
+    load_beside(&raw, notes, container).map_err(|failure| failure.with_setting(&raw, ServerId(0))) // only errors about ports need the id
 }
 
 /// Reads the files that settings name, and checks the configuration.
-fn load_beside(raw: &RawConfig, notes: Vec<String>) -> Result<LoadedConfig, Failure> {
+fn load_beside(
+    raw: &RawConfig,
+    mut notes: Vec<String>,
+    container: Option<Container>,
+) -> Result<LoadedConfig, Failure> {
     let dynamic = match raw.value("dynamicConfigFile") {
         Some(file) => Some((file.to_owned(), read(Path::new(file))?)),
         None => None,
     };
-    let found = HostInputs { dynamic, my_id: read_my_id(raw)?, host_name: host_name() };
+    let my_id = read_my_id(raw)?.or_else(|| Some(container.as_ref()?.id.clone()));
+    let found = HostInputs { dynamic, my_id, host_name: host_name() };
     let (mut config, mut warnings) = check(raw, &found).map_err(Failure::Config)?;
 
     if let (Some(_), ServerMode::Ensemble(mode)) = (&config.guest, &mut config.mode) {
@@ -152,8 +166,13 @@ fn load_beside(raw: &RawConfig, notes: Vec<String>) -> Result<LoadedConfig, Fail
     let credentials = Credentials::load(&config, raw)?;
     warnings.extend(credentials.sasl_warning(&config));
 
+    if let Some(container) = &container {
+        notes.push(container.summary.clone());
+        warnings.extend(container.warnings.iter().cloned());
+    }
+
     let raw = raw.clone();
-    Ok(LoadedConfig { config, raw, found, notes, warnings, super_user, admin_token, credentials })
+    Ok(LoadedConfig { config, raw, found, notes, warnings, super_user, admin_token, credentials, container })
 }
 
 /// Sets the defaults of a server without a configuration file: its ports are open to this machine only, and its data is in the

@@ -82,6 +82,9 @@ pub fn serve(args: &ServerArgs) -> Result<(), Failure> {
     for warning in &loaded.warnings {
         warn!("{warning}");
     }
+    if let Some(container) = &loaded.container {
+        container.prepare(&loaded.config.data_dir, &loaded.config.data_log_dir)?;
+    }
 
     // Signals are caught before the data is loaded, so that an early one does not kill the process.
     let start_pool = |name| {

@@ -326,6 +326,10 @@ pub fn is_supported(key: &str) -> bool {
     find(key) == Some(KeySupport::Used)
 }
 
+pub fn is_known(key: &str) -> bool {
+    find(key).is_some()
+}
+
 /// Returns the treatment of a key, or `None` if it is unknown.
 pub(super) fn find(key: &str) -> Option<KeySupport> {
     let key = plain_name(key);

@@ -135,6 +135,11 @@ impl RawConfig {
         }
     }
 
+    /// Adds a problem that is a warning with this outcome, except in strict mode.
+    pub fn add_doubt(&mut self, problem: ConfigError, outcome: &'static str) {
+        self.doubts.push((problem, outcome));
+    }
+
     /// Enables strict mode: warnings about unknown keys and invalid values become problems.
     pub fn be_strict(&mut self) {
         self.is_strict = true;
@@ -181,7 +186,7 @@ impl RawConfig {
     }
 
     /// Adds a setting, which replaces an earlier one of the same key. Reports an unknown or repeated key.
-    fn add(&mut self, mut setting: Setting) {
+    pub fn add(&mut self, mut setting: Setting) {
         if let Some(plain) = setting.key.strip_prefix("zookeeper.")
             && keys::find(plain).is_some()
         {
@@ -241,7 +246,8 @@ pub(super) fn read_settings(file: &str, text: &str) -> Result<Vec<Setting>, Conf
 }
 
 impl Setting {
-    fn without_line(place: &str, key: &str, value: &str) -> Setting {
+    /// Creates a setting that is not from a file. `place` names the command line, a variable or a default.
+    pub fn without_line(place: &str, key: &str, value: &str) -> Setting {
         let (key, value) = (key.trim().to_owned(), value.trim().to_owned());
         Setting { key, value, file: place.to_owned(), line: 0 }
     }

@@ -1,0 +1,100 @@
+//! The users in the variables of Bitnami's image, as a JAAS file and settings.
+//!
+//! Invariants:
+//! * with `ZOO_ENABLE_AUTH`, no anonymous client is served. That image closes the root to them by an ACL instead.
+//!
+//! See also: reading the file (`credentials`).
+
+use std::fs::{self, OpenOptions};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::PathBuf;
+
+use super::variables::Environment;
+use crate::config::{ConfigError, Setting};
+use crate::exit::{Failure, in_file};
+use quorate_security::jaas::DIGEST_MODULE;
+
+const FOR_CLIENTS: &str = "ZOO_ENABLE_AUTH";
+const FOR_MEMBERS: &str = "ZOO_ENABLE_QUORUM_AUTH";
+
+/// Returns the settings for SASL, and writes the file that they name.
+pub(super) fn settings(environment: &mut Environment, data_dir: &str) -> Result<Vec<Setting>, Failure> {
+    let clients = users(environment, "ZOO_SERVER_USERS", "ZOO_SERVER_PASSWORDS");
+    let members = users(environment, "ZOO_QUORUM_SERVER_USERS", "ZOO_QUORUM_SERVER_PASSWORDS");
+    let login =
+        (environment.take("ZOO_QUORUM_LEARNER_USER"), environment.take("ZOO_QUORUM_LEARNER_PASSWORD"));
+    let (mut jaas, mut settings) = (String::new(), Vec::new());
+
+    if environment.switch(FOR_CLIENTS)? == Some(true) {
+        jaas += &section("Server", &clients?);
+        settings.push(Setting::without_line(FOR_CLIENTS, "sessionRequireClientSASLAuth", "true"));
+    } else if environment.switch("ALLOW_ANONYMOUS_LOGIN")? == Some(false) {
+        return Err(missing(FOR_CLIENTS, "yes, since ALLOW_ANONYMOUS_LOGIN is no"));
+    }
+
+    if environment.switch(FOR_MEMBERS)? == Some(true) {
+        let (Some(user), Some(password)) = login else {
+            return Err(missing(
+                "ZOO_QUORUM_LEARNER_USER or ZOO_QUORUM_LEARNER_PASSWORD",
+                "the login of this member",
+            ));
+        };
+        jaas += &section("QuorumServer", &members?);
+        jaas +=
+            &section("QuorumLearner", &[("username".to_owned(), user), ("password".to_owned(), password)]);
+        let keys =
+            ["quorum.auth.enableSasl", "quorum.auth.learnerRequireSasl", "quorum.auth.serverRequireSasl"];
+        settings.extend(keys.map(|key| Setting::without_line(FOR_MEMBERS, key, "true")));
+    }
+
+    if let Some(first) = settings.first() {
+        let file = write_jaas(&jaas, data_dir)?.display().to_string();
+        settings.push(Setting::without_line(&first.file, "java.security.auth.login.config", &file));
+    }
+    Ok(settings)
+}
+
+/// Returns the options of a login module for two lists of equal length.
+fn users(
+    environment: &mut Environment,
+    names: &str,
+    passwords: &str,
+) -> Result<Vec<(String, String)>, Failure> {
+    let mut list = |name| {
+        let text = environment.take(name).unwrap_or_default();
+        Vec::from_iter(text.split([';', ',', ' ']).filter(|entry| !entry.is_empty()).map(str::to_owned))
+    };
+    let (users, secrets) = (list(names), list(passwords));
+    if users.is_empty() || users.len() != secrets.len() {
+        let text = format!("expected users in {names}, and a password for each in {passwords}");
+        return Err(ConfigError::new("environment", "", None, text).into());
+    }
+    Ok(users.iter().map(|user| format!("user_{user}")).zip(secrets).collect())
+}
+
+fn missing(name: &str, expected: &str) -> Failure {
+    ConfigError::new("environment", name, None, expected).into()
+}
+
+fn section(name: &str, options: &[(String, String)]) -> String {
+    let quoted =
+        |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"));
+    let options: Vec<String> =
+        options.iter().map(|(key, value)| format!("{}={}", quoted(key), quoted(value))).collect();
+    format!("{name} {{ {DIGEST_MODULE} required {}; }};\n", options.join(" "))
+}
+
+/// Writes the passwords outside of the volume. Health checks replace the file while the server reads it.
+fn write_jaas(text: &str, data_dir: &str) -> Result<PathBuf, Failure> {
+    let mut hasher = DefaultHasher::new();
+    data_dir.hash(&mut hasher);
+    let file = std::env::temp_dir().join(format!("quorate-jaas-{:x}.conf", hasher.finish()));
+    let new = file.with_extension(crate::random_id());
+
+    let created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new);
+    let written = created.and_then(|mut created| created.write_all(text.as_bytes()));
+    written.and_then(|()| fs::rename(&new, &file)).map_err(in_file(&file))?;
+    Ok(file)
+}

@@ -1,0 +1,78 @@
+//! Java properties in `JVMFLAGS`, its relatives and `java.env`, as settings.
+//!
+//! Invariants:
+//! * outside of a container they have no effect, and those about security are reported.
+
+use std::path::Path;
+
+use super::is_about_security;
+use super::variables::Environment;
+use crate::config::{RawConfig, Setting, is_known};
+use crate::exit::{Failure, in_file};
+
+/// The variables with flags for Java. Of two properties with the same name, Java takes the one that comes first here.
+const VARIABLES: [&str; 5] = ["SERVER_JVMFLAGS", "JVMFLAGS", "KAFKA_OPTS", "JAVA_OPTS", "JAVA_TOOL_OPTIONS"];
+/// Beginnings of the properties that concern a server, besides `zookeeper.`.
+const UNPREFIXED: [&str; 5] =
+    ["java.security.auth.", "java.security.krb5.", "javax.net.ssl.", "jute.maxbuffer", "readonlymode."];
+/// Beginnings of properties that are often set, and that ZooKeeper's server does not read.
+const IRRELEVANT: [&str; 8] = [
+    "client.secure",
+    "clientCnxnSocket",
+    "console.threshold",
+    "log.",
+    "requireClientAuthScheme",
+    "root.logger",
+    "sasl.client",
+    "sasl.quorum",
+];
+
+/// Returns the properties of a container, the most important first.
+pub(super) fn of_container(
+    environment: &mut Environment,
+    java_env: Option<&Path>,
+) -> Result<Vec<Setting>, Failure> {
+    let mut settings = Vec::new();
+    if let Some(file) = java_env {
+        settings =
+            properties(&file.to_string_lossy(), &std::fs::read_to_string(file).map_err(in_file(file))?);
+    }
+    for name in VARIABLES {
+        settings.extend(properties(name, &environment.take(name).unwrap_or_default()));
+    }
+    Ok(settings)
+}
+
+/// Reports the properties about security that ZooKeeper's start script would pass on, and that the configuration lacks.
+pub fn report_ignored(raw: &mut RawConfig, config: &Path) {
+    let java_env = config.with_file_name("java.env");
+    let mut settings =
+        properties(&java_env.to_string_lossy(), &std::fs::read_to_string(&java_env).unwrap_or_default());
+    for name in &VARIABLES[..2] {
+        settings.extend(properties(name, &std::env::var(name).unwrap_or_default()));
+    }
+
+    for setting in settings.iter().filter(|setting| is_known(&setting.key) && is_about_security(&setting.key))
+    {
+        if raw.setting(&setting.key).is_none() {
+            let problem = setting.problem(&format!("this setting in {}", config.display()));
+            raw.add_doubt(problem, "Quorate reads no Java properties, so it has no effect");
+        }
+    }
+}
+
+/// Returns the `-D` flags in the value of a variable or in a shell script, the last one first.
+fn properties(place: &str, text: &str) -> Vec<Setting> {
+    let property = |word: &str| {
+        // In a script the first flag follows the name of the variable.
+        let flag = word.strip_prefix("-D").or_else(|| word.split_once("FLAGS=")?.1.strip_prefix("-D"))?;
+        let (name, value) = flag.split_once('=').unwrap_or((flag, ""));
+        let is_unprefixed = UNPREFIXED.iter().any(|prefix| name.starts_with(prefix));
+        let key = name.strip_prefix("zookeeper.").or(is_unprefixed.then_some(name))?;
+        (!IRRELEVANT.iter().any(|prefix| key.starts_with(prefix)))
+            .then(|| Setting::without_line(place, key, value))
+    };
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let words = lines.flat_map(str::split_whitespace).map(|word| word.replace(['"', '\''], ""));
+    words.filter_map(|word| property(&word)).rev().collect()
+}

@@ -1,0 +1,109 @@
+//! Finds the configuration and the data in the places of the three images.
+//!
+//! Invariants:
+//! * data in two places stops the start, since either may be the one that is wanted;
+//! * a new server uses a volume of the user rather than an anonymous one, and the log is never on a worse one than the data.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use nix::unistd::{AccessFlags, access};
+
+use super::variables::Environment;
+use crate::config::{ConfigError, Setting};
+use crate::exit::Failure;
+
+/// The directories for data and log: of Docker's library, of Bitnami, of Confluent.
+const LAYOUTS: [(&str, &str); 3] = [
+    ("data", "datalog"),
+    ("bitnami/zookeeper/data", "bitnami/zookeeper/dataLog"),
+    ("var/lib/zookeeper/data", "var/lib/zookeeper/log"),
+];
+/// The directories that may have a `zoo.cfg`.
+const CONFIG_DIRS: [&str; 2] = ["conf", "opt/bitnami/zookeeper/conf"];
+
+/// Returns the directories in which to look for `zoo.cfg` and `java.env`.
+pub(super) fn config_dirs(environment: &mut Environment, root: &Path) -> Vec<PathBuf> {
+    match environment.take("ZOO_CONF_DIR").or_else(|| environment.take("ZOOCFGDIR")) {
+        Some(dir) => vec![dir.into()],
+        None => CONFIG_DIRS.map(|dir| root.join(dir)).into(),
+    }
+}
+
+/// Returns the settings `dataDir` and `dataLogDir`.
+pub(super) fn data_dirs(environment: &mut Environment, root: &Path) -> Result<(Setting, Setting), Failure> {
+    let mounts = user_mounts(root);
+    let is_mounted = |dir: &Path| mounts.iter().any(|mount| dir.starts_with(mount));
+    let layouts = LAYOUTS.map(|(data, log)| (root.join(data), root.join(log)));
+
+    let (data_dir, log_dir) = match environment.take("ZOO_DATA_DIR") {
+        Some(dir) => (PathBuf::from(dir), layouts[0].1.clone()),
+        None => {
+            let in_use = Vec::from_iter(
+                layouts.iter().filter(|(data, log)| has_files(data, "") || has_files(log, "log.")),
+            );
+            if let [one, other, ..] = in_use[..] {
+                let expected = format!(
+                    "the data to use, since there is some in {} and in {}",
+                    one.0.display(),
+                    other.0.display()
+                );
+                return Err(ConfigError::new("environment", "ZOO_DATA_DIR", None, expected).into());
+            }
+            let mounted = layouts.iter().find(|(data, _)| is_mounted(data));
+            in_use.first().copied().or(mounted).unwrap_or(&layouts[0]).clone()
+        }
+    };
+
+    // The log stays where it is. A new one gets a directory of its own only if that is a volume of the user.
+    let is_apart =
+        !has_files(&data_dir, "log.") && (has_files(&log_dir, "log.") || mounts.contains(&log_dir));
+    let usual = || if is_apart { log_dir.clone() } else { data_dir.clone() };
+    let log_dir = environment.take("ZOO_DATA_LOG_DIR").map_or_else(usual, PathBuf::from);
+
+    let setting = |key, dir: &Path| Setting::without_line("container", key, &dir.to_string_lossy());
+    Ok((setting("dataDir", &data_dir), setting("dataLogDir", &log_dir)))
+}
+
+/// Returns whether a server has left files in a directory whose names begin with `prefix`. Files that this user may not list count.
+fn has_files(dir: &Path, prefix: &str) -> bool {
+    match fs::read_dir(dir.join("version-2")) {
+        Ok(entries) => entries.flatten().any(|entry| entry.file_name().to_string_lossy().starts_with(prefix)),
+        Err(error) => error.kind() == std::io::ErrorKind::PermissionDenied,
+    }
+}
+
+/// Returns the mount points, without the root and the anonymous volumes that a runtime creates for the image.
+fn user_mounts(root: &Path) -> Vec<PathBuf> {
+    let is_random = |name: &str| name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let mount = |line: &str| {
+        let mut fields = line.split(' ').skip(3);
+        let (source, target) = (fields.next()?, fields.next()?);
+        let name = source.rsplit_once("/volumes/").and_then(|(_, rest)| rest.split('/').next());
+        (target != "/" && !name.is_some_and(is_random)).then(|| root.join(target.trim_start_matches('/')))
+    };
+    fs::read_to_string(root.join("proc/self/mountinfo"))
+        .unwrap_or_default()
+        .lines()
+        .filter_map(mount)
+        .collect()
+}
+
+/// Creates a directory if it is missing. Fails with the remedy if this user cannot write it, or its `version-2`.
+pub(super) fn create_writable(dir: &Path) -> Result<(), Failure> {
+    // A failure shows below, at the closest directory that exists.
+    drop(fs::create_dir_all(dir));
+    let existing = dir.join("version-2");
+    let existing = existing.ancestors().filter(|path| path.exists());
+    let mut checked = existing.enumerate().take_while(|(index, path)| *index == 0 || *path == dir);
+
+    let Some((_, closed)) = checked.find(|(_, path)| access(*path, AccessFlags::W_OK).is_err()) else {
+        return Ok(());
+    };
+    let owner = closed.metadata().map_or(0, |metadata| metadata.uid());
+    let text = format!(
+        "cannot write this directory: run the container with --user {owner}, or change the owner of the volume"
+    );
+    Err(ConfigError::new(closed.to_string_lossy(), "", None, text).into())
+}
