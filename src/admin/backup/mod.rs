@@ -8,6 +8,7 @@
 mod aws_settings;
 pub mod folder;
 mod object_store;
+pub mod report;
 pub mod restore;
 mod restore_steps;
 pub mod save;
