@@ -12,13 +12,13 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use hyper::body::Bytes;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use hyper::{Method, Request, StatusCode};
-use quorate_base::Address;
+use quorate_base::{Address, Lineage};
 use serde_json::Value;
 use tokio::time::timeout;
 
 use crate::http::{self, Reply};
 use crate::recovery::procedure::RunningMember;
-use crate::report::{MemberDocument, OPEN_ROOT};
+use crate::report::{HISTORY_HEADER, MemberDocument, OPEN_ROOT};
 use crate::status::server_info::Role;
 use crate::transport::Transport;
 
@@ -191,17 +191,25 @@ impl AdminPort {
         order.await.with_context(|| format!("cannot run {name} on {}", self.host))
     }
 
-    /// Downloads a new snapshot, and passes each chunk to `take`.
-    pub async fn snapshot(&self, take: impl FnMut(&[u8]) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    /// Downloads a new snapshot, and passes each chunk to `take`. Returns its history, if the server names one.
+    pub async fn snapshot(
+        &self,
+        mut take: impl FnMut(&[u8]) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Option<Lineage>> {
         let download = async {
             let request = self.request(Method::GET, "snapshot?streaming=true").body(Bytes::new())?;
-            let reply = self.send_authorized(request).await?;
+            let mut reply = self.send_authorized(request).await?;
 
             // A server that does not serve sends its error with the status 200, too.
             if reply.head.status != StatusCode::OK || !reply.head.headers.contains_key("snapshot_size") {
                 return Err(refusal("snapshot", reply).await);
             }
-            reply.stream(PIECE_WAIT, "cannot receive the snapshot", take).await
+            while let Some(chunk) =
+                reply.next_chunk(PIECE_WAIT).await.context("cannot receive the snapshot")?
+            {
+                take(&chunk)?;
+            }
+            Ok(reply.head.headers.get(HISTORY_HEADER).and_then(|value| Lineage::parse(value.to_str().ok()?)))
         };
         download.await.with_context(|| format!("cannot take a snapshot of {}", self.host))
     }

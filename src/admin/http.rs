@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::Request;
-use hyper::body::{Bytes, Incoming};
+use hyper::body::{Body, Bytes, Incoming};
 use hyper::http::response::Parts;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -32,11 +32,19 @@ pub struct Reply {
 
 /// Sends a request, and waits for the head of the reply.
 pub async fn send(stream: AnyStream, request: Request<Bytes>) -> hyper::Result<Reply> {
+    send_body(stream, request.map(Full::new)).await
+}
+
+/// Like [`send`], for any kind of body.
+pub async fn send_body<B>(stream: AnyStream, request: Request<B>) -> hyper::Result<Reply>
+where
+    B: Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static,
+{
     let (mut sender, io) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let mut connection = JoinSet::new();
     connection.spawn(io);
 
-    let (head, body) = sender.send_request(request.map(Full::new)).await?.into_parts();
+    let (head, body) = sender.send_request(request).await?.into_parts();
     Ok(Reply { head, body, _connection: connection })
 }
 
@@ -49,21 +57,15 @@ impl Reply {
         Ok(Limited::new(&mut self.body, bytes_max).collect().await?.to_bytes())
     }
 
-    /// Passes a body of any size to `take`, chunk by chunk. The peer may pause for `pause_max` between two chunks.
-    /// `context` is the message for a connection that breaks.
-    pub async fn stream(
-        mut self,
-        pause_max: Duration,
-        context: &str,
-        mut take: impl FnMut(&[u8]) -> anyhow::Result<()>,
-    ) -> anyhow::Result<()> {
+    /// Returns the next chunk of the body, which must arrive within `pause_max`; `None` at its end.
+    pub async fn next_chunk(&mut self, pause_max: Duration) -> anyhow::Result<Option<Bytes>> {
         while let Some(frame) =
             timeout(pause_max, self.body.frame()).await.context("no more data within the timeout")?
         {
-            if let Ok(chunk) = frame.with_context(|| context.to_owned())?.into_data() {
-                take(&chunk)?;
+            if let Ok(chunk) = frame?.into_data() {
+                return Ok(Some(chunk));
             }
         }
-        Ok(())
+        Ok(None)
     }
 }

@@ -66,14 +66,28 @@ pub struct ReadFiles {
     now_seconds: i64,
 }
 
+/// The last txn and the digest of a backup's tree, before a restore ends its sessions.
+#[derive(Clone, Copy, Debug)]
+pub struct SavedTree {
+    pub last: Zxid,
+    pub digest: u64,
+}
+
 impl RestoreOptions {
     /// Ends the sessions of a backup's tree if that is wanted, and describes the result. Doing so twice changes nothing.
-    fn apply(self, tree: &mut Tree, last: Zxid) -> BackupInfo {
+    fn apply(self, tree: &mut Tree, SavedTree { last, digest: saved_digest }: SavedTree) -> BackupInfo {
         let RestoreOptions { epoch, epoch_min, end_sessions } = self;
         if end_sessions {
             tree.end_sessions(last);
         }
-        BackupInfo { digest: tree.image().digest(), last, epoch, epoch_min, origin: Origin::Restore }
+        BackupInfo {
+            digest: tree.image().digest(),
+            saved_digest,
+            last,
+            epoch,
+            epoch_min,
+            origin: Origin::Restore,
+        }
     }
 }
 
@@ -186,7 +200,9 @@ impl MemberDisk {
         let origin = Origin::Recovery(Branch { predecessor, zxid: tree.zxid() });
 
         let image = tree.image();
-        let copy = BackupInfo { digest: image.digest(), last: tree.zxid(), epoch: None, epoch_min, origin };
+        let digest = image.digest();
+        let copy =
+            BackupInfo { digest, saved_digest: digest, last: tree.zxid(), epoch: None, epoch_min, origin };
         stopped::create_missing_dirs(disk, layout)?;
         let restored = restore(Arc::clone(&self.disk), layout, copy, |out| image.write_body(out))?;
         if is_standby {
@@ -196,8 +212,13 @@ impl MemberDisk {
     }
 
     /// Replaces the history with the tree of a backup, whose last txn is `last`.
-    pub fn restore(&self, tree: &mut Tree, last: Zxid, options: RestoreOptions) -> Result<Restored, Error> {
-        let copy = options.apply(tree, last);
+    pub fn restore(
+        &self,
+        tree: &mut Tree,
+        saved: SavedTree,
+        options: RestoreOptions,
+    ) -> Result<Restored, Error> {
+        let copy = options.apply(tree, saved);
         let image = tree.image();
         restore(Arc::clone(&self.disk), &self.layout, copy, |out| image.write_body(out))
     }
@@ -206,10 +227,10 @@ impl MemberDisk {
     pub fn preview_restore(
         &self,
         tree: &mut Tree,
-        last: Zxid,
+        saved: SavedTree,
         options: RestoreOptions,
     ) -> Result<(Zxid, HistoryId), Error> {
-        preview(&*self.disk, &self.layout, options.apply(tree, last))
+        preview(&*self.disk, &self.layout, options.apply(tree, saved))
     }
 
     /// Returns whether the server has followed a source, and is not known to have left it.

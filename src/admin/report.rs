@@ -11,6 +11,9 @@ use quorate_base::{EnsembleConfig, Zxid};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::json;
 
+/// The header of a snapshot that has the `Lineage` of its history.
+pub const HISTORY_HEADER: &str = "quorate-history";
+
 /// The four-letter word with which a Quorate server sends its [`MemberDocument`] on the client port.
 pub const MEMBER_WORD: &str = "memb";
 /// The error of the command `restore` if only the body of the request is missing.

@@ -11,6 +11,8 @@ use quorate_storage::{Error, FileSystem};
 pub struct Loaded {
     pub summary: SnapshotSummary,
     pub tree: Tree,
+    /// The digest of the tree as it was read. A restore may end its sessions.
+    pub digest: u64,
 }
 
 impl Loaded {
@@ -28,8 +30,8 @@ impl Loaded {
     /// Returns what the snapshot holds, in words.
     pub fn contents(&self) -> String {
         let (tree, last) = (&self.tree, self.last_zxid());
-        let paths = paths(tree, "/");
-        let (nodes, bytes, sessions) = (paths.len(), sums(tree, &paths)[0].bytes, tree.sessions().len());
+        let bytes: usize = nodes(tree).map(|node| node.data().map_or(0, <[u8]>::len)).sum();
+        let (nodes, sessions) = (tree.node_count(), tree.sessions().len());
         format!("{nodes} nodes with {bytes} bytes of data, and {sessions} sessions, up to {last}")
     }
 }
@@ -39,7 +41,7 @@ pub fn load(path: &Path) -> Result<Loaded, Error> {
     let (summary, body) = read_snapshot(&FileSystem, path)?;
     let zxid = summary.zxid.or(summary.last_processed).unwrap_or(Zxid::ZERO);
     match Tree::from_body(zxid, body, summary.digest) {
-        Ok(tree) => Ok(Loaded { summary, tree }),
+        Ok(tree) => Ok(Loaded { summary, digest: tree.digest(), tree }),
         Err(error) => {
             let what = format!("valid checksums, but unreadable sessions, ACLs or nodes: {error}");
             Err(Error::Damaged { path: path.to_owned(), offset: 0, what })
@@ -60,6 +62,24 @@ pub fn replay(found: RecoveryPreview<Tree>) -> Tree {
         tree.apply(&Txn::decode(txn).expect("txns are validated when they are read"));
     }
     tree
+}
+
+/// Returns every node, parents before children. Unlike [`paths`], this needs no memory for each node.
+pub fn nodes(tree: &Tree) -> impl Iterator<Item = NodeRef<'_>> {
+    let mut ancestors = vec![(String::new(), node(tree, "/").children())];
+    let descendants = std::iter::from_fn(move || {
+        loop {
+            let (parent, names) = ancestors.last_mut()?;
+            if let Some(name) = names.next() {
+                let path = format!("{parent}/{name}");
+                let child = node(tree, &path);
+                ancestors.push((path, child.children()));
+                return Some(child);
+            }
+            ancestors.pop();
+        }
+    });
+    std::iter::once(node(tree, "/")).chain(descendants)
 }
 
 /// Returns every path, parents before children, siblings by name.
@@ -122,6 +142,7 @@ mod tests {
         let loaded = load(&sample("standalone/version-2/snapshot.95")).expect("it is whole");
         let paths = paths(&loaded.tree, "/");
         assert_eq!(paths.len(), loaded.tree.node_count());
+        assert_eq!(paths.len(), nodes(&loaded.tree).count());
         assert!(paths.windows(2).all(|pair| pair[1] != "/"), "parents come first");
         let sums = sums(&loaded.tree, &paths);
         assert_eq!(sums[0].descendants, loaded.tree.node_count() as u64 - 1);

@@ -56,13 +56,29 @@ impl Transport {
         Transport::new(TlsSettings { key_store: own, trust_store, ..TlsSettings::default() }, None)
     }
 
-    /// Creates a transport with TLS that trusts the certificate authorities of this system.
-    pub fn of_system() -> anyhow::Result<Transport> {
-        let mut authorities = rustls_native_certs::load_native_certs().certs;
-        if authorities.is_empty() {
-            // The image has no files but this program.
-            authorities = webpki_root_certs::TLS_SERVER_ROOT_CERTS.to_vec();
+    /// Creates a transport with TLS that trusts the certificate authorities in `bundle`, or else those of this system, and in
+    /// addition those in `SSL_CERT_FILE`.
+    pub fn of_system(bundle: Option<&Path>) -> anyhow::Result<Transport> {
+        let read = |file: &Path| {
+            let found = rustls_native_certs::load_certs_from_paths(Some(file), None);
+            match found.errors.first() {
+                _ if !found.certs.is_empty() => Ok(found.certs),
+                Some(error) => bail!("{error}"),
+                None => bail!("no certificate in {}", file.display()),
+            }
+        };
+        let added = std::env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty());
+        let mut authorities =
+            bundle.map_or_else(|| Ok(rustls_native_certs::load_native_certs().certs), read)?;
+
+        // The image has no files but this program, and the variable hides the files of any other system.
+        if bundle.is_none() && (authorities.is_empty() || added.is_some()) {
+            authorities.extend_from_slice(webpki_root_certs::TLS_SERVER_ROOT_CERTS);
         }
+        if let Some(file) = added {
+            authorities.extend(read(Path::new(&file))?);
+        }
+
         let tls =
             TlsContext::of_authorities(authorities).context("cannot read the certificate authorities")?;
         Ok(Transport { tls: Some(Arc::new(tls)), user: None })

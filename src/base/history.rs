@@ -15,6 +15,10 @@ use crate::{Epoch, Zxid};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryId(pub u64);
 
+/// A short hash of the nodes in a backup. The id of a history that is restored from the backup begins with it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fingerprint(pub u32);
+
 /// The point at which a history has left another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Branch {
@@ -57,13 +61,31 @@ pub enum Continuity {
     Unknown,
 }
 
+impl Fingerprint {
+    /// Returns the fingerprint of a tree with this digest.
+    pub fn of(digest: u64) -> Fingerprint {
+        HistoryId::derive([digest]).fingerprint()
+    }
+}
+
 impl HistoryId {
     /// Returns an id that is the same wherever it is derived from the same numbers.
     pub fn derive(parts: impl IntoIterator<Item = u64>) -> HistoryId {
         HistoryId(parts.into_iter().fold(0, |hash, part| Rng::new(hash ^ part).next_u64()))
     }
 
-    fn parse(text: &str) -> Option<HistoryId> {
+    /// Like [`HistoryId::derive`], for a history that begins with a backup whose tree has this digest.
+    pub fn of_restore(digest: u64, parts: impl IntoIterator<Item = u64>) -> HistoryId {
+        HistoryId(u64::from(Fingerprint::of(digest).0) << 32 | HistoryId::derive(parts).0 >> 32)
+    }
+
+    /// Returns the fingerprint of the backup that this history was restored from. For any other history it matches no backup.
+    pub fn fingerprint(self) -> Fingerprint {
+        Fingerprint((self.0 >> 32) as u32)
+    }
+
+    /// Parses the text that `Display` writes.
+    pub fn parse(text: &str) -> Option<HistoryId> {
         u64::from_str_radix(text, 16).ok().map(HistoryId)
     }
 }

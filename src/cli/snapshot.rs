@@ -27,6 +27,7 @@ use super::log::acl_json;
 use super::output::{StdoutError, Terminal, say};
 use super::runtime::call;
 use super::snapshot_diff::{self, DiffArgs};
+use quorate_admin::backup::is_url;
 use quorate_admin::backup::restore::Backup;
 use quorate_admin::date::text as date;
 use quorate_admin::snapshot::{Loaded, SubtreeSize, load, load_checked, node, paths, sums};
@@ -72,7 +73,7 @@ given, the command prompts for it.
 
 Examples:
   quorate snapshot save tree.gz
-  quorate snapshot save s3://backups/zookeeper
+  quorate snapshot save s3://backups/zookeeper --keep 7                or gs://…, az://…
   quorate snapshot save tree --admin zk1:8080 --auth-file /etc/quorate/super
   quorate snapshot save tree.gz --data-dir /var/lib/zookeeper          the server is stopped")]
     Save(Box<SaveArgs>),
@@ -96,8 +97,8 @@ Examples:
     List(ListArgs),
     /// Delete old backups in a directory or bucket.
     #[command(after_help = "\
-Files with other names than those of `quorate snapshot save` are not touched. The newest valid backup is always kept, and
-without one nothing is deleted.
+Only backups of the same ensemble and history as the newest valid one are deleted, and those of its predecessors. That
+backup and the last one of each predecessor are always kept. Other files are not touched.
 
 Examples:
   quorate snapshot prune --keep 7 s3://backups/zookeeper")]
@@ -179,16 +180,16 @@ pub fn run(args: &SnapshotArgs) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// Calls `read` with a snapshot file, or with a temporary copy of the backup at an `s3://` URL.
+/// Calls `read` with a snapshot file, or with a temporary copy of the backup in a bucket.
 fn with_file<T>(path: &Path, read: impl Fn(&Path) -> T) -> anyhow::Result<T> {
-    if !path.to_string_lossy().starts_with("s3://") {
+    if !is_url(path) {
         return Ok(read(path));
     }
     Ok(read(call(Backup::fetch(path, &Terminal::WarningsOnly))?.file()))
 }
 
 fn dump(out: &mut dyn Write, loaded: &Loaded, args: &DumpArgs) -> io::Result<()> {
-    let Loaded { summary, tree } = loaded;
+    let Loaded { summary, tree, .. } = loaded;
     // ZooKeeper's tool counts the root twice.
     writeln!(out, "ZNode Details (count={}):", tree.node_count() + 1)?;
 
@@ -249,7 +250,7 @@ fn dump_json(out: &mut dyn Write, loaded: &Loaded) -> io::Result<()> {
 }
 
 fn show_checked(path: &Path, loaded: &Loaded, form: OutputFormat) -> Result<(), StdoutError> {
-    let Loaded { summary, tree } = loaded;
+    let Loaded { summary, tree, .. } = loaded;
     if form.json {
         let mut value =
             json!({"file": path, "whole": true, "nodes": tree.node_count(), "fuzzy": loaded.is_fuzzy()});
@@ -297,7 +298,7 @@ pub(super) fn level(path: &str) -> usize {
 }
 
 fn stat(loaded: &Loaded, args: &StatArgs) -> anyhow::Result<ExitCode> {
-    let Loaded { summary, tree } = loaded;
+    let Loaded { summary, tree, .. } = loaded;
     if let Some(top) = &args.below {
         return below(tree, top, args);
     }

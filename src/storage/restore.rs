@@ -38,6 +38,8 @@ const COUNTERS: u64 = 1 << 24;
 pub struct BackupInfo {
     /// Digest of its tree.
     pub digest: u64,
+    /// Digest of the tree in the backup, which differs if sessions were ended.
+    pub saved_digest: u64,
     /// The last txn included in it.
     pub last: Zxid,
     /// The epoch in which it begins; `None` for the next multiple of 1,000.
@@ -121,7 +123,8 @@ fn begin_history(layout: &Layout, old: &Evidence, copy: BackupInfo) -> Result<(Z
     let newest = old.named_zxids().max().unwrap_or(Zxid::ZERO);
     let known = old.epochs(newest).accepted.max(copy.last.epoch());
     let zxid = first_zxid(known, newest, copy).map_err(|reason| Error::refused(&layout.data_dir, reason))?;
-    Ok((zxid, HistoryId::derive([copy.digest, copy.last.0.cast_unsigned(), zxid.epoch().0.into()])))
+    let parts = [copy.digest, copy.last.0.cast_unsigned(), zxid.epoch().0.into()];
+    Ok((zxid, HistoryId::of_restore(copy.saved_digest, parts)))
 }
 
 /// Returns those of the files that are there, readable or not.
@@ -226,6 +229,7 @@ mod tests {
     fn copy() -> BackupInfo {
         BackupInfo {
             digest: 9,
+            saved_digest: 9,
             last: Zxid::new(Epoch(3), 4),
             epoch: None,
             epoch_min: Epoch(0),

@@ -363,7 +363,7 @@ impl Zab {
         self.ctx.set_lineage(None);
         let seq = self.ctx.effects.write(Write::Replace { zxid, body, digest, old: OldFiles::Replaced });
         self.ctx.history.replace(zxid, seq);
-        let id = HistoryId::derive([digest, zxid.0.cast_unsigned()]);
+        let id = HistoryId::of_restore(digest, [digest, zxid.0.cast_unsigned()]);
         self.ctx.set_lineage(Some(Lineage { id, epoch: zxid.epoch(), origin: Origin::Restore }));
     }
 

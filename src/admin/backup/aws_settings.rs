@@ -1,85 +1,118 @@
-//! The settings for an S3-compatible store, as the AWS command line reads them.
+//! The settings for S3 that the AWS command line has and `object_store` lacks: its files, and its choice of the endpoint.
 //!
-//! In: environment variables, `~/.aws/credentials` and `~/.aws/config`. Out: credentials, region, endpoint, authorities.
+//! In: environment variables, `~/.aws/credentials` and `~/.aws/config`. Out: the variables that `object_store` reads.
 //!
 //! Invariants:
-//! * a variable takes precedence over a file.
+//! * a variable takes precedence over a file;
+//! * a session token in a file is used only with the key in that file.
 //!
-//! See also: requests to the store (`object_store`).
+//! See also: requests to the store (`bucket`).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail};
-use rusty_s3::Credentials;
+use anyhow::Context as _;
 
-/// The settings for an S3-compatible store.
-#[derive(Debug)]
-pub struct AwsSettings {
-    pub credentials: Credentials,
-    pub region: String,
-    /// The URL of a store other than AWS.
-    pub endpoint: Option<String>,
-    /// The file with the certificate authorities of the store.
-    pub authorities: Option<PathBuf>,
-}
+use super::bucket::Variables;
 
-impl AwsSettings {
-    /// Reads the settings of this process.
-    pub fn read() -> anyhow::Result<AwsSettings> {
-        AwsSettings::of(|name| std::env::var(name).ok().filter(|value| !value.trim().is_empty()))
+/// The keys in the files, and the variables that they stand for. Of two keys for a variable the first one wins.
+const KEYS: [(&str, &str); 9] = [
+    ("aws_access_key_id", "AWS_ACCESS_KEY_ID"),
+    ("aws_secret_access_key", "AWS_SECRET_ACCESS_KEY"),
+    ("aws_session_token", "AWS_SESSION_TOKEN"),
+    ("region", "AWS_DEFAULT_REGION"),
+    ("s3.endpoint_url", "AWS_ENDPOINT_URL"),
+    ("endpoint_url", "AWS_ENDPOINT_URL"),
+    ("ca_bundle", "AWS_CA_BUNDLE"),
+    ("role_arn", "AWS_ROLE_ARN"),
+    ("web_identity_token_file", "AWS_WEB_IDENTITY_TOKEN_FILE"),
+];
+const VIRTUAL_HOST: &str = "AWS_VIRTUAL_HOSTED_STYLE_REQUEST";
+
+/// Adds the settings of the files to the variables, and the endpoint of this bucket.
+pub fn complete(variables: &mut Variables, bucket: &str) -> anyhow::Result<()> {
+    let home = variables.get("HOME").cloned().unwrap_or_default();
+    let file = |name: &str, default: &str| {
+        variables.get(name).map_or_else(|| Path::new(&home).join(".aws").join(default), PathBuf::from)
+    };
+    let profile = variables.get("AWS_PROFILE").map_or("default", String::as_str);
+    let config = file("AWS_CONFIG_FILE", "config");
+    let mut keys = section(&config, profile)?;
+    keys.extend(section(&file("AWS_SHARED_CREDENTIALS_FILE", "credentials"), profile)?);
+    if let Some(services) = keys.get("services") {
+        keys.extend(section(&config, &format!("services {services}"))?);
     }
 
-    fn of(variable: impl Fn(&str) -> Option<String>) -> anyhow::Result<AwsSettings> {
-        let home = variable("HOME").unwrap_or_default();
-        let file = |name: &str, default: &str| {
-            variable(name).map_or_else(|| Path::new(&home).join(".aws").join(default), PathBuf::from)
-        };
-
-        // A variable wins over the credentials file, and that over the configuration file.
-        let profile = variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
-        let mut keys = section(&file("AWS_CONFIG_FILE", "config"), &profile)?;
-        keys.extend(section(&file("AWS_SHARED_CREDENTIALS_FILE", "credentials"), &profile)?);
-        let value = |names: &[&str], key: &str| {
-            names.iter().find_map(|name| variable(name)).or_else(|| keys.get(key).cloned())
-        };
-
-        let key = value(&["AWS_ACCESS_KEY_ID"], "aws_access_key_id");
-        let secret = value(&["AWS_SECRET_ACCESS_KEY"], "aws_secret_access_key");
-        let (Some(key), Some(secret)) = (key, secret) else {
-            bail!(
-                "no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or write them to ~/.aws/credentials; roles \
-                 and single sign-on are not supported"
-            );
-        };
-        let credentials = match value(&["AWS_SESSION_TOKEN"], "aws_session_token") {
-            Some(token) => Credentials::new_with_token(key, secret, token),
-            None => Credentials::new(key, secret),
-        };
-
-        let region = value(&["AWS_REGION", "AWS_DEFAULT_REGION"], "region");
-        Ok(AwsSettings {
-            credentials,
-            region: region.unwrap_or_else(|| "us-east-1".to_owned()),
-            endpoint: value(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"], "endpoint_url"),
-            authorities: value(&["AWS_CA_BUNDLE"], "ca_bundle").map(PathBuf::from),
-        })
+    if variables.contains_key("AWS_ACCESS_KEY_ID") {
+        keys.remove("aws_session_token");
     }
+    if let Some(endpoint) = variables.remove("AWS_ENDPOINT") {
+        variables.entry("AWS_ENDPOINT_URL".to_owned()).or_insert(endpoint);
+    }
+    for (key, name) in KEYS {
+        if let Some(value) = keys.remove(key) {
+            variables.entry(name.to_owned()).or_insert(value);
+        }
+    }
+
+    choose_endpoint(variables, bucket, keys.get("s3.addressing_style").map(String::as_str));
+    Ok(())
 }
 
-/// Returns the keys of a profile in a file of the AWS command line; none if there is no file.
-fn section(file: &Path, profile: &str) -> anyhow::Result<BTreeMap<String, String>> {
+/// Sets the endpoint, and whether the bucket is in the name of the host or in the path.
+fn choose_endpoint(variables: &mut Variables, bucket: &str, style: Option<&str>) {
+    let region =
+        variables.get("AWS_REGION").or(variables.get("AWS_DEFAULT_REGION")).cloned().unwrap_or_default();
+    let given = variables.remove("AWS_ENDPOINT_URL_S3").or(variables.remove("AWS_ENDPOINT_URL"));
+    let is_virtual = match (variables.get(VIRTUAL_HOST), style) {
+        (Some(flag), _) => ["true", "1", "on", "yes", "y"].contains(&flag.to_lowercase().as_str()),
+        (None, Some("virtual")) => true,
+        (None, Some("path")) => false,
+        // Certificates of AWS cover only one label before its domain, and other stores may have no name for each bucket.
+        (None, _) => given.is_none() && !bucket.contains('.'),
+    };
+    variables.entry(VIRTUAL_HOST.to_owned()).or_insert(is_virtual.to_string());
+
+    // `object_store` knows only the domain amazonaws.com.
+    let domain = match region.split('-').next() {
+        Some("cn") => Some("amazonaws.com.cn"),
+        Some("eusc") => Some("amazonaws.eu"),
+        _ => None,
+    };
+    let service = |name: &str| domain.map(|domain| format!("https://{name}.{region}.{domain}"));
+    if let Some(endpoint) = service("sts") {
+        variables.entry("AWS_ENDPOINT_URL_STS".to_owned()).or_insert(endpoint);
+    }
+
+    // It also expects the bucket in the name of a virtual host, where the command line adds it.
+    let Some(mut endpoint) = given.or(service("s3")) else { return };
+    let host = format!("://{bucket}.");
+    if is_virtual && !endpoint.contains(&host) {
+        endpoint = endpoint.replacen("://", &host, 1);
+    }
+    variables.insert("AWS_ENDPOINT_URL".to_owned(), endpoint.trim_end_matches('/').to_owned());
+}
+
+/// Returns the keys of a section in a file of the AWS command line; none if there is no file. A nested key is `outer.inner`.
+fn section(file: &Path, name: &str) -> anyhow::Result<BTreeMap<String, String>> {
     let text = match std::fs::read_to_string(file) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
         text => text.with_context(|| format!("cannot read {}", file.display()))?,
     };
-    let mut is_chosen = false;
-    let mut keys = BTreeMap::new();
+
+    let (mut is_chosen, mut outer, mut keys) = (false, String::new(), BTreeMap::new());
     for line in text.lines() {
-        if let Some(name) = line.trim().strip_prefix('[').and_then(|line| line.strip_suffix(']')) {
-            is_chosen = name.trim().trim_start_matches("profile ").trim() == profile;
+        if let Some((title, _)) = line.trim().strip_prefix('[').and_then(|line| line.split_once(']')) {
+            is_chosen = title.trim().trim_start_matches("profile ").trim() == name;
+            outer.clear();
         } else if let Some((key, value)) = line.split_once('=').filter(|_| is_chosen) {
-            keys.insert(key.trim().to_owned(), value.trim().to_owned());
+            if !line.starts_with([' ', '\t']) {
+                outer.clear();
+            }
+            match (key.trim().to_lowercase(), value.trim()) {
+                (key, "") => outer = key + ".",
+                (key, value) => drop(keys.insert(format!("{outer}{key}"), value.to_owned())),
+            }
         }
     }
     Ok(keys)
@@ -89,34 +122,56 @@ fn section(file: &Path, profile: &str) -> anyhow::Result<BTreeMap<String, String
 mod tests {
     use super::*;
 
+    fn completed(given: &[(&str, &str)], bucket: &str) -> Variables {
+        let mut variables = Variables::from([("HOME".to_owned(), "/nonexistent".to_owned())]);
+        variables.extend(given.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
+        complete(&mut variables, bucket).unwrap();
+        variables
+    }
+
     #[test]
     fn variables_come_before_the_files_of_a_profile() {
-        let home = std::env::temp_dir().join(format!("quorate-aws-{}", std::process::id()));
-        std::fs::create_dir_all(home.join(".aws")).expect("a directory");
-        let write =
-            |name: &str, text: &str| std::fs::write(home.join(".aws").join(name), text).expect("a file");
-        write(
-            "credentials",
-            "[default]\naws_access_key_id = a\naws_secret_access_key = b\n[other]\naws_access_key_id=c\n",
-        );
-        write("config", "[default]\nregion = eu-west-1\n[profile other]\nendpoint_url = https://store:1\n");
-        let read = |more: &[(&str, &str)]| {
-            AwsSettings::of(|name| match name {
-                "HOME" => home.to_str().map(str::to_owned),
-                _ => more.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned()),
-            })
+        let dir = std::env::temp_dir().join(format!("quorate-aws-{}", std::process::id()));
+        std::fs::create_dir_all(dir.join(".aws")).unwrap();
+        let credentials = "[default] # comment\nAWS_ACCESS_KEY_ID = a\naws_session_token = t\n[other]\naws_access_key_id=c\n";
+        std::fs::write(dir.join(".aws/credentials"), credentials).unwrap();
+        let config = "[default]\nregion = eu-west-1\n[profile other]\nservices = own\ns3 =\n  addressing_style = virtual\n\
+                      [services own]\ns3 =\n  endpoint_url = https://store:1\nsts =\n  endpoint_url = https://other\n";
+        std::fs::write(dir.join(".aws/config"), config).unwrap();
+        let home = ("HOME", dir.to_str().unwrap());
+
+        let plain = completed(&[home], "b");
+        assert_eq!([&plain["AWS_ACCESS_KEY_ID"], &plain["AWS_SESSION_TOKEN"]], ["a", "t"]);
+        assert_eq!(plain["AWS_DEFAULT_REGION"], "eu-west-1");
+        let own_key = completed(&[home, ("AWS_ACCESS_KEY_ID", "d")], "b");
+        assert_eq!((&*own_key["AWS_ACCESS_KEY_ID"], own_key.get("AWS_SESSION_TOKEN")), ("d", None));
+        let other = completed(&[home, ("AWS_PROFILE", "other")], "b");
+        assert_eq!([&other["AWS_ACCESS_KEY_ID"], &other["AWS_ENDPOINT_URL"]], ["c", "https://b.store:1"]);
+        std::fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn endpoint_follows_style_and_partition() {
+        let endpoint = |given: &[(&str, &str)], bucket| {
+            let variables = completed(given, bucket);
+            format!(
+                "{} {}",
+                variables.get("AWS_ENDPOINT_URL").map_or("default", |url| url),
+                variables[VIRTUAL_HOST]
+            )
         };
-        let settings = read(&[]).expect("the default profile");
+        let (store, is_virtual) = (("AWS_ENDPOINT_URL", "http://store/"), (VIRTUAL_HOST, "true"));
+        assert_eq!(endpoint(&[], "b"), "default true");
+        assert_eq!(endpoint(&[], "b.c"), "default false");
+        assert_eq!(endpoint(&[store], "b"), "http://store false");
+        assert_eq!(endpoint(&[store, is_virtual], "b"), "http://b.store true");
         assert_eq!(
-            (settings.credentials.key(), &*settings.region, settings.endpoint),
-            ("a", "eu-west-1", None)
+            endpoint(&[("AWS_ENDPOINT_URL_S3", "http://b.own"), store, is_virtual], "b"),
+            "http://b.own true"
         );
-        let other = ("AWS_PROFILE", "other");
-        let error = read(&[other]).expect_err("a secret is missing").to_string();
-        assert!(error.contains("AWS_SECRET_ACCESS_KEY"), "{error}");
-        let settings = read(&[other, ("AWS_SECRET_ACCESS_KEY", "d")]).expect("a variable has the secret");
-        assert_eq!((settings.credentials.key(), settings.credentials.secret()), ("c", "d"));
-        assert_eq!((&*settings.region, settings.endpoint.as_deref()), ("us-east-1", Some("https://store:1")));
-        std::fs::remove_dir_all(home).expect("it was written");
+        assert_eq!(
+            endpoint(&[("AWS_REGION", "cn-north-1")], "b"),
+            "https://b.s3.cn-north-1.amazonaws.com.cn true"
+        );
     }
 }

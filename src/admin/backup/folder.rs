@@ -1,39 +1,38 @@
-//! Folders with backups: a directory, or a path in a bucket. The name of a backup has its time and its last txn.
+//! Folders with backups: a directory, or a path in a bucket.
 //!
 //! Invariants:
 //! * a backup is in the folder only once it is complete;
-//! * files with other names are never listed, read or deleted;
-//! * `prune` keeps a backup that a server would load, if there is one.
+//! * files with other names are never listed, read or deleted, except for abandoned temporary ones;
+//! * backups are deleted only in the line of a backup that a server would load;
+//! * the newest backup is never chosen among those of several lines.
+//!
+//! See also: the names (`name`), lines (`retention`).
 
 use std::fs::{self, File};
-use std::io::Write as _;
+use std::hash::{BuildHasher as _, RandomState};
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use anyhow::Context as _;
-use quorate_base::Zxid;
+use anyhow::{Context as _, bail};
 
-use super::object_store::{Object, ObjectStore, split_url};
-use crate::date;
+use super::bucket::{Bucket, is_url};
+use super::name::BackupName;
+use super::retention::{Line, OldestNode, heads};
 use crate::environment::Console;
 use crate::snapshot::load_checked;
 
-/// The start of the name of each backup.
-const PREFIX: &str = "quorate-";
-const SUFFIX: &str = ".gz";
+/// The start of the name of each temporary file.
+const TEMP_PREFIX: &str = ".quorate-temp-";
+/// The age at which a temporary file cannot belong to a running process any more.
+const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3_600);
+/// Maximum number of backups that an error names. The status of a resource shows it.
+const NAMED_MAX: usize = 4;
 
 /// A folder with backups.
-#[derive(Debug)]
 pub enum BackupFolder {
     Directory(PathBuf),
-    /// A bucket, its name, and the path in it.
-    Bucket(Box<ObjectStore>, String, String),
-}
-
-/// A backup in a folder.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StoredBackup {
-    pub name: String,
-    pub bytes: u64,
+    Bucket(Bucket),
 }
 
 /// A file with the content of a backup.
@@ -56,11 +55,21 @@ impl LocalFile {
 pub struct TempFile(pub(super) PathBuf);
 
 impl TempFile {
-    pub(super) fn of(file: &Path, kind: &str) -> anyhow::Result<TempFile> {
+    pub(super) fn of(file: &Path) -> anyhow::Result<TempFile> {
         let name = file.file_name().with_context(|| format!("{} is not a file name", file.display()))?;
-        // Keeps the suffix, which determines the compression.
-        let name = format!(".{kind}-{}.{}", std::process::id(), name.to_string_lossy());
-        Ok(TempFile(file.with_file_name(name)))
+        // The id of the process would not do: it is 1 in every container. The suffix determines the compression.
+        let random = RandomState::new().hash_one(());
+        Ok(TempFile(file.with_file_name(format!("{TEMP_PREFIX}{random:016x}.{}", name.to_string_lossy()))))
+    }
+
+    /// Removes the temporary files that killed processes have left in a directory. The next backup retries what fails.
+    pub(super) fn remove_abandoned(directory: &Path) {
+        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+            let age = || entry.metadata().ok()?.modified().ok()?.elapsed().ok();
+            if entry.file_name().to_string_lossy().starts_with(TEMP_PREFIX) && age() > Some(ABANDONED_AFTER) {
+                let _ = fs::remove_file(entry.path());
+            }
+        }
     }
 }
 
@@ -71,110 +80,101 @@ impl Drop for TempFile {
     }
 }
 
-/// Returns the name of a backup that is taken at this time, in milliseconds since 1970.
-pub fn new_name(wall_ms: i64, last: Zxid) -> String {
-    format!("{PREFIX}{}-{last}{SUFFIX}", date::compact(wall_ms))
-}
-
-/// Returns time and zxid in the name of a backup; `None` for other names.
-pub fn time_and_zxid(name: &str) -> Option<(&str, &str)> {
-    let (time, zxid) = name.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?.split_once('-')?;
-    (time.ends_with('Z') && zxid.starts_with("0x")).then_some((time, zxid))
-}
-
 impl BackupFolder {
     /// Opens a path in a bucket, or an existing directory; `None` for any other path.
     pub fn open(path: &Path) -> anyhow::Result<Option<BackupFolder>> {
-        match path.to_str().and_then(split_url) {
-            Some((bucket, folder)) => {
-                let store = Box::new(ObjectStore::open(bucket)?);
-                Ok(Some(BackupFolder::Bucket(store, bucket.to_owned(), folder.to_owned())))
-            }
-            None if path.is_dir() => Ok(Some(BackupFolder::Directory(path.to_owned()))),
-            None => Ok(None),
+        if is_url(path) {
+            return Ok(Some(BackupFolder::Bucket(Bucket::open(&path.to_string_lossy())?)));
         }
-    }
-
-    /// Opens the folder of a backup that is to be restored, and returns its name: the given one, or that of the newest backup.
-    /// `None` for a file, and for a directory without backups.
-    pub async fn of_backup(path: &Path) -> anyhow::Result<Option<(BackupFolder, String)>> {
-        let url = path.to_str().filter(|url| split_url(url).is_some());
-        // A folder may have a dot in its name, too, if a slash follows.
-        if let Some((folder, name)) =
-            url.and_then(|url| url.rsplit_once('/')).filter(|(_, name)| name.contains('.'))
-            && let Some(folder) = BackupFolder::open(Path::new(folder))?
-        {
-            return Ok(Some((folder, name.to_owned())));
-        }
-        let Some(folder) = BackupFolder::open(path)? else { return Ok(None) };
-        let newest = folder.backups().await?.pop();
-        if newest.is_none() && url.is_none() {
-            return Ok(None);
-        }
-        let newest = newest.with_context(|| format!("no backup in {}", path.display()))?;
-        Ok(Some((folder, newest.name)))
+        Ok(path.is_dir().then(|| BackupFolder::Directory(path.to_owned())))
     }
 
     /// Opens a path in a bucket, or an existing directory.
     pub fn existing(path: &Path) -> anyhow::Result<BackupFolder> {
         let folder = BackupFolder::open(path)?;
-        folder.with_context(|| format!("{} is neither a directory nor s3://BUCKET/PATH", path.display()))
+        folder
+            .with_context(|| format!("{} is neither a directory nor a URL with s3, gs or az", path.display()))
+    }
+
+    /// Opens the folder of a backup that is to be restored, and returns its name: the given one, or that of the newest backup.
+    /// `None` for a file, and for a directory without backups.
+    pub async fn of_backup(path: &Path) -> anyhow::Result<Option<(BackupFolder, String)>> {
+        let Some(folder) = BackupFolder::open(path)? else { return Ok(None) };
+        let text = path.to_string_lossy();
+        let file =
+            text.rsplit_once('/').filter(|(parent, name)| is_url(Path::new(parent)) && name.contains('.'));
+
+        // A folder may have a dot in its name, too, so such a URL is taken for a file only if no backup is listed below it.
+        let is_backup = file.is_some_and(|(_, name)| BackupName::parse(name).is_some());
+        let backups = if is_backup { Ok(Vec::new()) } else { folder.names().await };
+        if let Some((parent, name)) = file.filter(|_| !backups.as_ref().is_ok_and(|all| !all.is_empty())) {
+            return Ok(Some((BackupFolder::existing(Path::new(parent))?, name.to_owned())));
+        }
+
+        match &heads(&backups?)[..] {
+            [] if is_url(path) => bail!("no backup in {text}"),
+            [] => Ok(None),
+            [newest] => Ok(Some((folder, newest.to_string()))),
+            heads => {
+                let mut paths: Vec<_> =
+                    heads.iter().take(NAMED_MAX).map(|head| folder.path_of(head)).collect();
+                paths.extend((heads.len() > NAMED_MAX).then(|| "and older ones".to_owned()));
+                bail!(
+                    "the folder has backups of {} ensembles or histories; name the file to restore. The newest of each: {}",
+                    heads.len(),
+                    paths.join(", ")
+                )
+            }
+        }
     }
 
     /// Returns the directory for temporary files.
     pub fn workplace(&self) -> PathBuf {
         match self {
             BackupFolder::Directory(directory) => directory.clone(),
-            BackupFolder::Bucket(..) => std::env::temp_dir(),
+            BackupFolder::Bucket(_) => std::env::temp_dir(),
         }
     }
 
     /// Returns the path or URL of a backup.
-    pub fn path_of(&self, name: &str) -> PathBuf {
+    pub fn path_of(&self, name: &impl ToString) -> String {
         match self {
-            BackupFolder::Directory(directory) => directory.join(name),
-            BackupFolder::Bucket(_, bucket, folder) => format!("s3://{bucket}/{}", key(folder, name)).into(),
+            BackupFolder::Directory(directory) => directory.join(name.to_string()).display().to_string(),
+            BackupFolder::Bucket(bucket) => format!("{}/{}", bucket.url, name.to_string()),
         }
     }
 
-    /// Returns all backups, oldest first.
-    pub async fn backups(&self) -> anyhow::Result<Vec<StoredBackup>> {
-        let mut backups = match self {
+    /// Returns name and size of all backups, oldest first.
+    pub async fn backups(&self) -> anyhow::Result<Vec<(BackupName, u64)>> {
+        let mut files = match self {
             BackupFolder::Directory(directory) => {
                 let entries = fs::read_dir(directory)
                     .with_context(|| format!("cannot read {}", directory.display()))?;
-                let entries = entries.filter_map(Result::ok);
-                let backup = |entry: fs::DirEntry| {
-                    let bytes = entry.metadata().ok()?.len();
-                    Some(StoredBackup { name: entry.file_name().into_string().ok()?, bytes })
+                let file = |entry: fs::DirEntry| {
+                    Some((entry.file_name().into_string().ok()?, entry.metadata().ok()?.len()))
                 };
-                entries.filter_map(backup).collect::<Vec<_>>()
+                entries.flatten().filter_map(file).collect()
             }
-            BackupFolder::Bucket(store, _, folder) => {
-                let objects = store.list(&key(folder, PREFIX)).await?.into_iter();
-                let start = key(folder, "");
-                let backup = |object: Object| {
-                    let name = object.key.strip_prefix(&start)?.to_owned();
-                    Some(StoredBackup { name, bytes: object.bytes })
-                };
-                objects.filter_map(backup).collect()
-            }
+            BackupFolder::Bucket(bucket) => bucket.list().await?,
         };
 
-        // A name begins with its time, so this order is that of the backups. Other files are not ours.
-        backups.retain(|backup| time_and_zxid(&backup.name).is_some());
-        backups.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(backups)
+        files.sort();
+        Ok(files.into_iter().filter_map(|(name, bytes)| Some((BackupName::parse(&name)?, bytes))).collect())
+    }
+
+    /// Returns the names of all backups, oldest first.
+    pub(super) async fn names(&self) -> anyhow::Result<Vec<BackupName>> {
+        Ok(self.backups().await?.into_iter().map(|(name, _)| name).collect())
     }
 
     /// Moves a complete file into the folder.
-    pub async fn add(&self, whole: &Path, name: &str) -> anyhow::Result<()> {
+    pub(super) async fn add(&self, whole: &Path, name: &str) -> anyhow::Result<()> {
         match self {
             BackupFolder::Directory(directory) => {
                 fs::rename(whole, directory.join(name)).with_context(|| format!("cannot create {name}"))?;
                 sync_directory(directory)
             }
-            BackupFolder::Bucket(store, _, folder) => store.write(whole, &key(folder, name)).await,
+            BackupFolder::Bucket(bucket) => bucket.write(whole, name).await,
         }
     }
 
@@ -182,61 +182,70 @@ impl BackupFolder {
     pub async fn local(&self, name: &str) -> anyhow::Result<LocalFile> {
         match self {
             BackupFolder::Directory(directory) => Ok(LocalFile::Own(directory.join(name))),
-            BackupFolder::Bucket(store, _, folder) => {
-                let copy = TempFile::of(&self.workplace().join(name), "copy")?;
+            BackupFolder::Bucket(bucket) => {
+                let copy = TempFile::of(&self.workplace().join(name))?;
                 let in_file = || format!("cannot write {}", copy.0.display());
                 let mut out = File::create(&copy.0).with_context(in_file)?;
-                store.read(&key(folder, name), |piece| out.write_all(piece).with_context(in_file)).await?;
+                bucket.read(name, |chunk| out.write_all(chunk).with_context(in_file)).await?;
                 Ok(LocalFile::Copy(copy))
             }
         }
     }
 
-    async fn remove(&self, name: &str) -> anyhow::Result<()> {
-        match self {
-            BackupFolder::Directory(directory) => {
-                fs::remove_file(directory.join(name)).with_context(|| format!("cannot delete {name}"))
-            }
-            BackupFolder::Bucket(store, _, folder) => store.delete(&key(folder, name)).await,
-        }
-    }
-
-    /// Deletes all but the newest backups, and never the newest valid one.
+    /// Deletes all but the newest backups in the line of the newest valid one.
     pub async fn prune(&self, keep: u32, console: &dyn Console) -> anyhow::Result<()> {
-        let backups = self.backups().await?;
-        let old = &backups[..backups.len().saturating_sub(keep as usize)];
-        if old.is_empty() {
+        let backups = self.names().await?;
+        if backups.len() <= keep as usize {
             return Ok(());
         }
 
-        let valid =
-            self.newest_valid(&backups, console).await?.context("no backup is valid: nothing was deleted")?;
-        for backup in old.iter().filter(|backup| backup.name != valid) {
-            self.remove(&backup.name).await?;
-            console.print(&format!("deleted {}", self.path_of(&backup.name).display()))?;
+        for head in backups.iter().rev() {
+            let oldest = match load_checked(self.local(&head.to_string()).await?.path()) {
+                Ok(loaded) => OldestNode::of(&loaded.tree),
+                Err(error) => {
+                    console.warn(&format!("{head} is damaged: {error}"));
+                    continue;
+                }
+            };
+            let line = Line::of(head, &backups);
+            self.warn_of_foreign(&line, console);
+            return self.remove(&line.expired(keep, oldest.as_ref()), console).await;
         }
-        Ok(())
+        bail!("no backup is valid: nothing was deleted")
     }
 
-    /// Returns the name of the newest backup that a server would load; `None` without one.
-    async fn newest_valid(
-        &self,
-        backups: &[StoredBackup],
-        console: &dyn Console,
-    ) -> anyhow::Result<Option<String>> {
-        for backup in backups.iter().rev() {
-            match load_checked(self.local(&backup.name).await?.path()) {
-                Ok(_) => return Ok(Some(backup.name.clone())),
-                Err(error) => console.warn(&format!("{} is damaged: {error}", backup.name)),
+    /// Warns if the folder has backups outside of this line.
+    pub(super) fn warn_of_foreign(&self, line: &Line<'_>, console: &dyn Console) {
+        if let Some(newest) = line.foreign.last() {
+            let (count, newest) = (line.foreign.len(), self.path_of(newest));
+            console.warn(&format!(
+                "the folder has backups of other ensembles or histories, which are never deleted: {count}, the newest is {newest}"
+            ));
+        }
+    }
+
+    /// Deletes backups. One that the store keeps locked does not protect the others; the first such error is returned.
+    pub(super) async fn remove(&self, backups: &[&BackupName], console: &dyn Console) -> anyhow::Result<()> {
+        let mut result = Ok(());
+        for backup in backups {
+            let path = self.path_of(backup);
+            let removed = match self {
+                BackupFolder::Directory(directory) => {
+                    match fs::remove_file(directory.join(backup.to_string())) {
+                        // Another process prunes at the same time.
+                        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                        removed => removed.with_context(|| format!("cannot delete {path}")),
+                    }
+                }
+                BackupFolder::Bucket(bucket) => bucket.delete(&backup.to_string()).await,
+            };
+            if removed.is_ok() {
+                console.print(&format!("deleted {path}"))?;
             }
+            result = result.and(removed);
         }
-        Ok(None)
+        result
     }
-}
-
-/// Returns the key of a file below a path in a bucket.
-fn key(folder: &str, name: &str) -> String {
-    if folder.is_empty() { name.to_owned() } else { format!("{folder}/{name}") }
 }
 
 /// Makes the names in a directory durable.
@@ -249,11 +258,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_has_time_and_zxid() {
-        let name = new_name(1_795_376_382_000, Zxid(0x1_0000_0005));
-        assert_eq!(time_and_zxid(&name), Some(("20261122T193942Z", "0x100000005")));
-        for other in ["quorate-1.gz", "snapshot.5", "quorate-20261224T181200Z-0x5"] {
-            assert_eq!(time_and_zxid(other), None, "{other}");
+    fn temporary_files_differ_for_one_process_id_and_are_removed_once_abandoned() {
+        let dir = std::env::temp_dir().join(format!("quorate-folder-{}", std::process::id()));
+        fs::create_dir_all(&dir).unwrap();
+        let [old, new] = [(); 2].map(|()| TempFile::of(&dir.join("backup.gz")).unwrap());
+        assert_ne!(old.0, new.0);
+
+        let other = dir.join(".other");
+        File::create(&new.0).unwrap();
+        for file in [&old.0, &other] {
+            File::create(file).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
         }
+        TempFile::remove_abandoned(&dir);
+        assert_eq!([&old.0, &new.0, &other].map(|file| file.exists()), [false, true, true]);
+        fs::remove_dir_all(dir).unwrap();
     }
 }

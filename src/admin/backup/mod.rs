@@ -6,10 +6,15 @@
 //! See also: the files of a restored server (`storage::restore`).
 
 mod aws_settings;
+mod bucket;
 pub mod folder;
-mod object_store;
+pub mod name;
 pub mod report;
 pub mod restore;
 mod restore_steps;
+mod retention;
 pub mod save;
 pub mod stopped_server;
+mod store_client;
+
+pub use bucket::is_url;

@@ -17,13 +17,13 @@ use quorate_storage::copy::{UNCOMPRESSED_BYTES_MAX, uncompressed};
 use quorate_storage::restore::epoch_after;
 use quorate_storage::{Error, FileSystem, Layout};
 
+use super::bucket::is_url;
 use super::folder::{BackupFolder, LocalFile, TempFile};
-use super::object_store::split_url;
 use super::restore_steps::RestoreSteps;
 use super::stopped_server;
 use crate::admin_port::AdminPort;
 use crate::environment::Console;
-use crate::member_disk::{MemberDisk, RestoreOptions};
+use crate::member_disk::{MemberDisk, RestoreOptions, SavedTree};
 use crate::peers::{KnownPeers, Peers};
 use crate::recovery::Mode;
 use crate::report::{EMPTY_RESTORE, STANDBY_RESTORE};
@@ -52,7 +52,7 @@ impl Backup {
     /// Fetches the backup in a file or an object, the newest one in a folder, or the data of a stopped server below a directory.
     pub async fn fetch(path: &Path, console: &dyn Console) -> anyhow::Result<Backup> {
         if let Some((folder, name)) = BackupFolder::of_backup(path).await? {
-            let path = folder.path_of(&name);
+            let path = PathBuf::from(folder.path_of(&name));
             let origin = format!("found {}", path.display());
             console.print(&origin)?;
             return Ok(Backup { path, local: folder.local(&name).await?, origin: Some(origin) });
@@ -65,7 +65,7 @@ impl Backup {
             });
         }
 
-        let copy = TempFile::of(&std::env::temp_dir().join("backup.gz"), "copy")?;
+        let copy = TempFile::of(&std::env::temp_dir().join("backup.gz"))?;
         let found = stopped_server::find(path, console)?;
         found.save(&copy.0, console)?;
         Ok(Backup { path: path.to_owned(), local: LocalFile::Copy(copy), origin: Some(found.origin()) })
@@ -108,9 +108,9 @@ impl Backup {
         (known, transport): (KnownPeers, &Transport),
         console: &dyn Console,
     ) -> anyhow::Result<Epoch> {
-        let last = loaded.last_zxid();
+        let saved = SavedTree { last: loaded.last_zxid(), digest: loaded.digest };
         let member = MemberDisk { disk: Arc::new(FileSystem), layout: layout.clone() };
-        let (zxid, history) = member.preview_restore(&mut loaded.tree, last, options)?;
+        let (zxid, history) = member.preview_restore(&mut loaded.tree, saved, options)?;
         check_peers(&known.ask(transport, console).await?, zxid.epoch(), history)?;
         Ok(zxid.epoch())
     }
@@ -123,9 +123,9 @@ impl Backup {
         options: RestoreOptions,
         console: &dyn Console,
     ) -> anyhow::Result<String> {
-        let last = loaded.last_zxid();
+        let saved = SavedTree { last: loaded.last_zxid(), digest: loaded.digest };
         let member = MemberDisk { disk: Arc::new(FileSystem), layout: layout.clone() };
-        let restored = member.restore(&mut loaded.tree, last, options)?;
+        let restored = member.restore(&mut loaded.tree, saved, options)?;
 
         let holds = format!("{} holds {}", restored.snapshot.display(), loaded.contents());
         console.print(&holds)?;
@@ -166,9 +166,9 @@ impl Backup {
 
         if let Some(ensemble) = RestoreSteps::ask(ports, console).await? {
             // The commands are run in other directories.
-            let path = match split_url(&self.path.to_string_lossy()) {
-                Some(_) => self.path.clone(),
-                None => std::path::absolute(&self.path).unwrap_or_else(|_| self.path.clone()),
+            let path = match is_url(&self.path) {
+                true => self.path.clone(),
+                false => std::path::absolute(&self.path).unwrap_or_else(|_| self.path.clone()),
             };
             console.print(&ensemble.steps(&path, epoch))?;
             return Ok(RestoreOutcome::StepsPrinted);

@@ -1,31 +1,59 @@
 //! Takes a backup of a running or a stopped server.
 //!
 //! Invariants:
-//! * a backup gets its name only once it is complete, durable and validated, and replaces a file only with `force`.
+//! * a backup gets its name only once it is complete, durable and validated, and replaces a file only with `force`;
+//! * the tree is in memory once, and only until the backup is validated;
+//! * a backup that is stored and verified has succeeded, even if old ones cannot be deleted.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use quorate_base::{Fingerprint, Lineage, Zxid};
 use quorate_storage::copy::copy_snapshot;
 use quorate_storage::{FileSystem, Layout, Options};
 
-use super::folder::{BackupFolder, TempFile, new_name, sync_directory};
-use super::object_store::split_url;
+use super::bucket::is_url;
+use super::folder::{BackupFolder, TempFile, sync_directory};
+use super::name::{BackupName, EnsembleId};
+use super::report::SaveReport;
+use super::retention::{Line, OldestNode, find_predecessor};
 use super::stopped_server;
 use crate::admin_port::AdminPort;
+use crate::date;
 use crate::environment::Console;
-use crate::snapshot::{Loaded, load_checked};
+use crate::snapshot::load_checked;
 use crate::status::server_info::Role;
 
+/// How far the time in a name may be ahead of the clock, so that it follows the other names.
+const AHEAD_SECONDS_MAX: i64 = 60;
+
 /// The choices of the administrator.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct SaveOptions {
     /// Replace the file if it exists.
     pub force: bool,
     /// Afterwards, delete all but this many backups in the folder.
     pub keep: Option<u32>,
+    pub ensemble: Option<EnsembleId>,
+}
+
+/// A snapshot as a server has sent it.
+pub struct Download {
+    file: TempFile,
+    lineage: Option<Lineage>,
+}
+
+/// What is needed of a validated backup once its tree is dropped.
+pub struct BackupSummary {
+    /// What it holds, in words.
+    contents: String,
+    last: Zxid,
+    fingerprint: Fingerprint,
+    oldest: Option<OldestNode>,
+    /// `None` if the server has no history with an id.
+    lineage: Option<Lineage>,
 }
 
 /// A backup that is being taken. Its content is in a temporary file until it is published.
@@ -42,26 +70,29 @@ impl NewBackup {
     /// Checks that a backup may be written to this file, directory or bucket. Creates a directory whose path ends in a slash.
     pub fn begin(target: &Path, options: SaveOptions) -> anyhow::Result<NewBackup> {
         let path = target.to_string_lossy();
-        if path.ends_with('/') && split_url(&path).is_none() {
+        if path.ends_with('/') && !is_url(target) {
             fs::create_dir_all(target).with_context(|| format!("cannot create {path}"))?;
         }
 
         let folder = BackupFolder::open(target)?;
         let file = match &folder {
-            Some(folder) => folder.workplace().join("backup.gz"),
+            Some(folder) => {
+                TempFile::remove_abandoned(&folder.workplace());
+                folder.workplace().join("backup.gz")
+            }
             None => {
-                ensure!(options.keep.is_none(), "--keep needs a directory or s3://BUCKET/PATH");
-                refuse_existing(target, options)?;
+                ensure!(options.keep.is_none(), "--keep needs a directory or a bucket");
+                ensure!(options.ensemble.is_none(), "--ensemble needs a directory or a bucket");
+                refuse_existing(target, &options)?;
                 target.to_owned()
             }
         };
-        Ok(NewBackup { folder, whole: TempFile::of(&file, "whole")?, file, options })
+        Ok(NewBackup { folder, whole: TempFile::of(&file)?, file, options })
     }
 
     /// Fills the backup with the data of a stopped server, and validates it.
-    pub fn read_stopped(&self, layout: &Layout, options: &Options) -> anyhow::Result<Loaded> {
-        stopped_server::save(layout, options, &self.whole.0)?;
-        Ok(load_checked(&self.whole.0)?)
+    pub fn read_stopped(&self, layout: &Layout, options: &Options) -> anyhow::Result<BackupSummary> {
+        self.validate(stopped_server::save(layout, options, &self.whole.0)?)
     }
 
     /// Downloads a new snapshot from one of these servers: from a follower if there is one, since the leader has more to do.
@@ -69,7 +100,7 @@ impl NewBackup {
         &self,
         mut ports: Vec<AdminPort>,
         console: &dyn Console,
-    ) -> anyhow::Result<TempFile> {
+    ) -> anyhow::Result<Download> {
         for index in 0..ports.len() {
             if matches!(ports[index].server_state().await, Some(Role::Follower | Role::Observer)) {
                 ports.swap(0, index);
@@ -77,39 +108,88 @@ impl NewBackup {
             }
         }
 
-        let sent = TempFile::of(&self.file, "sent")?;
+        let file = TempFile::of(&self.file)?;
         let (last, others) = ports.split_last().context("no admin port")?;
         for port in others {
-            match receive(port, &sent.0).await {
-                Ok(()) => return Ok(sent),
+            match receive(port, &file.0).await {
+                Ok(lineage) => return Ok(Download { file, lineage }),
                 Err(error) => console.warn(&format!("{error:#}; trying another server")),
             }
         }
-        receive(last, &sent.0).await.map(|()| sent)
+        receive(last, &file.0).await.map(|lineage| Download { file, lineage })
     }
 
     /// Fills the backup with a downloaded snapshot, compressed as the backup's name says, and validates it.
-    pub fn read_downloaded(&self, sent: TempFile) -> anyhow::Result<Loaded> {
-        copy_snapshot(&FileSystem, &sent.0, &self.whole.0)?;
-        drop(sent);
-        Ok(load_checked(&self.whole.0)?)
+    pub fn read_downloaded(&self, Download { file, lineage }: Download) -> anyhow::Result<BackupSummary> {
+        copy_snapshot(&FileSystem, &file.0, &self.whole.0)?;
+        drop(file);
+        self.validate(lineage)
+    }
+
+    fn validate(&self, lineage: Option<Lineage>) -> anyhow::Result<BackupSummary> {
+        let loaded = load_checked(&self.whole.0)?;
+        Ok(BackupSummary {
+            contents: loaded.contents(),
+            last: loaded.last_zxid(),
+            fingerprint: Fingerprint::of(loaded.digest),
+            oldest: OldestNode::of(&loaded.tree),
+            lineage,
+        })
     }
 
     /// Gives the validated backup its name, which in a folder has the time `wall_ms`. Then deletes old backups.
-    pub async fn publish(self, loaded: &Loaded, wall_ms: i64, console: &dyn Console) -> anyhow::Result<()> {
+    pub async fn publish(
+        self,
+        summary: BackupSummary,
+        wall_ms: i64,
+        console: &dyn Console,
+    ) -> anyhow::Result<SaveReport> {
         let Some(folder) = &self.folder else {
             self.rename()?;
-            return console.print(&format!("{} holds {}", self.file.display(), loaded.contents()));
+            let file = self.file.display().to_string();
+            console.print(&format!("{file} holds {}", summary.contents))?;
+            return Ok(SaveReport { file, foreign: 0, newest_foreign: None });
         };
 
-        let name = new_name(wall_ms, loaded.last_zxid());
-        folder.add(&self.whole.0, &name).await?;
-        console.print(&format!("{} holds {}", folder.path_of(&name).display(), loaded.contents()))?;
+        // A backup is worth more than its place among the others, so it is stored even if those cannot be listed.
+        let listed = folder.names().await;
+        let name = self.name(&summary, wall_ms, listed.as_deref().unwrap_or_default());
+        let file = folder.path_of(&name);
+        folder.add(&self.whole.0, &name.to_string()).await?;
+        console.print(&format!("{file} holds {}", summary.contents))?;
 
-        match self.options.keep {
-            Some(keep) => folder.prune(keep, console).await,
-            None => Ok(()),
+        let warn =
+            |error: &anyhow::Error| console.warn(&format!("{error:#}; old backups stay until a later one"));
+        let backups = listed.inspect_err(warn).unwrap_or_default();
+        let line = Line::of(&name, backups.iter().chain([&name]));
+        folder.warn_of_foreign(&line, console);
+        if let Some(keep) = self.options.keep
+            && let Err(error) = folder.remove(&line.expired(keep, summary.oldest.as_ref()), console).await
+        {
+            warn(&error);
         }
+
+        let newest_foreign = line.foreign.last().map(|newest| folder.path_of(newest));
+        Ok(SaveReport { file, foreign: line.foreign.len(), newest_foreign })
+    }
+
+    /// Returns the name of the backup in a folder that has these others.
+    fn name(&self, summary: &BackupSummary, wall_ms: i64, others: &[BackupName]) -> BackupName {
+        // The times order the backups, so they differ even for two in one second.
+        let time = |seconds: i64| date::compact(wall_ms.saturating_add(seconds * 1_000));
+        let is_taken = |time: String| others.iter().any(|other| other.time == time);
+        let taken = (0..AHEAD_SECONDS_MAX).rfind(|seconds| is_taken(time(*seconds)));
+
+        let name = BackupName {
+            time: time(taken.map_or(0, |seconds| seconds + 1)),
+            zxid: summary.last,
+            fingerprint: Some(summary.fingerprint),
+            history: summary.lineage.map(|lineage| lineage.id),
+            ensemble: self.options.ensemble.clone(),
+            predecessor: None,
+        };
+        let find = |lineage| find_predecessor(&name, lineage, summary.oldest.as_ref(), others);
+        BackupName { predecessor: summary.lineage.and_then(find), ..name }
     }
 
     /// Renames the backup to the file that the administrator has named, durably.
@@ -123,7 +203,7 @@ impl NewBackup {
             fs::hard_link(whole, file)
         };
         if linked.is_err() {
-            refuse_existing(file, self.options)?;
+            refuse_existing(file, &self.options)?;
             fs::rename(whole, file).with_context(|| format!("cannot create {}", file.display()))?;
         }
 
@@ -131,14 +211,14 @@ impl NewBackup {
     }
 }
 
-/// Writes a new snapshot of this server to a file.
-async fn receive(port: &AdminPort, file: &Path) -> anyhow::Result<()> {
+/// Writes a new snapshot of this server to a file, and returns its history.
+async fn receive(port: &AdminPort, file: &Path) -> anyhow::Result<Option<Lineage>> {
     let in_file = || format!("cannot write {}", file.display());
     let mut out = File::create(file).with_context(in_file)?;
     port.snapshot(|chunk| out.write_all(chunk).with_context(in_file)).await
 }
 
-fn refuse_existing(file: &Path, options: SaveOptions) -> anyhow::Result<()> {
+fn refuse_existing(file: &Path, options: &SaveOptions) -> anyhow::Result<()> {
     ensure!(
         options.force || fs::symlink_metadata(file).is_err(),
         "{} already exists; use --force to replace it",

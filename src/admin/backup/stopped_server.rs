@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{bail, ensure};
-use quorate_base::ServerId;
+use quorate_base::{Lineage, ServerId};
 use quorate_core::tree::Tree;
 use quorate_storage::copy::write_snapshot;
 use quorate_storage::inspect::preview_recovery;
@@ -46,7 +46,7 @@ impl DataDirs {
             "{} has snapshots but no log, so the last writes may be on another volume; to do without them, name a snapshot",
             self.data.display()
         );
-        save(&self.layout(console), &Options::default(), target)
+        save(&self.layout(console), &Options::default(), target).map(drop)
     }
 
     /// Returns the line that says where the data was found.
@@ -56,11 +56,14 @@ impl DataDirs {
     }
 }
 
-/// Writes the data of a stopped server to a file, compressed according to the file's name.
-pub(super) fn save(layout: &Layout, options: &Options, target: &Path) -> anyhow::Result<()> {
-    let tree = replay(preview_recovery(&FileSystem, layout, options, &Tree::contents())?);
+/// Writes the data of a stopped server to a file, compressed according to the file's name. Returns its history.
+pub(super) fn save(layout: &Layout, options: &Options, target: &Path) -> anyhow::Result<Option<Lineage>> {
+    let found = preview_recovery(&FileSystem, layout, options, &Tree::contents())?;
+    let lineage = found.state.lineage;
+    let tree = replay(found);
     let image = tree.image();
-    Ok(write_snapshot(&FileSystem, target, tree.zxid(), image.digest(), |out| image.write_body(out))?)
+    write_snapshot(&FileSystem, target, tree.zxid(), image.digest(), |out| image.write_body(out))?;
+    Ok(lineage)
 }
 
 /// Returns the directories of the only server below this directory. They have `version-2`.

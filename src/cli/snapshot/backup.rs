@@ -6,8 +6,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::SystemTime;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use quorate_admin::admin_port::AdminPort;
+use quorate_admin::backup::name::EnsembleId;
 use quorate_admin::backup::restore::{Backup, RestoreOutcome, is_disk_full};
 use quorate_admin::backup::save::{NewBackup, SaveOptions};
 use quorate_admin::member_disk::RestoreOptions;
@@ -29,8 +30,8 @@ use crate::transport::{AdminPorts, TlsArgs, admin_ports, parse_ports, read_crede
 /// Arguments of `quorate snapshot save`.
 #[derive(Debug, clap::Args)]
 pub struct SaveArgs {
-    /// Backup file to write, compressed if its name ends in .gz or .snappy. In a directory or `s3://BUCKET/PATH` the file is named
-    /// after its time and last txn. A path that ends in a slash is created.
+    /// Backup file to write, compressed if its name ends in .gz or .snappy. In a directory, `s3://BUCKET/PATH`,
+    /// `gs://BUCKET/PATH` or `az://CONTAINER/PATH` the file is named after its time, last txn and history. A path that ends in a slash is created.
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Admin port of the server, followed by its admin.commandURL if that is not /commands. Of several servers, a follower is
@@ -46,9 +47,15 @@ pub struct SaveArgs {
     /// Replace the file if it exists.
     #[arg(long)]
     force: bool,
-    /// Then delete all but the newest N backups in the directory or bucket, as `quorate snapshot prune` does.
+    /// Then delete all but the newest N backups of this ensemble in the directory or bucket, as `quorate snapshot prune` does.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "force")]
     keep: Option<u32>,
+    /// Id of the ensemble, which is recorded in the name of the backup: letters, digits and dashes.
+    #[arg(long, value_name = "ID")]
+    ensemble: Option<EnsembleId>,
+    /// After a success, write a line of JSON to this file: the backup, and how many in its folder are of other ensembles.
+    #[arg(long, value_name = "FILE")]
+    report: Option<PathBuf>,
     #[command(flatten)]
     tls: TlsArgs,
 }
@@ -56,8 +63,8 @@ pub struct SaveArgs {
 /// Arguments of `quorate snapshot restore`.
 #[derive(Debug, clap::Args)]
 pub struct RestoreArgs {
-    /// Backup file, or a snapshot of Quorate or Apache ZooKeeper. For a directory or `s3://BUCKET/PATH` the newest backup there. A
-    /// directory without backups is searched for the `version-2` of a stopped server.
+    /// Backup file, or a snapshot of Quorate or Apache ZooKeeper. For a directory or a path in a bucket the newest backup
+    /// there, unless it has those of several ensembles. A directory without backups is searched for the `version-2` of a stopped server.
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Admin port of a running server, or of members of an ensemble [default: as for `save`].
@@ -90,8 +97,9 @@ pub struct RestoreArgs {
 
 /// Runs `quorate snapshot save`.
 pub fn save(args: &SaveArgs) -> anyhow::Result<ExitCode> {
-    let backup = NewBackup::begin(&args.file, SaveOptions { force: args.force, keep: args.keep })?;
-    let loaded = if args.directories.are_given() {
+    let options = SaveOptions { force: args.force, keep: args.keep, ensemble: args.ensemble.clone() };
+    let backup = NewBackup::begin(&args.file, options)?;
+    let summary = if args.directories.are_given() {
         let (layout, options) = args.directories.clone().search()?.read()?;
         backup.read_stopped(&layout, &options)?
     } else {
@@ -101,7 +109,13 @@ pub fn save(args: &SaveArgs) -> anyhow::Result<ExitCode> {
 
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     let wall_ms = i64::try_from(now.as_millis()).unwrap_or(i64::MAX);
-    call(backup.publish(&loaded, wall_ms, &Terminal::Full))?;
+    let report = call(backup.publish(summary, wall_ms, &Terminal::Full))?;
+
+    // The file is written in place, since it may be mounted, as the termination log of a pod is.
+    if let Some(file) = &args.report {
+        std::fs::write(file, serde_json::to_string(&report)? + "\n")
+            .with_context(|| format!("cannot write {}", file.display()))?;
+    }
     Ok(ExitCode::SUCCESS)
 }
 

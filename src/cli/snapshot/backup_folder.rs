@@ -5,7 +5,8 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use quorate_admin::backup::folder::{BackupFolder, StoredBackup, time_and_zxid};
+use quorate_admin::backup::folder::BackupFolder;
+use quorate_admin::table;
 use serde_json::json;
 
 use crate::data_dirs::OutputFormat;
@@ -15,7 +16,7 @@ use crate::runtime::call;
 /// Arguments of `quorate snapshot list`.
 #[derive(Debug, clap::Args)]
 pub struct ListArgs {
-    /// Directory, or `s3://BUCKET/PATH`.
+    /// Directory, `s3://BUCKET/PATH`, `gs://BUCKET/PATH` or `az://CONTAINER/PATH`.
     #[arg(value_name = "FOLDER")]
     folder: PathBuf,
     #[command(flatten)]
@@ -25,7 +26,7 @@ pub struct ListArgs {
 /// Arguments of `quorate snapshot prune`.
 #[derive(Debug, clap::Args)]
 pub struct PruneArgs {
-    /// Directory, or `s3://BUCKET/PATH`.
+    /// Directory, `s3://BUCKET/PATH`, `gs://BUCKET/PATH` or `az://CONTAINER/PATH`.
     #[arg(value_name = "FOLDER")]
     folder: PathBuf,
     /// Number of backups to keep.
@@ -38,16 +39,21 @@ pub fn list(args: &ListArgs) -> anyhow::Result<ExitCode> {
     let folder = BackupFolder::existing(&args.folder)?;
     let backups = call(folder.backups())?;
 
-    if !args.form.json {
-        say!("{:<18}{:<20}{:>12}  FILE", "TIME", "LAST ZXID", "BYTES")?;
-    }
-    for StoredBackup { name, bytes } in &backups {
-        let (time, zxid) = time_and_zxid(name).expect("the name of a backup");
-        let path = folder.path_of(name);
-        match args.form.json {
-            true => say!("{}", json!({"time": time, "zxid": zxid, "bytes": bytes, "file": path}))?,
-            false => say!("{time:<18}{zxid:<20}{bytes:>12}  {}", path.display())?,
+    let mut rows = vec![["TIME", "LAST ZXID", "BYTES", "ENSEMBLE", "HISTORY", "FILE"].map(str::to_owned)];
+    for (name, bytes) in backups {
+        let (file, time, zxid) = (folder.path_of(&name), name.time, name.zxid.to_string());
+        let (ensemble, history) =
+            (name.ensemble.map(|id| id.to_string()), name.history.map(|id| id.to_string()));
+        if args.form.json {
+            let row = json!({"time": time, "zxid": zxid, "bytes": bytes, "ensemble": ensemble, "history": history, "file": file});
+            say!("{row}")?;
         }
+        let [ensemble, history] = [ensemble, history].map(|id| id.unwrap_or_else(|| "-".to_owned()));
+        rows.push([time, zxid, bytes.to_string(), ensemble, history, file]);
+    }
+
+    if !args.form.json {
+        say!("{}", table(&rows).trim_end())?;
     }
     Ok(ExitCode::SUCCESS)
 }

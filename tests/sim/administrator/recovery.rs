@@ -9,7 +9,7 @@
 
 use std::path::Path;
 
-use quorate_admin::member_disk::RestoreOptions;
+use quorate_admin::member_disk::{RestoreOptions, SavedTree};
 use quorate_admin::recovery::Mode;
 use quorate_admin::recovery::procedure::recover;
 use quorate_base::{Epoch, ServerId};
@@ -47,8 +47,8 @@ impl World {
     pub fn restore_backup(&mut self, slot: Slot, backup: &Tree) {
         self.crash(slot, Crash::Kill);
         let options = RestoreOptions { epoch: None, epoch_min: Epoch(0), end_sessions: true };
-        let restored =
-            self.servers[slot.0].member_disk().restore(&mut backup.clone(), backup.zxid(), options);
+        let saved = SavedTree { last: backup.zxid(), digest: backup.digest() };
+        let restored = self.servers[slot.0].member_disk().restore(&mut backup.clone(), saved, options);
         restored.unwrap_or_else(|error| panic!("{slot:?} cannot restore the backup: {error}"));
     }
 

@@ -24,7 +24,7 @@ use tracing::info;
 
 use super::{HttpBody, HttpResponse, ReadSnapshot, parameter, success};
 use crate::net::client::port::ClientPort;
-use quorate_admin::report::STANDBY_RESTORE;
+use quorate_admin::report::{HISTORY_HEADER, STANDBY_RESTORE};
 use quorate_base::Zxid;
 use quorate_zab::effects::ServerState;
 
@@ -44,7 +44,14 @@ const ON_A_MEMBER: &str = "a single member cannot be restored, since the ensembl
 /// Writes a snapshot and replies with it, or without it if the query has `streaming=false`. The error says why it could
 /// not be written or read.
 pub(super) async fn snapshot(clients: &ClientPort, query: Option<&str>) -> Result<HttpResponse, String> {
-    let written = clients.context.loop_handle.snapshot().await.ok_or("server loop does not respond")??;
+    let handle = &clients.context.loop_handle;
+    let history = async || handle.status().await.map(|report| report.replica.zab.lineage);
+    let lineage = history().await.ok_or("server loop does not respond")?;
+    let written = handle.snapshot().await.ok_or("server loop does not respond")??;
+    if history().await.ok_or("server loop does not respond")? != lineage {
+        return Err("the history was replaced while the snapshot was written; try again".to_owned());
+    }
+
     let open = |error: std::io::Error| format!("open {}: {error}", written.path.display());
     let file = File::open(&written.path).map_err(open)?;
     let bytes = file.metadata().map_err(open)?.len();
@@ -59,9 +66,12 @@ pub(super) async fn snapshot(clients: &ClientPort, query: Option<&str>) -> Resul
     } else {
         success("snapshot", json!({}))
     };
-    let header = |text: String| text.parse::<HeaderValue>().expect("digits are a valid header value");
+    let header = |text: String| text.parse::<HeaderValue>().expect("ASCII is a valid header value");
     answer.headers_mut().insert("last_zxid", header(written.zxid.to_string()));
     answer.headers_mut().insert("snapshot_size", header(bytes.to_string()));
+    if let Some(lineage) = lineage {
+        answer.headers_mut().insert(HISTORY_HEADER, header(lineage.to_string()));
+    }
     Ok(answer)
 }
 
