@@ -7,8 +7,9 @@ import re
 import socket
 import ssl
 import threading
-import time
 import urllib.parse
+
+import kit
 
 EXPIRY = "2999-01-01T00:00:00Z"
 DATE = "Thu, 24 Dec 2026 18:18:43 GMT"
@@ -165,7 +166,7 @@ def break_off(request):
 
 def delay(seconds):
     """Returns a fault that serves a request late."""
-    return lambda _: time.sleep(seconds)
+    return lambda _: kit.pause(seconds)
 
 
 def object_lock(request):

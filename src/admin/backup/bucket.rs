@@ -21,7 +21,7 @@ use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::path::Path as Key;
-use object_store::{BackoffConfig, ObjectStore, ObjectStoreExt as _, RetryConfig};
+use object_store::{BackoffConfig, ObjectStore, ObjectStoreExt as _, PutPayloadMut, RetryConfig};
 
 use super::aws_settings;
 use super::store_client::StoreConnector;
@@ -29,13 +29,15 @@ use super::store_client::StoreConnector;
 /// Size of the parts in which a file is sent, unless that would make more than `PARTS_MAX`.
 const PART_BYTES: u64 = 8 << 20;
 const PARTS_MAX: u64 = 10_000;
+/// Size of the allocations of a part. Small ones fit into the memory that the tree has freed.
+const BLOCK_BYTES: usize = 32 << 10;
 const RETRY: RetryConfig = RetryConfig {
     backoff: BackoffConfig {
-        init_backoff: Duration::from_millis(200),
+        init_backoff: Duration::from_millis(500),
         max_backoff: Duration::from_secs(4),
         base: 3.0,
     },
-    max_retries: 4,
+    max_retries: 3,
     // This includes the time of a download before it breaks off.
     retry_timeout: Duration::from_secs(24 * 3_600),
 };
@@ -83,8 +85,8 @@ impl Bucket {
     /// Returns the path at this URL, with the settings of this process. Does not connect yet.
     pub fn open(url: &str) -> anyhow::Result<Bucket> {
         let variables = std::env::vars_os()
-            .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-            .filter(|(_, value)| !value.trim().is_empty());
+            .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_str()?.trim().to_owned())))
+            .filter(|(_, value)| !value.is_empty());
         Bucket::with(url, variables.collect()).with_context(|| format!("cannot use {url}"))
     }
 
@@ -149,9 +151,13 @@ impl Bucket {
         let bytes = source.metadata()?.len();
         let part_bytes = PART_BYTES.max(bytes.div_ceil(PARTS_MAX));
         let next_part = || {
-            let mut part = Vec::with_capacity(usize::try_from(part_bytes.min(bytes))?);
-            (&source).take(part_bytes).read_to_end(&mut part)?;
-            anyhow::Ok(part.into())
+            let (mut rest, mut part) =
+                ((&source).take(part_bytes), PutPayloadMut::new().with_block_size(BLOCK_BYTES));
+            let mut block = vec![0; BLOCK_BYTES];
+            while let count @ 1.. = rest.read(&mut block)? {
+                part.extend_from_slice(&block[..count]);
+            }
+            anyhow::Ok(part.freeze())
         };
         if bytes <= part_bytes {
             return self.store.put(&key, next_part()?).await.map(drop).map_err(describe);
@@ -247,12 +253,14 @@ fn configure<B, K: FromStr>(
     {
         let Ok(key) = name.to_ascii_lowercase().parse() else { continue };
 
-        // `object_store` panics on an endpoint that it cannot parse.
+        // `object_store` panics on an endpoint or a region that makes no valid URL.
         let is_endpoint =
             name.contains("_ENDPOINT") && !name.contains("_USE_") || name.ends_with("_BASE_URL");
         let is_http = |url: Uri| matches!(url.scheme_str(), Some("http" | "https"));
         ensure!(!is_endpoint || value.parse().is_ok_and(is_http), "{name}: {value} is not a URL");
-        builder = set(builder, key, value.trim().to_owned());
+        let is_word = value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
+        ensure!(is_word || !name.ends_with("_REGION"), "{name}: {value} is not a region");
+        builder = set(builder, key, value.clone());
     }
     Ok(builder)
 }

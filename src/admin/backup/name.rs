@@ -27,6 +27,8 @@ pub struct BackupName {
     /// `None` also if the server has reported none.
     pub history: Option<HistoryId>,
     pub ensemble: Option<EnsembleId>,
+    /// Without a history: the time at which the zxids in the folder last went back. Earlier backups are of another ensemble.
+    pub(super) since: Option<String>,
     pub(super) predecessor: Option<Predecessor>,
 }
 
@@ -52,6 +54,7 @@ impl BackupName {
             fingerprint: None,
             history: None,
             ensemble: None,
+            since: None,
             predecessor: None,
         };
 
@@ -60,6 +63,7 @@ impl BackupName {
                 ("f", value) => name.fingerprint = u32::from_str_radix(value, 16).ok().map(Fingerprint),
                 ("h", value) => name.history = HistoryId::parse(value),
                 ("e", value) => name.ensemble = value.parse().ok(),
+                ("s", value) => name.since = Some(value.to_owned()),
                 ("p", value) => {
                     let (time, history) = value.split_once('-').unwrap_or((value, ""));
                     name.predecessor =
@@ -85,6 +89,9 @@ impl fmt::Display for BackupName {
         }
         if let Some(ensemble) = &self.ensemble {
             write!(f, ".e-{ensemble}")?;
+        }
+        if let Some(since) = &self.since {
+            write!(f, ".s-{since}")?;
         }
         match &self.predecessor {
             Some(Predecessor { time, history: Some(history) }) => write!(f, ".p-{time}-{history}.gz"),
@@ -121,6 +128,7 @@ mod tests {
         for record in [
             "",
             ".f-0000002a",
+            ".f-0000002a.s-20261121T000000Z",
             ".f-0000002a.h-00000000000000ab.p-20261121T000000Z",
             ".f-0000002a.h-00000000000000ab.e-a-1.p-20261121T000000Z-00000000000000aa",
         ] {

@@ -99,8 +99,29 @@ pub fn heads(backups: &[BackupName]) -> Vec<&BackupName> {
     heads
 }
 
-/// Returns the predecessor to record in a new backup. `backups` are those in its folder, oldest first.
-pub fn find_predecessor(
+/// Records in the name of a new backup where its history begins. `backups` are those in its folder, oldest first.
+pub fn link(
+    new: &mut BackupName,
+    lineage: Option<Lineage>,
+    oldest: Option<&OldestNode>,
+    backups: &[BackupName],
+) {
+    if let Some(lineage) = lineage {
+        new.predecessor = find_predecessor(new, lineage, oldest, backups);
+        return;
+    }
+
+    // Without a history only a zxid that goes back shows a new start. It is recorded, since later zxids may pass the old ones.
+    let is_previous = |other: &&BackupName| {
+        other.history.is_none() && may_be_same_ensemble(new, other) && other.time <= new.time
+    };
+    new.since = match backups.iter().rfind(is_previous) {
+        Some(previous) if previous.zxid > new.zxid => Some(new.time.clone()),
+        previous => previous.and_then(|previous| previous.since.clone()),
+    };
+}
+
+fn find_predecessor(
     new: &BackupName,
     lineage: Lineage,
     oldest: Option<&OldestNode>,
@@ -109,7 +130,9 @@ pub fn find_predecessor(
     let (own, others): (Vec<_>, Vec<_>) = backups.iter().partition(|backup| is_same_history(new, backup));
     let end_at = |last: &BackupName| Predecessor { time: last.time.clone(), history: last.history };
     let is_unrecorded = |backup: &BackupName| {
-        is_same_history(&BackupName { history: None, ..new.clone() }, backup)
+        backup.history.is_none()
+            && may_be_same_ensemble(new, backup)
+            && backup.zxid <= new.zxid
             && oldest.is_some_and(|node| node.is_before(backup))
     };
 
@@ -157,10 +180,16 @@ fn is_same_ensemble(one: &BackupName, other: &BackupName) -> bool {
     one.ensemble.is_some() && one.ensemble == other.ensemble
 }
 
+fn may_be_same_ensemble(one: &BackupName, other: &BackupName) -> bool {
+    one.ensemble.is_none() || other.ensemble.is_none() || one.ensemble == other.ensemble
+}
+
 /// Returns whether nothing in the names says that `other` is of another ensemble or history than the later backup `last`.
 fn is_same_history(last: &BackupName, other: &BackupName) -> bool {
-    let is_ensemble = last.ensemble.is_none() || other.ensemble.is_none() || last.ensemble == other.ensemble;
-    is_ensemble && last.history == other.history && (last.history.is_some() || other.zxid <= last.zxid)
+    let is_continued = other.zxid <= last.zxid && other.since == last.since;
+    may_be_same_ensemble(last, other)
+        && last.history == other.history
+        && (last.history.is_some() || is_continued)
 }
 
 #[cfg(test)]
@@ -229,12 +258,11 @@ mod tests {
                     fingerprint: Some(Fingerprint::of(self.count)),
                     history: source.lineage.map(|lineage| lineage.id),
                     ensemble: source.id.map(|id| id.parse().unwrap()),
+                    since: None,
                     predecessor: None,
                 };
                 let oldest = source.oldest.as_ref();
-                name.predecessor = source
-                    .lineage
-                    .and_then(|lineage| find_predecessor(&name, lineage, oldest, &self.backups));
+                link(&mut name, source.lineage, oldest, &self.backups);
                 self.backups.push(name.clone());
 
                 let all = self.backups.clone();
@@ -264,8 +292,7 @@ mod tests {
                 assert_eq!(folder.heads(), [12, 9]);
 
                 // Its zxids pass those of the lost ensemble.
-                folder.save(&mut empty, 20);
-                assert_eq!(folder.backups.iter().map(number).collect::<Vec<_>>(), [8, 9, 31, 32]);
+                assert_eq!(folder.save(&mut empty, 20), (vec![31, 32], vec![8, 9]), "{ids:?} {histories:?}");
             }
         }
     }

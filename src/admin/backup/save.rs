@@ -18,7 +18,7 @@ use super::bucket::is_url;
 use super::folder::{BackupFolder, TempFile, sync_directory};
 use super::name::{BackupName, EnsembleId};
 use super::report::SaveReport;
-use super::retention::{Line, OldestNode, find_predecessor};
+use super::retention::{Line, OldestNode, link};
 use super::stopped_server;
 use crate::admin_port::AdminPort;
 use crate::date;
@@ -180,16 +180,17 @@ impl NewBackup {
         let is_taken = |time: String| others.iter().any(|other| other.time == time);
         let taken = (0..AHEAD_SECONDS_MAX).rfind(|seconds| is_taken(time(*seconds)));
 
-        let name = BackupName {
+        let mut name = BackupName {
             time: time(taken.map_or(0, |seconds| seconds + 1)),
             zxid: summary.last,
             fingerprint: Some(summary.fingerprint),
             history: summary.lineage.map(|lineage| lineage.id),
             ensemble: self.options.ensemble.clone(),
+            since: None,
             predecessor: None,
         };
-        let find = |lineage| find_predecessor(&name, lineage, summary.oldest.as_ref(), others);
-        BackupName { predecessor: summary.lineage.and_then(find), ..name }
+        link(&mut name, summary.lineage, summary.oldest.as_ref(), others);
+        name
     }
 
     /// Renames the backup to the file that the administrator has named, durably.
