@@ -41,7 +41,9 @@ pub(super) async fn in_place(
         "not restored: the members of {name} run in an application. Add --to NEW"
     );
 
-    let bootstrap = json!({"restore": source(&ensemble, file)?});
+    // Beside the backups of another ensemble, the members would refuse to choose one.
+    let own = status.backup.last_file.as_deref().filter(|_| status.backup.newest_foreign_file.is_some());
+    let bootstrap = json!({"restore": source(&ensemble, file.or(own))?});
     let bootstrap = replacement(&json!(ensemble.spec.bootstrap), bootstrap);
     let order = json!({"annotations": {RESTORE: disk.incarnation}});
     cluster.change(name, json!({"metadata": order, "spec": {"bootstrap": bootstrap}})).await?;
