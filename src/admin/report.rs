@@ -82,6 +82,8 @@ pub struct MemberDocument {
     pub standby: Option<StandbyMembership>,
     /// `None` if it has no admin port, and from an older server.
     pub admin_port: Option<u16>,
+    /// A sentence for each node that approaches the end of its sequence counter, or `jute.maxbuffer`.
+    pub near_limits: Vec<String>,
     pub pending_syncs: usize,
     pub connections: u64,
     pub version: String,

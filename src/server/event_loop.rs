@@ -189,8 +189,8 @@ impl EventLoop {
             LoopRequest::Status(reply) => {
                 let age = clock::mono().since(self.executor.status.1);
                 let peers = self.executor.peers.as_ref();
-                let source = self.executor.clients.source.borrow().clone();
-                drop(reply.send(status_report::collect(self.id, &self.replica, age, peers, source))); // the requester may have timed out
+                let clients = &self.executor.clients;
+                drop(reply.send(status_report::collect(self.id, &self.replica, age, peers, clients))); // the requester may have timed out
             }
             LoopRequest::Snapshot(reply) => match self.replica.snapshot_now() {
                 Some(image) => self.executor.take_snapshot(image, Some(reply)),

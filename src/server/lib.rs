@@ -22,6 +22,7 @@ mod guest;
 mod identity;
 mod inbox;
 mod initial_restore;
+mod limit_monitor;
 mod limits;
 mod listeners;
 mod load;

@@ -180,6 +180,9 @@ impl Startup {
         health.on_started(Arc::clone(&event_loop.executor.clients));
         let monitor = super::set_aside_monitor::run(self.layout(), Arc::clone(&event_loop.executor.clients));
         self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor));
+        let frame_bytes_max = self.loaded.config.connections.frame_bytes_max;
+        let monitor = super::limit_monitor::run(Arc::clone(&event_loop.executor.clients), frame_bytes_max);
+        self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor));
 
         // A task beside the first connections: on a separate thread every batch would cost two more wake-ups.
         let ended = self.tasks.spawn(event_loop.run()).await.expect(TASK_ENDS);

@@ -6,7 +6,8 @@
 //! See also: formatting the report (`net`).
 
 use super::peer_transports::PeerTransports;
-use crate::net::status_report::{SourceFindings, StatusReport};
+use crate::net::client::port::ClientPort;
+use crate::net::status_report::StatusReport;
 use quorate_base::{Millis, ServerId};
 use quorate_core::replica::Replica;
 use quorate_zab::LearnerProgress;
@@ -17,7 +18,7 @@ pub fn collect(
     replica: &Replica,
     status_age: Millis,
     between: Option<&PeerTransports>,
-    source: SourceFindings,
+    clients: &ClientPort,
 ) -> StatusReport {
     let replica_status = replica.inspect();
     let (digests, quotas) = replica.service().tree.read(|tree| (tree.digests().collect(), tree.quotas()));
@@ -34,7 +35,8 @@ pub fn collect(
         peers: between.map(|between| between.election.presence().peers()).unwrap_or_default(),
         links: replica_status.zab.peers.iter().filter_map(link).collect(),
         replica: replica_status,
-        source,
+        source: clients.source.borrow().clone(),
+        near_limits: clients.near_limits.borrow().clone(),
         source_errors: between
             .filter(|_| is_lost)
             .map(|between| between.quorum.source_errors())

@@ -2,7 +2,8 @@
 
 use std::process::{Command, Stdio};
 
-use crate::server::{Client, Dir, ProgramOutput, Server, command, free_port};
+use crate::server::client::Client;
+use crate::server::process::{Dir, ProgramOutput, Server, command, free_port};
 
 /// Returns a command of the program with only these variables, and with directories and ports for a test.
 fn container(dir: &Dir, variables: &[(&str, String)], arguments: &str) -> Command {

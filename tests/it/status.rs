@@ -8,6 +8,7 @@
 use std::net::TcpListener;
 use std::process::Command;
 
+use crate::server::client::{Client, query};
 use crate::server::process::{Dir, Server, free_port, spawn_member_without_quorum, spawn_members};
 
 /// Runs `quorate status`. Returns its output and exit status.
@@ -26,6 +27,23 @@ fn rows(table: &str) -> Vec<Vec<&str>> {
         .take_while(|line| !line.is_empty())
         .map(|line| line.split_whitespace().collect())
         .collect()
+}
+
+#[test]
+fn node_near_jute_maxbuffer_is_in_the_log_the_metrics_and_the_status() {
+    let (dir, port) = (Dir::new(), free_port());
+    let config = format!(
+        "dataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\n4lw.commands.whitelist=*\n",
+        dir.data()
+    );
+    let warning = "the data of /large is 85 % of jute.maxbuffer";
+    let mut server = Server::start(&dir, &config, &[warning]);
+    assert_eq!(Client::connect(port).create("/large", &vec![0; 900_000]), 0);
+
+    server.wait_for(warning);
+    assert!(query(port, "mntr").contains("/large_quorate_node_data_percent\t85"));
+    let (text, code) = status(&[&format!("127.0.0.1:{port}"), "--admin", "0"]);
+    assert!(code == 0 && text.contains(warning), "{text}");
 }
 
 #[test]

@@ -176,3 +176,23 @@ tests:
         summary: shop/zk-0 rejects clients
         description: The clients have reached spec.config.maxClientConnections or maxTotalConnections.
   - {eval_time: 20m, alertname: QuorateOperatorDown, exp_alerts: []}
+- interval: 1m
+  input_series:
+  - {series: 'quorate_sequence_counter_percent{namespace="shop", ensemble="zk", pod="zk-0", key="/queue"}', values: '_ 80'}
+  - {series: 'quorate_children_list_percent{namespace="shop", ensemble="zk", pod="zk-0", key="/wide"}', values: '_ 91'}
+  alert_rule_test:
+  - {eval_time: 0m, alertname: QuorateSequenceCounterEnds, exp_alerts: []}
+  - eval_time: 1m
+    alertname: QuorateSequenceCounterEnds
+    exp_alerts:
+    - exp_labels: {severity: warning, namespace: shop, ensemble: zk, key: /queue}
+      exp_annotations:
+        summary: /queue in shop/zk has used 80 % of its sequence numbers
+        description: Recreate the node before they end. After that, sequential children get wrong numbers.
+  - eval_time: 1m
+    alertname: QuorateNodeNearlyTooLarge
+    exp_alerts:
+    - exp_labels: {severity: warning, namespace: shop, ensemble: zk, key: /wide}
+      exp_annotations:
+        summary: /wide in shop/zk is 91 % of jute.maxbuffer
+        description: Its data or the list of its children will soon be too large for clients. Shrink it, or raise jute.maxbuffer.

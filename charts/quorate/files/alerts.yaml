@@ -49,6 +49,18 @@ groups:
     annotations:
       summary: The operator cannot reach the members of {{ $labels.namespace }}/{{ $labels.ensemble }}
       description: Allow the operator to connect to their admin and client ports in the NetworkPolicies of the namespace.
+  - alert: QuorateSequenceCounterEnds
+    expr: max by (namespace, ensemble, key) (quorate_sequence_counter_percent)
+    labels: {severity: warning}
+    annotations:
+      summary: '{{ $labels.key }} in {{ $labels.namespace }}/{{ $labels.ensemble }} has used {{ $value }} % of its sequence numbers'
+      description: Recreate the node before they end. After that, sequential children get wrong numbers.
+  - alert: QuorateNodeNearlyTooLarge
+    expr: max by (namespace, ensemble, key) (quorate_node_data_percent or quorate_children_list_percent)
+    labels: {severity: warning}
+    annotations:
+      summary: '{{ $labels.key }} in {{ $labels.namespace }}/{{ $labels.ensemble }} is {{ $value }} % of jute.maxbuffer'
+      description: Its data or the list of its children will soon be too large for clients. Shrink it, or raise jute.maxbuffer.
   - alert: QuorateDiskFull
     expr: disk_free_bytes < disk_reserve_bytes
     for: 1m

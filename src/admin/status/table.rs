@@ -203,7 +203,15 @@ fn remarks(survey: &EnsembleOverview) -> Vec<String> {
         });
 
         let reason = info.reason().map(str::to_owned);
-        for text in reason.into_iter().chain(kept).chain(differences).chain(clients).chain(uncounted) {
+        let near_limits = info.report.iter().flat_map(|report| report.near_limits.clone());
+        for text in reason
+            .into_iter()
+            .chain(kept)
+            .chain(near_limits)
+            .chain(differences)
+            .chain(clients)
+            .chain(uncounted)
+        {
             match remarks.iter_mut().find(|(known, _)| *known == text) {
                 Some((_, addresses)) => addresses.push(address(row)),
                 None => remarks.push((text, vec![address(row)])),

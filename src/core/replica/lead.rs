@@ -387,7 +387,13 @@ impl Replica {
         }
 
         // A longer txn could not be read by ZooKeeper servers with the same settings.
-        if bytes.len() > self.settings.txn_bytes_max as usize {
+        let is_too_long = bytes.len() > self.settings.txn_bytes_max as usize;
+        if let Some(limit) = decided.refused_by.or(is_too_long.then_some("the size of a txn"))
+            && let Some(suppressed) = self.service.rejections.record(now.mono)
+        {
+            warn!(session = %requester.session, limit, suppressed, "request refused by a limit; raise jute.maxbuffer");
+        }
+        if is_too_long {
             let err = ErrorCode::MarshallingError.as_wire();
             txn = Txn { header, body: TxnBody::Error { err }, digest: None };
             bytes = txn.to_bytes();

@@ -16,7 +16,7 @@ use rustc_hash::FxHasher;
 
 use crate::proto::{Acl, StatPersisted};
 use crate::tree::digest::NodeChecksums;
-use crate::tree::{NodeIndex, NodeKind, NodeLocation, NodeRef, Tree};
+use crate::tree::{NodeIndex, NodeKind, NodeLocation, NodeRef, Tree, listed_bytes};
 use quorate_base::{SessionId, Zxid};
 
 /// Capacity for the next path that a free record keeps.
@@ -69,7 +69,7 @@ struct ChangeRecord {
 #[derive(Debug, Default)]
 struct OwnedRecords {
     indexes: BTreeSet<usize>,
-    path_bytes: usize,
+    list_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -166,7 +166,7 @@ impl OutstandingChanges {
         if let Some(session) = owner(&record.written) {
             let owned = self.by_owner.get_mut(&session).expect("the record is listed under its owner");
             owned.indexes.remove(&index);
-            owned.path_bytes -= record.path.len();
+            owned.list_bytes -= listed_bytes(&record.path);
             if owned.indexes.is_empty() {
                 self.by_owner.remove(&session);
             }
@@ -175,7 +175,7 @@ impl OutstandingChanges {
         if let Some(session) = owner(&change) {
             let owned = self.by_owner.entry(session).or_default();
             owned.indexes.insert(index);
-            owned.path_bytes += record.path.len();
+            owned.list_bytes += listed_bytes(&record.path);
         }
         std::mem::replace(&mut record.written, change)
     }
@@ -273,11 +273,11 @@ impl PendingView<'_> {
         paths
     }
 
-    /// Returns an upper limit for the total size of the paths of a session's ephemeral nodes: those in the tree, and
+    /// Returns an upper limit for the size of the list of a session's ephemeral nodes: those in the tree, and
     /// those with outstanding changes.
-    pub fn ephemeral_path_bytes_max(&self, session: SessionId) -> usize {
-        let outstanding = self.in_flight.by_owner.get(&session).map_or(0, |owned| owned.path_bytes);
-        self.tree.ephemeral_path_bytes(session) + outstanding
+    pub fn ephemeral_list_bytes_max(&self, session: SessionId) -> usize {
+        let outstanding = self.in_flight.by_owner.get(&session).map_or(0, |owned| owned.list_bytes);
+        self.tree.ephemeral_list_bytes(session) + outstanding
     }
 }
 

@@ -22,6 +22,7 @@ use crate::tree::digest::{self, NodeChecksums};
 use crate::tree::txn::{CreateKind, CreateTxn, DeleteReason, SetDataReason, SetDataTxn};
 use crate::tree::{
     AclCheck, ExceededLimit, LimitKind, NodeKind, NodeLocation, Schemes, Tree, TxnBody, UsageDelta, acl,
+    listed_bytes,
 };
 use quorate_base::path::{self, parent_of};
 use quorate_base::{ServerId, SessionId, Zxid};
@@ -32,9 +33,6 @@ pub(super) const CONFIG_PATH: &str = "/zookeeper/config";
 const KEPT: [&str; 4] = ["/", "/zookeeper", "/zookeeper/quota", CONFIG_PATH];
 /// The longest time to live: 40 bits of milliseconds.
 const TTL_MS_MAX: i64 = (1 << 40) - 1;
-/// Limit for the total size of the paths of one session's ephemeral nodes: the txn that closes the session lists them,
-/// and ZooKeeper reads no txn above twice the default `jute.maxbuffer`.
-const EPHEMERAL_BYTES_MAX: usize = 1 << 20;
 
 /// Settings that requests are checked against.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,6 +43,8 @@ pub struct Rules {
     /// Whether nodes may have a time to live.
     pub ttl_nodes: Switch,
     pub quotas: Switch,
+    /// Limit for the list of a session's ephemeral nodes, which must fit into the txn that closes the session.
+    pub ephemeral_list_bytes_max: usize,
 }
 
 /// Whether a feature is enabled.
@@ -110,6 +110,8 @@ pub struct PreparedTxn {
     pub found: Option<NodeLocation>,
     /// Quota limits that the request exceeds, including those for which it is refused.
     pub passed: Vec<ExceededLimit>,
+    /// The limit of this server that has refused the request.
+    pub refused_by: Option<&'static str>,
 }
 
 /// Prepares one request. Its changes become outstanding, unless it fails.
@@ -127,6 +129,7 @@ pub fn prepare(context: PrepContext<'_>, requester: Requester<'_>, request: Prep
         lookup: None,
         found: None,
         passed: Vec::new(),
+        refused_by: None,
         acl_entries: 0,
     };
 
@@ -142,14 +145,14 @@ pub fn prepare(context: PrepContext<'_>, requester: Requester<'_>, request: Prep
         }
     };
 
-    let TxnPreparer { found, passed, .. } = decision;
+    let TxnPreparer { found, passed, refused_by, .. } = decision;
     let body = decided.unwrap_or_else(|err| TxnBody::Error { err: err.as_wire() });
 
     // A failed request may have changed nodes before its last check, and its txn changes none.
     if matches!(body, TxnBody::Error { .. }) || is_failed_multi(&body) {
         in_flight.rollback();
     }
-    PreparedTxn { body, found, passed }
+    PreparedTxn { body, found, passed, refused_by }
 }
 
 fn is_failed_multi(body: &TxnBody) -> bool {
@@ -175,6 +178,7 @@ struct TxnPreparer<'a> {
     found: Option<NodeLocation>,
     /// Quota limits that were exceeded so far.
     passed: Vec<ExceededLimit>,
+    refused_by: Option<&'static str>,
     /// Number of ACL entries so far: in each node of a multi, `auth` may expand to thousands.
     acl_entries: usize,
 }
@@ -499,9 +503,13 @@ impl TxnPreparer<'_> {
         if is_refused { Err(ErrorCode::QuotaExceeded) } else { Ok(()) }
     }
 
-    fn check_ephemeral_limit(&self, path: &str) -> Checked<()> {
-        let used = self.view.ephemeral_path_bytes_max(self.requester.session);
-        if used + path.len() <= EPHEMERAL_BYTES_MAX { Ok(()) } else { Err(ErrorCode::MarshallingError) }
+    fn check_ephemeral_limit(&mut self, path: &str) -> Checked<()> {
+        let used = self.view.ephemeral_list_bytes_max(self.requester.session);
+        if used + listed_bytes(path) > self.rules.ephemeral_list_bytes_max {
+            self.refused_by = Some("the paths of a session's ephemeral nodes");
+            return Err(ErrorCode::MarshallingError);
+        }
+        Ok(())
     }
 }
 

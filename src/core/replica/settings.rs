@@ -70,6 +70,8 @@ impl Settings {
             acl_check: self.clients.acl_check,
             ttl_nodes: self.ttl_nodes,
             quotas: self.quotas,
+            // The rest is for the header and the digest of that txn.
+            ephemeral_list_bytes_max: (self.txn_bytes_max as usize).saturating_sub(128),
         }
     }
 

@@ -13,6 +13,7 @@ use super::acl_table::AclTable;
 use super::apply::ApplyState;
 use super::children::ChildLists;
 use super::digest::{History, NodeChecksums, NodeContent};
+use super::listed_bytes;
 use super::name_cache::NameCache;
 use super::name_index::{ChildKey, NameIndex};
 use super::node::{Node, NodeFields, NodeKind, pack_into};
@@ -62,7 +63,7 @@ pub struct Tree {
 #[derive(Clone, Debug, Default)]
 struct SessionNodes {
     nodes: BTreeSet<u32>,
-    path_bytes: usize,
+    list_bytes: usize,
 }
 
 /// The position of a node. It is fixed while the node exists, and may be reused afterwards.
@@ -234,10 +235,10 @@ impl Tree {
             .map_or_else(Vec::new, |owned| owned.nodes.iter().map(|number| self.path_of(*number)).collect())
     }
 
-    /// Returns the size of the paths of a session's ephemeral nodes, in bytes. They must fit into the txn that closes
+    /// Returns the size of the list of a session's ephemeral nodes, in bytes. It must fit into the txn that closes
     /// the session.
-    pub fn ephemeral_path_bytes(&self, session: SessionId) -> usize {
-        self.ephemerals.get(&session).map_or(0, |owned| owned.path_bytes)
+    pub fn ephemeral_list_bytes(&self, session: SessionId) -> usize {
+        self.ephemerals.get(&session).map_or(0, |owned| owned.list_bytes)
     }
 
     /// Returns the number of a session's ephemeral nodes.
@@ -360,7 +361,7 @@ impl Tree {
             NodeKind::Ephemeral(session) => {
                 let owned = self.ephemerals.entry(session).or_default();
                 owned.nodes.insert(number);
-                owned.path_bytes += path.len();
+                owned.list_bytes += listed_bytes(path);
             }
             NodeKind::Container => {
                 self.containers.insert(number);
@@ -395,7 +396,7 @@ impl Tree {
 
         match NodeKind::of_owner(stat.ephemeral_owner) {
             NodeKind::Persistent => {}
-            NodeKind::Ephemeral(session) => self.disown(session, number, path.len()),
+            NodeKind::Ephemeral(session) => self.disown(session, number, listed_bytes(path)),
             NodeKind::Container => {
                 self.containers.remove(&number);
             }
@@ -489,10 +490,10 @@ impl Tree {
         self.insert_at(CONFIG_PATH, read_only, Some(b""), &stat);
     }
 
-    fn disown(&mut self, session: SessionId, number: u32, path_bytes: usize) {
+    fn disown(&mut self, session: SessionId, number: u32, list_bytes: usize) {
         let owned = self.ephemerals.get_mut(&session).expect("an ephemeral node is in its session's index");
         owned.nodes.remove(&number);
-        owned.path_bytes -= path_bytes;
+        owned.list_bytes -= list_bytes;
         if owned.nodes.is_empty() {
             self.ephemerals.remove(&session);
         }

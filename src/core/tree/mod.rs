@@ -13,6 +13,7 @@ mod data_tree;
 pub mod digest;
 pub mod features;
 mod hint;
+pub mod near_limits;
 pub mod node;
 pub mod node_lookup;
 pub mod node_ref;
@@ -40,6 +41,7 @@ pub use quota::{ExceededLimit, LimitKind, Measure, NamespaceQuotas, UsageDelta, 
 pub use shared::SharedTree;
 pub use snapshot::TreeSnapshot;
 pub use snapshot::loader::TreeLoader;
+pub(crate) use txn::listed_bytes;
 pub use txn::{CreateKind, CreateTxn, DeleteReason, SetDataReason, SetDataTxn, Txn, TxnBody, TxnHeader};
 
 #[cfg(test)]

@@ -147,7 +147,7 @@ impl TreeSnapshot {
         stat.encode(writer);
     }
 
-    fn node(&self, number: u32) -> &Node {
+    pub(super) fn node(&self, number: u32) -> &Node {
         self.view.nodes.at(number).expect("a node's parent is in the same view")
     }
 }

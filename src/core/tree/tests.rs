@@ -210,7 +210,10 @@ fn assert_agrees(tree: &Tree, model: &Model) {
         let owned: Vec<String> = owned.map(|(path, _)| path.clone()).collect();
         let mut found = tree.ephemerals(session);
         found.sort();
-        assert_eq!(tree.ephemeral_path_bytes(session), owned.iter().map(String::len).sum::<usize>());
+        assert_eq!(
+            tree.ephemeral_list_bytes(session),
+            owned.iter().map(|path| 4 + path.len()).sum::<usize>()
+        );
         assert_eq!(found, owned);
     }
     let kinds = |wanted: fn(NodeKind) -> bool| {

@@ -466,5 +466,10 @@ fn set_data(reader: &mut Reader, reason: SetDataReason) -> Result<TxnBody, Decod
     Ok(TxnBody::SetData(SetDataTxn { path, data, version, reason }))
 }
 
+/// Returns the size of a path or a name in a list of a txn or a reply.
+pub(crate) fn listed_bytes(text: &str) -> usize {
+    size_of::<i32>() + text.len()
+}
+
 #[cfg(test)]
 mod tests;

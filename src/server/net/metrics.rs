@@ -7,6 +7,7 @@
 //! See also: counting (`stats`), serving it over HTTP (`admin`).
 
 mod always_zero;
+mod near_limits;
 pub mod process;
 mod source;
 
@@ -279,6 +280,7 @@ fn gauges(report: &StatusReport, stats: &ServerStats, connections: usize) -> Vec
     let names = ["last_client_response_size", "min_client_response_size", "max_client_response_size"];
     metrics.extend(of_sizes(names, &stats.response_sizes));
     metrics.extend(source::metrics(report));
+    metrics.extend(near_limits::metrics(&report.near_limits));
     metrics
 }
 

@@ -20,6 +20,7 @@ use super::quorum::link_stats::LinkStats;
 use quorate_base::{LinkId, Millis, ServerId, SessionId, Zxid};
 use quorate_core::replica::{ReplicaStatus, RuntimeSettings};
 use quorate_core::tree::NamespaceQuotas;
+use quorate_core::tree::near_limits::NearLimit;
 use quorate_zab::effects::ServerState;
 use quorate_zab::{LearnerProgress, PromotionStep};
 
@@ -51,6 +52,7 @@ pub struct StatusReport {
     /// The traffic of the links to learners.
     pub links: BTreeMap<LinkId, Arc<LinkStats>>,
     pub source: SourceFindings,
+    pub near_limits: Vec<NearLimit>,
     /// On a standby that does not serve: why its last connection to each member of the source has failed.
     pub source_errors: Vec<String>,
 }

@@ -93,14 +93,21 @@ fn mass_close_starts_in_portions_between_other_writes() {
 fn outstanding_ephemerals_of_other_sessions_do_not_count_against_the_limit() {
     let mut server = TestServer::new();
     let (one, other) = (server.client(), server.client());
-    let path = |name: &str| format!("/{name}{}", "x".repeat(600_000));
+    let path = |name: &str| format!("/{name}{}", "x".repeat(800_000));
     server.disk = Disk::Manual;
-    server.frames(one, [create(1, &path("a"), EPHEMERAL), create(2, &path("b"), EPHEMERAL)]);
+    server.frames(
+        one,
+        [
+            create(1, &path("a"), EPHEMERAL),
+            create(2, &path("b"), EPHEMERAL),
+            create(3, &path("d"), EPHEMERAL),
+        ],
+    );
     server.frames(other, [create(1, &path("c"), EPHEMERAL)]);
     server.sync_all();
 
     let mut errors = |id| server.replies(id).iter().map(|frame| frame.err).collect::<Vec<_>>();
-    assert_eq!((errors(one), errors(other)), (vec![0, ErrorCode::MarshallingError.as_wire()], vec![0]));
+    assert_eq!((errors(one), errors(other)), (vec![0, 0, ErrorCode::MarshallingError.as_wire()], vec![0]));
 }
 
 #[test]

@@ -92,6 +92,7 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
             reserve_bytes: Some(clients.context.stats.disk_reserve.value()),
         },
         source: source_report(report),
+        near_limits: report.near_limits.iter().map(crate::limit_monitor::describe).collect(),
         standby: zab.standby.as_ref().map(|standby| StandbyMembership {
             content: standby.members.lines().join("\n"),
             source_clients: config.source_clients().iter().map(ToString::to_string).collect(),

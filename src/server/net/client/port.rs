@@ -32,6 +32,7 @@ use crate::net::workers::Workers;
 use quorate_base::{ConnId, Millis, Now, SessionId, Zxid};
 use quorate_core::replica::conn::ServerContext;
 use quorate_core::replica::event::{CloseMode, ConnectionMessage, Event};
+use quorate_core::tree::near_limits::NearLimit;
 
 /// ZooKeeper's mask at the start: client requests, server packets, sessions, warnings.
 const TRACE_MASK: i64 = 306;
@@ -74,6 +75,8 @@ pub struct ClientPort {
     pub context: ClientPortContext,
     /// The last checks of the ensemble that this server follows or has followed.
     pub source: watch::Sender<SourceFindings>,
+    /// The result of the last scan for nodes that approach a limit.
+    pub near_limits: watch::Sender<Vec<NearLimit>>,
     is_serving: AtomicBool,
     is_draining: AtomicBool,
     /// The number of drains: only the latest one may end the drain.
@@ -135,6 +138,7 @@ impl ClientPort {
             gate: RequestThrottler::new(context.limits.requests),
             context,
             source: watch::Sender::default(),
+            near_limits: watch::Sender::default(),
             is_serving: AtomicBool::new(false),
             is_draining: AtomicBool::new(false),
             drains: AtomicU64::new(0),

@@ -1,0 +1,61 @@
+//! Warns of nodes that approach the end of their sequence counter, or `jute.maxbuffer`.
+//!
+//! Invariants:
+//! * requests pay nothing for it: the tree is scanned in the background, in a small share of the time.
+//!
+//! See also: the scan (`tree::near_limits`).
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tracing::warn;
+
+use crate::net::client::port::ClientPort;
+use quorate_core::tree::Tree;
+use quorate_core::tree::near_limits::{NearLimit, NodeLimit};
+
+/// The pause after a scan is at least this long, and this multiple of its duration.
+const PAUSE_MIN: Duration = Duration::from_secs(2);
+const PAUSE_FACTOR: u32 = 500;
+
+/// Scans the tree whenever it has changed. Never returns.
+pub async fn run(clients: Arc<ClientPort>, frame_bytes_max: u32) {
+    let (mut scanned, mut pause) = (None, PAUSE_MIN);
+    loop {
+        tokio::time::sleep(pause).await;
+        let tree = &clients.context.service.tree;
+        let state = Some(tree.read(|tree| (tree.zxid(), tree.digest())));
+        if std::mem::replace(&mut scanned, state) == state {
+            pause = PAUSE_MIN;
+            continue;
+        }
+
+        let (started, image) = (Instant::now(), tree.read(Tree::image));
+        let Ok(found) = tokio::task::spawn_blocking(move || image.near_limits(frame_bytes_max)).await else {
+            return;
+        };
+        pause = PAUSE_MIN.max(started.elapsed() * PAUSE_FACTOR);
+
+        let known = clients.near_limits.send_replace(found.clone());
+        let is_new =
+            |near: &&NearLimit| !known.iter().any(|old| (old.limit, &old.path) == (near.limit, &near.path));
+        found.iter().filter(is_new).for_each(|near| warn!("{}", describe(near)));
+    }
+}
+
+/// Returns the warning about a node, with its remedy.
+pub fn describe(NearLimit { limit, path, percent }: &NearLimit) -> String {
+    match limit {
+        NodeLimit::SequenceCounter => {
+            format!("{path} has used {percent} % of its sequence numbers; recreate it before they end")
+        }
+        NodeLimit::Data => {
+            format!("the data of {path} is {percent} % of jute.maxbuffer; raise that on servers and clients")
+        }
+        NodeLimit::Children => {
+            format!(
+                "the list of the children of {path} is {percent} % of jute.maxbuffer; delete some, or raise that on clients"
+            )
+        }
+    }
+}
