@@ -37,6 +37,8 @@ pub enum JaasError {
     },
     #[error("it has no section {0}")]
     NoSection(String),
+    #[error("line {line}: cannot read {path}: {reason}")]
+    File { line: usize, path: String, reason: String },
 }
 
 /// A word or sign, with its line.
@@ -85,7 +87,7 @@ pub fn section(text: &str, name: &str) -> Result<Vec<LoginModule>, JaasError> {
                 let (_, Token::Word(value)) = next("a value")? else {
                     return Err(JaasError::Syntax { line, expected: "a value after =" });
                 };
-                options.insert(key, Secret::new(value));
+                options.insert(key, resolve(value, line)?);
             }
             modules.push(LoginModule { class, options });
         }
@@ -97,6 +99,17 @@ pub fn section(text: &str, name: &str) -> Result<Vec<LoginModule>, JaasError> {
     }
 
     found.ok_or_else(|| JaasError::NoSection(name.to_owned()))
+}
+
+/// Returns the value of an option. `${file:PATH}` stands for the text of that file, such as a key of a mounted Secret.
+fn resolve(value: String, line: usize) -> Result<Secret, JaasError> {
+    let Some(path) = value.strip_prefix("${file:").and_then(|rest| rest.strip_suffix('}')) else {
+        return Ok(Secret::new(value));
+    };
+    match std::fs::read_to_string(path) {
+        Ok(text) => Ok(Secret::new(text.trim_end_matches(['\r', '\n']))),
+        Err(error) => Err(JaasError::File { line, path: path.to_owned(), reason: error.to_string() }),
+    }
 }
 
 /// Returns the user and password in the section of a client.
@@ -215,5 +228,16 @@ mod tests {
             let refused = section(text, "Server").expect_err(text);
             assert!(matches!(refused, JaasError::Syntax { line: at, .. } if at == line), "{text}: {refused}");
         }
+    }
+
+    #[test]
+    fn option_may_be_read_from_a_file() {
+        let path = std::env::temp_dir().join(format!("quorate-jaas-{}", std::process::id()));
+        let text = format!("A {{ a.B required password=\"${{file:{}}}\"; }};", path.display());
+        std::fs::write(&path, "se\"cret\n").unwrap();
+        assert_eq!(section(&text, "A").unwrap()[0].options["password"].reveal(), "se\"cret");
+
+        std::fs::remove_file(&path).unwrap();
+        assert!(matches!(section(&text, "A"), Err(JaasError::File { line: 1, .. })));
     }
 }

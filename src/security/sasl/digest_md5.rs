@@ -167,7 +167,9 @@ impl Exchange for Server {
             uri: field("digest-uri"),
             authzid: fields.get("authzid").map(String::as_str),
         };
-        let password = self.users.0.get(proof.user).map(Secret::reveal);
+        // An empty password is a template that was not filled in, and everybody knows it.
+        let password =
+            self.users.0.get(proof.user).map(Secret::reveal).filter(|password| !password.is_empty());
 
         // Computed for an unknown user, too, so that the time does not show whether the user exists.
         let expected = proof.response("AUTHENTICATE:", password.unwrap_or_default());
@@ -362,6 +364,14 @@ mod tests {
         assert!(exchange(&server, other_service).is_err(), "a response for another service");
         assert!(server.replace(Users::default()));
         assert!(exchange(&server, client("bob", "secret")).is_err(), "the user is gone");
+    }
+
+    #[test]
+    fn empty_password_is_refused_even_if_configured() {
+        let mut users = Users::default();
+        users.add("bob", Secret::new(""));
+        let client = Client::new(SaslService::Clients, "bob", Secret::new(""));
+        assert!(exchange(&DigestMd5::new(SaslService::Clients, users), client).is_err());
     }
 
     #[test]
