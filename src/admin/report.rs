@@ -50,6 +50,9 @@ pub struct MemberDocument {
     /// `None` if the history on its disk has no id.
     pub history: Option<HistoryReport>,
     pub draining: bool,
+    /// Whether it has a stop signal, and runs on while the quorum needs it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stopping: bool,
     pub leader_id: Option<i64>,
     pub epoch: u32,
     pub accepted_epoch: u32,

@@ -6,6 +6,7 @@
 //!
 //! See also: handling events (`replica`), sockets (`net`), files (`storage`).
 
+mod auto_reconfig;
 pub mod check;
 mod clock;
 pub mod config;

@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
 
+use super::auto_reconfig::AutoReconfig;
 use super::crash_loop_guard::CrashLoopGuard;
 use super::credential_watcher::CredentialWatcher;
 use super::credentials::Authenticator;
@@ -169,11 +170,12 @@ impl Startup {
 
         let loaded = &self.loaded;
         let event_loop = prepared.map_err(|failure| failure.with_setting(&loaded.raw, loaded.config.id()))?;
-        let Some(event_loop) = event_loop else {
+        let Some(mut event_loop) = event_loop else {
             self.attempts.iter().for_each(CrashLoopGuard::reset);
             return Ok(());
         };
 
+        self.follow_pods(&mut event_loop, &health);
         health.on_started(Arc::clone(&event_loop.executor.clients));
         let monitor = super::set_aside_monitor::run(self.layout(), Arc::clone(&event_loop.executor.clients));
         self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor));
@@ -320,6 +322,23 @@ impl Startup {
             stats: loop_stats,
             stop: self.stop.clone(),
         })
+    }
+
+    /// Starts `quorate.autoReconfig`, which then decides when the event loop stops.
+    fn follow_pods(&self, event_loop: &mut EventLoop, health: &Arc<Health>) {
+        let config = &self.loaded.config;
+        let (Some(pods), Some(admin)) = (&config.pods, &config.admin) else { return };
+        health.require_vote(pods.clone());
+
+        let task = AutoReconfig {
+            pods: pods.clone(),
+            file: config.file.clone(),
+            admin_port: admin.listen.port,
+            clients: Arc::clone(&event_loop.executor.clients),
+            health: Arc::clone(health),
+        };
+        let signal = std::mem::take(&mut event_loop.stop);
+        self.tasks.spawn(task.run(signal, event_loop.stop.clone()));
     }
 
     /// Starts the checks of a followed ensemble, if the configuration names one.

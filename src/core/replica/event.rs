@@ -14,6 +14,7 @@ use bytes::Bytes;
 
 use super::lease::SessionLease;
 use super::read::{LocalRequest, Reply};
+use crate::proto::request::ReconfigRequest;
 use crate::proto::{ConnectRequest, ConnectResponse, Id, Op, Request};
 use crate::tree::{ExceededLimit, NodeIndex, NodeLocation, Schemes, TreeSnapshot};
 use quorate_base::{
@@ -48,6 +49,8 @@ pub enum Event {
     DiskSpace(DiskSpace),
     /// Transfer leadership to this voter, or to the best one.
     TransferLeadership(Option<ServerId>),
+    /// Change the membership without a client. Ignored unless this server leads, and can propose the change now.
+    Reconfig(Box<ReconfigRequest>),
 }
 
 /// A request that passes through the event loop.

@@ -320,6 +320,15 @@ impl Replica {
         self.propose(now, ProposalRequest { requester, cxid, request: prep, origin });
     }
 
+    /// Proposes a reconfig of this server itself. One that would fail gets no txn, since no client waits for it.
+    pub(super) fn on_reconfig(&mut self, now: Now, request: &ReconfigRequest) {
+        let Ok(members) = check_reconfig(&self.zab, request) else { return };
+        info!(members = members.replace('\n', " "), "changing the membership");
+        let requester = Requester { session: SessionId::NONE, server: self.settings.zab.id, identities: &[] };
+        let (request, origin) = (PrepRequest::Reconfig(members), ReplyTo::Nobody);
+        self.propose(now, ProposalRequest { requester, cxid: 0, request, origin });
+    }
+
     /// Extends the sessions whose activity a learner has reported.
     pub(super) fn on_learner_touched(&mut self, now: Now, sessions: &[(SessionId, i32)]) {
         let ServingRole::Leading(leading) = &mut self.role else { return };

@@ -290,6 +290,7 @@ impl Replica {
             Event::SessionTouched(conn, at) => self.on_touched(conn, at),
             Event::ClientDisconnected(conn) => self.clients.on_disconnected(conn),
             Event::DiskSpace(space) => self.zab.set_disk_space(space),
+            Event::Reconfig(request) => self.on_reconfig(now, &request),
             Event::TransferLeadership(to) => self.transfer.start(now, to, &mut self.zab, &mut self.effects),
         }
     }

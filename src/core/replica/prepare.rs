@@ -77,6 +77,8 @@ pub enum PrepRequest<'a> {
     CloseSession,
     /// Deletes a container or TTL node that is due.
     DeleteExpired(&'a str),
+    /// Changes the membership to this text, which is checked already, without a request of a client.
+    Reconfig(String),
     /// A write whose body cannot be decoded.
     Malformed,
     /// A write that fails with this error without further checks.
@@ -134,6 +136,7 @@ pub fn prepare(context: PrepContext<'_>, requester: Requester<'_>, request: Prep
         PrepRequest::CreateSession(timeout_ms) => Ok(TxnBody::CreateSession { timeout_ms }),
         PrepRequest::CloseSession => Ok(decision.close_session()),
         PrepRequest::DeleteExpired(path) => decision.reap(path),
+        PrepRequest::Reconfig(text) => decision.set_membership(text),
         PrepRequest::Malformed => Err(ErrorCode::MarshallingError),
         PrepRequest::Rejected(code) => Err(code),
         PrepRequest::Write(request, seen) => {
@@ -427,9 +430,13 @@ impl TxnPreparer<'_> {
         self.check_session()?;
         let text = text?;
 
-        let mut node = self.view.node(CONFIG_PATH).ok_or(ErrorCode::NoNode)?;
+        let node = self.view.node(CONFIG_PATH).ok_or(ErrorCode::NoNode)?;
         self.check_acl(&node.acl, perms::WRITE)?;
+        self.set_membership(text)
+    }
 
+    fn set_membership(&mut self, text: String) -> Checked<TxnBody> {
+        let mut node = self.view.node(CONFIG_PATH).ok_or(ErrorCode::NoNode)?;
         let data = Some(Bytes::from(text));
         let version = -1; // always, as in ZooKeeper
         node.sums.prefix = digest::prefix(CONFIG_PATH, data.as_deref());

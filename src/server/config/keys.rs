@@ -74,6 +74,7 @@ const USED: &[&str] = &[
     "portUnification",
     "quorate.adminTokenFile",
     "quorate.adminTrustsMembers",
+    "quorate.autoReconfig",
     "quorate.bootstrapTokenFile",
     "quorate.clientOutstandingInKb",
     "quorate.clientOutstandingLimit",

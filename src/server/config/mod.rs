@@ -17,6 +17,7 @@ mod java_parsing;
 mod keys;
 mod limits;
 mod members;
+mod pods;
 mod ports;
 mod raw;
 mod security;
@@ -28,6 +29,7 @@ mod tls;
 mod validate;
 
 pub use keys::{is_supported, plain_name};
+pub use pods::Pods;
 pub use raw::{ConfigError, RawConfig, Setting};
 pub use security::{AcceptedTls, MemberSasl, PortSecurity, Sasl, SecuritySettings, SourceSecurity, X509};
 pub use settings::{

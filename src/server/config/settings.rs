@@ -62,6 +62,8 @@ pub struct Config {
     pub log: LogSettings,
     /// `quorate.reloadOnChange`: whether the static file is reloaded when it changes, as on SIGHUP. Default false.
     pub reload_on_change: bool,
+    /// `quorate.autoReconfig`: the pods that the membership follows. Default `None`.
+    pub pods: Option<super::Pods>,
     /// `quorate.startupWaitInMs`: how long the startup probe fails while this member is not in sync. Default 0.
     pub startup_wait: Millis,
 }

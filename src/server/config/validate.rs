@@ -59,8 +59,9 @@ pub fn check(raw: &RawConfig, found: &HostInputs) -> Result<(Config, Vec<String>
     let (session_timeout_min, session_timeout_max) = checker.session_timeouts(tick);
 
     // The membership and this server's id come first: its `server.N` line may supply the client ports.
-    let members = checker.members(found);
+    let mut members = checker.members(found);
     let id = checker.my_id(found);
+    let pods = checker.pods(members.as_mut(), id);
     let own = members.as_ref().zip(id).and_then(|(members, id)| members.members.get(&id)).cloned();
     let client = checker.client_port(own.as_ref());
     let (guest, source) = (checker.guest(), checker.source());
@@ -96,6 +97,7 @@ pub fn check(raw: &RawConfig, found: &HostInputs) -> Result<(Config, Vec<String>
         log: checker.log(),
         reload_on_change: checker.is_on("quorate.reloadOnChange"),
         startup_wait: checker.millis("quorate.startupWaitInMs", 0),
+        pods,
         guest,
         source_clients: checker.source_clients(source.as_ref()),
         allows_weaker_auth: checker.flag("quorate.follow.allowWeakerAuth").unwrap_or(false),

@@ -8,13 +8,14 @@
 //!
 //! See also: whether the server serves clients (`status_report`).
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 
+use crate::config::Pods;
 use crate::net::client::port::ClientPort;
 use crate::net::environment::word_after;
 use crate::net::lock;
-use quorate_base::{Millis, WriteSeq};
+use quorate_base::{EnsembleConfig, Millis, ServerId, WriteSeq};
 
 /// The event loop counts as stalled after this time without a tick.
 const LOOP_STALL_MAX: Millis = Millis(10_000);
@@ -43,6 +44,9 @@ pub struct Health {
     guest_wait: OnceLock<Millis>,
     /// How long a member may delay the start of the application in its pod.
     member_wait: OnceLock<Millis>,
+    /// Set if the membership follows these pods.
+    pods: OnceLock<Pods>,
+    is_stopping: AtomicBool,
 }
 
 impl Health {
@@ -60,6 +64,8 @@ impl Health {
             load: Mutex::new((0, started)),
             guest_wait: OnceLock::new(),
             member_wait: OnceLock::new(),
+            pods: OnceLock::new(),
+            is_stopping: AtomicBool::new(false),
         }
     }
 
@@ -71,6 +77,25 @@ impl Health {
     /// Makes the server, a member, count as started once it serves clients, or after this time.
     pub fn wait_as_member(&self, wait: Millis) {
         let _ = self.member_wait.set(wait); // set once, before the first probe
+    }
+
+    /// Makes the server, one of `pods`, ready only while it has a vote.
+    pub fn require_vote(&self, pods: Pods) {
+        drop(self.pods.set(pods)); // set once, before the server has started
+    }
+
+    /// Returns whether the server `id` should have a vote in `ensemble`, but has none.
+    pub fn lacks_vote(&self, id: ServerId, ensemble: &EnsembleConfig) -> bool {
+        self.pods.get().is_some_and(|pods| pods.includes(ensemble)) && !ensemble.is_voter(id)
+    }
+
+    /// Records a stop signal that the server does not follow at once.
+    pub fn on_stop_signal(&self) {
+        self.is_stopping.store(true, Relaxed);
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Relaxed)
     }
 
     /// Records that the data is loaded, and the event loop runs.

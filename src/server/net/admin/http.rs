@@ -56,6 +56,9 @@ const STREAM_WAIT: Duration = Duration::from_secs(3600);
 const DRAIN_SECONDS: u64 = 5;
 const DRAIN_SECONDS_MAX: u64 = 600;
 
+/// Reply of `/readyz` on a pod that is in sync, but outside the membership.
+const NO_VOTE: &str =
+    "not a member: the leader adds this pod once it reaches its admin port, and once the other new pods run";
 /// Reply of `/readyz` while the disk is too full for writes.
 const NO_ROOM: &str = "ok for reads: the disk is nearly full, so writes are refused until space is freed\n";
 /// Reply of `/readyz` while the disk is too full for new sessions as well.
@@ -343,7 +346,7 @@ async fn ready(context: &AdminContext) -> HttpResponse {
     let Some(clients) = context.health.clients() else { return probe(Err("server is starting".to_owned())) };
     let report = clients.context.loop_handle.status().await;
     let outages: String = report.iter().flat_map(|report| &report.peers).filter_map(unreachable).collect();
-    let (status, first) = match is_ready(&clients, report) {
+    let (status, first) = match is_ready(&context.health, &clients, report) {
         Ok(DiskSpace::Enough) => (StatusCode::OK, "ok\n".to_owned()),
         // Still ready: a member that is removed from its service would not serve reads either.
         Ok(DiskSpace::Low) => (StatusCode::OK, NO_ROOM.to_owned()),
@@ -359,9 +362,14 @@ fn unreachable(peer: &PeerStatus) -> Option<String> {
     Some(format!("server {} unreachable for {}: {reason}\n", peer.id, human_duration(span.as_duration())))
 }
 
-fn is_ready(clients: &ClientPort, report: Option<StatusReport>) -> Result<DiskSpace, String> {
+fn is_ready(
+    health: &Health,
+    clients: &ClientPort,
+    report: Option<StatusReport>,
+) -> Result<DiskSpace, String> {
     let report = report.ok_or("server loop does not respond")?;
-    report.outage(clients).map_or(Ok(report.replica.disk_space), Err)
+    let no_vote = || health.lacks_vote(report.id, &report.replica.ensemble).then(|| NO_VOTE.to_owned());
+    report.outage(clients).or_else(no_vote).map_or(Ok(report.replica.disk_space), Err)
 }
 
 fn probe(outcome: Result<(), String>) -> HttpResponse {

@@ -28,6 +28,7 @@ pub fn admin_report(context: &AdminContext, report: &StatusReport, clients: &Cli
         start_mode: disk.map_or("Plain", |disk| disk.start_mode).to_owned(),
         restored: disk.and_then(|disk| disk.restored.clone()),
         certificates: context.tls.each().into_iter().filter_map(certificate_report).collect(),
+        stopping: context.health.is_stopping(),
         uptime_seconds: context.health.uptime().0 / 1000,
         ..member_report(report, clients)
     }

@@ -1,0 +1,86 @@
+//! The members of an ensemble whose servers are the pods of a StatefulSet.
+//!
+//! In: `quorate.autoReconfig`, and the `server.N` line of the pod 0. Out: the line of every other pod.
+//!
+//! See also: changing the membership (`server::auto_reconfig`).
+
+use super::validate::ConfigValidator;
+use quorate_base::{Address, EnsembleConfig, Member, MemberRole, PeerAddress, ServerId};
+
+const KEY: &str = "quorate.autoReconfig";
+
+/// The ids and addresses of all pods that a StatefulSet may have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pods {
+    /// The id of the pod 0.
+    pub first: ServerId,
+    /// The host name before the ordinal and after it.
+    host: (String, String),
+    quorum_port: u16,
+    election_port: u16,
+    client_port: u16,
+}
+
+impl Pods {
+    /// Returns `None` unless the first of `members` is a pod 0.
+    pub fn new(members: &EnsembleConfig, client_port: u16) -> Option<Pods> {
+        let first = members.members.values().next()?;
+        let [PeerAddress { host, quorum_port, election_port }] = &first.addresses[..] else { return None };
+        let (pod, domain) = host.split_once('.')?;
+        let host = (pod.strip_suffix("-0")?.to_owned(), domain.to_owned());
+        Some(Pods {
+            first: first.id,
+            host,
+            quorum_port: *quorum_port,
+            election_port: *election_port,
+            client_port,
+        })
+    }
+
+    pub fn host(&self, id: ServerId) -> String {
+        format!("{}-{}.{}", self.host.0, id.0 - self.first.0, self.host.1)
+    }
+
+    /// Returns the line of a pod as a voter.
+    pub fn voter(&self, id: ServerId) -> Member {
+        let Pods { quorum_port, election_port, .. } = *self;
+        Member {
+            id,
+            addresses: vec![PeerAddress { host: self.host(id), quorum_port, election_port }],
+            role: MemberRole::Participant,
+            client: Some(Address { host: "0.0.0.0".to_owned(), port: self.client_port }),
+            secure_client: None,
+        }
+    }
+
+    /// Returns whether all members are pods. Otherwise an administrator has changed the membership, as in a migration.
+    pub fn includes(&self, ensemble: &EnsembleConfig) -> bool {
+        let is_pod = |member: &Member| member.addresses.iter().all(|at| at.host == self.host(member.id));
+        !ensemble.is_hierarchical() && ensemble.members.values().all(is_pod)
+    }
+}
+
+impl ConfigValidator<'_> {
+    /// Returns the pods if the membership follows them. Adds the line of this server to `members` if they lack it, as they do
+    /// after `kubectl scale`.
+    pub(super) fn pods(
+        &mut self,
+        members: Option<&mut EnsembleConfig>,
+        id: Option<ServerId>,
+    ) -> Option<Pods> {
+        let setting = self.raw.setting(KEY).filter(|_| self.is_on(KEY))?;
+        let port = self.raw.value("clientPort").and_then(|port| port.parse().ok());
+        let pods = members.as_deref().zip(port).and_then(|(members, port)| Pods::new(members, port));
+        let (Some(pods), Some(members), true) = (pods, members, self.is_on("reconfigEnabled")) else {
+            let expected = "false, unless there are reconfigEnabled=true, clientPort, and a first server.N line whose host is \
+                            NAME-0.DOMAIN";
+            self.problems.push(setting.problem(expected));
+            return None;
+        };
+
+        if let Some(id) = id.filter(|id| *id > pods.first) {
+            members.members.entry(id).or_insert(Member { role: MemberRole::Observer, ..pods.voter(id) });
+        }
+        Some(pods)
+    }
+}
