@@ -1,4 +1,12 @@
-# The names are those of Bitnami's chart for ZooKeeper. The notes after an installation list given values without effect.
+# The names are those of Bitnami's chart for ZooKeeper. A value of that chart takes effect, cannot matter, or fails the rendering.
+
+# Names of values that may stay without effect, as the error names them.
+ignore: []
+# Whether members of Apache ZooKeeper are being replaced. Only Argo CD and `helm template` need it: Helm sees that in the cluster.
+takeover: false
+diagnosticMode:
+  # Whether the pods run without members, so that commands such as `quorate recover` can use their volumes.
+  enabled: false
 
 image:
   # Registry before the repository; empty if the repository contains it. global.imageRegistry takes precedence.
@@ -11,7 +19,7 @@ image:
   # Names of Secrets.
   pullSecrets: []
 
-# Number of members. Change it only by `helm upgrade`, since `kubectl scale` does not change the membership.
+# Number of members. The membership follows it.
 replicaCount: 1
 # Id of the first member. The others follow.
 minServerId: 1
@@ -41,6 +49,8 @@ autopurge:
   purgeInterval: 1
 # ERROR, WARN, INFO, DEBUG or TRACE.
 logLevel: INFO
+# Java properties of ZooKeeper, such as -Djute.maxbuffer=4000000.
+jvmFlags: ""
 # Lines of zoo.cfg, which take precedence over the values above.
 configuration: ""
 # ConfigMap with a complete zoo.cfg, including the server lines.
@@ -52,12 +62,16 @@ dataLogDir: ""
 
 # Users with passwords, by SASL DIGEST-MD5.
 auth:
+  # Secret with the password of the user `super` under the key password. Default: NAME-super, which Helm generates.
+  superSecret: ""
   client:
     # Whether clients must authenticate.
     enabled: false
     # Names and passwords, separated by commas.
     serverUsers: ""
     serverPasswords: ""
+    # For applications, in the key client-password of the Secret NAME-client-auth.
+    clientPassword: ""
     # Secret with the passwords under the key server-password.
     existingSecret: ""
   quorum:
@@ -152,7 +166,7 @@ containerPorts:
   metrics: 9141
 
 metrics:
-  # Whether there is a Service for the metrics.
+  # Whether the port for metrics is open, and has a Service.
   enabled: false
   service:
     type: ClusterIP
@@ -171,6 +185,8 @@ metrics:
     metricRelabelings: []
     honorLabels: false
     jobLabel: ""
+    scheme: ""
+    tlsConfig: {}
   prometheusRule:
     enabled: false
     namespace: ""
@@ -184,20 +200,27 @@ pdb:
   maxUnavailable: ""
 
 networkPolicy:
-  enabled: false
+  enabled: true
   # Whether all pods may connect as clients. Otherwise they need the label NAME-client: "true".
   allowExternal: true
+  # Whether members may connect to anything. Otherwise only to DNS, to each other, and as extraEgress says.
+  allowExternalEgress: true
   extraIngress: []
+  extraEgress: []
   ingressNSMatchLabels: {}
   ingressNSPodMatchLabels: {}
 
 serviceAccount:
   create: true
   name: ""
+  automountServiceAccountToken: false
   annotations: {}
 
-# Default: requests of 100m CPU and 256Mi of memory.
+# Default: resourcesPreset, or without one requests of 100m CPU and 256Mi of memory.
 resources: {}
+# none, nano, micro, small, medium, large, xlarge or 2xlarge.
+resourcesPreset: ""
+automountServiceAccountToken: false
 podLabels: {}
 podAnnotations: {}
 # soft, hard or empty. `affinity` replaces the presets.
@@ -213,7 +236,8 @@ tolerations: []
 topologySpreadConstraints: []
 priorityClassName: ""
 schedulerName: ""
-terminationGracePeriodSeconds: 30
+# A member stops within seconds, unless the quorum needs it: then it waits up to 120 s.
+terminationGracePeriodSeconds: 130
 enableServiceLinks: false
 dnsPolicy: ""
 dnsConfig: {}

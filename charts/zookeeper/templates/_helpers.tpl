@@ -39,10 +39,7 @@ app.kubernetes.io/component: zookeeper
 {{- $_ := set $labels "app.kubernetes.io/managed-by" .Release.Service -}}
 {{- $_ := set $labels "app.kubernetes.io/version" .Chart.AppVersion -}}
 {{- $_ := set $labels "helm.sh/chart" (printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | trunc 63 | trimSuffix "-") -}}
-{{- with .Values.commonLabels }}
-{{- $labels = merge (include "quorate-zookeeper.render" (dict "value" . "context" $) | fromYaml) $labels -}}
-{{- end -}}
-{{- toYaml $labels -}}
+{{- merge (dict) (.Values.commonLabels | default dict) $labels | toYaml -}}
 {{- end }}
 
 {{- /* The metadata of an object. `suffix`: the end of its name. `annotations`: in addition to the common ones. */}}
@@ -55,31 +52,44 @@ labels:
 {{- $annotations := merge (dict) (.annotations | default dict) ($.Values.commonAnnotations | default dict) }}
 {{- with $annotations }}
 annotations:
-  {{- include "quorate-zookeeper.render" (dict "value" . "context" $) | nindent 2 }}
+  {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}
 
-{{- /* The StatefulSet in the cluster as YAML; empty at an installation, and where Helm has no access to the cluster. */}}
-{{- define "quorate-zookeeper.live" -}}
-{{- lookup "apps/v1" "StatefulSet" (include "quorate-zookeeper.namespace" .) (include "quorate-zookeeper.fullname" .) | toYaml -}}
+{{- /* The container of the server in the StatefulSet of the cluster, and in each of its pods. Empty where there is none. */}}
+{{- define "quorate-zookeeper.liveContainers" -}}
+{{- range $spec := dig "spec" "template" "spec" "" .live | append .livePods | compact -}}
+{{- $server := dict -}}
+{{- range $spec.containers }}{{ if eq .name "zookeeper" }}{{ $server = pick . "args" "volumeMounts" }}{{ end }}{{ end }}
+- {{ toJson $server }}
+{{- end -}}
 {{- end }}
 
-{{- /*
-The number of members that the ensemble has before an upgrade; 0 if there is none. The annotation has it, since the StatefulSet
-may be scaled to 0.
-*/}}
+{{- /* Not empty while members of Apache ZooKeeper are replaced, which have to form an ensemble with the new ones. */}}
+{{- define "quorate-zookeeper.isTakeover" -}}
+{{- if gt (int .Values.replicaCount) 1 -}}
+{{- if .Values.takeover }}true{{ end -}}
+{{- range include "quorate-zookeeper.liveContainers" . | fromYamlArray -}}
+{{- if not (toJson .volumeMounts | contains "/etc/quorate/config") }}true{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- end }}
+
+{{- /* Not empty if the members are the pods, and not those that the user lists. */}}
+{{- define "quorate-zookeeper.ownsMembership" -}}
+{{- if not (or .Values.zooServers .Values.existingConfigmap (regexMatch "(?m)^[ \t]*server\\." (toString .Values.configuration))) }}true{{ end -}}
+{{- end }}
+
+{{- /* The number of members before an upgrade; 0 if there is none. The annotation has it while the StatefulSet is scaled to 0. */}}
 {{- define "quorate-zookeeper.previousMembers" -}}
-{{- $live := include "quorate-zookeeper.live" . | fromYaml -}}
-{{- $count := dig "spec" "replicas" 0 $live -}}
-{{- dig "metadata" "annotations" "quorate.dev/members" $count $live | int -}}
+{{- coalesce (dig "spec" "replicas" 0 .live) (dig "metadata" "annotations" "quorate.dev/members" "" .live) (len .livePods) | int -}}
 {{- end }}
 
 {{- /* The headless Service. A StatefulSet keeps the one that it was created with, and so members keep their addresses. */}}
 {{- define "quorate-zookeeper.headless" -}}
-{{- $live := include "quorate-zookeeper.live" . | fromYaml -}}
 {{- $suffix := default "headless" .Values.service.headless.servicenameOverride -}}
 {{- $name := printf "%s-%s" (include "quorate-zookeeper.fullname" .) $suffix | trunc 63 | trimSuffix "-" -}}
-{{- dig "spec" "serviceName" $name $live -}}
+{{- dig "spec" "serviceName" $name .live -}}
 {{- end }}
 
 {{- /* The domain of the members' host names. */}}
@@ -88,31 +98,26 @@ may be scaled to 0.
 {{- printf "%s.%s.svc.%s" (include "quorate-zookeeper.headless" .) (include "quorate-zookeeper.namespace" .) $cluster -}}
 {{- end }}
 
-{{- /* The address of the client port of the members `from` to `to`, which is not included. */}}
-{{- define "quorate-zookeeper.servers" -}}
-{{- $ := .context -}}
-{{- $servers := list -}}
-{{- range $ordinal := untilStep (int .from) (int .to) 1 -}}
-{{- $host := printf "%s-%d.%s" (include "quorate-zookeeper.fullname" $) $ordinal (include "quorate-zookeeper.domain" $) -}}
-{{- $servers = append $servers (printf "%s:%d" $host (int $.Values.containerPorts.client)) -}}
-{{- end -}}
-{{- join "," $servers -}}
+{{- define "quorate-zookeeper.host" -}}
+{{- printf "%s-%d.%s" (include "quorate-zookeeper.fullname" .context) .ordinal (include "quorate-zookeeper.domain" .context) -}}
 {{- end }}
 
 {{- /* The lines of the members in zoo.cfg, or of the servers in `zooServers`. */}}
 {{- define "quorate-zookeeper.members" -}}
 {{- $ports := .Values.containerPorts -}}
 {{- if .Values.zooServers -}}
-{{- range $server := regexSplit "[;, ]+" (trim .Values.zooServers) -1 -}}
-{{- $parts := splitList "::" $server -}}
-{{- if ne (len $parts) 2 }}{{ fail (printf "zooServers: %s: expected HOST:PORT:PORT::ID" $server) }}{{ end -}}
-{{- printf "server.%s=%s;%d\n" (last $parts) (first $parts) (int $ports.client) -}}
+{{- range $index, $server := regexSplit "[;,\\s]+" (trim .Values.zooServers) -1 -}}
+{{- $parts := append (splitList "::" $server) (add1 $index) -}}
+{{- printf "server.%v=%s;%d\n" (index $parts 1) (first $parts) (int $ports.client) -}}
 {{- end -}}
 {{- else -}}
-{{- range $ordinal := until (int .Values.replicaCount) -}}
-{{- $host := printf "%s-%d.%s" (include "quorate-zookeeper.fullname" $) $ordinal (include "quorate-zookeeper.domain" $) -}}
+{{- $count := int .Values.replicaCount | default (include "quorate-zookeeper.previousMembers" . | int) -}}
+{{- /* Curator connects to the client addresses in these lines. Clients outside of the cluster can reach a single member without. */ -}}
+{{- $client := ternary "" (printf ";%d" (int $ports.client)) (eq $count 1) -}}
+{{- range $ordinal := until $count -}}
+{{- $host := include "quorate-zookeeper.host" (dict "ordinal" $ordinal "context" $) -}}
 {{- $id := add $ordinal $.Values.minServerId -}}
-{{- printf "server.%d=%s:%d:%d:participant;%d\n" $id $host (int $ports.follower) (int $ports.election) (int $ports.client) -}}
+{{- printf "server.%d=%s:%d:%d:participant%s\n" $id $host (int $ports.follower) (int $ports.election) $client -}}
 {{- end -}}
 {{- end -}}
 {{- end }}
@@ -145,10 +150,10 @@ imagePullSecrets:
 {{- toYaml $context -}}
 {{- end }}
 
-{{- /* The volume, its mount and the settings for the certificate of `port`, which is client or quorum. */}}
+{{- /* The Secret with the certificate of `port`, which is client or quorum. */}}
 {{- define "quorate-zookeeper.certificateSecret" -}}
 {{- $tls := get .context.Values.tls .port -}}
-{{- if $tls.existingSecret }}{{ tpl $tls.existingSecret .context }}{{ else }}{{ include "quorate-zookeeper.fullname" .context }}-{{ .port }}-crt{{ end -}}
+{{- if $tls.existingSecret }}{{ $tls.existingSecret }}{{ else }}{{ include "quorate-zookeeper.fullname" .context }}-{{ .port }}-crt{{ end -}}
 {{- end }}
 
 {{- define "quorate-zookeeper.storeSettings" -}}

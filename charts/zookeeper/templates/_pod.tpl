@@ -3,19 +3,22 @@
 {{- default $own .Values.serviceAccount.name -}}
 {{- end }}
 
-{{- /*
-The pause between two replaced pods. While Apache ZooKeeper is replaced, its remaining members have to learn the new address of the
-previous pod, which Java and the cluster's DNS cache for half a minute each. Otherwise they cannot follow it as the leader.
-*/}}
-{{- define "quorate-zookeeper.minReadySeconds" -}}
-{{- $live := include "quorate-zookeeper.live" . | fromYaml -}}
-{{- $status := $live.status | default dict -}}
-{{- if and $live.spec (not (dig "metadata" "annotations" "quorate.dev/members" "" $live)) (gt (int .Values.replicaCount) 1) -}}
-60
-{{- else if ne ($status.currentRevision | default "") ($status.updateRevision | default "") -}}
-{{- dig "spec" "minReadySeconds" 0 $live -}}
+{{- /* The requests and limits. The presets have the sizes of the old chart. */}}
+{{- define "quorate-zookeeper.resources" -}}
+{{- $presets := dict
+  "nano" "100m 128Mi 150m 192Mi" "micro" "250m 256Mi 375m 384Mi" "small" "500m 512Mi 750m 768Mi" "medium" "500m 1Gi 750m 1536Mi"
+  "large" "1 2Gi 1500m 3Gi" "xlarge" "1 3Gi 3 6Gi" "2xlarge" "1 3Gi 6 12Gi"
+-}}
+{{- if .Values.resources -}}
+{{- toYaml .Values.resources -}}
+{{- else if eq .Values.resourcesPreset "none" -}}
+{}
+{{- else if .Values.resourcesPreset -}}
+{{- $sizes := get $presets .Values.resourcesPreset | splitList " " -}}
+requests: {cpu: {{ index $sizes 0 | quote }}, memory: {{ index $sizes 1 }}, ephemeral-storage: 50Mi}
+limits: {cpu: {{ index $sizes 2 | quote }}, memory: {{ index $sizes 3 }}, ephemeral-storage: 2Gi}
 {{- else -}}
-0
+requests: {cpu: 100m, memory: 256Mi}
 {{- end -}}
 {{- end }}
 
@@ -25,20 +28,33 @@ previous pod, which Java and the cluster's DNS cache for half a minute each. Oth
 - name: config
   path: /etc/quorate/config
   configMap:
-    name: {{ default $fullname (tpl .Values.existingConfigmap .) }}
+    name: {{ default $fullname .Values.existingConfigmap }}
+{{- with include "quorate-zookeeper.superSecret" . }}
 - name: super
   path: /etc/quorate/super
   secret:
-    secretName: {{ $fullname }}-super
+    secretName: {{ . }}
+{{- end }}
+{{- $clientSecret := include "quorate-zookeeper.mountedSecret" (dict "section" "client" "context" $) }}
+{{- if .Values.auth.quorum.enabled }}
+{{- range $section := list "client" "quorum" }}
+{{- with include "quorate-zookeeper.mountedSecret" (dict "section" $section "context" $) }}
+- name: {{ $section }}-auth
+  path: /etc/quorate/{{ $section }}-auth
+  secret:
+    secretName: {{ . }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- if or .Values.auth.client.enabled .Values.auth.quorum.enabled }}
 - name: users
   path: /etc/quorate/users
   secret:
-    {{- if and .Values.auth.client.existingSecret (not .Values.auth.quorum.enabled) }}
-    secretName: {{ tpl .Values.auth.client.existingSecret . }}
+    {{- if and $clientSecret (not .Values.auth.quorum.enabled) }}
+    secretName: {{ $clientSecret }}
     items:
     - key: server-password
-      path: {{ .Values.auth.client.serverUsers }}
+      path: {{ required "\n\nauth.client.enabled: set auth.client.serverUsers to the name of the user" .Values.auth.client.serverUsers | trim }}
     {{- else }}
     secretName: {{ $fullname }}-users
     {{- end }}
@@ -55,7 +71,7 @@ previous pod, which Java and the cluster's DNS cache for half a minute each. Oth
 - name: {{ $port }}-passwords
   path: /etc/quorate/tls/{{ $port }}-passwords
   secret:
-    secretName: {{ default (printf "%s-%s-tls-pass" $fullname $port) (tpl $tls.passwordsSecretName $) }}
+    secretName: {{ default (printf "%s-%s-tls-pass" $fullname $port) $tls.passwordsSecretName }}
 {{- end }}
 {{- end }}
 {{- end }}
@@ -71,7 +87,7 @@ previous pod, which Java and the cluster's DNS cache for half a minute each. Oth
     {{- range $field := list "annotations" "labels" }}
     {{- with get $persistence $field }}
     {{ $field }}:
-      {{- include "quorate-zookeeper.render" (dict "value" . "context" $) | nindent 6 }}
+      {{- toYaml . | nindent 6 }}
     {{- end }}
     {{- end }}
   spec:
@@ -85,8 +101,18 @@ previous pod, which Java and the cluster's DNS cache for half a minute each. Oth
     {{- end }}
     {{- with .volume.selector }}
     selector:
-      {{- include "quorate-zookeeper.render" (dict "value" . "context" $) | nindent 6 }}
+      {{- toYaml . | nindent 6 }}
     {{- end }}
+{{- end }}
+
+{{- define "quorate-zookeeper.claims" -}}
+{{- $persistence := .Values.persistence -}}
+{{- if and $persistence.enabled (not $persistence.existingClaim) }}
+{{ include "quorate-zookeeper.claim" (dict "name" "data" "volume" $persistence "context" $) }}
+{{- end }}
+{{- if and $persistence.enabled .Values.dataLogDir (not $persistence.dataLogDir.existingClaim) }}
+{{ include "quorate-zookeeper.claim" (dict "name" "data-log" "volume" $persistence.dataLogDir "context" $) }}
+{{- end }}
 {{- end }}
 
 {{- /* One of the presets `soft` and `hard` for pods on the same node. */}}
@@ -103,7 +129,7 @@ preferredDuringSchedulingIgnoredDuringExecution:
 
 {{- define "quorate-zookeeper.affinity" -}}
 {{- if .Values.affinity }}
-{{- include "quorate-zookeeper.render" (dict "value" .Values.affinity "context" $) }}
+{{- toYaml .Values.affinity }}
 {{- else }}
 {{- with .Values.podAffinityPreset }}
 podAffinity:

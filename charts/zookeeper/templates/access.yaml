@@ -1,3 +1,4 @@
+{{- include "quorate-zookeeper.prepare" . }}
 {{- $selector := include "quorate-zookeeper.selector" . }}
 {{- if .Values.serviceAccount.create }}
 apiVersion: v1
@@ -5,7 +6,7 @@ kind: ServiceAccount
 metadata:
   {{- $metadata := include "quorate-zookeeper.metadata" (dict "context" $ "suffix" "" "annotations" .Values.serviceAccount.annotations) | fromYaml }}
   {{- set $metadata "name" (include "quorate-zookeeper.serviceAccount" .) | toYaml | nindent 2 }}
-automountServiceAccountToken: false
+automountServiceAccountToken: {{ .Values.serviceAccount.automountServiceAccountToken }}
 {{- end }}
 {{- if .Values.pdb.create }}
 ---
@@ -34,7 +35,20 @@ spec:
   podSelector:
     matchLabels:
       {{- $selector | nindent 6 }}
-  policyTypes: [Ingress]
+  policyTypes: [Ingress, Egress]
+  egress:
+  {{- if .Values.networkPolicy.allowExternalEgress }}
+  - {}
+  {{- else }}
+  - ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
+  - to:
+    - podSelector:
+        matchLabels:
+          {{- $selector | nindent 10 }}
+  {{- with .Values.networkPolicy.extraEgress }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+  {{- end }}
   ingress:
   # Clients and monitoring.
   - ports:
@@ -42,7 +56,9 @@ spec:
     {{- if .Values.tls.client.enabled }}
     - port: {{ $ports.tls }}
     {{- end }}
+    {{- if .Values.metrics.enabled }}
     - port: {{ $ports.metrics }}
+    {{- end }}
     {{- if not .Values.networkPolicy.allowExternal }}
     from:
     - podSelector:
@@ -65,7 +81,7 @@ spec:
         matchLabels:
           {{- $selector | nindent 10 }}
   {{- with .Values.networkPolicy.extraIngress }}
-  {{- include "quorate-zookeeper.render" (dict "value" . "context" $) | nindent 2 }}
+  {{- toYaml . | nindent 2 }}
   {{- end }}
 {{- end }}
 {{- range .Values.extraDeploy }}

@@ -1,16 +1,23 @@
+{{- include "quorate-zookeeper.prepare" . }}
 {{- if not .Values.existingConfigmap }}
-# Other settings are arguments of the servers. A server reads the members only before it has joined, so a change of them replaces no
-# pod.
+{{- $text := .Values.configuration | default "" | trim }}
+{{- if not (regexMatch "(?m)^[ \t]*server\\." $text) }}{{ $text = printf "%s\n%s" $text (include "quorate-zookeeper.members" .) | trim }}{{ end }}
+# Other settings are arguments of the servers. The leader follows a change of the members, so it replaces no pod.
 apiVersion: v1
 kind: ConfigMap
 metadata:
   {{- include "quorate-zookeeper.metadata" (dict "context" $ "suffix" "") | nindent 2 }}
 data:
   zoo.cfg: |
-    {{- with .Values.configuration }}
-    {{- . | trim | nindent 4 }}
+    {{- $text | nindent 4 }}
+  {{- if .Values.diagnosticMode.enabled }}
+  # For commands such as `quorate recover`, which take no settings as arguments.
+  complete.cfg: |
+    {{- $text | nindent 4 }}
+    {{- range include "quorate-zookeeper.arguments" . | fromYamlArray }}
+    {{- if not (contains "$(" .) }}
+    {{ . }}
     {{- end }}
-    {{- if not (regexMatch "(?m)^[ \t]*server\\." .Values.configuration) }}
-    {{- include "quorate-zookeeper.members" . | trim | nindent 4 }}
     {{- end }}
+  {{- end }}
 {{- end }}

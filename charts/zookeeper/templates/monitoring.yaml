@@ -1,3 +1,4 @@
+{{- include "quorate-zookeeper.prepare" . }}
 {{- with .Values.metrics }}
 {{- if and .enabled .serviceMonitor.enabled }}
 apiVersion: monitoring.coreos.com/v1
@@ -21,15 +22,15 @@ spec:
   - port: tcp-metrics
     path: /metrics
     honorLabels: {{ .serviceMonitor.honorLabels }}
-    {{- range $field := list "interval" "scrapeTimeout" }}
+    {{- range $field := list "interval" "scrapeTimeout" "scheme" }}
     {{- with get $.Values.metrics.serviceMonitor $field }}
     {{ $field }}: {{ . }}
     {{- end }}
     {{- end }}
-    {{- range $field := list "relabelings" "metricRelabelings" }}
+    {{- range $field := list "relabelings" "metricRelabelings" "tlsConfig" }}
     {{- with get $.Values.metrics.serviceMonitor $field }}
     {{ $field }}:
-    {{- toYaml . | nindent 4 }}
+      {{- toYaml . | nindent 6 }}
     {{- end }}
     {{- end }}
 {{- end }}

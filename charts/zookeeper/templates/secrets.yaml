@@ -1,6 +1,8 @@
+{{- include "quorate-zookeeper.prepare" . }}
 {{- $namespace := include "quorate-zookeeper.namespace" . }}
 {{- $fullname := include "quorate-zookeeper.fullname" . }}
-# The password of the user `super`, with which the Jobs of this chart change the membership.
+{{- if and (include "quorate-zookeeper.superSecret" .) (not .Values.auth.superSecret) }}
+# The password of the user `super`, for backups and migrations.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -8,16 +10,34 @@ metadata:
 data:
   {{- $super := lookup "v1" "Secret" $namespace (printf "%s-super" $fullname) }}
   password: {{ dig "data" "password" (randAlphaNum 32 | b64enc) $super }}
-{{- with .Values.auth }}
-{{- if or .quorum.enabled (and .client.enabled (not .client.existingSecret)) }}
+{{- end }}
+{{- range $section := list "client" "quorum" }}
+{{- $auth := get $.Values.auth $section }}
+{{- if and $auth.enabled (not $auth.existingSecret) }}
+---
+# As in the old chart, since applications read their password from it.
+apiVersion: v1
+kind: Secret
+metadata:
+  {{- include "quorate-zookeeper.metadata" (dict "context" $ "suffix" (printf "-%s-auth" $section)) | nindent 2 }}
+data:
+  {{- range $key, $password := include "quorate-zookeeper.passwords" (dict "section" $section "context" $) | fromYaml }}
+  {{ $key }}: {{ b64enc $password }}
+  {{- end }}
+{{- end }}
+{{- end }}
+{{- $isMounted := include "quorate-zookeeper.mountedSecret" (dict "section" "client" "context" $) }}
+{{- if or .Values.auth.quorum.enabled (and .Values.auth.client.enabled (not $isMounted)) }}
 ---
 apiVersion: v1
 kind: Secret
 metadata:
   {{- include "quorate-zookeeper.metadata" (dict "context" $ "suffix" "-users") | nindent 2 }}
-stringData:
-  {{- include "quorate-zookeeper.users" $ | nindent 2 }}
-{{- end }}
+{{- /* Not stringData, from which a user that was removed would stay in the Secret. */}}
+data:
+  {{- range $file, $text := include "quorate-zookeeper.users" $ | fromYaml }}
+  {{ quote $file }}: {{ b64enc $text }}
+  {{- end }}
 {{- end }}
 {{- range $port := list "client" "quorum" }}
 {{- $tls := get $.Values.tls $port }}

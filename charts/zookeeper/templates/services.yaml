@@ -1,8 +1,8 @@
+{{- include "quorate-zookeeper.prepare" . }}
 {{- $service := .Values.service }}
 {{- $isOutside := has $service.type (list "NodePort" "LoadBalancer") }}
 {{- $selector := include "quorate-zookeeper.selector" . }}
-{{- $live := include "quorate-zookeeper.live" . | fromYaml }}
-{{- with dig "spec" "selector" "matchLabels" "" $live }}{{ $selector = toYaml . }}{{ end }}
+{{- with dig "spec" "selector" "matchLabels" "" .live }}{{ $selector = toYaml . }}{{ end }}
 # For clients.
 apiVersion: v1
 kind: Service
@@ -48,7 +48,7 @@ spec:
     {{- end }}
   {{- end }}
   {{- with $service.extraPorts }}
-  {{- include "quorate-zookeeper.render" (dict "value" . "context" $) | nindent 2 }}
+  {{- toYaml . | nindent 2 }}
   {{- end }}
   selector:
     {{- $selector | nindent 4 }}

@@ -1,5 +1,6 @@
+{{- include "quorate-zookeeper.prepare" . }}
 {{- include "quorate-zookeeper.validate" . }}
-{{- $live := include "quorate-zookeeper.live" . | fromYaml }}
+{{- $live := .live }}
 {{- $previous := include "quorate-zookeeper.previousMembers" . | int }}
 {{- $isPersistent := and .Values.persistence.enabled (not .Values.persistence.existingClaim) }}
 {{- $hasLogClaim := and .Values.dataLogDir .Values.persistence.enabled (not .Values.persistence.dataLogDir.existingClaim) }}
@@ -12,24 +13,16 @@ metadata:
   {{- $annotations := dict
     "quorate.dev/members" (.Values.replicaCount | int | default $previous | toString)
     "quorate.dev/quorum-tls" $quorumTls
-    "quorate.dev/reconfig" (include "quorate-zookeeper.reconfig" .)
   }}
   {{- include "quorate-zookeeper.metadata" (dict "context" $ "suffix" "" "annotations" $annotations) | nindent 2 }}
 spec:
   replicas: {{ int .Values.replicaCount }}
   revisionHistoryLimit: {{ int .Values.revisionHistoryLimit }}
-  {{- with include "quorate-zookeeper.minReadySeconds" . | int }}
-  minReadySeconds: {{ . }}
-  {{- end }}
   # A member becomes ready only once it has a quorum.
   podManagementPolicy: Parallel
   serviceName: {{ include "quorate-zookeeper.headless" . }}
   updateStrategy:
-    {{- if kindIs "string" .Values.updateStrategy }}
-    type: {{ .Values.updateStrategy }}
-    {{- else }}
     {{- toYaml .Values.updateStrategy | nindent 4 }}
-    {{- end }}
   selector:
     matchLabels:
       {{- toYaml $selector | nindent 6 }}
@@ -39,24 +32,21 @@ spec:
         {{- $labels := include "quorate-zookeeper.labels" . | fromYaml }}
         {{- /* Not the versions: a chart without other changes must not replace the pods. */}}
         {{- $labels = omit $labels "helm.sh/chart" "app.kubernetes.io/version" }}
-        {{- with .Values.podLabels }}
-        {{- $labels = merge (include "quorate-zookeeper.render" (dict "value" . "context" $) | fromYaml) $labels }}
-        {{- end }}
-        {{- merge (dict) $selector $labels | toYaml | nindent 8 }}
+        {{- merge (dict) $selector (.Values.podLabels | default dict) $labels | toYaml | nindent 8 }}
       {{- $annotations := .Values.podAnnotations | default dict }}
       {{- with .Values.configuration }}
       {{- $annotations = merge (dict "quorate.dev/configuration" (sha256sum .)) $annotations }}
       {{- end }}
       {{- with $annotations }}
       annotations:
-        {{- include "quorate-zookeeper.render" (dict "value" . "context" $) | nindent 8 }}
+        {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
       {{- with include "quorate-zookeeper.pullSecrets" . | trim }}
       {{- . | nindent 6 }}
       {{- end }}
       serviceAccountName: {{ include "quorate-zookeeper.serviceAccount" . }}
-      automountServiceAccountToken: false
+      automountServiceAccountToken: {{ .Values.automountServiceAccountToken }}
       enableServiceLinks: {{ .Values.enableServiceLinks }}
       terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
       {{- if .Values.podSecurityContext.enabled }}
@@ -71,7 +61,7 @@ spec:
       {{- range $field := list "dnsConfig" "hostAliases" "nodeSelector" "tolerations" "topologySpreadConstraints" "initContainers" }}
       {{- with get $.Values $field }}
       {{ $field }}:
-        {{- include "quorate-zookeeper.render" (dict "value" . "context" $) | nindent 8 }}
+        {{- toYaml . | nindent 8 }}
       {{- end }}
       {{- end }}
       {{- with include "quorate-zookeeper.affinity" . | trim }}
@@ -83,18 +73,27 @@ spec:
         image: {{ include "quorate-zookeeper.image" . | quote }}
         imagePullPolicy: {{ .Values.image.pullPolicy }}
         args:
-        {{- include "quorate-zookeeper.arguments" . | nindent 8 }}
+        - server
+        {{- if .Values.diagnosticMode.enabled }}
+        # The image has no `sleep`. This server leaves the volumes alone, and only its own pod can reach it.
+        - dataDir=/dev/shm/idle
+        - preAllocSize=64
+        - admin.enableServer=false
+        {{- else }}
+        - /etc/quorate/config/zoo.cfg
+        {{- include "quorate-zookeeper.arguments" . | trim | nindent 8 }}
+        {{- end }}
         {{- with .Values.extraEnvVars }}
         env:
-        {{- include "quorate-zookeeper.render" (dict "value" . "context" $) | nindent 8 }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
         {{- if or .Values.extraEnvVarsCM .Values.extraEnvVarsSecret }}
         envFrom:
         {{- with .Values.extraEnvVarsCM }}
-        - configMapRef: {name: {{ tpl . $ }}}
+        - configMapRef: {name: {{ . }}}
         {{- end }}
         {{- with .Values.extraEnvVarsSecret }}
-        - secretRef: {name: {{ tpl . $ }}}
+        - secretRef: {name: {{ . }}}
         {{- end }}
         {{- end }}
         ports:
@@ -105,7 +104,10 @@ spec:
         - {name: follower, containerPort: {{ .Values.containerPorts.follower }}}
         - {name: election, containerPort: {{ .Values.containerPorts.election }}}
         - {name: http-admin, containerPort: {{ .Values.containerPorts.adminServer }}}
+        {{- if .Values.metrics.enabled }}
         - {name: metrics, containerPort: {{ .Values.containerPorts.metrics }}}
+        {{- end }}
+        {{- if not .Values.diagnosticMode.enabled }}
         # Loading a large snapshot may take up to twenty minutes. The server fails the probe itself if it makes no progress.
         startupProbe:
           httpGet: {path: /startupz, port: http-admin}
@@ -117,18 +119,21 @@ spec:
           httpGet: {path: /livez, port: http-admin}
           {{- omit .Values.livenessProbe "enabled" "probeCommandTimeout" "useAdmin" | toYaml | nindent 10 }}
         {{- end }}
-        # A rolling update replaces the next pod once this one serves clients.
+        # A rolling update replaces the next pod once this one serves clients, and has a vote.
         readinessProbe:
           httpGet: {path: /readyz, port: http-admin}
-          {{- omit .Values.readinessProbe "enabled" "probeCommandTimeout" "useAdmin" | toYaml | nindent 10 }}
-        resources:
-          {{- if .Values.resources }}
-          {{- toYaml .Values.resources | nindent 10 }}
-          {{- else }}
-          requests:
-            cpu: 100m
-            memory: 256Mi
+          {{- $probe := omit .Values.readinessProbe "enabled" "probeCommandTimeout" "useAdmin" }}
+          {{- if include "quorate-zookeeper.isTakeover" . }}
+          {{- /*
+          The remaining members of Apache ZooKeeper have to learn the new address of this pod, which Java and the cluster's DNS cache
+          for half a minute each. Not minReadySeconds: Kubernetes before 1.34 ignores it for pods that start in parallel.
+          */}}
+          {{- $_ := set $probe "initialDelaySeconds" (max 60 $probe.initialDelaySeconds) }}
           {{- end }}
+          {{- toYaml $probe | nindent 10 }}
+        {{- end }}
+        resources:
+          {{- include "quorate-zookeeper.resources" . | nindent 10 }}
         {{- if .Values.containerSecurityContext.enabled }}
         securityContext:
           {{- include "quorate-zookeeper.securityContext" (dict "value" .Values.containerSecurityContext "context" $) | nindent 10 }}
@@ -142,10 +147,10 @@ spec:
         - {name: {{ .name }}, mountPath: {{ .path }}, readOnly: true}
         {{- end }}
         {{- with .Values.extraVolumeMounts }}
-        {{- include "quorate-zookeeper.render" (dict "value" . "context" $) | nindent 8 }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
       {{- with .Values.sidecars }}
-      {{- include "quorate-zookeeper.render" (dict "value" . "context" $) | nindent 6 }}
+      {{- toYaml . | nindent 6 }}
       {{- end }}
       volumes:
       {{- range include "quorate-zookeeper.volumes" . | fromYamlArray }}
@@ -154,7 +159,7 @@ spec:
       {{- if not $isPersistent }}
       - name: data
         {{- if .Values.persistence.enabled }}
-        persistentVolumeClaim: {claimName: {{ tpl .Values.persistence.existingClaim $ }}}
+        persistentVolumeClaim: {claimName: {{ .Values.persistence.existingClaim }}}
         {{- else }}
         emptyDir: {}
         {{- end }}
@@ -162,26 +167,16 @@ spec:
       {{- if and .Values.dataLogDir (not $hasLogClaim) }}
       - name: data-log
         {{- if .Values.persistence.enabled }}
-        persistentVolumeClaim: {claimName: {{ tpl .Values.persistence.dataLogDir.existingClaim $ }}}
+        persistentVolumeClaim: {claimName: {{ .Values.persistence.dataLogDir.existingClaim }}}
         {{- else }}
         emptyDir: {}
         {{- end }}
       {{- end }}
       {{- with .Values.extraVolumes }}
-      {{- include "quorate-zookeeper.render" (dict "value" . "context" $) | nindent 6 }}
+      {{- toYaml . | nindent 6 }}
       {{- end }}
-  {{- if $live.spec }}
   {{- /* Kubernetes rejects changes of this field. */}}
-  {{- with $live.spec.volumeClaimTemplates }}
+  {{- with ternary (include "quorate-zookeeper.claims" . | fromYamlArray) (dig "spec" "volumeClaimTemplates" list $live) (empty $live) }}
   volumeClaimTemplates:
   {{- toYaml . | nindent 2 }}
-  {{- end }}
-  {{- else if or $isPersistent $hasLogClaim }}
-  volumeClaimTemplates:
-  {{- if $isPersistent }}
-  {{- include "quorate-zookeeper.claim" (dict "name" "data" "volume" .Values.persistence "context" $) | nindent 2 }}
-  {{- end }}
-  {{- if $hasLogClaim }}
-  {{- include "quorate-zookeeper.claim" (dict "name" "data-log" "volume" .Values.persistence.dataLogDir "context" $) | nindent 2 }}
-  {{- end }}
   {{- end }}

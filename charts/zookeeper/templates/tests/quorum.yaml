@@ -1,5 +1,10 @@
+{{- include "quorate-zookeeper.prepare" . }}
 # `helm test`: checks that the ensemble has a quorum.
-{{- $members := int .Values.replicaCount | max 1 }}
+{{- $servers := list }}
+{{- range $ordinal := max .Values.replicaCount 1 | int | until }}
+{{- $host := include "quorate-zookeeper.host" (dict "ordinal" $ordinal "context" $) }}
+{{- $servers = append $servers (printf "%s:%d" $host (int $.Values.containerPorts.client)) }}
+{{- end }}
 apiVersion: v1
 kind: Pod
 metadata:
@@ -7,7 +12,8 @@ metadata:
   {{- $metadata := include "quorate-zookeeper.metadata" (dict "context" $ "suffix" "-test" "annotations" $annotations) | fromYaml }}
   {{- $_ := set $metadata.labels "app.kubernetes.io/component" "test" }}
   {{- $_ := set $metadata.labels (printf "%s-client" (include "quorate-zookeeper.fullname" .)) "true" }}
-  {{- toYaml $metadata | nindent 2 }}
+  {{- /* With those of the members, such as one that keeps a pod out of a service mesh. */}}
+  {{- merge $metadata (dict "labels" .Values.podLabels "annotations" .Values.podAnnotations) | toYaml | nindent 2 }}
 spec:
   restartPolicy: Never
   automountServiceAccountToken: false
@@ -19,7 +25,7 @@ spec:
   - name: quorum
     image: {{ include "quorate-zookeeper.image" . | quote }}
     imagePullPolicy: {{ .Values.image.pullPolicy }}
-    args: [status, --admin=0, {{ include "quorate-zookeeper.servers" (dict "from" 0 "to" $members "context" $) | print "--server=" | quote }}]
+    args: [status, --admin=0, {{ join "," $servers | print "--server=" | quote }}]
     {{- if .Values.containerSecurityContext.enabled }}
     securityContext:
       {{- include "quorate-zookeeper.securityContext" (dict "value" .Values.containerSecurityContext "context" $) | nindent 6 }}
