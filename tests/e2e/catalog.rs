@@ -8,7 +8,7 @@ use crate::scenarios::{Concurrency, Requirement, Scenario};
 use crate::{
     access, apache, application, backups, cert_manager, charts, crashes, drift, edits, faults, losses,
     monitoring, operator_faults, outages, plugin, recovery, restores, rollouts, rules, sidecars, sizes,
-    standbys, tls, volume_restores, volumes, zookeeper_chart,
+    standbys, tls, volume_restores, volumes, zookeeper_chart, zookeeper_failures,
 };
 
 /// The scenarios that gate every commit, longest first. Together they must take less than ten minutes on two cores, need nothing
@@ -124,6 +124,12 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "zookeeper-chart-takeover", Limited, needs [ApacheImage] => zookeeper_chart::taken_over(namespace, report);
         /// `charts/zookeeper` scales to 1, 3, 5, 3, 1 and 3 members without an operator, in an umbrella chart and with TLS.
         "zookeeper-chart", Limited => zookeeper_chart::scaled(namespace, report);
+        /// The membership of that chart matches its pods after refused and atomic upgrades, rollbacks and `kubectl scale`.
+        "zookeeper-chart-rollback", Limited => zookeeper_failures::rolled_back(namespace, report);
+        /// An ensemble of that chart continues with one of three disks, as its manual says.
+        "zookeeper-chart-recovery", Limited => zookeeper_failures::recovered(namespace);
+        /// That chart refuses an unknown layout and changed volumes, and keeps the old chart's passwords and NetworkPolicy.
+        "zookeeper-chart-refusals", Limited => zookeeper_failures::refused(namespace);
         /// kazoo clients with locks and watches migrate from Apache ZooKeeper in a chart, by promotion and by an exchange of
         /// members.
         "E-32", Limited, needs [ApacheImage, Kazoo] => standbys::migrate(namespace, "chart", report);

@@ -17,7 +17,7 @@ use tokio::process::Command;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 /// Interval of polling for conditions that no watch reports.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs a program with `input` as its stdin, and returns its stdout.
 pub async fn run(program: &str, arguments: &[&str], input: &str) -> anyhow::Result<String> {

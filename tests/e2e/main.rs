@@ -39,6 +39,7 @@ mod tls;
 mod volume_restores;
 mod volumes;
 mod zookeeper_chart;
+mod zookeeper_failures;
 mod zookeeper_values;
 
 use std::collections::BTreeSet;

@@ -4,16 +4,17 @@
 //! Invariants:
 //! * clients write all the time.
 //!
-//! See also: the values of the chart (`zookeeper_values`), the same changes by the operator (`sizes`, `rollouts`).
+//! See also: the values of the chart (`zookeeper_values`), failures (`zookeeper_failures`), the same changes by the operator (`sizes`, `rollouts`).
 
 use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
+use tokio::time::interval;
 
 use crate::checker::{Checker, connect};
-use crate::cluster::{apply, client_address, json, kubectl, run, wait};
+use crate::cluster::{POLL_INTERVAL, apply, client_address, json, kubectl, run, wait};
 use crate::report::{Disruption, Report};
 use crate::scenarios::{CHANGE_TIMEOUT, READY_TIMEOUT, ROLLOUT_TIMEOUT};
 use crate::zookeeper_values;
@@ -21,7 +22,7 @@ use crate::zookeeper_values;
 pub const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/charts/zookeeper");
 /// Apache ZooKeeper in the layout of Bitnami's chart.
 pub const APACHE_CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/apache-chart");
-/// The values of an application that used Bitnami's chart. Several have no effect, which is no error.
+/// The values of an application that used Bitnami's chart. Several cannot matter, which is no error.
 const APPLICATION_VALUES: &str = r#"{zookeeper: {
     enabled: true, image: {tag: dev}, replicaCount: 1, heapSize: 512, allowAnonymousLogin: true, service: {port: 2181},
     fourlwCommandsWhitelist: "srvr,ruok,wchs,cons", autopurge: {purgeInterval: 1}, persistence: {enabled: true, size: 1Gi},
@@ -38,13 +39,12 @@ const PINNED_IMAGE: &str = r#"{
 
 /// The chart as a dependency of an application's chart, with TLS: 1, 3, 5, 3, 1 and 3 members, the last with their old disks.
 pub async fn scaled(namespace: &str, report: &Report) -> anyhow::Result<()> {
+    zookeeper_values::check_examples().await?;
     zookeeper_values::check_each_value().await?;
     let shop = umbrella_chart().await?;
     let install = ["install", "shop", &shop, "-n", namespace, "-f", "-", "--render-subchart-notes"];
     let notes = run("helm", &install, APPLICATION_VALUES).await?;
-    for expected in ["heapSize: the server has no Java heap", "zookeeperRoot: unknown"] {
-        ensure!(notes.contains(expected), "the notes lack {expected:?}: {notes}");
-    }
+    ensure!(notes.contains("have no effect: zookeeperRoot\n"), "the notes lack the unknown value: {notes}");
     wait_for_ready_pods(namespace, "shop-zookeeper", 1).await?;
     let address = client_address(namespace, "shop-zookeeper").await?;
     let checker = Checker::start(&address).await?;
@@ -52,9 +52,7 @@ pub async fn scaled(namespace: &str, report: &Report) -> anyhow::Result<()> {
         let started = Instant::now();
         let count = format!("zookeeper.replicaCount={members}");
         upgrade(namespace, "shop", &shop, &["--set", &count]).await?;
-        wait_for_ready_pods(namespace, "shop-zookeeper", members).await?;
-        let voters = voters(&address).await?;
-        ensure!(voters == members, "the ensemble has {voters} voters instead of {members}");
+        wait_for_members(namespace, "shop-zookeeper", members).await?;
         report.log(format!("{members} members after {:.0} s", started.elapsed().as_secs_f64()));
     }
     read_with_tls(namespace).await?;
@@ -86,7 +84,12 @@ pub async fn taken_over(namespace: &str, report: &Report) -> anyhow::Result<()> 
     // The probe of the old chart does not wait until a member is in sync.
     report.check_clients(Disruption::Outage, &checker.end().await?)?;
     ensure!(self::volumes(namespace).await? == volumes, "the members have other volumes than {volumes:?}");
+    // As after the remedy for OrderedReady, only the pods show that this is a takeover.
+    kubectl(namespace, &["delete", "statefulset/zk-zookeeper", "--cascade=orphan"]).await?;
     upgrade(namespace, "zk", CHART, &["--set", "image.tag=dev"]).await?;
+    let set = json(namespace, &["statefulset/zk-zookeeper"]).await?;
+    let probe = &set["spec"]["template"]["spec"]["containers"][0]["readinessProbe"];
+    ensure!(probe["initialDelaySeconds"] == 60, "the pods are replaced without a pause: {probe}");
     wait_for_rollout(namespace, "quorate:dev").await?;
     let checker = Checker::start(&address).await?;
     let refused = upgrade(namespace, "zk", CHART, &["--set", "replicaCount=5"]).await;
@@ -95,9 +98,7 @@ pub async fn taken_over(namespace: &str, report: &Report) -> anyhow::Result<()> 
     wait_for_rollout(namespace, "quorate:dev").await?;
     for members in [5, 3] {
         upgrade(namespace, "zk", CHART, &["--set", &format!("replicaCount={members}")]).await?;
-        wait_for_ready_pods(namespace, "zk-zookeeper", members).await?;
-        let voters = voters(&address).await?;
-        ensure!(voters == members, "the ensemble has {voters} voters instead of {members}");
+        wait_for_members(namespace, "zk-zookeeper", members).await?;
     }
     report.check_clients(Disruption::Restarts, &checker.end().await?)
 }
@@ -117,7 +118,7 @@ async fn umbrella_chart() -> anyhow::Result<String> {
 }
 
 /// Upgrades a release as the manual says.
-async fn upgrade(namespace: &str, release: &str, chart: &str, values: &[&str]) -> anyhow::Result<()> {
+pub async fn upgrade(namespace: &str, release: &str, chart: &str, values: &[&str]) -> anyhow::Result<()> {
     let fixed = ["upgrade", release, chart, "-n", namespace, "--reset-then-reuse-values"];
     run("helm", &[&fixed[..], values].concat(), "").await.map(drop)
 }
@@ -137,6 +138,24 @@ async fn wait_for_ready_pods(namespace: &str, name: &str, members: usize) -> any
     Ok(())
 }
 
+/// Waits until a StatefulSet has this number of ready pods, and its ensemble as many voters.
+pub async fn wait_for_members(namespace: &str, name: &str, members: usize) -> anyhow::Result<()> {
+    let (address, started) = (client_address(namespace, name).await?, Instant::now());
+    let mut ticks = interval(POLL_INTERVAL);
+    loop {
+        wait_for_ready_pods(namespace, name, members).await?;
+        let voters = voters(&address).await;
+        if voters.as_ref().is_ok_and(|voters| *voters == members) {
+            return Ok(());
+        }
+        ensure!(
+            started.elapsed() < CHANGE_TIMEOUT,
+            "the ensemble has {voters:?} voters instead of {members}"
+        );
+        ticks.tick().await;
+    }
+}
+
 /// Waits for the rollout of the release `zk`, and checks that every pod runs this image.
 async fn wait_for_rollout(namespace: &str, image: &str) -> anyhow::Result<()> {
     let limit = format!("--timeout={}s", ROLLOUT_TIMEOUT.as_secs());
@@ -150,9 +169,15 @@ async fn wait_for_rollout(namespace: &str, image: &str) -> anyhow::Result<()> {
 }
 
 /// Returns the number of voters in the committed membership.
-async fn voters(address: &str) -> anyhow::Result<usize> {
+pub async fn voters(address: &str) -> anyhow::Result<usize> {
     let (text, ..) = connect(address).await?.get_config().await.context("cannot read the membership")?;
-    Ok(String::from_utf8_lossy(&text).lines().filter(|line| line.contains(":participant")).count())
+    let text = String::from_utf8_lossy(&text);
+    let voters = text.matches(":participant").count();
+    ensure!(
+        voters > 1 || !text.contains(';'),
+        "Curator would connect to the address of the only member: {text}"
+    );
+    Ok(voters)
 }
 
 /// Returns the volume of each PVC, in the order of the members.

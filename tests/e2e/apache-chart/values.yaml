@@ -1,5 +1,7 @@
 replicaCount: 1
 persistence:
-  size: 1Gi
+  size: 8Gi
+podManagementPolicy: Parallel
+mountPath: /bitnami/zookeeper
 heapSize: 128
 reconfigEnabled: false

@@ -29,6 +29,18 @@ data:
     server.{{ add $ordinal 1 }}={{ $name }}-{{ $ordinal }}.{{ $name }}-headless.{{ $.Release.Namespace }}.svc.cluster.local:2888:3888;2181
     {{- end }}
     {{- end }}
+{{- if ((.Values.auth).client).enabled }}
+---
+# Only the generated passwords of the original: the servers do not use them.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ $name }}-client-auth
+  labels: {{ include "labels" . }}
+data:
+  client-password: {{ randAlphaNum 10 | b64enc }}
+  server-password: {{ randAlphaNum 10 | b64enc }}
+{{- end }}
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -84,7 +96,7 @@ metadata:
   labels: {{ include "labels" . }}
 spec:
   replicas: {{ .Values.replicaCount }}
-  podManagementPolicy: Parallel
+  podManagementPolicy: {{ .Values.podManagementPolicy }}
   serviceName: {{ $name }}-headless
   selector:
     matchLabels: {{ include "labels" . }}
@@ -122,7 +134,7 @@ spec:
           initialDelaySeconds: 5
           periodSeconds: 10
         volumeMounts:
-        - {name: data, mountPath: /bitnami/zookeeper}
+        - {name: data, mountPath: {{ .Values.mountPath }}}
         - {name: conf, mountPath: /conf}
       volumes:
       - name: conf
