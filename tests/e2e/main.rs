@@ -40,6 +40,7 @@ mod tls;
 mod volume_restores;
 mod volumes;
 mod zookeeper_chart;
+mod zookeeper_failures;
 mod zookeeper_values;
 
 use std::collections::BTreeSet;
