@@ -216,7 +216,7 @@ pub async fn close(session: Session) {
 
 /// Returns the user in a section of a JAAS file.
 fn user_in(file: &Path, section: &str) -> anyhow::Result<(String, Secret)> {
-    let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let text = jaas::read(file).with_context(|| format!("cannot read {}", file.display()))?;
     let modules = jaas::section(&text, section).with_context(|| format!("cannot read {}", file.display()))?;
     jaas::login(&modules).with_context(|| {
         format!("{}: section {section} has no {DIGEST_MODULE} with username and password", file.display())

@@ -104,12 +104,40 @@ pub fn section(text: &str, name: &str) -> Result<Vec<LoginModule>, JaasError> {
 /// Returns the value of an option. `${file:PATH}` stands for the text of that file, such as a key of a mounted Secret.
 fn resolve(value: String, line: usize) -> Result<Secret, JaasError> {
     let Some(path) = value.strip_prefix("${file:").and_then(|rest| rest.strip_suffix('}')) else {
-        return Ok(Secret::new(value));
+        return expand(&value, line).map(Secret::new);
     };
     match std::fs::read_to_string(path) {
         Ok(text) => Ok(Secret::new(text.trim_end_matches(['\r', '\n']))),
         Err(error) => Err(JaasError::File { line, path: path.to_owned(), reason: error.to_string() }),
     }
+}
+
+/// Replaces placeholders as Java does. There are no Java properties, so one that names a property is an error, as an unset
+/// property is there. Otherwise its text would be the password.
+fn expand(value: &str, line: usize) -> Result<String, JaasError> {
+    let (mut expanded, mut rest) = (String::new(), value);
+    while let Some((before, after)) = rest.split_once("${") {
+        // `${{…}}` is text, and so is a placeholder without an end.
+        let end = if after.starts_with('{') { "}}" } else { "}" };
+        let Some((name, behind)) = after.split_once(end) else { break };
+        match name {
+            "/" => expanded.extend([before, "/"]),
+            _ if end == "}}" => expanded += &rest[..rest.len() - behind.len()],
+            _ => {
+                return Err(JaasError::Syntax {
+                    line,
+                    expected: "a value or ${file:PATH}, but no Java property",
+                });
+            }
+        }
+        rest = behind;
+    }
+    Ok(expanded + rest)
+}
+
+/// Reads a JAAS file. As in Java it is UTF-8, and other bytes, such as in a comment, are no error.
+pub fn read(file: &std::path::Path) -> std::io::Result<String> {
+    Ok(String::from_utf8_lossy(&std::fs::read(file)?).into_owned())
 }
 
 /// Returns the user and password in the section of a client.
@@ -136,13 +164,16 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token)>, JaasError> {
     let mut rest = text;
     while let Some(c) = rest.chars().next() {
         let line = 1 + text[..text.len() - rest.len()].matches('\n').count();
-        let end_of_line = || rest.find('\n').unwrap_or(rest.len());
+        let end_of_line = || rest.find(['\n', '\r']).unwrap_or(rest.len());
         let length = match c {
             c if c.is_whitespace() => c.len_utf8(),
             '#' => end_of_line(),
             '/' if rest.starts_with("//") => end_of_line(),
             '/' if rest.starts_with("/*") => {
-                rest.find("*/").ok_or(JaasError::Syntax { line, expected: "*/ at the end of a comment" })? + 2
+                rest[2..]
+                    .find("*/")
+                    .ok_or(JaasError::Syntax { line, expected: "*/ at the end of a comment" })?
+                    + 4
             }
             '{' | '}' | ';' | '=' => {
                 tokens.push((line, Token::Sign(c)));
@@ -156,7 +187,9 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token)>, JaasError> {
             }
             _ => {
                 let ends = |c: char| c.is_whitespace() || "{};=\"'".contains(c);
-                let length = rest.find(ends).unwrap_or(rest.len());
+                let word = &rest[..rest.find(ends).unwrap_or(rest.len())];
+                let length =
+                    ["//", "/*"].iter().filter_map(|comment| word.find(comment)).min().unwrap_or(word.len());
                 tokens.push((line, Token::Word(rest[..length].to_owned())));
                 length
             }
@@ -171,12 +204,25 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token)>, JaasError> {
 /// Returns a quoted word and its length with both quotes, or `None` if the line has no closing quote.
 fn quoted(text: &str, quote: char) -> Option<(String, usize)> {
     let mut word = String::new();
-    let mut chars = text.char_indices().skip(1);
+    let mut chars = text.char_indices().skip(1).peekable();
     loop {
         match chars.next()? {
             (at, c) if c == quote => return Some((word, at + 1)),
-            (_, '\n') => return None,
+            (_, '\n' | '\r') => return None,
             (_, '\\') => word.push(match chars.next()?.1 {
+                'a' => '\x07',
+                'b' => '\x08',
+                'f' => '\x0c',
+                'v' => '\x0b',
+                // An octal number up to 255.
+                first @ '0'..='7' => {
+                    let mut code = first as u8 - b'0';
+                    for _ in 0..if first <= '3' { 2 } else { 1 } {
+                        let Some((_, digit)) = chars.next_if(|(_, c)| c.is_digit(8)) else { break };
+                        code = code * 8 + (digit as u8 - b'0');
+                    }
+                    char::from(code)
+                }
                 'n' => '\n',
                 't' => '\t',
                 'r' => '\r',
@@ -212,6 +258,21 @@ mod tests {
         assert_eq!(users, [("user_bob", "bobsecret"), ("user_super", "admin \"secret\"")]);
         assert_eq!(section(FILE, "Client").expect("it is there").len(), 2);
         assert_eq!(section(FILE, "Other"), Err(JaasError::NoSection("Other".to_owned())));
+    }
+
+    /// The results are those of OpenJDK 17.
+    #[test]
+    fn values_are_read_as_java_reads_them() {
+        for (written, value) in [
+            (r#""a\101\477\b\q\\""#, Some("aA'7\x08q\\")),
+            ("secret// comment\r", Some("secret")),
+            ("secret/*/ comment */", Some("secret")),
+            (r#""a${/}b${{c}}${d""#, Some("a/b${{c}}${d")),
+            (r#""${BOB_PASSWORD}""#, None),
+        ] {
+            let modules = section(&format!("A {{ a.B required x={written} ; }};"), "A").ok();
+            assert_eq!(modules.as_ref().map(|modules| modules[0].options["x"].reveal()), value, "{written}");
+        }
     }
 
     #[test]

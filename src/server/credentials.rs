@@ -224,7 +224,7 @@ fn section(file: &Path, name: &str) -> Result<Vec<jaas::LoginModule>, String> {
 }
 
 fn read_jaas(file: &Path) -> Result<String, String> {
-    std::fs::read_to_string(file).map_err(|error| error.to_string())
+    jaas::read(file).map_err(|error| error.to_string())
 }
 
 /// The SASL mechanism for clients.
