@@ -35,9 +35,12 @@ use super::plan::{self, EnsembleView, Plan, RolloutStage, annotation, max_unavai
 use super::render::{self, MEMBER_VERSION};
 use super::secret::SecretContent;
 use crate::base::ServerId;
-pub use conditions::FOLLOWING;
 use conditions::{NewCondition, QuorumState};
-pub use disks::ALL_DISKS_LOST;
+
+/// Reason of conditions while the members follow another ensemble.
+pub const FOLLOWING: &str = "Following";
+/// Reason of `DisksComplete` while every disk is known to be empty.
+pub const ALL_DISKS_LOST: &str = "AllDisksLost";
 
 /// Returns the status of an ensemble.
 pub fn status(desired: &DesiredState, observed: &ObservedState, plan: &Plan, now_ms: i64) -> EnsembleStatus {

@@ -26,6 +26,7 @@ const OF_KUBERNETES: &[&str] = &[
     "pod.containers",
     "pod.env",
     "pod.initContainers",
+    "backup.podOverrides",
     "pod.overrides",
     "pod.tolerations",
     "pod.volumes",

@@ -44,7 +44,7 @@ fn sample_ensembles_pass_validation() {
     for entry in fs::read_dir(root().join("manifests")).expect("manifests/ is there") {
         let path = entry.expect("a directory can be read").path();
         let is_yaml = path.extension().is_some_and(|extension| extension == "yaml");
-        let has_no_ensemble = ["quorate-operator.yaml", "application-with-members.yaml"];
+        let has_no_ensemble = ["quorate-operator.yaml", "compose.yaml", "application-with-members.yaml"];
         if !is_yaml || has_no_ensemble.iter().any(|name| path.ends_with(name)) {
             continue;
         }

@@ -107,6 +107,162 @@ spec:
                 description: 'Scheduled backups. Default: none.'
                 nullable: true
                 properties:
+                  podOverrides:
+                    description: A pod template that is merged into that of the Jobs, as for another service account. The container is called backup.
+                    properties:
+                      spec:
+                        properties:
+                          containers:
+                            items:
+                              properties:
+                                env:
+                                  items:
+                                    properties:
+                                      valueFrom:
+                                        properties:
+                                          resourceFieldRef:
+                                            properties:
+                                              divisor:
+                                                description: An amount such as 500m or 1Gi.
+                                                nullable: true
+                                                pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]{1,2})?$
+                                                x-kubernetes-int-or-string: true
+                                            type: object
+                                            x-kubernetes-preserve-unknown-fields: true
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                  type: array
+                                resources:
+                                  properties:
+                                    limits:
+                                      additionalProperties:
+                                        description: An amount such as 500m or 1Gi.
+                                        pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]{1,2})?$
+                                        x-kubernetes-int-or-string: true
+                                      type: object
+                                    requests:
+                                      additionalProperties:
+                                        description: An amount such as 500m or 1Gi.
+                                        pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]{1,2})?$
+                                        x-kubernetes-int-or-string: true
+                                      type: object
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                            type: array
+                          initContainers:
+                            items:
+                              properties:
+                                env:
+                                  items:
+                                    properties:
+                                      valueFrom:
+                                        properties:
+                                          resourceFieldRef:
+                                            properties:
+                                              divisor:
+                                                description: An amount such as 500m or 1Gi.
+                                                nullable: true
+                                                pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]{1,2})?$
+                                                x-kubernetes-int-or-string: true
+                                            type: object
+                                            x-kubernetes-preserve-unknown-fields: true
+                                        type: object
+                                        x-kubernetes-preserve-unknown-fields: true
+                                    type: object
+                                    x-kubernetes-preserve-unknown-fields: true
+                                  type: array
+                                resources:
+                                  properties:
+                                    limits:
+                                      additionalProperties:
+                                        description: An amount such as 500m or 1Gi.
+                                        pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]{1,2})?$
+                                        x-kubernetes-int-or-string: true
+                                      type: object
+                                    requests:
+                                      additionalProperties:
+                                        description: An amount such as 500m or 1Gi.
+                                        pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]{1,2})?$
+                                        x-kubernetes-int-or-string: true
+                                      type: object
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                            type: array
+                          overhead:
+                            additionalProperties:
+                              description: An amount such as 500m or 1Gi.
+                              pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]{1,2})?$
+                              x-kubernetes-int-or-string: true
+                            type: object
+                          resources:
+                            properties:
+                              limits:
+                                additionalProperties:
+                                  description: An amount such as 500m or 1Gi.
+                                  pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]{1,2})?$
+                                  x-kubernetes-int-or-string: true
+                                type: object
+                              requests:
+                                additionalProperties:
+                                  description: An amount such as 500m or 1Gi.
+                                  pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]{1,2})?$
+                                  x-kubernetes-int-or-string: true
+                                type: object
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                          volumes:
+                            items:
+                              properties:
+                                emptyDir:
+                                  properties:
+                                    sizeLimit:
+                                      description: An amount such as 500m or 1Gi.
+                                      nullable: true
+                                      pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]{1,2})?$
+                                      x-kubernetes-int-or-string: true
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                                ephemeral:
+                                  properties:
+                                    volumeClaimTemplate:
+                                      properties:
+                                        spec:
+                                          properties:
+                                            resources:
+                                              properties:
+                                                limits:
+                                                  additionalProperties:
+                                                    description: An amount such as 500m or 1Gi.
+                                                    pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]{1,2})?$
+                                                    x-kubernetes-int-or-string: true
+                                                  type: object
+                                                requests:
+                                                  additionalProperties:
+                                                    description: An amount such as 500m or 1Gi.
+                                                    pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]{1,2})?$
+                                                    x-kubernetes-int-or-string: true
+                                                  type: object
+                                              type: object
+                                              x-kubernetes-preserve-unknown-fields: true
+                                          type: object
+                                          x-kubernetes-preserve-unknown-fields: true
+                                      type: object
+                                      x-kubernetes-preserve-unknown-fields: true
+                                  type: object
+                                  x-kubernetes-preserve-unknown-fields: true
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                            type: array
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
                   retain:
                     description: 'Number of backups to keep. Default: 7.'
                     format: int32
@@ -120,8 +276,49 @@ spec:
                     minLength: 1
                     type: string
                   to:
-                    description: 'Where the backups are stored: s3 or volume.'
+                    description: 'Where the backups are stored: s3, gcs, azure or volume.'
                     properties:
+                      azure:
+                        description: A container in Azure Blob Storage.
+                        nullable: true
+                        properties:
+                          account:
+                            description: Name of the storage account.
+                            pattern: ^[a-z0-9]{3,24}$
+                            type: string
+                          credentialsSecret:
+                            description: 'Secret with the key AZURE_STORAGE_ACCOUNT_KEY. Default: the workload identity of the pod''s service account.'
+                            maxLength: 253
+                            minLength: 1
+                            nullable: true
+                            type: string
+                          url:
+                            description: Container and path, as `az://CONTAINER/PATH`.
+                            maxLength: 512
+                            pattern: ^az://[-a-z0-9]{3,63}(/[-A-Za-z0-9._]+)*/?$
+                            type: string
+                        required:
+                        - account
+                        - url
+                        type: object
+                      gcs:
+                        description: A bucket in Google Cloud Storage.
+                        nullable: true
+                        properties:
+                          credentialsSecret:
+                            description: 'Secret with the key GOOGLE_SERVICE_ACCOUNT_KEY. Default: the workload identity of the pod''s service account.'
+                            maxLength: 253
+                            minLength: 1
+                            nullable: true
+                            type: string
+                          url:
+                            description: Bucket and path, as `gs://BUCKET/PATH`.
+                            maxLength: 512
+                            pattern: ^gs://[-a-z0-9._]{3,222}(/[-A-Za-z0-9._]+)*/?$
+                            type: string
+                        required:
+                        - url
+                        type: object
                       s3:
                         description: A bucket in an S3-compatible store.
                         nullable: true
@@ -133,9 +330,10 @@ spec:
                             nullable: true
                             type: string
                           credentialsSecret:
-                            description: Secret with the credentials. Its keys are AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+                            description: 'Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Default: the role of the pod''s service account.'
                             maxLength: 253
                             minLength: 1
+                            nullable: true
                             type: string
                           endpoint:
                             description: URL of a store other than AWS.
@@ -149,12 +347,11 @@ spec:
                             nullable: true
                             type: string
                           url:
-                            description: Bucket and path, as `s3://BUCKET/PATH`. No other ensemble may use the same path.
+                            description: Bucket and path, as `s3://BUCKET/PATH`.
                             maxLength: 512
-                            pattern: ^s3://[-a-z0-9.]{3,63}(/[-A-Za-z0-9._]+)*$
+                            pattern: ^s3://[-a-z0-9.]{3,63}(/[-A-Za-z0-9._]+)*/?$
                             type: string
                         required:
-                        - credentialsSecret
                         - url
                         type: object
                       volume:
@@ -171,8 +368,8 @@ spec:
                         type: object
                     type: object
                     x-kubernetes-validations:
-                    - message: set either s3 or volume
-                      rule: has(self.s3) != has(self.volume)
+                    - message: set one of s3, gcs, azure and volume
+                      rule: '[has(self.s3), has(self.gcs), has(self.azure), has(self.volume)].exists_one(set, set)'
                 required:
                 - schedule
                 - to
@@ -252,10 +449,51 @@ spec:
                     nullable: true
                     properties:
                       from:
-                        description: 'Where the backup is: s3 or volume.'
+                        description: 'A backup, or a path whose newest backup is restored: in s3, gcs, azure or volume.'
                         properties:
+                          azure:
+                            description: A container in Azure Blob Storage.
+                            nullable: true
+                            properties:
+                              account:
+                                description: Name of the storage account.
+                                pattern: ^[a-z0-9]{3,24}$
+                                type: string
+                              credentialsSecret:
+                                description: 'Secret with the key AZURE_STORAGE_ACCOUNT_KEY. Default: the workload identity of the pod''s service account.'
+                                maxLength: 253
+                                minLength: 1
+                                nullable: true
+                                type: string
+                              url:
+                                description: Container and path, as `az://CONTAINER/PATH`.
+                                maxLength: 512
+                                pattern: ^az://[-a-z0-9]{3,63}(/[-A-Za-z0-9._]+)*/?$
+                                type: string
+                            required:
+                            - account
+                            - url
+                            type: object
+                          gcs:
+                            description: A bucket in Google Cloud Storage.
+                            nullable: true
+                            properties:
+                              credentialsSecret:
+                                description: 'Secret with the key GOOGLE_SERVICE_ACCOUNT_KEY. Default: the workload identity of the pod''s service account.'
+                                maxLength: 253
+                                minLength: 1
+                                nullable: true
+                                type: string
+                              url:
+                                description: Bucket and path, as `gs://BUCKET/PATH`.
+                                maxLength: 512
+                                pattern: ^gs://[-a-z0-9._]{3,222}(/[-A-Za-z0-9._]+)*/?$
+                                type: string
+                            required:
+                            - url
+                            type: object
                           s3:
-                            description: The file in a bucket, or a path whose newest backup is restored.
+                            description: A bucket in an S3-compatible store.
                             nullable: true
                             properties:
                               caSecret:
@@ -265,9 +503,10 @@ spec:
                                 nullable: true
                                 type: string
                               credentialsSecret:
-                                description: Secret with the credentials. Its keys are AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+                                description: 'Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Default: the role of the pod''s service account.'
                                 maxLength: 253
                                 minLength: 1
+                                nullable: true
                                 type: string
                               endpoint:
                                 description: URL of a store other than AWS.
@@ -281,12 +520,11 @@ spec:
                                 nullable: true
                                 type: string
                               url:
-                                description: Bucket and path, as `s3://BUCKET/PATH`. No other ensemble may use the same path.
+                                description: Bucket and path, as `s3://BUCKET/PATH`.
                                 maxLength: 512
-                                pattern: ^s3://[-a-z0-9.]{3,63}(/[-A-Za-z0-9._]+)*$
+                                pattern: ^s3://[-a-z0-9.]{3,63}(/[-A-Za-z0-9._]+)*/?$
                                 type: string
                             required:
-                            - credentialsSecret
                             - url
                             type: object
                           volume:
@@ -309,8 +547,8 @@ spec:
                             type: object
                         type: object
                         x-kubernetes-validations:
-                        - message: restore from either s3 or volume
-                          rule: has(self.s3) != has(self.volume)
+                        - message: restore from one of s3, gcs, azure and volume
+                          rule: '[has(self.s3), has(self.gcs), has(self.azure), has(self.volume)].exists_one(set, set)'
                     required:
                     - from
                     type: object
@@ -2177,6 +2415,15 @@ spec:
               backup:
                 description: Times of the scheduled backups.
                 properties:
+                  dueTime:
+                    description: Time at which the schedule asks for the backup after the last successful one.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  lastFile:
+                    description: URL or path of the last successful backup.
+                    nullable: true
+                    type: string
                   lastScheduleTime:
                     description: Time at which the last backup was due.
                     format: date-time
@@ -2185,6 +2432,10 @@ spec:
                   lastSuccessfulTime:
                     description: Time at which the last successful backup was complete.
                     format: date-time
+                    nullable: true
+                    type: string
+                  newestForeignFile:
+                    description: URL or path of the newest backup of another ensemble in the same folder.
                     nullable: true
                     type: string
                 type: object
@@ -2569,6 +2820,8 @@ spec:
         x-kubernetes-validations:
         - message: the name must be a DNS label of at most 40 characters that starts with a letter
           rule: self.metadata.name.size() <= 40 && self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
+        - message: bootstrap.follow can't be removed while the members follow; run `kubectl quorate promote` first
+          rule: '!has(self.status) || !has(self.status.phase) || self.status.phase != ''Bootstrapping'' || !has(oldSelf.spec.bootstrap) || !has(oldSelf.spec.bootstrap.follow) || has(self.spec.bootstrap) && has(self.spec.bootstrap.follow)'
         - message: a volume can't shrink; set at least the size in status.storage, or copy the data to a new ensemble with smaller volumes
           rule: '!has(self.status) || !has(self.status.storage) || !has(self.status.storage.dataCapacity) || quantity(self.spec.storage.data.size).compareTo(quantity(oldSelf.spec.storage.data.size)) >= 0 || quantity(self.spec.storage.data.size).compareTo(quantity(self.status.storage.dataCapacity)) >= 0'
         - message: a volume can't shrink; set at least the size in status.storage, or copy the data to a new ensemble with smaller volumes

@@ -3,7 +3,7 @@
 //! Invariants:
 //! * the scan takes no lock of the tree.
 //!
-//! See also: when it runs, and who is told (`server::limit_monitor`).
+//! See also: when it runs, and the warnings (`server::limit_monitor`).
 
 use std::cmp::Reverse;
 

@@ -9,7 +9,9 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
-use super::{backup, certificates, condition, degraded, disks, messages, now, ready, restore, source};
+use super::{
+    FOLLOWING, backup, certificates, condition, degraded, disks, messages, now, ready, restore, source,
+};
 use crate::base::ServerId;
 use crate::crd::{QuorumHealth, RolloutMode};
 use crate::installation;
@@ -25,8 +27,6 @@ const FOREIGN_DISK: i32 = 78;
 pub(super) const UNREACHABLE: &str = "VotersUnreachable";
 /// Reason of `Available` while the ensemble is hibernated, and after that until the members have a leader again.
 const HIBERNATED: &str = "NoClientEndpoint";
-/// Reason of conditions while the members follow another ensemble.
-pub const FOLLOWING: &str = "Following";
 /// Message of conditions while the members follow another ensemble.
 pub(super) const FOLLOWING_TEXT: &str =
     "the members follow another ensemble; promote them with `kubectl quorate promote`";

@@ -8,15 +8,12 @@
 use std::collections::BTreeSet;
 
 use super::conditions::NewCondition;
-use super::messages;
+use super::{ALL_DISKS_LOST, messages};
 use crate::base::{ServerId, Zxid};
 use crate::desired_state::DesiredState;
 use crate::member_report::DiskState;
 use crate::observed_state::{NodeReadiness, PodState};
 use crate::plan::{EnsembleView, bootstrap, list};
-
-/// Reason of `DisksComplete` while every disk is known to be empty.
-pub const ALL_DISKS_LOST: &str = "AllDisksLost";
 
 /// Returns the condition `DisksComplete`.
 pub(super) fn condition(view: &EnsembleView<'_>) -> NewCondition {

@@ -118,7 +118,7 @@ fn stalled(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> Option<
 
 fn first_leader(view: &EnsembleView<'_>) -> Reason {
     let (code, text) = if view.follows() {
-        (conditions::FOLLOWING, conditions::FOLLOWING_TEXT)
+        (super::FOLLOWING, conditions::FOLLOWING_TEXT)
     } else if view.is_bootstrapping() {
         ("Bootstrapping", "waiting for the first members to elect a leader")
     } else {

@@ -10,7 +10,8 @@
 
 use std::collections::BTreeSet;
 
-use super::conditions::{FOLLOWING, NewCondition};
+use super::FOLLOWING;
+use super::conditions::NewCondition;
 use crate::admin::report::{SourceReport, WEAKER_AUTH};
 use crate::base::Zxid;
 use crate::member_report::{MemberReport, ServingState};

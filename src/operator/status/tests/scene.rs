@@ -237,8 +237,15 @@ impl StatusFixture {
             source: None,
         };
 
+        self.observed.pods.retain(|pod| pod.name != name);
+        self.observed.pods.push(pod);
+        self.make_claim(&name, ordinal);
+        self.observed.reports.insert(name, report);
+    }
+
+    fn make_claim(&mut self, pod: &str, ordinal: u32) {
         let claim = PvcSummary {
-            name: format!("data-{name}"),
+            name: format!("data-{pod}"),
             uid: format!("claim-{ordinal}"),
             ordinal,
             class: None,
@@ -252,9 +259,6 @@ impl StatusFixture {
 
         self.observed.claims.retain(|other| other.name != claim.name);
         self.observed.claims.push(claim);
-        self.observed.pods.retain(|pod| pod.name != name);
-        self.observed.pods.push(pod);
-        self.observed.reports.insert(name, report);
     }
 
     /// Returns the certificates that a server with this settings file reports.
