@@ -19,6 +19,7 @@ use serde_yaml::Value;
 
 /// Fields whose content is defined by Kubernetes.
 const OF_KUBERNETES: &[&str] = &[
+    "backup.podOverrides",
     "conditions",
     "network.policy.allowClientsFrom",
     "network.policy.allowMetricsFrom",
@@ -26,7 +27,6 @@ const OF_KUBERNETES: &[&str] = &[
     "pod.containers",
     "pod.env",
     "pod.initContainers",
-    "backup.podOverrides",
     "pod.overrides",
     "pod.tolerations",
     "pod.volumes",
