@@ -27,7 +27,7 @@ use crate::net::client::port::ClientPort;
 use crate::net::status_report::StatusReport;
 use quorate_admin::report::MemberDocument;
 use quorate_base::reconfig::ReconfigChange;
-use quorate_base::{Address, EnsembleConfig, Millis, ServerId, properties};
+use quorate_base::{Address, EnsembleConfig, ServerId, properties};
 use quorate_core::proto::request::ReconfigRequest;
 use quorate_core::replica::event::Event;
 use quorate_zab::effects::ServerState;
@@ -39,8 +39,6 @@ const STOP_WAIT: Duration = Duration::from_secs(120);
 const LEADERLESS_MAX: Duration = Duration::from_secs(10);
 /// A pod that is still stopping after this time is waiting, and not about to exit.
 const EXIT_TIME: Duration = Duration::from_secs(6);
-/// The age from which no cache of DNS still says that a pod does not exist.
-const DNS_AGE: Millis = Millis(45_000);
 
 type Ids = BTreeSet<ServerId>;
 
@@ -159,7 +157,7 @@ impl AutoReconfig {
             let waiting = stopping.range(..id).filter(|_| started.elapsed() > EXIT_TIME);
             let remaining =
                 waiting.filter(|other| **other != self.pods.first).chain(&running).copied().collect();
-            if ensemble.is_quorum(&remaining) || self.is_uninstalled(id).await {
+            if ensemble.is_quorum(&remaining) || self.is_uninstalled().await {
                 return;
             }
             if !std::mem::replace(&mut is_logged, true) {
@@ -174,10 +172,11 @@ impl AutoReconfig {
         }
     }
 
-    /// Returns whether the Service that names the pods is deleted.
-    async fn is_uninstalled(&self, id: ServerId) -> bool {
-        let lookup = tokio::net::lookup_host((self.pods.host(id), self.admin_port));
-        self.health.uptime() > DNS_AGE && matches!(timeout(PROBE_TIMEOUT, lookup).await, Ok(Err(_)))
+    /// Returns whether the Service that names the pods is deleted. The name of this pod would not tell: it is in
+    /// `/etc/hosts`.
+    async fn is_uninstalled(&self) -> bool {
+        let lookup = tokio::net::lookup_host((self.pods.domain(), self.admin_port));
+        matches!(timeout(PROBE_TIMEOUT, lookup).await, Ok(Err(_)))
     }
 }
 

@@ -37,6 +37,11 @@ impl Pods {
         })
     }
 
+    /// Returns the name of the headless Service.
+    pub fn domain(&self) -> &str {
+        &self.host.1
+    }
+
     pub fn host(&self, id: ServerId) -> String {
         format!("{}-{}.{}", self.host.0, id.0 - self.first.0, self.host.1)
     }
