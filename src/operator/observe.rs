@@ -477,7 +477,10 @@ fn control_annotations(resource: &CoordinationEnsemble) -> ControlAnnotations {
         approved: annotations.get("quorate.dev/approved").cloned(),
         copy_of: annotations.get("quorate.dev/copy-of").cloned(),
         recover: annotations.get(render::RECOVER).and_then(|order| RecoveryOrder::parse(order)),
-        restore: annotations.get(render::RESTORE).cloned(),
+        restore: annotations
+            .get(render::RESTORE)
+            .and_then(|order| order.split_once(' '))
+            .map(|(disk, backup)| (disk.to_owned(), backup.to_owned())),
         checked_history: annotations.get(render::CHECKED_HISTORY).cloned(),
     }
 }

@@ -204,8 +204,9 @@ pub struct ControlAnnotations {
     pub copy_of: Option<String>,
     /// `quorate.dev/recover`: the disk with which the ensemble continues after its quorum was lost for good.
     pub recover: Option<RecoveryOrder>,
-    /// `quorate.dev/restore`: an empty disk of an ensemble that has lost all of its data, and begins again with a backup.
-    pub restore: Option<String>,
+    /// `quorate.dev/restore`: an empty disk of an ensemble that has lost all of its data, and the backup with which it begins
+    /// again.
+    pub restore: Option<(String, String)>,
     /// `quorate.dev/checked-history`: the id of a recovered history that is no longer reported as `DataLossPossible`.
     pub checked_history: Option<String>,
 }

@@ -101,7 +101,13 @@ impl AutoReconfig {
         let learners = report.replica.zab.peers.iter().filter(|learner| learner.synced);
         let joining =
             learners.map(|learner| learner.id).filter(|id| *id >= self.pods.first && !voters.contains(id));
-        let mut running = self.ask(joining.chain(&voters - &listed).collect()).await.running;
+        let ServingPods { mut running, stopping } =
+            self.ask(joining.chain(&voters - &listed).collect()).await;
+
+        // A voter that is in sync runs, even if its admin port was too slow just now.
+        let synced =
+            report.replica.zab.peers.iter().filter(|learner| learner.synced).map(|learner| learner.id);
+        running.extend(synced.filter(|id| voters.contains(id) && !stopping.contains(id)));
         running.insert(report.id);
 
         let next = membership_of(&self.pods, &next_voters(&voters, &listed, &running));

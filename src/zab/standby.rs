@@ -260,6 +260,7 @@ impl ZabContext {
         let has_peers = self.membership.voters().iter().any(|voter| *voter != self.id());
         self.become_standby(promotions);
         self.follow_source();
+        self.divergence_reason().iter().for_each(|reason| error!("{reason}"));
         self.standby.iter_mut().for_each(|standby| standby.check.recovered = self.history.last());
         if has_peers { INQUIRY_WAIT } else { Millis(0) }
     }

@@ -106,19 +106,18 @@ pub fn link(
     oldest: Option<&OldestNode>,
     backups: &[BackupName],
 ) {
-    if let Some(lineage) = lineage {
-        new.predecessor = find_predecessor(new, lineage, oldest, backups);
-        return;
-    }
-
-    // Without a history only a zxid that goes back shows a new start. It is recorded, since later zxids may pass the old ones.
+    // A zxid that goes back shows a new start, or an older copy of the disks, which has the same history id. It is recorded,
+    // since later zxids may pass the old ones.
     let is_previous = |other: &&BackupName| {
-        other.history.is_none() && may_be_same_ensemble(new, other) && other.time <= new.time
+        other.history == new.history && may_be_same_ensemble(new, other) && other.time <= new.time
     };
     new.since = match backups.iter().rfind(is_previous) {
         Some(previous) if previous.zxid > new.zxid => Some(new.time.clone()),
         previous => previous.and_then(|previous| previous.since.clone()),
     };
+    if let Some(lineage) = lineage {
+        new.predecessor = find_predecessor(new, lineage, oldest, backups);
+    }
 }
 
 fn find_predecessor(
@@ -186,10 +185,10 @@ fn may_be_same_ensemble(one: &BackupName, other: &BackupName) -> bool {
 
 /// Returns whether nothing in the names says that `other` is of another ensemble or history than the later backup `last`.
 fn is_same_history(last: &BackupName, other: &BackupName) -> bool {
-    let is_continued = other.zxid <= last.zxid && other.since == last.since;
     may_be_same_ensemble(last, other)
         && last.history == other.history
-        && (last.history.is_some() || is_continued)
+        && other.since == last.since
+        && (last.history.is_some() || other.zxid <= last.zxid)
 }
 
 #[cfg(test)]
@@ -276,6 +275,17 @@ mod tests {
 
         fn heads(&self) -> Vec<u64> {
             heads(&self.backups).into_iter().map(number).collect()
+        }
+    }
+
+    #[test]
+    fn disk_that_is_rolled_back_keeps_the_backups_of_later_data() {
+        for id in [None, Some("a")] {
+            let mut folder = Folder::default();
+            let mut source = Source::new(&folder, id, Some(1));
+            let mut copy = source.clone();
+            folder.save(&mut source, 4);
+            assert_eq!(folder.save(&mut copy, 9), (vec![12, 13], vec![3, 4]));
         }
     }
 

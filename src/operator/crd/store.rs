@@ -84,6 +84,16 @@ impl StoreSpec {
         s3.or(self.gcs.as_ref().map(|gcs| &gcs.url)).or(self.azure.as_ref().map(|azure| &azure.url))
     }
 
+    /// Returns the name of the Secret with the credentials.
+    pub fn credentials_secret(&self) -> Option<&String> {
+        let secrets = [
+            self.s3.as_ref().map(|s3| &s3.credentials_secret),
+            self.gcs.as_ref().map(|gcs| &gcs.credentials_secret),
+            self.azure.as_ref().map(|azure| &azure.credentials_secret),
+        ];
+        secrets.into_iter().flatten().flatten().next()
+    }
+
     /// Replaces the URL by another one in the same store.
     pub fn set_url(&mut self, url: &str) {
         self.s3.iter_mut().for_each(|s3| url.clone_into(&mut s3.url));

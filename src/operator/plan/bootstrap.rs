@@ -32,7 +32,12 @@ pub(super) fn effective_bootstrap(mut desired: DesiredState, observed: &Observed
     desired.bootstrap = match &observed.identity {
         SecretContent::Missing if !has_led(observed) => wanted,
         SecretContent::Valid(identity) if let Some(bootstrap) = &identity.bootstrap => {
-            guarded(wanted, &bootstrap.source)
+            // GitOps may revert the spec to the backup that the ensemble once began with, but leaves the order.
+            let order = observed.orders.restore.as_ref().filter(|(disk, _)| identity.retired.contains(disk));
+            match order.is_some_and(|(_, backup)| !restores(&wanted, backup)) {
+                true => bootstrap.source.clone(),
+                false => guarded(wanted, &bootstrap.source),
+            }
         }
         SecretContent::Valid(identity) if is_restore_ordered(&desired, observed, identity) => wanted,
         // Promoted members still watch the old ensemble. They keep its Secrets if they have them, which saves a restart.
@@ -83,9 +88,14 @@ pub fn lost_disks(
 
 /// Returns whether the user has ordered a restore for the present disks. The order is void once they are retired.
 fn is_restore_ordered(desired: &DesiredState, observed: &ObservedState, identity: &Identity) -> bool {
-    let order = observed.orders.restore.as_ref().filter(|disk| !identity.retired.contains(disk));
-    desired.spec.bootstrap.restore.is_some()
-        && order.zip(lost_disks(desired, observed, identity)).is_some_and(|(disk, lost)| lost.contains(disk))
+    let Some((disk, backup)) = &observed.orders.restore else { return false };
+    restores(&desired.spec.bootstrap, backup)
+        && !identity.retired.contains(disk)
+        && lost_disks(desired, observed, identity).is_some_and(|lost| lost.contains(disk))
+}
+
+fn restores(source: &BootstrapSpec, backup: &str) -> bool {
+    source.restore.as_ref().is_some_and(|restore| render::restore_location(restore) == backup)
 }
 
 /// Returns the identity with which the members restore a backup, under the old id and passwords; `None` unless that is ordered

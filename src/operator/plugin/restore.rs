@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::Print;
 use super::cluster::Cluster;
 use crate::crd::{BootstrapSpec, CoordinationEnsemble, RestoreSource, RestoreSpec, RestoreVolumeSpec};
-use crate::render::{RESTORE, VOLUME_PATH};
+use crate::render::{RESTORE, VOLUME_PATH, restore_location};
 use crate::status::{ALL_DISKS_LOST, condition};
 
 /// How long the command waits for the ensemble to serve again.
@@ -32,7 +32,11 @@ pub(super) async fn in_place(
     let ensemble = cluster.ensemble(name).await?;
     let status = ensemble.status.clone().unwrap_or_default();
     let is_lost = condition(&status, "DisksComplete").is_some_and(|it| it.reason == ALL_DISKS_LOST);
-    let disk = status.members.iter().find(|member| member.voting).filter(|_| is_lost);
+    let has_failed = condition(&status, "Stalled").is_some_and(|it| it.reason == "RestoreFailed");
+    let earlier =
+        ensemble.annotations().get(RESTORE).and_then(|order| order.split(' ').next()).filter(|_| has_failed);
+    let voter = status.members.iter().find(|member| member.voting).filter(|_| is_lost);
+    let disk = voter.map(|voter| voter.incarnation.as_str()).or(earlier);
     let disk = disk.with_context(|| {
         format!("not restored: not all disks of {name} are known to be empty. To restore into a new ensemble, add --to NEW")
     })?;
@@ -41,12 +45,22 @@ pub(super) async fn in_place(
         "not restored: the members of {name} run in an application. Add --to NEW"
     );
 
-    // Beside the backups of another ensemble, the members would refuse to choose one.
-    let own = status.backup.last_file.as_deref().filter(|_| status.backup.newest_foreign_file.is_some());
-    let bootstrap = json!({"restore": source(&ensemble, file.or(own))?});
+    if let Some(account) = store_account(&ensemble) {
+        bail!(
+            "not restored: only the service account {account} may read the backups. Set it in pod.serviceAccountName, too"
+        );
+    }
+
+    let restore = source(&ensemble, file)?;
+    let order = format!("{disk} {}", restore_location(&restore));
+    let bootstrap = json!({"restore": restore});
     let bootstrap = replacement(&json!(ensemble.spec.bootstrap), bootstrap);
-    let order = json!({"annotations": {RESTORE: disk.incarnation}});
+    let order = json!({"annotations": {RESTORE: order}});
     cluster.change(name, json!({"metadata": order, "spec": {"bootstrap": bootstrap}})).await?;
+    if earlier.is_some() {
+        // The status has the old error until the members have tried again.
+        return print(&format!("the members try again; see `kubectl quorate status {name}`\n"));
+    }
 
     let outcome = |ensemble: Option<&CoordinationEnsemble>| {
         let status = ensemble?.status.as_ref()?;
@@ -63,7 +77,7 @@ pub(super) async fn in_place(
     match outcome(ended.context("cannot watch the ensemble")?.as_ref()).context("the ensemble was deleted")? {
         Ok(restored) => print(&format!("{name} serves again: {restored}\n")),
         Err(error) => {
-            bail!("{error}\nCorrect spec.bootstrap.restore or its Secret, and the members try again")
+            bail!("{error}\nCorrect the Secret, or run this command again with --file")
         }
     }
 }
@@ -76,6 +90,7 @@ pub(super) fn manifest(
 ) -> anyhow::Result<String> {
     let (name, mut spec) = (ensemble.name_any(), ensemble.spec.clone());
     spec.bootstrap = BootstrapSpec { restore: Some(source(ensemble, file)?), follow: None };
+    spec.pod.service_account_name = store_account(ensemble).or(spec.pod.service_account_name);
     if spec.replicas == 0 {
         spec.replicas = 3;
     }
@@ -119,13 +134,28 @@ fn source(ensemble: &CoordinationEnsemble, file: Option<&str>) -> anyhow::Result
         format!("{name} has neither spec.backup nor spec.bootstrap.restore, which name its backups")
     })?;
 
-    if let Some(file) = file {
+    // Beside the backups of another ensemble, the members would refuse to choose one.
+    let known = ensemble
+        .status
+        .as_ref()
+        .map(|status| &status.backup)
+        .filter(|known| known.newest_foreign_file.is_some());
+    if let Some(file) = file.or(known.and_then(|known| known.last_file.as_deref())) {
         from.store.set_url(file);
         // The Job prints the paths at which it has mounted the volume.
         let path = file.strip_prefix(VOLUME_PATH).filter(|path| path.starts_with('/')).unwrap_or(file);
         from.volume.iter_mut().for_each(|volume| volume.path = Some(path.to_owned()));
     }
     Ok(RestoreSpec { from })
+}
+
+/// Returns the service account by which the Jobs reach the store, if the members have another one.
+fn store_account(ensemble: &CoordinationEnsemble) -> Option<String> {
+    let backup = ensemble.spec.backup.as_ref()?;
+    let uses_identity = backup.to.store.url().is_some() && backup.to.store.credentials_secret().is_none();
+    let account = backup.pod_overrides.as_ref()?.spec.as_ref()?.service_account_name.clone();
+    account
+        .filter(|account| uses_identity && ensemble.spec.pod.service_account_name.as_ref() != Some(account))
 }
 
 /// Returns a merge patch that turns `old` into `new`.

@@ -171,16 +171,19 @@ fn variables(desired: &DesiredState, backup: &BackupSpec, identity: &Identity) -
     of_members.chain(store::variables(&backup.to.store)).chain(own).collect()
 }
 
+/// Returns the URL of the folder with the backups, or its path in the pod of a Job.
+pub fn backup_folder(desired: &DesiredState, backup: &BackupSpec) -> String {
+    backup.to.store.url().cloned().unwrap_or_else(|| format!("{VOLUME_PATH}/{}/", desired.name))
+}
+
 fn arguments(desired: &DesiredState, backup: &BackupSpec) -> Vec<String> {
-    let on_volume = || format!("{VOLUME_PATH}/{}/", desired.name);
-    let folder = backup.to.store.url().cloned().unwrap_or_else(on_volume);
     let port = desired.spec.network.ports.admin;
     let members = (0..desired.size).map(|ordinal| format!("{}:{port}", desired.host(Pool::Voters, ordinal)));
 
     let mut arguments = vec![
         "snapshot".to_owned(),
         "save".to_owned(),
-        folder,
+        backup_folder(desired, backup),
         format!("--admin={}", members.collect::<Vec<_>>().join(",")),
         format!("--auth-file={TOKEN_PATH}/token"),
         format!("--keep={}", backup.retain.unwrap_or(RETAINED)),

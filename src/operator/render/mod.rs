@@ -20,7 +20,8 @@ mod store;
 
 pub use access::{adopt, budget, claim, identity, network_policy, service_account, users};
 pub use backup::{
-    BACKUP_CONTAINER, BACKUP_OF, VOLUME_PATH, backup_hash, backup_job, backup_schedule, backup_secret,
+    BACKUP_CONTAINER, BACKUP_OF, VOLUME_PATH, backup_folder, backup_hash, backup_job, backup_schedule,
+    backup_secret,
 };
 pub use bootstrap::{RESTORE_SETTING, has_restore_volume, has_source_volume, restore_location};
 pub use certificates::{certificate, certificate_spec, issuer, tls_secret};

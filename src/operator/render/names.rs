@@ -42,7 +42,7 @@ pub const EVICTABLE_VOLUMES: &str = "cluster-autoscaler.kubernetes.io/safe-to-ev
 pub const STABLE_TEMPLATE: &str = "quorate.dev/stable-template";
 /// Annotation of the resource: the order to continue with one disk.
 pub const RECOVER: &str = "quorate.dev/recover";
-/// Annotation of the resource: the order to restore a backup after all disks were lost. It names one of the empty disks.
+/// Annotation of the resource: the order to restore a backup after all disks were lost. It is `DISK BACKUP`.
 pub const RESTORE: &str = "quorate.dev/restore";
 /// Annotation of the resource: the id of a recovered history whose possible loss of writes an administrator has checked.
 pub const CHECKED_HISTORY: &str = "quorate.dev/checked-history";

@@ -23,12 +23,7 @@ pub(super) fn variables(store: &StoreSpec) -> Vec<Value> {
 
 /// Returns the container's `envFrom` with the credentials; `None` if the pod has an identity in the cloud.
 pub(super) fn credentials(store: &StoreSpec) -> Option<Value> {
-    let secrets = [
-        store.s3.as_ref().map(|s3| &s3.credentials_secret),
-        store.gcs.as_ref().map(|gcs| &gcs.credentials_secret),
-        store.azure.as_ref().map(|azure| &azure.credentials_secret),
-    ];
-    let name = secrets.into_iter().flatten().flatten().next()?;
+    let name = store.credentials_secret()?;
     Some(json!([{"secretRef": {"name": name}}]))
 }
 

@@ -25,9 +25,7 @@ const RUN_GRACE_MS: i64 = 3_600_000;
 
 /// Returns the last successful backup, and when the next one is due.
 pub(super) fn status(view: &EnsembleView<'_>) -> BackupStatus {
-    if view.desired.spec.backup.is_none() {
-        return BackupStatus::default();
-    }
+    let Some(backup) = &view.desired.spec.backup else { return BackupStatus::default() };
     let key = ObjectKey { kind: ObjectKind::CronJob, name: render::backup_name(view.desired) };
     let schedule = view.observed.objects.get(&key).and_then(|json| CronJob::deserialize(json).ok());
     let CronJob { metadata, spec, status: recorded } = schedule.unwrap_or_default();
@@ -43,7 +41,14 @@ pub(super) fn status(view: &EnsembleView<'_>) -> BackupStatus {
         }
         status.last_successful_time = status.last_successful_time.max(Some(Time(*time)));
     }
-    if view.observed.backup_runs.is_none() || status.last_successful_time.is_none() {
+
+    // A backup in an earlier folder does not count: a restore would not find it.
+    let folder = render::backup_folder(view.desired, backup);
+    let is_elsewhere =
+        |file: &String| file.rsplit_once('/').is_some_and(|(dir, _)| dir != folder.trim_end_matches('/'));
+    if status.last_file.as_ref().is_some_and(is_elsewhere) {
+        (status.last_successful_time, status.newest_foreign_file) = (None, None);
+    } else if view.observed.backup_runs.is_none() || status.last_successful_time.is_none() {
         status.last_successful_time = status.last_successful_time.max(recorded.last_successful_time);
     }
 

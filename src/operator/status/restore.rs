@@ -49,7 +49,9 @@ pub(super) fn bootstrap_warning(view: &EnsembleView<'_>) -> Option<String> {
     if view.is_bootstrapping() {
         let field = if effective.follow.is_some() { "follow" } else { "restore" };
         return (wanted != effective).then(|| {
-            format!("bootstrap.{field} was removed before its end, and stays in effect: put it back")
+            format!(
+                "bootstrap.{field} was removed or replaced before its end, and stays in effect: put it back"
+            )
         });
     }
 

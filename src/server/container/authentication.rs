@@ -8,7 +8,7 @@
 use std::fs::{self, OpenOptions};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::PathBuf;
 
 use super::variables::Environment;
@@ -89,7 +89,8 @@ fn section(name: &str, options: &[(String, String)]) -> String {
 /// Writes the passwords outside of the volume. Health checks replace the file while the server reads it.
 fn write_jaas(text: &str, data_dir: &str) -> Result<PathBuf, Failure> {
     let mut hasher = DefaultHasher::new();
-    data_dir.hash(&mut hasher);
+    // A health check may run as another user, whose file this one could not replace.
+    (data_dir, fs::metadata("/proc/self").map(|process| process.uid()).ok()).hash(&mut hasher);
     let file = std::env::temp_dir().join(format!("quorate-jaas-{:x}.conf", hasher.finish()));
     let new = file.with_extension(crate::random_id());
 

@@ -11,7 +11,16 @@ use crate::config::{RawConfig, Setting, is_known};
 use crate::exit::{Failure, in_file};
 
 /// The variables with flags for Java. Of two properties with the same name, Java takes the one that comes first here.
-const VARIABLES: [&str; 5] = ["SERVER_JVMFLAGS", "JVMFLAGS", "KAFKA_OPTS", "JAVA_OPTS", "JAVA_TOOL_OPTIONS"];
+const VARIABLES: [&str; 8] = [
+    "_JAVA_OPTIONS",
+    "SERVER_JVMFLAGS",
+    "JVMFLAGS",
+    "EXTRA_ARGS",
+    "KAFKA_OPTS",
+    "JAVA_OPTS",
+    "JDK_JAVA_OPTIONS",
+    "JAVA_TOOL_OPTIONS",
+];
 /// Beginnings of the properties that concern a server, besides `zookeeper.`.
 const UNPREFIXED: [&str; 5] =
     ["java.security.auth.", "java.security.krb5.", "javax.net.ssl.", "jute.maxbuffer", "readonlymode."];
@@ -48,7 +57,7 @@ pub fn report_ignored(raw: &mut RawConfig, config: &Path) {
     let java_env = config.with_file_name("java.env");
     let mut settings =
         properties(&java_env.to_string_lossy(), &std::fs::read_to_string(&java_env).unwrap_or_default());
-    for name in &VARIABLES[..2] {
+    for name in ["SERVER_JVMFLAGS", "JVMFLAGS"] {
         settings.extend(properties(name, &std::env::var(name).unwrap_or_default()));
     }
 
@@ -65,7 +74,7 @@ pub fn report_ignored(raw: &mut RawConfig, config: &Path) {
 fn properties(place: &str, text: &str) -> Vec<Setting> {
     let property = |word: &str| {
         // In a script the first flag follows the name of the variable.
-        let flag = word.strip_prefix("-D").or_else(|| word.split_once("FLAGS=")?.1.strip_prefix("-D"))?;
+        let flag = word.strip_prefix("-D").or_else(|| word.split_once('=')?.1.strip_prefix("-D"))?;
         let (name, value) = flag.split_once('=').unwrap_or((flag, ""));
         let is_unprefixed = UNPREFIXED.iter().any(|prefix| name.starts_with(prefix));
         let key = name.strip_prefix("zookeeper.").or(is_unprefixed.then_some(name))?;

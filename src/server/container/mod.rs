@@ -3,7 +3,7 @@
 //! In: variables, and what is mounted. Out: a [`Container`], whose settings each name the variable that they are from.
 //!
 //! Invariants:
-//! * a variable or Java property about security is applied, or stops the start, unless those images ignore it, too;
+//! * a variable or Java property about security is applied, or stops the start;
 //! * existing data is used where it is, and an existing `myid` never changes.
 //!
 //! See also: the tables of variables (`variables`), the directories (`layout`), Java properties (`jvm_flags`).
@@ -108,6 +108,13 @@ impl Container {
 
         for name in environment.unused() {
             match &self.file {
+                Some(file) if is_about_security(name) && !environment.is_off(name) => {
+                    let text = format!(
+                        "{name} cannot take effect, since {} exists: remove one of them",
+                        file.display()
+                    );
+                    problems.push(ConfigError::new("environment", "", None, text));
+                }
                 Some(file) => {
                     self.warnings.push(format!("{name} has no effect, since {} exists", file.display()))
                 }

@@ -101,6 +101,7 @@ fn unknown_variable_about_security_stops_the_start() {
         ("ZOOKEEPER_SSL_OCPS=true", "ZOOKEEPER_SSL_OCPS is about security"),
         ("KAFKA_OPTS=-Dzookeeper.requireSasl=true", "KAFKA_OPTS: requireSasl is about security"),
         ("ZOO_CFG_EXTRA=ssl.keystore.location=/a", "ssl.keystore.location is about security"),
+        ("EXTRA_ARGS=-Dzookeeper.requireSasl=true", "EXTRA_ARGS: requireSasl is about security"),
         ("ZOO_ENABLE_AUTH=ye", "expected yes or no"),
         ("ZOO_ENABLE_AUTH=yes\nZOO_SERVER_USERS=a,b\nZOO_SERVER_PASSWORDS=x", "a password for each"),
         ("ALLOW_ANONYMOUS_LOGIN=no", "ZOO_ENABLE_AUTH is not set"),
@@ -158,6 +159,7 @@ fn new_data_goes_to_the_volume_of_the_user() {
 #[test]
 fn mounted_file_replaces_the_variables_but_not_java_properties() {
     let root = Root::with(&[("opt/bitnami/zookeeper/conf/zoo.cfg", "")]);
+    assert!(root.settings("ZOO_ENABLE_AUTH=yes").is_err() && root.settings("ZOO_ENABLE_AUTH=no").is_ok());
     assert_eq!(
         root.settings("ZOO_TICK_TIME=500\nJVMFLAGS=-Djute.maxbuffer=9").as_deref(),
         Ok("jute.maxbuffer=9\n")

@@ -118,6 +118,13 @@ impl Environment {
         }
     }
 
+    /// Returns whether a variable says `no`.
+    pub(super) fn is_off(&self, name: &str) -> bool {
+        self.values
+            .get(name)
+            .is_some_and(|value| ["no", "false", "0"].contains(&&*value.to_ascii_lowercase()))
+    }
+
     fn setting(&mut self, name: &str, key: &str) -> Option<Setting> {
         self.take(name).map(|value| Setting::without_line(name, key, &value))
     }
@@ -246,7 +253,10 @@ fn bitnami_ports(environment: &mut Environment) -> Result<Vec<Setting>, Failure>
 /// Returns the members in `ZOO_SERVERS`: `server.N=…` as in Docker's library, or `HOST:2888:3888[::N]` as with Bitnami.
 fn servers(environment: &mut Environment) -> Result<Vec<Setting>, Failure> {
     const NAME: &str = "ZOO_SERVERS";
-    let port = environment.take("ZOO_PORT_NUMBER").unwrap_or_else(|| "2181".to_owned());
+    let port = environment
+        .take("ZOO_PORT_NUMBER")
+        .or_else(|| environment.take("ZOO_PORT"))
+        .unwrap_or_else(|| "2181".to_owned());
     let Some(list) = environment.take(NAME) else {
         let is_ensemble = environment.switch("ZOO_STANDALONE_ENABLED")? == Some(false);
         let own = || Setting::without_line("default", "server.1", &format!("localhost:2888:3888;{port}"));

@@ -55,6 +55,20 @@ fn story(seed: u64) -> Vec<String> {
 }
 
 #[test]
+fn ordered_restore_is_not_reverted_to_an_older_backup() {
+    let mut world = super::World::new();
+    world.run(60);
+    world.lose_all_disks();
+    world.pass_time(20);
+    world.restore();
+    world.pass_time(2);
+    world.spec("{bootstrap: {restore: {from: {s3: {url: 's3://backups/first'}}}}}");
+    let (desired, _) = super::effective_state(&world.desired, &world.observe());
+    let restore = desired.bootstrap.restore.expect("the members have not restored it yet");
+    assert_eq!(crate::render::restore_location(&restore), "s3://backups/main");
+}
+
+#[test]
 fn random_manifests_make_no_second_ensemble_and_keep_credentials_and_backups() {
     for seed in seeds("QUORATE_HOSTILE_SEEDS", SEEDS) {
         if let Some(why) = fails(&story(seed)) {

@@ -29,7 +29,8 @@ fn add_run(scene: &mut StatusFixture, state: RunState) {
 }
 
 fn succeed(scene: &mut StatusFixture, newest_foreign: Option<&str>) {
-    let report = SaveReport { newest_foreign: newest_foreign.map(str::to_owned), ..SaveReport::default() };
+    let (file, newest_foreign) = ("s3://backups/main/one.gz".to_owned(), newest_foreign.map(str::to_owned));
+    let report = SaveReport { file, newest_foreign, foreign: 0 };
     let now = Timestamp::from_millisecond(scene.now_ms).expect("a time");
     add_run(scene, RunState::Succeeded(now, Some(report)));
 }
@@ -79,6 +80,14 @@ fn failed_backup_counts_while_the_next_job_runs() {
     scene.now_ms += 1_000;
     succeed(&mut scene, None);
     assert_eq!(scene.says("BackupHealthy"), pair("True", "AsScheduled"));
+}
+
+#[test]
+fn backup_in_an_earlier_folder_does_not_count() {
+    let mut scene = scheduled("@daily");
+    succeed(&mut scene, None);
+    scene.apply("{backup: {schedule: '@daily', to: {s3: {url: 's3://backups/main/new'}}}}");
+    assert_eq!(scene.says("BackupHealthy"), pair("False", "NoBackupYet"));
 }
 
 #[test]

@@ -133,7 +133,8 @@ impl World {
         let disks = condition(&self.status, "DisksComplete").expect("every status has it");
         assert_eq!(disks.reason, ALL_DISKS_LOST, "{}", self.trace);
         assert!(disks.message.contains("`kubectl quorate restore -n coord main`"), "{}", disks.message);
-        self.orders.restore = Some(self.status.members[0].incarnation.clone());
+        self.orders.restore =
+            Some((self.status.members[0].incarnation.clone(), "s3://backups/main".to_owned()));
         self.spec("{bootstrap: {follow: null, restore: {from: {s3: {url: 's3://backups/main', credentialsSecret: aws}}}}}");
     }
 
