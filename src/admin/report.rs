@@ -387,7 +387,7 @@ mod tests {
         "source": {"isConnected": true, "lag": 2, "ageSeconds": null, "differences": [], "errors": ["no route"]},
         "waiting": null, "reason": null, "history": null, "adminPort": 8080,
         "standby": {"content": "server.100=b:2888:3888", "sourceClients": ["a:2181"]},
-        "pendingSyncs": 0, "connections": 118, "version": "0.2.0", "uptimeSeconds": 77}"#;
+        "nearLimits": [], "pendingSyncs": 0, "connections": 118, "version": "0.2.0", "uptimeSeconds": 77}"#;
 
     fn assert_round_trip<T: Serialize + DeserializeOwned>(json: &Value) {
         assert_eq!(json!(T::deserialize(json).unwrap()), *json);

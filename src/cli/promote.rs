@@ -63,10 +63,10 @@ pub struct PromoteArgs {
     #[arg(long, value_name = "FILE", conflicts_with = "tls_ca")]
     admin_tls_ca: Option<PathBuf>,
     /// Use TLS on the standbys' client ports, with ca.crt, tls.crt and tls.key of this directory.
-    #[arg(long, value_name = "DIR", help_heading = "TLS and SASL")]
+    #[arg(long, value_name = "DIR")]
     standby_tls_dir: Option<PathBuf>,
     /// Authenticate to the standbys as `super` by SASL, with the password in this file.
-    #[arg(long, value_name = "FILE", help_heading = "TLS and SASL")]
+    #[arg(long, value_name = "FILE")]
     standby_super_file: Option<PathBuf>,
     /// For `kubectl quorate promote`: the command that stops the followed ensemble.
     #[arg(long, hide = true)]

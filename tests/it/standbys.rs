@@ -198,7 +198,12 @@ fn detached_standbys_form_an_ensemble_with_epochs_beyond_the_source() {
     (0..3).for_each(|index| Client::connect(ensemble.client_port(index)).sync("/"));
     standbys.iter_mut().for_each(|standby| assert!(standby.stop().success()));
 
-    let _own = ensemble.start("reconfigEnabled=true\n");
+    // Without their source in the settings, they wait for the command.
+    let mut own = [0, 1, 2].map(|index| ensemble.start_one(index, "reconfigEnabled=true\n"));
+    own.iter_mut().for_each(|server| server.wait_for("quorate.follow is missing"));
+    own.iter_mut().for_each(|server| server.wait_for("kind=election"));
+    ensemble.promote(&["--force"]).expect_success();
+    own.iter_mut().for_each(Server::wait_until_serving);
     let mut moved = Client::reconnect(port, client.session, &client.password);
     assert_eq!((moved.session, moved.data("/mine")), (client.session, Ok(Vec::new())));
     assert_eq!(moved.create("/b", b""), 0);

@@ -160,7 +160,9 @@ fn find_predecessor(
     let is_before_branch = |backup: &BackupName| {
         branch.is_some_and(|branch| backup.history == branch.predecessor && backup.zxid <= branch.zxid)
     };
-    let source = newest(&|backup| backup.history == new.history && backup.zxid <= new.zxid)
+    // After a rollback, only the first backup shows which earlier ones its data continues.
+    let is_comparable = new.since.is_none() || own.is_empty();
+    let source = newest(&|backup| is_comparable && backup.history == new.history && backup.zxid <= new.zxid)
         .or_else(|| newest(&|backup| backup.history.is_some() && is_before_branch(backup)))
         .or_else(|| {
             newest(&|backup| restored.is_some_and(|id| backup.fingerprint == Some(id.fingerprint())))

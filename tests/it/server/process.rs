@@ -157,7 +157,9 @@ impl Server {
         let status = self.child.wait().unwrap();
         self.seen.extend(self.log.iter());
         let is_odd = |line: &&String| line.contains(" WARN ") || line.contains(" ERROR ");
-        for line in self.seen.iter().filter(is_odd) {
+
+        // A test with a large node gets this warning if it lasts until the next scan.
+        for line in self.seen.iter().filter(is_odd).filter(|line| !line.contains("% of jute.maxbuffer")) {
             assert!(
                 self.expected_warnings.iter().any(|part| line.contains(part)),
                 "unexpected log line: {line}"

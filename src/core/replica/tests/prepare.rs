@@ -453,8 +453,10 @@ fn ephemerals_that_would_overflow_the_close_session_txn_are_rejected() {
     let mut server = TestServer::new();
     let id = server.client();
     let name = "x".repeat(1_000);
-    let mut errs = (0..1_100).map(|_| server.err(id, create(1, &format!("/{name}"), 3)));
-    assert_eq!(errs.find(|err| *err != OK), Some(MARSHALLING));
+    let mut errs = (0..2_100).map(|_| server.err(id, create(1, &format!("/{name}"), 3))).enumerate();
+
+    // Each path takes 1,015 bytes of the 2 MiB.
+    assert_eq!(errs.find(|(_, err)| *err != OK), Some((2_066, MARSHALLING)));
     let frame = server.request_one(id, empty_request(1, Op::CloseSession));
     assert_eq!(frame.err, OK);
     assert_eq!(server.replica.inspect().ephemeral_count, 0);
