@@ -27,6 +27,9 @@ use quorate_storage::{Layout, source_record, stopped};
 
 /// The file with a disk's identity, in `dataDir`, and also in `dataLogDir` if that is another directory.
 pub(super) const FILE: &str = "quorate-identity";
+
+/// Why the data of a disk that the operator has retired is set aside.
+const RETIRED: &str = "this disk was retired";
 /// Maximum length of an ensemble id, in bytes.
 const ENSEMBLE_ID_BYTES_MAX: usize = 128;
 
@@ -93,7 +96,7 @@ pub fn establish(config: &Config, layout: &Layout) -> Result<Option<DiskIdentity
             // First, since the data of another ensemble must stay where it is.
             check(stored, &ensemble_id, config)?;
             if is_retired(files, stored)? {
-                Some("this disk was retired")
+                Some(RETIRED)
             } else {
                 log_volume::find_mismatch(stored, log_identity.as_ref(), config, layout)?
             }
@@ -115,6 +118,10 @@ pub fn establish(config: &Config, layout: &Layout) -> Result<Option<DiskIdentity
         }
         (None, _) => None,
     };
+    // The operator orders a restore by retiring empty disks and issuing a new token, which must then count.
+    let bootstrap_voters = bootstrap_voters(files)?;
+    let is_restored =
+        stale == Some(RETIRED) && content == DataContent::None && bootstrap_voters.contains(&config.id());
     if let Some(reason) = stale {
         // Moved before the identity is replaced, so that an interrupted start repeats both steps.
         stopped::retire(&FileSystem, layout, clock::now().wall_ms / 1000, reason)?;
@@ -123,12 +130,11 @@ pub fn establish(config: &Config, layout: &Layout) -> Result<Option<DiskIdentity
 
     let mut identity = match stored {
         Some(stored) if stale.is_none() => stored,
-        _ => create(ensemble_id, config, path, stale)?,
+        _ => create(ensemble_id, config, path, stale.is_some() && !is_restored)?,
     };
     log_volume::record_volume(&mut identity, log_identity.as_ref(), config)?;
 
     // Choose the start mode. The token counts only for a disk that has never seen the ensemble's data.
-    let bootstrap_voters = bootstrap_voters(files)?;
     let is_new = !identity.initialised && !identity.is_behind;
     identity.mode = match content {
         DataContent::Data => StartMode::Resume,
@@ -293,15 +299,14 @@ fn read_optional(path: Option<&Path>) -> Result<String, Failure> {
     Ok(if_exists(path, std::fs::read_to_string(path))?.unwrap_or_default())
 }
 
-/// Creates and stores a new identity. A disk whose data is `stale`, for this reason, had an identity before: no token lets it
-/// vote while it is empty.
+/// Creates and stores a new identity. No token lets an `initialised` disk vote while it is empty.
 fn create(
     ensemble_id: String,
     config: &Config,
     path: PathBuf,
-    stale: Option<&str>,
+    initialised: bool,
 ) -> Result<DiskIdentity, Failure> {
-    let (id, incarnation, initialised) = (config.id(), clock::random_id(), stale.is_some());
+    let (id, incarnation) = (config.id(), clock::random_id());
     let (is_behind, log) = (false, LogVolume::Unknown);
     let (mode, electorate) = (StartMode::Join, BTreeSet::new());
     let identity =

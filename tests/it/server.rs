@@ -386,6 +386,24 @@ fn retired_disk_is_set_aside() {
 }
 
 #[test]
+fn retired_empty_disk_starts_with_a_new_token() {
+    let (dir, ports) = (Dir::new(), ports());
+    dir.write("id", "blue\n");
+    let path = |name: &str| dir.path(name).display().to_string();
+    let config = member(&dir, ports)
+        + &format!("quorate.ensembleIdFile={}\nquorate.bootstrapTokenFile={}\n", path("id"), path("token"))
+        + &format!("quorate.retiredFile={}\n", path("retired"));
+    let mut server = Server::spawn(&dir, &config, &[]);
+    server.wait_for("may_vote=false");
+    server.kill();
+
+    dir.write("retired", "id=1\n");
+    dir.write("token", "secret 1\n");
+    let _server = Server::start(&dir, &config, &["set aside"]);
+    assert_eq!(Client::connect(ports[0]).create("/a", b"1"), 0);
+}
+
+#[test]
 fn log_moves_to_its_own_volume_and_its_loss_is_detected() {
     let (dir, ports) = (Dir::new(), ports());
     dir.write("id", "blue\n");
