@@ -260,7 +260,7 @@ impl ZabContext {
     }
 
     /// The lineage of the history that this server continues as the leader of `epoch`.
-    pub(super) fn lineage_as_leader(&mut self, epoch: Epoch) -> Lineage {
+    pub(super) fn lineage_as_leader(&mut self, epoch: Epoch, is_recovery: bool) -> Lineage {
         let (own, last) = (self.disk.lineage(), self.history.last());
         let branch = Branch { predecessor: own.map(|own| own.id), zxid: last };
 
@@ -277,7 +277,7 @@ impl ZabContext {
         }
 
         let origin = match own {
-            _ if self.is_recovering() => Origin::Recovery(branch),
+            _ if is_recovery => Origin::Recovery(branch),
             Some(own) => return own,
             None if last > Zxid::ZERO => Origin::Unknown,
             None => Origin::Empty,

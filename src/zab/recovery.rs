@@ -143,12 +143,18 @@ impl ZabContext {
         Some(vote)
     }
 
-    /// Whether the election that this server has won was a recovery. A restore needs none: it has begun a new history.
-    pub(super) fn is_recovering(&self) -> bool {
+    /// Whether the election that this server has won was a recovery, given the highest epoch that its learners have
+    /// `promised`. A restore needs none: it has begun a new history.
+    pub(super) fn is_recovering(&self, promised: Epoch) -> bool {
         let disks = self.reported_disks();
-        let mut voters = self.membership.voters();
-        voters.retain(|id| disks.get(id).is_none_or(|disk| disk.condition.is_whole()));
-        !self.membership.is_quorum(&voters) && self.disk.condition() != DiskCondition::Restored
+        let voters = self.membership.voters();
+        let mut whole = voters.clone();
+        whole.retain(|id| disks.get(id).is_none_or(|disk| disk.condition.is_whole()));
+
+        // A voter may have had every report before this server did. Its promise shows that it voted under a mandate.
+        let has_mandate = whole != voters && promised >= self.recovery_epoch();
+        (has_mandate || !self.membership.is_quorum(&whole))
+            && self.disk.condition() != DiskCondition::Restored
     }
 
     /// The epoch after which a recovered ensemble continues.

@@ -60,6 +60,38 @@ fn disk_that_is_not_whole_is_not_counted_and_gets_no_txns() {
     }
 }
 
+/// Server 2 is empty. It has had the report of server 3, which the leader lacks, if it has promised a far epoch.
+#[test]
+fn leader_learns_of_a_recovery_from_the_promise_of_an_empty_voter() {
+    for (accepted, is_recovery) in [(Epoch(0), false), (Epoch(1_001), true)] {
+        let mut solo = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk_of_history_1(DiskCondition::Whole));
+        let disk = DiskSummary { condition: DiskCondition::Incomplete, epoch: Epoch(0), last: Zxid::ZERO };
+        let report =
+            Some(Box::new(PeerReport { role: PeerRole::Member, disk, lineage: None, proposed: None }));
+        let vote = Vote { leader: id(1), zxid: zxid(2), round: 1, epoch: 1 };
+        let state = PeerState::Looking;
+        solo.tell(Input::Vote(
+            id(2),
+            Notification { state, vote, version: 2, config: None, history: None, report },
+        ));
+        if solo.zab.status() != ServerState::Discovering {
+            solo.be_elected(&[3]);
+        }
+
+        let (link, mark) = (LinkId(2), Some(QuorateExtension::default()));
+        solo.tell(Input::LinkUp { link, dialed: None });
+        let info =
+            Packet::LearnerInfo { observer: false, accepted, id: Some(id(2)), config_version: None, mark };
+        solo.tell(Input::Packet(link, info));
+
+        let Some(Packet::LeaderInfo { mark: Some(mark), .. }) = solo.sent.last() else {
+            panic!("{:?}", solo.sent)
+        };
+        let origin = mark.lineage.expect("a lineage").origin;
+        assert_eq!(origin, if is_recovery { recovered_at(zxid(2)) } else { Origin::Empty });
+    }
+}
+
 #[test]
 fn leader_that_hears_of_a_recovery_from_its_history_gives_up_its_vote() {
     for (is_successor, expected) in [(true, ServerState::Looking), (false, ServerState::Leading(Epoch(2)))] {
