@@ -1,6 +1,6 @@
 # Runs `tests/run --all` in slices, as tests.yml runs `tests/run`, and checks the libraries for security advisories.
 #
-# It omits `e2e`, as tests.yml does, and `release`, which boots systemd in a container of its own.
+# It omits `e2e` and `containers`, which need the cluster, and `release`, which boots systemd in a container of its own.
 name: nightly
 
 on:
@@ -40,7 +40,7 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
-      - run: tests/run --all --slice "$SLICE" --omit e2e,release
+      - run: tests/run --all --slice "$SLICE" --omit e2e,release,containers
         env:
           SLICE: ${{ matrix.slice }}
 

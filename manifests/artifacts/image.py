@@ -2,6 +2,8 @@
 
 import hashlib
 import json
+import pathlib
+import subprocess
 
 from artifacts.archives import compress, tar, with_directories
 from artifacts.program import VERSION
@@ -27,6 +29,12 @@ FILES = {
 }
 
 
+def busybox_files(busybox: pathlib.Path) -> dict[str, tuple[bytes | str, int]]:
+    """A static busybox of this machine's architecture in /bin, under each of its names."""
+    names = subprocess.check_output([busybox, "--list"], text=True).split()
+    return {**{f"bin/{name}": ("busybox", 0o777) for name in names}, "bin/busybox": (busybox.read_bytes(), 0o755)}
+
+
 class Layout:
     """An OCI image layout."""
 
@@ -41,9 +49,9 @@ class Layout:
         media = f"application/vnd.oci.image.{kind}"
         return {"mediaType": media, "digest": f"sha256:{digest}", "size": len(content), **more}
 
-    def image(self, architecture, program):
+    def image(self, architecture, program, more_files):
         """Adds the image of one architecture."""
-        layer = tar(with_directories({"quorate": (program.read_bytes(), 0o755), **FILES}))
+        layer = tar(with_directories({"quorate": (program.read_bytes(), 0o755), **FILES, **more_files}))
         config = {
             "architecture": architecture,
             "os": "linux",
@@ -65,13 +73,18 @@ def index(manifests):
     return {"schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": manifests}
 
 
-def archive(programs):
+def tag(busybox: pathlib.Path | None) -> str:
+    """The tag of the image, with or without a shell."""
+    return f"{VERSION}-shell" if busybox else VERSION
+
+
+def archive(programs, busybox=None):
     """The OCI archive with the program of each architecture, and the digest of the image."""
-    layout = Layout()
-    manifests = [layout.image(name, program) for name, program in programs.items()]
+    layout, more_files = Layout(), busybox_files(busybox) if busybox else {}
+    manifests = [layout.image(name, program, more_files) for name, program in programs.items()]
     names = {
-        "org.opencontainers.image.ref.name": VERSION,
-        "io.containerd.image.name": f"docker.io/library/quorate:{VERSION}",
+        "org.opencontainers.image.ref.name": tag(busybox),
+        "io.containerd.image.name": f"docker.io/library/quorate:{tag(busybox)}",
     }
     image = layout.add("index.v1+json", index(manifests), annotations=names)
     layout.files["index.json"] = (json.dumps(index([image])).encode(), 0o644)
