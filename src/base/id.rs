@@ -75,10 +75,10 @@ impl Zxid {
     }
 
     /// Returns whether `next` can directly follow this txn: the counter increases by 1 inside an epoch, and begins with
-    /// 1 in a new epoch.
+    /// 1 in a new epoch. The counter of a standalone ZooKeeper overflows into the epoch.
     #[inline]
     pub fn may_precede(self, next: Zxid) -> bool {
-        if next.epoch() == self.epoch() { next == self.next() } else { next > self && next.counter() == 1 }
+        next == self.next() || next.epoch() > self.epoch() && next.counter() == 1
     }
 }
 
@@ -126,6 +126,7 @@ mod tests {
         assert_eq!(Zxid::NONE.epoch(), Epoch(0));
         let may_precede = |epoch, counter| zxid.may_precede(Zxid::new(Epoch(epoch), counter));
         assert!(may_precede(3, 8) && may_precede(5, 1));
+        assert!(Zxid::new(Epoch(3), u32::MAX).may_precede(Zxid::new(Epoch(4), 0)));
         assert!(
             ![(3, 7), (3, 9), (4, 0), (4, 2), (2, 1)].into_iter().any(|(epoch, n)| may_precede(epoch, n))
         );

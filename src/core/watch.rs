@@ -38,8 +38,6 @@ use quorate_base::{ConnId, Zxid};
 const SHARDS: usize = 64;
 /// Number of watches of a closed connection that are removed at once: less than a millisecond of work.
 const REMOVAL_PORTION: usize = 2048;
-/// Maximum size of the events queued for one connection, in bytes. A slower client is disconnected.
-const MAILBOX_BYTES_MAX: usize = 16 << 20;
 /// Watched paths above this size, in bytes, count as long. It is the limit of Linux for paths of files, and no client
 /// is known to come near.
 const LONG_PATH_BYTES: usize = 4 << 10;
@@ -86,6 +84,8 @@ pub struct Watches {
     recursive_count: AtomicUsize,
     meters: Meters,
     acl_check: AclCheck,
+    /// Maximum size of the events queued for one connection, in bytes. A slower client is disconnected.
+    mailbox_bytes_max: usize,
 }
 
 /// The shard of an entry and its number there, in four bytes.
@@ -122,6 +122,7 @@ pub struct Watcher {
     /// Number of events in the mailbox, so that an empty one is not locked. A reader of a change has taken the tree's
     /// lock after the event loop queued the change's events, and so sees this number, too.
     waiting: AtomicUsize,
+    mailbox_bytes_max: usize,
     state: Mutex<WatcherState>,
 }
 
@@ -150,7 +151,7 @@ enum QueueState {
 impl Watches {
     /// Creates an empty set of watches. `acl_check` determines whether events are hidden from connections without read
     /// permission.
-    pub fn new(acl_check: AclCheck) -> Watches {
+    pub fn new(acl_check: AclCheck, mailbox_bytes_max: usize) -> Watches {
         let shards = (0..SHARDS).map(|_| Mutex::default()).collect();
         Watches {
             watchers: Mutex::default(),
@@ -160,13 +161,19 @@ impl Watches {
             recursive_count: AtomicUsize::new(0),
             meters: Meters::default(),
             acl_check,
+            mailbox_bytes_max,
         }
     }
 
     /// Adds a connection. Its identities are checked against the ACLs of changed nodes.
     pub fn open(&self, conn: ConnId, identities: Arc<Vec<Id>>) -> Arc<Watcher> {
         let state = Mutex::new(WatcherState { identities, ..WatcherState::default() });
-        let watcher = Arc::new(Watcher { conn, waiting: AtomicUsize::new(0), state });
+        let watcher = Arc::new(Watcher {
+            conn,
+            waiting: AtomicUsize::new(0),
+            mailbox_bytes_max: self.mailbox_bytes_max,
+            state,
+        });
         lock(&self.watchers).insert(conn, Arc::clone(&watcher));
         watcher
     }
@@ -437,7 +444,7 @@ impl Watcher {
             return false;
         }
 
-        if state.mailbox_bytes + frame.len() > MAILBOX_BYTES_MAX {
+        if state.mailbox_bytes + frame.len() > self.mailbox_bytes_max {
             self.overflow(&mut state);
             return true;
         }
@@ -456,7 +463,7 @@ impl Watcher {
 /// A connection has too many events in its queue, or watches too many long paths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "over a limit of watches: {MAILBOX_BYTES_MAX} bytes of events that the client does not read, or {LONG_PATHS_BYTES_MAX} \
+    "over a limit of watches: more unread events than twice quorate.clientOutstandingInKb, or {LONG_PATHS_BYTES_MAX} \
      bytes of paths that are longer than {LONG_PATH_BYTES}"
 )]
 pub struct Overflow;

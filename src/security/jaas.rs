@@ -201,14 +201,15 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token)>, JaasError> {
     Ok(tokens)
 }
 
-/// Returns a quoted word and its length with both quotes, or `None` if the line has no closing quote.
+/// Returns a quoted word and its length with both quotes, or `None` at the end of the text. As in Java, the end of the line
+/// closes it, too.
 fn quoted(text: &str, quote: char) -> Option<(String, usize)> {
     let mut word = String::new();
     let mut chars = text.char_indices().skip(1).peekable();
     loop {
         match chars.next()? {
             (at, c) if c == quote => return Some((word, at + 1)),
-            (_, '\n' | '\r') => return None,
+            (at, '\n' | '\r') => return Some((word, at)),
             (_, '\\') => word.push(match chars.next()?.1 {
                 'a' => '\x07',
                 'b' => '\x08',
@@ -266,6 +267,7 @@ mod tests {
         for (written, value) in [
             (r#""a\101\477\b\q\\""#, Some("aA'7\x08q\\")),
             ("secret// comment\r", Some("secret")),
+            ("\"no end\n", Some("no end")),
             ("secret/*/ comment */", Some("secret")),
             (r#""a${/}b${{c}}${d""#, Some("a/b${{c}}${d")),
             (r#""${BOB_PASSWORD}""#, None),
@@ -281,7 +283,7 @@ mod tests {
             ("Server", 1),
             ("Server {\n a.B;\n};", 2),
             ("Server {\n a.B required\n x;\n};", 3),
-            ("Server {\n a.B required x=\"1;\n};", 2),
+            ("Server {\n a.B required x=\"1", 2),
             ("Server {\n a.B required;\n}", 3),
             ("/* Server", 1),
             ("{", 1),

@@ -33,7 +33,7 @@ def commands(page):
 
 
 def all_commands():
-    return ["%s: %s" % (page, line) for page in PAGES for line in commands(page)]
+    return ["%s: %s" % (page, line) for page in PAGES for line in commands(page) if not line.startswith("kubectl ")]
 
 
 def command(page, end):

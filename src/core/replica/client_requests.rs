@@ -28,7 +28,7 @@ impl Replica {
         for request in requests {
             self.on_request(now, conn, request);
         }
-        self.flush(conn);
+        self.flush(now, conn);
     }
 
     fn on_request(&mut self, now: Now, conn: ConnId, mut request: ClientRequest) {
@@ -125,15 +125,15 @@ impl Replica {
     /// Completes the oldest sync, and starts the writes and syncs that it has blocked.
     pub(super) fn on_synced(&mut self, now: Now) {
         let conn = self.clients.complete_sync();
-        self.flush(conn);
+        self.flush(now, conn);
         while let Some(start) = self.clients.take_unblocked(conn) {
             self.start(now, conn, start);
         }
-        self.flush(conn);
+        self.flush(now, conn);
     }
 
     /// Adds every reply that is ready to the client's replies of this step.
-    fn flush(&mut self, conn: ConnId) {
+    fn flush(&mut self, now: Now, conn: ConnId) {
         let mut watcher = None;
         while let Some(next) = self.clients.take_ready(conn) {
             let NextRequest::Read { xid, identities, local } = next else { continue };
@@ -147,8 +147,8 @@ impl Replica {
             // `None` if the connection has closed, and the event loop is not notified of that yet.
             let Some(watcher) = watcher.get_or_insert_with(|| watches.watcher(conn)) else { break };
             let Some(client) = self.clients.client(conn) else { break };
-            let (session, acl_check) = (client.session, self.settings.clients.acl_check);
-            let context = ReadContext { session, identities: &identities, acl_check, watches, watcher };
+            let (session, service) = (client.session, &*self.service);
+            let context = ReadContext { now: now.mono, session, identities: &identities, service, watcher };
             let clients = &mut self.clients;
             self.service.tree.read(|tree| {
                 let answer = read::execute(tree, &context, xid, &local, None);
@@ -163,7 +163,7 @@ impl Replica {
     }
 
     /// Completes the request that waits for this txn.
-    pub(super) fn complete(&mut self, origin: ReplyTo, txn: &Txn, applied: &ApplyResult) {
+    pub(super) fn complete(&mut self, now: Now, origin: ReplyTo, txn: &Txn, applied: &ApplyResult) {
         self.clients.closes.on_applied(&txn.header);
         let conn = match origin {
             ReplyTo::Request(conn) | ReplyTo::LocalEphemeral(conn) => conn,
@@ -202,7 +202,7 @@ impl Replica {
             Reply { header, response, then: after }
         });
         if has_more {
-            self.flush(conn);
+            self.flush(now, conn);
         }
     }
 

@@ -85,6 +85,15 @@ pub struct ClientSettings {
     pub acl_check: AclCheck,
 }
 
+impl ClientSettings {
+    /// The limit for what a client may have the server hold for it beyond its pending requests, in bytes: the reply to
+    /// a multiRead, which may name one node many times, and the events that it has not read. ZooKeeper has no limit, but
+    /// its clients accept replies of 1 MiB, unless configured otherwise.
+    pub fn backlog_bytes_max(&self) -> usize {
+        self.pending_high_watermark.saturating_mul(2).max(16 << 20)
+    }
+}
+
 /// The state of one client's connection.
 #[derive(Debug)]
 pub struct ConnectionCore {

@@ -177,7 +177,7 @@ impl Replica {
             self.ids.skip_past(std::iter::once(txn.header.session));
         }
 
-        self.complete(*origin, txn, applied);
+        self.complete(now, *origin, txn, applied);
         self.disconnect_closed_sessions(*origin, applied);
         self.drop_client_if_moved(*origin, txn);
 

@@ -139,7 +139,7 @@ impl Replica {
         zab.set_retained_bytes(settings.diff_bytes(tree.image_bytes()));
         let service = Arc::new(ServerContext {
             tree: SharedTree::new(tree),
-            watches: Watches::new(settings.clients.acl_check),
+            watches: Watches::new(settings.clients.acl_check, settings.clients.backlog_bytes_max()),
             settings: settings.clients.clone(),
             lease: ServerLease::default(),
             unsent: UnsentBytes::default(),

@@ -9,18 +9,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tracing::warn;
 
+use super::conn::ServerContext;
 use super::event::AfterReply;
 use crate::proto::request::{AddWatchMode, ReadRequest, SetWatchesRequest, WatcherRequest};
 use crate::proto::response::{NAME_BYTES, Names};
 use crate::proto::{ErrorCode, EventKind, Id, Op, ReadOp, ReplyHeader, Request, Response, perms};
-use crate::tree::{AclCheck, Hint, NodeRef, Tree, acl};
-use crate::watch::{WatchKind, Watcher, Watches};
-use quorate_base::{SessionId, Zxid};
-
-/// Limit for the data and names in the reply to a multiRead, in bytes. A larger one is refused, since a short request
-/// may read the same nodes many times. ZooKeeper's own clients accept 1 MiB, unless configured otherwise.
-const MULTI_READ_BYTES_MAX: usize = 16 << 20;
+use crate::tree::{Hint, NodeRef, Tree, acl};
+use crate::watch::{WatchKind, Watcher};
+use quorate_base::{Millis, SessionId, Zxid};
 
 /// Maximum number of watches that a connection restores under one read lock of the tree.
 const WATCHES_PER_HOLD: usize = 512;
@@ -101,12 +99,12 @@ impl LocalRequest {
 /// The client that a request is executed for.
 #[derive(Debug)]
 pub struct ReadContext<'a> {
+    pub now: Millis,
     pub session: SessionId,
     /// The connection's identities when the request was read.
     pub identities: &'a [Id],
-    pub acl_check: AclCheck,
-    pub watches: &'a Watches,
-    /// The connection's entry in `watches`.
+    pub service: &'a ServerContext,
+    /// The connection's entry in the watches.
     pub watcher: &'a Arc<Watcher>,
 }
 
@@ -176,7 +174,7 @@ pub fn estimate_reply_bytes(tree: &Tree, local: &LocalRequest, written_bytes: us
                 ReadOp::GetData(path) => data(path),
                 ReadOp::GetChildren(path) => names(path),
             };
-            reads.iter().map(estimate).sum::<usize>().min(MULTI_READ_BYTES_MAX)
+            reads.iter().map(estimate).sum()
         }
         LocalRequest::Read(_)
         | LocalRequest::Error(_)
@@ -216,10 +214,10 @@ fn read(
             Ok(Response::Children { names: node.children_for_reply(), stat: node.stat() })
         }
         Request::CheckWatches(check) => {
-            watcher_request(check, |path| context.watches.has(context.watcher, path, check.kind))
+            watcher_request(check, |path| context.service.watches.has(context.watcher, path, check.kind))
         }
         Request::RemoveWatches(check) => {
-            watcher_request(check, |path| context.watches.remove(context.watcher, path, check.kind))
+            watcher_request(check, |path| context.service.watches.remove(context.watcher, path, check.kind))
         }
         Request::AddWatch { path, mode } => {
             let path = path.as_deref().ok_or(ErrorCode::MarshallingError)?;
@@ -313,7 +311,7 @@ fn read_acl(tree: &Tree, context: &ReadContext<'_>, path: Option<&str>) -> Resul
     if !context.has_permission(&node, perms::READ | perms::ADMIN) {
         return Err(ErrorCode::NoAuth);
     }
-    let acl = acl::visible(context.acl_check, node.acl(), context.identities);
+    let acl = acl::visible(context.service.settings.acl_check, node.acl(), context.identities);
     Ok(Response::Acl { acl, stat: node.stat() })
 }
 
@@ -321,7 +319,7 @@ fn read_acl(tree: &Tree, context: &ReadContext<'_>, path: Option<&str>) -> Resul
 /// before it.
 fn multi_read(tree: &Tree, context: &ReadContext<'_>, reads: &[ReadOp]) -> (i32, Response) {
     let mut results = Vec::with_capacity(reads.len());
-    let mut bytes = 0;
+    let (mut bytes, limit) = (0, context.service.settings.backlog_bytes_max());
     for read in reads {
         let (ReadOp::GetData(path) | ReadOp::GetChildren(path)) = read;
         let outcome = readable(tree, context, path.as_deref(), None).map(|node| match read {
@@ -338,7 +336,11 @@ fn multi_read(tree: &Tree, context: &ReadContext<'_>, reads: &[ReadOp]) -> (i32,
         match outcome {
             Ok((more, result)) => {
                 bytes += more;
-                if bytes > MULTI_READ_BYTES_MAX {
+                if bytes > limit {
+                    if let Some(suppressed) = context.service.rejections.record(context.now) {
+                        let session = context.session;
+                        warn!(%session, limit, suppressed, "reply to a multiRead is too large; raise quorate.clientOutstandingInKb");
+                    }
                     return (ErrorCode::MarshallingError.as_wire(), Response::Empty);
                 }
                 results.push(Ok(result));
@@ -365,7 +367,7 @@ fn watcher_request(
 /// As in ZooKeeper, a null list fails the request after the lists before it are handled.
 fn set_watches(tree: &Tree, context: &ReadContext<'_>, set: &SetWatchesRequest) -> Result<(), ErrorCode> {
     let notify = |kind, path: &str| context.watcher.queue_missed_event(tree.zxid(), kind, path);
-    let register = |path: &str, kind| context.watches.register(context.watcher, path, kind);
+    let register = |path: &str, kind| context.service.watches.register(context.watcher, path, kind);
 
     // `relative_zxid` is the last zxid that the client has seen, so a later `mzxid` or `pzxid` is a change that it
     // missed.
@@ -415,23 +417,23 @@ fn ephemerals(tree: &Tree, context: &ReadContext<'_>, prefix: Option<&str>) -> V
 
 impl ReadContext<'_> {
     fn has_permission(&self, node: &NodeRef<'_>, perm: i32) -> bool {
-        acl::allows(self.acl_check, node.acl(), perm, self.identities)
+        acl::allows(self.service.settings.acl_check, node.acl(), perm, self.identities)
     }
 
     fn register_watch(&self, read: &ReadRequest, kind: WatchKind) {
         if let Some(path) = read.path.as_deref().filter(|_| read.watch) {
-            self.watches.register(self.watcher, path, kind);
+            self.service.watches.register(self.watcher, path, kind);
         }
     }
 
     fn add_watch(&self, path: &str, mode: AddWatchMode) {
         match mode {
             AddWatchMode::Persistent => {
-                self.watches.register(self.watcher, path, WatchKind::PersistentData);
-                self.watches.register(self.watcher, path, WatchKind::PersistentChild);
+                self.service.watches.register(self.watcher, path, WatchKind::PersistentData);
+                self.service.watches.register(self.watcher, path, WatchKind::PersistentChild);
             }
             AddWatchMode::PersistentRecursive => {
-                self.watches.register(self.watcher, path, WatchKind::Recursive);
+                self.service.watches.register(self.watcher, path, WatchKind::Recursive);
             }
         }
     }

@@ -316,7 +316,30 @@ impl Tree {
             chosen.fold(0, |sum: u64, (_, error)| sum.wrapping_add(*error)) == difference
         };
         // Either the error of the previous txn persists, or any of this txn's creates have caused the difference.
-        difference == self.apply_state.digest_off || (1..1_u32 << known_errors.len()).any(is_sum)
+        difference == self.apply_state.digest_off
+            || (1..1_u32 << known_errors.len()).any(is_sum)
+            || bodies.iter().any(|body| self.changes_exhausted_node(body))
+    }
+
+    /// Returns whether a txn changes a node whose sequence counter is at its end. The counter then stays there in every
+    /// tree, but overflows in the pending changes from which an Apache ZooKeeper leader computes digests.
+    fn changes_exhausted_node(&self, body: &TxnBody) -> bool {
+        let is_exhausted =
+            |path: &str| self.node(path).is_some_and(|node| node.stat_persisted().cversion == i32::MAX);
+        let has_exhausted_parent =
+            |path: &str| path.rfind('/').is_some_and(|slash| is_exhausted(&path[..slash.max(1)]));
+
+        match body {
+            TxnBody::Create(create) => has_exhausted_parent(&create.path),
+            TxnBody::Delete { path, .. } => has_exhausted_parent(path),
+            TxnBody::CloseSession { paths } => paths.iter().any(|path| has_exhausted_parent(path)),
+            TxnBody::SetData(set) => is_exhausted(&set.path),
+            TxnBody::SetAcl { path, .. } => is_exhausted(path),
+            TxnBody::CreateSession { .. }
+            | TxnBody::Error { .. }
+            | TxnBody::Check { .. }
+            | TxnBody::Multi(_) => false,
+        }
     }
 
     /// Returns the possible digest error of a plain create.

@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn data_watch_listing_excludes_child_watches() {
-        let watches = Watches::new(AclCheck::Skipped);
+        let watches = Watches::new(AclCheck::Skipped, usize::MAX);
         let [one, two, idle] = [1, 2, 3].map(|id| watches.open(ConnId(id), Arc::new(Vec::new())));
         watches.register(&one, "/b", WatchKind::Data);
         watches.register(&one, "/a", WatchKind::Recursive);

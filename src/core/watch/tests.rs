@@ -2,6 +2,8 @@
 
 use super::*;
 
+const MAILBOX_BYTES_MAX: usize = 16 << 20;
+
 fn watcher(watches: &Watches, conn: u64) -> Arc<Watcher> {
     watches.open(ConnId(conn), Arc::new(vec![Id::new("ip", "127.0.0.1")]))
 }
@@ -23,7 +25,7 @@ fn registered(watcher: &Watcher) -> usize {
 
 #[test]
 fn events_leave_the_mailbox_up_to_a_zxid() {
-    let watches = Watches::new(AclCheck::Enforced);
+    let watches = Watches::new(AclCheck::Enforced, MAILBOX_BYTES_MAX);
     let one = watcher(&watches, 1);
     watches.register(&one, "/a", WatchKind::PersistentData);
     for zxid in 5..8 {
@@ -40,7 +42,7 @@ fn events_leave_the_mailbox_up_to_a_zxid() {
 
 #[test]
 fn all_watchers_of_a_path_are_notified_and_removed() {
-    let watches = Watches::new(AclCheck::Enforced);
+    let watches = Watches::new(AclCheck::Enforced, MAILBOX_BYTES_MAX);
     let watchers: Vec<_> = (0..1_000).map(|conn| watcher(&watches, conn)).collect();
     for watcher in &watchers {
         watches.register(watcher, "/a", WatchKind::Data);
@@ -56,7 +58,7 @@ fn all_watchers_of_a_path_are_notified_and_removed() {
 
 #[test]
 fn fired_or_closed_watches_leak_no_memory() {
-    let watches = Watches::new(AclCheck::Enforced);
+    let watches = Watches::new(AclCheck::Enforced, MAILBOX_BYTES_MAX);
     let watchers: Vec<_> = (0..20).map(|conn| watcher(&watches, conn)).collect();
     for (number, watcher) in watchers.iter().cycle().take(200_000).enumerate() {
         watches.register(watcher, &format!("/n/{number}"), WatchKind::Data);
@@ -73,7 +75,7 @@ fn fired_or_closed_watches_leak_no_memory() {
 
 #[test]
 fn watches_of_a_closed_connection_are_removed_in_portions() {
-    let watches = Watches::new(AclCheck::Enforced);
+    let watches = Watches::new(AclCheck::Enforced, MAILBOX_BYTES_MAX);
     let (one, other) = (watcher(&watches, 1), watcher(&watches, 2));
     let count = 3 * REMOVAL_PORTION;
     (0..count).for_each(|number| watches.register(&one, &format!("/{number}"), WatchKind::Data));
@@ -93,7 +95,7 @@ fn watches_of_a_closed_connection_are_removed_in_portions() {
 
 #[test]
 fn connection_with_several_kinds_on_a_path_counts_once_and_gets_one_event() {
-    let watches = Watches::new(AclCheck::Enforced);
+    let watches = Watches::new(AclCheck::Enforced, MAILBOX_BYTES_MAX);
     let one = watcher(&watches, 1);
     for kind in [WatchKind::Data, WatchKind::PersistentData, WatchKind::Recursive] {
         watches.register(&one, "/a", kind);
@@ -110,7 +112,7 @@ fn connection_with_several_kinds_on_a_path_counts_once_and_gets_one_event() {
 
 #[test]
 fn ancestors_are_checked_only_while_recursive_watches_exist() {
-    let watches = Watches::new(AclCheck::Enforced);
+    let watches = Watches::new(AclCheck::Enforced, MAILBOX_BYTES_MAX);
     let one = watcher(&watches, 1);
     watches.register(&one, "/a", WatchKind::Recursive);
     watches.register(&one, "/a", WatchKind::Recursive);
@@ -128,7 +130,7 @@ fn ancestors_are_checked_only_while_recursive_watches_exist() {
 
 #[test]
 fn connection_that_never_reads_overflows_its_mailbox() {
-    let watches = Watches::new(AclCheck::Enforced);
+    let watches = Watches::new(AclCheck::Enforced, MAILBOX_BYTES_MAX);
     let one = watcher(&watches, 1);
     let path = format!("/{}", "x".repeat(100_000));
     watches.register(&one, &path, WatchKind::PersistentData);
@@ -141,7 +143,7 @@ fn connection_that_never_reads_overflows_its_mailbox() {
 
 #[test]
 fn long_watched_paths_cost_a_connection_bounded_memory() {
-    let watches = Watches::new(AclCheck::Enforced);
+    let watches = Watches::new(AclCheck::Enforced, MAILBOX_BYTES_MAX);
     let (one, other) = (watcher(&watches, 1), watcher(&watches, 2));
     let path = |number: usize| format!("/{number}{}", "x".repeat(1_000_000));
     let watch = |watcher: &Arc<Watcher>, path: &str| {
@@ -161,7 +163,7 @@ fn long_watched_paths_cost_a_connection_bounded_memory() {
 
 #[test]
 fn closed_connection_registers_and_gets_nothing() {
-    let watches = Watches::new(AclCheck::Enforced);
+    let watches = Watches::new(AclCheck::Enforced, MAILBOX_BYTES_MAX);
     let one = watcher(&watches, 1);
     assert!(watches.watcher(ConnId(1)).is_some());
     close(&watches, &one);

@@ -64,7 +64,9 @@ impl Handshakes {
             pending.push(token.clone());
         }
         let done = token.run_until_cancelled(handshake).await;
-        done.ok_or_else(|| io::Error::other("handshake cancelled: too many are pending"))
+        done.ok_or_else(|| {
+            io::Error::other(format!("handshake cancelled: more than {} are pending", self.max))
+        })
     }
 
     /// Returns the number of handshakes in progress.

@@ -82,7 +82,9 @@ impl ConnectionCore {
         if self.in_loop == 0 || self.in_loop + self.waiting_reads.len() < REQUESTS_FEW {
             return 0;
         }
-        self.service.tree.read(|tree| read::estimate_reply_bytes(tree, local, self.largest_bytes))
+        let bytes =
+            self.service.tree.read(|tree| read::estimate_reply_bytes(tree, local, self.largest_bytes));
+        bytes.min(self.service.settings.backlog_bytes_max())
     }
 
     fn send(&mut self, request: ClientRequest) {
@@ -158,10 +160,10 @@ impl ConnectionCore {
 
     fn read_context<'a>(&'a self, read: &'a WaitingRead) -> ReadContext<'a> {
         ReadContext {
+            now: read.arrived,
             session: self.granted().map_or(SessionId::NONE, |granted| granted.session),
             identities: &read.identities,
-            acl_check: self.service.settings.acl_check,
-            watches: &self.service.watches,
+            service: &self.service,
             watcher: &self.watcher,
         }
     }

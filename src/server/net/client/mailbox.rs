@@ -15,8 +15,6 @@ use quorate_core::replica::event::ConnectionMessage;
 
 /// Maximum number of queued messages. One more closes the connection.
 const COUNT_MAX: usize = 4096;
-/// Maximum number of queued bytes of replies. More close the connection.
-const BYTES_MAX: usize = 64 << 20;
 
 /// A queue with one reader.
 #[derive(Debug, Default)]
@@ -39,8 +37,8 @@ pub(super) struct MailboxFull {
 
 impl Mailbox {
     /// Appends a message. Returns whether the reader must be woken: not if messages were already queued. To append
-    /// several, wake it once, after the last.
-    pub(super) fn push(&self, message: ConnectionMessage) -> Result<bool, MailboxFull> {
+    /// several, wake it once, after the last. The mailbox is full with more than `bytes_max` bytes of replies.
+    pub(super) fn push(&self, message: ConnectionMessage, bytes_max: usize) -> Result<bool, MailboxFull> {
         let mut waiting = lock(&self.waiting);
         if let (ConnectionMessage::Notify(zxid), Some(ConnectionMessage::Notify(last))) =
             (&message, waiting.messages.last_mut())
@@ -63,7 +61,7 @@ impl Mailbox {
         waiting.messages.push(message);
 
         let reply_bytes = waiting.reply_bytes;
-        let is_too_full = waiting.messages.len() > COUNT_MAX || reply_bytes > BYTES_MAX;
+        let is_too_full = waiting.messages.len() > COUNT_MAX || reply_bytes > bytes_max;
         if is_too_full { Err(MailboxFull { reply_bytes }) } else { Ok(must_wake) }
     }
 
@@ -102,6 +100,8 @@ mod tests {
     use quorate_base::Zxid;
     use quorate_core::replica::event::{AfterReply, Replies, ReplyRun};
 
+    const BYTES_MAX: usize = 1 << 20;
+
     fn reply(len: usize) -> ConnectionMessage {
         let frames = Bytes::from(vec![0; len]);
         let runs = vec![ReplyRun { state: Zxid(1), count: 1, bytes: len, large: None }];
@@ -118,7 +118,7 @@ mod tests {
             tokio::task::yield_now().await;
             let wakes = messages
                 .iter()
-                .map(|messages| mailbox.push(messages.clone()).expect("the mailbox is not full"));
+                .map(|messages| mailbox.push(messages.clone(), BYTES_MAX).expect("the mailbox is not full"));
             assert_eq!(wakes.collect::<Vec<_>>(), [true, false, false]);
             mailbox.wake();
         };
@@ -133,7 +133,7 @@ mod tests {
         let mailbox = Mailbox::default();
         let notice = |zxid| ConnectionMessage::Notify(Zxid(zxid));
         for message in [notice(1), notice(2), reply(0), notice(3), notice(5)] {
-            mailbox.push(message).expect("the mailbox is not full");
+            mailbox.push(message, BYTES_MAX).expect("the mailbox is not full");
         }
         let mut batch = Vec::new();
         assert!(mailbox.try_recv_all(&mut batch));
@@ -143,12 +143,12 @@ mod tests {
     #[test]
     fn full_mailbox_returns_an_error() {
         let mailbox = Mailbox::default();
-        assert_eq!(mailbox.push(reply(BYTES_MAX)), Ok(true));
-        assert_eq!(mailbox.push(reply(1)), Err(MailboxFull { reply_bytes: BYTES_MAX + 1 }));
+        assert_eq!(mailbox.push(reply(BYTES_MAX), BYTES_MAX), Ok(true));
+        assert_eq!(mailbox.push(reply(1), BYTES_MAX), Err(MailboxFull { reply_bytes: BYTES_MAX + 1 }));
         assert!(mailbox.try_recv_all(&mut Vec::new()));
         for _ in 0..COUNT_MAX {
-            assert!(mailbox.push(reply(1)).is_ok());
+            assert!(mailbox.push(reply(1), BYTES_MAX).is_ok());
         }
-        assert_eq!(mailbox.push(reply(1)), Err(MailboxFull { reply_bytes: COUNT_MAX + 1 }));
+        assert_eq!(mailbox.push(reply(1), BYTES_MAX), Err(MailboxFull { reply_bytes: COUNT_MAX + 1 }));
     }
 }

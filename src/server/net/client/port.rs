@@ -417,12 +417,14 @@ impl ConnectionEntry {
             return false;
         }
 
-        match self.mailbox.push(message) {
+        // The estimates of replies, which stop the reading of requests much earlier, may be too low.
+        let bytes_max = context.service.settings.backlog_bytes_max().saturating_mul(4);
+        match self.mailbox.push(message, bytes_max) {
             Ok(must_wake) => must_wake,
             Err(MailboxFull { reply_bytes }) => {
                 if !self.abort.is_cancelled() {
                     if let Some(suppressed) = context.tls.clients.record_rejection() {
-                        warn!(from = %self.from, reply_bytes, suppressed, "closing slow client: reply queue full");
+                        warn!(from = %self.from, reply_bytes, suppressed, "closing slow client: reply queue full; raise quorate.clientOutstandingInKb");
                     }
                     stats.connections_dropped.add(1);
                     self.abort.cancel();

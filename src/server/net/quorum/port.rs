@@ -323,7 +323,11 @@ async fn admit(stream: TcpStream, from: SocketAddr, origin: LinkOrigin, state: A
     match admitted {
         Ok(Ok(Ok((stream, bytes, origin)))) => match Arc::clone(&state.accepted).try_acquire_owned() {
             Ok(permit) => open(stream, bytes, origin, Some(permit), state).await,
-            Err(_) => tls.log_rejection("quorum", from, &"too many links"),
+            Err(_) => tls.log_rejection(
+                "quorum",
+                from,
+                &format_args!("a server accepts at most {ACCEPTED_MAX} links"),
+            ),
         },
         Ok(Ok(Err(error))) => tls.log_rejection("quorum", from, &error),
         Ok(Err(_)) => tls.log_rejection("quorum", from, &HANDSHAKE_TIMEOUT),

@@ -48,7 +48,7 @@ fn port_with(now: fn() -> Now) -> (Arc<ClientPort>, mpsc::Receiver<Event>) {
     };
     let service = ServerContext {
         tree: SharedTree::new(Tree::new()),
-        watches: Watches::new(AclCheck::Enforced),
+        watches: Watches::new(AclCheck::Enforced, usize::MAX),
         settings,
         lease: ServerLease::default(),
         unsent: Default::default(),
