@@ -130,7 +130,7 @@ pub fn establish(config: &Config, layout: &Layout) -> Result<Option<DiskIdentity
 
     let mut identity = match stored {
         Some(stored) if stale.is_none() => stored,
-        _ => create(ensemble_id, config, path, stale.is_some() && !is_restored)?,
+        _ => create(ensemble_id, config, path, stale.filter(|_| !is_restored))?,
     };
     log_volume::record_volume(&mut identity, log_identity.as_ref(), config)?;
 
@@ -299,14 +299,15 @@ fn read_optional(path: Option<&Path>) -> Result<String, Failure> {
     Ok(if_exists(path, std::fs::read_to_string(path))?.unwrap_or_default())
 }
 
-/// Creates and stores a new identity. No token lets an `initialised` disk vote while it is empty.
+/// Creates and stores a new identity. A disk whose data is `stale`, for this reason, had an identity before: no token lets it
+/// vote while it is empty.
 fn create(
     ensemble_id: String,
     config: &Config,
     path: PathBuf,
-    initialised: bool,
+    stale: Option<&str>,
 ) -> Result<DiskIdentity, Failure> {
-    let (id, incarnation) = (config.id(), clock::random_id());
+    let (id, incarnation, initialised) = (config.id(), clock::random_id(), stale.is_some());
     let (is_behind, log) = (false, LogVolume::Unknown);
     let (mode, electorate) = (StartMode::Join, BTreeSet::new());
     let identity =

@@ -259,8 +259,8 @@ impl ZabContext {
         self.recovery = Default::default();
     }
 
-    /// The lineage of the history that this server continues as the leader of `epoch`.
-    pub(super) fn lineage_as_leader(&mut self, epoch: Epoch, is_recovery: bool) -> Lineage {
+    /// The lineage of the history that this server continues as the leader of the epoch after `promised`.
+    pub(super) fn lineage_as_leader(&mut self, promised: Epoch) -> Lineage {
         let (own, last) = (self.disk.lineage(), self.history.last());
         let branch = Branch { predecessor: own.map(|own| own.id), zxid: last };
 
@@ -277,12 +277,12 @@ impl ZabContext {
         }
 
         let origin = match own {
-            _ if is_recovery => Origin::Recovery(branch),
+            _ if self.is_recovering(promised) => Origin::Recovery(branch),
             Some(own) => return own,
             None if last > Zxid::ZERO => Origin::Unknown,
             None => Origin::Empty,
         };
-        Lineage { id: HistoryId(self.rng.next_u64()), epoch: Epoch(epoch.0 - 1), origin }
+        Lineage { id: HistoryId(self.rng.next_u64()), epoch: promised, origin }
     }
 
     fn store_state(&mut self, state: DiskState) {

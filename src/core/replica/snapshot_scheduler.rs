@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn large_tree_is_snapshotted_when_the_log_reaches_a_quarter_of_it() {
         for seed in 0..50 {
-            let mut snapshots = SnapshotScheduler::new(SnapshotPolicy { txns: 100, bytes: None }, seed);
+            let mut snapshots = SnapshotScheduler::new(SnapshotPolicy { txns: 10, bytes: None }, seed);
             snapshots.on_replaced(200 << 20);
             for _ in 0..2 {
                 let due = (1..).find(|_| snapshots.is_due_after_txn(1 << 20, 200 << 20)).expect("it is due");

@@ -266,8 +266,7 @@ impl Leader {
         // The phases are checked in order without `else`, since one call may pass through several.
         let own_id = ctx.id();
         if self.phase == LeaderPhase::Discovery && ctx.membership.is_quorum(&self.promised) {
-            let is_recovery = ctx.is_recovering(self.promised_max);
-            if is_recovery {
+            if ctx.is_recovering(self.promised_max) {
                 self.promised_max = self.promised_max.max(ctx.recovery_epoch());
             }
             if self.promised_max >= Epoch::MAX {
@@ -277,7 +276,7 @@ impl Leader {
             // Every quorum contains a server that accepted the last epoch of any established leader, so this one is
             // later. Once a quorum has accepted it, no earlier leader can commit anything.
             self.epoch = self.promised_max.next();
-            self.lineage = Some(ctx.lineage_as_leader(self.epoch, is_recovery));
+            self.lineage = Some(ctx.lineage_as_leader(self.promised_max));
             ctx.epochs.accepted = self.epoch;
             let promise = ctx.write_epochs();
             self.enter(ctx, LeaderPhase::ProposingEpoch(promise));
