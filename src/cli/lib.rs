@@ -11,6 +11,7 @@
 #![deny(clippy::print_stdout)]
 
 pub mod bench;
+mod command_groups;
 pub mod command_line;
 pub mod connect_string;
 pub mod data_dirs;
@@ -23,6 +24,7 @@ pub mod manual;
 pub mod output;
 pub mod password;
 pub mod promote;
+mod recipes;
 pub mod recover;
 mod runtime;
 pub mod shell;
@@ -35,7 +37,7 @@ pub mod transport;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use quorate_server as server;
 
@@ -68,6 +70,18 @@ Examples:
 Examples:
   quorate sidecar --ensemble zk1:2181,zk2:2181       then connect the application to 127.0.0.1:2181")]
     Sidecar(sidecar::SidecarArgs),
+    /// Run a command while holding a lock.
+    Lock(recipes::lock::LockArgs),
+    /// Run a command on one of several candidates, or show which one leads.
+    Elect(recipes::lock::ElectArgs),
+    /// Wait for a signal to go on, or for the other members of a job.
+    Barrier(recipes::barrier::BarrierArgs),
+    /// Pass work to consumers, in order and without loss.
+    Queue(recipes::queue::QueueArgs),
+    /// Join, list and watch a group of live processes.
+    Group(recipes::group::GroupArgs),
+    /// Read, write and watch a value.
+    Config(recipes::config::ConfigArgs),
     /// Run commands on any ZooKeeper ensemble, interactively or from a script.
     Shell(shell::ShellArgs),
     /// Show the members of an ensemble and whether it is healthy.
@@ -124,8 +138,21 @@ Examples:
 
 /// Runs the program with this process's arguments.
 pub fn main() -> ExitCode {
-    let done = match Arguments::parse_from(command_line::own_form(std::env::args_os().collect())).command {
+    let words: Vec<_> = std::env::args_os().collect();
+    if words == [recipes::reaper::NAME] {
+        return recipes::reaper::run();
+    }
+    let matches =
+        command_groups::with_groups(Arguments::command()).get_matches_from(command_line::own_form(words));
+
+    let done = match Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command {
         Command::Server(args) => return server::run(&args),
+        Command::Lock(args) => return recipes::lock::run_lock(&args),
+        Command::Elect(args) => return recipes::lock::run_elect(&args),
+        Command::Barrier(args) => return recipes::barrier::run(&args),
+        Command::Queue(args) => return recipes::queue::run(&args),
+        Command::Group(args) => return recipes::group::run(&args),
+        Command::Config(args) => return recipes::config::run(&args),
         Command::Local(args) => local::run(&args),
         Command::Shell(args) => shell::run(&args),
         Command::Sidecar(args) => sidecar::run(&args),

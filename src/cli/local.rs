@@ -9,26 +9,27 @@
 //! See also: the server itself (`server`).
 
 mod certificates;
+mod processes;
 
-use std::collections::BTreeMap;
 use std::fs;
-use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
 use std::net::TcpListener;
+use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
-use std::process::{ExitCode, ExitStatus, Stdio};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use self::certificates::LocalCertificates;
+use self::processes::{MemberExit, MemberProcesses};
 use super::output::say;
 use quorate_base::ServerId;
+use quorate_server::free_port::FreePort;
+use quorate_server::temp_dir::TempDir;
 use quorate_storage::disk::DiskLock;
 use quorate_storage::{FileSystem, Layout, lock_dirs};
 
@@ -37,30 +38,22 @@ Examples:
   quorate local                                      three members, client ports 2181, 2182 and 2183
   quorate local --members 5 --base-port 3000
   quorate local --tls                                with certificates for members and clients
-  quorate local --data ensemble --restart            restarts members that exit";
+  quorate local --data ensemble --restart            restarts members that exit
+  quorate local --members 1 --json --stop-with-parent   for a test: free ports and a temporary directory";
 /// Exit codes for a port in use and for a directory in use, as in a server.
 const PORT_IN_USE: u8 = 20;
 const DIRECTORY_IN_USE: u8 = 21;
+const BASE_PORT: u16 = 2181;
 /// Maximum number of members, limited by [`PORTS_APART`].
 const MEMBERS_MAX: u16 = 32;
 /// Distance between the port ranges of client, quorum, election, admin and metrics ports.
 const PORTS_APART: u16 = 100;
-/// Time after which a member that does not stop is killed. A server stops within 2 s.
-const STOP_WAIT: Duration = Duration::from_secs(5);
 /// The interval between checks whether the members serve, and the time limit of a check.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 const LOOK_WAIT: Duration = Duration::from_secs(1);
-/// How much of a member's log is printed when it fails, in lines and in bytes.
-const LAST_LINES: usize = 3;
-const LAST_BYTES: u64 = 4096;
-/// Pause before a member is restarted. It doubles with each exit, up to the maximum.
-const RESTART_PAUSE: Duration = Duration::from_millis(200);
-const RESTART_PAUSE_MAX: Duration = Duration::from_secs(10);
-/// After this running time an exit does not count as a failed start, and the pause is reset.
-const STEADY_AFTER: Duration = Duration::from_secs(10);
 
 /// Arguments of `quorate local`.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug, Default, clap::Args)]
 pub struct LocalArgs {
     /// Number of members, 1 to 32.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=32))]
@@ -69,15 +62,21 @@ pub struct LocalArgs {
     #[arg(long)]
     pub data: Option<PathBuf>,
     /// Client port of the first member; the others use the next ones. Quorum, election, admin and metrics ports are
-    /// 100, 200, 300 and 400 above.
-    #[arg(long, default_value_t = 2181)]
-    pub base_port: u16,
+    /// 100, 200, 300 and 400 above [default: 2181].
+    #[arg(long)]
+    pub base_port: Option<u16>,
     /// Restart members that exit.
     #[arg(long)]
     pub restart: bool,
     /// Use TLS between members, and accept it from clients. Creates certificates in the data directory.
     #[arg(long)]
     pub tls: bool,
+    /// Print one line of JSON when all members serve. The defaults are then free ports and a temporary directory.
+    #[arg(long)]
+    pub json: bool,
+    /// Stop when the process that has started this one ends.
+    #[arg(long)]
+    pub stop_with_parent: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,40 +102,13 @@ impl Member {
     }
 }
 
-/// The exit of a member's process.
-struct MemberExit {
-    id: u16,
-    status: std::io::Result<ExitStatus>,
-    /// How long it had been running.
-    ran: Duration,
-}
-
-/// The pause before the next restart of a member.
-#[derive(Clone, Copy, Debug)]
-struct Backoff(Duration);
-
-impl Default for Backoff {
-    fn default() -> Backoff {
-        Backoff(RESTART_PAUSE)
-    }
-}
-
-impl Backoff {
-    /// Returns the pause after an exit of a member that had been running for `ran`.
-    fn after(&mut self, ran: Duration) -> Duration {
-        if ran >= STEADY_AFTER {
-            *self = Backoff::default();
-        }
-        let pause = self.0;
-        self.0 = (pause * 2).min(RESTART_PAUSE_MAX);
-        pause
-    }
-}
-
 /// Runs an ensemble until Ctrl-C or SIGTERM.
 pub fn run(args: &LocalArgs) -> anyhow::Result<ExitCode> {
-    let data = data_dir(args)?;
-    let members = members(args, &data)?;
+    let parent = args.stop_with_parent.then(parent_id);
+    let temporary = (args.json && args.data.is_none()).then(TempDir::create).transpose()?;
+    let data = temporary.as_ref().map_or_else(|| data_dir(args), |dir| Ok(dir.path().to_owned()))?;
+    let mut reserved = Vec::new();
+    let members = members(args, &data, &mut reserved)?;
     check_data(&members, &data)?;
 
     // The locks are held while the files are written, so that the files of a running ensemble stay untouched.
@@ -170,7 +142,7 @@ pub fn run(args: &LocalArgs) -> anyhow::Result<ExitCode> {
 
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start tokio")?;
-    runtime.block_on(supervise(args, &members, keys.as_ref()))
+    runtime.block_on(supervise(args, &members, keys.as_ref(), parent))
 }
 
 /// Returns the absolute data directory, since the members' configuration files contain it and may be used from any
@@ -180,22 +152,33 @@ fn data_dir(args: &LocalArgs) -> anyhow::Result<PathBuf> {
     std::path::absolute(&data).with_context(|| format!("cannot find {}", data.display()))
 }
 
-fn members(args: &LocalArgs, data: &Path) -> anyhow::Result<Vec<Member>> {
-    let highest = u32::from(args.base_port) + 4 * u32::from(PORTS_APART) + u32::from(MEMBERS_MAX);
-    if args.base_port == 0 || highest > u32::from(u16::MAX) {
-        bail!(
-            "--base-port {} leaves no room for the other ports; choose one from 1 to 65103",
-            args.base_port
-        );
+/// Returns the members. Ports that the kernel has chosen stay theirs as long as `reserved` lives.
+fn members(args: &LocalArgs, data: &Path, reserved: &mut Vec<FreePort>) -> anyhow::Result<Vec<Member>> {
+    let base_port = args.base_port.or((!args.json).then_some(BASE_PORT));
+    if let Some(base_port) = base_port
+        && (base_port == 0 || base_port.checked_add(4 * PORTS_APART + MEMBERS_MAX).is_none())
+    {
+        bail!("--base-port {base_port} leaves no room for the other ports; choose one from 1 to 65103");
     }
+
     let member = |id: u16| {
-        let port = |kind: u16| args.base_port + kind * PORTS_APART + id - 1;
-        let ports =
-            Ports { client: port(0), quorum: port(1), election: port(2), admin: port(3), metrics: port(4) };
+        let mut port = |kind: u16| match base_port {
+            Some(base_port) => Ok(base_port + kind * PORTS_APART + id - 1),
+            None => FreePort::reserve()
+                .map(|port| reserved.push_mut(port).number)
+                .context("cannot find a free port"),
+        };
+        let ports = Ports {
+            client: port(0)?,
+            quorum: port(1)?,
+            election: port(2)?,
+            admin: port(3)?,
+            metrics: port(4)?,
+        };
         let dir = data.join(format!("member-{id}"));
-        Member { id, ports, config: dir.join("zoo.cfg"), log: dir.join("log") }
+        Ok(Member { id, ports, config: dir.join("zoo.cfg"), log: dir.join("log") })
     };
-    Ok((1..=args.members).map(member).collect())
+    (1..=args.members).map(member).collect()
 }
 
 /// Refuses data of an ensemble with another number of members.
@@ -275,13 +258,15 @@ async fn supervise(
     args: &LocalArgs,
     members: &[Member],
     keys: Option<&LocalCertificates>,
+    parent: Option<u32>,
 ) -> anyhow::Result<ExitCode> {
     let listen = |kind, name: &str| signal(kind).with_context(|| format!("cannot listen for {name}"));
     let mut interrupt = listen(SignalKind::interrupt(), "SIGINT")?;
     let mut terminate = listen(SignalKind::terminate(), "SIGTERM")?;
     let mut start_all = listen(SignalKind::user_defined1(), "SIGUSR1")?;
 
-    let mut ensemble = MemberProcesses { members, ..MemberProcesses::default() };
+    let mut ensemble = MemberProcesses::new(members);
+    ensemble.is_json = args.json;
     for member in members {
         ensemble.start(member)?;
     }
@@ -292,6 +277,7 @@ async fn supervise(
         let happened = tokio::select! {
             _ = interrupt.recv() => SupervisorEvent::Stop,
             _ = terminate.recv() => SupervisorEvent::Stop,
+            Some(()) = orphaned(parent) => SupervisorEvent::Stop,
             _ = start_all.recv() => SupervisorEvent::StartAll,
             Some(ended) = ensemble.running.join_next() => SupervisorEvent::Ended(ended.context("cannot wait for a member")?),
             () = sleep_until(soonest.unwrap_or_else(Instant::now)), if soonest.is_some() => SupervisorEvent::StartDue,
@@ -306,14 +292,14 @@ async fn supervise(
             }
             SupervisorEvent::AllServe => {
                 is_told = true;
-                print_connect_string(members, keys);
+                if args.json { print_json(members, keys) } else { print_connect_string(members, keys) }
             }
             SupervisorEvent::Ended(ended) => {
                 ensemble.report_exit(&ended);
                 if args.restart {
                     ensemble.schedule_restart(&ended);
                 } else if is_told && !ensemble.running.is_empty() {
-                    drop(say!("restart it with: kill -USR1 {}", std::process::id()));
+                    ensemble.report(format_args!("restart it with: kill -USR1 {}", std::process::id()));
                 } else {
                     // An exit before the ensemble is ready, or of the last member, ends the command.
                     break ExitCode::FAILURE;
@@ -324,6 +310,14 @@ async fn supervise(
 
     ensemble.stop().await;
     Ok(code)
+}
+
+/// Waits until the parent with this process id has ended. Returns `None` at once without an id.
+async fn orphaned(parent: Option<u32>) -> Option<()> {
+    while parent_id() == parent? {
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    Some(())
 }
 
 /// Waits until every member serves.
@@ -350,12 +344,23 @@ pub(super) async fn serves(port: u16) -> bool {
     matches!(timeout(LOOK_WAIT, request).await, Ok(Ok(reply)) if reply.contains("Mode: "))
 }
 
-/// Prints the connect string. Errors of standard output are ignored here and below: the members run without a reader,
-/// too.
+fn connect_string(members: &[Member]) -> String {
+    Vec::from_iter(members.iter().map(|member| format!("127.0.0.1:{}", member.ports.client))).join(",")
+}
+
+fn print_json(members: &[Member], keys: Option<&LocalCertificates>) {
+    let member = |Member { id, ports, log, .. }: &Member| {
+        let (client, admin, metrics, log) = (ports.client, ports.admin, ports.metrics, log.to_string_lossy());
+        serde_json::json!({"id": id, "clientPort": client, "adminPort": admin, "metricsPort": metrics, "log": log})
+    };
+    let (servers, members) = (connect_string(members), Vec::from_iter(members.iter().map(member)));
+    let tls_dir = keys.map(|keys| keys.dir().to_string_lossy());
+    drop(say!("{}", serde_json::json!({"connectString": servers, "members": members, "tlsDir": tls_dir})));
+}
+
+/// Prints the connect string. Errors of standard output are ignored: the members run without a reader, too.
 fn print_connect_string(members: &[Member], keys: Option<&LocalCertificates>) {
-    let hosts: Vec<String> =
-        members.iter().map(|member| format!("127.0.0.1:{}", member.ports.client)).collect();
-    let hosts = hosts.join(",");
+    let hosts = connect_string(members);
     drop(say!("members ready: {}; connect to\n\n    {hosts}\n", members.len()));
     drop(say!("for example: quorate shell --server {hosts}"));
     if let Some(keys) = keys {
@@ -370,107 +375,6 @@ fn print_connect_string(members: &[Member], keys: Option<&LocalCertificates>) {
         ));
     }
     drop(say!("Ctrl-C stops all members."));
-    drop(std::io::stdout().flush());
-}
-
-/// The members' processes.
-#[derive(Default)]
-struct MemberProcesses<'a> {
-    members: &'a [Member],
-    /// One task for each running member, which ends when the member exits.
-    running: JoinSet<MemberExit>,
-    /// Standard input of each running member. The member stops when it is dropped, or when this process exits.
-    inputs: BTreeMap<u16, tokio::process::ChildStdin>,
-    /// When each member that is down will be restarted.
-    due: BTreeMap<u16, Instant>,
-    /// The pause before the next restart of each member.
-    pauses: BTreeMap<u16, Backoff>,
-}
-
-impl MemberProcesses<'_> {
-    fn start(&mut self, member: &Member) -> anyhow::Result<()> {
-        let log = fs::File::options().create(true).append(true).open(&member.log);
-        let log = log.with_context(|| format!("cannot open {}", member.log.display()))?;
-        let program = std::env::current_exe().context("cannot find this program")?;
-
-        let mut child = Command::new(program)
-            .args(["server", "--stop-with-stdin", "--config"])
-            .arg(&member.config)
-            .stdin(Stdio::piped())
-            .stdout(log.try_clone().context("cannot share the log")?)
-            .stderr(log)
-            .kill_on_drop(true)
-            .spawn()
-            .with_context(|| format!("cannot start member {}", member.id))?;
-
-        // The member stops when its standard input closes, so it cannot outlive this process, even after SIGKILL.
-        let id = member.id;
-        let input = child.stdin.take().context("a member's input is piped")?;
-        self.inputs.insert(id, input);
-        self.due.remove(&id);
-        let begun = Instant::now();
-        self.running
-            .spawn(async move { MemberExit { id, status: child.wait().await, ran: begun.elapsed() } });
-        Ok(())
-    }
-
-    /// Restarts the members that are down and selected by when their restart is due.
-    fn start_again(&mut self, is_wanted: impl Fn(Option<Instant>) -> bool) -> anyhow::Result<()> {
-        let members = self.members;
-        for member in members {
-            if !self.inputs.contains_key(&member.id) && is_wanted(self.due.get(&member.id).copied()) {
-                self.start(member)?;
-                drop(say!("member {} restarted", member.id));
-            }
-        }
-        drop(std::io::stdout().flush());
-        Ok(())
-    }
-
-    /// Reports an exit, with the end of the member's log after a failure.
-    fn report_exit(&mut self, ended: &MemberExit) {
-        self.inputs.remove(&ended.id);
-        let member = &self.members[usize::from(ended.id) - 1];
-        let how = match &ended.status {
-            Ok(status) => status.to_string(),
-            Err(error) => error.to_string(),
-        };
-        drop(say!("member {} exited ({how}); its log is {}", ended.id, member.log.display()));
-        if !matches!(&ended.status, Ok(status) if status.success()) {
-            for line in last_lines(&member.log) {
-                drop(say!("    {line}"));
-            }
-        }
-        drop(std::io::stdout().flush());
-    }
-
-    fn schedule_restart(&mut self, ended: &MemberExit) {
-        let pause = self.pauses.entry(ended.id).or_default().after(ended.ran);
-        self.due.insert(ended.id, Instant::now() + pause);
-    }
-
-    async fn stop(mut self) {
-        self.inputs.clear();
-        let all_ended = async { while self.running.join_next().await.is_some() {} };
-        if timeout(STOP_WAIT, all_ended).await.is_err() {
-            eprintln!("quorate local: {} members did not stop in time; killing them", self.running.len());
-        }
-        self.running.shutdown().await;
-    }
-}
-
-/// Returns the last lines of a log, which tell why a server exited.
-fn last_lines(log: &Path) -> Vec<String> {
-    let Ok(mut file) = fs::File::open(log) else { return Vec::new() };
-    let length = file.metadata().map_or(0, |metadata| metadata.len());
-    let mut text = Vec::new();
-    let start = SeekFrom::Start(length.saturating_sub(LAST_BYTES));
-    if file.seek(start).and_then(|_| file.read_to_end(&mut text)).is_err() {
-        return Vec::new();
-    }
-    let text = String::from_utf8_lossy(&text);
-    let lines: Vec<&str> = text.lines().collect();
-    lines[lines.len().saturating_sub(LAST_LINES)..].iter().map(|line| (*line).to_owned()).collect()
 }
 
 #[cfg(test)]
@@ -479,32 +383,26 @@ mod tests {
 
     #[test]
     fn ports_of_members_lie_side_by_side() {
-        let args = LocalArgs { members: 3, data: None, base_port: 2181, restart: false, tls: false };
-        let members = members(&args, Path::new("/d")).unwrap();
+        let args = LocalArgs { members: 3, ..LocalArgs::default() };
+        let members = members(&args, Path::new("/d"), &mut Vec::new()).unwrap();
         let want = Ports { client: 2183, quorum: 2283, election: 2383, admin: 2483, metrics: 2583 };
         assert_eq!(members[2].ports, want);
         let text = zoo_cfg(&members[0], &members, Path::new("/d"), None);
         assert!(text.contains("server.2=127.0.0.1:2282:2382:participant;127.0.0.1:2182\n"), "{text}");
         let here = LocalArgs { data: Some("d".into()), ..args.clone() };
         assert_eq!(data_dir(&here).unwrap(), std::env::current_dir().unwrap().join("d"));
-        for base_port in [0, 65_200] {
-            assert!(super::members(&LocalArgs { base_port, ..args.clone() }, Path::new("/d")).is_err());
+        for base_port in [Some(0), Some(65_200)] {
+            assert!(
+                super::members(&LocalArgs { base_port, ..args.clone() }, Path::new("/d"), &mut Vec::new())
+                    .is_err()
+            );
         }
     }
 
     #[test]
-    fn a_pause_grows_only_while_a_member_fails_at_its_start() {
-        let mut pause = Backoff::default();
-        let mut after = |ran_ms| pause.after(Duration::from_millis(ran_ms)).as_millis();
-        assert_eq!([0, 300, 9_999].map(&mut after), [200, 400, 800]);
-        assert_eq!([10_000, 0].map(&mut after), [200, 400], "it ran for a while");
-        assert_eq!((0..9).map(|_| after(0)).max(), Some(10_000));
-    }
-
-    #[test]
     fn a_member_reads_what_is_written_for_it() {
-        let args = LocalArgs { members: 1, data: None, base_port: 2181, restart: false, tls: false };
-        let members = members(&args, Path::new("/d")).unwrap();
+        let args = LocalArgs { members: 1, ..LocalArgs::default() };
+        let members = members(&args, Path::new("/d"), &mut Vec::new()).unwrap();
         let text = zoo_cfg(&members[0], &members, Path::new("/d"), None);
         let raw = quorate_server::config::RawConfig::parse("zoo.cfg", &text).unwrap();
         let my_id = Some(("myid".to_owned(), "1\n".to_owned()));

@@ -19,6 +19,7 @@ mod credentials;
 mod effect_executor;
 mod event_loop;
 mod exit;
+pub mod free_port;
 mod guest;
 mod identity;
 mod inbox;
@@ -35,6 +36,7 @@ mod memory;
 pub mod net;
 mod peer_transports;
 mod probe;
+mod process;
 pub mod recovery;
 mod reload;
 mod replication_timer;
@@ -50,6 +52,8 @@ mod start;
 mod stateful_set;
 mod status_report;
 mod super_user;
+pub mod temp_dir;
+pub mod testing;
 mod watchdog;
 mod write_scheduler;
 
@@ -133,7 +137,7 @@ pub fn run(args: &ServerArgs) -> ExitCode {
     let outcome = args.normalized().and_then(|args| match (args.check, args.status) {
         (true, _) => check::run(&args),
         (false, true) => probe::run(&args),
-        (false, false) => start::serve(&args),
+        (false, false) => process::serve(&args),
     });
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

@@ -38,12 +38,12 @@ pub struct Reload {
 
 impl Reload {
     /// Reloads the configuration at each signal and each change of its file, until `stop`.
-    pub async fn run(self, mut signal: Signal, stop: CancellationToken) {
+    pub async fn run(self, mut signal: Option<Signal>, stop: CancellationToken) {
         let mut version = self.args.config.as_deref().and_then(file_version);
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
-                Some(()) = signal.recv() => {}
+                Some(()) = async { signal.as_mut()?.recv().await } => {}
                 () = self.changed(&mut version) => {}
             }
             let args = self.args.clone();

@@ -1,4 +1,4 @@
-//! Runs one server, from its arguments to its end.
+//! Runs one server, from its configuration to its end.
 //!
 //! Invariants:
 //! * configuration, ports, identity and data are checked in this order, and the first error ends the start;
@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle, Runtime};
 use tokio::signal::unix::Signal;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
@@ -31,16 +31,13 @@ use super::identity::{self, DiskIdentity};
 use super::inbox::Inbox;
 use super::limits::clients_max;
 use super::listeners::{self, BoundPorts, Listeners};
-use super::load::{LoadedConfig, load};
+use super::load::LoadedConfig;
 use super::loaded_data::{LoadedData, load_stats, open};
 use super::membership::{self, disk_of, layout_of};
 use super::peer_transports::PeerTransports;
 use super::reload::Reload;
 use super::source_monitor::SourceMonitor;
-use super::{
-    ServerArgs, clock, config_pointer, credentials, guest, initial_restore, logs, memory, settings, signals,
-    source_auth,
-};
+use super::{ServerArgs, clock, config_pointer, guest, initial_restore, logs, memory, settings, source_auth};
 use crate::config::{EmptyDiskVote, ListenAddress, ServerMode};
 use crate::net::admin::health::Health;
 use crate::net::admin::runtime_config::RuntimeConfig;
@@ -53,7 +50,7 @@ use crate::net::client::token_bucket::SessionRequest;
 use crate::net::stats::ServerStats;
 use crate::net::status_report::{Admission, LoopHandle, QUESTIONS_MAX};
 use crate::net::tls::ServerTls;
-use crate::net::workers::{self, Workers};
+use crate::net::workers::Workers;
 use quorate_base::{DiskSpace, EnsembleConfig, Millis, Recovered, SourceRecord, WriteSeq};
 use quorate_core::replica::event::Event;
 use quorate_core::replica::{Replica, Settings};
@@ -69,33 +66,21 @@ const END_LOOK: Duration = Duration::from_millis(2);
 /// The `expect` message for a task that is awaited: it cannot fail to return.
 const TASK_ENDS: &str = "a panic aborts the process, and the runtime ends last";
 
-/// Runs one server until a stop signal.
-pub fn serve(args: &ServerArgs) -> Result<(), Failure> {
-    let loaded = load(args)?;
-    credentials::name_key_tab(loaded.credentials.sasl.as_ref())?; // may re-execute the program, so nothing is started yet
+/// What a server gets from the process in which it runs.
+pub struct Host {
+    /// The workers of the event loop and of the first connections.
+    pub runtime: Runtime,
+    /// The workers for further connections.
+    pub overflow: Handle,
+    /// Cancelled when the server should stop.
+    pub stop: CancellationToken,
+    pub reload_signal: Option<Signal>,
+}
 
-    logs::start(&loaded.config.log);
-    logs::abort_on_panic();
-
-    for note in &loaded.notes {
-        info!("{note}");
-    }
-    for warning in &loaded.warnings {
-        warn!("{warning}");
-    }
-    if let Some(container) = &loaded.container {
-        container.prepare(&loaded.config.data_dir, &loaded.config.data_log_dir)?;
-    }
-
-    // Signals are caught before the data is loaded, so that an early one does not kill the process.
-    let start_pool = |name| {
-        workers::start(name)
-            .map_err(|error| Failure::Unexpected(format!("cannot start the async runtime: {error}")))
-    };
-    let (runtime, overflow) = (start_pool("worker")?, start_pool("client-worker")?);
+/// Runs one server until its host stops it.
+pub fn serve(args: &ServerArgs, loaded: LoadedConfig, host: Host) -> Result<(), Failure> {
+    let Host { runtime, overflow, stop, reload_signal } = host;
     let shutdown = CancellationToken::new();
-    let stop = signals::listen_for_stop(&runtime, args)?;
-    let reload_signal = signals::listen_for_reload(&runtime)?;
 
     let live = Arc::new(RuntimeConfig::new(logs::set_level, loaded.raw.clone(), loaded.found.clone()));
     let sasl = loaded.config.security.sasl.as_ref().zip(loaded.credentials.sasl.clone());
@@ -108,7 +93,7 @@ pub fn serve(args: &ServerArgs) -> Result<(), Failure> {
         stop,
         shutdown: shutdown.clone(),
         tasks,
-        overflow: overflow.handle().clone(),
+        overflow,
         tls,
         authenticator,
         proxy: None,
@@ -117,7 +102,6 @@ pub fn serve(args: &ServerArgs) -> Result<(), Failure> {
 
     let outcome = runtime.block_on(start.run(args, reload_signal));
     shutdown.cancel();
-    overflow.shutdown_background();
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
 
     if let Err(failure) = &outcome {
@@ -147,7 +131,7 @@ struct Startup {
 }
 
 impl Startup {
-    async fn run(mut self, args: &ServerArgs, reload_signal: Signal) -> Result<(), Failure> {
+    async fn run(mut self, args: &ServerArgs, reload_signal: Option<Signal>) -> Result<(), Failure> {
         let health = Arc::new(Health::new(clock::mono));
         super::watchdog::start(Arc::clone(&health), self.shutdown.clone())?;
         self.loaded.credentials.apply(&self.tls);

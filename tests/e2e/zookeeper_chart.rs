@@ -57,8 +57,10 @@ pub async fn scaled(namespace: &str, report: &Report) -> anyhow::Result<()> {
     }
     read_with_tls(namespace).await?;
     let stats = checker.end().await?;
-    let odd = stats.memberships.iter().all(|(voters, observers)| voters % 2 == 1 && *observers == 0);
-    ensure!(odd, "there were other memberships than those of the upgrades: {:?}", stats.memberships);
+    // Two pods that are removed do not stop at the same moment, so there may be an even number in between.
+    let is_expected = stats.memberships.iter().all(|(voters, observers)| *voters <= 5 && *observers == 0);
+    ensure!(is_expected, "there were other memberships than those of the upgrades: {:?}", stats.memberships);
+    uninstall(namespace, "shop").await?;
     report.check_clients(Disruption::Scaling, &stats)
 }
 
@@ -100,7 +102,8 @@ pub async fn taken_over(namespace: &str, report: &Report) -> anyhow::Result<()> 
         upgrade(namespace, "zk", CHART, &["--set", &format!("replicaCount={members}")]).await?;
         wait_for_members(namespace, "zk-zookeeper", members).await?;
     }
-    report.check_clients(Disruption::Restarts, &checker.end().await?)
+    report.check_clients(Disruption::Restarts, &checker.end().await?)?;
+    uninstall(namespace, "zk").await
 }
 
 /// Creates the chart of an application that depends on the chart, and returns its path.
@@ -121,6 +124,11 @@ async fn umbrella_chart() -> anyhow::Result<String> {
 pub async fn upgrade(namespace: &str, release: &str, chart: &str, values: &[&str]) -> anyhow::Result<()> {
     let fixed = ["upgrade", release, chart, "-n", namespace, "--reset-then-reuse-values"];
     run("helm", &[&fixed[..], values].concat(), "").await.map(drop)
+}
+
+/// Uninstalls a release. A deleted namespace loses its pods before its Services, so the pods would wait for their quorum.
+async fn uninstall(namespace: &str, release: &str) -> anyhow::Result<()> {
+    run("helm", &["uninstall", release, "-n", namespace], "").await.map(drop)
 }
 
 /// Waits until a StatefulSet has exactly this number of pods, all of them ready.

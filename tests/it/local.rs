@@ -7,14 +7,20 @@
 
 use std::io::{BufRead as _, BufReader, Lines};
 use std::process::{Child, ChildStdout, Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use nix::sys::signal::Signal;
 
 use crate::server::client::Client;
-use crate::server::process::{Dir, free_port, signal};
+use crate::server::process::{Dir, signal};
 
-/// The highest first port that leaves room for the others.
-const BASE_PORT_MAX: u16 = 65_103;
+/// Returns a first port whose followers no other test uses: they are above those of `free_port`, and below the system's range
+/// for outgoing connections.
+fn next_base_port() -> u16 {
+    static COUNT: AtomicU32 = AtomicU32::new(0);
+    let slot = (std::process::id() + COUNT.fetch_add(1, Ordering::Relaxed)) % 90;
+    (28_000 + slot / 10 * 500 + slot % 10 * 10) as u16
+}
 
 struct Local {
     child: Child,
@@ -30,7 +36,7 @@ impl Local {
 
     fn start_with(dir: &Dir, members: u16, more: &[&str]) -> Local {
         loop {
-            let base_port = free_port().min(BASE_PORT_MAX);
+            let base_port = next_base_port();
             let mut command = command(dir, members, base_port);
             let mut child = command.args(more).stdout(Stdio::piped()).spawn().unwrap();
             let lines = BufReader::new(child.stdout.take().unwrap()).lines();

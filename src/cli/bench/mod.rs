@@ -11,6 +11,7 @@ mod compare;
 pub mod connection;
 mod gaps;
 mod load;
+mod lock;
 mod measured;
 mod memory;
 mod mix;
@@ -68,6 +69,8 @@ pub struct BenchArgs {
 enum BenchCommand {
     /// Compare Quorate with Apache ZooKeeper on this machine.
     Compare(Box<CompareArgs>),
+    /// Measure how often a lock changes hands.
+    Lock(Box<lock::LockArgs>),
     /// Put servers through a storm, such as thousands of sessions that expire at once.
     Storm(Box<StormArgs>),
 }
@@ -79,6 +82,7 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<ExitCode> {
         Builder::new_multi_thread().enable_all().build().context("cannot start the async runtime")?;
     match &args.command {
         Some(BenchCommand::Compare(compare)) => return runtime.block_on(compare::run(compare)),
+        Some(BenchCommand::Lock(lock)) => return runtime.block_on(lock::run(lock)),
         Some(BenchCommand::Storm(storm)) => return runtime.block_on(storm::run(storm)),
         None => {}
     }

@@ -49,6 +49,10 @@ impl LocalCertificates {
         Ok(keys)
     }
 
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
     fn file(&self, name: &str) -> PathBuf {
         self.dir.join(name)
     }

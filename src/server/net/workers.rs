@@ -26,13 +26,13 @@ const TASKS_BETWEEN_LOOKS: u32 = 8;
 /// Maximum number of connections in the main pool. Each works for about a millisecond before the next task runs.
 const MAIN_CONNECTIONS_MAX: usize = 128;
 
-/// Starts a pool of workers, whose threads get this name.
-pub fn start(name: &str) -> io::Result<Runtime> {
+/// Starts a pool of workers, whose threads get this name. Their number follows that of the cores, up to `count_max`.
+pub fn start(name: &str, count_max: usize) -> io::Result<Runtime> {
     // One core is left to the disk thread and to snapshots. At least two workers: while the event loop waits for the disk,
     // the other one serves probes.
     let count = std::thread::available_parallelism().map_or(2, |cores| (cores.get() - 1).max(2));
     Builder::new_multi_thread()
-        .worker_threads(count)
+        .worker_threads(count.min(count_max))
         .thread_name(name)
         .global_queue_interval(TASKS_BETWEEN_LOOKS)
         .event_interval(TASKS_BETWEEN_LOOKS)

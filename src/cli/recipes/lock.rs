@@ -1,0 +1,140 @@
+//! `quorate lock` and `quorate elect`.
+
+use std::ffi::OsString;
+use std::num::NonZeroUsize;
+use std::process::ExitCode;
+
+use quorate_recipes::{Contender, Election, Guard, Lock};
+use serde_json::{Value, json};
+
+use super::child::UserCommand;
+use super::context::{CommonArgs, Context, STATUSES, Stop, own_name, printable};
+
+/// Arguments of `quorate lock`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = format!("\
+Examples:
+  quorate lock /locks/deploy -- ./deploy.sh          the fencing token is in $QUORATE_TOKEN
+  quorate lock /locks/report --timeout 0 -- ./report.sh
+  quorate lock /locks/restarts --permits 2 -- systemctl restart app
+  quorate lock /locks/deploy --show
+
+{STATUSES}"))]
+pub struct LockArgs {
+    #[command(flatten)]
+    common: CommonArgs,
+    /// Share the lock with other holders that have this option.
+    #[arg(long, conflicts_with = "permits")]
+    shared: bool,
+    /// Allow this number of holders. All of them must give the same number.
+    #[arg(long, value_name = "N")]
+    permits: Option<NonZeroUsize>,
+    /// The name under which others see this process [default: HOST:PID].
+    #[arg(long)]
+    name: Option<String>,
+    /// Print the holders and the waiters in their order.
+    #[arg(long, conflicts_with_all = ["command", "name", "shared"])]
+    show: bool,
+    /// The command to run while the lock is held.
+    #[arg(last = true, required_unless_present = "show")]
+    command: Vec<OsString>,
+}
+
+/// Arguments of `quorate elect`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = format!("\
+Examples:
+  quorate elect /services/mailer --name mail1:25 -- ./mailer
+  quorate elect /services/mailer --show
+  quorate elect /services/mailer --watch --json
+
+{STATUSES}"))]
+pub struct ElectArgs {
+    #[command(flatten)]
+    common: CommonArgs,
+    /// The name under which others see this candidate, such as its address [default: HOST:PID].
+    #[arg(long)]
+    name: Option<String>,
+    /// Print the leader, and the other candidates in their order.
+    #[arg(long, conflicts_with_all = ["command", "name", "watch"])]
+    show: bool,
+    /// Print the leader, and then each new one.
+    #[arg(long, conflicts_with_all = ["command", "name"])]
+    watch: bool,
+    /// The command to run while this candidate leads.
+    #[arg(last = true, required_unless_present_any = ["show", "watch"])]
+    command: Vec<OsString>,
+}
+
+/// Runs `quorate lock`.
+pub fn run_lock(args: &LockArgs) -> ExitCode {
+    args.common.run(async |context| {
+        let (session, path) = (&context.session, &context.path);
+        let lock = match args.permits {
+            Some(permits) => Lock::semaphore(session, path, permits),
+            None if args.shared => Lock::read(session, path),
+            None => Lock::new(session, path),
+        };
+        let lock = lock.with_name(&args.name.clone().unwrap_or_else(own_name));
+
+        if args.show {
+            let contenders = context.wait(lock.contenders()).await?;
+            return show(context, &contenders, "holder");
+        }
+        let guard = match args.common.is_immediate() {
+            true => context.wait(lock.try_acquire()).await?,
+            false => Some(context.wait(lock.acquire()).await?),
+        };
+        run_command(context, guard, &args.command).await
+    })
+}
+
+/// Runs `quorate elect`.
+pub fn run_elect(args: &ElectArgs) -> ExitCode {
+    args.common.run(async |context| {
+        let election = Election::new(&context.session, &context.path);
+        if args.show {
+            let candidates = context.wait(election.candidates()).await?;
+            return show(context, &candidates, "leader");
+        }
+        if args.watch {
+            let none = || ("no leader".to_owned(), json!({"role": "leader", "name": null}));
+            let line =
+                |leader: Option<Contender>| leader.map_or_else(none, |leader| line_of(&leader, "leader"));
+            return context.follow(election.observe(), line).await;
+        }
+
+        let name = args.name.clone().unwrap_or_else(own_name);
+        let guard = match args.common.is_immediate() {
+            true => context.wait(election.try_lead(&name)).await?,
+            false => Some(context.wait(election.lead(&name)).await?),
+        };
+        run_command(context, guard, &args.command).await
+    })
+}
+
+/// Runs a command, if the guard was available. Closing the session releases it.
+async fn run_command(context: &mut Context, guard: Option<Guard>, words: &[OsString]) -> anyhow::Result<u8> {
+    let guard = guard.ok_or_else(|| Stop::TimedOut(context.path.clone()))?;
+    UserCommand::guarded(words, &guard).run(context).await
+}
+
+fn show(context: &Context, contenders: &[Contender], holder: &str) -> anyhow::Result<u8> {
+    if contenders.is_empty() {
+        return Err(Stop::No(format!("{} has no {holder}", context.path)).into());
+    }
+    contenders.iter().try_for_each(|contender| context.print(line_of(contender, holder)))?;
+    Ok(0)
+}
+
+fn line_of(contender: &Contender, holder: &str) -> (String, Value) {
+    let Contender { name, session, token, is_shared, .. } = contender;
+    let (role, session) = (if contender.is_holder { holder } else { "waiter" }, format!("{session:#x}"));
+    let shared = if *is_shared { ", shared" } else { "" };
+    let text = format!("{role} {} (session {session}, token {token}{shared})", printable(name.as_bytes()));
+    // As text, since many readers of JSON round numbers above 2^53.
+    (
+        text,
+        json!({"role": role, "name": name, "session": session, "token": token.to_string(), "shared": is_shared}),
+    )
+}

@@ -1,0 +1,18 @@
+//! The commands for scripts: `quorate lock`, `elect`, `barrier`, `queue`, `group` and `config`.
+//!
+//! Invariants:
+//! * a command that runs under a guard never outlives the guard's session, nor this process;
+//! * the statuses of this program's own failures are those that `timeout` and shells use, which commands rarely have.
+//!
+//! See also: the recipes themselves (`quorate_recipes`).
+
+pub mod barrier;
+mod child;
+pub mod config;
+mod context;
+pub mod group;
+pub mod lock;
+pub mod queue;
+pub mod reaper;
+
+pub use context::{ServerArgs, open_session};

@@ -1,0 +1,87 @@
+//! `quorate queue`.
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use quorate_recipes::Queue;
+use serde_json::json;
+
+use super::child::UserCommand;
+use super::context::{CommonArgs, STATUSES, Stop, run_with_data};
+
+/// Arguments of `quorate queue`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = format!("\
+Examples:
+  quorate queue push /queues/mail hello
+  quorate queue push /queues/mail <message.txt
+  quorate queue take /queues/mail -- sendmail -t     delivered again unless the command succeeds
+  quorate queue count /queues/mail
+
+{STATUSES}"))]
+pub struct QueueArgs {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Clone, Debug, clap::Subcommand)]
+enum Action {
+    /// Append an element.
+    Push {
+        #[command(flatten)]
+        common: CommonArgs,
+        /// The element [default: standard input].
+        data: Option<OsString>,
+    },
+    /// Wait for an element, and print it or pass it to a command.
+    Take {
+        #[command(flatten)]
+        common: CommonArgs,
+        /// The command, which gets the element on standard input. Its success confirms the element.
+        #[arg(last = true)]
+        command: Vec<OsString>,
+    },
+    /// Print the number of elements, including those that are being worked on.
+    Count(CommonArgs),
+}
+
+/// Runs `quorate queue`.
+pub fn run(args: &QueueArgs) -> ExitCode {
+    match &args.action {
+        Action::Push { common, data } => run_with_data(common, data.as_ref(), async |context, data| {
+            let queue = Queue::new(&context.session, &context.path);
+            context.wait(queue.push(&data)).await.map(|()| 0)
+        }),
+        Action::Count(common) => common.run(async |context| {
+            let queue = Queue::new(&context.session, &context.path);
+            let count = context.wait(queue.count()).await?;
+            context.print((count.to_string(), json!({"count": count})))?;
+            Ok(0)
+        }),
+        Action::Take { common, command } => common.run(async |context| {
+            let queue = Queue::new(&context.session, &context.path);
+            let delivery = match common.is_immediate() {
+                true => context
+                    .wait(queue.try_take())
+                    .await?
+                    .ok_or_else(|| Stop::TimedOut(context.path.clone()))?,
+                false => context.wait(queue.take()).await?,
+            };
+
+            context.clear_timeout();
+            if command.is_empty() {
+                context.print_data(delivery.data(), json!({}))?;
+            } else {
+                let command = UserCommand {
+                    input: Some(delivery.data()),
+                    ..UserCommand::guarded(command, delivery.guard())
+                };
+                let status = command.run(context).await?;
+                if status != 0 {
+                    return Ok(status);
+                }
+            }
+            context.wait(delivery.confirm()).await.map(|()| 0)
+        }),
+    }
+}

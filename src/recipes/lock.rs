@@ -1,0 +1,228 @@
+//! Locks, read-write locks and semaphores.
+//!
+//! Each contender creates a sequential node, and watches only the nearest earlier node that it conflicts with. The waiters
+//! of a semaphore queue for an inner lock, and only its holder watches the permits.
+
+use std::num::NonZeroUsize;
+
+use crate::error::{Error, Result};
+use crate::guard::Guard;
+use crate::owned_node::{Naming, OwnedNode, in_order, sequence_of};
+use crate::session::{Session, child_of};
+
+// The names that Curator uses.
+const MUTEX: &str = "lock-";
+const READER: &str = "__READ__";
+const WRITER: &str = "__WRIT__";
+const PERMIT: &str = "lease-";
+const WAITERS_DIR: &str = "locks";
+const PERMITS_DIR: &str = "leases";
+
+/// A fair lock: contenders get it in the order of their requests. It is not reentrant.
+#[derive(Clone, Debug)]
+pub struct Lock {
+    session: Session,
+    path: String,
+    kind: LockKind,
+    name: String,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum LockKind {
+    /// The nodes have this label. Readers share the lock, and every other label is exclusive.
+    Labelled(&'static str),
+    Semaphore(NonZeroUsize),
+}
+
+/// A holder of a lock, or a waiter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Contender {
+    /// The data of its node: see [`Lock::with_name`].
+    pub name: String,
+    /// The id of its session.
+    pub session: i64,
+    /// The zxid that created its node, which for a holder is the [token](Guard::token).
+    pub token: i64,
+    /// Whether it is a reader.
+    pub is_shared: bool,
+    /// Whether it is its turn.
+    pub is_holder: bool,
+}
+
+impl Lock {
+    /// Returns an exclusive lock, which is Curator's `InterProcessMutex`.
+    pub fn new(session: &Session, path: &str) -> Lock {
+        Lock::labelled(session, path, MUTEX)
+    }
+
+    /// Returns the shared side of a read-write lock, which is Curator's `InterProcessReadWriteLock`.
+    pub fn read(session: &Session, path: &str) -> Lock {
+        Lock::labelled(session, path, READER)
+    }
+
+    /// Returns the exclusive side of a read-write lock.
+    pub fn write(session: &Session, path: &str) -> Lock {
+        Lock::labelled(session, path, WRITER)
+    }
+
+    /// Returns a lock for several holders, which is Curator's `InterProcessSemaphoreV2`. All contenders must give the same
+    /// number of permits.
+    pub fn semaphore(session: &Session, path: &str, permits: NonZeroUsize) -> Lock {
+        Lock { kind: LockKind::Semaphore(permits), ..Lock::new(session, path) }
+    }
+
+    pub(crate) fn labelled(session: &Session, path: &str, label: &'static str) -> Lock {
+        Lock {
+            session: session.clone(),
+            path: path.to_owned(),
+            kind: LockKind::Labelled(label),
+            name: String::new(),
+        }
+    }
+
+    /// Sets the name under which others see this contender.
+    pub fn with_name(self, name: &str) -> Lock {
+        Lock { name: name.to_owned(), ..self }
+    }
+
+    /// Waits for the lock.
+    pub async fn acquire(&self) -> Result<Guard> {
+        let turn = match self.kind {
+            LockKind::Labelled(label) => return self.wait_in_line(&self.path, label).await.map(Guard::new),
+            LockKind::Semaphore(_) => self.wait_in_line(&child_of(&self.path, WAITERS_DIR), MUTEX).await?,
+        };
+
+        let permit = self.enqueue().await?;
+        let dir = self.dir();
+        loop {
+            let (names, watcher) = self.session.watch_children(&dir).await?;
+            if self.is_turn_of(&permit, names)? {
+                break;
+            }
+            watcher.changed().await;
+        }
+        drop(turn);
+        Ok(Guard::new(permit))
+    }
+
+    /// Returns the lock if that needs no waiting.
+    pub async fn try_acquire(&self) -> Result<Option<Guard>> {
+        let node = self.enqueue().await?;
+        if self.is_turn_of(&node, self.session.children(&self.dir()).await?)? {
+            return Ok(Some(Guard::new(node)));
+        }
+        node.delete().await.map(|()| None)
+    }
+
+    /// Returns the holders, and then the waiters in their order.
+    pub async fn contenders(&self) -> Result<Vec<Contender>> {
+        self.session.sync(&self.path).await?;
+        let mut contenders = self.read_dir(&self.dir()).await?;
+        let mut holders = self.holder_count(contenders.iter().map(|contender| contender.is_shared));
+
+        if let LockKind::Semaphore(_) = self.kind {
+            // The first waiter has a node in both places.
+            let waiters = self.read_dir(&child_of(&self.path, WAITERS_DIR)).await?;
+            holders = holders.min(contenders.len());
+            let listed = usize::from(contenders.len() > holders);
+            contenders.extend(waiters.into_iter().skip(listed));
+        }
+        contenders.iter_mut().take(holders).for_each(|contender| contender.is_holder = true);
+        Ok(contenders)
+    }
+
+    /// Returns the parent of the holders' nodes.
+    fn dir(&self) -> String {
+        match self.kind {
+            LockKind::Labelled(_) => self.path.clone(),
+            LockKind::Semaphore(_) => child_of(&self.path, PERMITS_DIR),
+        }
+    }
+
+    /// Creates the node that makes this contender a holder when it is its turn.
+    async fn enqueue(&self) -> Result<OwnedNode> {
+        let label = match self.kind {
+            LockKind::Labelled(label) => label,
+            LockKind::Semaphore(_) => {
+                // The holder of a plain lock would not exclude this one.
+                let children = self.session.children(&self.path).await?;
+                if let Some(name) =
+                    children.iter().find(|name| ![WAITERS_DIR, PERMITS_DIR].contains(&name.as_str()))
+                {
+                    return Err(Error::unusable(
+                        &self.path,
+                        format_args!("its child {name:?} belongs to no semaphore"),
+                    ));
+                }
+                PERMIT
+            }
+        };
+        OwnedNode::create(&self.session, &self.dir(), Naming::Sequential(label), self.name.as_bytes()).await
+    }
+
+    /// Returns how many of the first contenders hold the lock, given whether each is a reader.
+    fn holder_count(&self, are_shared: impl Iterator<Item = bool>) -> usize {
+        match self.kind {
+            LockKind::Labelled(_) => are_shared.take_while(|is_shared| *is_shared).count().max(1),
+            LockKind::Semaphore(permits) => permits.get(),
+        }
+    }
+
+    fn is_turn_of(&self, node: &OwnedNode, names: Vec<String>) -> Result<bool> {
+        let names = in_order(&self.dir(), names)?;
+        let position = names.iter().position(|name| name == node.name());
+        let position = position.ok_or_else(|| Error::NodeDeleted(node.path.clone()))?;
+        Ok(position < self.holder_count(names.iter().map(|name| is_reader(name))))
+    }
+
+    /// Creates a node in `dir`, and waits until no earlier one conflicts with it.
+    async fn wait_in_line(&self, dir: &str, label: &'static str) -> Result<OwnedNode> {
+        let node =
+            OwnedNode::create(&self.session, dir, Naming::Sequential(label), self.name.as_bytes()).await?;
+        // The node that is watched may be a waiter that gives up, so each wake-up needs a new list.
+        while let Some(blocker) = blocker_of(&node, dir, self.session.children(dir).await?)? {
+            if let Some((.., watcher)) = self.session.watch_existing(&child_of(dir, &blocker)).await? {
+                watcher.changed().await;
+            }
+        }
+        Ok(node)
+    }
+
+    async fn read_dir(&self, dir: &str) -> Result<Vec<Contender>> {
+        let names = in_order(dir, self.session.children(dir).await?)?;
+        let nodes = self.session.read_children(dir, &names).await?;
+        Ok(nodes.iter().map(|(name, data, stat)| Contender::new(name, data, stat)).collect())
+    }
+}
+
+impl Contender {
+    /// Returns the waiter that a node stands for.
+    pub(crate) fn new(node_name: &str, data: &[u8], stat: &zookeeper_client::Stat) -> Contender {
+        Contender {
+            name: String::from_utf8_lossy(data).into_owned(),
+            session: stat.ephemeral_owner,
+            token: stat.czxid,
+            is_shared: is_reader(node_name),
+            is_holder: false,
+        }
+    }
+}
+
+fn is_reader(name: &str) -> bool {
+    name.contains(READER)
+}
+
+/// Returns the nearest node before `node` that conflicts with it.
+fn blocker_of(node: &OwnedNode, dir: &str, names: Vec<String>) -> Result<Option<String>> {
+    let (own, is_shared) = (sequence_of(dir, node.name())?, is_reader(node.name()));
+    let (mut blocker, mut is_listed) = (None, false);
+    for name in names {
+        let sequence = sequence_of(dir, &name)?;
+        is_listed |= name == node.name();
+        if sequence < own && !(is_shared && is_reader(&name)) {
+            blocker = blocker.max(Some((sequence, name)));
+        }
+    }
+    if is_listed { Ok(blocker.map(|(_, name)| name)) } else { Err(Error::NodeDeleted(node.path.clone())) }
+}

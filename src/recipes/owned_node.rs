@@ -1,0 +1,269 @@
+//! Ephemeral nodes that are created exactly once, and deleted when they are dropped.
+//!
+//! Invariants:
+//! * a create runs to its end in a task of its own, so every node gets a handle, even if the caller has gone;
+//! * after a lost reply, the node is searched before the create is repeated.
+
+use std::hash::{BuildHasher as _, RandomState};
+
+use zookeeper_client::{self as zk, CreateMode};
+
+use crate::error::{Error, Result};
+use crate::session::{Session, child_of, parent_of};
+
+/// Number of digits that the server appends to the name of a sequential node.
+const SEQUENCE_DIGITS: usize = 10;
+
+/// An operation that succeeds or fails together with the create of a node. The node is then the receipt for it.
+pub(crate) enum Operation {
+    Check { path: String },
+    Create { path: String, data: Vec<u8>, mode: CreateMode },
+    SetData { path: String, data: Vec<u8>, version: Option<i32> },
+}
+
+/// How a node gets its name.
+pub(crate) enum Naming {
+    /// A unique prefix, this label, and a sequence number.
+    Sequential(&'static str),
+    /// A unique prefix and this label. The node is created together with the operation.
+    Receipt(String, Operation),
+    /// Exactly this name, which another session may use later.
+    Fixed(String),
+}
+
+/// An ephemeral node of this session.
+#[derive(Debug)]
+pub(crate) struct OwnedNode {
+    pub(crate) session: Session,
+    pub(crate) path: String,
+    pub(crate) czxid: i64,
+    deletion: Deletion,
+}
+
+/// What is left to do when a node is dropped.
+#[derive(Clone, Copy, Debug)]
+enum Deletion {
+    ByName,
+    /// A node with this name may belong to another session by now.
+    IfSameCzxid,
+    Done,
+}
+
+impl OwnedNode {
+    pub(crate) async fn create(
+        session: &Session,
+        parent: &str,
+        naming: Naming,
+        data: &[u8],
+    ) -> Result<OwnedNode> {
+        let (name, deletion) = match &naming {
+            Naming::Sequential(label) => (unique_prefix(session) + label, Deletion::ByName),
+            Naming::Receipt(label, _) => (unique_prefix(session) + label, Deletion::ByName),
+            Naming::Fixed(name) => (name.clone(), Deletion::IfSameCzxid),
+        };
+        let create =
+            Create { session: session.clone(), path: child_of(parent, &name), naming, data: data.to_vec() };
+
+        let task = session.runtime.spawn(async move {
+            let (path, czxid) = create.run().await?;
+            Ok(OwnedNode { session: create.session, path, czxid, deletion })
+        });
+        // The task ends early only with the runtime, which takes the session with it.
+        task.await.unwrap_or(Err(Error::SessionExpired))
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        self.path.rsplit('/').next().unwrap_or_default()
+    }
+
+    /// Deletes the node, and waits for the reply.
+    pub(crate) async fn delete(mut self) -> Result<()> {
+        let deleted = delete(&self.session, &self.path, self.czxid, self.deletion).await;
+        self.deletion = Deletion::Done;
+        deleted
+    }
+
+    /// Records that the caller has deleted the node.
+    pub(crate) fn forget(mut self) {
+        self.deletion = Deletion::Done;
+    }
+}
+
+impl Drop for OwnedNode {
+    fn drop(&mut self) {
+        // Sent at once, so that this session's next request finds the node gone.
+        match self.deletion {
+            Deletion::ByName => drop(self.session.client.delete(&self.path, None)),
+            Deletion::IfSameCzxid => {}
+            Deletion::Done => return,
+        }
+
+        let (session, path, czxid, deletion) =
+            (self.session.clone(), self.path.clone(), self.czxid, self.deletion);
+        self.session.runtime.spawn(async move {
+            // That request may be lost with the connection. If the session has expired, its nodes are gone.
+            if let Ok(Some(_)) = session.stat(&path).await {
+                let _ = delete(&session, &path, czxid, deletion).await;
+            }
+        });
+    }
+}
+
+async fn delete(session: &Session, path: &str, czxid: i64, deletion: Deletion) -> Result<()> {
+    if let Deletion::ByName = deletion {
+        return session.delete(path).await;
+    }
+    loop {
+        session.sync(path).await?;
+        if session.stat(path).await?.is_none_or(|stat| stat.czxid != czxid) {
+            return Ok(());
+        }
+        match session.client.delete(path, None).await {
+            Ok(()) | Err(zk::Error::NoNode) => return Ok(()),
+            failed => session.settle(path, failed).await?,
+        };
+    }
+}
+
+/// A create in progress.
+struct Create {
+    session: Session,
+    /// The path without a sequence number.
+    path: String,
+    naming: Naming,
+    data: Vec<u8>,
+}
+
+/// The reply to a create.
+enum Outcome {
+    Created {
+        path: String,
+        czxid: i64,
+    },
+    /// ZooKeeper 3.8 and earlier return no stat from a multi.
+    WithoutStat,
+    NoParent,
+}
+
+impl Create {
+    /// Returns the path and the czxid of the node.
+    async fn run(&self) -> Result<(String, i64)> {
+        loop {
+            match self.session.settle(parent_of(&self.path), self.send().await).await? {
+                Some(Outcome::Created { path, czxid }) => return Ok((path, czxid)),
+                Some(Outcome::NoParent) => {
+                    self.session.create_path(parent_of(&self.path), CreateMode::Container).await?
+                }
+                Some(Outcome::WithoutStat) => {
+                    return self.find().await?.ok_or_else(|| Error::NodeDeleted(self.path.clone()));
+                }
+                None => {
+                    if let Some(found) = self.find().await? {
+                        return Ok(found);
+                    }
+                }
+            }
+        }
+    }
+
+    async fn send(&self) -> Result<Outcome, zk::Error> {
+        let (session, path) = (&self.session, &self.path);
+        let mode = match &self.naming {
+            Naming::Sequential(_) => CreateMode::EphemeralSequential,
+            Naming::Fixed(_) => CreateMode::Ephemeral,
+            Naming::Receipt(_, operation) => return self.send_with(operation).await,
+        };
+
+        match session.client.create(path, &self.data, &session.options(mode)).await {
+            Ok((stat, _)) if mode == CreateMode::Ephemeral => {
+                Ok(Outcome::Created { path: path.clone(), czxid: stat.czxid })
+            }
+            Ok((stat, sequence)) => {
+                Ok(Outcome::Created { path: format!("{path}{sequence}"), czxid: stat.czxid })
+            }
+            Err(zk::Error::NoNode) => Ok(Outcome::NoParent),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn send_with(&self, operation: &Operation) -> Result<Outcome, zk::Error> {
+        let session = &self.session;
+        let mut multi = session.client.new_multi_writer();
+        match operation {
+            Operation::Check { path } => multi.add_check_version(path, -1)?,
+            Operation::Create { path, data, mode } => {
+                multi.add_create(path, data, &session.options(*mode))?
+            }
+            Operation::SetData { path, data, version } => multi.add_set_data(path, data, *version)?,
+        }
+        multi.add_create(&self.path, &self.data, &session.options(CreateMode::Ephemeral))?;
+
+        match multi.commit().await {
+            Ok(results) => match results.last() {
+                Some(zk::MultiWriteResult::Create { path, stat }) if !stat.is_invalid() => {
+                    Ok(Outcome::Created { path: path.clone(), czxid: stat.czxid })
+                }
+                _ => Ok(Outcome::WithoutStat),
+            },
+            Err(zk::MultiWriteError::OperationFailed { index: 1, source: zk::Error::NoNode }) => {
+                Ok(Outcome::NoParent)
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Searches the node of a create whose reply was lost.
+    async fn find(&self) -> Result<Option<(String, i64)>> {
+        // The new server may lag behind the one that took the create.
+        let parent = parent_of(&self.path);
+        self.session.sync(parent).await?;
+
+        let path = match self.naming {
+            Naming::Sequential(_) => {
+                let children = self.session.children(parent).await?;
+                children.iter().map(|name| child_of(parent, name)).find(|path| path.starts_with(&self.path))
+            }
+            Naming::Receipt(..) | Naming::Fixed(_) => Some(self.path.clone()),
+        };
+        let Some(path) = path else { return Ok(None) };
+        let stat = self.session.stat(&path).await?;
+        Ok(stat.filter(|stat| stat.ephemeral_owner == self.session.id()).map(|stat| (path, stat.czxid)))
+    }
+}
+
+/// Returns a prefix that no other node has, in the form of Curator's protected nodes: `_c_UUID-`.
+fn unique_prefix(session: &Session) -> String {
+    let digits = format!("{:016x}{:016x}", session.id(), RandomState::new().hash_one(()));
+    format!(
+        "_c_{}-{}-{}-{}-{}-",
+        &digits[..8],
+        &digits[8..12],
+        &digits[12..16],
+        &digits[16..20],
+        &digits[20..]
+    )
+}
+
+/// Returns the sequence number of a child of `parent`.
+pub(crate) fn sequence_of(parent: &str, name: &str) -> Result<u32> {
+    let digits = name.len().checked_sub(SEQUENCE_DIGITS).and_then(|start| name.get(start..));
+    match digits.and_then(|digits| digits.parse::<u32>().ok()) {
+        // The server gives the last number to every further child, so it has no order.
+        Some(number) if number < i32::MAX.unsigned_abs() => Ok(number),
+        Some(_) => Err(Error::unusable(
+            parent,
+            "its sequence counter is exhausted; delete the node once it is empty",
+        )),
+        None => {
+            Err(Error::unusable(parent, format_args!("its child {name:?} belongs to another kind of recipe")))
+        }
+    }
+}
+
+/// Sorts children of `parent` by their sequence numbers.
+pub(crate) fn in_order(parent: &str, names: Vec<String>) -> Result<Vec<String>> {
+    let numbered = names.into_iter().map(|name| Ok((sequence_of(parent, &name)?, name)));
+    let mut numbered = numbered.collect::<Result<Vec<_>>>()?;
+    numbered.sort_unstable();
+    Ok(numbered.into_iter().map(|(_, name)| name).collect())
+}

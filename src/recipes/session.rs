@@ -1,0 +1,207 @@
+//! A session, and the requests that the recipes repeat after a lost connection.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, try_join_all};
+use tokio::runtime::Handle;
+use tokio::time::{sleep, timeout};
+use zookeeper_client::{self as zk, Acl, Acls, Client, CreateMode, CreateOptions, OneshotWatcher, Stat};
+
+use crate::error::{Error, Result, unless};
+
+/// The session timeout that [`Session::connect`] asks for.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(15);
+/// Pause before a request is repeated that a server has put off.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// How long [`Session::close`] waits for the server.
+const CLOSE_WAIT: Duration = Duration::from_secs(2);
+
+type Connect = dyn Fn() -> BoxFuture<'static, Result<Client, zk::Error>> + Send + Sync;
+
+/// A session with an ensemble. Clones share it, and it is closed when the last clone, recipe and guard is dropped.
+#[derive(Clone)]
+pub struct Session {
+    pub(crate) client: Client,
+    /// For the tasks that outlive a dropped future or guard.
+    pub(crate) runtime: Handle,
+    connect: Arc<Connect>,
+    /// The ACL of new nodes; `None` opens them to all.
+    acl: Option<Arc<[Acl]>>,
+}
+
+impl std::fmt::Debug for Session {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Session").field(&self.client.session_id()).finish()
+    }
+}
+
+impl Session {
+    /// Opens a session with a timeout of 15 s. `servers` is `host:port,…[/chroot]`.
+    pub async fn connect(servers: &str) -> Result<Session> {
+        let servers: Arc<str> = servers.into();
+        Session::connect_with(move || {
+            let servers = Arc::clone(&servers);
+            async move { Client::connector().with_session_timeout(SESSION_TIMEOUT).connect(&servers).await }
+        })
+        .await
+    }
+
+    /// Opens a session with a function that chooses its timeout, TLS and credentials. [`Session::renew`] calls it again.
+    pub async fn connect_with<F>(connect: impl Fn() -> F + Send + Sync + 'static) -> Result<Session>
+    where
+        F: Future<Output = Result<Client, zk::Error>> + Send + 'static,
+    {
+        let client = connect().await.map_err(Error::Connect)?;
+        let connect = Arc::new(move || connect().boxed());
+        Ok(Session { client, runtime: Handle::current(), connect, acl: None })
+    }
+
+    /// Sets the ACL of the nodes that recipes create. Without it, they are open to all.
+    pub fn with_acl(self, acl: &[Acl]) -> Session {
+        Session { acl: Some(acl.into()), ..self }
+    }
+
+    /// Opens another session with the same settings.
+    pub async fn renew(&self) -> Result<Session> {
+        Ok(Session { client: (self.connect)().await.map_err(Error::Connect)?, ..self.clone() })
+    }
+
+    /// Returns the client, for requests of your own.
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Returns the id of the session.
+    pub fn id(&self) -> i64 {
+        self.client.session_id().0
+    }
+
+    /// Drops this clone, and waits up to 2 s until the session is closed. A program that ends without this may keep its locks
+    /// until the session expires.
+    pub async fn close(self) {
+        let mut states = self.client.state_watcher();
+        drop(self);
+        let closed = async {
+            while !states.state().is_terminated() {
+                states.changed().await;
+            }
+        };
+        let _ = timeout(CLOSE_WAIT, closed).await;
+    }
+
+    /// Returns `None` for the outcome of a request that may succeed if it is repeated. It may have taken effect, too.
+    pub(crate) async fn settle<T>(&self, path: &str, outcome: Result<T, zk::Error>) -> Result<Option<T>> {
+        match outcome {
+            // No pause: the client holds the next request back until it is connected.
+            Err(zk::Error::ConnectionLoss) => Ok(None),
+            // `Custom` is a connection that was reset or has timed out.
+            Err(zk::Error::Custom(_) | zk::Error::SessionMoved | zk::Error::Throttled) => {
+                sleep(RETRY_PAUSE).await;
+                Ok(None)
+            }
+            outcome => outcome.map(Some).map_err(|reason| Error::of(path, reason)),
+        }
+    }
+
+    /// Sends an idempotent request until it has a reply.
+    pub(crate) async fn retry<T, F>(&self, path: &str, send: impl Fn() -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T, zk::Error>>,
+    {
+        loop {
+            if let Some(reply) = self.settle(path, send().await).await? {
+                return Ok(reply);
+            }
+        }
+    }
+
+    /// Waits until this session's server has every write that the leader has ordered so far.
+    pub(crate) async fn sync(&self, path: &str) -> Result<()> {
+        self.retry(path, || self.client.sync(path)).await
+    }
+
+    pub(crate) async fn stat(&self, path: &str) -> Result<Option<Stat>> {
+        self.retry(path, || self.client.check_stat(path)).await
+    }
+
+    pub(crate) async fn data(&self, path: &str) -> Result<Option<(Vec<u8>, Stat)>> {
+        unless(zk::Error::NoNode, self.retry(path, || self.client.get_data(path)).await)
+    }
+
+    /// Returns the children of a node, or none if it does not exist.
+    pub(crate) async fn children(&self, path: &str) -> Result<Vec<String>> {
+        let listed = self.retry(path, || self.client.list_children(path)).await;
+        Ok(unless(zk::Error::NoNode, listed)?.unwrap_or_default())
+    }
+
+    /// Reads these children, without those that are gone.
+    pub(crate) async fn read_children(
+        &self,
+        path: &str,
+        names: &[String],
+    ) -> Result<Vec<(String, Vec<u8>, Stat)>> {
+        let nodes =
+            try_join_all(names.iter().map(|name| async { self.data(&child_of(path, name)).await })).await?;
+        Ok(names
+            .iter()
+            .zip(nodes)
+            .filter_map(|(name, node)| node.map(|(data, stat)| (name.clone(), data, stat)))
+            .collect())
+    }
+
+    /// Reads a node and watches it. A missing node gets no watch, which would stay for good if its name is unique.
+    pub(crate) async fn watch_existing(&self, path: &str) -> Result<Option<(Vec<u8>, Stat, OneshotWatcher)>> {
+        unless(zk::Error::NoNode, self.retry(path, || self.client.get_and_watch_data(path)).await)
+    }
+
+    /// Watches the creation of a node. Returns `None` if it exists.
+    pub(crate) async fn watch_missing(&self, path: &str) -> Result<Option<OneshotWatcher>> {
+        let (stat, watcher) = self.retry(path, || self.client.check_and_watch_stat(path)).await?;
+        Ok(stat.is_none().then_some(watcher))
+    }
+
+    /// Returns the children of a node, and watches them, or the creation of the node.
+    pub(crate) async fn watch_children(&self, path: &str) -> Result<(Vec<String>, OneshotWatcher)> {
+        loop {
+            let listed = self.retry(path, || self.client.list_and_watch_children(path)).await;
+            if let Some(listed) = unless(zk::Error::NoNode, listed)? {
+                return Ok(listed);
+            }
+            if let Some(watcher) = self.watch_missing(path).await? {
+                return Ok((Vec::new(), watcher));
+            }
+        }
+    }
+
+    /// Deletes a node, unless it is gone.
+    pub(crate) async fn delete(&self, path: &str) -> Result<()> {
+        unless(zk::Error::NoNode, self.retry(path, || self.client.delete(path, None)).await).map(drop)
+    }
+
+    /// Creates a node without data, and its parents, as far as they are missing.
+    pub(crate) async fn create_path(&self, path: &str, mode: CreateMode) -> Result<()> {
+        let options = self.options(mode);
+        while self.stat("/").await?.is_some() {
+            // This fails if a container above the node is deleted meanwhile.
+            let create = || self.retry(path, || self.client.mkdir(path, &options));
+            if path == "/" || unless(zk::Error::NoNode, create().await)?.is_some() {
+                return Ok(());
+            }
+        }
+        Err(Error::unusable(self.client.path(), "the chroot does not exist"))
+    }
+
+    pub(crate) fn options(&self, mode: CreateMode) -> CreateOptions<'_> {
+        mode.with_acls(self.acl.as_deref().map_or(Acls::anyone_all(), Acls::new))
+    }
+}
+
+pub(crate) fn child_of(parent: &str, name: &str) -> String {
+    format!("{}/{name}", parent.strip_suffix('/').unwrap_or(parent))
+}
+
+pub(crate) fn parent_of(path: &str) -> &str {
+    path.rfind('/').map_or("/", |slash| &path[..slash.max(1)])
+}

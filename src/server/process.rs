@@ -1,0 +1,47 @@
+//! Runs a server that has the process to itself, with its logger, panic hook and signals.
+//!
+//! See also: servers in another program's process (`testing`).
+
+use tracing::{info, warn};
+
+use super::exit::Failure;
+use super::load::load;
+use super::start::{self, Host};
+use super::{ServerArgs, credentials, logs, signals};
+use crate::net::workers;
+
+/// Runs one server until a stop signal.
+pub fn serve(args: &ServerArgs) -> Result<(), Failure> {
+    let loaded = load(args)?;
+    credentials::name_key_tab(loaded.credentials.sasl.as_ref())?; // may re-execute the program, so nothing is started yet
+
+    logs::start(&loaded.config.log);
+    logs::abort_on_panic();
+
+    for note in &loaded.notes {
+        info!("{note}");
+    }
+    for warning in &loaded.warnings {
+        warn!("{warning}");
+    }
+    if let Some(container) = &loaded.container {
+        container.prepare(&loaded.config.data_dir, &loaded.config.data_log_dir)?;
+    }
+
+    // Signals are caught before the data is loaded, so that an early one does not kill the process.
+    let start_pool = |name| {
+        workers::start(name, usize::MAX)
+            .map_err(|error| Failure::Unexpected(format!("cannot start the async runtime: {error}")))
+    };
+    let (runtime, overflow) = (start_pool("worker")?, start_pool("client-worker")?);
+    let stop = signals::listen_for_stop(&runtime, args)?;
+    let reload_signal = Some(signals::listen_for_reload(&runtime)?);
+
+    let outcome = start::serve(
+        args,
+        loaded,
+        Host { runtime, overflow: overflow.handle().clone(), stop, reload_signal },
+    );
+    overflow.shutdown_background();
+    outcome
+}

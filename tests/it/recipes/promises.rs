@@ -1,0 +1,213 @@
+//! The promises of single recipes.
+
+use std::num::NonZeroUsize;
+use std::pin::pin;
+use std::sync::atomic::Ordering::SeqCst;
+
+use futures_util::future::join_all;
+use quorate::recipes::*;
+use zookeeper_client::{Acl, AuthId, Permission};
+
+use super::proxy::{Lost, Proxy};
+use super::{Servers, assert_pending, connect_all, new_path, soon, until};
+
+const TWO: NonZeroUsize = NonZeroUsize::new(2).unwrap();
+
+async fn roles(lock: &Lock) -> String {
+    let role = |contender: &Contender| {
+        if contender.is_holder { contender.name.to_uppercase() } else { contender.name.clone() }
+    };
+    lock.contenders().await.unwrap().iter().map(role).collect()
+}
+
+#[tokio::test]
+async fn reader_does_not_overtake_a_waiting_writer() {
+    let (servers, path) = (Servers::start(1), new_path());
+    let [session] = servers.sessions().await;
+    let (read, write) =
+        (Lock::read(&session, &path).with_name("r"), Lock::write(&session, &path).with_name("w"));
+    let readers = [read.acquire().await.unwrap(), read.acquire().await.unwrap()];
+
+    let (mut writer, mut reader) = (pin!(write.acquire()), pin!(read.acquire()));
+    assert_pending(&mut writer).await;
+    assert_pending(&mut reader).await;
+    until("all wait", async || roles(&read).await == "RRwr").await;
+    assert!(read.try_acquire().await.unwrap().is_none());
+
+    drop(readers);
+    let writer = soon(writer).await.unwrap();
+    assert_pending(&mut reader).await;
+    drop(writer);
+    drop(soon(reader).await.unwrap());
+}
+
+#[tokio::test]
+async fn semaphore_serves_waiters_in_order() {
+    let (servers, path) = (Servers::start(1), new_path());
+    let [session] = servers.sessions().await;
+    let [a, b, c, d] = ["a", "b", "c", "d"].map(|name| Lock::semaphore(&session, &path, TWO).with_name(name));
+    let (_first, second) = (a.acquire().await.unwrap(), b.try_acquire().await.unwrap().unwrap());
+
+    let (mut third, mut fourth) = (pin!(c.acquire()), pin!(d.acquire()));
+    assert_pending(&mut third).await;
+    assert_pending(&mut fourth).await;
+    until("all wait", async || roles(&a).await == "ABcd").await;
+
+    drop(second);
+    let _third = soon(third).await.unwrap();
+    assert_pending(&mut fourth).await;
+    let error = Lock::new(&session, &path).acquire().await.unwrap_err();
+    assert!(error.to_string().contains("another kind of recipe"), "{error}");
+}
+
+#[tokio::test]
+async fn lost_connection_is_a_doubt_but_no_loss() {
+    let servers = Servers::start(1);
+    let proxy = Proxy::start(&servers.addresses, Some((20, Lost::Reply))).await;
+    let session = connect_all(&proxy.address, 1).await.remove(0);
+    let guard = Lock::new(&session, &new_path()).acquire().await.unwrap();
+    let (mut doubt, mut loss) = (pin!(guard.in_doubt()), pin!(guard.lost()));
+    assert_pending(async { tokio::join!(&mut doubt, &mut loss) }).await;
+
+    while proxy.state.requests.load(SeqCst) <= 20 {
+        drop(session.client().sync("/").await);
+    }
+    soon(doubt).await;
+    assert_pending(&mut loss).await;
+
+    session.client().delete(guard.path(), None).await.unwrap();
+    assert!(matches!(soon(loss).await.reason, Error::NodeDeleted(_)));
+}
+
+#[tokio::test]
+async fn next_candidate_leads_when_the_session_of_the_leader_expires() {
+    let (servers, path) = (Servers::start(1), new_path());
+    let [first, second] = servers.sessions().await;
+    let election = Election::new(&second, &path);
+    let mut leaders = election.observe().map(|leader| leader.unwrap().map(|leader| leader.name));
+    assert_eq!(leaders.next().await.unwrap(), None);
+
+    let leader = Election::new(&first, &path).lead("a").await.unwrap();
+    let mut standby = pin!(election.lead("b"));
+    assert_pending(&mut standby).await;
+    assert_eq!(soon(leaders.next()).await.unwrap().unwrap(), "a");
+
+    servers.expire(&first).await;
+    assert!(matches!(soon(leader.lost()).await.reason, Error::SessionExpired | Error::NodeDeleted(_)));
+    let standby = soon(standby).await.unwrap();
+    assert_eq!(soon(leaders.next()).await.unwrap().unwrap(), "b");
+    standby.release().await.unwrap();
+    assert_eq!(soon(leaders.next()).await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn waiter_passes_a_barrier_that_was_open_for_a_moment() {
+    let (servers, path) = (Servers::start(1), new_path());
+    let [session] = servers.sessions().await;
+    let barrier = Barrier::new(&session, &path);
+    barrier.close().await.unwrap();
+    let mut waiter = pin!(barrier.wait());
+    assert_pending(&mut waiter).await;
+
+    barrier.open().await.unwrap();
+    barrier.close().await.unwrap();
+    soon(waiter).await.unwrap();
+}
+
+#[tokio::test]
+async fn dead_member_is_an_error_for_its_whole_team() {
+    let (servers, path) = (Servers::start(1), new_path());
+    let sessions: [_; 5] = servers.sessions().await;
+    let mut team =
+        sessions.each_ref().map(|session| DoubleBarrier::new(session, &path, NonZeroUsize::new(5).unwrap()));
+    let mut ranks =
+        Vec::from_iter(soon(join_all(team.iter_mut().map(DoubleBarrier::enter))).await.into_iter().flatten());
+    ranks.sort();
+    assert_eq!(ranks, [0, 1, 2, 3, 4]);
+
+    let mut others = pin!(join_all(team[1..].iter_mut().map(DoubleBarrier::leave)));
+    assert_pending(&mut others).await;
+    servers.expire(&sessions[0]).await;
+    assert!(soon(others).await.iter().all(|left| matches!(left, Err(Error::MemberGone(_)))));
+}
+
+#[tokio::test]
+async fn surplus_members_form_further_teams() {
+    let (servers, path) = (Servers::start(1), new_path());
+    let sessions: [_; 8] = servers.sessions().await;
+    let round = async |session| {
+        let mut member = DoubleBarrier::new(session, &path, TWO);
+        let rank = member.enter().await.unwrap();
+        member.leave().await.map(|()| rank).unwrap()
+    };
+    assert_eq!(soon(join_all(sessions.iter().map(round))).await.iter().sum::<usize>(), 4);
+}
+
+#[tokio::test]
+async fn element_of_a_dead_consumer_is_delivered_before_later_ones() {
+    let (servers, path) = (Servers::start(1), new_path());
+    let [first, second] = servers.sessions().await;
+    let queue = Queue::new(&second, &path);
+    for element in [b"a", b"b", b"c"] {
+        queue.push(element).await.unwrap();
+    }
+    let take = async || {
+        let delivery = queue.take().await.unwrap();
+        let data = delivery.data().to_vec();
+        delivery.confirm().await.map(|()| data).unwrap()
+    };
+
+    let unconfirmed = Queue::new(&first, &path).take().await.unwrap();
+    assert_eq!(take().await, b"b");
+    servers.expire(&first).await;
+    assert!(matches!(unconfirmed.confirm().await, Err(Error::SessionExpired)));
+    second.client().sync("/").await.unwrap();
+    assert_eq!([take().await, take().await], [b"a", b"c"]);
+    assert!(queue.try_take().await.unwrap().is_none());
+}
+
+#[tokio::test]
+async fn member_of_a_deleted_group_leaves_its_successor_alone() {
+    let (servers, path) = (Servers::start(1), new_path());
+    let [first, second] = servers.sessions().await;
+    let group = Group::new(&second, &path);
+    let old = Group::new(&first, &path).join("a", b"old").await.unwrap();
+    assert!(matches!(group.join("a", b"new").await, Err(Error::MemberExists(_))));
+
+    group.delete().await.unwrap();
+    let _new = group.join("a", b"new").await.unwrap();
+    assert!(matches!(soon(old.lost()).await.reason, Error::NodeDeleted(_)));
+    old.release().await.unwrap();
+    assert_eq!(group.members().await.unwrap()["a"], b"new");
+
+    Config::bytes(&second, &format!("{path}/data")).set(&Vec::new()).await.unwrap();
+    assert!(matches!(group.delete().await, Err(Error::Unusable { .. })));
+}
+
+#[tokio::test]
+async fn stream_of_values_outlives_its_session_and_a_bad_value() {
+    let (servers, path) = (Servers::start(1), new_path());
+    let [reader, writer] = servers.sessions().await;
+    let (mut values, config) = (Config::<u32>::json(&reader, &path).changes(), Config::bytes(&writer, &path));
+    assert_eq!(values.next().await.unwrap().unwrap(), None);
+
+    servers.expire(&reader).await;
+    config.set(&b"one".into()).await.unwrap();
+    assert!(matches!(soon(values.next()).await, Some(Err(Error::Unusable { .. }))));
+    assert!(!config.compare_and_set(None, &b"3".into()).await.unwrap());
+    assert!(config.compare_and_set(Some(0), &b"2".into()).await.unwrap());
+    assert_eq!(soon(values.next()).await.unwrap().unwrap(), Some(Versioned { value: 2, version: 1 }));
+}
+
+#[tokio::test]
+async fn acl_and_missing_chroot_are_errors() {
+    let (servers, path) = (Servers::start(1), new_path());
+    let [session] = servers.sessions().await;
+    let restricted = session.with_acl(&[Acl::new(Permission::READ, AuthId::anyone())]);
+    let error = Lock::new(&restricted, &path).acquire().await.unwrap_err();
+    assert!(matches!(error, Error::Refused { reason: zookeeper_client::Error::NoAuth, .. }), "{error}");
+
+    let session = Session::connect(&format!("{}/missing", servers.addresses)).await.unwrap();
+    let error = soon(Lock::new(&session, "/lock").acquire()).await.unwrap_err();
+    assert_eq!(error.to_string(), "cannot use /missing: the chroot does not exist");
+}
