@@ -172,13 +172,17 @@ impl Exchange for Server {
             self.users.0.get(proof.user).map(Secret::reveal).filter(|password| !password.is_empty());
 
         // Computed for an unknown user, too, so that the time does not show whether the user exists.
-        let expected = proof.response("AUTHENTICATE:", password.unwrap_or_default());
-        if password.is_none() || expected != field("response") {
+        // Some clients, such as the library of our own tools, hash UTF-8 where the RFC asks for Latin-1.
+        let text = password.unwrap_or_default();
+        let is_proven = |encode: &Encode| proof.response("AUTHENTICATE:", text, *encode) == field("response");
+        let Some(encode) =
+            [latin_1_or_utf_8, utf_8].into_iter().find(is_proven).filter(|_| password.is_some())
+        else {
             return SaslStep::Failed("unknown user or wrong password");
-        }
+        };
 
         // Prove to the client that this server knows the password, too.
-        let token = format!("rspauth={}", proof.response(":", password.unwrap_or_default()));
+        let token = format!("rspauth={}", proof.response(":", text, encode));
         SaslStep::Done { token: Some(token.into_bytes()), user: proof.user.to_owned() }
     }
 }
@@ -219,8 +223,8 @@ impl Client {
             uri: &uri,
             authzid: None,
         };
-        let response = proof.response("AUTHENTICATE:", self.password.reveal());
-        self.expected = Some(proof.response(":", self.password.reveal()));
+        let response = proof.response("AUTHENTICATE:", self.password.reveal(), latin_1_or_utf_8);
+        self.expected = Some(proof.response(":", self.password.reveal(), latin_1_or_utf_8));
 
         let quote = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"");
         let answer = format!(
@@ -246,8 +250,8 @@ struct DigestInput<'a> {
 
 impl DigestInput<'_> {
     /// Computes the response of RFC 2831, 2.1.2.1. `purpose` is `AUTHENTICATE:` for the client's, and `:` for the server's.
-    fn response(&self, purpose: &str, password: &str) -> String {
-        let secret = Md5::digest([self.user, self.realm, password].map(bytes_of).join(&b':'));
+    fn response(&self, purpose: &str, password: &str, encode: Encode) -> String {
+        let secret = Md5::digest([self.user, self.realm, password].map(encode).join(&b':'));
         let mut session = Md5::new().chain_update(secret);
         for part in [self.nonce, self.cnonce].into_iter().chain(self.authzid) {
             session = session.chain_update(b":").chain_update(part);
@@ -259,10 +263,17 @@ impl DigestInput<'_> {
     }
 }
 
-/// Encodes text for hashing: as Latin-1 if possible, and otherwise as UTF-8 (RFC 2831, 2.1.2.1).
-fn bytes_of(text: &str) -> Vec<u8> {
+/// An encoding of text for hashing.
+type Encode = fn(&str) -> Vec<u8>;
+
+fn utf_8(text: &str) -> Vec<u8> {
+    text.as_bytes().to_vec()
+}
+
+/// The encoding of RFC 2831, 2.1.2.1, and of Java.
+fn latin_1_or_utf_8(text: &str) -> Vec<u8> {
     let latin: Option<Vec<u8>> = text.chars().map(|c| u8::try_from(c).ok()).collect();
-    latin.unwrap_or_else(|| text.as_bytes().to_vec())
+    latin.unwrap_or_else(|| utf_8(text))
 }
 
 fn nonce() -> String {
@@ -345,8 +356,8 @@ mod tests {
             uri: "imap/elwood.innosoft.com",
             authzid: None,
         };
-        assert_eq!(proof.response("AUTHENTICATE:", "secret"), "d388dad90d4bbd760a152321f2143af7");
-        assert_eq!(proof.response(":", "secret"), "ea40f60335c427b5527b84dbabcdfffd");
+        assert_eq!(proof.response("AUTHENTICATE:", "secret", utf_8), "d388dad90d4bbd760a152321f2143af7");
+        assert_eq!(proof.response(":", "secret", utf_8), "ea40f60335c427b5527b84dbabcdfffd");
     }
 
     #[test]
