@@ -32,6 +32,7 @@ pub mod sidecar;
 pub mod snapshot;
 pub mod snapshot_diff;
 pub mod status;
+mod stop_signals;
 mod stopped_server;
 pub mod transport;
 

@@ -27,6 +27,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use self::certificates::LocalCertificates;
 use self::processes::{MemberExit, MemberProcesses};
 use super::output::say;
+use super::stop_signals::StopSignals;
 use quorate_base::ServerId;
 use quorate_server::free_port::FreePort;
 use quorate_server::temp_dir::TempDir;
@@ -260,10 +261,8 @@ async fn supervise(
     keys: Option<&LocalCertificates>,
     parent: Option<u32>,
 ) -> anyhow::Result<ExitCode> {
-    let listen = |kind, name: &str| signal(kind).with_context(|| format!("cannot listen for {name}"));
-    let mut interrupt = listen(SignalKind::interrupt(), "SIGINT")?;
-    let mut terminate = listen(SignalKind::terminate(), "SIGTERM")?;
-    let mut start_all = listen(SignalKind::user_defined1(), "SIGUSR1")?;
+    let mut stop = StopSignals::listen().context("cannot listen for signals")?;
+    let mut start_all = signal(SignalKind::user_defined1()).context("cannot listen for SIGUSR1")?;
 
     let mut ensemble = MemberProcesses::new(members);
     ensemble.is_json = args.json;
@@ -275,8 +274,7 @@ async fn supervise(
     let code = loop {
         let soonest = ensemble.due.values().min().copied();
         let happened = tokio::select! {
-            _ = interrupt.recv() => SupervisorEvent::Stop,
-            _ = terminate.recv() => SupervisorEvent::Stop,
+            _ = stop.next() => SupervisorEvent::Stop,
             Some(()) = orphaned(parent) => SupervisorEvent::Stop,
             _ = start_all.recv() => SupervisorEvent::StartAll,
             Some(ended) = ensemble.running.join_next() => SupervisorEvent::Ended(ended.context("cannot wait for a member")?),

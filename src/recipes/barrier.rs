@@ -1,8 +1,10 @@
 //! A barrier that one client closes and opens for others.
 
+use std::net::IpAddr;
+
 use zookeeper_client::CreateMode;
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::session::Session;
 
 /// A gate, which is Curator's `DistributedBarrier`: it is closed while its node exists. It belongs to no session, and stays
@@ -21,7 +23,10 @@ impl Barrier {
 
     /// Closes the barrier, unless it is closed.
     pub async fn close(&self) -> Result<()> {
-        self.session.create_path(&self.path, CreateMode::Persistent).await
+        match self.round().await? {
+            Some(_) => Ok(()),
+            None => self.session.create_path(&self.path, CreateMode::Persistent).await,
+        }
     }
 
     /// Opens the barrier, unless it is open.
@@ -59,6 +64,13 @@ impl Barrier {
     /// Returns the zxid that closed the barrier; `None` if it is open.
     async fn round(&self) -> Result<Option<i64>> {
         self.session.sync(&self.path).await?;
-        Ok(self.session.stat(&self.path).await?.map(|stat| stat.czxid))
+        let Some((data, stat)) = self.session.data(&self.path).await? else { return Ok(None) };
+
+        // Curator writes its client's address into each new node.
+        let is_address = str::from_utf8(&data).is_ok_and(|text| text.parse::<IpAddr>().is_ok());
+        if stat.cversion != 0 || !(data.is_empty() || is_address) {
+            return Err(Error::unusable(&self.path, "it has data or has had children, so it is no barrier"));
+        }
+        Ok(Some(stat.czxid))
     }
 }

@@ -12,13 +12,13 @@ use zookeeper_client::{self as zk, CreateMode, OneshotWatcher, Stat};
 
 use crate::Changes;
 use crate::error::{Error, Result, unless};
-use crate::owned_node::{Naming, Operation, OwnedNode};
+use crate::owned_node::{Naming, Operation, OwnedNode, sequence_of};
 use crate::session::{Session, parent_of};
 
 /// Pause between two attempts of a stream to open a new session.
 const RENEW_PAUSE: Duration = Duration::from_millis(200);
 
-/// A value that clients read, change and watch. Writers need the permissions to write, create and delete on its node.
+/// A value that clients read, change and watch. Writers need the permissions to read, write, create and delete on its node.
 #[derive(Debug)]
 pub struct Config<T> {
     session: Session,
@@ -93,16 +93,40 @@ impl<T: Send + 'static> Config<T> {
     }
 
     async fn update(&self, data: &[u8], version: Option<i32>) -> Result<bool> {
+        self.refuse_node_of_lock().await?;
         let operation = Operation::SetData { path: self.path.clone(), data: data.to_vec(), version };
         let written = unless(zk::Error::NoNode, self.write(operation).await);
         Ok(unless(zk::Error::BadVersion, written)?.flatten().is_some())
     }
 
     async fn create(&self, data: &[u8]) -> Result<bool> {
-        self.session.create_path(parent_of(&self.path), CreateMode::Persistent).await?;
-        let operation =
-            Operation::Create { path: self.path.clone(), data: data.to_vec(), mode: CreateMode::Persistent };
-        Ok(unless(zk::Error::NodeExists, self.write(operation).await)?.is_some())
+        loop {
+            let operation = Operation::Create {
+                path: self.path.clone(),
+                data: data.to_vec(),
+                mode: CreateMode::Persistent,
+            };
+            match unless(zk::Error::NodeExists, self.write(operation).await) {
+                Err(error) if error.is(zk::Error::NoNode) => {
+                    self.session.create_path(parent_of(&self.path), CreateMode::Persistent).await?;
+                }
+                created => return Ok(created?.is_some()),
+            }
+        }
+    }
+
+    /// A node that a lock has created is a container, which would take the value with it. No stat shows that.
+    async fn refuse_node_of_lock(&self) -> Result<()> {
+        let stat = self.session.stat(&self.path).await?;
+        if stat.is_some_and(|stat| stat.mzxid == stat.czxid && stat.data_length == 0 && stat.num_children > 0)
+            && self.session.children(&self.path).await?.iter().any(|name| sequence_of(name).is_some())
+        {
+            return Err(Error::unusable(
+                &self.path,
+                "it is the node of a lock, which the server deletes after its release",
+            ));
+        }
+        Ok(())
     }
 
     async fn write(&self, operation: Operation) -> Result<()> {

@@ -89,8 +89,12 @@ impl Group {
         try_unfold(watch, |mut watch| async { Ok(Some((watch.next().await?, watch))) }).boxed()
     }
 
-    /// Deletes the group with its members, whose guards are then lost. Refuses a node with other children than ephemeral ones.
+    /// Deletes the group with its members, whose guards are then lost. Refuses a node with data, or with other children than
+    /// ephemeral ones.
     pub async fn delete(&self) -> Result<()> {
+        if self.session.stat(&self.path).await?.is_some_and(|stat| stat.data_length > 0) {
+            return Err(Error::unusable(&self.path, "it has data, so it is no group"));
+        }
         loop {
             let members = self.read().await?;
             if let Some((name, ..)) = members.iter().find(|(.., stat)| stat.ephemeral_owner == 0) {

@@ -67,11 +67,21 @@ impl Guard {
     /// Resolves when the node is gone, or the session has not been confirmed for half of its timeout. So it outlasts an
     /// election in the ensemble. The time counts from this call: make it right after you get the guard, and keep the future.
     pub async fn lost(&self) -> Loss {
+        self.lost_with_deadlines(|_| {}).await
+    }
+
+    /// Like [`lost`](Guard::lost), but also reports a time before which the session does not expire, whenever that moves. So
+    /// another process can stop the work if this one hangs.
+    pub async fn lost_with_deadlines(&self, mut on_deadline: impl FnMut(Instant)) -> Loss {
         let session = &self.node.session;
         let timeout = session.client.session_timeout();
         let (mut confirmed, mut gone) = (Instant::now(), pin!(self.gone()));
 
+        // The last quarter is the margin: a follower reports the activity of its sessions to the leader with a delay.
+        let safe_time = timeout * 3 / 4;
+
         let reason = loop {
+            on_deadline(confirmed + safe_time);
             // A follower that is cut off from its leader still serves reads and pings, but no sync.
             let check = async {
                 sleep(timeout / CHECKS_PER_TIMEOUT).await;
@@ -87,9 +97,7 @@ impl Guard {
                 },
             }
         };
-
-        // The last quarter is the margin: a follower reports the activity of its sessions to the leader with a delay.
-        Loss { reason, deadline: (confirmed + timeout * 3 / 4).min(Instant::now() + timeout / 4) }
+        Loss { reason, deadline: (confirmed + safe_time).min(Instant::now() + timeout / 4) }
     }
 
     /// Releases the guard, and waits for the server's reply. An error means that the guard may have been lost before.

@@ -5,7 +5,8 @@
 //! * Requests are repeated after a lost connection. A write whose reply was lost takes effect once.
 //! * After its session has expired, a recipe returns [`Error::SessionExpired`]. Only [`Config::changes`] goes on by itself.
 //! * You may drop any future, for example by [`tokio::time::timeout`]. Its nodes are deleted in the background.
-//! * Missing parents are created. Those of ephemeral nodes are containers, which the server deletes once they are empty.
+//! * Missing parents are created. The direct parent of ephemeral nodes is a container, which the server deletes once it is
+//!   empty.
 
 #![warn(missing_docs)]
 

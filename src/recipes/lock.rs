@@ -7,7 +7,7 @@ use std::num::NonZeroUsize;
 
 use crate::error::{Error, Result};
 use crate::guard::Guard;
-use crate::owned_node::{Naming, OwnedNode, in_order, sequence_of};
+use crate::owned_node::{Naming, OwnedNode, in_order, numbered, sequence_of};
 use crate::session::{Session, child_of};
 
 // The names that Curator uses.
@@ -119,15 +119,19 @@ impl Lock {
     pub async fn contenders(&self) -> Result<Vec<Contender>> {
         self.session.sync(&self.path).await?;
         let mut contenders = self.read_dir(&self.dir()).await?;
-        let mut holders = self.holder_count(contenders.iter().map(|contender| contender.is_shared));
-
-        if let LockKind::Semaphore(_) = self.kind {
-            // The first waiter has a node in both places.
-            let waiters = self.read_dir(&child_of(&self.path, WAITERS_DIR)).await?;
-            holders = holders.min(contenders.len());
-            let listed = usize::from(contenders.len() > holders);
-            contenders.extend(waiters.into_iter().skip(listed));
-        }
+        let holders = match self.kind {
+            LockKind::Labelled(_) => {
+                contenders.iter().take_while(|contender| contender.is_shared).count().max(1)
+            }
+            LockKind::Semaphore(permits) => {
+                // The first waiter has a node in both places.
+                let (holders, listed) =
+                    (permits.get().min(contenders.len()), usize::from(contenders.len() > permits.get()));
+                let waiters = self.read_dir(&child_of(&self.path, WAITERS_DIR)).await?;
+                contenders.extend(waiters.into_iter().skip(listed));
+                holders
+            }
+        };
         contenders.iter_mut().take(holders).for_each(|contender| contender.is_holder = true);
         Ok(contenders)
     }
@@ -146,14 +150,8 @@ impl Lock {
             LockKind::Labelled(label) => label,
             LockKind::Semaphore(_) => {
                 // The holder of a plain lock would not exclude this one.
-                let children = self.session.children(&self.path).await?;
-                if let Some(name) =
-                    children.iter().find(|name| ![WAITERS_DIR, PERMITS_DIR].contains(&name.as_str()))
-                {
-                    return Err(Error::unusable(
-                        &self.path,
-                        format_args!("its child {name:?} belongs to no semaphore"),
-                    ));
+                if self.session.children(&self.path).await?.iter().any(|name| sequence_of(name).is_some()) {
+                    return Err(Error::unusable(&self.path, "it is a lock, not a semaphore"));
                 }
                 PERMIT
             }
@@ -161,19 +159,14 @@ impl Lock {
         OwnedNode::create(&self.session, &self.dir(), Naming::Sequential(label), self.name.as_bytes()).await
     }
 
-    /// Returns how many of the first contenders hold the lock, given whether each is a reader.
-    fn holder_count(&self, are_shared: impl Iterator<Item = bool>) -> usize {
-        match self.kind {
-            LockKind::Labelled(_) => are_shared.take_while(|is_shared| *is_shared).count().max(1),
-            LockKind::Semaphore(permits) => permits.get(),
-        }
-    }
-
     fn is_turn_of(&self, node: &OwnedNode, names: Vec<String>) -> Result<bool> {
-        let names = in_order(&self.dir(), names)?;
-        let position = names.iter().position(|name| name == node.name());
-        let position = position.ok_or_else(|| Error::NodeDeleted(node.path.clone()))?;
-        Ok(position < self.holder_count(names.iter().map(|name| is_reader(name))))
+        match self.kind {
+            LockKind::Labelled(_) => Ok(blocker_of(node, &self.path, names)?.is_none()),
+            LockKind::Semaphore(permits) => {
+                let position = in_order(&self.dir(), names)?.iter().position(|name| name == node.name());
+                Ok(position.ok_or_else(|| Error::NodeDeleted(node.path.clone()))? < permits.get())
+            }
+        }
     }
 
     /// Creates a node in `dir`, and waits until no earlier one conflicts with it.
@@ -215,14 +208,15 @@ fn is_reader(name: &str) -> bool {
 
 /// Returns the nearest node before `node` that conflicts with it.
 fn blocker_of(node: &OwnedNode, dir: &str, names: Vec<String>) -> Result<Option<String>> {
-    let (own, is_shared) = (sequence_of(dir, node.name())?, is_reader(node.name()));
-    let (mut blocker, mut is_listed) = (None, false);
-    for name in names {
-        let sequence = sequence_of(dir, &name)?;
-        is_listed |= name == node.name();
-        if sequence < own && !(is_shared && is_reader(&name)) {
-            blocker = blocker.max(Some((sequence, name)));
-        }
+    if names.iter().any(|name| name == PERMITS_DIR) {
+        return Err(Error::unusable(dir, "it is a semaphore, not a lock"));
     }
-    if is_listed { Ok(blocker.map(|(_, name)| name)) } else { Err(Error::NodeDeleted(node.path.clone())) }
+    let numbered = numbered(dir, names)?;
+    let own = numbered.iter().find(|(_, name)| name == node.name());
+    let (own, is_shared) =
+        (own.ok_or_else(|| Error::NodeDeleted(node.path.clone()))?.0, is_reader(node.name()));
+
+    let conflicting =
+        numbered.into_iter().filter(|(number, name)| *number < own && !(is_shared && is_reader(name)));
+    Ok(conflicting.max().map(|(_, name)| name))
 }

@@ -13,6 +13,10 @@ use crate::session::{Session, child_of, parent_of};
 
 /// Number of digits that the server appends to the name of a sequential node.
 const SEQUENCE_DIGITS: usize = 10;
+/// A server closes the connection of a request that is too large. Data above this size counts as that after this number of
+/// lost connections in a row, between which other requests have succeeded.
+const LARGE_BYTES: usize = 64 << 10;
+const LARGE_ATTEMPTS: usize = 5;
 
 /// An operation that succeeds or fails together with the create of a node. The node is then the receipt for it.
 pub(crate) enum Operation {
@@ -148,6 +152,7 @@ enum Outcome {
 impl Create {
     /// Returns the path and the czxid of the node.
     async fn run(&self) -> Result<(String, i64)> {
+        let mut losses = 0;
         loop {
             match self.session.settle(parent_of(&self.path), self.send().await).await? {
                 Some(Outcome::Created { path, czxid }) => return Ok((path, czxid)),
@@ -161,7 +166,26 @@ impl Create {
                     if let Some(found) = self.find().await? {
                         return Ok(found);
                     }
+                    losses += 1;
+                    if losses == LARGE_ATTEMPTS && self.data_bytes() > LARGE_BYTES {
+                        let reason = format!(
+                            "servers close the connection for {} bytes of data; check jute.maxbuffer",
+                            self.data_bytes()
+                        );
+                        return Err(Error::unusable(parent_of(&self.path), reason));
+                    }
                 }
+            }
+        }
+    }
+
+    fn data_bytes(&self) -> usize {
+        match &self.naming {
+            Naming::Receipt(_, Operation::Create { data, .. } | Operation::SetData { data, .. }) => {
+                data.len()
+            }
+            Naming::Receipt(_, Operation::Check { .. }) | Naming::Sequential(_) | Naming::Fixed(_) => {
+                self.data.len()
             }
         }
     }
@@ -244,26 +268,27 @@ fn unique_prefix(session: &Session) -> String {
     )
 }
 
-/// Returns the sequence number of a child of `parent`.
-pub(crate) fn sequence_of(parent: &str, name: &str) -> Result<u32> {
-    let digits = name.len().checked_sub(SEQUENCE_DIGITS).and_then(|start| name.get(start..));
-    match digits.and_then(|digits| digits.parse::<u32>().ok()) {
-        // The server gives the last number to every further child, so it has no order.
-        Some(number) if number < i32::MAX.unsigned_abs() => Ok(number),
-        Some(_) => Err(Error::unusable(
-            parent,
-            "its sequence counter is exhausted; delete the node once it is empty",
-        )),
-        None => {
-            Err(Error::unusable(parent, format_args!("its child {name:?} belongs to another kind of recipe")))
-        }
-    }
+/// Returns the sequence number in the name of a node; `None` if it is not sequential.
+pub(crate) fn sequence_of(name: &str) -> Option<u32> {
+    name.get(name.len().checked_sub(SEQUENCE_DIGITS)?..)?.parse().ok()
 }
 
-/// Sorts children of `parent` by their sequence numbers.
+/// Returns the sequential ones among children of `parent`, with their numbers. Others may be the paths of further recipes.
+pub(crate) fn numbered(parent: &str, names: Vec<String>) -> Result<Vec<(u32, String)>> {
+    let numbered = Vec::from_iter(names.into_iter().filter_map(|name| Some((sequence_of(&name)?, name))));
+    // The server gives the last number to every further child, so those have no order.
+    if numbered.iter().any(|(number, _)| *number >= i32::MAX.unsigned_abs()) {
+        return Err(Error::unusable(
+            parent,
+            "its sequence counter is exhausted; delete the node once it is empty",
+        ));
+    }
+    Ok(numbered)
+}
+
+/// Returns the sequential ones among children of `parent`, in their order.
 pub(crate) fn in_order(parent: &str, names: Vec<String>) -> Result<Vec<String>> {
-    let numbered = names.into_iter().map(|name| Ok((sequence_of(parent, &name)?, name)));
-    let mut numbered = numbered.collect::<Result<Vec<_>>>()?;
+    let mut numbered = numbered(parent, names)?;
     numbered.sort_unstable();
     Ok(numbered.into_iter().map(|(_, name)| name).collect())
 }

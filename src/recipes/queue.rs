@@ -62,24 +62,31 @@ impl Queue {
     pub async fn take(&self) -> Result<Delivery> {
         let turn = self.consumers().acquire().await?;
         loop {
-            let (claims, claims_watcher) =
-                self.session.watch_children(&child_of(&self.path, CLAIMS_DIR)).await?;
-            let (names, names_watcher) = self.session.watch_children(&self.path).await?;
-            if let Some(delivery) = self.claim_first(&turn, names, &claims).await? {
+            let (free, changed) = self.watch_free().await?;
+            if let Some(delivery) = self.claim_first(&turn, free).await? {
                 return Ok(delivery);
             }
-            tokio::select! {
-                _ = claims_watcher.changed() => {}
-                _ = names_watcher.changed() => {}
-            }
+            changed.await;
         }
     }
 
-    /// Returns an element if that needs no waiting for a producer or another consumer.
+    /// Like [`take`](Queue::take), but returns `None` as soon as every element is taken.
     pub async fn try_take(&self) -> Result<Option<Delivery>> {
-        let Some(turn) = self.consumers().try_acquire().await? else { return Ok(None) };
-        let claims = self.session.children(&child_of(&self.path, CLAIMS_DIR)).await?;
-        self.claim_first(&turn, self.session.children(&self.path).await?, &claims).await
+        let emptied = async {
+            self.session.sync(&self.path).await?;
+            loop {
+                match self.watch_free().await? {
+                    (free, _) if free.is_empty() => return Ok(None),
+                    (_, changed) => changed.await,
+                }
+            }
+        };
+        let consumers = self.consumers();
+        let turn = tokio::select! {
+            turn = consumers.acquire() => turn?,
+            emptied = emptied => return emptied,
+        };
+        self.claim_first(&turn, self.watch_free().await?.0).await
     }
 
     /// Returns the number of elements, including those that are taken and not yet confirmed.
@@ -92,17 +99,25 @@ impl Queue {
         Lock::new(&self.session, &child_of(&self.path, CONSUMERS_DIR))
     }
 
-    async fn claim_first(
-        &self,
-        turn: &Guard,
-        mut names: Vec<String>,
-        claims: &[String],
-    ) -> Result<Option<Delivery>> {
+    /// Returns the elements that no consumer has, in their order, and a future that resolves when they may have changed.
+    async fn watch_free(&self) -> Result<(Vec<String>, impl Future<Output = ()> + use<>)> {
+        let (claims, claims_watcher) = self.session.watch_children(&child_of(&self.path, CLAIMS_DIR)).await?;
+        let (mut names, names_watcher) = self.session.watch_children(&self.path).await?;
+
         let claimed: BTreeSet<&str> =
             claims.iter().filter_map(|claim| claim.get(claim.rfind(ELEMENT)?..)).collect();
         names.retain(|name| name.starts_with(ELEMENT) && !claimed.contains(name.as_str()));
+        let changed = async {
+            tokio::select! {
+                _ = claims_watcher.changed() => {}
+                _ = names_watcher.changed() => {}
+            }
+        };
+        Ok((in_order(&self.path, names)?, changed))
+    }
 
-        for name in in_order(&self.path, names)? {
+    async fn claim_first(&self, turn: &Guard, free: Vec<String>) -> Result<Option<Delivery>> {
+        for name in free {
             // The check keeps a consumer that has lost its turn from claiming an element a second time.
             let element = child_of(&self.path, &name);
             let naming = Naming::Receipt(name, Operation::Check { path: turn.path().to_owned() });

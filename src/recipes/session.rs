@@ -43,9 +43,15 @@ impl Session {
         let servers: Arc<str> = servers.into();
         Session::connect_with(move || {
             let servers = Arc::clone(&servers);
-            async move { Client::connector().with_session_timeout(SESSION_TIMEOUT).connect(&servers).await }
+            async move { Session::connector(SESSION_TIMEOUT).connect(&servers).await }
         })
         .await
+    }
+
+    /// Returns a connector for [`Session::connect_with`]. It gives up a silent server early enough to try it a second time, and
+    /// then another one, before [`Guard::lost`](crate::Guard::lost) resolves.
+    pub fn connector(session_timeout: Duration) -> zk::Connector {
+        Client::connector().with_session_timeout(session_timeout).with_connection_timeout(session_timeout / 8)
     }
 
     /// Opens a session with a function that chooses its timeout, TLS and credentials. [`Session::renew`] calls it again.
@@ -180,17 +186,23 @@ impl Session {
         unless(zk::Error::NoNode, self.retry(path, || self.client.delete(path, None)).await).map(drop)
     }
 
-    /// Creates a node without data, and its parents, as far as they are missing.
+    /// Creates a node without data, unless it exists. Missing parents are persistent: another recipe may put a value there.
     pub(crate) async fn create_path(&self, path: &str, mode: CreateMode) -> Result<()> {
-        let options = self.options(mode);
-        while self.stat("/").await?.is_some() {
-            // This fails if a container above the node is deleted meanwhile.
-            let create = || self.retry(path, || self.client.mkdir(path, &options));
-            if path == "/" || unless(zk::Error::NoNode, create().await)?.is_some() {
-                return Ok(());
+        let mut missing = vec![(path, mode)];
+        while let Some(&(path, mode)) = missing.last() {
+            if path == "/" {
+                return Err(Error::unusable(self.client.path(), "the chroot does not exist"));
+            }
+            let options = self.options(mode);
+            match self.retry(path, || self.client.create(path, &[], &options)).await {
+                Err(error) if error.is(zk::Error::NoNode) => {
+                    missing.push((parent_of(path), CreateMode::Persistent))
+                }
+                Err(error) if !error.is(zk::Error::NodeExists) => return Err(error),
+                Ok(_) | Err(_) => drop(missing.pop()),
             }
         }
-        Err(Error::unusable(self.client.path(), "the chroot does not exist"))
+        Ok(())
     }
 
     pub(crate) fn options(&self, mode: CreateMode) -> CreateOptions<'_> {

@@ -219,9 +219,9 @@ impl StoreSettings {
 
 /// Reads a file of a store. An error contains its name, unless the file is the store itself.
 fn read_file(path: &Path, store: &Path) -> Result<Vec<u8>, String> {
-    std::fs::read(path).map_err(|error| match path.strip_prefix(store).ok().filter(|_| path != store) {
-        Some(name) => format!("{}: {error}", name.display()),
-        None => error.to_string(),
+    std::fs::read(path).map_err(|error| match path.strip_prefix(store).unwrap_or(path) {
+        _ if path == store => error.to_string(),
+        name => format!("{}: {error}", name.display()),
     })
 }
 

@@ -88,7 +88,7 @@ services:
   zookeeper:
     image: quorate:0.2.0-shell
     environment: {ZOOKEEPER_CLIENT_PORT: 32181, ZOOKEEPER_TICK_TIME: 2000}
-    healthcheck: {test: "nc -z localhost 32181 || exit 1"}
+    healthcheck: {test: "echo srvr | nc localhost 32181 || exit 1"}
 x-test: {port: 32181, kafka: true}
 ---
 name: confluent-data

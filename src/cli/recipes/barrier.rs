@@ -61,6 +61,9 @@ pub fn run(args: &BarrierArgs) -> ExitCode {
                 }
             }
             Action::Wait(_) => context.wait(barrier.wait()).await?,
+            Action::Enter { .. } if common.is_immediate() => {
+                anyhow::bail!("members cannot meet with --timeout 0")
+            }
             Action::Enter { members, command, .. } => {
                 let mut barrier = DoubleBarrier::new(&context.session, &context.path, *members);
                 let rank = context.wait(barrier.enter()).await?;

@@ -1,18 +1,19 @@
 //! Runs the user's command in a process group of its own, and stops it when its guard is lost.
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _};
 use std::os::unix::process::ExitStatusExt as _;
 use std::pin::pin;
 use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
 
 use anyhow::Context as _;
-use nix::sys::signal::{SigSet, Signal};
-use nix::unistd::{Pid, getpgrp, tcgetpgrp, tcsetpgrp};
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::getpgrp;
 use quorate_recipes::Guard;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
-use tokio::time::timeout_at;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::context::{Context, SIGNALLED, Stop};
 use super::reaper::ProcessGroup;
@@ -42,15 +43,24 @@ impl<'a> UserCommand<'a> {
     /// Runs the command, and returns its exit status. No process of its group is left afterwards.
     pub async fn run(self, context: &mut Context) -> anyhow::Result<u8> {
         context.clear_timeout();
+        // Ctrl-Z would stop this process, but not the command.
+        let _suspend =
+            signal(SignalKind::from_raw(Signal::SIGTSTP as i32)).context("cannot listen for SIGTSTP")?;
+        let group = ProcessGroup::create().context("cannot create a process group")?;
         let mut lost = pin!(async {
             match self.guard {
-                Some(guard) => guard.lost().await,
+                Some(guard) => {
+                    guard.lost_with_deadlines(|deadline| group.kill_after(deadline - Instant::now())).await
+                }
                 None => std::future::pending().await,
             }
         });
 
-        let group = ProcessGroup::create().context("cannot create a process group")?;
-        let _terminal = TerminalLoan::lend_to(group.id());
+        // The reaper gets its first deadline before the command starts.
+        if let Ok(loss) = timeout(Duration::ZERO, &mut lost).await {
+            return Err(Stop::Lost(loss.reason).into());
+        }
+
         let (program, arguments) = self.words.split_first().context("no command given")?;
         let mut command = Command::new(program);
         command.args(arguments).env(self.variable.0, &self.variable.1).process_group(group.id().as_raw());
@@ -62,49 +72,50 @@ impl<'a> UserCommand<'a> {
         let stdin = child.stdin.take();
         // A command need not read its input.
         let mut feed = pin!(async { stdin?.write_all(self.input?).await.ok() });
-        let mut is_fed = false;
+        let (mut is_fed, mut is_signalled) = (false, false);
 
-        let loss = loop {
+        let ended = loop {
             tokio::select! {
-                status = child.wait() => return Ok(code_of(status.context("cannot wait for the command")?)),
-                loss = &mut lost => break loss,
-                signal = context.signals.next() => group.signal(signal),
+                // First, so that a command that the reaper has killed counts as lost.
+                biased;
+                loss = &mut lost => break Err(loss),
+                status = child.wait() => break Ok(status.context("cannot wait for the command")?),
+                signal = context.signals.next() => {
+                    group.signal(signal);
+                    is_signalled = true;
+                }
                 _ = &mut feed, if !is_fed => is_fed = true,
             }
         };
 
-        // A stopped process handles SIGTERM only after SIGCONT.
-        group.signal(Signal::SIGTERM);
-        group.signal(Signal::SIGCONT);
-        let _ = timeout_at(loss.deadline, child.wait()).await;
-        group.signal(Signal::SIGKILL);
-        let _ = child.wait().await;
-        Err(Stop::Lost(loss.reason).into())
+        match ended {
+            Ok(status) => {
+                // A shell dies of the signal at once, while its child may still clean up.
+                if is_signalled {
+                    let grace = timeout(context.session.client().session_timeout() / 4, group.emptied());
+                    tokio::select! {
+                        _ = grace => {}
+                        _ = &mut lost => {}
+                    }
+                }
+                // Ctrl-C has reached only the group with the terminal.
+                if group.reclaim_terminal() && status.signal() == Some(Signal::SIGINT as i32) {
+                    let _ = killpg(getpgrp(), Signal::SIGINT);
+                }
+                Ok(code_of(status))
+            }
+            Err(loss) => {
+                group.signal(Signal::SIGTERM);
+                let _ =
+                    timeout_at(loss.deadline, async { tokio::join!(child.wait(), group.emptied()) }).await;
+                group.signal(Signal::SIGKILL);
+                let _ = child.wait().await;
+                Err(Stop::Lost(loss.reason).into())
+            }
+        }
     }
 }
 
 fn code_of(status: ExitStatus) -> u8 {
     status.code().unwrap_or_else(|| i32::from(SIGNALLED) + status.signal().unwrap_or_default()) as u8
-}
-
-/// The terminal in the hands of another process group, since only its foreground group may read it.
-struct TerminalLoan {
-    own_group: Pid,
-}
-
-impl TerminalLoan {
-    fn lend_to(group: Pid) -> Option<TerminalLoan> {
-        // In a pipeline, a later program such as a pager may need the terminal.
-        let own_group = getpgrp();
-        let is_own = io::stdout().is_terminal() && tcgetpgrp(io::stdin()) == Ok(own_group);
-        (is_own && tcsetpgrp(io::stdin(), group).is_ok()).then(|| TerminalLoan { own_group })
-    }
-}
-
-impl Drop for TerminalLoan {
-    fn drop(&mut self) {
-        // A process in the background that changes the terminal would be stopped by this signal.
-        let _ = SigSet::from(Signal::SIGTTOU).thread_block();
-        let _ = tcsetpgrp(io::stdin(), self.own_group);
-    }
 }

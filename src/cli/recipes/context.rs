@@ -11,12 +11,12 @@ use anyhow::Context as _;
 use nix::sys::signal::Signal;
 use quorate_recipes::{Changes, Session, StreamExt as _};
 use serde_json::Value;
-use tokio::signal::unix::{self, SignalKind};
+use tokio::runtime::Builder;
 use tokio::time::{Instant, timeout_at};
-use zookeeper_client::Client;
 
 use crate::connect_string::ConnectString;
 use crate::output::{self, StdoutError, say};
+use crate::stop_signals::StopSignals;
 use crate::transport::TransportArgs;
 use quorate_admin::transport::Transport;
 
@@ -88,40 +88,32 @@ pub(super) struct Context {
     deadline: Option<Instant>,
 }
 
-/// SIGINT and SIGTERM, after which the session is still closed in order.
-pub(super) struct StopSignals {
-    interrupt: unix::Signal,
-    terminate: unix::Signal,
-}
-
-impl StopSignals {
-    fn listen() -> std::io::Result<StopSignals> {
-        Ok(StopSignals {
-            interrupt: unix::signal(SignalKind::interrupt())?,
-            terminate: unix::signal(SignalKind::terminate())?,
-        })
-    }
-
-    pub async fn next(&mut self) -> Signal {
-        tokio::select! {
-            _ = self.interrupt.recv() => Signal::SIGINT,
-            _ = self.terminate.recv() => Signal::SIGTERM,
-        }
-    }
-}
-
 impl CommonArgs {
     /// Runs `work` with a session, and closes that. `work` returns the exit status.
     pub fn run(&self, work: impl AsyncFnOnce(&mut Context) -> anyhow::Result<u8>) -> ExitCode {
-        let run = async |transport| {
-            let began = Instant::now();
-            let session = open_session(&self.server, transport).await?;
-            let signals = StopSignals::listen().context("cannot listen for signals")?;
+        let status = self.run_in_session(work).unwrap_or_else(|error| report(&error));
+        // A shell goes on with its script after Ctrl-C, unless the program has died of that signal.
+        if status == SIGNALLED + Signal::SIGINT as u8 {
+            let _ = signal_hook::low_level::emulate_default_handler(Signal::SIGINT as i32);
+        }
+        ExitCode::from(status)
+    }
 
-            // A timeout of 0 leaves time for requests that need no waiting.
-            let limit =
-                self.timeout.map(|limit| if limit.is_zero() { self.server.session_timeout } else { limit });
-            let deadline = limit.and_then(|limit| began.checked_add(limit));
+    fn run_in_session(
+        &self,
+        work: impl AsyncFnOnce(&mut Context) -> anyhow::Result<u8>,
+    ) -> anyhow::Result<u8> {
+        let transport = self.server.transport.read()?;
+        // A timeout of 0 leaves time for requests that need no waiting.
+        let limit =
+            self.timeout.map(|limit| if limit.is_zero() { self.server.session_timeout } else { limit });
+        let deadline = limit.and_then(|limit| Instant::now().checked_add(limit));
+
+        let run = async {
+            let opened = before(deadline, open_session(&self.server, transport)).await;
+            let session =
+                opened.with_context(|| format!("{}: no session within --timeout", self.server.server))??;
+            let signals = StopSignals::listen().context("cannot listen for signals")?;
             let mut context =
                 Context { session, path: self.path.clone(), is_json: self.server.json, signals, deadline };
 
@@ -129,9 +121,16 @@ impl CommonArgs {
             context.session.close().await;
             status
         };
-        let outcome =
-            self.server.transport.read().and_then(|transport| crate::runtime::block_on(run(transport))?);
-        ExitCode::from(outcome.unwrap_or_else(|error| report(&error)))
+
+        // The worker keeps the session alive while this thread waits for a reader of its output.
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build()
+            .context("cannot start tasks")?;
+        let status = runtime.block_on(run);
+        runtime.shutdown_background();
+        status
     }
 
     /// Returns whether the command must not wait for other clients.
@@ -142,8 +141,7 @@ impl CommonArgs {
 
 /// Opens a session, for which it tries until the session's timeout has passed.
 pub async fn open_session(args: &ServerArgs, transport: Transport) -> anyhow::Result<Session> {
-    let (servers, connector) =
-        (args.server.to_string(), Client::connector().with_session_timeout(args.session_timeout));
+    let (servers, connector) = (args.server.to_string(), Session::connector(args.session_timeout));
     // With TLS, a session lasts only as long as its tunnel.
     let shared = Arc::new((transport, args.server.clone(), Mutex::new(None)));
 
@@ -170,14 +168,8 @@ impl Context {
         &mut self,
         request: impl Future<Output = quorate_recipes::Result<T>>,
     ) -> anyhow::Result<T> {
-        let limited = async {
-            match self.deadline {
-                Some(deadline) => timeout_at(deadline, request).await.ok(),
-                None => Some(request.await),
-            }
-        };
         tokio::select! {
-            done = limited => Ok(done.ok_or_else(|| Stop::TimedOut(self.path.clone()))??),
+            done = before(self.deadline, request) => Ok(done.ok_or_else(|| Stop::TimedOut(self.path.clone()))??),
             signal = self.signals.next() => Err(Stop::Signalled(signal).into()),
         }
     }
@@ -213,6 +205,14 @@ impl Context {
         } else {
             output::print(data)
         }
+    }
+}
+
+/// Returns `None` if the deadline comes first.
+async fn before<T>(deadline: Option<Instant>, future: impl Future<Output = T>) -> Option<T> {
+    match deadline {
+        Some(deadline) => timeout_at(deadline, future).await.ok(),
+        None => Some(future.await),
     }
 }
 

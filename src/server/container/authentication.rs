@@ -21,6 +21,8 @@ const FOR_MEMBERS: &str = "ZOO_ENABLE_QUORUM_AUTH";
 
 /// Returns the settings for SASL, and writes the file that they name.
 pub(super) fn settings(environment: &mut Environment, data_dir: &str) -> Result<Vec<Setting>, Failure> {
+    environment.require_switch(FOR_CLIENTS, "ZOO_SERVER_USERS")?;
+    environment.require_switch(FOR_MEMBERS, "ZOO_QUORUM_SERVER_USERS")?;
     let clients = users(environment, "ZOO_SERVER_USERS", "ZOO_SERVER_PASSWORDS");
     let members = users(environment, "ZOO_QUORUM_SERVER_USERS", "ZOO_QUORUM_SERVER_PASSWORDS");
     let login =

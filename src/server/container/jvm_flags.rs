@@ -5,9 +5,9 @@
 
 use std::path::Path;
 
-use super::is_about_security;
 use super::variables::Environment;
-use crate::config::{RawConfig, Setting, is_known};
+use super::{is_about_security, java_env};
+use crate::config::{ConfigError, RawConfig, Setting, is_known};
 use crate::exit::{Failure, in_file};
 
 /// The variables with flags for Java. Of two properties with the same name, Java takes the one that comes first here.
@@ -40,11 +40,23 @@ const IRRELEVANT: [&str; 8] = [
 pub(super) fn of_container(
     environment: &mut Environment,
     java_env: Option<&Path>,
+    warnings: &mut Vec<String>,
 ) -> Result<Vec<Setting>, Failure> {
     let mut settings = Vec::new();
     if let Some(file) = java_env {
-        settings =
-            properties(&file.to_string_lossy(), &std::fs::read_to_string(file).map_err(in_file(file))?);
+        for (setting, is_certain) in of_script(file, &std::fs::read_to_string(file).map_err(in_file(file))?) {
+            let text = format!(
+                "{} depends on a shell, which Quorate does not run: use a setting of zoo.cfg",
+                setting.key
+            );
+            match is_certain {
+                true => settings.push(setting),
+                false if is_about_security(&setting.key) => {
+                    return Err(ConfigError::new(&setting.file, "", None, text).into());
+                }
+                false => warnings.push(format!("{}: {text}", file.display())),
+            }
+        }
     }
     for name in VARIABLES {
         settings.extend(properties(name, &environment.take(name).unwrap_or_default()));
@@ -55,8 +67,8 @@ pub(super) fn of_container(
 /// Reports the properties about security that ZooKeeper's start script would pass on, and that the configuration lacks.
 pub fn report_ignored(raw: &mut RawConfig, config: &Path) {
     let java_env = config.with_file_name("java.env");
-    let mut settings =
-        properties(&java_env.to_string_lossy(), &std::fs::read_to_string(&java_env).unwrap_or_default());
+    let script = of_script(&java_env, &std::fs::read_to_string(&java_env).unwrap_or_default());
+    let mut settings = Vec::from_iter(script.into_iter().map(|(setting, _)| setting));
     for name in ["SERVER_JVMFLAGS", "JVMFLAGS"] {
         settings.extend(properties(name, &std::env::var(name).unwrap_or_default()));
     }
@@ -70,7 +82,23 @@ pub fn report_ignored(raw: &mut RawConfig, config: &Path) {
     }
 }
 
-/// Returns the `-D` flags in the value of a variable or in a shell script, the last one first.
+/// Returns the properties that a script may give to a server, the last one first, each with whether that is certain.
+fn of_script(file: &Path, script: &str) -> Vec<(Setting, bool)> {
+    let mut found = Vec::new();
+    for java_env::Statement { text, variable } in java_env::statements(script).into_iter().rev() {
+        if text.contains("CLIENT_JVMFLAGS=") {
+            continue;
+        }
+        let is_plain = variable.is_some_and(|name| VARIABLES.contains(&name.as_str()));
+        for setting in properties(&file.to_string_lossy(), &text) {
+            let is_certain = is_plain && !setting.value.contains(['$', '`']);
+            found.push((setting, is_certain));
+        }
+    }
+    found
+}
+
+/// Returns the `-D` flags in the value of a variable or in a command of a script, the last one first.
 fn properties(place: &str, text: &str) -> Vec<Setting> {
     let property = |word: &str| {
         // In a script the first flag follows the name of the variable.
@@ -81,7 +109,6 @@ fn properties(place: &str, text: &str) -> Vec<Setting> {
         (!IRRELEVANT.iter().any(|prefix| key.starts_with(prefix)))
             .then(|| Setting::without_line(place, key, value))
     };
-    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
-    let words = lines.flat_map(str::split_whitespace).map(|word| word.replace(['"', '\''], ""));
+    let words = text.split_whitespace().map(|word| word.replace(['"', '\''], ""));
     words.filter_map(|word| property(&word)).rev().collect()
 }

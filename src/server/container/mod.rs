@@ -9,6 +9,7 @@
 //! See also: the tables of variables (`variables`), the directories (`layout`), Java properties (`jvm_flags`).
 
 mod authentication;
+mod java_env;
 pub mod jvm_flags;
 mod layout;
 #[cfg(test)]
@@ -63,7 +64,8 @@ impl Container {
 
         // As in ZooKeeper, a Java property counts only if the configuration does not have its key.
         let java_env = config_dirs.iter().map(|dir| dir.join("java.env")).find(|file| file.is_file());
-        container.defaults = jvm_flags::of_container(&mut environment, java_env.as_deref())?;
+        container.defaults =
+            jvm_flags::of_container(&mut environment, java_env.as_deref(), &mut container.warnings)?;
 
         let mut sources =
             Vec::from_iter(container.file.iter().map(|file| format!("settings from {}", file.display())));

@@ -104,10 +104,33 @@ fn unknown_variable_about_security_stops_the_start() {
         ("EXTRA_ARGS=-Dzookeeper.requireSasl=true", "EXTRA_ARGS: requireSasl is about security"),
         ("ZOO_ENABLE_AUTH=ye", "expected yes or no"),
         ("ZOO_ENABLE_AUTH=yes\nZOO_SERVER_USERS=a,b\nZOO_SERVER_PASSWORDS=x", "a password for each"),
+        ("ZOO_SERVER_USERS=a\nZOO_SERVER_PASSWORDS=x", "yes or no, since ZOO_SERVER_USERS is set"),
+        ("ZOO_TLS_CLIENT_KEYSTORE_FILE=/k.jks", "ZOO_TLS_CLIENT_ENABLE is not set"),
         ("ALLOW_ANONYMOUS_LOGIN=no", "ZOO_ENABLE_AUTH is not set"),
     ] {
         let error = Root::with(&[]).settings(variables).expect_err(variables);
         assert!(error.contains(part), "{error}");
+    }
+}
+
+#[test]
+fn java_env_takes_effect_only_where_no_shell_is_needed() {
+    let settings = |script: &str| Root::with(&[("conf/java.env", script)]).settings("");
+    let plain = "export SERVER_JVMFLAGS=\"$SERVER_JVMFLAGS \\\n  -Dzookeeper.snapCount=5000\n  -Djute.maxbuffer=$MAX\" # -Dzookeeper.skipACL=yes
+                 CLIENT_JVMFLAGS='-Dzookeeper.ssl.keyStore.location=/a'";
+    let found = settings(plain).expect("it is valid");
+    assert!(
+        found.contains("snapCount=5000") && !["skipACL", "jute", "ssl"].iter().any(|key| found.contains(key)),
+        "{found}"
+    );
+
+    for script in [
+        "if [ -n \"$DEBUG\" ]; then\nJVMFLAGS=-Dzookeeper.skipACL=yes\nfi",
+        "test -n \"$DEBUG\" && JVMFLAGS=-Dzookeeper.skipACL=yes",
+        "UNUSED=-Dzookeeper.skipACL=yes",
+        "JVMFLAGS=-Dzookeeper.ssl.keyStore.password=$PASSWORD",
+    ] {
+        assert!(settings(script).is_err_and(|error| error.contains("depends on a shell")), "{script}");
     }
 }
 

@@ -118,6 +118,20 @@ impl Environment {
         }
     }
 
+    /// Fails if a variable about security is set, but the switch that gives it an effect is neither on nor off.
+    pub(super) fn require_switch(&self, switch: &str, name: &str) -> Result<(), Failure> {
+        if self.values.contains_key(name) && !self.values.contains_key(switch) {
+            return Err(ConfigError::new(
+                "environment",
+                switch,
+                None,
+                format!("yes or no, since {name} is set"),
+            )
+            .into());
+        }
+        Ok(())
+    }
+
     /// Returns whether a variable says `no`.
     pub(super) fn is_off(&self, name: &str) -> bool {
         self.values
@@ -218,6 +232,8 @@ fn bitnami_ports(environment: &mut Environment) -> Result<Vec<Setting>, Failure>
     let clients =
         [pair("ZOO_TLS_PORT_NUMBER", "secureClientPort"), pair("ZOO_TLS_CLIENT_AUTH", "ssl.clientAuth")];
     let members = [pair("ZOO_TLS_QUORUM_CLIENT_AUTH", "ssl.quorum.clientAuth")];
+    environment.require_switch("ZOO_TLS_CLIENT_ENABLE", "ZOO_TLS_CLIENT_KEYSTORE_FILE")?;
+    environment.require_switch("ZOO_TLS_QUORUM_ENABLE", "ZOO_TLS_QUORUM_KEYSTORE_FILE")?;
     let provider =
         ("metricsProvider.className", "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider");
     let port = environment.take("ZOO_PORT_NUMBER").unwrap_or_else(|| "2181".to_owned());

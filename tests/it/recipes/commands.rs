@@ -146,6 +146,44 @@ async fn command_without_contact_is_killed_before_the_next_holder_begins() {
 }
 
 #[tokio::test]
+async fn command_of_a_stopped_quorate_is_killed() {
+    let (_ensemble, servers) = start(1);
+    let mut holder =
+        Script::start(&servers, "exec quorate lock /a --session-timeout 4s -- sh -c 'echo $$; exec cat'");
+    let stat = format!("/proc/{}/stat", holder.line().await);
+    signal(holder.child.id().unwrap(), Signal::SIGSTOP);
+
+    let next = format!("quorate lock /a -- cut -d ' ' -f 3 {stat}");
+    assert_eq!(output_of(&servers, &next).await, "Z\n");
+    signal(holder.child.id().unwrap(), Signal::SIGCONT);
+    assert_eq!(holder.end().await.1, Some(123));
+}
+
+#[tokio::test]
+async fn child_of_a_shell_may_clean_up_after_a_signal() {
+    let (_ensemble, servers) = start(1);
+    let job = r#"trap \"timeout 0.3 tail -f /dev/null; echo clean\" TERM; echo holding; cat"#;
+    let holder = Script::hold(&servers, &format!(r#"lock /a -- sh -c 'sh -c "{job}"; true'"#)).await;
+    signal(holder.child.id().unwrap(), Signal::SIGTERM);
+    assert_eq!(holder.end().await, ("clean\n".to_owned(), Some(143)));
+}
+
+#[tokio::test]
+async fn silent_server_does_not_disturb_the_commands() {
+    let (_ensemble, servers) = start(1);
+    let (first, second) = (Proxy::start(&servers, None).await, Proxy::start(&servers, None).await);
+    let (both, mut holders) = (format!("{},{}", first.address, second.address), Vec::new());
+    for number in 0..12 {
+        holders.push(Script::hold(&both, &format!("lock /{number} {HOLD}")).await);
+    }
+
+    first.state.is_silent.store(true, SeqCst);
+    let outputs =
+        futures_util::future::select_all(holders.iter_mut().map(|holder| Box::pin(holder.lines.next_line())));
+    assert!(tokio::time::timeout(Duration::from_secs(9), outputs).await.is_err(), "a holder has given up");
+}
+
+#[tokio::test]
 async fn standby_takes_over_and_observers_follow() {
     let (_ensemble, servers) = start(1);
     let mut observer = Script::hold(&servers, "elect /e --watch").await;

@@ -57,7 +57,7 @@ async fn semaphore_serves_waiters_in_order() {
     let _third = soon(third).await.unwrap();
     assert_pending(&mut fourth).await;
     let error = Lock::new(&session, &path).acquire().await.unwrap_err();
-    assert!(error.to_string().contains("another kind of recipe"), "{error}");
+    assert!(error.to_string().contains("it is a semaphore"), "{error}");
 }
 
 #[tokio::test]
@@ -197,6 +197,69 @@ async fn stream_of_values_outlives_its_session_and_a_bad_value() {
     assert!(!config.compare_and_set(None, &b"3".into()).await.unwrap());
     assert!(config.compare_and_set(Some(0), &b"2".into()).await.unwrap());
     assert_eq!(soon(values.next()).await.unwrap().unwrap(), Some(Versioned { value: 2, version: 1 }));
+}
+
+#[tokio::test]
+async fn recipes_do_not_destroy_each_others_nodes() {
+    let (servers, path) = (Servers::start(1), new_path());
+    let [session] = servers.sessions().await;
+    let (inner, config) = (format!("{path}/inner"), Config::json(&session, &path));
+    let _guards = [
+        Lock::new(&session, &inner).acquire().await.unwrap(),
+        Lock::new(&session, &format!("{inner}/x")).acquire().await.unwrap(),
+    ];
+    assert!(Lock::new(&session, &inner).try_acquire().await.unwrap().is_none());
+    assert!(matches!(Config::json(&session, &inner).set(&1).await, Err(Error::Unusable { .. })));
+
+    config.set(&1).await.unwrap();
+    assert!(matches!(Barrier::new(&session, &path).open().await, Err(Error::Unusable { .. })));
+    assert!(matches!(Group::new(&session, &path).delete().await, Err(Error::Unusable { .. })));
+}
+
+#[tokio::test]
+async fn value_above_a_lock_outlives_the_lock() {
+    let ensemble =
+        quorate::testing::Ensemble::start_with(1, &["znode.container.checkIntervalMs=10"]).unwrap();
+    let session = Session::connect(&ensemble.connect_string()).await.unwrap();
+    let (guard, config) =
+        (Lock::new(&session, "/app/lock").acquire().await.unwrap(), Config::json(&session, "/app"));
+    config.set(&1).await.unwrap();
+
+    guard.release().await.unwrap();
+    until("the lock is deleted", async || session.client().check_stat("/app/lock").await == Ok(None)).await;
+    assert_pending(config.changes().skip(1).next()).await;
+    assert_eq!(config.get().await.unwrap().unwrap().value, 1);
+}
+
+#[tokio::test]
+async fn data_above_jute_maxbuffer_is_an_error() {
+    let servers = Servers::start(1);
+    let [session] = servers.sessions().await;
+    let error = soon(Queue::new(&session, &new_path()).push(&vec![0; 2 << 20])).await.unwrap_err();
+    assert!(error.to_string().contains("jute.maxbuffer"), "{error}");
+}
+
+#[tokio::test]
+async fn consumers_that_do_not_wait_drain_a_queue() {
+    let (servers, path) = (Servers::start(1), new_path());
+    let sessions: [_; 6] = servers.sessions().await;
+    let queues = sessions.each_ref().map(|session| Queue::new(session, &path));
+    for queue in &queues[1..] {
+        queue.push(b"").await.unwrap();
+    }
+    let taken = soon(join_all(queues.iter().map(Queue::try_take))).await;
+    assert_eq!(taken.iter().filter(|taken| taken.as_ref().unwrap().is_some()).count(), 5);
+}
+
+#[tokio::test]
+async fn recipes_need_no_permission_above_their_parent() {
+    let (servers, path) = (Servers::start(1), new_path());
+    let [session] = servers.sessions().await;
+    Config::json(&session, &format!("{path}/team")).set(&0).await.unwrap();
+    session.client().set_acl(&path, &[Acl::new(Permission::ADMIN, AuthId::anyone())], None).await.unwrap();
+
+    Config::json(&session, &format!("{path}/team/value")).set(&1).await.unwrap();
+    Queue::new(&session, &format!("{path}/team/queue")).push(b"").await.unwrap();
 }
 
 #[tokio::test]
