@@ -17,16 +17,15 @@ use super::password::prompt_password;
 
 /// Flags for TLS.
 #[derive(Clone, Debug, Default, clap::Args)]
-#[command(next_help_heading = "TLS and SASL")]
 pub struct TlsArgs {
     /// Connect with TLS, and trust the certificate authorities in this PEM file.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "TLS and SASL")]
     pub tls_ca: Option<PathBuf>,
     /// Client certificate (PEM), which may include the private key.
-    #[arg(long, value_name = "FILE", requires = "tls_ca")]
+    #[arg(long, value_name = "FILE", requires = "tls_ca", help_heading = "TLS and SASL")]
     pub tls_cert: Option<PathBuf>,
     /// Private key of the client certificate (PEM).
-    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    #[arg(long, value_name = "FILE", requires = "tls_cert", help_heading = "TLS and SASL")]
     pub tls_key: Option<PathBuf>,
 }
 

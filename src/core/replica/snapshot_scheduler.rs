@@ -3,8 +3,8 @@
 //! Invariants:
 //! * one snapshot is written at a time;
 //! * the members of an ensemble do not all write at the same txn;
-//! * a large tree is not written again before the log has grown by a quarter of its last snapshot, so that snapshots
-//!   cost a constant share of the writes, and the log takes a start no longer than the snapshot.
+//! * a large tree is not written again before the log has grown by the size of its last snapshot, so that snapshots
+//!   cost a constant share of the writes, and the log that a start reads is about as large as its snapshot at most.
 //!
 //! See also: writing snapshots (`storage`).
 
@@ -13,9 +13,6 @@ use quorate_base::rng::Rng;
 
 /// A snapshot up to this size is cheap enough to be written at any time.
 const SMALL_BYTES: u64 = 16 << 20;
-/// The size of a large snapshot in relation to the log that may follow it. A start reads a snapshot about this many times
-/// as fast as it applies a log.
-const SNAPSHOT_PER_LOG: u64 = 4;
 
 /// Limits for the log between two snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,9 +91,9 @@ impl SnapshotScheduler {
         self.txns += 1;
         self.bytes += bytes as u64;
 
-        // The last snapshot counts, too, because a tree that grows with each txn may stay ahead of its log.
-        let is_log_large =
-            snapshot_bytes.min(self.snapshot_bytes) <= SMALL_BYTES.max(self.bytes * SNAPSHOT_PER_LOG);
+        // A large tree is only written once the log is as large as the last snapshot. A tree that grows with each txn would
+        // stay ahead of its log.
+        let is_log_large = snapshot_bytes.min(self.snapshot_bytes) <= SMALL_BYTES.max(self.bytes);
         let is_due = self.txns >= self.due_after && is_log_large
             || self.due_bytes.is_some_and(|due| self.bytes >= due);
         if self.is_writing || !is_due {
@@ -144,27 +141,27 @@ mod tests {
     }
 
     #[test]
-    fn large_tree_is_snapshotted_when_the_log_reaches_a_quarter_of_it() {
+    fn large_tree_is_snapshotted_when_the_log_reaches_its_size() {
         for seed in 0..50 {
-            let mut snapshots = SnapshotScheduler::new(SnapshotPolicy { txns: 10, bytes: None }, seed);
+            let mut snapshots = SnapshotScheduler::new(SnapshotPolicy { txns: 100, bytes: None }, seed);
             snapshots.on_replaced(200 << 20);
             for _ in 0..2 {
                 let due = (1..).find(|_| snapshots.is_due_after_txn(1 << 20, 200 << 20)).expect("it is due");
-                assert_eq!(due, 50);
+                assert_eq!(due, 200);
                 snapshots.on_taken();
             }
         }
     }
 
     #[test]
-    fn growing_tree_is_snapshotted_when_the_log_reaches_a_quarter_of_the_last_snapshot() {
+    fn growing_tree_is_snapshotted_when_the_log_reaches_the_last_snapshot() {
         let mut snapshots = SnapshotScheduler::new(SnapshotPolicy { txns: 2, bytes: None }, 1);
         snapshots.on_replaced(100 << 20);
         let is_due = |mebibytes: &u64| {
             snapshots.on_taken();
             snapshots.is_due_after_txn(1 << 20, mebibytes << 20)
         };
-        assert_eq!((101..200).filter(is_due).collect::<Vec<_>>(), [125, 157, 197]);
+        assert_eq!((101..900).filter(is_due).collect::<Vec<_>>(), [200, 400, 800]);
     }
 
     #[test]
