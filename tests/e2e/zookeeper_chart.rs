@@ -166,6 +166,9 @@ pub async fn wait_for_members(namespace: &str, name: &str, members: usize) -> an
 
 /// Waits for the rollout of the release `zk`, and checks that every pod runs this image.
 async fn wait_for_rollout(namespace: &str, image: &str) -> anyhow::Result<()> {
+    // To kubectl, a new StatefulSet that has adopted old pods is rolled out.
+    wait(namespace, "statefulset/zk-zookeeper", "jsonpath={.status.updatedReplicas}=3", ROLLOUT_TIMEOUT)
+        .await?;
     let limit = format!("--timeout={}s", ROLLOUT_TIMEOUT.as_secs());
     kubectl(namespace, &["rollout", "status", "statefulset/zk-zookeeper", &limit]).await?;
     let pods = json(namespace, &["pods", "-l", "app.kubernetes.io/component=zookeeper"]).await?;
