@@ -12,6 +12,9 @@ use crate::recipes::{ServerArgs, open_session};
 
 /// Arguments of `quorate bench lock`.
 #[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  quorate bench lock --waiters 500 --server zk1:2181")]
 pub struct LockArgs {
     /// Number of clients that wait while one holds the lock. Each has a session of its own.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=10_000))]

@@ -8,18 +8,17 @@ use quorate_recipes::{Barrier, DoubleBarrier};
 use serde_json::json;
 
 use super::child::UserCommand;
-use super::context::{CommonArgs, STATUSES, Stop};
+use super::context::{CommonArgs, Stop, help};
 
-/// Arguments of `quorate barrier`.
-#[derive(Clone, Debug, clap::Args)]
-#[command(after_help = format!("\
-Examples:
+const EXAMPLES: &str = "
   quorate barrier close /gates/migration
   quorate barrier wait /gates/migration --timeout 10m
   quorate barrier open /gates/migration
-  quorate barrier enter /jobs/load --members 4 -- ./load.sh
+  quorate barrier enter /jobs/load --members 4 -- ./load.sh";
 
-{STATUSES}"))]
+/// Arguments of `quorate barrier`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = help(EXAMPLES, "quorate barrier"))]
 pub struct BarrierArgs {
     #[command(subcommand)]
     action: Action,
@@ -28,12 +27,16 @@ pub struct BarrierArgs {
 #[derive(Clone, Debug, clap::Subcommand)]
 enum Action {
     /// Close a barrier, until a client opens it.
+    #[command(after_help = help(EXAMPLES, "barrier close"))]
     Close(CommonArgs),
     /// Open a barrier.
+    #[command(after_help = help(EXAMPLES, "barrier open"))]
     Open(CommonArgs),
     /// Wait until a barrier is open.
+    #[command(after_help = help(EXAMPLES, "barrier wait"))]
     Wait(CommonArgs),
     /// Wait until all members have entered; with a command, run it and wait until all have finished.
+    #[command(after_help = help(EXAMPLES, "barrier enter"))]
     Enter {
         #[command(flatten)]
         common: CommonArgs,

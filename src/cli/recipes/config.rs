@@ -6,18 +6,17 @@ use std::process::ExitCode;
 use quorate_recipes::{Config, Versioned};
 use serde_json::{Value, json};
 
-use super::context::{CommonArgs, STATUSES, Stop, printable, run_with_data, with_data};
+use super::context::{CommonArgs, Stop, help, printable, run_with_data, with_data};
+
+const EXAMPLES: &str = "
+  quorate config set /config/app < app.yaml
+  quorate config get /config/app > app.yaml
+  quorate config set /config/level debug --if-version 3
+  quorate config watch /config/level";
 
 /// Arguments of `quorate config`.
 #[derive(Clone, Debug, clap::Args)]
-#[command(after_help = format!("\
-Examples:
-  quorate config set /config/app <app.yaml
-  quorate config get /config/app >app.yaml
-  quorate config set /config/level debug --if-version 3
-  quorate config watch /config/level
-
-{STATUSES}"))]
+#[command(after_help = help(EXAMPLES, "quorate config"))]
 pub struct ConfigArgs {
     #[command(subcommand)]
     action: Action,
@@ -26,8 +25,10 @@ pub struct ConfigArgs {
 #[derive(Clone, Debug, clap::Subcommand)]
 enum Action {
     /// Print a value; with --json also its version.
+    #[command(after_help = help(EXAMPLES, "config get"))]
     Get(CommonArgs),
     /// Write a value.
+    #[command(after_help = help(EXAMPLES, "config set"))]
     Set {
         #[command(flatten)]
         common: CommonArgs,
@@ -41,6 +42,7 @@ enum Action {
         if_missing: bool,
     },
     /// Print a value and each later one, in a line each. A missing value is an empty line.
+    #[command(after_help = help(EXAMPLES, "config watch"))]
     Watch(CommonArgs),
 }
 

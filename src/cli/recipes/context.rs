@@ -29,9 +29,16 @@ const FAILED: u8 = 125;
 pub(super) const SIGNALLED: u8 = 128;
 
 /// The end of the help of each command.
-pub(super) const STATUSES: &str = "\
+const STATUSES: &str = "\
 Exit status: that of COMMAND, or 1 no such value or version, 123 lost while COMMAND ran, 124 timeout, 125 another failure,
 126 or 127 cannot run COMMAND.";
+
+/// Returns the end of a command's help, with those of the examples that contain `command`.
+pub(super) fn help(examples: &str, command: &str) -> String {
+    let lines =
+        examples.lines().filter(|line| line.contains(command)).map(|line| format!("  {}\n", line.trim()));
+    format!("Examples:\n{}\n{STATUSES}", lines.collect::<String>())
+}
 
 /// The ensemble, and how to reach it.
 #[derive(Clone, Debug, clap::Args)]
@@ -92,7 +99,7 @@ impl CommonArgs {
     /// Runs `work` with a session, and closes that. `work` returns the exit status.
     pub fn run(&self, work: impl AsyncFnOnce(&mut Context) -> anyhow::Result<u8>) -> ExitCode {
         let status = self.run_in_session(work).unwrap_or_else(|error| report(&error));
-        // A shell goes on with its script after Ctrl-C, unless the program has died of that signal.
+        // After Ctrl-C, a shell aborts its script only if the program was terminated by SIGINT.
         if status == SIGNALLED + Signal::SIGINT as u8 {
             let _ = signal_hook::low_level::emulate_default_handler(Signal::SIGINT as i32);
         }

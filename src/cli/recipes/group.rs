@@ -8,17 +8,17 @@ use quorate_recipes::{Group, GroupChange};
 use serde_json::{Value, json};
 
 use super::child::UserCommand;
-use super::context::{CommonArgs, STATUSES, own_name, printable, with_data};
+use super::context::{CommonArgs, help, own_name, printable, with_data};
 
-/// Arguments of `quorate group`.
-#[derive(Clone, Debug, clap::Args)]
-#[command(after_help = format!("\
-Examples:
+const EXAMPLES: &str = "
   quorate group join /groups/web --name web1 --data 10.0.0.1:80 -- ./server
   quorate group list /groups/web
   quorate group watch /groups/web --json
+  quorate group delete /groups/web";
 
-{STATUSES}"))]
+/// Arguments of `quorate group`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = help(EXAMPLES, "quorate group"))]
 pub struct GroupArgs {
     #[command(subcommand)]
     action: Action,
@@ -27,6 +27,7 @@ pub struct GroupArgs {
 #[derive(Clone, Debug, clap::Subcommand)]
 enum Action {
     /// Be a member while a command runs.
+    #[command(after_help = help(EXAMPLES, "group join"))]
     Join {
         #[command(flatten)]
         common: CommonArgs,
@@ -41,10 +42,13 @@ enum Action {
         command: Vec<OsString>,
     },
     /// Print the members with their data.
+    #[command(after_help = help(EXAMPLES, "group list"))]
     List(CommonArgs),
     /// Print the members, and then each one that joins or leaves.
+    #[command(after_help = help(EXAMPLES, "group watch"))]
     Watch(CommonArgs),
     /// Delete a group, which stops the commands of its members.
+    #[command(after_help = help(EXAMPLES, "group delete"))]
     Delete(CommonArgs),
 }
 

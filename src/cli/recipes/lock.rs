@@ -8,18 +8,20 @@ use quorate_recipes::{Contender, Election, Guard, Lock};
 use serde_json::{Value, json};
 
 use super::child::UserCommand;
-use super::context::{CommonArgs, Context, STATUSES, Stop, own_name, printable};
+use super::context::{CommonArgs, Context, Stop, help, own_name, printable};
 
-/// Arguments of `quorate lock`.
-#[derive(Clone, Debug, clap::Args)]
-#[command(after_help = format!("\
-Examples:
+const EXAMPLES: &str = "
   quorate lock /locks/deploy -- ./deploy.sh          the fencing token is in $QUORATE_TOKEN
   quorate lock /locks/report --timeout 0 -- ./report.sh
   quorate lock /locks/restarts --permits 2 -- systemctl restart app
   quorate lock /locks/deploy --show
+  quorate elect /services/mailer --name mail1:25 -- ./mailer
+  quorate elect /services/mailer --show
+  quorate elect /services/mailer --watch --json";
 
-{STATUSES}"))]
+/// Arguments of `quorate lock`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = help(EXAMPLES, "quorate lock"))]
 pub struct LockArgs {
     #[command(flatten)]
     common: CommonArgs,
@@ -42,13 +44,7 @@ pub struct LockArgs {
 
 /// Arguments of `quorate elect`.
 #[derive(Clone, Debug, clap::Args)]
-#[command(after_help = format!("\
-Examples:
-  quorate elect /services/mailer --name mail1:25 -- ./mailer
-  quorate elect /services/mailer --show
-  quorate elect /services/mailer --watch --json
-
-{STATUSES}"))]
+#[command(after_help = help(EXAMPLES, "quorate elect"))]
 pub struct ElectArgs {
     #[command(flatten)]
     common: CommonArgs,

@@ -7,18 +7,17 @@ use quorate_recipes::Queue;
 use serde_json::json;
 
 use super::child::UserCommand;
-use super::context::{CommonArgs, STATUSES, Stop, run_with_data};
+use super::context::{CommonArgs, Stop, help, run_with_data};
+
+const EXAMPLES: &str = "
+  quorate queue push /queues/mail hello
+  quorate queue push /queues/mail < message.txt
+  quorate queue take /queues/mail -- sendmail -t     delivered again unless the command succeeds
+  quorate queue count /queues/mail";
 
 /// Arguments of `quorate queue`.
 #[derive(Clone, Debug, clap::Args)]
-#[command(after_help = format!("\
-Examples:
-  quorate queue push /queues/mail hello
-  quorate queue push /queues/mail <message.txt
-  quorate queue take /queues/mail -- sendmail -t     delivered again unless the command succeeds
-  quorate queue count /queues/mail
-
-{STATUSES}"))]
+#[command(after_help = help(EXAMPLES, "quorate queue"))]
 pub struct QueueArgs {
     #[command(subcommand)]
     action: Action,
@@ -27,6 +26,7 @@ pub struct QueueArgs {
 #[derive(Clone, Debug, clap::Subcommand)]
 enum Action {
     /// Append an element.
+    #[command(after_help = help(EXAMPLES, "queue push"))]
     Push {
         #[command(flatten)]
         common: CommonArgs,
@@ -34,6 +34,7 @@ enum Action {
         data: Option<OsString>,
     },
     /// Wait for an element, and print it or pass it to a command.
+    #[command(after_help = help(EXAMPLES, "queue take"))]
     Take {
         #[command(flatten)]
         common: CommonArgs,
@@ -42,6 +43,7 @@ enum Action {
         command: Vec<OsString>,
     },
     /// Print the number of elements, including those that are being worked on.
+    #[command(after_help = help(EXAMPLES, "queue count"))]
     Count(CommonArgs),
 }
 
