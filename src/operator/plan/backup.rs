@@ -20,7 +20,11 @@ pub fn decide(view: &EnsembleView<'_>) -> Vec<PlanAction> {
     let key = ObjectKey { kind: ObjectKind::CronJob, name: render::backup_name(view.desired) };
     let Some(backup) = &view.desired.spec.backup else {
         let reason = Reason::new("BackupRemoved", "deleting the CronJob for backups: spec.backup is not set");
-        return delete(view, &key, reason).into_iter().collect();
+        // The operator may delete no Secret. Kubernetes deletes this one with the CronJob, if that is still its owner.
+        let secret = uid(view, &key).map(|uid| render::backup_secret(view.desired, &view.identity, &uid));
+        let secret = secret.filter(|secret| view.observed.objects.contains_key(&secret.key()));
+        let adoption = secret.and_then(|secret| apply_if_changed(view, secret));
+        return Vec::from_iter(adoption.or_else(|| delete(view, &key, reason)));
     };
     let schedule = render::backup_schedule(view.desired, backup, &view.identity);
     let Some(uid) = uid(view, &key) else { return Vec::from_iter(apply_if_changed(view, schedule)) };

@@ -143,13 +143,19 @@ impl World {
                 }
                 self.end_claims();
             }
+            ObjectKind::CronJob => {
+                // The garbage collector takes its Secret, unless that has lost its owner since the operator looked.
+                let secret = ObjectKey { kind: ObjectKind::Secret, name: object.name.clone() };
+                if !self.edited.remove(&secret) {
+                    self.objects.remove(&secret);
+                }
+            }
             ObjectKind::ServiceAccount
             | ObjectKind::Secret
             | ObjectKind::ConfigMap
             | ObjectKind::Service
             | ObjectKind::PodDisruptionBudget
             | ObjectKind::NetworkPolicy
-            | ObjectKind::CronJob
             | ObjectKind::Job
             | ObjectKind::Certificate => {}
         }
