@@ -214,6 +214,26 @@ impl AdminPort {
         download.await.with_context(|| format!("cannot take a snapshot of {}", self.host))
     }
 
+    /// Runs a command that replies with a file, and passes each chunk to `take`.
+    pub async fn download(
+        &self,
+        command: &str,
+        mut take: impl FnMut(&[u8]) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let download = async {
+            let mut reply =
+                self.send_authorized(self.request(Method::GET, command).body(Bytes::new())?).await?;
+            if reply.head.headers.get(CONTENT_TYPE).is_none_or(|kind| kind != "application/octet-stream") {
+                return Err(refusal(command, reply).await);
+            }
+            while let Some(chunk) = reply.next_chunk(PIECE_WAIT).await? {
+                take(&chunk)?;
+            }
+            Ok(())
+        };
+        download.await.with_context(|| format!("cannot download a file from {}", self.host))
+    }
+
     /// Restores a snapshot on a running standalone server.
     pub async fn restore(&self, snapshot: Bytes) -> anyhow::Result<()> {
         let upload = async {

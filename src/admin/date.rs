@@ -12,6 +12,11 @@ pub fn compact(wall_ms: i64) -> String {
     format(wall_ms, "%Y%m%dT%H%M%SZ")
 }
 
+/// Formats a time as RFC 3339, which commands accept as a moment: `2026-11-22T19:39:42.000Z`.
+pub fn precise(wall_ms: i64) -> String {
+    format(wall_ms, "%Y-%m-%dT%H:%M:%S%.3fZ")
+}
+
 fn format(wall_ms: i64, pattern: &str) -> String {
     match Timestamp::from_millisecond(wall_ms) {
         Ok(time) => time.strftime(pattern).to_string(),

@@ -20,6 +20,8 @@ pub mod environment;
 #[cfg(feature = "http")]
 pub mod http;
 #[cfg(feature = "files")]
+pub mod inspection;
+#[cfg(feature = "files")]
 pub mod member_disk;
 #[cfg(feature = "tools")]
 pub mod peers;

@@ -1,9 +1,10 @@
-//! Trees from the files of a server, for backups and for tools that inspect them. No file is changed.
+//! Trees from the files of a server, for backups and for tools that inspect them. No file of a server is changed.
 
 use std::path::Path;
 
 use quorate_base::Zxid;
 use quorate_core::tree::{NodeRef, Tree, Txn};
+use quorate_storage::copy::write_snapshot;
 use quorate_storage::inspect::{RecoveryPreview, SnapshotSummary, check_snapshot, read_snapshot};
 use quorate_storage::{Error, FileSystem};
 
@@ -62,6 +63,12 @@ pub fn replay(found: RecoveryPreview<Tree>) -> Tree {
         tree.apply(&Txn::decode(txn).expect("txns are validated when they are read"));
     }
     tree
+}
+
+/// Writes a tree to a file, compressed according to the file's name.
+pub fn write_tree(tree: Tree, target: &Path) -> Result<(), Error> {
+    let image = tree.image();
+    write_snapshot(&FileSystem, target, tree.zxid(), image.digest(), |out| image.write_body(out))
 }
 
 /// Returns every node, parents before children. Unlike [`paths`], this needs no memory for each node.

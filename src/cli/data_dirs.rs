@@ -17,6 +17,7 @@ use serde_json::json;
 use super::output::{StdoutError, Terminal, report_failure, say};
 use super::stopped_server::{StoppedServer, is_same_dir};
 use quorate_admin::backup::stopped_server::{DataDirs, find, find_below};
+use quorate_admin::inspection::LocalHistory;
 use quorate_base::{ServerId, properties};
 use quorate_server::Failure;
 use quorate_server::config::{ConfigError, HostInputs, RawConfig, check};
@@ -101,6 +102,12 @@ impl DataDirArgs {
     /// Returns whether the command line has any of these arguments.
     pub fn are_given(&self) -> bool {
         self.config.is_some() || self.data_dir.is_some()
+    }
+
+    /// Returns the files of the server, which may be running.
+    pub fn history(&self) -> anyhow::Result<LocalHistory> {
+        let Layout { data_dir, log_dir, .. } = self.with_config()?.layout()?;
+        Ok(LocalHistory { data_dir, log_dir })
     }
 
     /// Returns the same arguments with the directories of the server below `--data-dir`, if that has no data itself.

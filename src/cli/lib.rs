@@ -15,18 +15,21 @@ mod command_groups;
 pub mod command_line;
 pub mod connect_string;
 pub mod data_dirs;
+mod history;
 #[cfg(feature = "operator")]
 pub mod kubernetes;
 pub mod local;
 pub mod log;
 pub mod log_repair;
 pub mod manual;
+pub mod members;
 pub mod output;
 pub mod password;
 pub mod promote;
 mod recipes;
 pub mod recover;
 mod runtime;
+mod sessions;
 pub mod shell;
 pub mod sidecar;
 pub mod snapshot;
@@ -34,6 +37,7 @@ pub mod snapshot_diff;
 pub mod status;
 mod stop_signals;
 mod stopped_server;
+mod top;
 pub mod transport;
 
 use std::process::ExitCode;
@@ -87,6 +91,12 @@ Examples:
     Shell(shell::ShellArgs),
     /// Show the members of an ensemble and whether it is healthy.
     Status(status::StatusArgs),
+    /// Show which paths, clients and users cause the traffic.
+    Top(top::TopArgs),
+    /// List the sessions of all members.
+    Sessions(sessions::SessionsArgs),
+    /// Show who has changed a node, and when.
+    History(history::HistoryArgs),
     /// Measure throughput and latency of an ensemble.
     Bench(bench::BenchArgs),
     /// Print, check, truncate and repair transaction logs.
@@ -158,6 +168,9 @@ pub fn main() -> ExitCode {
         Command::Shell(args) => shell::run(&args),
         Command::Sidecar(args) => sidecar::run(&args),
         Command::Status(args) => status::run(&args),
+        Command::Top(args) => top::run(&args),
+        Command::Sessions(args) => sessions::run(&args),
+        Command::History(args) => history::run(&args),
         Command::Bench(args) => bench::run(&args),
         Command::Log(args) => log::run(&args),
         Command::Snapshot(args) => snapshot::run(&args),

@@ -100,6 +100,15 @@ pub fn report_failure(failure: impl Into<Failure>) -> ExitCode {
     ExitCode::from(failure.status())
 }
 
+/// Returns a text of a user with escapes for the characters that would control a terminal, or reorder a line.
+pub fn printable(text: &str) -> String {
+    let is_special =
+        |char: char| char.is_control() || matches!(char, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    text.chars()
+        .map(|char| if is_special(char) { char.escape_default().to_string() } else { char.into() })
+        .collect()
+}
+
 /// Formats a number in groups of three digits, such as `38,135`.
 pub fn with_commas(number: u64) -> String {
     let digits = number.to_string();

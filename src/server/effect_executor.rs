@@ -24,7 +24,7 @@ use super::listeners::Listeners;
 use super::peer_transports::PeerTransports;
 use super::replication_timer::LoggedTxns;
 use super::write_scheduler::WriteScheduler;
-use crate::config::Config;
+use crate::config::{Config, HistorySettings};
 use crate::net::admin::health::Health;
 use crate::net::client::audit::log_deleted_ephemerals;
 use crate::net::client::port::{ClientPort, Delivery};
@@ -32,11 +32,12 @@ use crate::net::quorum::Outbox;
 use crate::net::stats::ServerStats;
 use crate::net::status_report::SavedSnapshot;
 use quorate_base::{
-    EnsembleConfig, LinkId, LogPosition, LogThrottle, Millis, ServerId, SourceRecord, Write, WriteSeq,
+    DiskSpace, EnsembleConfig, LinkId, LogPosition, LogThrottle, Millis, ServerId, SourceRecord, Write,
+    WriteSeq,
 };
 use quorate_core::replica::event::{Effect, Event};
 use quorate_core::tree::{ExceededLimit, TreeSnapshot};
-use quorate_storage::{DiskWriter, Error, Snapshots};
+use quorate_storage::{DiskWriter, Error, Retention, Snapshots};
 use quorate_zab::Input;
 use quorate_zab::effects::ServerState;
 
@@ -105,6 +106,7 @@ pub struct EffectExecutor {
     pub identity: Option<DiskIdentity>,
     /// Number of snapshots that a purge keeps.
     pub snapshots_kept: u32,
+    pub history: HistorySettings,
     /// Whether clients are served while this server leads.
     leader_serves: bool,
     /// The membership in the configuration, which has the addresses of this server.
@@ -150,6 +152,7 @@ impl EffectExecutor {
             tasks,
             identity,
             snapshots_kept: config.storage.snapshots_kept,
+            history: config.storage.history,
             leader_serves: config.connections.leader_serves,
             configured: ConfiguredMembership::new(config),
             is_outsider: config.guest.is_some(),
@@ -427,10 +430,14 @@ impl EffectExecutor {
         });
     }
 
-    /// Removes old snapshots and logs in a background thread.
-    pub fn purge(&self) {
+    /// Removes old snapshots and logs in a background thread. If space is short, writes matter more than the history.
+    pub fn purge(&self, space: DiskSpace) {
         let (snapshots, count) = (self.snapshots.clone(), self.snapshots_kept as usize);
-        self.tasks.spawn_blocking(move || match snapshots.purge(count) {
+        let history = self.history.time.filter(|_| space == DiskSpace::Enough).map(|time| Retention {
+            since_ms: clock::now().wall_ms.saturating_sub_unsigned(time.0),
+            bytes_max: self.history.bytes_max,
+        });
+        self.tasks.spawn_blocking(move || match snapshots.purge_retaining(count, history) {
             Ok(removed) if removed.is_empty() => {}
             Ok(removed) => info!(files = removed.len(), "old snapshots and logs purged"),
             Err(error) => warn!(%error, "purge of old snapshots and logs failed"),

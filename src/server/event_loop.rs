@@ -274,9 +274,9 @@ impl EventLoop {
     }
 
     fn update_settings(&mut self, change: SettingsUpdate) {
-        let SettingsUpdate { replica, purge_every, snapshots_kept } = change;
+        let SettingsUpdate { replica, purge_every, snapshots_kept, history } = change;
         self.replica.set(replica);
-        self.executor.snapshots_kept = snapshots_kept;
+        (self.executor.snapshots_kept, self.executor.history) = (snapshots_kept, history);
         if self.purge_interval != purge_every {
             self.purge_interval = purge_every;
             self.next_purge = purge_every.map(|interval| clock::mono() + interval);
@@ -288,7 +288,7 @@ impl EventLoop {
         if let (Some(due), Some(interval)) = (self.next_purge, self.purge_interval)
             && clock::mono() >= due
         {
-            self.executor.purge();
+            self.executor.purge(*self.disk_space.borrow());
             self.next_purge = Some(due + interval);
         }
     }
@@ -301,7 +301,7 @@ impl EventLoop {
             DiskSpace::Scarce => warn!("disk full: refusing writes and session changes, serving reads"),
         }
         if disk_space != DiskSpace::Enough && self.purge_interval.is_some() {
-            self.executor.purge();
+            self.executor.purge(disk_space);
         }
     }
 

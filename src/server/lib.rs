@@ -40,6 +40,7 @@ mod process;
 pub mod recovery;
 mod reload;
 mod replication_timer;
+mod session_recorder;
 mod set_aside_monitor;
 mod settings;
 mod signals;

@@ -18,11 +18,15 @@ use super::exit::{Failure, if_exists, in_file};
 use super::super_user::SuperUser;
 use super::{clock, stateful_set};
 use crate::config::{AdminSettings, Config, ConfigError, HostInputs, RawConfig, ServerMode, check};
+use crate::membership::layout_of;
 use crate::net::admin::commands::Commands;
 use crate::net::admin::commands::authorization::CommandLimits;
+use crate::net::admin::commands::inspection::Inspection;
 use crate::net::admin::commands::promotion::standby_settings;
 use crate::net::admin::{AdminScope, AdminToken, HttpTimeouts};
+use quorate_admin::inspection::LocalHistory;
 use quorate_base::{LogThrottle, Millis, ServerId, Zxid, properties};
+use quorate_storage::Layout;
 use quorate_storage::copy::uncompressed;
 use quorate_storage::inspect::read_snapshot_bytes;
 
@@ -58,12 +62,14 @@ impl LoadedConfig {
                 interval: admin.copy_interval,
             }
         };
+        let Layout { data_dir, log_dir, .. } = layout_of(self);
         Commands {
             url: admin.map_or_else(|| "/commands".to_owned(), |admin| admin.command_url.clone()),
             written: self.raw.without_secrets(),
             limits: admin.map_or_else(CommandLimits::default, limits),
             read_snapshot,
             standby_settings: standby_settings(&self.config),
+            inspection: Inspection::new(self.config.id(), LocalHistory { data_dir, log_dir }),
         }
     }
 

@@ -51,6 +51,7 @@ use crate::net::stats::ServerStats;
 use crate::net::status_report::{Admission, LoopHandle, QUESTIONS_MAX};
 use crate::net::tls::ServerTls;
 use crate::net::workers::Workers;
+use quorate_admin::inspection::SessionLog;
 use quorate_base::{DiskSpace, EnsembleConfig, Millis, Recovered, SourceRecord, WriteSeq};
 use quorate_core::replica::event::Event;
 use quorate_core::replica::{Replica, Settings};
@@ -164,11 +165,7 @@ impl Startup {
 
         self.follow_pods(&mut event_loop, &health);
         health.on_started(Arc::clone(&event_loop.executor.clients));
-        let monitor = super::set_aside_monitor::run(self.layout(), Arc::clone(&event_loop.executor.clients));
-        self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor));
-        let frame_bytes_max = self.loaded.config.connections.frame_bytes_max;
-        let monitor = super::limit_monitor::run(Arc::clone(&event_loop.executor.clients), frame_bytes_max);
-        self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor));
+        self.start_monitors(&event_loop.executor.clients);
 
         // A task beside the first connections: on a separate thread every batch would cost two more wake-ups.
         let ended = self.tasks.spawn(event_loop.run()).await.expect(TASK_ENDS);
@@ -223,6 +220,17 @@ impl Startup {
         let opened = self.open(identity.as_ref()).await?;
         config_pointer::write(&self.loaded.config);
         self.build(opened, identity, health, ports).await.map(Some)
+    }
+
+    /// Starts the tasks that watch the disk, the tree and the sessions.
+    fn start_monitors(&self, clients: &Arc<ClientPort>) {
+        let monitor = super::set_aside_monitor::run(self.layout(), Arc::clone(clients));
+        self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor));
+        let monitor =
+            super::limit_monitor::run(Arc::clone(clients), self.loaded.config.connections.frame_bytes_max);
+        self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor));
+        let log = SessionLog::in_dir(&self.loaded.config.data_dir);
+        self.tasks.spawn(super::session_recorder::run(log, Arc::clone(clients)));
     }
 
     fn layout(&self) -> Layout {

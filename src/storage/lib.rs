@@ -18,6 +18,7 @@
 //! | `version-2/quorate-state`, `quorate-refusal` | `state_record` | `state_file`, `stopped`, `restore` |
 //! | `version-2/quorate-synced` | a zxid and its checksum | `synced_mark` |
 //! | `version-2/quorate-cut` | empty | `offline` |
+//! | `quorate-sessions`, `.old` in `dataDir` | lines of JSON | `admin::inspection` |
 //! | `quorate-source` in `dataDir` | text | `source_record` |
 //! | `<zoo.cfg>.dynamic.<version>`, `.next`, `.bak` | properties | `dynamic_config` |
 //! | `quorate.dynamic.<version>`, `.next` in `dataDir` | properties | `dynamic_config` |
@@ -45,6 +46,7 @@ mod log_reader;
 mod log_sync;
 mod mapped_buffer;
 pub mod offline;
+pub mod past;
 mod proof;
 mod purge;
 mod recover;
@@ -72,6 +74,7 @@ pub use error::Error;
 pub use free_space::FreeSpaceReport;
 pub use history::LoadTimes;
 pub use layout::{EnsembleFiles, LOCK_FILE, Layout};
+pub use purge::Retention;
 #[cfg(any(test, feature = "sim"))]
 pub use sim_disk::SimDisk;
 pub use snapshot::Snapshots;

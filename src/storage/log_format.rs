@@ -114,6 +114,11 @@ pub(super) fn zxid_of(txn: &[u8]) -> Option<Zxid> {
     Some(Zxid(i64::from_be_bytes(header[12..20].try_into().expect("eight bytes"))))
 }
 
+/// The time in a txn's header, in ms since 1970; 0 if the txn is shorter than a header.
+pub(super) fn time_of(txn: &[u8]) -> i64 {
+    txn.get(20..).and_then(<[u8]>::first_chunk).map_or(0, |time| i64::from_be_bytes(*time))
+}
+
 /// Scans a file for replay. Damage other than a torn tail is an error.
 pub(super) fn scan(path: &Path, bytes: &[u8]) -> Result<LogScan, Error> {
     let (scan, damage) = scan_prefix(path, bytes);

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 use super::error::Error;
 use super::layout::{NamedFile, list_logs, list_snapshots};
+use super::past::start_time;
 use super::replay::logs_for;
 use super::snapshot::{self, Snapshots};
 use quorate_base::Zxid;
@@ -17,12 +18,29 @@ use quorate_base::Zxid;
 /// Minimum number of snapshots kept.
 const KEPT_MIN: usize = 3;
 
+/// The history that a purge keeps beyond the newest snapshots.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Retention {
+    /// The tree of this time, in ms since 1970, can still be built afterwards, unless that takes too much space.
+    pub since_ms: i64,
+    /// Maximum size of the files that are kept only for that.
+    pub bytes_max: u64,
+}
+
 impl Snapshots {
     /// Removes snapshots older than the newest `keep` valid ones (at least 3), and the logs that none of these needs.
     /// Returns the removed files.
     pub fn purge(&self, keep: usize) -> Result<Vec<PathBuf>, Error> {
+        self.purge_retaining(keep, None)
+    }
+
+    /// Like [`purge`](Self::purge), but keeps the files for a time of history, too.
+    pub fn purge_retaining(&self, keep: usize, history: Option<Retention>) -> Result<Vec<PathBuf>, Error> {
         let generation = *self.lock_generation();
         let Some(oldest_kept) = self.oldest_kept(keep.max(KEPT_MIN))? else { return Ok(Vec::new()) };
+        let oldest_kept =
+            history.map_or(Ok(oldest_kept), |history| self.oldest_retained(oldest_kept, history))?;
+
         // Validating snapshots takes long, and does not block truncations and replacements of the history. After one of
         // them the result no longer applies.
         let guard = self.lock_generation();
@@ -49,6 +67,29 @@ impl Snapshots {
         let snapshots = list_snapshots(&*self.disk, &self.dir)?;
         let logs = list_logs(&*self.disk, &self.log_dir)?;
         Ok(purgeable_files(&snapshots, &logs, oldest_kept))
+    }
+
+    /// Goes back from the snapshot `oldest_kept` to the first one that is old enough, or to the last one that fits.
+    fn oldest_retained(&self, oldest_kept: Zxid, history: Retention) -> Result<Zxid, Error> {
+        let snapshots = list_snapshots(&*self.disk, &self.dir)?;
+        let logs = list_logs(&*self.disk, &self.log_dir)?;
+        let bytes_from = |oldest: Zxid| -> u64 {
+            let kept = snapshots.iter().filter(|file| file.zxid >= oldest);
+            kept.chain(logs_for(&logs, oldest)).map(|file| file.bytes).sum()
+        };
+
+        let (mut oldest, needed_bytes) = (oldest_kept, bytes_from(oldest_kept));
+        for older in snapshots.iter().rev().filter(|file| file.zxid < oldest_kept) {
+            // A snapshot has no time, but it is not newer than the start of the next log.
+            let next_log = logs.iter().find(|log| log.zxid > oldest);
+            let time = next_log.map_or(Ok(None), |log| start_time(&*self.disk, log))?;
+            let is_old_enough = time.is_some_and(|time| time <= history.since_ms);
+            if is_old_enough || bytes_from(older.zxid) - needed_bytes > history.bytes_max {
+                break;
+            }
+            oldest = older.zxid;
+        }
+        Ok(oldest)
     }
 
     /// The oldest of the newest `keep` valid snapshots; `None` if there are fewer.
@@ -97,7 +138,8 @@ mod tests {
 
     use super::*;
     use crate::sim_disk::SimDisk;
-    use quorate_base::Compression;
+    use crate::{Layout, Options, Store};
+    use quorate_base::{Compression, ServerId, StateDecoder, Write, WriteSeq};
 
     const EMPTY: &[u8] = &[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, b'/'];
 
@@ -122,6 +164,36 @@ mod tests {
         assert_eq!(gone(4), "snapshot.0 log.1");
         assert_eq!(gone(8), "snapshot.0 snapshot.4 log.1 log.3");
         assert_eq!(gone(12), "snapshot.0 snapshot.4 snapshot.8 log.1 log.3 log.6");
+    }
+
+    /// Returns the snapshots that stay of ten. Each has one txn before it, whose time is ten times its zxid.
+    fn retained(history: Retention) -> Vec<i64> {
+        let (disk, layout) = (SimDisk::new(1), Layout::in_dir(Path::new("/d"), ServerId(1)));
+        let options = Options { prealloc_bytes: 1_000, ..Options::default() };
+        let (mut store, _) =
+            Store::open(Arc::new(disk), layout, options, &StateDecoder::unread(EMPTY)).unwrap();
+        for zxid in 1..=10 {
+            let mut txn = vec![0; 400];
+            txn[12..20].copy_from_slice(&i64::to_be_bytes(zxid));
+            txn[20..28].copy_from_slice(&i64::to_be_bytes(zxid * 10));
+            let append = Write::Append { zxid: Zxid(zxid), txn: txn.into() };
+            store.perform(&[(WriteSeq(zxid as u64), append)]).unwrap();
+            store.roll().unwrap();
+            store.snapshots().write(Zxid(zxid), 1, |out| out.write_all(EMPTY)).unwrap();
+        }
+
+        let snapshots = store.snapshots();
+        snapshots.purge_retaining(3, Some(history)).unwrap();
+        list_snapshots(&*snapshots.disk, &snapshots.dir).unwrap().iter().map(|file| file.zxid.0).collect()
+    }
+
+    #[test]
+    fn history_is_retained_for_its_time_within_its_space() {
+        assert_eq!(retained(Retention { since_ms: 55, bytes_max: u64::MAX }), [4, 5, 6, 7, 8, 9, 10]);
+        assert_eq!(retained(Retention { since_ms: 500, bytes_max: u64::MAX }), [8, 9, 10]);
+        assert_eq!(retained(Retention { since_ms: 0, bytes_max: 0 }), [8, 9, 10]);
+        let limited = retained(Retention { since_ms: 0, bytes_max: 10_000 });
+        assert!((4..11).contains(&limited.len()), "{limited:?}");
     }
 
     #[test]

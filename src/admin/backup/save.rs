@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use quorate_base::{Fingerprint, Lineage, Zxid};
+use quorate_core::tree::Tree;
 use quorate_storage::copy::copy_snapshot;
 use quorate_storage::{FileSystem, Layout, Options};
 
@@ -23,7 +24,7 @@ use crate::admin_port::AdminPort;
 use crate::date;
 use crate::environment::Console;
 use crate::report::SaveReport;
-use crate::snapshot::load_checked;
+use crate::snapshot::{load_checked, write_tree};
 use crate::status::server_info::Role;
 
 /// How far the time in a name may be ahead of the clock, so that it follows the other names.
@@ -90,9 +91,20 @@ impl NewBackup {
         Ok(NewBackup { folder, whole: TempFile::of(&file)?, file, options })
     }
 
+    /// Returns whether the backup goes into a directory or a bucket, among others.
+    pub fn is_in_folder(&self) -> bool {
+        self.folder.is_some()
+    }
+
     /// Fills the backup with the data of a stopped server, and validates it.
     pub fn read_stopped(&self, layout: &Layout, options: &Options) -> anyhow::Result<BackupSummary> {
         self.validate(stopped_server::save(layout, options, &self.whole.0)?)
+    }
+
+    /// Fills the backup with a tree, and validates it. The tree is dropped first, so that only one is in memory.
+    pub fn read_tree(&self, tree: Tree) -> anyhow::Result<BackupSummary> {
+        write_tree(tree, &self.whole.0)?;
+        self.validate(None)
     }
 
     /// Downloads a new snapshot from one of these servers: from a follower if there is one, since the leader has more to do.

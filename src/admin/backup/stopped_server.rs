@@ -10,13 +10,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{bail, ensure};
 use quorate_base::{Lineage, ServerId};
 use quorate_core::tree::Tree;
-use quorate_storage::copy::write_snapshot;
 use quorate_storage::inspect::preview_recovery;
 use quorate_storage::restore::{misplaced_snapshots, misplaced_warning};
 use quorate_storage::{FileSystem, Layout, Options};
 
 use crate::environment::Console;
-use crate::snapshot::replay;
+use crate::snapshot::{replay, write_tree};
 
 /// How deep the data is searched below the given directory. Charts and operators mount their volumes at different levels.
 const DEPTH_MAX: usize = 4;
@@ -60,9 +59,7 @@ impl DataDirs {
 pub(super) fn save(layout: &Layout, options: &Options, target: &Path) -> anyhow::Result<Option<Lineage>> {
     let found = preview_recovery(&FileSystem, layout, options, &Tree::contents())?;
     let lineage = found.state.lineage;
-    let tree = replay(found);
-    let image = tree.image();
-    write_snapshot(&FileSystem, target, tree.zxid(), image.digest(), |out| image.write_body(out))?;
+    write_tree(replay(found), target)?;
     Ok(lineage)
 }
 

@@ -11,6 +11,7 @@ use quorate_admin::admin_port::AdminPort;
 use quorate_admin::backup::name::EnsembleId;
 use quorate_admin::backup::restore::{Backup, RestoreOutcome, is_disk_full};
 use quorate_admin::backup::save::{NewBackup, SaveOptions};
+use quorate_admin::inspection::{Moment, PastTree, Replies};
 use quorate_admin::member_disk::RestoreOptions;
 use quorate_admin::peers::KnownPeers;
 use quorate_admin::recovery::Mode;
@@ -44,6 +45,9 @@ pub struct SaveArgs {
     auth_file: Option<PathBuf>,
     #[command(flatten)]
     directories: DataDirArgs,
+    /// Save the tree as it was at a time (03:00 in UTC, 2026-11-22T03:00:00+01:00), an age (10m, 2h, 1d) or a zxid (0x1f).
+    #[arg(long, value_name = "TIME|ZXID", conflicts_with = "keep")]
+    at: Option<Moment>,
     /// Replace the file if it exists.
     #[arg(long)]
     force: bool,
@@ -99,7 +103,13 @@ pub struct RestoreArgs {
 pub fn save(args: &SaveArgs) -> anyhow::Result<ExitCode> {
     let options = SaveOptions { force: args.force, keep: args.keep, ensemble: args.ensemble.clone() };
     let backup = NewBackup::begin(&args.file, options)?;
-    let summary = if args.directories.are_given() {
+    let summary = if let Some(moment) = args.at {
+        // In a folder of backups it would pass for the newest, which a restore takes.
+        ensure!(!backup.is_in_folder(), "--at needs the name of a file, not a directory or a bucket");
+        let past = past_tree(args, moment)?;
+        say!("{}", past.reach)?;
+        backup.read_tree(past.tree)?
+    } else if args.directories.are_given() {
         let (layout, options) = args.directories.clone().search()?.read()?;
         backup.read_stopped(&layout, &options)?
     } else {
@@ -117,6 +127,16 @@ pub fn save(args: &SaveArgs) -> anyhow::Result<ExitCode> {
             .with_context(|| format!("cannot write {}", file.display()))?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn past_tree(args: &SaveArgs, moment: Moment) -> anyhow::Result<PastTree> {
+    if args.directories.are_given() {
+        return args.directories.clone().search()?.history()?.tree_at(moment);
+    }
+    call(
+        Replies { items: ports_or_default(&args.admin, &args.tls, &args.auth_file)?, silent: Vec::new() }
+            .tree_at(moment),
+    )
 }
 
 /// Runs `quorate snapshot restore`.

@@ -54,7 +54,7 @@ pub struct StatusArgs {
     transport: TransportArgs,
 }
 
-fn parse_admin(text: &str) -> Result<Admin, ConnectStringError> {
+pub(crate) fn parse_admin(text: &str) -> Result<Admin, ConnectStringError> {
     match text.trim().parse() {
         Ok(0) => Ok(Admin::OnHosts(AdminPortChoice::Skip)),
         Ok(port) => Ok(Admin::OnHosts(AdminPortChoice::At(port))),

@@ -73,17 +73,18 @@ impl ReplyBytes {
         parts.filter(|part| !part.is_empty())
     }
 
-    /// Returns the size of each frame, without its length.
-    pub fn frame_sizes(&self) -> impl Iterator<Item = usize> {
+    /// Returns each frame without its length: its size, and its bytes without the shared parts.
+    pub fn frames(&self) -> impl Iterator<Item = (usize, &[u8])> {
         let (mut start, mut shared) = (0, self.shared.iter().peekable());
         std::iter::from_fn(move || {
             let size = u32::from_be_bytes(*self.own.bytes.get(start..)?.first_chunk()?) as usize;
-            start += 4 + size;
+            let content = start + 4;
+            start = content + size;
             // The next frame begins earlier in `own`, by the shared parts of this one.
             while let Some((_, part)) = shared.next_if(|(at, _)| *at < start) {
                 start -= part.len();
             }
-            Some(size)
+            Some((size, self.own.bytes.get(content..start)?))
         })
     }
 
@@ -115,7 +116,7 @@ mod tests {
         }
 
         assert_eq!(replies.parts().filter(|part| part.as_ptr() == large.as_ptr()).count(), 4);
-        assert_eq!(replies.frame_sizes().collect::<Vec<_>>(), sizes);
+        assert_eq!(replies.frames().map(|(size, _)| size).collect::<Vec<_>>(), sizes);
         assert_eq!(replies.len(), expected.bytes.len());
         assert_eq!(replies.finish(), expected.finish());
     }

@@ -92,6 +92,13 @@ impl Names {
         Names::Encoded(Names::encode(names.len(), names).into())
     }
 
+    /// Returns the total length of the names; `None` if they are not encoded yet.
+    pub fn text_bytes(&self) -> Option<usize> {
+        let Names::Encoded(bytes) = self else { return None };
+        let (count, names) = bytes.split_first_chunk()?;
+        names.len().checked_sub(4 * u32::from_be_bytes(*count) as usize)
+    }
+
     fn to_bytes(&self) -> Bytes {
         match self {
             Names::Encoded(bytes) => bytes.clone(),

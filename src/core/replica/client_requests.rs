@@ -152,6 +152,7 @@ impl Replica {
             let clients = &mut self.clients;
             self.service.tree.read(|tree| {
                 let answer = read::execute(tree, &context, xid, &local, None);
+                read::count(tree, &local, &answer, &mut service.meters.reads());
                 clients.queue_reply(conn, tree.last_processed(), &answer);
             });
         }

@@ -13,6 +13,7 @@
 //! (`machine`).
 
 pub mod auth_info;
+mod counts;
 mod lease;
 mod prefetch;
 mod requests;
@@ -29,6 +30,7 @@ use bytes::Bytes;
 use tracing::info;
 
 use self::auth_info::{AuthInfo, TooManyIds};
+use self::counts::SentCounts;
 use self::sasl::Sasl;
 use self::unsent::UnsentBytes;
 use self::waiting_reads::WaitingRead;
@@ -120,10 +122,7 @@ pub struct ConnectionCore {
     waiting_reads: VecDeque<WaitingRead>,
     /// The sum of `pending_bytes` of all requests, in the event loop and waiting here.
     pending_bytes: usize,
-    /// Number of reads answered here since the last `take_read_counts`, by arrival time.
-    answered: Vec<(Millis, u64)>,
-    /// Number of watch events sent since the last `take_event_count`.
-    event_count: u64,
+    counts: SentCounts,
     last_operation: LastOperation,
     /// When activity was last reported to the event loop.
     touch_reported_at: Millis,
@@ -183,8 +182,7 @@ impl ConnectionCore {
             largest_bytes: 0,
             waiting_reads: VecDeque::new(),
             pending_bytes: 0,
-            answered: Vec::new(),
-            event_count: 0,
+            counts: SentCounts::default(),
             last_operation: LastOperation { op: 0, xid: -1, zxid: Zxid::NONE },
             touch_reported_at: now,
             last_traffic: Millis(0),
@@ -219,6 +217,11 @@ impl ConnectionCore {
                 None
             }
         }
+    }
+
+    /// Returns the client's identities. None is ever removed.
+    pub fn identities(&self) -> &[Id] {
+        self.auth_info.list()
     }
 
     pub fn last_operation(&self) -> LastOperation {
@@ -388,25 +391,9 @@ impl ConnectionCore {
         !self.output.is_empty() && self.in_loop > 0 && self.can_read()
     }
 
-    /// Takes the number of reads answered here since the last call, by arrival time.
-    pub fn take_read_counts(&mut self) -> impl Iterator<Item = (Millis, u64)> + '_ {
-        self.answered.drain(..)
-    }
-
-    /// Takes the number of watch events sent since the last call.
-    pub fn take_event_count(&mut self) -> u64 {
-        std::mem::take(&mut self.event_count)
-    }
-
     /// Returns how many reads wait behind requests in the event loop.
     pub fn behind_count(&self) -> usize {
         self.waiting_reads.len()
-    }
-
-    /// Frees memory that an idle connection does not need.
-    pub fn shrink_buffers(&mut self) {
-        self.waiting_reads.shrink_to_fit();
-        self.answered.shrink_to_fit();
     }
 
     /// Takes the events for the event loop, in order.
@@ -480,7 +467,7 @@ impl ConnectionCore {
 
     fn drain(&mut self, zxid: Zxid) {
         match self.watcher.drain(zxid, &mut self.output.own.bytes) {
-            Ok(count) => self.event_count += count,
+            Ok(count) => self.counts.events += count,
             Err(error @ Overflow) => {
                 // Without a rate limit: each connection logs this once, after megabytes of requests or events.
                 if self.closing().is_none() {

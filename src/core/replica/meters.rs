@@ -5,6 +5,9 @@
 //!
 //! See also: the names of the metrics (`quorate-server`).
 
+use std::sync::{Mutex, MutexGuard};
+
+use super::namespace_stats::NamespaceTallies;
 use quorate_base::metrics::{Counter, Summary};
 
 #[derive(Debug, Default)]
@@ -20,9 +23,16 @@ pub struct Meters {
     pub applied: Counter,
     /// Time from the creation of a txn by the leader until it was applied here, in ms, by both servers' wall clocks.
     pub propagation: Summary,
+    /// Each connection adds to these once for a batch of reads.
+    reads: Mutex<NamespaceTallies>,
 }
 
 impl Meters {
+    /// Locks the counts of successful reads.
+    pub fn reads(&self) -> MutexGuard<'_, NamespaceTallies> {
+        self.reads.lock().expect("a panic aborts the process")
+    }
+
     /// Resets the counters, except for refused credentials, which ZooKeeper never resets.
     pub fn reset(&self) {
         self.sessions_expired.reset();

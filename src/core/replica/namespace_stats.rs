@@ -1,38 +1,103 @@
-//! Counts writes by top-level node.
+//! Counts reads and writes by top-level node.
 //!
 //! Invariants:
 //! * memory is bounded, however many top-level nodes there are.
-//!
-//! Reads are not counted: the connections answer them in parallel, and shared counters would make them wait for each
-//! other.
 
 use std::collections::BTreeMap;
 
 use super::prepare::CONFIG_PATH;
 use crate::tree::{TxnBody, namespace};
 
-/// Maximum number of top-level nodes with statistics. Writes to further ones are not counted.
+/// Maximum number of top-level nodes with statistics. Requests for further ones are not counted.
 const NAMESPACES_MAX: usize = 1000;
+/// Maximum number of names that a connection keeps between two batches of reads.
+const NAMES_KEPT_MAX: usize = 8;
+/// Size of a stat in a reply.
+const STAT_BYTES: usize = 68;
 
-/// Writes of one top-level node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct WriteStats {
+/// The reads or the writes of one top-level node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SizeTally {
     pub count: u64,
     /// Total size of their paths and data.
     pub sum: u64,
-    /// Size of the smallest write.
     pub min: u64,
-    /// Size of the largest write.
     pub max: u64,
+}
+
+impl SizeTally {
+    const EMPTY: SizeTally = SizeTally { count: 0, sum: 0, min: u64::MAX, max: 0 };
+
+    #[inline]
+    fn add(&mut self, other: SizeTally) {
+        self.count += other.count;
+        self.sum += other.sum;
+        (self.min, self.max) = (self.min.min(other.min), self.max.max(other.max));
+    }
+}
+
+/// Sizes of requests by top-level node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NamespaceTallies {
+    tallies: Vec<(String, SizeTally)>,
+    indexes: BTreeMap<String, usize>,
+    /// The index of the node that was counted last. The next request is often for the same.
+    latest: usize,
+}
+
+impl NamespaceTallies {
+    /// Counts a read that returned `bytes` of data or names. As in ZooKeeper, its path and a stat count, too.
+    #[inline]
+    pub(super) fn add_read(&mut self, path: &str, bytes: usize) {
+        self.add(path, bytes + STAT_BYTES);
+    }
+
+    #[inline]
+    fn add(&mut self, path: &str, bytes: usize) {
+        let bytes = (path.len() + bytes) as u64;
+        let one = SizeTally { count: 1, sum: bytes, min: bytes, max: bytes };
+        let is_below = |name: &str| {
+            let rest = path.as_bytes().get(1..).and_then(|path| path.strip_prefix(name.as_bytes()));
+            matches!(rest, Some([] | [b'/', ..]))
+        };
+        match self.tallies.get_mut(self.latest) {
+            Some((name, tally)) if is_below(name) => tally.add(one),
+            Some(_) | None => self.add_to(namespace(path), one),
+        }
+    }
+
+    fn add_to(&mut self, namespace: &str, more: SizeTally) {
+        self.latest = match self.indexes.get(namespace) {
+            Some(index) => *index,
+            None if namespace.is_empty() || self.tallies.len() >= NAMESPACES_MAX => return,
+            None => {
+                self.indexes.insert(namespace.to_owned(), self.tallies.len());
+                self.tallies.push((namespace.to_owned(), SizeTally::EMPTY));
+                self.tallies.len() - 1
+            }
+        };
+        self.tallies[self.latest].1.add(more);
+    }
+
+    /// Moves the counts to `total`. A few names stay, so that the next counts need no allocation.
+    pub fn move_to(&mut self, total: &mut NamespaceTallies) {
+        for (name, tally) in self.tallies.iter_mut().filter(|(_, tally)| tally.count > 0) {
+            total.add_to(name, std::mem::replace(tally, SizeTally::EMPTY));
+        }
+        if self.tallies.len() > NAMES_KEPT_MAX {
+            *self = NamespaceTallies::default();
+        }
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&str, SizeTally)> {
+        self.tallies.iter().map(|(namespace, tally)| (namespace.as_str(), *tally))
+    }
 }
 
 /// Applied and refused writes by top-level node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Namespaces {
-    stats: Vec<(String, WriteStats)>,
-    indexes: BTreeMap<String, usize>,
-    /// The index of the node that was written last. The next write is often to the same.
-    latest: usize,
+    pub writes: NamespaceTallies,
     quota_refusals: BTreeMap<String, u64>,
 }
 
@@ -68,34 +133,6 @@ impl Namespaces {
     }
 
     fn add(&mut self, path: &str, data: Option<&[u8]>) {
-        let namespace = namespace(path);
-        if namespace.is_empty() {
-            return;
-        }
-
-        // Consecutive writes mostly have the same namespace, which then needs no lookup.
-        if self.stats.get(self.latest).is_none_or(|(latest, _)| latest != namespace) {
-            match self.indexes.get(namespace) {
-                Some(index) => self.latest = *index,
-                None if self.stats.len() >= NAMESPACES_MAX => return,
-                None => {
-                    self.latest = self.stats.len();
-                    self.indexes.insert(namespace.to_owned(), self.latest);
-                    self.stats
-                        .push((namespace.to_owned(), WriteStats { min: u64::MAX, ..WriteStats::default() }));
-                }
-            }
-        }
-
-        let (_, stats) = &mut self.stats[self.latest];
-        let bytes = (path.len() + data.map_or(0, <[u8]>::len)) as u64;
-        stats.count += 1;
-        stats.sum += bytes;
-        (stats.min, stats.max) = (stats.min.min(bytes), stats.max.max(bytes));
-    }
-
-    /// Returns each top-level node with its writes.
-    pub fn tallies(&self) -> impl Iterator<Item = (&str, WriteStats)> {
-        self.stats.iter().map(|(namespace, stats)| (namespace.as_str(), *stats))
+        self.writes.add(path, data.map_or(0, <[u8]>::len));
     }
 }

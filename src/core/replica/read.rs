@@ -13,6 +13,7 @@ use tracing::warn;
 
 use super::conn::ServerContext;
 use super::event::AfterReply;
+use super::namespace_stats::NamespaceTallies;
 use crate::proto::request::{AddWatchMode, ReadRequest, SetWatchesRequest, WatcherRequest};
 use crate::proto::response::{NAME_BYTES, Names};
 use crate::proto::{ErrorCode, EventKind, Id, Op, ReadOp, ReplyHeader, Request, Response, perms};
@@ -156,6 +157,31 @@ pub fn execute(
             response: Response::Empty,
             then: *then,
         },
+    }
+}
+
+/// Counts the nodes that a read has returned.
+pub fn count(tree: &Tree, local: &LocalRequest, reply: &Reply, tallies: &mut NamespaceTallies) {
+    let mut add = |path: Option<&str>, response: &Response| {
+        let Some(path) = path else { return };
+        let bytes = match response {
+            Response::Data { data, .. } => data.as_ref().map_or(0, Bytes::len),
+            Response::Names(names) | Response::Children { names, .. } => {
+                names.text_bytes().or_else(|| find(tree, path).map(|node| names_bytes(&node))).unwrap_or(0)
+            }
+            _ => 0,
+        };
+        tallies.add_read(path, bytes);
+    };
+
+    match (local, &reply.response) {
+        _ if reply.header.err != 0 => {}
+        (LocalRequest::Read(Request::MultiRead(reads)), Response::MultiRead(results)) => {
+            for (ReadOp::GetData(path) | ReadOp::GetChildren(path), result) in reads.iter().zip(results) {
+                result.iter().for_each(|(_, response)| add(path.as_deref(), response));
+            }
+        }
+        (_, response) => add(local.path(), response),
     }
 }
 

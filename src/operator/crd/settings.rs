@@ -51,6 +51,9 @@ pub struct ConfigSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9]{1,4}h$"))]
     pub purge_interval: Option<String>,
+    /// History that a purge keeps for `quorate history` and `quorate undo`. Default: only that of the retained snapshots.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history: Option<HistorySpec>,
     /// Enabled four-letter words; * for all. Default: srvr, mntr, ruok.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), inner(regex(pattern = r"^([a-z]{4}|\*)$")))]
@@ -63,6 +66,19 @@ pub struct ConfigSpec {
         extend("additionalProperties" = {"type": "string", "maxLength": 1024, "pattern": "^[^\\r\\n]*$"})
     )]
     pub additional: BTreeMap<String, String>,
+}
+
+/// The history that a purge keeps.
+#[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct HistorySpec {
+    /// How far back the history reaches, in minutes, hours or days: 90m, 24h, 7d.
+    #[schemars(regex(pattern = "^[0-9]{1,4}[mhd]$"))]
+    pub time: String,
+    /// Maximum space on each member for the files that are kept only for this, in MiB. Default: 1024.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0))]
+    pub max_size_mebibytes: Option<i32>,
 }
 
 /// Format and level of the servers' logs.
@@ -116,6 +132,7 @@ impl Default for ConfigSpec {
             snapshot_every_transactions: None,
             snapshot_retain_count: None,
             purge_interval: None,
+            history: None,
             four_letter_words: None,
             additional: BTreeMap::new(),
         }

@@ -48,6 +48,8 @@ pub const LIVE_SETTINGS: &[&str] = &[
     "maxCnxns",
     "maxSessionTimeout",
     "minSessionTimeout",
+    "quorate.historySizeInMb",
+    "quorate.historyTime",
     "quorate.log.level",
     "snapCount",
 ];
@@ -105,6 +107,10 @@ pub fn settings_text(desired: &DesiredState) -> String {
         if desired.data_log.as_ref().is_some_and(|log| log.kind == VolumeType::Ephemeral) {
             lines.push(("quorate.temporaryLog", "true".to_owned()));
         }
+    }
+    if let Some(history) = &spec.history {
+        lines.push(("quorate.historyTime", history.time.clone()));
+        lines.extend(history.max_size_mebibytes.map(|size| ("quorate.historySizeInMb", size.to_string())));
     }
     if let Some(tls) = &desired.tls {
         lines.extend(tls_lines(desired, tls));

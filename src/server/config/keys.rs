@@ -89,6 +89,8 @@ const USED: &[&str] = &[
     "quorate.guestMemoryInMb",
     "quorate.guestOf",
     "quorate.guestWaitInMs",
+    "quorate.historySizeInMb",
+    "quorate.historyTime",
     "quorate.leaderSilenceInMs",
     "quorate.log.format",
     "quorate.log.level",

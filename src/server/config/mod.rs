@@ -34,8 +34,9 @@ pub use raw::{ConfigError, RawConfig, Setting};
 pub use security::{AcceptedTls, MemberSasl, PortSecurity, Sasl, SecuritySettings, SourceSecurity, X509};
 pub use settings::{
     AdminSettings, AuthSettings, Config, ConnectionSettings, ConnectionThrottle, ElectionPort, EmptyDiskVote,
-    FourLetterWords, GuestSettings, IdentityFiles, ListenAddress, LogFormat, LogSettings, MemberSettings,
-    ObserverMaster, Ratio, RequestLimits, ServerMode, SessionWeights, StorageSettings, WriteSettings,
+    FourLetterWords, GuestSettings, HistorySettings, IdentityFiles, ListenAddress, LogFormat, LogSettings,
+    MemberSettings, ObserverMaster, Ratio, RequestLimits, ServerMode, SessionWeights, StorageSettings,
+    WriteSettings,
 };
 pub use tls::is_of_connections;
 pub use validate::{HostInputs, check};

@@ -303,6 +303,16 @@ pub struct StorageSettings {
     pub purge_interval: Option<Millis>,
     /// `autopurge.snapRetainCount`: snapshots that a purge keeps. Default and minimum 3.
     pub snapshots_kept: u32,
+    /// The history that a purge keeps beyond those snapshots.
+    pub history: HistorySettings,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HistorySettings {
+    /// `quorate.historyTime`: how far back the tree can be built after a purge. `None` (0, the default) keeps nothing more.
+    pub time: Option<Millis>,
+    /// `quorate.historySizeInMb`: maximum size of the files that are kept only for that. Default 1 GiB.
+    pub bytes_max: u64,
 }
 
 /// Authentication, and who may bypass ACLs.

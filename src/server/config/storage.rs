@@ -5,7 +5,7 @@
 //!
 //! See also: directories (`validate`), files themselves (`storage`).
 
-use super::settings::{EmptyDiskVote, IdentityFiles, StorageSettings};
+use super::settings::{EmptyDiskVote, HistorySettings, IdentityFiles, StorageSettings};
 use super::validate::{ConfigValidator, DAY, FRAME_BYTES_MAX};
 use quorate_base::{Compression, Millis};
 
@@ -46,8 +46,12 @@ impl ConfigValidator<'_> {
             reserve_bytes: self.number("quorate.diskReserveInKb", 65_536, 0..=u64::MAX / 1024) * 1024,
             force_sync,
             sync_warning: Millis(u64::from(self.count("fsync.warningthresholdms", 1000, DAY))),
-            purge_interval: self.purge_interval(),
+            purge_interval: self.hours("autopurge.purgeInterval"),
             snapshots_kept: kept.max(3),
+            history: HistorySettings {
+                time: self.hours("quorate.historyTime"),
+                bytes_max: self.number("quorate.historySizeInMb", 1_024, 0..=u64::MAX >> 20) << 20,
+            },
         }
     }
 
@@ -78,9 +82,9 @@ impl ConfigValidator<'_> {
         u64::try_from(kib).ok().filter(|kib| *kib > 0).map(|kib| kib * 1024)
     }
 
-    /// Parses `autopurge.purgeInterval`: whole hours, or a number with the unit `ms`, `s`, `m`, `h` or `d`.
-    fn purge_interval(&mut self) -> Option<Millis> {
-        let setting = self.raw.setting("autopurge.purgeInterval")?;
+    /// Parses a time: whole hours, or a number with the unit `ms`, `s`, `m`, `h` or `d`.
+    fn hours(&mut self, key: &str) -> Option<Millis> {
+        let setting = self.raw.setting(key)?;
         let value = setting.value.as_str();
         let digits = value.trim_end_matches(|c: char| c.is_ascii_alphabetic());
         let unit = match &value[digits.len()..] {

@@ -21,7 +21,7 @@ use super::status_report::StatusReport;
 use super::tls::{PortTls, ServerTls};
 use quorate_base::metrics::{Histogram, SizeStats, Summary};
 use quorate_core::replica::ServerContext;
-use quorate_core::replica::namespace_stats::WriteStats;
+use quorate_core::replica::namespace_stats::{NamespaceTallies, SizeTally};
 use quorate_core::tree::NamespaceQuotas;
 use quorate_core::tree::acl::EnsembleMatch;
 use quorate_zab::LearnerProgress;
@@ -158,6 +158,7 @@ pub fn of_server(report: &StatusReport, clients: &ClientPortMetrics<'_>) -> Vec<
     let ClientPortMetrics { stats, service, remote, local, drop_probability, tls } = *clients;
     let mut metrics = gauges(report, stats, remote + local);
     metrics.extend(of_leader(report, stats).into_iter().chain(of_namespaces(report)));
+    metrics.push(of_tallies("read_per_namespace", &service.meters.reads()));
     // A proposal that is no longer outstanding counts as committed.
     let commits = stats.proposals.count().saturating_sub(report.replica.zab.outstanding as u64);
     metrics.push(Metric::counter("commit_count", commits));
@@ -337,11 +338,6 @@ fn of_namespaces(report: &StatusReport) -> Vec<Metric> {
 
     let refused = report.replica.written.quota_refusals().iter();
     let refused = refused.map(|(namespace, count)| (namespace.clone(), Value::Whole(signed(*count))));
-    let written = report.replica.written.tallies().map(|(namespace, WriteStats { count, sum, min, max })| {
-        let average = sum as f64 / count as f64; // `count` is at least 1
-        let values = SummaryValues { count, sum, min, max, average, quantiles: [0; 5] };
-        (namespace.to_owned(), Value::Basic(values))
-    });
 
     vec![
         quota("quota_bytes_limit_per_namespace", |quotas| Some(quotas.limits?.bytes)),
@@ -349,8 +345,19 @@ fn of_namespaces(report: &StatusReport) -> Vec<Metric> {
         quota("quota_count_limit_per_namespace", |quotas| Some(quotas.limits?.count)),
         quota("quota_count_usage_per_namespace", |quotas| Some(quotas.used?.count)),
         Metric::of_keys("quota_exceeded_error_per_namespace", MetricKind::Counter, refused),
-        Metric::of_keys("write_per_namespace", MetricKind::Summary, written),
+        of_tallies("write_per_namespace", &report.replica.written.writes),
     ]
+}
+
+fn of_tallies(name: &'static str, tallies: &NamespaceTallies) -> Metric {
+    let values = tallies.iter().map(|(namespace, SizeTally { count, sum, min, max })| {
+        let average = sum as f64 / count as f64; // `count` is at least 1
+        (
+            namespace.to_owned(),
+            Value::Basic(SummaryValues { count, sum, min, max, average, quantiles: [0; 5] }),
+        )
+    });
+    Metric::of_keys(name, MetricKind::Summary, values)
 }
 
 fn measured(summary: &Summary) -> SummaryValues {

@@ -138,6 +138,7 @@ pub struct SettingsUpdate {
     pub purge_every: Option<Millis>,
     /// `autopurge.snapRetainCount`.
     pub snapshots_kept: u32,
+    pub history: crate::config::HistorySettings,
 }
 
 /// Sends requests to the event loop.

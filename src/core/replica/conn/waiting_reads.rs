@@ -178,6 +178,8 @@ impl ConnectionCore {
         {
             let header = ReplyHeader { xid: read.xid, zxid: tree.last_processed(), err: 0 };
             self.begin_reply(header.zxid, read.arrived);
+            let path = request.path.as_deref().unwrap_or_default();
+            self.counts.namespaces.add_read(path, node.data().map_or(0, <[u8]>::len));
             if node.data().is_some_and(|data| data.len() >= SHARED_BYTES_MIN) {
                 let response = Response::Data { data: node.data_for_reply(), stat: node.stat() };
                 return Some(Reply { header, response, then: AfterReply::KeepOpen });
@@ -193,6 +195,7 @@ impl ConnectionCore {
 
         let reply = read::execute(tree, &context, read.xid, &read.local, hint);
         self.begin_reply(tree.last_processed(), read.arrived);
+        read::count(tree, &read.local, &reply, &mut self.counts.namespaces);
         if reply.response.is_large() {
             return Some(reply);
         }
@@ -209,10 +212,7 @@ impl ConnectionCore {
     fn begin_reply(&mut self, state: Zxid, arrived: Millis) {
         self.drain(state);
         self.last_operation.zxid = state;
-        match self.answered.last_mut() {
-            Some((same, count)) if *same == arrived => *count += 1,
-            Some(_) | None => self.answered.push((arrived, 1)),
-        }
+        self.counts.on_read(arrived);
     }
 }
 

@@ -94,7 +94,7 @@ fn membership_counts_in_the_write_metrics() {
     assert_eq!(ensemble.err(client, create(1, "/n", 0)), 0);
     for replica in ensemble.replicas.values() {
         let written = replica.inspect().written;
-        let namespaces: Vec<&str> = written.tallies().map(|(namespace, _)| namespace).collect();
+        let namespaces: Vec<&str> = written.writes.iter().map(|(namespace, _)| namespace).collect();
         assert_eq!(namespaces, ["zookeeper", "n"]);
     }
 }

@@ -13,6 +13,7 @@
 
 mod answers;
 pub mod authorization;
+pub mod inspection;
 pub mod promotion;
 mod snapshot_transfer;
 
@@ -26,6 +27,7 @@ use quorate_admin::report::StandbyReport;
 use serde_json::{Value, json};
 
 use self::authorization::CommandLimits;
+use self::inspection::Inspection;
 use super::access::Access;
 use super::http_body::{HttpBody, HttpResponse, text_response};
 use crate::net::client::connection_lists::Detail;
@@ -44,6 +46,10 @@ const NAMES: &[(&str, &[&str])] = &[
     ("environment", &["env", "envi"]),
     ("get_trace_mask", &["gtmk"]),
     ("hash", &[]),
+    ("history", &[]),
+    ("history_file", &[]),
+    ("history_files", &[]),
+    ("history_reach", &[]),
     ("initial_configuration", &["icfg"]),
     ("is_read_only", &["isro"]),
     ("last_snapshot", &["lsnp"]),
@@ -55,6 +61,8 @@ const NAMES: &[(&str, &[&str])] = &[
     ("restore", &["rest"]),
     ("ruok", &[]),
     ("server_stats", &["srvr"]),
+    ("session_records", &[]),
+    ("sessions", &[]),
     ("set_trace_mask", &["stmk"]),
     ("shed_connections", &["shed"]),
     ("snapshot", &["snap"]),
@@ -62,8 +70,10 @@ const NAMES: &[(&str, &[&str])] = &[
     ("stat_reset", &["srst"]),
     ("stats", &["stat"]),
     ("system_properties", &["sysp"]),
+    ("traffic", &[]),
     ("voting_view", &[]),
     ("watch_summary", &["wchs"]),
+    ("watchers", &[]),
     ("watches", &["wchc"]),
     ("watches_by_path", &["wchp"]),
     ("zabstate", &[]),
@@ -78,9 +88,13 @@ const BY_WORD: &[(&str, &str)] = &[
     ("connections", "cons"),
     ("dump", "dump"),
     ("observer_connection_stat_reset", "srst"),
+    ("session_records", "cons"),
+    ("sessions", "cons"),
     ("set_trace_mask", "stmk"),
     ("standby", "cons"),
     ("stat_reset", "srst"),
+    ("traffic", "cons"),
+    ("watchers", "wchp"),
     ("watches", "wchc"),
     ("watches_by_path", "wchp"),
 ];
@@ -97,6 +111,7 @@ pub struct Commands {
     pub read_snapshot: ReadSnapshot,
     /// The settings that a standby reports; `None` for other servers.
     pub standby_settings: Option<StandbyReport>,
+    pub inspection: Inspection,
 }
 
 /// Decodes a snapshot file into its last zxid and its body. The error describes the damage.
@@ -122,9 +137,10 @@ impl Commands {
         }
     }
 
-    /// Returns whether a request for this path transfers a whole tree, which may take long.
-    pub fn is_copy(&self, path: &str) -> bool {
-        self.name_in(path).is_some_and(|name| ["snapshot", "snap", "restore", "rest"].contains(&name))
+    /// Returns whether a request for this path may take long: it reads or writes large files, or samples the traffic.
+    pub fn is_slow(&self, path: &str) -> bool {
+        let names = ["snapshot", "snap", "restore", "rest", "traffic"];
+        self.name_in(path).is_some_and(|name| names.contains(&name) || name.starts_with("history"))
     }
 
     /// Runs a command. `clients` is `None` while the server starts.
@@ -153,7 +169,9 @@ impl Commands {
             return wrong_method(name, if wants_post { "POST" } else { "GET" });
         }
         let command = CommandRequest { name, ..command };
-        if ["snapshot", "restore", "promote", "shed_connections"].contains(&name) {
+        if ["snapshot", "restore", "promote", "shed_connections"].contains(&name)
+            || name.starts_with("history")
+        {
             return self.guarded(command, clients).await;
         }
         if let Some(clients) = &clients
@@ -182,6 +200,10 @@ impl Commands {
                 return success(name, json!({"tracemask": clients.trace_mask.load(Relaxed)}));
             }
             "set_trace_mask" => return outcome_in_json(name, answers::set_trace_mask(&clients, query)),
+            "session_records" | "sessions" | "traffic" | "watchers" if clients.is_serving() => {
+                return self.inspection.answer(name, query, &clients).await;
+            }
+            "session_records" | "sessions" | "traffic" | "watchers" => return not_serving(),
             _ => {}
         }
         if name == "standby" && clients.is_serving() {
@@ -307,6 +329,7 @@ mod tests {
             limits: CommandLimits::default(),
             read_snapshot: |_| Err("no snapshot is read here".to_owned()),
             standby_settings: None,
+            inspection: Inspection::new(quorate_base::ServerId(1), Default::default()),
         }
     }
 

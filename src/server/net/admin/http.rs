@@ -227,7 +227,7 @@ async fn serve(
         async move {
             state.is_answering.store(true, Relaxed);
             // Set before the reply is prepared, since writing or reading a whole snapshot takes long.
-            state.is_streaming.store(context.commands.is_copy(request.uri().path()), Relaxed);
+            state.is_streaming.store(context.commands.is_slow(request.uri().path()), Relaxed);
             let answer = answer(context, port, request, caller).await;
             state.is_answering.store(false, Relaxed);
             state.is_streaming.store(answer.body().is_streamed(), Relaxed);
@@ -485,6 +485,10 @@ mod tests {
                 limits: crate::net::admin::commands::authorization::CommandLimits::default(),
                 read_snapshot: |_| Err("no snapshot is read here".to_owned()),
                 standby_settings: None,
+                inspection: crate::net::admin::commands::inspection::Inspection::new(
+                    quorate_base::ServerId(1),
+                    Default::default(),
+                ),
             }),
             live: Arc::new(RuntimeConfig::new(|_| {}, RawConfig::default(), HostInputs::default())),
             timeouts,

@@ -65,6 +65,8 @@ const KEYS: &[(&str, ReadSetting)] = &[
     ("maxCnxns", |now| json!(now.connections.total_max)),
     ("maxSessionTimeout", |now| json!(now.session_timeout_max.0)),
     ("minSessionTimeout", |now| json!(now.session_timeout_min.0)),
+    ("quorate.historySizeInMb", |now| json!(now.storage.history.bytes_max >> 20)),
+    ("quorate.historyTime", |now| json!(now.storage.history.time.unwrap_or(Millis(0)).to_string())),
     ("quorate.log.level", |now| json!(now.log.level)),
     ("request_stale_connection_check", |now| json!(now.connections.requests.stale_by_connection)),
     ("request_stale_latency_check", |now| json!(now.connections.requests.stale_by_latency)),
@@ -180,6 +182,7 @@ impl RuntimeConfig {
                 replica: of_replica(&new),
                 purge_every: new.storage.purge_interval,
                 snapshots_kept: new.storage.snapshots_kept,
+                history: new.storage.history,
             });
             let applied = applied.ok_or("server loop does not respond")?;
             self.apply_to_components(clients, &new);

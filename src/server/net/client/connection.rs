@@ -10,6 +10,7 @@
 mod accounting;
 mod loop_requests;
 mod read_buffer;
+mod tap;
 
 use std::io::{self, IoSlice};
 use std::pin::pin;
@@ -26,6 +27,7 @@ use tracing::debug;
 use self::accounting::note_sizes;
 use self::loop_requests::LoopRequests;
 use self::read_buffer::ReadBuffer;
+use self::tap::Tap;
 use super::cork::Cork;
 use super::four_letter::{self, FourLetterWord};
 use super::frames::{FrameError, FrameIter};
@@ -104,6 +106,8 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
         input: ReadBuffer::new(bytes),
         requests: LoopRequests::default(),
         cork: Cork::default(),
+        tap: None,
+        published_identities: 0,
     };
 
     let end = tokio::select! {
@@ -185,6 +189,10 @@ struct Connection {
     requests: LoopRequests,
     /// Delays replies until the next message of the event loop.
     cork: Cork,
+    /// `None` unless somebody samples the traffic.
+    tap: Option<Box<Tap>>,
+    /// The number of identities that the client had when it was last published.
+    published_identities: usize,
 }
 
 impl Connection {
@@ -285,8 +293,17 @@ impl Connection {
 
     /// Decodes frames and handles their requests.
     fn take_frames(&mut self, clients: &ClientPort) -> Result<(), FrameError> {
+        let now = (clients.context.clock)();
+        self.update_tap(now, clients);
         let mut frames = FrameIter::new(&mut self.input.bytes, clients, &mut self.requests.share);
-        self.conn.on_frames((clients.context.clock)(), &mut frames);
+        let mut tap = self.tap.as_deref_mut().map(|tap| (tap, Instant::now()));
+        let mut tapped = frames.by_ref().inspect(|frame| {
+            if let Some((tap, arrived)) = &mut tap {
+                tap.on_request(frame, *arrived);
+            }
+        });
+        self.conn.on_frames(now, &mut tapped);
+
         let (count, end) = (frames.count as u64, frames.end);
         self.input.may_have_frames = end.is_none();
         end.unwrap_or(Ok(()))?;
@@ -300,6 +317,7 @@ impl Connection {
     /// Sends events to the event loop, and replies to the client.
     async fn flush(&mut self, clients: &ClientPort) -> Result<(), CloseMode> {
         let now = Instant::now();
+        self.publish_client();
         self.requests.send(&mut self.conn, self.stream.socket(), now, &self.admitted).await?;
 
         // While every worker is busy, replies wait for the next message of the event loop, and share its write.
@@ -325,8 +343,14 @@ impl Connection {
         }
 
         clients.context.stats.response_bytes.add(bytes.len() as u64);
-        note_sizes(bytes.frame_sizes(), &clients.context.stats.response_sizes);
+        note_sizes(bytes.frames().map(|(size, _)| size), &clients.context.stats.response_sizes);
         let started = Instant::now();
+        self.update_tap(answered_at, clients);
+        if let Some(tap) = &mut self.tap
+            && let Some(client) = self.admitted.entry.client()
+        {
+            tap.on_replies(&bytes, started, |exchanges| clients.traffic.record(&client, exchanges));
+        }
 
         // Usually this writes everything. The slow path is boxed, since a task is as large as the largest future that
         // it awaits.

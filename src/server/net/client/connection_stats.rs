@@ -98,8 +98,12 @@ impl ConnectionActivity {
 
     /// Returns the session of the connection, if it has one.
     pub fn session(&self) -> Option<SessionId> {
+        self.granted().map(|granted| granted.session)
+    }
+
+    pub fn granted(&self) -> Option<NegotiatedSession> {
         match self.kind {
-            ConnectionKind::Session(granted) => Some(granted.session),
+            ConnectionKind::Session(granted) => Some(granted),
             ConnectionKind::New | ConnectionKind::Word => None,
         }
     }

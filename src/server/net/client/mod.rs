@@ -26,3 +26,4 @@ pub mod connection_stats;
 pub mod four_letter;
 pub mod port;
 pub mod token_bucket;
+pub mod traffic;

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering::R
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use quorate_admin::inspection::Client;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -23,12 +24,14 @@ use super::four_letter::config::FourLetterConfig;
 use super::mailbox::{Mailbox, MailboxFull};
 use super::request_throttler::RequestThrottler;
 use super::token_bucket::{SessionRequest, TokenBucket};
+use super::traffic::TrafficProbes;
 use crate::config::{ConnectionSettings, X509};
 use crate::net::lock;
 use crate::net::stats::ServerStats;
 use crate::net::status_report::{Admission, LoopHandle, SourceFindings, StatusReport};
 use crate::net::tls::ServerTls;
 use crate::net::workers::Workers;
+use crate::session_recorder::SessionRecorder;
 use quorate_base::{ConnId, Millis, Now, SessionId, Zxid};
 use quorate_core::replica::conn::ServerContext;
 use quorate_core::replica::event::{CloseMode, ConnectionMessage, Event};
@@ -77,6 +80,8 @@ pub struct ClientPort {
     pub source: watch::Sender<SourceFindings>,
     /// The result of the last scan for nodes that approach a limit.
     pub near_limits: watch::Sender<Vec<NearLimit>>,
+    pub traffic: TrafficProbes,
+    pub recorder: SessionRecorder,
     is_serving: AtomicBool,
     is_draining: AtomicBool,
     /// The number of drains: only the latest one may end the drain.
@@ -123,6 +128,7 @@ pub struct ConnectionEntry {
     /// Requests in progress.
     pub queued: AtomicU32,
     pub connection_stats: ConnectionStats,
+    client: Mutex<Option<Arc<Client>>>,
 }
 
 impl ClientPort {
@@ -139,6 +145,8 @@ impl ClientPort {
             context,
             source: watch::Sender::default(),
             near_limits: watch::Sender::default(),
+            traffic: TrafficProbes::default(),
+            recorder: SessionRecorder::default(),
             is_serving: AtomicBool::new(false),
             is_draining: AtomicBool::new(false),
             drains: AtomicU64::new(0),
@@ -344,6 +352,14 @@ impl ClientPort {
         entries
     }
 
+    /// Stores the session and the users of a connection, and records them if they are new.
+    pub(super) fn publish_client(&self, entry: &ConnectionEntry, client: Client) {
+        let client = Arc::new(client);
+        if lock(&entry.client).replace(Arc::clone(&client)).is_none_or(|known| known != client) {
+            self.recorder.enqueue((self.context.now)(), &client);
+        }
+    }
+
     /// Resets the statistics of the whole server.
     pub fn reset_stats(&self, report: &StatusReport) {
         for (_, traffic) in report.learners() {
@@ -399,6 +415,7 @@ impl ClientPort {
             sent: AtomicU64::new(0),
             queued: AtomicU32::new(0),
             connection_stats: ConnectionStats::new((self.context.now)()),
+            client: Mutex::default(),
         });
 
         lock(&self.connections).insert(id, Arc::clone(&entry));
@@ -407,6 +424,11 @@ impl ClientPort {
 }
 
 impl ConnectionEntry {
+    /// Returns the session and the users; `None` before the session is granted.
+    pub fn client(&self) -> Option<Arc<Client>> {
+        lock(&self.client).clone()
+    }
+
     /// Puts a message into the mailbox. Returns whether the connection's task must be woken.
     fn deliver(&self, message: ConnectionMessage, context: &ClientPortContext) -> bool {
         let stats = &context.stats;

@@ -67,6 +67,5 @@ pub(super) const ADVANCED: &[&str] = &[
     "write_final_proc_time_ms",
 ];
 
-/// Sets: acknowledgements by learner, of which ZooKeeper times one in a thousand, and reads by top-level node, which
-/// would make connections wait for each other here.
-pub(super) const SETS: &[&str] = &["ack_latency", "read_per_namespace"];
+/// Sets: acknowledgements by learner, of which ZooKeeper times one in a thousand.
+pub(super) const SETS: &[&str] = &["ack_latency"];

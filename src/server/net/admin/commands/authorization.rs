@@ -62,7 +62,7 @@ type Refusal = (StatusCode, &'static str);
 /// The refusal for callers in pods and on other machines.
 const NO_USER: &str = "in pods and from other machines this command requires the admin token, or the password of super or \
                        of a user with all permissions in the ACL of /; world:anyone and addresses do not count. Pass it \
-                       to `quorate snapshot` with --auth-file, to curl in the header Authorization";
+                       to `quorate` with --auth-file, to curl in the header Authorization";
 
 impl CommandLimits {
     /// Returns the reply to a request over the rate limit.
@@ -103,7 +103,12 @@ impl Commands {
         match name {
             "snapshot" => self.snapshot(request.uri().query(), access, &clients).await,
             "restore" => self.restore(request.into_body(), &clients).await,
-            _ => shed(request, &clients).await,
+            "shed_connections" => shed(request, &clients).await,
+            // The files hold the whole tree.
+            "history_file" | "history_files" if self.limits.snapshot.is_none() => {
+                switched_off(name, "admin.snapshot.enabled")
+            }
+            _ => self.inspection.answer(name, request.uri().query(), &clients).await,
         }
     }
 

@@ -9,7 +9,7 @@
 //! See also: authorization (`authorization`), writing the file (`server::edge`).
 
 use std::fs::File;
-use std::io::Read as _;
+use std::io::{Read as _, Take};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -56,16 +56,7 @@ pub(super) async fn snapshot(clients: &ClientPort, query: Option<&str>) -> Resul
     let file = File::open(&written.path).map_err(open)?;
     let bytes = file.metadata().map_err(open)?.len();
     let is_streamed = parameter(query, "streaming").is_none_or(|value| value.eq_ignore_ascii_case("true"));
-    let mut answer = if is_streamed {
-        let (chunks, payload) = HttpBody::streamed(bytes);
-        clients.context.tasks.spawn(send(file, chunks));
-        let mut answer = Response::new(payload);
-        let kind = HeaderValue::from_static("application/octet-stream");
-        answer.headers_mut().insert(CONTENT_TYPE, kind);
-        answer
-    } else {
-        success("snapshot", json!({}))
-    };
+    let mut answer = if is_streamed { stream(file, bytes, clients) } else { success("snapshot", json!({})) };
     let header = |text: String| text.parse::<HeaderValue>().expect("ASCII is a valid header value");
     answer.headers_mut().insert("last_zxid", header(written.zxid.to_string()));
     answer.headers_mut().insert("snapshot_size", header(bytes.to_string()));
@@ -111,9 +102,18 @@ async fn receive(mut body: Incoming) -> Result<Bytes, String> {
     }
 }
 
+/// Returns a reply whose body is the first `bytes` of a file.
+pub(super) fn stream(file: File, bytes: u64, clients: &ClientPort) -> HttpResponse {
+    let (chunks, payload) = HttpBody::streamed(bytes);
+    clients.context.tasks.spawn(send(file.take(bytes), chunks));
+    let mut reply = Response::new(payload);
+    reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+    reply
+}
+
 /// Sends a file in chunks. If the file becomes unreadable or the client stops reading, the body ends too early, which
 /// the client notices by the length.
-async fn send(file: File, chunks: mpsc::Sender<Bytes>) {
+async fn send(file: Take<File>, chunks: mpsc::Sender<Bytes>) {
     let mut file = Some(file);
     while let Some(mut source) = file.take() {
         // Reading blocks, so the file moves to another thread for each chunk, and back.

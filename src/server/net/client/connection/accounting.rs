@@ -1,12 +1,15 @@
-//! Statistics of a connection: replies and their latencies.
+//! Statistics of a connection: its client, its replies and their latencies.
 //!
 //! Invariants:
 //! * each request is counted once, whether the connection or the event loop replies.
 //!
 //! See also: serving the connection (`connection`), the requests in the event loop (`loop_requests`).
 
+use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
+
+use quorate_admin::inspection::Client;
 
 use super::Connection;
 use crate::net::client::connection_stats::Latency;
@@ -14,6 +17,11 @@ use crate::net::client::port::ClientPort;
 use quorate_base::Millis;
 use quorate_base::metrics::SizeStats;
 use quorate_core::replica::event::ConnectionMessage;
+use quorate_core::tree::acl;
+
+/// Maximum number of names that are shown for a client, and of characters in each. A client chooses both.
+const USERS_MAX: usize = 4;
+const USER_CHARS_MAX: usize = 100;
 
 /// Records the sizes of written frames. The smallest, the largest and the last are enough for the statistics.
 pub(super) fn note_sizes(frames: impl Iterator<Item = usize>, sizes: &SizeStats) {
@@ -79,6 +87,33 @@ impl Connection {
         self.record_activity(now, latency);
         self.requests.update_limits(&self.admitted);
         self.publish_queue_length();
+    }
+
+    /// Publishes the session and the users of the connection, if they have changed.
+    #[inline]
+    pub(super) fn publish_client(&mut self) {
+        let identities = self.conn.identities();
+        let Some(granted) = self.conn.granted().filter(|_| identities.len() != self.published_identities)
+        else {
+            return;
+        };
+        self.published_identities = identities.len();
+
+        let infos = acl::client_infos(identities).into_iter();
+        let named = infos.filter(|info| info.scheme != "ip" && !info.user.is_empty()).take(USERS_MAX);
+        let users = named.map(|info| format!("{}:{:.USER_CHARS_MAX$}", info.scheme, info.user)).collect();
+        let entry = &self.admitted.entry;
+        let address = SocketAddr::new(entry.from.ip().to_canonical(), entry.from.port()).to_string();
+        self.admitted.clients.publish_client(entry, Client { session: granted.session.0, address, users });
+    }
+
+    /// Attaches or removes the tap.
+    #[inline]
+    pub(super) fn update_tap(&mut self, now: Millis, clients: &ClientPort) {
+        let is_wanted = clients.traffic.is_active(now) && self.conn.granted().is_some();
+        if is_wanted != self.tap.is_some() {
+            self.tap = is_wanted.then(Box::default);
+        }
     }
 
     pub(super) fn publish_queue_length(&self) {

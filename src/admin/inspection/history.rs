@@ -1,0 +1,207 @@
+//! The changes of a node, from the logs of a server.
+//!
+//! Invariants:
+//! * a write that failed is no change;
+//! * every answer says how far back the logs reach without a gap.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::fmt;
+use std::ops::ControlFlow;
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+use quorate_base::{ServerId, Zxid};
+use quorate_core::tree::txn::DeleteReason;
+use quorate_core::tree::{Txn, TxnBody};
+use quorate_storage::past::{PastFiles, PastTxn};
+use quorate_storage::{FileSystem, Layout};
+use serde::{Deserialize, Serialize};
+
+use super::session::client_at;
+use super::{Moment, SessionLog, SessionRecord, path_below};
+use crate::date;
+
+/// Which changes are wanted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HistoryQuery {
+    pub path: String,
+    /// Whether the changes of all descendants are wanted, too.
+    pub recursive: bool,
+    /// Only changes after this moment.
+    pub since: Option<Moment>,
+    /// Only this many: the newest. At most [`HistoryQuery::LIMIT_MAX`].
+    pub limit: usize,
+}
+
+impl HistoryQuery {
+    /// Bounds the memory that a server needs for an answer.
+    pub const LIMIT_MAX: usize = 50_000;
+
+    fn is_wanted(&self, path: &str) -> bool {
+        path == self.path || self.recursive && path_below(path.as_bytes(), &self.path).is_some()
+    }
+
+    fn is_recent(&self, txn: &PastTxn) -> bool {
+        self.since.is_none_or(|since| match since {
+            Moment::Time(time) => txn.time_ms > time,
+            Moment::Zxid(zxid) => txn.zxid > zxid,
+        })
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Change {
+    #[serde(with = "super::hex")]
+    pub zxid: i64,
+    /// In ms since 1970.
+    pub time_ms: i64,
+    /// `create`, `set`, `setAcl`, `delete`; `closeSession` and `reap` for nodes that the server has deleted.
+    pub operation: String,
+    pub path: String,
+    /// The size of the new data.
+    pub bytes: Option<usize>,
+    /// 0 for the server itself.
+    #[serde(with = "super::hex")]
+    pub session: i64,
+    /// `None` if no server that was asked has a record of the session.
+    pub address: Option<String>,
+    pub users: Vec<String>,
+}
+
+/// The oldest txn that a server can tell about.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reach {
+    #[serde(with = "super::hex")]
+    pub zxid: i64,
+    /// `None` if the server has no log since then.
+    pub time_ms: Option<i64>,
+}
+
+impl fmt::Display for Reach {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.time_ms {
+            Some(time) => {
+                write!(f, "the history reaches back to {} (zxid {:#x})", date::precise(time), self.zxid)
+            }
+            None => write!(f, "the history has no change since zxid {:#x}, where it begins", self.zxid),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct History {
+    /// Oldest first.
+    pub changes: Vec<Change>,
+    /// Number of older changes, beyond the limit.
+    pub omitted: u64,
+    pub reach: Reach,
+}
+
+impl History {
+    /// Returns the sessions that have made the changes.
+    pub(super) fn sessions(&self) -> BTreeSet<i64> {
+        self.changes.iter().map(|change| change.session).filter(|session| *session != 0).collect()
+    }
+
+    /// Adds the address and the users to each change.
+    pub(super) fn name_clients(&mut self, mut records: Vec<SessionRecord>) {
+        records.sort_by_key(|record| record.client.session);
+        for change in &mut self.changes {
+            let start = records.partition_point(|record| record.client.session < change.session);
+            let end = records.partition_point(|record| record.client.session <= change.session);
+            if let Some(client) = client_at(&records[start..end], change.session, change.time_ms) {
+                (change.address, change.users) = (Some(client.address.clone()), client.users.clone());
+            }
+        }
+    }
+}
+
+/// The files of a server on this machine, of Quorate or Apache ZooKeeper. It may be running.
+#[derive(Clone, Debug, Default)]
+pub struct LocalHistory {
+    pub data_dir: PathBuf,
+    pub log_dir: PathBuf,
+}
+
+impl LocalHistory {
+    pub fn files(&self) -> anyhow::Result<PastFiles<'static>> {
+        let layout = Layout { log_dir: self.log_dir.clone(), ..Layout::in_dir(&self.data_dir, ServerId(0)) };
+        Ok(PastFiles::list(&FileSystem, &layout)?)
+    }
+
+    /// Returns the changes, with the clients that this server has recorded.
+    pub fn history(&self, query: &HistoryQuery) -> anyhow::Result<History> {
+        let mut history = self.changes(query, Zxid(i64::MAX))?;
+        let records = SessionLog::in_dir(&self.data_dir).find(&history.sessions());
+        history.name_clients(records.context("cannot read the records of sessions")?);
+        Ok(history)
+    }
+
+    /// Returns the changes up to the txn `committed`, without their clients.
+    pub fn changes(&self, query: &HistoryQuery, committed: Zxid) -> anyhow::Result<History> {
+        let files = self.files()?;
+        let start = match query.since {
+            None => Zxid::ZERO,
+            Some(Moment::Zxid(zxid)) => zxid,
+            Some(Moment::Time(time)) => files.log_start_before(time)?.unwrap_or(Zxid::ZERO),
+        };
+        let mut reach = match files.first_from(Zxid::ZERO)? {
+            Some(first) => Reach { zxid: first.zxid.0, time_ms: Some(first.time_ms) },
+            None => Reach { zxid: files.oldest_snapshot().unwrap_or(Zxid::ZERO).0, time_ms: None },
+        };
+
+        let (mut changes, mut omitted, mut previous) = (VecDeque::new(), 0, None::<Zxid>);
+        let limit = query.limit.min(HistoryQuery::LIMIT_MAX);
+        files.visit_from(start, |logged| {
+            if logged.zxid > committed {
+                return ControlFlow::Break(());
+            }
+            let Ok(txn) = Txn::decode(logged.bytes.clone()) else { return ControlFlow::Continue(()) };
+
+            // Txns are missing after damage, and in ZooKeeper after a leader has sent its whole tree.
+            if previous.replace(logged.zxid).is_some_and(|previous| !previous.may_precede(logged.zxid)) {
+                reach = Reach { zxid: logged.zxid.0, time_ms: Some(logged.time_ms) };
+            }
+            visit_changes(&txn.body, &mut |operation, path, bytes| {
+                if !query.is_recent(&logged) || !query.is_wanted(path) {
+                    return;
+                }
+                changes.push_back(Change {
+                    zxid: logged.zxid.0,
+                    time_ms: logged.time_ms,
+                    operation: operation.to_owned(),
+                    path: path.to_owned(),
+                    bytes,
+                    session: txn.header.session.0,
+                    address: None,
+                    users: Vec::new(),
+                });
+                if changes.len() > limit {
+                    changes.pop_front();
+                    omitted += 1;
+                }
+            });
+            ControlFlow::Continue(())
+        })?;
+        Ok(History { changes: changes.into(), omitted, reach })
+    }
+}
+
+/// Passes each change of a txn to `visit`: its operation, its path and the size of its data.
+fn visit_changes(body: &TxnBody, visit: &mut dyn FnMut(&str, &str, Option<usize>)) {
+    match body {
+        TxnBody::Create(create) => {
+            visit("create", &create.path, Some(create.data.as_ref().map_or(0, |data| data.len())))
+        }
+        TxnBody::SetData(set) => {
+            visit("set", &set.path, Some(set.data.as_ref().map_or(0, |data| data.len())))
+        }
+        TxnBody::SetAcl { path, .. } => visit("setAcl", path, None),
+        TxnBody::Delete { path, reason: DeleteReason::Client } => visit("delete", path, None),
+        TxnBody::Delete { path, reason: DeleteReason::Reaped } => visit("reap", path, None),
+        TxnBody::CloseSession { paths } => paths.iter().for_each(|path| visit("closeSession", path, None)),
+        TxnBody::Multi(ops) if ops.iter().any(|op| matches!(op, TxnBody::Error { .. })) => {}
+        TxnBody::Multi(ops) => ops.iter().for_each(|op| visit_changes(op, visit)),
+        TxnBody::CreateSession { .. } | TxnBody::Check { .. } | TxnBody::Error { .. } => {}
+    }
+}

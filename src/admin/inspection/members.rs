@@ -1,0 +1,279 @@
+//! Asks every member of an ensemble, and combines the replies.
+//!
+//! Invariants:
+//! * no session is opened;
+//! * a member that does not reply is named, and fails a question only if none replies.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context as _, anyhow, ensure};
+use futures_util::future::join_all;
+use hyper::Method;
+use quorate_base::Address;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::session::client_at;
+use super::{
+    History, HistoryQuery, LocalHistory, Moment, PastTree, Reach, Session, SessionRecord, Traffic,
+    TreeRecipe, encode_parameter,
+};
+use crate::admin_port::{AdminPort, Login};
+use crate::status::members::{Admin, survey};
+use crate::status::overview::{EnsembleOverview, Row};
+use crate::status::query::AdminPortChoice;
+use crate::transport::Transport;
+
+/// Timeout for a question to all members, beyond the interval of a sample.
+const REPLY_WAIT: Duration = Duration::from_secs(10);
+/// Number of session ids in one URL. The admin port accepts a head of 16 KiB.
+const IDS_PER_REQUEST: usize = 500;
+
+/// An ensemble, and how to reach the admin ports of its members.
+#[derive(Clone, Debug)]
+pub struct Members {
+    /// The client ports of some members. The others are found from the membership, unless `admin` lists the ports.
+    pub servers: Vec<Address>,
+    pub admin: Admin,
+    pub transport: Transport,
+    pub login: Login,
+}
+
+/// What the members have replied.
+#[derive(Clone, Debug, Serialize)]
+pub struct Replies<T> {
+    pub items: Vec<T>,
+    /// The members that have not, each with the reason.
+    pub silent: Vec<String>,
+}
+
+/// The body of a reply of the admin port.
+#[derive(Deserialize)]
+struct Document<T> {
+    result: T,
+}
+
+impl Members {
+    pub async fn overview(&self) -> EnsembleOverview {
+        survey(&self.servers, &self.admin, &self.transport).await
+    }
+
+    /// Finds the admin port of each member. An error if there is none.
+    pub async fn admin_ports(&self) -> anyhow::Result<Replies<AdminPort>> {
+        let found: Vec<Result<Address, String>> = match &self.admin {
+            Admin::At(addresses) => addresses.iter().cloned().map(Ok).collect(),
+            Admin::OnHosts(choice) => {
+                self.overview().await.rows.iter().map(|row| admin_address(row, *choice)).collect()
+            }
+        };
+        let port = |address: Address| {
+            Ok(address.to_string().parse::<AdminPort>()?.with(&self.transport, &self.login))
+        };
+        Replies::of(found.into_iter().map(|address| address.and_then(port)), Vec::new())
+    }
+
+    /// Returns the open sessions, by id.
+    pub async fn sessions(&self) -> anyhow::Result<Replies<Session>> {
+        let ports = self.admin_ports().await?;
+        let Replies { items, silent } = ports.ask_all::<Vec<Session>>("sessions", Duration::ZERO).await?;
+
+        // Every member lists each session, but only one has its connection. After a move, the newer connection counts.
+        let mut sessions: Vec<Session> = items.into_iter().flatten().collect();
+        sessions.sort_by_key(|session| session.connected_ms);
+        let mut sessions: BTreeMap<i64, Session> =
+            sessions.into_iter().map(|session| (session.id, session)).collect();
+
+        let absent = sessions.values().filter(|session| session.connected_ms.is_none());
+        let records = ports.records(&absent.map(|session| session.id).collect()).await;
+        for session in sessions.values_mut().filter(|session| session.connected_ms.is_none()) {
+            if let Some(client) = client_at(&records, session.id, i64::MAX) {
+                (session.address, session.users) = (client.address.clone(), client.users.clone());
+            }
+        }
+        Ok(Replies { items: sessions.into_values().collect(), silent })
+    }
+
+    /// Returns the sessions that have a watch on a path, or a recursive one above it.
+    pub async fn watchers(&self, path: &str) -> anyhow::Result<Replies<Session>> {
+        let command = format!("watchers?path={}", encode_parameter(path));
+        let Replies { items, silent } =
+            self.admin_ports().await?.ask_all::<Vec<Session>>(&command, Duration::ZERO).await?;
+        Ok(Replies { items: items.into_iter().flatten().collect(), silent })
+    }
+
+    /// Returns the changes from the member whose history is longest, with the clients that all members have recorded.
+    pub async fn history(&self, query: &HistoryQuery) -> anyhow::Result<History> {
+        let HistoryQuery { path, recursive, since, limit } = query;
+        let since =
+            since.map(|since| format!("&since={}", encode_parameter(&since.to_string()))).unwrap_or_default();
+        let command =
+            format!("history?path={}&recursive={recursive}&limit={limit}{since}", encode_parameter(path));
+
+        let ports = self.admin_ports().await?;
+        let mut history: History = ports.first_success(async |port| ask(port, &command).await).await?;
+        history.name_clients(ports.records(&history.sessions()).await);
+        Ok(history)
+    }
+
+    /// Downloads the files for the tree of a moment, and builds it.
+    pub async fn tree_at(&self, moment: Moment) -> anyhow::Result<PastTree> {
+        self.admin_ports().await?.tree_at(moment).await
+    }
+}
+
+fn admin_address(row: &Row, choice: AdminPortChoice) -> Result<Address, String> {
+    let (address, info) = (&row.answer.address, &row.answer.info);
+    let reported = info.report.as_ref().and_then(|report| report.admin_port);
+    let port = match (choice, reported, &row.answer.fault) {
+        (_, _, None) if !info.is_quorate() => return Err(format!("{address}: only Quorate can answer this")),
+        (AdminPortChoice::At(port), ..) | (AdminPortChoice::Default, Some(port), _) => port,
+        (.., Some(fault)) => return Err(format!("{address}: {fault}")),
+        (.., None) => return Err(format!("{address}: admin port unknown; name it with --admin")),
+    };
+    Ok(Address { host: address.host.clone(), port })
+}
+
+async fn ask<T: DeserializeOwned>(port: &AdminPort, command: &str) -> anyhow::Result<T> {
+    let document = serde_json::from_value::<Document<T>>(port.order(Method::GET, command).await?);
+    Ok(document.with_context(|| format!("unexpected reply from {}", port.host))?.result)
+}
+
+impl<T> Replies<T> {
+    fn of(
+        results: impl Iterator<Item = Result<T, String>>,
+        mut silent: Vec<String>,
+    ) -> anyhow::Result<Replies<T>> {
+        let items: Vec<T> =
+            results.filter_map(|result| result.map_err(|why| silent.push(why)).ok()).collect();
+        ensure!(!items.is_empty(), "{}", silent.join("\n"));
+        Ok(Replies { items, silent })
+    }
+}
+
+impl Replies<AdminPort> {
+    /// Like [`Members::tree_at`], for these ports.
+    pub async fn tree_at(&self, moment: Moment) -> anyhow::Result<PastTree> {
+        self.first_success(async |port| download_tree(port, moment).await).await
+    }
+
+    /// Runs a command that takes `duration` on every port at once.
+    async fn ask_all<T: DeserializeOwned>(
+        &self,
+        command: &str,
+        duration: Duration,
+    ) -> anyhow::Result<Replies<T>> {
+        let ask_one = async |port: &AdminPort| match timeout(duration + REPLY_WAIT, ask(port, command)).await
+        {
+            Ok(reply) => reply.map_err(|error| format!("{error:#}")),
+            Err(_) => Err(format!("{}: response timed out", port.host)),
+        };
+        Replies::of(join_all(self.items.iter().map(ask_one)).await.into_iter(), self.silent.clone())
+    }
+
+    /// Returns the records of these sessions. They only add names, so a member that does not reply is ignored.
+    async fn records(&self, sessions: &BTreeSet<i64>) -> Vec<SessionRecord> {
+        let ids: Vec<String> = sessions.iter().map(|id| format!("{id:#x}")).collect();
+        let mut records = Vec::new();
+        for ids in ids.chunks(IDS_PER_REQUEST) {
+            let command = format!("session_records?ids={}", ids.join(","));
+            let replies = self.ask_all::<Vec<SessionRecord>>(&command, Duration::ZERO).await;
+            records.extend(replies.into_iter().flat_map(|replies| replies.items).flatten());
+        }
+        records
+    }
+
+    /// Tries the members in turn, beginning with the one whose history is longest. Returns the first error if all fail.
+    async fn first_success<T>(
+        &self,
+        attempt: impl AsyncFn(&AdminPort) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let reach = async |port: &AdminPort| timeout(REPLY_WAIT, ask::<Reach>(port, "history_reach")).await;
+        let mut ports = Vec::new();
+        let mut first_error = None;
+        for (port, reach) in self.items.iter().zip(join_all(self.items.iter().map(reach)).await) {
+            match reach.unwrap_or_else(|_| Err(anyhow!("{}: response timed out", port.host))) {
+                Ok(reach) => ports.push((reach.zxid, port)),
+                Err(error) => first_error = first_error.or(Some(error)),
+            }
+        }
+        ports.sort_by_key(|(zxid, _)| *zxid);
+
+        let mut errors = Vec::new();
+        for (_, port) in ports {
+            match attempt(port).await {
+                Ok(result) => return Ok(result),
+                Err(error) => errors.push(error),
+            }
+        }
+        Err(errors.into_iter().next().or(first_error).expect("there is a port, and it has failed"))
+    }
+}
+
+async fn download_tree(port: &AdminPort, moment: Moment) -> anyhow::Result<PastTree> {
+    let recipe: TreeRecipe =
+        ask(port, &format!("history_files?at={}", encode_parameter(&moment.to_string()))).await?;
+    let dir = DownloadDir::create().context("cannot create a temporary directory")?;
+    for (name, bytes) in &recipe.files {
+        ensure!(!name.contains('/'), "unexpected file name from {}", port.host);
+        let path = dir.0.join("version-2").join(name);
+        let in_file = || format!("cannot write {}", path.display());
+        let mut file = File::create_new(&path).with_context(in_file)?;
+        let command = format!("history_file?name={}&bytes={bytes}", encode_parameter(name));
+        port.download(&command, |chunk| file.write_all(chunk).with_context(in_file)).await?;
+    }
+
+    let copy = LocalHistory { data_dir: dir.0.clone(), log_dir: dir.0.clone() };
+    tokio::task::spawn_blocking(move || copy.build(&recipe)).await?
+}
+
+/// A temporary data directory that only this user can read.
+struct DownloadDir(PathBuf);
+
+impl DownloadDir {
+    fn create() -> std::io::Result<DownloadDir> {
+        let nanos = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
+        let path = std::env::temp_dir().join(format!("quorate-history-{}-{nanos}", std::process::id()));
+        fs::DirBuilder::new().mode(0o700).create(&path)?;
+        let dir = DownloadDir(path);
+        fs::create_dir(dir.0.join("version-2"))?;
+        Ok(dir)
+    }
+}
+
+impl Drop for DownloadDir {
+    fn drop(&mut self) {
+        drop(fs::remove_dir_all(&self.0)); // nothing else can be done about it
+    }
+}
+
+/// Samples the traffic of an ensemble again and again.
+#[derive(Clone, Debug)]
+pub struct TrafficMeter {
+    members: Members,
+    /// The ports, if every member has replied to the last sample.
+    ports: Option<Replies<AdminPort>>,
+}
+
+impl TrafficMeter {
+    pub fn new(members: Members) -> TrafficMeter {
+        TrafficMeter { members, ports: None }
+    }
+
+    /// Has every member count the requests at and below a node for `interval`, by the node's children.
+    pub async fn sample(&mut self, below: &str, interval: Duration) -> anyhow::Result<Traffic> {
+        let ports = match self.ports.take() {
+            Some(ports) => ports,
+            None => self.members.admin_ports().await?,
+        };
+        let command = format!("traffic?below={}&ms={}", encode_parameter(below), interval.as_millis());
+        let Replies { items, silent } = ports.ask_all(&command, interval).await?;
+        self.ports = silent.is_empty().then_some(ports);
+        Ok(Traffic { below: below.to_owned(), samples: items, silent })
+    }
+}

@@ -1,0 +1,68 @@
+//! `quorate sessions`: the open sessions of all members.
+
+use std::process::ExitCode;
+
+use quorate_admin::inspection::Session;
+use quorate_admin::{date, table};
+
+use crate::data_dirs::OutputFormat;
+use crate::members::{MemberArgs, users_cell, warn_of_silent};
+use crate::output::{self, say, with_commas};
+use crate::runtime::call;
+
+/// Arguments of `quorate sessions`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+A session whose member is `none` has lost its connection and has not expired yet, or is connected to a sidecar or to
+Apache ZooKeeper. The command needs the same credential as the four-letter word cons.
+
+Examples:
+  quorate sessions --server zk1:2181
+  quorate sessions --watching /config                only those with a watch on this node
+  quorate sessions --json | jq 'select(.ephemerals > 0)'")]
+pub struct SessionsArgs {
+    /// Only the sessions with a watch on this node, or a recursive one above it. Needs the credential for wchp.
+    #[arg(long, value_name = "PATH")]
+    watching: Option<String>,
+    #[command(flatten)]
+    form: OutputFormat,
+    #[command(flatten)]
+    members: MemberArgs,
+}
+
+/// Runs `quorate sessions`.
+pub fn run(args: &SessionsArgs) -> anyhow::Result<ExitCode> {
+    let members = args.members.read()?;
+    let mut sessions = call(members.sessions())?;
+    if let Some(path) = &args.watching {
+        let watchers = call(members.watchers(&args.members.server_path(path)?))?;
+        let ids: std::collections::HashSet<i64> = watchers.items.iter().map(|watcher| watcher.id).collect();
+        sessions.items.retain(|session| ids.contains(&session.id));
+    }
+    warn_of_silent(&sessions.silent);
+
+    if args.form.json {
+        for session in &sessions.items {
+            say!("{}", serde_json::to_string(session)?)?;
+        }
+    } else {
+        let head = ["SESSION", "MEMBER", "ADDRESS", "USER", "TIMEOUT", "EPHEMERALS", "REQUESTS", "CONNECTED"];
+        let lines: Vec<_> =
+            [head.map(str::to_owned)].into_iter().chain(sessions.items.iter().map(row)).collect();
+        output::print(table(&lines).as_bytes())?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn row(session: &Session) -> [String; 8] {
+    [
+        format!("{:#x}", session.id),
+        session.member.clone(),
+        if session.address.is_empty() { "-".to_owned() } else { session.address.clone() },
+        users_cell(&session.users),
+        format!("{} s", session.timeout_ms as f64 / 1_000.0),
+        with_commas(session.ephemerals),
+        with_commas(session.requests),
+        session.connected_ms.map_or("-".to_owned(), date::precise),
+    ]
+}

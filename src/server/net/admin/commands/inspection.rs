@@ -1,0 +1,198 @@
+//! The commands behind `quorate top`, `sessions` and `history`.
+//!
+//! Invariants:
+//! * a reply has its content in the field `result`;
+//! * the past ends with the last txn that this server has applied, and one request at a time reads its files.
+//!
+//! See also: the types, and who asks (`admin::inspection`); who may ask (`commands`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use hyper::StatusCode;
+use quorate_admin::inspection::{
+    HistoryQuery, LocalHistory, Moment, Session, SessionLog, decode_parameter, parse_id,
+};
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+
+use super::{HttpResponse, parameter, refused, snapshot_transfer, success};
+use crate::net::client::port::{ClientPort, ConnectionEntry};
+use crate::session_recorder;
+use quorate_base::{ServerId, SessionId};
+use quorate_core::proto::request::WatcherKind;
+
+/// The interval of a sample of the traffic, in ms: its default, and its maximum.
+const SAMPLE_MS: u64 = 1_000;
+const SAMPLE_MS_MAX: u64 = 60_000;
+
+/// A result whose error is only shown to the caller.
+type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+#[derive(Debug)]
+pub struct Inspection {
+    id: ServerId,
+    files: LocalHistory,
+    reading: Arc<Semaphore>,
+}
+
+/// The query of a URL.
+#[derive(Clone, Copy)]
+struct Parameters<'a>(Option<&'a str>);
+
+impl Parameters<'_> {
+    fn optional<T: std::str::FromStr>(self, key: &str) -> Outcome<Option<T>> {
+        let parse =
+            |value| decode_parameter(value).parse().map_err(|_| format!("invalid parameter {key}").into());
+        parameter(self.0, key).map(parse).transpose()
+    }
+
+    fn required<T: std::str::FromStr>(self, key: &str) -> Outcome<T> {
+        self.optional(key)?.ok_or_else(|| format!("the parameter {key} is missing").into())
+    }
+}
+
+impl Inspection {
+    pub fn new(id: ServerId, files: LocalHistory) -> Inspection {
+        Inspection { id, files, reading: Arc::new(Semaphore::new(1)) }
+    }
+
+    /// Runs a command whose access is already checked.
+    pub(super) async fn answer(
+        &self,
+        name: &str,
+        query: Option<&str>,
+        clients: &Arc<ClientPort>,
+    ) -> HttpResponse {
+        let parameters = Parameters(query);
+        let reply = match name {
+            "history_file" => self.file(parameters, clients),
+            _ => self
+                .result(name, parameters, clients)
+                .await
+                .map(|result| success(name, json!({"result": result}))),
+        };
+        reply.unwrap_or_else(|error| refused(StatusCode::OK, name, &error.to_string()))
+    }
+
+    async fn result(
+        &self,
+        name: &str,
+        parameters: Parameters<'_>,
+        clients: &Arc<ClientPort>,
+    ) -> Outcome<Value> {
+        let applied = || clients.context.service.tree.read(|tree| tree.zxid());
+        match name {
+            "traffic" => traffic(parameters, clients).await,
+            "sessions" => Ok(json!(self.sessions(clients))),
+            "watchers" => Ok(json!(self.watchers(&parameters.required::<String>("path")?, clients))),
+            "session_records" => {
+                let ids: BTreeSet<i64> =
+                    parameters.required::<String>("ids")?.split(',').filter_map(parse_id).collect();
+                let (log, clients) = (SessionLog::in_dir(&self.files.data_dir), Arc::clone(clients));
+                let find = move |_: &LocalHistory| {
+                    drop(session_recorder::flush(&log, &clients)); // older records are still of use
+                    Ok(json!(log.find(&ids)?))
+                };
+                self.read(find).await
+            }
+            "history" => {
+                let query = HistoryQuery {
+                    path: parameters.required("path")?,
+                    recursive: parameters.optional("recursive")?.unwrap_or(false),
+                    since: parameters.optional("since")?,
+                    limit: parameters.optional("limit")?.unwrap_or(HistoryQuery::LIMIT_MAX),
+                };
+                let applied = applied();
+                self.read(move |files| Ok(json!(files.changes(&query, applied)?))).await
+            }
+            "history_files" => {
+                let (moment, applied) = (parameters.required::<Moment>("at")?, applied());
+                self.read(move |files| Ok(json!(files.recipe(moment, applied)?))).await
+            }
+            "history_reach" => self.read(|files| Ok(json!(files.reach()?))).await,
+            name => unreachable!("{name} is in the table of names, but has no handler"),
+        }
+    }
+
+    /// Reads files on a blocking thread.
+    async fn read(
+        &self,
+        read: impl FnOnce(&LocalHistory) -> Outcome<Value> + Send + 'static,
+    ) -> Outcome<Value> {
+        // The thread keeps the permit, since it runs on if the caller disconnects.
+        let (files, permit) = (self.files.clone(), Arc::clone(&self.reading).acquire_owned().await?);
+        let read = move || {
+            let _permit = permit;
+            read(&files)
+        };
+        tokio::task::spawn_blocking(read).await?
+    }
+
+    /// Replies with the first bytes of a snapshot or log.
+    fn file(&self, parameters: Parameters<'_>, clients: &ClientPort) -> Outcome<HttpResponse> {
+        let (name, files) = (parameters.required::<String>("name")?, self.files.files()?);
+        let file = std::fs::File::open(
+            files.find(&name).ok_or("no such snapshot or log; it may have been purged")?,
+        )?;
+        let bytes = file.metadata()?.len().min(parameters.required("bytes")?);
+        Ok(snapshot_transfer::stream(file, bytes, clients))
+    }
+
+    /// Returns the sessions of the ensemble, and the local ones of this server.
+    fn sessions(&self, clients: &ClientPort) -> Vec<Session> {
+        let tree = &clients.context.service.tree;
+        let absent = |(id, timeout_ms): (&SessionId, &i32)| Session {
+            id: id.0,
+            member: Session::NO_MEMBER.to_owned(),
+            timeout_ms: u64::try_from(*timeout_ms).unwrap_or(0),
+            ..Session::default()
+        };
+        let all = tree.read(|tree| tree.sessions().clone());
+        let connected = clients.entries().into_iter().filter_map(|(_, entry)| self.session(&entry));
+        let mut sessions: BTreeMap<i64, Session> =
+            all.iter().map(absent).chain(connected).map(|session| (session.id, session)).collect();
+
+        for (owner, count) in tree.read(|tree| tree.ephemeral_owners().collect::<Vec<_>>()) {
+            sessions.entry(owner.0).and_modify(|session| session.ephemerals = count as u64);
+        }
+        sessions.into_values().collect()
+    }
+
+    fn session(&self, entry: &ConnectionEntry) -> Option<Session> {
+        let client = entry.client()?;
+        Some(Session {
+            id: client.session,
+            address: client.address.clone(),
+            users: client.users.clone(),
+            member: self.id.to_string(),
+            timeout_ms: entry.connection_stats.activity().granted().map_or(0, |granted| granted.timeout.0),
+            connected_ms: Some(entry.connection_stats.accepted_at.wall_ms),
+            requests: entry.received.load(Relaxed),
+            ephemerals: 0,
+        })
+    }
+
+    fn watchers(&self, path: &str, clients: &ClientPort) -> Vec<Session> {
+        let watches = &clients.context.service.watches;
+        let ancestors: Vec<&str> = path.match_indices('/').map(|(at, _)| &path[..at.max(1)]).collect();
+        let watching = clients.entries().into_iter().filter(|(conn, _)| {
+            watches.watcher(*conn).is_some_and(|watcher| {
+                watches.has(&watcher, path, WatcherKind::Any)
+                    || ancestors
+                        .iter()
+                        .any(|above| watches.has(&watcher, above, WatcherKind::PersistentRecursive))
+            })
+        });
+        watching.filter_map(|(_, entry)| self.session(&entry)).collect()
+    }
+}
+
+async fn traffic(parameters: Parameters<'_>, clients: &ClientPort) -> Outcome<Value> {
+    let below = parameters.optional("below")?.unwrap_or_else(|| "/".to_owned());
+    let interval = Duration::from_millis(parameters.optional("ms")?.unwrap_or(SAMPLE_MS).min(SAMPLE_MS_MAX));
+    let sample = clients.traffic.sample(below, (clients.context.clock)(), interval).await;
+    Ok(json!(sample.ok_or("too many others sample the traffic of this server; try again later")?))
+}
