@@ -13,6 +13,7 @@ use super::load::LoadedConfig;
 use crate::config::{Config, Ratio, ServerMode};
 use crate::net::admin::runtime_config;
 use quorate_base::{EnsembleConfig, Millis, Zxid};
+use quorate_core::replica::keeper::KeeperSettings;
 use quorate_core::replica::prepare::Switch;
 use quorate_core::replica::{ClientSettings, Reaping, Sasl, Settings};
 use quorate_core::session::SessionMode;
@@ -78,6 +79,9 @@ pub fn of_replica(
         },
         ttl_nodes: if changes.ttl_nodes { Switch::On } else { Switch::Off },
         quotas: if changes.enforce_quota { Switch::On } else { Switch::Off },
+        // A guest offers what its ensemble offers.
+        keeper: (changes.clickhouse || config.guest.is_some())
+            .then_some(KeeperSettings { request_bytes_max: config.connections.frame_bytes_max }),
         snapshots: runtime.snapshots,
         reaping: Reaping {
             every: changes.reap_every,

@@ -12,10 +12,10 @@ mod extension;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use self::extension::{
-    SNAPSHOT_REQUEST, lineage_identity, lineage_of, mark, put_mark, space_identity, space_of,
+    SNAPSHOT_REQUEST, leader_identities, mark, put_mark, space_identity, space_of, with_leader_identities,
 };
 
-use super::packet::{AuthId, ForwardedRequest, Packet, PrevTxn, Proposal, QuorateExtension};
+use super::packet::{AuthId, ForwardedRequest, Packet, PrevTxn, Proposal};
 use super::snapshot_scanner::SnapshotScanner;
 use quorate_base::wire::{DecodeError, Reader, Writer};
 use quorate_base::{Epoch, ServerId, SessionId, Zxid};
@@ -259,8 +259,7 @@ fn from_leader(record: QuorumPacket) -> Result<Option<Packet>, DecodeError> {
             if version < PROTOCOL_VERSION {
                 return Err(DecodeError::Unknown { field: "protocol version", value: i64::from(version) });
             }
-            let lineage = record.identities.iter().find_map(lineage_of);
-            let mark = mark(&mut reader).map(|mark| QuorateExtension { lineage, ..mark });
+            let mark = mark(&mut reader).map(|mark| with_leader_identities(mark, &record.identities));
             Packet::LeaderInfo { epoch: epoch("epoch", record.zxid.0 >> 32)?, mark }
         }
         DIFF => Packet::Diff(record.zxid, anchor(record.data)),
@@ -341,8 +340,8 @@ pub fn encode(packet: &Packet, out: &mut BytesMut) {
         Packet::LeaderInfo { epoch, mark } => {
             data.i32(PROTOCOL_VERSION);
             put_mark(&mut data, mark);
-            let identity = mark.as_ref().and_then(|mark| mark.lineage).map(lineage_identity);
-            put_with(out, LEADER_INFO, Zxid::new(*epoch, 0), Some(&data.bytes), identity);
+            let identities = mark.iter().flat_map(leader_identities);
+            put_with(out, LEADER_INFO, Zxid::new(*epoch, 0), Some(&data.bytes), identities);
         }
         Packet::AckEpoch { current, last } => {
             data.i32(current.map_or(-1, |epoch| i32::try_from(epoch.0).expect("an epoch has 31 bits")));
@@ -438,13 +437,19 @@ fn put(out: &mut BytesMut, kind: i32, zxid: Zxid, data: Option<&[u8]>) {
 }
 
 /// Encodes a record, with an identity that carries an extension.
-fn put_with(out: &mut BytesMut, kind: i32, zxid: Zxid, data: Option<&[u8]>, identity: Option<AuthId>) {
+fn put_with(
+    out: &mut BytesMut,
+    kind: i32,
+    zxid: Zxid,
+    data: Option<&[u8]>,
+    identities: impl IntoIterator<Item = AuthId>,
+) {
     out.put_i32(kind);
     out.put_i64(zxid.0);
     put_buffer(out, data);
-    match identity {
-        Some(identity) => put_identities(&[identity], out),
-        None => out.put_i32(-1),
+    match &Vec::from_iter(identities)[..] {
+        [] => out.put_i32(-1),
+        identities => put_identities(identities, out),
     }
 }
 

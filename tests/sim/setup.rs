@@ -291,6 +291,7 @@ impl Setup {
             reaping: self.reaping,
             txn_bytes_max: 2 << 20,
             diff_per_mille: self.diff_per_mille,
+            keeper: None,
         }
     }
 

@@ -14,7 +14,7 @@ use quorate_base::{SessionId, Zxid};
 /// The first frame of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectRequest {
-    /// Ignored.
+    /// 0 from clients of ZooKeeper. The reply has 0 for any value.
     pub protocol_version: i32,
     /// The highest zxid that the client has seen: a server that is behind closes the connection.
     pub last_zxid_seen: Zxid,

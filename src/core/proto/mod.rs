@@ -9,6 +9,7 @@
 pub mod error_code;
 pub mod frame;
 pub mod handshake;
+pub mod keeper;
 pub mod multi;
 pub mod op;
 pub mod record;

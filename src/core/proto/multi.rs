@@ -8,6 +8,7 @@
 
 use bytes::Bytes;
 
+use super::keeper::{KeeperAction, KeeperWrite};
 use super::op::Op;
 use super::request::{CreateMode, CreateRequest, create, read, set_data};
 use quorate_base::wire::{DecodeError, Reader};
@@ -33,6 +34,24 @@ pub enum MultiOp {
         /// The expected version; -1 for any.
         version: i32,
     },
+    /// Only from a client of ClickHouse Keeper's protocol.
+    Keeper(Box<KeeperWrite>),
+}
+
+impl MultiOp {
+    /// Returns the node that the operation may create.
+    pub fn create(&self) -> Option<&CreateRequest> {
+        match self {
+            MultiOp::Create(create) => Some(create),
+            MultiOp::Keeper(write) => match &write.action {
+                KeeperAction::CreateIfNotExists(create) => Some(create),
+                KeeperAction::Check(_)
+                | KeeperAction::RemoveRecursive { .. }
+                | KeeperAction::TryRemove { .. } => None,
+            },
+            MultiOp::Delete { .. } | MultiOp::SetData { .. } | MultiOp::Check { .. } => None,
+        }
+    }
 }
 
 /// One read of a multiRead, which never sets a watch.
@@ -46,35 +65,41 @@ pub enum ReadOp {
 
 /// Decodes the operations of a multi.
 pub(super) fn decode(reader: &mut Reader) -> Result<Vec<MultiOp>, DecodeError> {
-    decode_elements(reader, |op, reader| {
-        Ok(Some(match op {
-            Op::Create | Op::Create2 | Op::CreateContainer | Op::CreateTtl => create_op(op, reader)?,
-            Op::Delete => MultiOp::Delete { path: reader.string("path")?, version: reader.i32("version")? },
-            Op::SetData => {
-                let (path, data, version) = set_data(reader)?;
-                MultiOp::SetData { path, data, version }
-            }
-            Op::Check => MultiOp::Check { path: reader.string("path")?, version: reader.i32("version")? },
-            _ => return Ok(None),
-        }))
-    })
+    decode_elements(reader, decode_write)
+}
+
+/// Returns `None` for an operation that a multi cannot have.
+pub(super) fn decode_write(code: i32, reader: &mut Reader) -> Result<Option<MultiOp>, DecodeError> {
+    let Some(op) = Op::from_wire(code) else { return Ok(None) };
+    Ok(Some(match op {
+        Op::Create | Op::Create2 | Op::CreateContainer | Op::CreateTtl => {
+            MultiOp::Create(create_op(op, reader)?)
+        }
+        Op::Delete => MultiOp::Delete { path: reader.string("path")?, version: reader.i32("version")? },
+        Op::SetData => {
+            let (path, data, version) = set_data(reader)?;
+            MultiOp::SetData { path, data, version }
+        }
+        Op::Check => MultiOp::Check { path: reader.string("path")?, version: reader.i32("version")? },
+        _ => return Ok(None),
+    }))
 }
 
 /// Decodes the operations of a multiRead. Requests for watches are ignored.
 pub(super) fn decode_reads(reader: &mut Reader) -> Result<Vec<ReadOp>, DecodeError> {
-    decode_elements(reader, |op, reader| {
-        Ok(match op {
-            Op::GetData => Some(ReadOp::GetData(read(reader)?.path)),
-            Op::GetChildren => Some(ReadOp::GetChildren(read(reader)?.path)),
+    decode_elements(reader, |code, reader| {
+        Ok(match Op::from_wire(code) {
+            Some(Op::GetData) => Some(ReadOp::GetData(read(reader)?.path)),
+            Some(Op::GetChildren) => Some(ReadOp::GetChildren(read(reader)?.path)),
             _ => None,
         })
     })
 }
 
 /// Decodes the elements of a multi up to its final header. `decode` returns `None` for an operation that is not allowed.
-fn decode_elements<T>(
+pub(super) fn decode_elements<T>(
     reader: &mut Reader,
-    decode: impl Fn(Op, &mut Reader) -> Result<Option<T>, DecodeError>,
+    decode: impl Fn(i32, &mut Reader) -> Result<Option<T>, DecodeError>,
 ) -> Result<Vec<T>, DecodeError> {
     let mut elements = Vec::new();
     loop {
@@ -85,14 +110,14 @@ fn decode_elements<T>(
         if is_end {
             return Ok(elements);
         }
-        let element = Op::from_wire(code).map_or(Ok(None), |op| decode(op, reader))?;
+        let element = decode(code, reader)?;
         elements.push(element.ok_or(DecodeError::Unknown { field: "multi type", value: i64::from(code) })?);
     }
 }
 
 /// Decodes a create. In a multi its flags determine the kind, since Apache ZooKeeper's classes derive it while
 /// decoding.
-fn create_op(op: Op, reader: &mut Reader) -> Result<MultiOp, DecodeError> {
+pub(super) fn create_op(op: Op, reader: &mut Reader) -> Result<CreateRequest, DecodeError> {
     let request = create(op, reader)?;
 
     // Only ZooKeeper's class for op 21 accepts a null list, which then fails as an invalid ACL, whatever the flags are.
@@ -109,5 +134,5 @@ fn create_op(op: Op, reader: &mut Reader) -> Result<MultiOp, DecodeError> {
         op => op,
     };
     let ttl = if op == Op::CreateTtl { request.ttl } else { -1 };
-    Ok(MultiOp::Create(CreateRequest { op, ttl, ..request }))
+    Ok(CreateRequest { op, ttl, ..request })
 }

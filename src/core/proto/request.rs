@@ -250,6 +250,18 @@ impl Request {
         }
     }
 
+    /// Returns the path of a read that may set a watch; `None` for other requests, and for null.
+    pub fn read_path(&self) -> Option<&str> {
+        let (Request::GetData(read)
+        | Request::Exists(read)
+        | Request::GetChildren(read)
+        | Request::GetChildren2(read)) = self
+        else {
+            return None;
+        };
+        read.path.as_deref()
+    }
+
     pub fn op(&self) -> Op {
         match self {
             Request::Create(create) => create.op,

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::keeper::{self, KeeperResult};
 use super::op::Op;
 use super::record::{Acl, ClientInfo, Stat, WatchedEvent};
 use super::reply_bytes::{ReplyBytes, SHARED_BYTES_MIN};
@@ -64,6 +65,10 @@ pub enum Response {
     Multi(Vec<MultiResult>),
     /// multiRead: one result for each read.
     MultiRead(Vec<MultiResult>),
+    /// A multi or multiRead as ClickHouse Keeper replies to it.
+    KeeperMulti(Vec<KeeperResult>),
+    /// A body that is encoded already.
+    Encoded(Bytes),
 }
 
 /// A list of names or paths.
@@ -178,12 +183,16 @@ impl Response {
     pub fn is_large(&self) -> bool {
         match self {
             Response::Data { data: Some(bytes), .. }
+            | Response::Encoded(bytes)
             | Response::Names(Names::Encoded(bytes))
             | Response::Children { names: Names::Encoded(bytes), .. } => bytes.len() >= SHARED_BYTES_MIN,
             Response::Names(Names::Deferred(_)) | Response::Children { names: Names::Deferred(_), .. } => {
                 true
             }
             Response::MultiRead(results) => results.iter().flatten().any(|(_, response)| response.is_large()),
+            Response::KeeperMulti(results) => {
+                results.iter().any(|(_, result)| result.as_ref().is_ok_and(Response::is_large))
+            }
             _ => false,
         }
     }
@@ -196,7 +205,7 @@ impl Response {
     }
 
     /// Appends the bytes after the reply header.
-    fn encode(&self, replies: &mut ReplyBytes) {
+    pub(super) fn encode(&self, replies: &mut ReplyBytes) {
         let writer = &mut replies.own;
         match self {
             Response::Empty => {}
@@ -238,6 +247,8 @@ impl Response {
             Response::Sasl(token) => {
                 writer.buffer(token.as_deref());
             }
+            Response::KeeperMulti(results) => keeper::encode_results(results, replies),
+            Response::Encoded(bytes) => replies.append(bytes),
             Response::Multi(results) | Response::MultiRead(results) => {
                 for result in results {
                     match result {

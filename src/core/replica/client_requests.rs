@@ -198,7 +198,11 @@ impl Replica {
         };
 
         let zxid = applied.zxid;
-        let has_more = self.clients.complete_write(conn, zxid, |xid| {
+        let has_more = self.clients.complete_write(conn, zxid, |xid, shape| {
+            let (err, response) = match shape {
+                Some(shape) => shape.convert(&txn.body, (err, response)),
+                None => (err, response),
+            };
             let header = ReplyHeader { xid, zxid, err };
             Reply { header, response, then: after }
         });

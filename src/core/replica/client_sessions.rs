@@ -197,6 +197,9 @@ impl Replica {
         if let Some(schemes) = self.guests.ensemble_schemes() {
             self.send_to_client(conn, ConnectionMessage::Schemes(schemes));
         }
+        if let Some(offer) = self.keeper_offer() {
+            self.send_to_client(conn, ConnectionMessage::Keeper(offer));
+        }
         self.send_to_client(conn, ConnectionMessage::Connected(response));
     }
 
@@ -305,9 +308,7 @@ fn creates_ephemerals(request: &Request) -> bool {
     };
     match request {
         Request::Create(create) => is_ephemeral(create),
-        Request::Multi(ops) => {
-            ops.iter().any(|op| matches!(op, MultiOp::Create(create) if is_ephemeral(create)))
-        }
+        Request::Multi(ops) => ops.iter().filter_map(MultiOp::create).any(is_ephemeral),
         _ => false,
     }
 }

@@ -14,6 +14,7 @@ use rustc_hash::FxHashMap;
 use super::event::{
     AfterReply, ClientRequest, CloseMode, ConnectionMessage, Effect, Replies, ReplyRun, RequestKind,
 };
+use super::keeper::reply::ReplyShape;
 use super::lease::SessionLease;
 use super::read::{LocalRequest, Reply};
 use super::session_closes::SessionCloses;
@@ -99,7 +100,8 @@ type AuthIds = Arc<Vec<Id>>;
 enum RequestState {
     /// A write or sync that is queued until an earlier sync completes, so that the sync cannot observe it.
     Blocked(Box<RequestKind>, AuthIds),
-    Writing,
+    /// A pending write. Only those of ClickHouse Keeper have a shape.
+    Writing(Option<Box<ReplyShape>>),
     /// A pending sync, with its path.
     Syncing(Option<String>, AuthIds),
     /// A request without a txn, which is executed once it is the oldest.
@@ -236,22 +238,27 @@ impl Clients {
 
     /// Completes the client's oldest pending write, with a reply that has the zxid `state`. Returns whether the client
     /// needs a flush: further requests are ready, or its connection closes.
-    pub fn complete_write(&mut self, conn: ConnId, state: Zxid, answer: impl FnOnce(i32) -> Reply) -> bool {
+    pub fn complete_write(
+        &mut self,
+        conn: ConnId,
+        state: Zxid,
+        answer: impl FnOnce(i32, Option<&ReplyShape>) -> Reply,
+    ) -> bool {
         let Some(client) = self.by_conn.get_mut(&conn) else { return false };
         if let Some(request) =
-            client.pending.pop_front_if(|request| matches!(request.state, RequestState::Writing))
+            client.pending.pop_front_if(|request| matches!(request.state, RequestState::Writing(_)))
         {
             client.replies.release(request.pending_bytes);
-            client.queue_reply(conn, &mut self.replied, state, &answer(request.xid));
+            client.queue_reply(conn, &mut self.replied, state, &answer(request.xid, request.state.shape()));
             return client.replies.after == AfterReply::Close
                 || client.pending.front().is_some_and(PendingRequest::is_ready);
         }
 
         // An earlier request has no reply yet, so this one must wait.
         let request =
-            client.pending.iter_mut().find(|request| matches!(request.state, RequestState::Writing));
+            client.pending.iter_mut().find(|request| matches!(request.state, RequestState::Writing(_)));
         let request = request.expect("a completed write has a pending request");
-        request.state = RequestState::Answered(state, Box::new(answer(request.xid)));
+        request.state = RequestState::Answered(state, Box::new(answer(request.xid, request.state.shape())));
         false
     }
 
@@ -333,7 +340,7 @@ impl Clients {
                 client.reading -= 1;
                 Some(NextRequest::Read { xid, identities, local })
             }
-            RequestState::Blocked(..) | RequestState::Writing | RequestState::Syncing(..) => None,
+            RequestState::Blocked(..) | RequestState::Writing(_) | RequestState::Syncing(..) => None,
         }
     }
 
@@ -400,7 +407,8 @@ impl Client {
             {
                 return (RequestState::Ready(LocalRequest::CloseSession, identities), None);
             }
-            RequestKind::Write { .. } | RequestKind::MalformedMulti { .. } => RequestState::Writing,
+            RequestKind::Write { request, .. } => RequestState::Writing(ReplyShape::of(request)),
+            RequestKind::MalformedMulti { .. } => RequestState::Writing(None),
             RequestKind::Sync(path) => RequestState::Syncing(path.clone(), Arc::clone(&identities)),
             RequestKind::Local(local) => RequestState::Ready(local.clone(), Arc::clone(&identities)),
         };
@@ -413,17 +421,22 @@ impl PendingRequest {
     fn is_ready(&self) -> bool {
         match self.state {
             RequestState::Ready(..) | RequestState::Answered(..) => true,
-            RequestState::Blocked(..) | RequestState::Writing | RequestState::Syncing(..) => false,
+            RequestState::Blocked(..) | RequestState::Writing(_) | RequestState::Syncing(..) => false,
         }
     }
 }
 
 impl RequestState {
+    fn shape(&self) -> Option<&ReplyShape> {
+        let RequestState::Writing(shape) = self else { return None };
+        shape.as_deref()
+    }
+
     /// Returns whether later writes must wait.
     fn blocks_writes(&self) -> bool {
         match self {
             RequestState::Blocked(..) | RequestState::Syncing(..) => true,
-            RequestState::Writing | RequestState::Ready(..) | RequestState::Answered(..) => false,
+            RequestState::Writing(_) | RequestState::Ready(..) | RequestState::Answered(..) => false,
         }
     }
 }

@@ -14,6 +14,7 @@
 
 pub mod auth_info;
 mod counts;
+mod keeper;
 mod lease;
 mod prefetch;
 mod requests;
@@ -31,6 +32,7 @@ use tracing::info;
 
 use self::auth_info::{AuthInfo, TooManyIds};
 use self::counts::SentCounts;
+use self::keeper::Dialect;
 use self::sasl::Sasl;
 use self::unsent::UnsentBytes;
 use self::waiting_reads::WaitingRead;
@@ -111,6 +113,7 @@ pub struct ConnectionCore {
     exchange: Option<Box<dyn Exchange>>,
     address: IpAddr,
     state: ConnectionPhase,
+    dialect: Dialect,
     /// `None` before the session is granted, and if it needs no lease.
     lease: Option<Arc<SessionLease>>,
     accepted_at: Millis,
@@ -176,6 +179,7 @@ impl ConnectionCore {
             exchange: None,
             address: peer,
             state: ConnectionPhase::Handshake,
+            dialect: Dialect::ZooKeeper,
             lease: None,
             accepted_at: now,
             in_loop: 0,
@@ -269,6 +273,7 @@ impl ConnectionCore {
                 self.is_admitted = schemes.has_required_scheme(self.auth_info.list());
                 self.schemes = Some(schemes);
             }
+            ConnectionMessage::Keeper(offer) => self.dialect = Dialect::Offered(offer),
             ConnectionMessage::Lease(lease) => self.lease = Some(lease),
             ConnectionMessage::CheckLease => {}
             ConnectionMessage::Connected(response) => self.on_connected(now, &response),
@@ -417,9 +422,10 @@ impl ConnectionCore {
         }
     }
 
-    fn on_connect(&mut self, frame: Bytes) {
+    fn on_connect(&mut self, now: Millis, frame: Bytes) {
         match ConnectRequest::decode(frame) {
             Ok(request) => {
+                self.warn_of_keeper_handshake(now, &request);
                 self.state = ConnectionPhase::AwaitingSession(Vec::new());
                 self.events.push(Event::ClientConnected(self.id, request));
             }
@@ -453,7 +459,7 @@ impl ConnectionCore {
 
     fn take(&mut self, now: Millis, frame: Bytes) {
         match &mut self.state {
-            ConnectionPhase::Handshake => self.on_connect(frame),
+            ConnectionPhase::Handshake => self.on_connect(now, frame),
             ConnectionPhase::AwaitingSession(early) => early.push(frame),
             ConnectionPhase::Draining(_) | ConnectionPhase::Closed(_) => {}
             ConnectionPhase::Open(_) => {

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::keeper::KeeperOffer;
 use super::lease::SessionLease;
 use super::read::{LocalRequest, Reply};
 use crate::proto::request::ReconfigRequest;
@@ -150,6 +151,8 @@ pub enum Effect {
 pub enum ConnectionMessage {
     /// The schemes of this guest's ensemble, which replace the settings for the client.
     Schemes(Arc<Schemes>),
+    /// The client may use the extensions of ClickHouse Keeper.
+    Keeper(KeeperOffer),
     /// The lease of the session that is granted next. Standalone servers and read-only clients need none.
     Lease(Arc<SessionLease>),
     /// The server's lease has lapsed: an idle connection must check it, too.

@@ -25,7 +25,7 @@ use super::role::ServingRole;
 use super::session_closes::{CLOSE_PORTION, close_cost};
 use super::settings::Settings;
 use crate::proto::request::ReconfigRequest;
-use crate::proto::{ErrorCode, Id, Op, Request};
+use crate::proto::{ErrorCode, Id, Op, Request, keeper};
 use crate::session::SessionTracker;
 use crate::tree::{ApplyResult, LimitKind, NodeLocation, Outcome, Tree, Txn, TxnBody, TxnHeader};
 use quorate_base::wire::{Reader, Writer};
@@ -310,10 +310,11 @@ impl Replica {
                 Err(_) => PrepRequest::Malformed,
             }
         } else {
-            match Request::decode(op, body) {
-                Ok(request) => PrepRequest::Write(request, None),
-                Err(_) => PrepRequest::Malformed,
-            }
+            let request = match op == Op::Multi.as_wire() && self.settings.keeper.is_some() {
+                true => keeper::decode_multi(body).ok().map(Request::Multi),
+                false => Request::decode(op, body).ok(),
+            };
+            request.map_or(PrepRequest::Malformed, |request| PrepRequest::Write(request, None))
         };
 
         let requester = Requester { session, server, identities: &identities };

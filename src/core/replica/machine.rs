@@ -54,6 +54,8 @@ pub struct Replica {
     /// Local sessions, which end with this server's role.
     pub(super) locals: LocalSessions,
     pub(super) guests: Guests,
+    /// The epoch of the last leader or observer master, if that serves the requests of ClickHouse Keeper.
+    pub(super) keeper_epoch: Option<Epoch>,
     /// Writes by top-level node since the start.
     pub(super) written: Namespaces,
     pub(super) snapshots: SnapshotScheduler,
@@ -160,6 +162,7 @@ impl Replica {
             ids,
             locals,
             guests: Guests::default(),
+            keeper_epoch: None,
             written,
             snapshots,
             effects: Vec::new(),
@@ -302,6 +305,9 @@ impl Replica {
                 effects::Effect::Write(seq, write) => self.effects.push(Effect::Write(seq, write)),
                 effects::Effect::Send(link, mut packet) => {
                     self.guests.on_sent(link, &mut packet, &self.settings);
+                    if let Packet::LeaderInfo { mark: Some(mark), .. } = &mut packet {
+                        mark.serves_keeper = self.keeper_offer().is_some();
+                    }
                     self.effects.push(Effect::Send(link, packet));
                 }
                 effects::Effect::SendAll(links, packets) => {
@@ -402,7 +408,8 @@ impl Replica {
             Packet::Snap { zxid, body } if self.zab.accepts_snapshot(link) => {
                 self.on_snapshot_end(link, *zxid, body.clone()).err().map(|error| error.to_string())
             }
-            Packet::LeaderInfo { mark, .. } => {
+            Packet::LeaderInfo { epoch, mark } => {
+                self.keeper_epoch = mark.as_ref().filter(|mark| mark.serves_keeper).map(|_| *epoch);
                 self.guests.adopt_policy(mark.as_ref(), &self.settings).err().map(|error| error.to_string())
             }
             Packet::LearnerInfo { .. }

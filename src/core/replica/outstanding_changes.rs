@@ -14,9 +14,11 @@ use std::sync::Arc;
 use hashbrown::HashTable;
 use rustc_hash::FxHasher;
 
-use crate::proto::{Acl, StatPersisted};
+use crate::proto::record::DerivedStat;
+use crate::proto::{Acl, Stat, StatPersisted};
 use crate::tree::digest::NodeChecksums;
 use crate::tree::{NodeIndex, NodeKind, NodeLocation, NodeRef, Tree, listed_bytes};
+use quorate_base::path::parent_of;
 use quorate_base::{SessionId, Zxid};
 
 /// Capacity for the next path that a free record keeps.
@@ -241,6 +243,23 @@ impl PendingView<'_> {
         }
     }
 
+    /// Returns the number of records that [`PendingView::outstanding_by_parent`] searches.
+    pub fn outstanding_count(&self) -> usize {
+        self.in_flight.written.len()
+    }
+
+    /// Returns the nodes that outstanding changes create or change, and whose paths begin with `prefix`, by their parent.
+    pub fn outstanding_by_parent(&self, prefix: &str) -> BTreeMap<String, Vec<String>> {
+        let mut by_parent: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for (_, index) in &self.in_flight.written {
+            let ChangeRecord { path, written, .. } = &self.in_flight.records[*index];
+            if path.starts_with(prefix) && written.as_ref().is_some_and(|written| written.node.is_some()) {
+                by_parent.entry(parent_of(path).to_owned()).or_default().push(path.clone());
+            }
+        }
+        by_parent
+    }
+
     /// Returns the tree without the outstanding changes.
     pub fn tree(&self) -> &Tree {
         self.tree
@@ -302,6 +321,19 @@ impl NodeState {
 
     pub fn kind(&self) -> NodeKind {
         NodeKind::of_owner(self.stat.ephemeral_owner)
+    }
+
+    /// Returns the stat that clients will see.
+    pub fn visible_stat(&self) -> Stat {
+        self.stat.as_stat(DerivedStat {
+            data_length: i32::try_from(self.data_bytes).unwrap_or(i32::MAX),
+            num_children: i32::try_from(self.children).unwrap_or(i32::MAX),
+            owner_visible: if let NodeKind::Ephemeral(session) = self.kind() {
+                session
+            } else {
+                SessionId::NONE
+            },
+        })
     }
 
     /// Adds a child, as `Tree::apply` does. `cversion` never decreases.

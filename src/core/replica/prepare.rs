@@ -9,10 +9,14 @@
 //!
 //! See also: applying the txn (`tree`), proposing it (`lead`), checking a new membership (`zab`).
 
+mod keeper;
+
 use std::fmt::Write as _;
 
 use bytes::Bytes;
 
+use self::keeper::RemovalCost;
+use super::keeper::KeeperSettings;
 use super::outstanding_changes::{NodeState, OutstandingChanges, PendingView};
 use crate::proto::multi::MultiOp;
 use crate::proto::request::{CreateMode, CreateRequest, ReconfigRequest};
@@ -45,6 +49,7 @@ pub struct Rules {
     pub quotas: Switch,
     /// Limit for the list of a session's ephemeral nodes, which must fit into the txn that closes the session.
     pub ephemeral_list_bytes_max: usize,
+    pub keeper: Option<KeeperSettings>,
 }
 
 /// Whether a feature is enabled.
@@ -133,6 +138,7 @@ pub fn prepare(context: PrepContext<'_>, requester: Requester<'_>, request: Prep
         passed: Vec::new(),
         refused_by: None,
         acl_entries: 0,
+        removal_cost: RemovalCost::default(),
     };
 
     let decided = match request {
@@ -184,6 +190,7 @@ struct TxnPreparer<'a> {
     refused_by: Option<&'static str>,
     /// Number of ACL entries so far: in each node of a multi, `auth` may expand to thousands.
     acl_entries: usize,
+    removal_cost: RemovalCost,
 }
 
 impl TxnPreparer<'_> {
@@ -227,30 +234,34 @@ impl TxnPreparer<'_> {
 
         let count = ops.len();
         let mut bodies = Vec::with_capacity(count);
-        for op in ops {
-            match self.multi_op(op) {
-                Ok(body) => bodies.push(body),
-                Err(ErrorCode::MarshallingError) => return Err(ErrorCode::MarshallingError),
-                Err(err) => {
-                    bodies.push(TxnBody::Error { err: err.as_wire() });
-                    break;
-                }
+        for (index, op) in ops.into_iter().enumerate() {
+            let Err(err) = self.multi_op(op, &mut bodies) else { continue };
+            if err == ErrorCode::MarshallingError {
+                return Err(err);
             }
+
+            // A failed multi has one result for each operation, but a recursive removal has left several deletes.
+            if bodies.len() != index {
+                bodies = vec![TxnBody::Error { err: 0 }; index];
+            }
+            bodies.push(TxnBody::Error { err: err.as_wire() });
+            bodies.resize(count, TxnBody::Error { err: ErrorCode::RuntimeInconsistency.as_wire() });
+            break;
         }
 
-        let skipped = TxnBody::Error { err: ErrorCode::RuntimeInconsistency.as_wire() };
-        bodies.resize(count, skipped);
         self.found = None; // a location belongs to a txn with one node
         Ok(TxnBody::Multi(bodies))
     }
 
-    fn multi_op(&mut self, op: MultiOp) -> Checked<TxnBody> {
-        match op {
+    fn multi_op(&mut self, op: MultiOp, bodies: &mut Vec<TxnBody>) -> Checked<()> {
+        let body = match op {
             MultiOp::Create(create) => self.create(create),
             MultiOp::Delete { path, version } => self.delete(path, version),
             MultiOp::SetData { path, data, version } => self.set_data(path, data, version),
             MultiOp::Check { path, version } => self.check(path, version),
-        }
+            MultiOp::Keeper(write) => return self.keeper(write.action, bodies),
+        };
+        body.map(|body| bodies.push(body))
     }
 
     fn create(&mut self, create: CreateRequest) -> Checked<TxnBody> {
@@ -524,6 +535,7 @@ impl TxnPreparer<'_> {
 fn path_of(op: &MultiOp) -> Option<&str> {
     match op {
         MultiOp::Create(create) => create.path.as_deref(),
+        MultiOp::Keeper(write) => write.action.path(),
         MultiOp::Delete { path, .. } | MultiOp::SetData { path, .. } | MultiOp::Check { path, .. } => {
             path.as_deref()
         }

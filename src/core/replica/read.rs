@@ -13,7 +13,9 @@ use tracing::warn;
 
 use super::conn::ServerContext;
 use super::event::AfterReply;
+use super::keeper;
 use super::namespace_stats::NamespaceTallies;
+use crate::proto::keeper::KeeperRead;
 use crate::proto::request::{AddWatchMode, ReadRequest, SetWatchesRequest, WatcherRequest};
 use crate::proto::response::{NAME_BYTES, Names};
 use crate::proto::{ErrorCode, EventKind, Id, Op, ReadOp, ReplyHeader, Request, Response, perms};
@@ -29,6 +31,8 @@ const WATCHES_PER_HOLD: usize = 512;
 pub enum LocalRequest {
     /// A request that needs only the tree and the connection.
     Read(Request),
+    /// A read of ClickHouse Keeper.
+    Keeper(Box<KeeperRead>),
     /// A request that cannot be decoded or is refused. Its reply has this code and the zxid of the tree.
     Error(ErrorCode),
     /// Closes a local session.
@@ -82,14 +86,9 @@ impl LocalRequest {
     /// Returns the path of a read that is frequent enough to prefetch its node.
     pub fn path(&self) -> Option<&str> {
         match self {
-            LocalRequest::Read(
-                Request::GetData(read)
-                | Request::Exists(read)
-                | Request::GetChildren(read)
-                | Request::GetChildren2(read),
-            ) => read.path.as_deref(),
-            LocalRequest::Read(_)
-            | LocalRequest::Error(_)
+            LocalRequest::Read(request) => request.read_path(),
+            LocalRequest::Keeper(read) => read.path(),
+            LocalRequest::Error(_)
             | LocalRequest::CloseSession
             | LocalRequest::HeaderOnly { .. }
             | LocalRequest::Sasl { .. } => None,
@@ -148,6 +147,7 @@ pub fn execute(
             Reply { header: ReplyHeader { xid, zxid, err }, response, then: AfterReply::KeepOpen }
         }
         LocalRequest::Read(request) => from_tree(xid, read(tree, context, request, hint)),
+        LocalRequest::Keeper(read) => from_tree(xid, keeper::read::execute(tree, context, read)),
         LocalRequest::Error(code) => from_tree(xid, Err(*code)),
         LocalRequest::CloseSession => {
             Reply { then: AfterReply::Close, ..from_tree(xid, Ok(Response::Empty)) }
@@ -169,6 +169,7 @@ pub fn count(tree: &Tree, local: &LocalRequest, reply: &Reply, tallies: &mut Nam
             Response::Names(names) | Response::Children { names, .. } => {
                 names.text_bytes().or_else(|| find(tree, path).map(|node| names_bytes(&node))).unwrap_or(0)
             }
+            Response::Encoded(bytes) => bytes.len(),
             _ => 0,
         };
         tallies.add_read(path, bytes);
@@ -181,6 +182,12 @@ pub fn count(tree: &Tree, local: &LocalRequest, reply: &Reply, tallies: &mut Nam
                 result.iter().for_each(|(_, response)| add(path.as_deref(), response));
             }
         }
+        (LocalRequest::Keeper(read), Response::KeeperMulti(results)) => {
+            let KeeperRead::Multi(reads) = &**read else { return };
+            for (read, (_, result)) in reads.iter().zip(results) {
+                result.iter().for_each(|response| add(read.path(), response));
+            }
+        }
         (_, response) => add(local.path(), response),
     }
 }
@@ -188,25 +195,32 @@ pub fn count(tree: &Tree, local: &LocalRequest, reply: &Reply, tallies: &mut Nam
 /// Estimates the size of data and names in the reply to a read, if an earlier write may leave `written_bytes` in a
 /// node.
 pub fn estimate_reply_bytes(tree: &Tree, local: &LocalRequest, written_bytes: usize) -> usize {
+    match local {
+        LocalRequest::Read(request) => estimate_read_bytes(tree, request, written_bytes),
+        LocalRequest::Keeper(read) => keeper::read::estimate_bytes(tree, read, written_bytes),
+        LocalRequest::Error(_)
+        | LocalRequest::CloseSession
+        | LocalRequest::HeaderOnly { .. }
+        | LocalRequest::Sasl { .. } => 0,
+    }
+}
+
+pub(super) fn estimate_read_bytes(tree: &Tree, request: &Request, written_bytes: usize) -> usize {
     let node = |path: &Option<String>| find(tree, path.as_deref()?);
     let data = |path: &Option<String>| node(path).map_or(0, |node| data_bytes(&node)).max(written_bytes);
     let names = |path: &Option<String>| node(path).map_or(0, |node| names_bytes(&node));
 
-    match local {
-        LocalRequest::Read(Request::GetData(read)) => data(&read.path),
-        LocalRequest::Read(Request::GetChildren(read) | Request::GetChildren2(read)) => names(&read.path),
-        LocalRequest::Read(Request::MultiRead(reads)) => {
+    match request {
+        Request::GetData(read) => data(&read.path),
+        Request::GetChildren(read) | Request::GetChildren2(read) => names(&read.path),
+        Request::MultiRead(reads) => {
             let estimate = |read: &ReadOp| match read {
                 ReadOp::GetData(path) => data(path),
                 ReadOp::GetChildren(path) => names(path),
             };
             reads.iter().map(estimate).sum()
         }
-        LocalRequest::Read(_)
-        | LocalRequest::Error(_)
-        | LocalRequest::CloseSession
-        | LocalRequest::HeaderOnly { .. }
-        | LocalRequest::Sasl { .. } => 0,
+        _ => 0,
     }
 }
 
@@ -218,7 +232,7 @@ fn names_bytes(node: &NodeRef<'_>) -> usize {
     node.child_count() as usize * NAME_BYTES
 }
 
-fn read(
+pub(super) fn read(
     tree: &Tree,
     context: &ReadContext<'_>,
     request: &Request,
@@ -293,7 +307,7 @@ pub fn data<'a>(
 }
 
 /// Returns the node at `path`, if the client may read it.
-fn readable<'a>(
+pub(super) fn readable<'a>(
     tree: &'a Tree,
     context: &ReadContext<'_>,
     path: Option<&str>,
@@ -442,11 +456,11 @@ fn ephemerals(tree: &Tree, context: &ReadContext<'_>, prefix: Option<&str>) -> V
 }
 
 impl ReadContext<'_> {
-    fn has_permission(&self, node: &NodeRef<'_>, perm: i32) -> bool {
+    pub(super) fn has_permission(&self, node: &NodeRef<'_>, perm: i32) -> bool {
         acl::allows(self.service.settings.acl_check, node.acl(), perm, self.identities)
     }
 
-    fn register_watch(&self, read: &ReadRequest, kind: WatchKind) {
+    pub(super) fn register_watch(&self, read: &ReadRequest, kind: WatchKind) {
         if let Some(path) = read.path.as_deref().filter(|_| read.watch) {
             self.service.watches.register(self.watcher, path, kind);
         }

@@ -6,6 +6,7 @@
 //! * only the settings in [`RuntimeSettings`] change while a server runs.
 
 use super::conn::ClientSettings;
+use super::keeper::KeeperSettings;
 use super::prepare::{Rules, Switch};
 use super::snapshot_scheduler::SnapshotPolicy;
 use crate::session::{SessionMode, TimeoutLimits};
@@ -32,6 +33,8 @@ pub struct Settings {
     /// `enforceQuota`: whether writes beyond the hard limit of a quota are refused, and those beyond a soft limit
     /// logged.
     pub quotas: Switch,
+    /// `None` unless this server has the extensions of ClickHouse Keeper.
+    pub keeper: Option<KeeperSettings>,
     pub snapshots: SnapshotPolicy,
     pub reaping: Reaping,
     /// `jute.maxbuffer` and `jute.maxbuffer.extrasize` together: a longer txn is refused, since no ZooKeeper with the
@@ -70,6 +73,7 @@ impl Settings {
             acl_check: self.clients.acl_check,
             ttl_nodes: self.ttl_nodes,
             quotas: self.quotas,
+            keeper: self.keeper,
             // The rest is for the header and the digest of that txn.
             ephemeral_list_bytes_max: (self.txn_bytes_max as usize).saturating_sub(128),
         }

@@ -54,6 +54,9 @@ pub struct ConfigSpec {
     /// History that a purge keeps for `quorate history` and `quorate undo`. Default: only that of the retained snapshots.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history: Option<HistorySpec>,
+    /// Give ClickHouse the extensions of ClickHouse Keeper. Default: false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clickhouse: Option<bool>,
     /// Enabled four-letter words; * for all. Default: srvr, mntr, ruok.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), inner(regex(pattern = r"^([a-z]{4}|\*)$")))]
@@ -133,6 +136,7 @@ impl Default for ConfigSpec {
             snapshot_retain_count: None,
             purge_interval: None,
             history: None,
+            clickhouse: None,
             four_letter_words: None,
             additional: BTreeMap::new(),
         }

@@ -108,6 +108,9 @@ pub fn settings_text(desired: &DesiredState) -> String {
             lines.push(("quorate.temporaryLog", "true".to_owned()));
         }
     }
+    if spec.clickhouse == Some(true) {
+        lines.push(("quorate.clickhouse", "true".to_owned()));
+    }
     if let Some(history) = &spec.history {
         lines.push(("quorate.historyTime", history.time.clone()));
         lines.extend(history.max_size_mebibytes.map(|size| ("quorate.historySizeInMb", size.to_string())));

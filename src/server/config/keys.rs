@@ -76,6 +76,7 @@ const USED: &[&str] = &[
     "quorate.adminTrustsMembers",
     "quorate.autoReconfig",
     "quorate.bootstrapTokenFile",
+    "quorate.clickhouse",
     "quorate.clientOutstandingInKb",
     "quorate.clientOutstandingLimit",
     "quorate.diskReserveInKb",

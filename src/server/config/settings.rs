@@ -344,6 +344,8 @@ pub struct WriteSettings {
     pub reconfig_enabled: bool,
     /// `extendedTypesEnabled`: whether clients may create TTL nodes. Default false.
     pub ttl_nodes: bool,
+    /// `quorate.clickhouse`: whether ClickHouse gets the extensions of its Keeper. Default false.
+    pub clickhouse: bool,
     /// `enforceQuota`: whether writes beyond a quota's hard limit are refused. Default false.
     pub enforce_quota: bool,
     /// `znode.container.checkIntervalMs`: interval between checks for empty containers and expired TTL nodes. Default

@@ -341,6 +341,7 @@ impl ConfigValidator<'_> {
         WriteSettings {
             reconfig_enabled: self.flag("reconfigEnabled").unwrap_or(false),
             ttl_nodes,
+            clickhouse: self.flag("quorate.clickhouse").unwrap_or(false),
             enforce_quota: self.flag("enforceQuota").unwrap_or(false),
             reap_every: Millis(self.number("znode.container.checkIntervalMs", 60_000, 1..=JAVA_INT_MAX)),
             reap_per_minute_max: self.number("znode.container.maxPerMinute", 10_000, 1..=u32::MAX),

@@ -19,6 +19,8 @@ pub(super) const SNAPSHOT_REQUEST: &[u8; 8] = b"snapshot";
 const SPACE_SCHEME: &str = "quorate-disk-space";
 /// The scheme of the identity with a leader's history. Earlier releases would take further data for a guest's session ids.
 const LINEAGE_SCHEME: &str = "quorate-history";
+/// The scheme of the identity by which a leader offers the operations of ClickHouse Keeper.
+const KEEPER_SCHEME: &str = "quorate-keeper";
 
 /// Decodes the extension after the fields of Apache ZooKeeper. Any other data is ignored, as Apache ZooKeeper does.
 pub(super) fn mark(reader: &mut Reader) -> Option<QuorateExtension> {
@@ -30,7 +32,7 @@ pub(super) fn mark(reader: &mut Reader) -> Option<QuorateExtension> {
     let sessions = reader.i64("sessions").ok().map(SessionId);
     // Only a guest gets session ids, and only with them the policy for its clients.
     let client_policy = sessions.and_then(|_| reader.buffer("client policy").ok().flatten());
-    Some(QuorateExtension { ensemble_id, sessions, client_policy, lineage: None })
+    Some(QuorateExtension { ensemble_id, sessions, client_policy, ..QuorateExtension::default() })
 }
 
 /// Appends the extension, if there is one.
@@ -46,14 +48,18 @@ pub(super) fn put_mark(writer: &mut Writer, mark: &Option<QuorateExtension>) {
     }
 }
 
-/// The history that a leader reports in LEADERINFO.
-pub(super) fn lineage_of(identity: &AuthId) -> Option<Lineage> {
-    Lineage::parse(&identity.id).filter(|_| identity.scheme == LINEAGE_SCHEME)
+/// Adds what a leader reports by the identities of LEADERINFO.
+pub(super) fn with_leader_identities(mark: QuorateExtension, identities: &[AuthId]) -> QuorateExtension {
+    let find = |scheme: &str| identities.iter().find(|identity| identity.scheme == scheme);
+    let lineage = find(LINEAGE_SCHEME).and_then(|identity| Lineage::parse(&identity.id));
+    QuorateExtension { lineage, serves_keeper: find(KEEPER_SCHEME).is_some(), ..mark }
 }
 
-/// The identity by which a leader reports its history.
-pub(super) fn lineage_identity(lineage: Lineage) -> AuthId {
-    AuthId { scheme: LINEAGE_SCHEME.to_owned(), id: lineage.to_string() }
+/// The identities of LEADERINFO.
+pub(super) fn leader_identities(mark: &QuorateExtension) -> impl Iterator<Item = AuthId> {
+    let lineage = mark.lineage.map(|lineage| (LINEAGE_SCHEME, lineage.to_string()));
+    let keeper = mark.serves_keeper.then(|| (KEEPER_SCHEME, String::new()));
+    lineage.into_iter().chain(keeper).map(|(scheme, id)| AuthId { scheme: scheme.to_owned(), id })
 }
 
 /// The free disk space that a learner reports in a PING.

@@ -195,11 +195,21 @@ fn a_mark() -> impl Strategy<Value = Option<QuorateExtension>> {
     let ensemble_id = proptest::option::of("[a-z0-9-]{0,40}");
     let policy = proptest::collection::vec(any::<u8>(), 0..40).prop_map(Bytes::from);
     let sessions = (any::<i64>().prop_map(SessionId), proptest::option::of(policy));
-    let parts =
-        (ensemble_id, proptest::option::of(sessions), proptest::option::of(crate::tests::a_lineage()));
-    let mark = parts.prop_map(|(ensemble_id, guest, lineage)| {
+    let parts = (
+        ensemble_id,
+        proptest::option::of(sessions),
+        proptest::option::of(crate::tests::a_lineage()),
+        any::<bool>(),
+    );
+    let mark = parts.prop_map(|(ensemble_id, guest, lineage, serves_keeper)| {
         let (sessions, client_policy) = guest.unzip();
-        QuorateExtension { ensemble_id, sessions, client_policy: client_policy.flatten(), lineage }
+        QuorateExtension {
+            ensemble_id,
+            sessions,
+            client_policy: client_policy.flatten(),
+            lineage,
+            serves_keeper,
+        }
     });
     proptest::option::of(mark)
 }
@@ -216,7 +226,7 @@ fn from_learners() -> impl Strategy<Value = Packet> {
                 accepted: Epoch(accepted),
                 id: Some(ServerId(id)),
                 config_version: Some(Zxid(version)),
-                mark: mark.map(|mark| QuorateExtension { lineage: None, ..mark }),
+                mark: mark.map(|mark| QuorateExtension { lineage: None, serves_keeper: false, ..mark }),
             }
         ),
         (proptest::option::of(0..=Epoch::MAX.0), any::<i64>())

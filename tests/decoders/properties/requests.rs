@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use quorate::base::reconfig::ReconfigChange;
 use quorate::base::wire::Writer;
+use quorate::proto::keeper::{KeeperRequest, as_multi_body, decode_multi};
 use quorate::proto::request::{
     CreateRequest, ReadRequest, ReconfigRequest, RequestHeader, SetWatchesRequest, WatcherRequest,
 };
@@ -11,6 +12,7 @@ use quorate::proto::{Acl, MultiOp, Op, ReadOp, Request, RequestError};
 pub fn check_input(input: &[u8]) {
     let mut body = Bytes::copy_from_slice(input);
     let Ok(header) = RequestHeader::decode(&mut body) else { return };
+    check_keeper(header.op, &body);
     let request = match Request::decode(header.op, body) {
         Ok(request) => request,
         Err(RequestError::UnknownOp(op)) => return assert_eq!(op, header.op),
@@ -24,6 +26,20 @@ pub fn check_input(input: &[u8]) {
     let mut again = Writer::new();
     encode(&request, &mut again);
     assert_eq!(Request::decode(header.op, again.finish()), Ok(request));
+}
+
+/// Checks that a leader decodes a forwarded write of ClickHouse as its learner did, and any other multi as without Keeper.
+fn check_keeper(code: i32, body: &Bytes) {
+    let decoded = KeeperRequest::decode(code, body.clone());
+    if let Ok(Request::Multi(ops)) = Request::decode(code, body.clone()) {
+        assert_eq!(decoded, Ok(Some(KeeperRequest::Write(ops))));
+    }
+
+    let Ok(Some(KeeperRequest::Write(mut ops))) = decoded else { return };
+    if let [MultiOp::Keeper(write)] = &mut ops[..] {
+        write.is_alone = false;
+    }
+    assert_eq!(decode_multi(as_multi_body(code, body.clone())), Ok(ops));
 }
 
 fn encode(request: &Request, out: &mut Writer) {
@@ -141,6 +157,7 @@ fn put_multi(ops: &[MultiOp], out: &mut Writer) {
             MultiOp::Delete { .. } => (Op::Delete, None),
             MultiOp::SetData { .. } => (Op::SetData, None),
             MultiOp::Check { .. } => (Op::Check, None),
+            MultiOp::Keeper(_) => panic!("ZooKeeper has no {op:?}"),
         };
 
         // The flags decide the kind of node: any create may have been sent as `createTTL`, and one without an ACL list
@@ -156,7 +173,7 @@ fn put_multi(ops: &[MultiOp], out: &mut Writer) {
         }
 
         match op {
-            MultiOp::Create(_) => {}
+            MultiOp::Create(_) | MultiOp::Keeper(_) => {}
             MultiOp::SetData { path, data, version } => {
                 put(path, out).buffer(data.as_deref()).i32(*version);
             }

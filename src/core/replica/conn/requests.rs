@@ -28,6 +28,12 @@ impl ConnectionCore {
             return None;
         };
 
+        // Only an admitted client can have chosen this dialect.
+        if let Some(kind) = self.decode_keeper(header.op, &frame) {
+            self.on_session_request(now, header);
+            return Some((header.xid, kind));
+        }
+
         // A leader needs the body as received. A server that decides itself does not. If its role changes before the
         // event loop gets the request, this connection is already closed.
         let is_leading = self.service.is_leading.load(Relaxed);
@@ -45,10 +51,7 @@ impl ConnectionCore {
                     RequestKind::Local(self.refuse(ErrorCode::SessionClosedRequireSaslAuth)),
                 ));
             }
-            self.update_watcher_ids();
-            self.touch(now);
-            self.last_operation.op = header.op;
-            self.last_operation.xid = if header.xid < 0 { self.last_operation.xid } else { header.xid };
+            self.on_session_request(now, header);
         }
 
         let kind = match request {
@@ -74,6 +77,14 @@ impl ConnectionCore {
         Some((header.xid, kind))
     }
 
+    #[inline]
+    fn on_session_request(&mut self, now: Millis, header: RequestHeader) {
+        self.update_watcher_ids();
+        self.touch(now);
+        self.last_operation.op = header.op;
+        self.last_operation.xid = if header.xid < 0 { self.last_operation.xid } else { header.xid };
+    }
+
     /// Returns `None` if the request has ended the connection.
     fn on_known(&mut self, now: Millis, request: Request, body: Bytes) -> Option<RequestKind> {
         Some(match request {
@@ -92,8 +103,11 @@ impl ConnectionCore {
             Request::Auth { scheme, auth } => {
                 RequestKind::Local(self.on_auth(now, scheme.as_deref(), auth.as_deref())?)
             }
+            Request::GetData(ref read) => {
+                let setting = self.read_keeper_setting(read.path.as_deref());
+                RequestKind::Local(setting.unwrap_or(LocalRequest::Read(request)))
+            }
             Request::Exists(_)
-            | Request::GetData(_)
             | Request::GetAcl { .. }
             | Request::GetChildren(_)
             | Request::GetChildren2(_)

@@ -44,9 +44,10 @@ impl ConnectionCore {
                 let identities = match local {
                     // They need no identities, and another reference would make the next credential copy the list.
                     LocalRequest::HeaderOnly { .. } | LocalRequest::Sasl { .. } => Arc::default(),
-                    LocalRequest::Read(_) | LocalRequest::Error(_) | LocalRequest::CloseSession => {
-                        Arc::clone(self.auth_info.list())
-                    }
+                    LocalRequest::Read(_)
+                    | LocalRequest::Keeper(_)
+                    | LocalRequest::Error(_)
+                    | LocalRequest::CloseSession => Arc::clone(self.auth_info.list()),
                 };
                 self.pending_bytes += bytes as usize;
                 self.waiting_reads.push_back(WaitingRead { xid, local, identities, bytes, arrived: now });

@@ -18,6 +18,7 @@ use tracing::{error, info};
 
 use crate::net::environment::user_name;
 use quorate_base::SessionId;
+use quorate_core::proto::keeper::KeeperAction;
 use quorate_core::proto::multi::MultiOp;
 use quorate_core::proto::{Acl, CreateMode, CreateRequest, Id, Request, perms};
 use quorate_core::replica::event::{ClientRequest, RequestKind};
@@ -185,6 +186,14 @@ fn of_multi(op: &MultiOp) -> Option<Operation> {
         MultiOp::Delete { path, .. } => Some(plain("delete", path)),
         MultiOp::SetData { path, .. } => Some(plain("setData", path)),
         MultiOp::Check { .. } => None,
+        MultiOp::Keeper(write) => match &write.action {
+            KeeperAction::CreateIfNotExists(create) => {
+                Some(Operation { name: "createIfNotExists", ..of_create(create) })
+            }
+            KeeperAction::RemoveRecursive { path, .. } => Some(plain("removeRecursive", &Some(path.clone()))),
+            KeeperAction::TryRemove { path, .. } => Some(plain("tryRemove", &Some(path.clone()))),
+            KeeperAction::Check(_) => None,
+        },
     }
 }
 

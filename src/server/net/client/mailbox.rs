@@ -51,6 +51,7 @@ impl Mailbox {
         waiting.reply_bytes += match &message {
             ConnectionMessage::Replies(replies) => replies.frames.len(),
             ConnectionMessage::Schemes(_)
+            | ConnectionMessage::Keeper(_)
             | ConnectionMessage::Lease(_)
             | ConnectionMessage::CheckLease
             | ConnectionMessage::Connected(_)

@@ -18,6 +18,7 @@ use quorate_admin::inspection::{
 use crate::net::lock;
 use quorate_base::Millis;
 use quorate_core::proto::Op;
+use quorate_core::proto::keeper::KeeperOp;
 
 /// Maximum number of samples in progress.
 const PROBES_MAX: usize = 4;
@@ -29,8 +30,8 @@ const LINGER: Millis = Millis(3_000);
 
 /// A request with its reply, or a watch event.
 pub(super) struct Exchange<'a> {
-    /// `None` for an event.
-    pub(super) op: Option<Op>,
+    /// The operation code; `None` for an event.
+    pub(super) code: Option<i32>,
     /// Empty if the request has none.
     pub(super) path: &'a [u8],
     pub(super) counts: Counts,
@@ -160,10 +161,14 @@ impl Table {
     fn add_slow(&mut self, client: &Client, exchange: &Exchange<'_>) {
         let micros = exchange.counts.slowest_micros;
         let rank = self.slowest.partition_point(|other| other.micros >= micros);
-        let Some(op) = exchange.op.filter(|_| rank < SLOWEST_MAX) else { return };
+        let Some(code) = exchange.code.filter(|_| rank < SLOWEST_MAX) else { return };
 
         // ZooKeeper's names begin in lower case.
-        let mut operation = format!("{op:?}");
+        let mut operation = match (Op::from_wire(code), KeeperOp::from_wire(code)) {
+            (Some(op), _) => format!("{op:?}"),
+            (_, Some(op)) => format!("{op:?}"),
+            (None, None) => code.to_string(),
+        };
         operation[..1].make_ascii_lowercase();
         let path = String::from_utf8_lossy(exchange.path).into_owned();
         self.slowest.insert(rank, SlowRequest { micros, operation, path, client: client.clone() });
@@ -189,10 +194,8 @@ mod tests {
     fn rows(below: &str, paths: &[String]) -> Vec<(String, u64)> {
         let probe = Probe { below: below.to_owned(), table: Mutex::default() };
         let counts = Counts { reads: 1, ..Counts::default() };
-        let reads: Vec<_> = paths
-            .iter()
-            .map(|path| Exchange { op: Some(Op::GetData), path: path.as_bytes(), counts })
-            .collect();
+        let reads: Vec<_> =
+            paths.iter().map(|path| Exchange { code: Some(4), path: path.as_bytes(), counts }).collect();
         probe.record(&Arc::default(), &reads);
         let clients = std::mem::take(&mut lock(&probe.table).clients).into_values();
         clients.flat_map(|rows| rows.finish().paths).map(|(path, counts)| (path, counts.reads)).collect()

@@ -12,6 +12,7 @@ use std::time::Instant;
 use quorate_admin::inspection::Counts;
 
 use crate::net::client::traffic::Exchange;
+use quorate_core::proto::keeper::KeeperOp;
 use quorate_core::proto::reply_bytes::ReplyBytes;
 use quorate_core::proto::{ErrorCode, Op};
 
@@ -33,7 +34,7 @@ pub(super) struct Tap {
 
 struct PendingRequest {
     xid: i32,
-    op: Op,
+    code: i32,
     bytes: usize,
     path_bytes: usize,
     arrived: Instant,
@@ -42,17 +43,17 @@ struct PendingRequest {
 impl Tap {
     #[inline]
     pub(super) fn on_request(&mut self, frame: &[u8], arrived: Instant) {
-        let Some((xid, op)) = int_at(frame, 0).zip(int_at(frame, 4).and_then(Op::from_wire)) else { return };
-        let path = match op {
-            Op::Ping | Op::Auth | Op::Sasl => return,
-            Op::SetWatches | Op::SetWatches2 | Op::Reconfig | Op::WhoAmI | Op::CloseSession => &[],
-            Op::Multi | Op::MultiRead => path_at(frame, REQUEST_HEADER + MULTI_HEADER),
-            _ => path_at(frame, REQUEST_HEADER),
+        let Some((xid, code)) = int_at(frame, 0).zip(int_at(frame, 4)) else { return };
+        let path = match Op::from_wire(code) {
+            Some(Op::Ping | Op::Auth | Op::Sasl) => return,
+            Some(Op::SetWatches | Op::SetWatches2 | Op::Reconfig | Op::WhoAmI | Op::CloseSession) => &[],
+            Some(Op::Multi | Op::MultiRead) => path_at(frame, REQUEST_HEADER + MULTI_HEADER),
+            Some(_) | None => path_at(frame, REQUEST_HEADER),
         };
         self.paths.extend_from_slice(path);
         self.pending.push_back(PendingRequest {
             xid,
-            op,
+            code,
             bytes: frame.len(),
             path_bytes: path.len(),
             arrived,
@@ -74,14 +75,14 @@ impl Tap {
                 let path;
                 (path, paths) = paths.split_at(request.path_bytes);
                 exchanges.push(Exchange {
-                    op: Some(request.op),
+                    code: Some(request.code),
                     path,
                     counts: request.counts(size, frame, now),
                 });
             } else if xid == Some(EVENT_XID) {
                 // The type and the state precede the path.
                 let counts = Counts { events: 1, bytes: size as u64, ..Counts::default() };
-                exchanges.push(Exchange { op: None, path: path_at(frame, REPLY_HEADER + 8), counts });
+                exchanges.push(Exchange { code: None, path: path_at(frame, REPLY_HEADER + 8), counts });
             }
         }
 
@@ -93,27 +94,23 @@ impl Tap {
 
 impl PendingRequest {
     fn counts(&self, reply_bytes: usize, reply: &[u8], now: Instant) -> Counts {
-        let is_error = match (self.op, int_at(reply, REPLY_HEADER - 4).unwrap_or(0)) {
+        let op = Op::from_wire(self.code);
+        let is_error = match (op, int_at(reply, REPLY_HEADER - 4).unwrap_or(0)) {
             // A failed multi has errors only in its results.
-            (Op::Multi, 0) => {
+            (Some(Op::Multi), 0) => {
                 int_at(reply, REPLY_HEADER) == Some(-1) && reply.get(REPLY_HEADER + 4) == Some(&0)
             }
-            (Op::Exists, err) if err == ErrorCode::NoNode.as_wire() => false,
+            (Some(Op::Exists), err) if err == ErrorCode::NoNode.as_wire() => false,
             (_, err) => err != 0,
         };
-        let is_write = matches!(
-            self.op,
-            Op::Create
-                | Op::Create2
-                | Op::CreateContainer
-                | Op::CreateTtl
-                | Op::Delete
-                | Op::SetData
-                | Op::SetAcl
-                | Op::Multi
-                | Op::Reconfig
-                | Op::CloseSession
-        );
+        let is_write = match op {
+            Some(
+                Op::Create | Op::Create2 | Op::CreateContainer | Op::CreateTtl | Op::Delete | Op::SetData,
+            ) => true,
+            Some(Op::SetAcl | Op::Multi | Op::Reconfig | Op::CloseSession) => true,
+            Some(_) => false,
+            None => KeeperOp::from_wire(self.code).is_some_and(KeeperOp::is_write),
+        };
         Counts {
             reads: u64::from(!is_write),
             writes: u64::from(is_write),

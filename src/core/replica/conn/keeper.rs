@@ -1,0 +1,69 @@
+//! The connections of ClickHouse, which speak Keeper's dialect of the protocol.
+//!
+//! Invariants:
+//! * a connection changes its dialect only by reading the feature flags. A multiRead looks the same in both, but its
+//!   replies differ;
+//! * the nodes below `/keeper` are in no list, and a real node with such a path comes first.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use tracing::warn;
+
+use super::ConnectionCore;
+use crate::proto::keeper::{KeeperRead, KeeperRequest, as_multi_body};
+use crate::proto::{ConnectRequest, ErrorCode, Op, Request};
+use crate::replica::event::RequestKind;
+use crate::replica::keeper::{FLAGS_PATH, KeeperOffer};
+use crate::replica::read::LocalRequest;
+use quorate_base::Millis;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Dialect {
+    ZooKeeper,
+    /// Still ZooKeeper's, but the client may read the feature flags.
+    Offered(KeeperOffer),
+    Keeper(KeeperOffer),
+}
+
+impl ConnectionCore {
+    /// Decodes a request in Keeper's dialect; `None` if ZooKeeper's applies.
+    #[inline]
+    pub(super) fn decode_keeper(&self, code: i32, body: &Bytes) -> Option<RequestKind> {
+        let Dialect::Keeper(_) = self.dialect else { return None };
+        Some(match KeeperRequest::decode(code, body.clone()).transpose()? {
+            Ok(KeeperRequest::Read(read)) => RequestKind::Local(LocalRequest::Keeper(Box::new(read))),
+            Ok(KeeperRequest::Write(ops)) => {
+                let is_leading = self.service.is_leading.load(Relaxed);
+                let body = if is_leading { Bytes::new() } else { as_multi_body(code, body.clone()) };
+                RequestKind::Write { op: Op::Multi, request: Request::Multi(ops), body, seen: None }
+            }
+            Err(_) => RequestKind::Local(LocalRequest::Error(ErrorCode::MarshallingError)),
+        })
+    }
+
+    /// Answers a `getData` of a node in which Keeper describes itself; `None` for other nodes.
+    #[inline]
+    pub(super) fn read_keeper_setting(&mut self, path: Option<&str>) -> Option<LocalRequest> {
+        let (Dialect::Offered(offer) | Dialect::Keeper(offer)) = self.dialect else { return None };
+        let path = path?;
+        let data =
+            offer.setting(path).filter(|_| self.service.tree.read(|tree| tree.node(path).is_none()))?;
+        if path == FLAGS_PATH {
+            self.dialect = Dialect::Keeper(offer);
+        }
+        Some(LocalRequest::Keeper(Box::new(KeeperRead::Setting(data))))
+    }
+
+    /// Logs why ClickHouse is about to reject the reply to its connect request.
+    pub(super) fn warn_of_keeper_handshake(&self, now: Millis, request: &ConnectRequest) {
+        let setting = match request.protocol_version {
+            11 => "use_xid_64",
+            12 => "pass_opentelemetry_tracing_context",
+            _ => return,
+        };
+        if let Some(suppressed) = self.service.rejections.record(now) {
+            warn!(from = %self.address, setting, suppressed, "ClickHouse cannot connect with this setting; remove it from its <zookeeper>");
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! The reads of ClickHouse Keeper.
+//!
+//! Invariants:
+//! * a reply shows no name, stat or data that ZooKeeper's own reads would hide from the client;
+//! * the work of one request is limited by the size of its reply, in which a child that is filtered out counts, too.
+
+use std::collections::VecDeque;
+
+use tracing::warn;
+
+use crate::proto::keeper::{ChildFilter, KeeperRead, ListDetails};
+use crate::proto::request::ReadRequest;
+use crate::proto::response::{NAME_BYTES, Names};
+use crate::proto::{ErrorCode, Response, Stat, perms};
+use crate::replica::read::{self, ReadContext, readable};
+use crate::tree::{NodeKind, NodeRef, Tree};
+use crate::watch::WatchKind;
+use quorate_base::wire::Writer;
+
+/// Size of a child's entry in a list with details, without its name and data.
+const DETAILS_BYTES: usize = 76;
+
+/// One request in progress.
+struct Reading<'a> {
+    tree: &'a Tree,
+    context: &'a ReadContext<'a>,
+    /// How many more bytes the reply may have.
+    room: usize,
+}
+
+pub(in crate::replica) fn execute(
+    tree: &Tree,
+    context: &ReadContext<'_>,
+    read: &KeeperRead,
+) -> Result<Response, ErrorCode> {
+    Reading { tree, context, room: context.service.settings.backlog_bytes_max() }.read(read)
+}
+
+/// Estimates the size of the reply, if an earlier write may leave `written_bytes` in a node.
+pub(in crate::replica) fn estimate_bytes(tree: &Tree, read: &KeeperRead, written_bytes: usize) -> usize {
+    let node = read.path().and_then(|path| tree.node(path));
+    let children = node.as_ref().map_or(0, |node| node.child_count() as usize);
+    match read {
+        KeeperRead::Standard(request) => read::estimate_read_bytes(tree, request, written_bytes),
+        KeeperRead::Multi(reads) => reads.iter().map(|read| estimate_bytes(tree, read, written_bytes)).sum(),
+        KeeperRead::List { details: None, .. } | KeeperRead::ListRecursive { .. } => children * NAME_BYTES,
+        KeeperRead::List { details: Some(_), .. } => children * (NAME_BYTES + DETAILS_BYTES) + written_bytes,
+        KeeperRead::Check(_) | KeeperRead::Setting(_) => 0,
+    }
+}
+
+impl<'a> Reading<'a> {
+    fn read(&mut self, request: &KeeperRead) -> Result<Response, ErrorCode> {
+        match request {
+            KeeperRead::Standard(request) => {
+                self.spend(read::estimate_read_bytes(self.tree, request, 0))?;
+                read::read(self.tree, self.context, request, None)
+            }
+            KeeperRead::Multi(reads) => {
+                let result = |read: &KeeperRead| match self.read(read) {
+                    Err(ErrorCode::MarshallingError) => Err(ErrorCode::MarshallingError),
+                    result => Ok((read.code(), result.map_err(ErrorCode::as_wire))),
+                };
+                reads.iter().map(result).collect::<Result<_, _>>().map(Response::KeeperMulti)
+            }
+            KeeperRead::List { read, filter, details } => self.list(read, *filter, *details),
+            KeeperRead::ListRecursive { path, limit } => self.list_recursive(path, *limit as usize),
+            KeeperRead::Check(check) => {
+                let stat = match readable(self.tree, self.context, Some(&check.path), None) {
+                    Err(ErrorCode::NoNode) => None,
+                    node => Some(node?.stat()),
+                };
+                check.verify(stat).map(|()| Response::Empty)
+            }
+            KeeperRead::Setting(data) => {
+                let stat = Stat { data_length: data.len() as i32, ..Stat::default() };
+                Ok(Response::Data { data: Some(data.clone()), stat })
+            }
+        }
+    }
+
+    fn list(
+        &mut self,
+        read: &ReadRequest,
+        filter: ChildFilter,
+        details: Option<ListDetails>,
+    ) -> Result<Response, ErrorCode> {
+        let parent = readable(self.tree, self.context, read.path.as_deref(), None)?;
+        let response = if filter == ChildFilter::All && details.is_none() {
+            self.spend(parent.child_count() as usize * NAME_BYTES)?;
+            Response::Children { names: parent.children_for_reply(), stat: parent.stat() }
+        } else {
+            self.list_children(&parent, filter, details)?
+        };
+        self.context.register_watch(read, WatchKind::Child);
+        Ok(response)
+    }
+
+    /// Returns a list that depends on each child.
+    fn list_children(
+        &mut self,
+        parent: &NodeRef<'a>,
+        filter: ChildFilter,
+        details: Option<ListDetails>,
+    ) -> Result<Response, ErrorCode> {
+        let ListDetails { with_stat, with_data } = details.unwrap_or_default();
+        let (parent_path, mut listed) = (parent.path(), Vec::new());
+        for name in parent.children() {
+            let child = readable(self.tree, self.context, Some(&child_path(&parent_path, name)), None)?;
+            let data_bytes = child.data().filter(|_| with_data).map_or(0, <[u8]>::len);
+            self.spend(name.len() + DETAILS_BYTES + data_bytes)?;
+
+            let is_ephemeral = matches!(child.kind(), NodeKind::Ephemeral(_));
+            if filter == ChildFilter::All || is_ephemeral == (filter == ChildFilter::Ephemeral) {
+                listed.push((name, child));
+            }
+        }
+
+        let mut body = Writer::new();
+        body.raw(&Names::encode(listed.len(), listed.iter().map(|(name, _)| name)));
+        parent.stat().encode(&mut body);
+        if details.is_some() {
+            // A list that was not asked for is empty.
+            let stats = if with_stat { &listed[..] } else { &[] };
+            body.count(stats.len());
+            stats.iter().for_each(|(_, child)| child.stat().encode(&mut body));
+
+            let contents = if with_data { &listed[..] } else { &[] };
+            body.count(contents.len());
+            for (_, child) in contents {
+                body.buffer(Some(child.data().unwrap_or_default()));
+            }
+        }
+        Ok(Response::Encoded(body.finish()))
+    }
+
+    /// Lists the paths below a node, breadth first. Subtrees that the client may not read are left out.
+    fn list_recursive(&mut self, path: &str, limit: usize) -> Result<Response, ErrorCode> {
+        let top = readable(self.tree, self.context, Some(path), None)?;
+        let (mut parents, mut paths) = (VecDeque::from([(top.path(), top)]), Vec::new());
+        'search: while let Some((parent_path, parent)) = parents.pop_front() {
+            for name in parent.children() {
+                if paths.len() == limit {
+                    break 'search;
+                }
+                let path = child_path(&parent_path, name);
+                self.spend(path.len() + DETAILS_BYTES)?;
+                if let Some(child) =
+                    self.tree.node(&path).filter(|child| self.context.has_permission(child, perms::READ))
+                {
+                    paths.push(path.clone());
+                    parents.push_back((path, child));
+                }
+            }
+        }
+        Ok(Response::Names(Names::of(&paths)))
+    }
+
+    fn spend(&mut self, bytes: usize) -> Result<(), ErrorCode> {
+        let ReadContext { now, session, service, .. } = self.context;
+        self.room = self.room.checked_sub(bytes).ok_or_else(|| {
+            if let Some(suppressed) = service.rejections.record(*now) {
+                warn!(%session, suppressed, "reply to ClickHouse is too large; raise quorate.clientOutstandingInKb");
+            }
+            ErrorCode::MarshallingError
+        })?;
+        Ok(())
+    }
+}
+
+pub(in crate::replica) fn child_path(parent: &str, name: &str) -> String {
+    [parent.trim_end_matches('/'), "/", name].concat()
+}

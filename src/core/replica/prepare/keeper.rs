@@ -1,0 +1,117 @@
+//! Turns the writes of ClickHouse Keeper into operations of ZooKeeper.
+//!
+//! Invariants:
+//! * nodes are created and deleted only by `create` and `delete`, with all of their checks.
+//!
+//! See also: what the reply expects of the txn (`keeper::reply`).
+
+use std::collections::BTreeSet;
+
+use super::{Checked, TxnPreparer, validate};
+use crate::proto::keeper::KeeperAction;
+use crate::proto::{CreateMode, ErrorCode, perms};
+use crate::replica::keeper::read::child_path;
+use crate::tree::TxnBody;
+
+/// Size of a delete in a multi, without its path.
+const DELETE_BYTES: usize = 12;
+/// Maximum number of outstanding changes that the recursive removals of one request search for children.
+const SEARCHED_MAX: usize = 1 << 20;
+
+/// What the recursive removals of one request have cost so far.
+#[derive(Debug, Default)]
+pub(super) struct RemovalCost {
+    txn_bytes: usize,
+    searched: usize,
+}
+
+impl TxnPreparer<'_> {
+    /// Appends the operations of the txn for one of the request.
+    pub(super) fn keeper(&mut self, action: KeeperAction, bodies: &mut Vec<TxnBody>) -> Checked<()> {
+        self.check_session()?;
+        let path = validate(action.path())?.to_owned();
+        let change = match action {
+            KeeperAction::Check(check) => {
+                let node = self.view.node(&path);
+                node.iter().try_for_each(|node| self.check_acl(&node.acl, perms::READ))?;
+                check.verify(node.map(|node| node.visible_stat()))?;
+                None
+            }
+            KeeperAction::CreateIfNotExists(create) => {
+                if CreateMode::from_wire(create.flags).is_some_and(CreateMode::is_sequential) {
+                    return Err(ErrorCode::BadArguments);
+                }
+                unless(self.create(create), &[ErrorCode::NodeExists])?
+            }
+            KeeperAction::TryRemove { path, version } => {
+                let tolerated = [ErrorCode::NoNode, ErrorCode::BadVersion, ErrorCode::NotEmpty];
+                unless(self.delete(Some(path), version), &tolerated)?
+            }
+            KeeperAction::RemoveRecursive { path, limit } => {
+                let mut deletes = Vec::new();
+                for path in self.removable_subtree(path, limit as usize)?.into_iter().rev() {
+                    deletes.push(self.delete(Some(path), -1)?);
+                }
+                let last = deletes.pop();
+                bodies.append(&mut deletes);
+                last
+            }
+        };
+
+        // No server applies a check, so it stands for an operation that changes nothing.
+        bodies.push(change.unwrap_or(TxnBody::Check { path, version: -1 }));
+        Ok(())
+    }
+
+    /// Returns the paths of a subtree after the outstanding changes, parents first; none if there is no node.
+    ///
+    /// A subtree that is too large for a txn gets the same error as one above the client's limit, since ClickHouse then
+    /// removes it in parts.
+    fn removable_subtree(&mut self, top: String, limit: usize) -> Checked<Vec<String>> {
+        if super::KEPT.contains(&&*top) {
+            return Err(ErrorCode::BadArguments);
+        }
+        let bytes_max = self.rules.keeper.map_or(0, |keeper| keeper.request_bytes_max as usize);
+        let mut paths = Vec::from_iter(self.view.node(&top).map(|_| top.clone()));
+        let mut outstanding = None;
+
+        let mut next = 0;
+        while let Some(path) = paths.get(next).cloned() {
+            next += 1;
+            let node = self.view.node(&path).ok_or(ErrorCode::NoNode)?;
+            self.check_acl(&node.acl, perms::DELETE)?;
+            self.removal_cost.txn_bytes += DELETE_BYTES + path.len();
+            let count = paths.len() + node.children as usize;
+            if count > limit.min(bytes_max / DELETE_BYTES) || self.removal_cost.txn_bytes > bytes_max {
+                return Err(ErrorCode::NotEmpty);
+            }
+
+            let applied = self.view.tree().node(&path).into_iter().flat_map(|node| node.children());
+            let mut children: BTreeSet<String> = applied.map(|name| child_path(&path, name)).collect();
+            self.removal_cost.searched += children.len();
+            children.retain(|child| self.view.node(child).is_some());
+
+            // Outstanding changes have no index by parent, which would cost every other write.
+            if children.len() < node.children as usize {
+                let below = outstanding.get_or_insert_with(|| {
+                    self.removal_cost.searched += self.view.outstanding_count();
+                    self.view.outstanding_by_parent(&top)
+                });
+                children.extend(below.remove(&path).into_iter().flatten());
+            }
+            if self.removal_cost.searched > SEARCHED_MAX {
+                return Err(ErrorCode::NotEmpty);
+            }
+            paths.extend(children);
+        }
+        Ok(paths)
+    }
+}
+
+/// Returns `None` for the `tolerated` errors. An operation that fails with one of them has changed nothing.
+fn unless(result: Checked<TxnBody>, tolerated: &[ErrorCode]) -> Checked<Option<TxnBody>> {
+    match result {
+        Err(code) if tolerated.contains(&code) => Ok(None),
+        result => result.map(Some),
+    }
+}
