@@ -34,6 +34,7 @@ pub mod snapshot_diff;
 pub mod status;
 mod stop_signals;
 mod stopped_server;
+pub mod subtree;
 pub mod transport;
 
 use std::process::ExitCode;

@@ -259,6 +259,11 @@ impl Connection {
         Ok(())
     }
 
+    /// Returns the stream, for a caller that continues the session by itself. No request may be in flight.
+    pub fn into_stream(self) -> AnyStream {
+        self.stream
+    }
+
     pub fn session(&self) -> SessionState {
         self.session
     }

@@ -1,0 +1,260 @@
+//! Applies a plan by ordinary requests.
+//!
+//! Invariants:
+//! * nothing is written if a node of the plan has changed since it was compared, and each write is conditional on the
+//!   version that was compared;
+//! * an ACL that may lock this session out is set after the changes below its node. Until then the node has the same ACL
+//!   with one more entry, for this session's identity, so that an interrupted command can be repeated.
+
+use anyhow::{Context as _, anyhow, bail};
+use quorate_base::wire::{Reader, Writer};
+use quorate_core::proto::{Acl, CreateMode, ErrorCode, Id, Op, Stat, perms};
+use quorate_core::tree::NodeKind;
+
+use super::OnProgress;
+use super::change::{Action, Change};
+use super::node::{is_within, printable};
+use super::plan::Plan;
+use super::session::{Batch, Ensemble, NodeError, Session};
+
+/// Limits of the requests that are sent before their replies are checked.
+const BATCH_REQUESTS: usize = 2_000;
+const BATCH_BYTES: usize = 4 << 20;
+
+/// What to do with a plan that has [risks](super::PlanSummary::risks).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Risks {
+    Refuse,
+    Accept,
+}
+
+impl Plan {
+    /// Writes the changes. They are not one transaction: after an error some of them may be applied.
+    pub async fn apply(&mut self, risks: Risks, progress: OnProgress<'_>) -> anyhow::Result<()> {
+        let lines = self.summary.risks();
+        if risks == Risks::Refuse && !lines.is_empty() {
+            bail!("{}\nnothing was changed; --force accepts this", lines.join("\n"));
+        }
+        if self.summary.total() == 0 {
+            return Ok(());
+        }
+
+        let ensemble = self.ensemble.clone();
+        let mut applier = Applier::new(ensemble.open().await?, ensemble);
+        let outcome = async {
+            applier.verify(self.changes.read()?).await?;
+            let written = applier.write(self.changes.read()?, progress).await;
+            written.context("stopped with the changes applied in part; repeat the command to continue")
+        };
+        let outcome = outcome.await;
+        applier.session.close().await;
+        outcome
+    }
+}
+
+/// The ACL that a node gets once its descendants are written.
+struct FinalAcl {
+    path: String,
+    acl: Vec<Acl>,
+    aversion: i32,
+}
+
+struct Applier {
+    session: Session,
+    ensemble: Ensemble,
+    batch: Batch,
+    /// The operation and the path of each request in the batch.
+    requests: Vec<(Op, String)>,
+    /// The final ACLs of the current node's ancestors.
+    ancestors: Vec<FinalAcl>,
+    /// Final ACLs that wait for the batch to succeed: their versions are only right if it does.
+    due: Vec<FinalAcl>,
+    /// This session's identity, once it was needed.
+    identity: Option<Id>,
+}
+
+impl Applier {
+    fn new(session: Session, ensemble: Ensemble) -> Applier {
+        let (batch, requests, ancestors, due, identity) = Default::default();
+        Applier { session, ensemble, batch, requests, ancestors, due, identity }
+    }
+
+    /// Fails if a node has changed since it was compared. Versions alone would miss a node that was recreated.
+    async fn verify(
+        &mut self,
+        mut changes: impl Iterator<Item = anyhow::Result<Change>>,
+    ) -> anyhow::Result<()> {
+        loop {
+            let (mut batch, mut expected) = (Batch::default(), Vec::new());
+            for change in changes.by_ref().take(BATCH_REQUESTS) {
+                let Change { path, action, stat, .. } = change?;
+                batch.push(Op::Exists, |body| body.string(&self.ensemble.server_path(&path)).bool(false));
+                expected.push((path, action, stat));
+            }
+            if expected.is_empty() {
+                return Ok(());
+            }
+
+            for ((path, action, old), reply) in expected.into_iter().zip(self.session.read(&batch).await?) {
+                let now = match reply {
+                    Ok(body) => Some(Stat::decode(&mut Reader::new(body))?),
+                    Err(code) if code == ErrorCode::NoNode.as_wire() => None,
+                    Err(code) => return Err(NodeError { path, code }.into()),
+                };
+                let is_same =
+                    |now: Stat| (now.czxid, now.mzxid, now.aversion) == (old.czxid, old.mzxid, old.aversion);
+                let is_unchanged = match action {
+                    Action::Create(_) => now.is_none(),
+                    Action::Update => now.is_some_and(is_same),
+                    Action::Delete => {
+                        now.is_none_or(|now| is_same(now) && now.num_children <= old.num_children)
+                    }
+                };
+                if !is_unchanged {
+                    bail!("{} has changed since it was compared; nothing was written", printable(&path));
+                }
+            }
+        }
+    }
+
+    async fn write(
+        &mut self,
+        changes: impl Iterator<Item = anyhow::Result<Change>>,
+        progress: OnProgress<'_>,
+    ) -> anyhow::Result<()> {
+        let (mut changes, mut count) = (changes.peekable(), 0);
+        while let Some(change) = changes.next() {
+            let change = change?;
+            while let Some(done) = self.ancestors.pop_if(|ancestor| !is_within(&change.path, &ancestor.path))
+            {
+                self.due.push(done);
+            }
+
+            // The node needs a temporary ACL only if another write to it, or below it, follows.
+            let is_parent = matches!(changes.peek(), Some(Ok(next)) if is_within(&next.path, &change.path));
+            let is_written_again = is_parent || change.action == Action::Update && change.data.is_some();
+            let acl = match &change.acl {
+                Some(acl) if is_written_again && !is_open(acl) => Some(self.defer_acl(&change, acl).await?),
+                acl => acl.clone(),
+            };
+            self.enqueue(&change, acl.as_deref());
+
+            count += 1;
+            if self.requests.len() >= BATCH_REQUESTS || self.batch.bytes() >= BATCH_BYTES {
+                self.flush().await?;
+                progress(count);
+            }
+        }
+
+        self.due.extend(self.ancestors.drain(..).rev());
+        self.flush().await
+    }
+
+    /// Notes the final ACL of a node, and returns its temporary one.
+    async fn defer_acl(&mut self, change: &Change, acl: &[Acl]) -> anyhow::Result<Vec<Acl>> {
+        let aversion = if change.action == Action::Update { change.stat.aversion.wrapping_add(1) } else { 0 };
+        self.ancestors.push(FinalAcl { path: change.path.clone(), acl: acl.to_vec(), aversion });
+
+        let id = match self.identity.clone() {
+            Some(id) => id,
+            None => self.read_identity().await?,
+        };
+        self.identity = Some(id.clone());
+        Ok([acl, &[Acl { perms: perms::ALL, id }]].concat())
+    }
+
+    /// Returns an id for an ACL that matches this session: its users, or else its address.
+    async fn read_identity(&mut self) -> anyhow::Result<Id> {
+        let mut batch = Batch::default();
+        batch.push(Op::WhoAmI, |body| body);
+        let reply = self.session.send(&batch).await?.pop().and_then(Result::ok);
+        let mut body = Reader::new(reply.context("restrictive ACLs need a server that supports `whoami`")?);
+
+        let mut address = None;
+        for _ in 0..body.count("identities", 8)?.unwrap_or(0) {
+            match (body.string("scheme")?.as_deref(), body.string("user")?) {
+                (Some("ip"), user) => address = user,
+                _ => return Ok(Id::new("auth", "")),
+            }
+        }
+        Ok(Id::new("ip", address.context("the session has no identity")?))
+    }
+
+    fn enqueue(&mut self, change: &Change, acl: Option<&[Acl]>) {
+        let Change { path, stat, .. } = change;
+        let data = change.data.as_ref().map(Option::as_deref);
+        match change.action {
+            Action::Create(kind) => {
+                let (op, mode, ttl_ms) = match kind {
+                    NodeKind::Persistent | NodeKind::Ephemeral(_) => {
+                        (Op::Create, CreateMode::Persistent, None)
+                    }
+                    NodeKind::Container => (Op::CreateContainer, CreateMode::Container, None),
+                    NodeKind::Ttl(ttl_ms) => (Op::CreateTtl, CreateMode::Ttl, Some(ttl_ms)),
+                };
+                self.push(op, path, |body| {
+                    Acl::encode_list(acl.unwrap_or_default(), body.buffer(data.flatten()));
+                    ttl_ms.into_iter().fold(body.i32(mode.as_wire()), Writer::i64)
+                });
+            }
+            Action::Update => {
+                // The ACL comes first, since the old one may not allow the write.
+                if let Some(acl) = acl {
+                    self.push_acl(path, acl, stat.aversion);
+                }
+                if let Some(data) = data {
+                    self.push(Op::SetData, path, |body| body.buffer(data).i32(stat.version));
+                }
+            }
+            Action::Delete => self.push(Op::Delete, path, |body| body.i32(stat.version)),
+        }
+    }
+
+    fn push_acl(&mut self, path: &str, acl: &[Acl], aversion: i32) {
+        self.push(Op::SetAcl, path, |body| {
+            Acl::encode_list(acl, body);
+            body.i32(aversion)
+        });
+    }
+
+    /// Appends a request whose body begins with a path, and continues with what `write` adds.
+    fn push(&mut self, op: Op, path: &str, write: impl FnOnce(&mut Writer) -> &mut Writer) {
+        let server_path = self.ensemble.server_path(path);
+        self.batch.push(op, |body| write(body.string(&server_path)));
+        self.requests.push((op, path.to_owned()));
+    }
+
+    /// Sends the batch, and then the ACLs that are due.
+    async fn flush(&mut self) -> anyhow::Result<()> {
+        self.send().await?;
+        for FinalAcl { path, acl, aversion } in std::mem::take(&mut self.due) {
+            self.push_acl(&path, &acl, aversion);
+        }
+        self.send().await
+    }
+
+    async fn send(&mut self) -> anyhow::Result<()> {
+        let replies = self.session.send(&std::mem::take(&mut self.batch)).await?;
+        for ((op, path), reply) in self.requests.drain(..).zip(replies) {
+            let Err(code) = reply else { continue };
+            let error = anyhow!(NodeError { path, code });
+            return Err(match (op, ErrorCode::from_wire(code)) {
+                // A container disappears by itself after its last child.
+                (Op::Delete, Some(ErrorCode::NoNode)) => continue,
+                (Op::CreateTtl, Some(ErrorCode::Unimplemented)) => {
+                    error.context("TTL nodes need extendedTypesEnabled=true")
+                }
+                (_, Some(ErrorCode::BadVersion | ErrorCode::NodeExists | ErrorCode::NotEmpty)) => {
+                    error.context("a node has changed since it was compared")
+                }
+                _ => error,
+            });
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether an ACL allows everything to every client.
+fn is_open(acl: &[Acl]) -> bool {
+    acl.iter().any(|entry| entry.id.scheme == "world" && entry.perms & perms::ALL == perms::ALL)
+}

@@ -1,0 +1,291 @@
+//! The file of an export: one JSON object on each line.
+//!
+//! ```text
+//! {"quorateExport":1,"path":"/app"}
+//! {"path":"/app","data":null,"acl":["world:anyone:cdrwa"],"counter":1}
+//! {"path":"/app/key","base64":"/w==","acl":["world:anyone:r"],"kind":{"ttl":60000}}
+//! {"end":2}
+//! ```
+//!
+//! Invariants:
+//! * a reader fails unless the nodes are in order, each has its parent, and the last line has their number.
+
+use std::borrow::Cow;
+use std::io::{BufRead, Write};
+use std::sync::Arc;
+
+use anyhow::{Context as _, bail, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use quorate_base::path::{parent_of, validate};
+use quorate_core::proto::Acl;
+use quorate_core::tree::NodeKind;
+use serde::{Deserialize, Serialize};
+
+use super::OnProgress;
+use super::node::{Node, acl_text, below, is_within, join, order, parse_acl, printable};
+use super::source::{Omissions, Source};
+
+const FORMAT_VERSION: u32 = 1;
+
+#[derive(Serialize, Deserialize)]
+struct Header {
+    #[serde(rename = "quorateExport")]
+    version: u32,
+    path: String,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Trailer {
+    /// The number of nodes.
+    end: usize,
+}
+
+/// The line of a node. Unknown fields are refused, so that a typing error in `data` does not store null.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Record<'a> {
+    path: String,
+    /// Text, or null. Binary data is in `base64` instead.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    data: Option<Option<Cow<'a, str>>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    base64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    acl: Option<Cow<'a, [String]>>,
+    /// Missing if the source did not show it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    kind: Option<RecordKind>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    counter: Option<u32>,
+    /// Marks a node that was left out, so that an import does not take it for deleted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    unreadable: bool,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum RecordKind {
+    Persistent,
+    Container,
+    Ttl(i64),
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct ExportSummary {
+    pub nodes: usize,
+    /// Bytes of data.
+    pub bytes: u64,
+    /// Number of ephemeral nodes, which were left out.
+    pub ephemerals: usize,
+    pub unreadable: Vec<String>,
+}
+
+/// Returns whether a file that begins with these bytes is an export, and not a snapshot.
+pub fn is_export(start: &[u8]) -> bool {
+    start.starts_with(b"{")
+}
+
+/// Writes the nodes of a source.
+pub async fn export(
+    mut source: Source,
+    omissions: Omissions,
+    out: &mut (dyn Write + Send),
+    progress: OnProgress<'_>,
+) -> anyhow::Result<ExportSummary> {
+    source.require_top().await?;
+    let (mut summary, mut line) = (ExportSummary::default(), Vec::new());
+    write_line(out, &mut line, &Header { version: FORMAT_VERSION, path: source.top.clone() })?;
+
+    // Most nodes have the ACL of the previous one.
+    let (mut acl, mut acl_texts): (Option<Arc<[Acl]>>, Vec<String>) = (None, Vec::new());
+    while let Some(node) = source.next().await? {
+        let mut record = Record { path: join(&source.top, &node.path), ..Record::default() };
+        if node.is_ephemeral() {
+            summary.ephemerals += 1;
+            continue;
+        }
+
+        if node.is_unreadable {
+            omissions.check_unreadable(&record.path)?;
+            summary.unreadable.push(record.path.clone());
+            record.unreadable = true;
+        } else {
+            omissions.check_acl(&node, &source.top)?;
+            if node.acl != acl {
+                acl.clone_from(&node.acl);
+                acl_texts = acl.as_deref().unwrap_or_default().iter().map(acl_text).collect();
+            }
+            record.acl = (acl.is_some() && !omissions.acls).then_some(Cow::Borrowed(&acl_texts[..]));
+            record.set_content(&node);
+            summary.nodes += 1;
+            summary.bytes += node.data.as_ref().map_or(0, |data| data.len() as u64);
+        }
+        write_line(out, &mut line, &record)?;
+        progress(summary.nodes);
+    }
+
+    write_line(out, &mut line, &Trailer { end: summary.nodes + summary.unreadable.len() })?;
+    out.flush().context("cannot write the export")?;
+    Ok(summary)
+}
+
+fn write_line(out: &mut dyn Write, line: &mut Vec<u8>, value: &impl Serialize) -> anyhow::Result<()> {
+    line.clear();
+    serde_json::to_writer(&mut *line, value)?;
+
+    // JSON leaves the control characters from U+007F to U+009F unescaped, and the file may be shown on a terminal.
+    if memchr::memchr2(0x7f, 0xc2, line).is_some() {
+        let mut escaped = String::new();
+        for c in String::from_utf8_lossy(line).chars() {
+            match c.is_control() {
+                true => escaped += &format!("\\u{:04x}", u32::from(c)),
+                false => escaped.push(c),
+            }
+        }
+        *line = escaped.into_bytes();
+    }
+
+    line.push(b'\n');
+    out.write_all(line).context("cannot write the export")
+}
+
+impl<'a> Record<'a> {
+    fn set_content(&mut self, node: &'a Node) {
+        match node.data.as_deref().map(|data| str::from_utf8(data).map_err(|_| data)).transpose() {
+            Ok(text) => self.data = Some(text.map(Cow::Borrowed)),
+            Err(binary) => self.base64 = Some(BASE64.encode(binary)),
+        }
+        self.counter = (node.counter > 0).then_some(node.counter);
+        self.kind = match node.kind {
+            None | Some(NodeKind::Ephemeral(_)) => None,
+            Some(NodeKind::Persistent) => Some(RecordKind::Persistent),
+            Some(NodeKind::Container) => Some(RecordKind::Container),
+            Some(NodeKind::Ttl(ttl_ms)) => Some(RecordKind::Ttl(ttl_ms)),
+        };
+    }
+
+    fn into_node(self, path: String) -> anyhow::Result<Node> {
+        let data = match (self.data.flatten(), self.base64) {
+            (Some(_), Some(_)) => bail!("a node has either `data` or `base64`"),
+            (Some(text), None) => Some(text.into_owned().into()),
+            (None, Some(encoded)) => Some(BASE64.decode(encoded).ok().context("invalid base64")?.into()),
+            (None, None) => None,
+        };
+        let parse =
+            |texts: Cow<'_, [String]>| texts.iter().map(|text| parse_acl(text)).collect::<Option<_>>();
+        let acl = self
+            .acl
+            .map(|texts| parse(texts).context("an ACL entry is not scheme:id:permissions"))
+            .transpose()?;
+        let kind = self.kind.map(|kind| match kind {
+            RecordKind::Persistent => NodeKind::Persistent,
+            RecordKind::Container => NodeKind::Container,
+            RecordKind::Ttl(ttl_ms) => NodeKind::Ttl(ttl_ms),
+        });
+        let counter = self.counter.unwrap_or(0);
+        Ok(Node { path, data, acl, kind, counter, is_unreadable: self.unreadable, ..Node::default() })
+    }
+}
+
+/// An export that is being read.
+pub struct ExportReader {
+    input: Box<dyn BufRead + Send>,
+    /// The name of the file, for errors.
+    name: String,
+    /// The top of the file, and of the subtree in it that is yielded.
+    file_top: String,
+    top: String,
+    /// The path of the previous node; `None` before the first one.
+    previous: Option<String>,
+    nodes: usize,
+    has_ended: bool,
+}
+
+impl ExportReader {
+    /// Reads the first line. `top` selects a subtree of the export.
+    pub fn open(
+        mut input: Box<dyn BufRead + Send>,
+        name: &str,
+        top: Option<&str>,
+    ) -> anyhow::Result<ExportReader> {
+        let mut line = Vec::new();
+        input.read_until(b'\n', &mut line).with_context(|| format!("cannot read {name}"))?;
+        let header =
+            serde_json::from_slice::<Header>(&line).ok().filter(|header| validate(&header.path).is_ok());
+        let Header { version, path: file_top } =
+            header.with_context(|| format!("{name} is not an export"))?;
+        ensure!(
+            version == FORMAT_VERSION,
+            "{name} has format {version}, which needs a newer version of this program"
+        );
+
+        let top = top.unwrap_or(&file_top).to_owned();
+        ensure!(
+            is_within(&top, &file_top),
+            "{name} is an export of {}, without {}",
+            printable(&file_top),
+            printable(&top)
+        );
+        Ok(ExportReader {
+            input,
+            name: name.to_owned(),
+            file_top,
+            top,
+            previous: None,
+            nodes: 0,
+            has_ended: false,
+        })
+    }
+
+    pub(super) fn top(&self) -> &str {
+        &self.top
+    }
+
+    /// Returns the next node of the subtree; `None` only after the whole file is validated.
+    pub(super) fn next_node(&mut self) -> anyhow::Result<Option<Node>> {
+        while !self.has_ended {
+            let number = self.nodes + 2;
+            if let Some(node) = self.read_line().with_context(|| format!("{}, line {number}", self.name))? {
+                return Ok(Some(node));
+            }
+        }
+        Ok(None)
+    }
+
+    fn read_line(&mut self) -> anyhow::Result<Option<Node>> {
+        let mut line = Vec::new();
+        self.input.read_until(b'\n', &mut line)?;
+        let record: Record<'_> = match serde_json::from_slice(&line) {
+            Ok(record) => record,
+            Err(_) if let Ok(Trailer { end }) = serde_json::from_slice(&line) => {
+                ensure!(end == self.nodes, "the export should have {end} nodes, but has {}", self.nodes);
+                ensure!(
+                    self.input.fill_buf()?.trim_ascii().is_empty(),
+                    "the file continues after the end of the export"
+                );
+                self.has_ended = true;
+                return Ok(None);
+            }
+            Err(_) if !line.ends_with(b"\n") => bail!("the export is truncated"),
+            Err(error) => bail!("{}", printable(&error.to_string())),
+        };
+
+        // In the order of a walk, the parent of a node is the previous node or one of its ancestors.
+        let path = record.path.as_str();
+        ensure!(validate(path).is_ok(), "invalid path {}", printable(path));
+        let is_in_order = match &self.previous {
+            None => path == self.file_top,
+            Some(previous) => {
+                is_within(path, &self.file_top)
+                    && order(previous, path).is_lt()
+                    && is_within(previous, parent_of(path))
+            }
+        };
+        ensure!(is_in_order, "{} is out of order, or its parent is missing", printable(path));
+        self.previous = Some(path.to_owned());
+        self.nodes += 1;
+
+        below(path, &self.top).map(str::to_owned).map(|path| record.into_node(path)).transpose()
+    }
+}

@@ -1,0 +1,344 @@
+//! The changes that make a subtree on a server equal to a source.
+//!
+//! Invariants:
+//! * a parent is created before its children, and deleted after them;
+//! * a node that stays, such as an ephemeral or unreadable one, keeps its ancestors;
+//! * a plan has only what still differs, so an interrupted command can be repeated.
+
+use anyhow::{Context as _, bail, ensure};
+use quorate_base::path::parent_of;
+use quorate_core::proto::frame::FRAME_BYTES_MAX;
+use quorate_core::proto::{Acl, ErrorCode, Op};
+use quorate_core::tree::{NodeKind, Tree};
+
+use super::OnProgress;
+use super::change::{Action, Change, ChangeList};
+use super::compare::{Comparison, NodePair, describe, has_other_acl, kind_name};
+use super::node::{Node, is_system, is_within, join, printable, sequence_number};
+use super::session::{Batch, Ensemble, NodeError};
+use super::source::{Omissions, Source};
+use super::walk::Detail;
+
+/// Bytes of a request to set data besides path and data; those that a create has in addition; those of an ACL entry
+/// besides its scheme and id.
+const SET_BYTES: usize = 20;
+const CREATE_BYTES: usize = 4;
+const ACL_ENTRY_BYTES: usize = 12;
+
+/// What happens to the nodes that only the target has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Surplus {
+    Keep,
+    /// Deletes them, except for ephemeral nodes and their ancestors.
+    Delete,
+    DeleteWithEphemerals,
+}
+
+/// A parent that would give out sequence numbers a second time. No request can set its counter.
+#[derive(Clone, Debug)]
+pub struct CounterRestart {
+    pub path: String,
+    /// The next sequence number in the source, and in the target after the changes.
+    pub source: u32,
+    pub target: u32,
+    /// Whether the name of a child ends in a sequence number. Without one, the counter may never have been used.
+    pub has_sequential_children: bool,
+}
+
+/// The totals of a plan, and its exceptions.
+#[derive(Clone, Debug, Default)]
+pub struct PlanSummary {
+    pub creates: usize,
+    pub updates: usize,
+    pub deletes: usize,
+    /// Bytes of data in the nodes that are deleted.
+    pub deleted_bytes: u64,
+    /// Number of ephemeral nodes among those that are deleted.
+    pub deleted_ephemerals: usize,
+    /// Number of ephemeral nodes of the source, which are left out.
+    pub omitted_ephemerals: usize,
+    /// Number of nodes that only the target has, and that stay.
+    pub kept: usize,
+    /// Nodes that were skipped with their descendants, for lack of permission.
+    pub unreadable: Vec<String>,
+    pub restarts: Vec<CounterRestart>,
+    /// Nodes whose request is larger than the default of `jute.maxbuffer`.
+    pub oversized: Vec<String>,
+}
+
+/// Changes for a subtree on a server, which are not applied yet.
+pub struct Plan {
+    pub summary: PlanSummary,
+    pub(super) ensemble: Ensemble,
+    pub(super) changes: ChangeList,
+}
+
+impl Plan {
+    /// Plans to make the subtree at `path` equal to `source`.
+    pub async fn copy(
+        mut source: Source,
+        ensemble: &Ensemble,
+        path: &str,
+        surplus: Surplus,
+        omissions: Omissions,
+        progress: OnProgress<'_>,
+    ) -> anyhow::Result<Plan> {
+        source.require_top().await?;
+        let target = Source::server(ensemble, path, Detail::All).await?;
+        Planner::new(ensemble, path, surplus, omissions).run(source, target, progress).await
+    }
+
+    /// Plans to make the subtree at `path` as it is in a tree of the past, in which it may not exist.
+    pub async fn undo(
+        ensemble: &Ensemble,
+        path: &str,
+        past: Tree,
+        omissions: Omissions,
+        progress: OnProgress<'_>,
+    ) -> anyhow::Result<Plan> {
+        let source = Source::tree(past, &ensemble.servers.chroot, path)?;
+        let target = Source::server(ensemble, path, Detail::All).await?;
+        Planner::new(ensemble, path, Surplus::Delete, omissions).run(source, target, progress).await
+    }
+
+    /// Plans to delete the subtree at `path`, with its ephemeral nodes. The root and unreadable nodes stay.
+    pub async fn delete(ensemble: &Ensemble, path: &str, progress: OnProgress<'_>) -> anyhow::Result<Plan> {
+        let target = Source::server(ensemble, path, Detail::Stat).await?;
+        let omissions = Omissions { acls: true, unreadable: true };
+        Planner::new(ensemble, path, Surplus::DeleteWithEphemerals, omissions)
+            .run(Source::empty(), target, progress)
+            .await
+    }
+
+    /// Returns the changes in the order in which they are applied.
+    pub fn changes(&mut self) -> anyhow::Result<impl Iterator<Item = anyhow::Result<Change>> + Send> {
+        self.changes.read()
+    }
+}
+
+impl PlanSummary {
+    /// Returns the number of changes.
+    pub fn total(&self) -> usize {
+        self.creates + self.updates + self.deletes
+    }
+
+    /// Returns a printable line for each reason to apply the plan only if the user insists.
+    pub fn risks(&self) -> Vec<String> {
+        let restarts =
+            self.restarts.iter().map(|CounterRestart { path, source, target, has_sequential_children }| {
+                let note = if *has_sequential_children { ", and it has sequential children" } else { "" };
+                format!(
+                    "{}: the sequence counter would start again at {target} instead of {source}{note}",
+                    printable(path)
+                )
+            });
+        let oversized = self.oversized.iter().map(|path| {
+            format!(
+                "{}: too large for a server with the default jute.maxbuffer of {FRAME_BYTES_MAX}",
+                printable(path)
+            )
+        });
+        restarts.chain(oversized).collect()
+    }
+}
+
+/// A node whose descendants are being compared.
+struct Ancestor {
+    counters: CounterRestart,
+    /// Its deletion, which follows those of its descendants unless one of them stays.
+    delete: Option<Change>,
+}
+
+struct Planner {
+    plan: Plan,
+    top: String,
+    surplus: Surplus,
+    omissions: Omissions,
+    ancestors: Vec<Ancestor>,
+}
+
+impl Planner {
+    fn new(ensemble: &Ensemble, top: &str, surplus: Surplus, omissions: Omissions) -> Planner {
+        let plan =
+            Plan { summary: PlanSummary::default(), ensemble: ensemble.clone(), changes: ChangeList::new() };
+        Planner { plan, top: top.to_owned(), surplus, omissions, ancestors: Vec::new() }
+    }
+
+    async fn run(
+        mut self,
+        mut source: Source,
+        mut target: Source,
+        progress: OnProgress<'_>,
+    ) -> anyhow::Result<Plan> {
+        if target.peek().await?.is_none() {
+            source.peek().await?.ok_or_else(|| NodeError::new(ErrorCode::NoNode, &self.top))?;
+            require_parent(&self.plan.ensemble, &self.top).await?;
+        }
+
+        let source_top = source.top.clone();
+        let mut comparison = Comparison::new(target, source, self.omissions);
+        while let Some(pair) = comparison.next_pair().await? {
+            let path = join(&self.top, &pair.path);
+            while self.ancestors.last().is_some_and(|ancestor| !is_within(&path, &ancestor.counters.path)) {
+                self.finish_ancestor()?;
+            }
+            self.add(path, pair, &source_top)?;
+            progress(comparison.count);
+        }
+
+        while !self.ancestors.is_empty() {
+            self.finish_ancestor()?;
+        }
+        self.plan.summary.unreadable = comparison.unreadable;
+        Ok(self.plan)
+    }
+
+    fn add(&mut self, path: String, pair: NodePair, source_top: &str) -> anyhow::Result<()> {
+        if let Some(parent) = self.ancestors.last_mut() {
+            parent.counters.has_sequential_children |= sequence_number(&path).is_some();
+        }
+        if pair.is_unreadable() {
+            self.keep_ancestors();
+            return Ok(());
+        }
+
+        let NodePair { old, mut new, .. } = pair;
+        if new.take_if(|node| node.is_ephemeral()).is_some() {
+            self.plan.summary.omitted_ephemerals += 1;
+        }
+        let [target, source] = [&old, &new].map(|node| node.as_ref().map_or(0, |node| node.counter));
+
+        let mut delete = None;
+        match (old, new) {
+            (None, None) => {}
+            (None, Some(new)) => {
+                self.omissions.check_acl(&new, source_top)?;
+                self.create(&path, new)?;
+            }
+            (Some(old), Some(_)) if old.is_ephemeral() => {
+                bail!("{} is now an ephemeral node, which only its session may replace", printable(&path))
+            }
+            (Some(old), Some(new)) => {
+                if has_other_acl(&old, &new) {
+                    self.omissions.check_acl(&new, source_top)?;
+                }
+                self.update(&path, &old, new)?;
+            }
+            (Some(old), None) => delete = self.delete(&path, &old),
+        }
+
+        let counters = CounterRestart { path, source, target, has_sequential_children: false };
+        self.ancestors.push(Ancestor { counters, delete });
+        Ok(())
+    }
+
+    fn create(&mut self, path: &str, new: Node) -> anyhow::Result<()> {
+        let is_free = !is_system(&self.plan.ensemble.server_path(path));
+        ensure!(is_free, "cannot copy a node to {}, which belongs to the servers", printable(path));
+        if let Some(parent) = self.ancestors.last_mut() {
+            parent.counters.target = parent.counters.target.saturating_add(1);
+        }
+
+        let kind = new.kind.unwrap_or(NodeKind::Persistent);
+        let detail = if kind == NodeKind::Persistent { String::new() } else { kind_name(kind) };
+        let (data, acl) = (Some(new.data), Some(new.acl.map_or_else(Acl::open, |acl| acl.to_vec())));
+        self.plan.summary.creates += 1;
+        self.push(&Change {
+            path: path.to_owned(),
+            action: Action::Create(kind),
+            detail,
+            data,
+            acl,
+            stat: new.stat,
+        })
+    }
+
+    /// A server does not show the kind of `old`, so only data and ACL can differ.
+    fn update(&mut self, path: &str, old: &Node, new: Node) -> anyhow::Result<()> {
+        let Some(detail) = describe(old, &new) else { return Ok(()) };
+        let acl = new.acl.as_ref().filter(|_| has_other_acl(old, &new)).map(|acl| acl.to_vec());
+        let data = (old.data != new.data).then_some(new.data);
+        self.plan.summary.updates += 1;
+        self.push(&Change {
+            path: path.to_owned(),
+            action: Action::Update,
+            detail,
+            data,
+            acl,
+            stat: old.stat,
+        })
+    }
+
+    /// Returns the deletion of a node that only the target has; `None` if it stays.
+    fn delete(&mut self, path: &str, old: &Node) -> Option<Change> {
+        let stays = match self.surplus {
+            Surplus::Keep => true,
+            Surplus::Delete => old.is_ephemeral(),
+            Surplus::DeleteWithEphemerals => false,
+        };
+        if stays || self.plan.ensemble.server_path(path) == "/" {
+            self.plan.summary.kept += 1;
+            self.keep_ancestors();
+            return None;
+        }
+        let detail = old.kind.map(kind_name).unwrap_or_default();
+        Some(Change {
+            path: path.to_owned(),
+            action: Action::Delete,
+            detail,
+            data: None,
+            acl: None,
+            stat: old.stat,
+        })
+    }
+
+    fn keep_ancestors(&mut self) {
+        self.plan.summary.kept +=
+            self.ancestors.iter_mut().filter_map(|ancestor| ancestor.delete.take()).count();
+    }
+
+    /// Completes the innermost ancestor, after its last descendant.
+    fn finish_ancestor(&mut self) -> anyhow::Result<()> {
+        let Some(Ancestor { counters, delete }) = self.ancestors.pop() else { return Ok(()) };
+        let summary = &mut self.plan.summary;
+        if counters.target < counters.source {
+            summary.restarts.push(counters);
+        }
+
+        let Some(change) = delete else { return Ok(()) };
+        summary.deletes += 1;
+        summary.deleted_bytes += u64::from(change.stat.data_length.unsigned_abs());
+        summary.deleted_ephemerals += usize::from(change.stat.ephemeral_owner != 0);
+        self.push(&change)
+    }
+
+    fn push(&mut self, change: &Change) -> anyhow::Result<()> {
+        // A server closes the connection after a request that is too large, without a reply that would name the node.
+        let mut bytes = SET_BYTES + self.plan.ensemble.servers.chroot.len() + change.path.len();
+        bytes += change.data.iter().flatten().map(|data| data.len()).sum::<usize>();
+        if matches!(change.action, Action::Create(_)) {
+            let entries = change
+                .acl
+                .iter()
+                .flatten()
+                .map(|entry| ACL_ENTRY_BYTES + entry.id.scheme.len() + entry.id.id.len());
+            bytes += CREATE_BYTES + entries.sum::<usize>();
+        }
+        if bytes > FRAME_BYTES_MAX as usize {
+            self.plan.summary.oversized.push(change.path.clone());
+        }
+        self.plan.changes.push(change)
+    }
+}
+
+/// Fails unless the parent of `path` exists. It is not created, since its ACL would be a guess.
+async fn require_parent(ensemble: &Ensemble, path: &str) -> anyhow::Result<()> {
+    let mut batch = Batch::default();
+    batch.push(Op::Exists, |body| body.string(parent_of(&ensemble.server_path(path))).bool(false));
+
+    let mut session = ensemble.open().await?;
+    let reply = session.read(&batch).await?.pop().context("no reply")?;
+    session.close().await;
+    ensure!(reply != Err(ErrorCode::NoNode.as_wire()), "the parent of {} does not exist", printable(path));
+    Ok(())
+}

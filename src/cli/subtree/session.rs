@@ -1,0 +1,210 @@
+//! A session that sends requests in batches, with many of them in flight.
+//!
+//! The client library is not used: it cannot tell null from empty data, and needs a channel for each request.
+//!
+//! Invariants:
+//! * reads are repeated on a new session if the connection is lost; writes never are.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, anyhow, ensure};
+use bytes::{Buf as _, Bytes, BytesMut};
+use quorate_admin::http::AnyStream;
+use quorate_admin::transport::Transport;
+use quorate_base::wire::Writer;
+use quorate_core::proto::frame::next_frame;
+use quorate_core::proto::{ErrorCode, Op};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
+use tokio::time::{sleep, timeout};
+
+use super::node::{join, printable};
+use crate::bench::connection::{Connection, name_of};
+use crate::connect_string::ConnectString;
+
+/// Requests in one write. Two of these are in flight, which is below the 1,000 requests of all clients after which
+/// ZooKeeper's servers stop reading (`globalOutstandingLimit`).
+const CHUNK_REQUESTS: usize = 400;
+/// How long a server may send nothing while requests are in flight.
+const REPLY_WAIT: Duration = Duration::from_secs(30);
+/// How long reads are repeated after a connection was lost: longer than an election takes.
+const RECONNECT_WAIT: Duration = Duration::from_secs(15);
+const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
+/// Size of a receive buffer.
+const READ_BYTES: usize = 128 << 10;
+/// Maximum size of a reply: enough for the names of millions of children, whatever `jute.maxbuffer` is.
+const REPLY_BYTES_MAX: u32 = 1 << 30;
+/// Bytes of a reply's header: xid, zxid, error.
+const REPLY_HEADER_BYTES: usize = 16;
+
+/// The body of a reply, or its error code.
+pub(super) type Reply = Result<Bytes, i32>;
+
+/// An ensemble, and the credentials for it.
+#[derive(Clone)]
+pub struct Ensemble {
+    pub servers: ConnectString,
+    pub transport: Transport,
+    /// Schemes and credentials, as in `addauth`.
+    pub auths: Vec<(String, Vec<u8>)>,
+}
+
+/// A server's refusal of a request, or a node that is missing in a file.
+#[derive(Debug, thiserror::Error)]
+#[error("{}: {}", printable(.path), name_of(*.code))]
+pub struct NodeError {
+    pub path: String,
+    /// The error code of the protocol.
+    pub code: i32,
+}
+
+impl NodeError {
+    pub(super) fn new(code: ErrorCode, path: &str) -> NodeError {
+        NodeError { path: path.to_owned(), code: code.as_wire() }
+    }
+}
+
+/// Encoded requests, in order.
+#[derive(Default)]
+pub(super) struct Batch {
+    frames: Writer,
+    /// The offset behind each frame.
+    ends: Vec<usize>,
+}
+
+impl Batch {
+    /// Appends a request, whose body `write` adds.
+    pub fn push(&mut self, op: Op, write: impl FnOnce(&mut Writer) -> &mut Writer) {
+        let start = self.bytes();
+        write(self.frames.i32(0).count(self.ends.len() + 1).i32(op.as_wire()));
+
+        let length = u32::try_from(self.bytes() - start - 4).unwrap_or(u32::MAX);
+        self.frames.bytes[start..start + 4].copy_from_slice(&length.to_be_bytes());
+        self.ends.push(self.bytes());
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.frames.bytes.len()
+    }
+}
+
+/// A session on one server of an ensemble.
+pub(super) struct Session {
+    ensemble: Ensemble,
+    reader: ReadHalf<AnyStream>,
+    writer: WriteHalf<AnyStream>,
+    received: BytesMut,
+}
+
+impl Ensemble {
+    /// Returns the path of a node without the chroot.
+    pub fn server_path(&self, path: &str) -> String {
+        join(&self.servers.chroot, path)
+    }
+
+    /// Opens a session on the first server that accepts one.
+    pub(super) async fn open(&self) -> anyhow::Result<Session> {
+        let mut last = anyhow!("no server given");
+        for server in self.servers.hosts() {
+            match timeout(REPLY_WAIT, self.open_on(&server)).await {
+                Ok(Ok(session)) => return Ok(session),
+                Ok(Err(error)) => last = error,
+                Err(_) => last = anyhow!("{server} does not respond"),
+            }
+        }
+        Err(last)
+    }
+
+    async fn open_on(&self, server: &str) -> anyhow::Result<Session> {
+        let mut connection = Connection::open(server, &self.transport).await?;
+        for (scheme, auth) in &self.auths {
+            let reply =
+                connection.request(Op::Auth, |body| body.i32(0).string(scheme).buffer(Some(auth))).await?;
+            reply.map_err(|code| anyhow!("cannot authenticate on {server}: {}", name_of(code)))?;
+        }
+
+        // This server may be behind the one on which the user has just written.
+        let reply = connection.request(Op::Sync, |body| body.string("/")).await?;
+        reply.map_err(|code| anyhow!("cannot sync with {server}: {}", name_of(code)))?;
+
+        let (reader, writer) = tokio::io::split(connection.into_stream());
+        Ok(Session { ensemble: self.clone(), reader, writer, received: BytesMut::new() })
+    }
+}
+
+impl Session {
+    /// Like [`Session::send`], for requests that can be repeated. The session also expires if its user pauses, such as for
+    /// a pager.
+    pub async fn read(&mut self, batch: &Batch) -> anyhow::Result<Vec<Reply>> {
+        let mut outcome = self.send(batch).await;
+        let deadline = Instant::now() + RECONNECT_WAIT;
+        while outcome.is_err() && Instant::now() < deadline {
+            sleep(RECONNECT_PAUSE).await;
+            let ensemble = self.ensemble.clone();
+            if let Ok(session) = ensemble.open().await {
+                *self = session;
+                outcome = self.send(batch).await;
+            }
+        }
+        outcome
+    }
+
+    /// Sends requests, and returns their replies.
+    pub async fn send(&mut self, batch: &Batch) -> anyhow::Result<Vec<Reply>> {
+        let Session { reader, writer, received, ensemble } = self;
+        let mut replies = Vec::with_capacity(batch.ends.len());
+        let exchange = async {
+            let (mut start, mut sent) = (0, 0);
+            for chunk in batch.ends.chunks(CHUNK_REQUESTS) {
+                let end = chunk[chunk.len() - 1];
+                let write = async {
+                    let write = async {
+                        writer.write_all(&batch.frames.bytes[start..end]).await?;
+                        writer.flush().await
+                    };
+                    anyhow::Ok(timeout(REPLY_WAIT, write).await.context("the server does not read")??)
+                };
+
+                // Receive the replies to the previous chunk meanwhile: a server stops reading while its replies pile up.
+                tokio::try_join!(write, receive(reader, received, &mut replies, sent))?;
+                (start, sent) = (end, sent + chunk.len());
+            }
+            receive(reader, received, &mut replies, sent).await
+        };
+        exchange.await.with_context(|| format!("lost the connection to {}", ensemble.servers))?;
+        Ok(replies)
+    }
+
+    /// Closes the session. If that fails, it expires.
+    pub async fn close(&mut self) {
+        let mut batch = Batch::default();
+        batch.push(Op::CloseSession, |body| body);
+        let _ = self.send(&batch).await;
+    }
+}
+
+/// Receives replies until there are `count` of them. The session has no watches, so every frame is a reply.
+async fn receive(
+    reader: &mut ReadHalf<AnyStream>,
+    received: &mut BytesMut,
+    replies: &mut Vec<Reply>,
+    count: usize,
+) -> anyhow::Result<()> {
+    while replies.len() < count {
+        if let Some(mut frame) = next_frame(received, REPLY_BYTES_MAX)? {
+            ensure!(frame.len() >= REPLY_HEADER_BYTES, "reply too short: {} bytes", frame.len());
+            let (xid, _zxid, code) = (frame.get_i32(), frame.get_i64(), frame.get_i32());
+            ensure!(usize::try_from(xid) == Ok(replies.len() + 1), "reply out of order");
+            replies.push(if code == 0 { Ok(frame) } else { Err(code) });
+            continue;
+        }
+
+        // Replies keep their buffer alive, so fill it before allocating the next one.
+        if received.capacity() == received.len() {
+            received.reserve(READ_BYTES);
+        }
+        let read =
+            timeout(REPLY_WAIT, reader.read_buf(received)).await.context("the server does not reply")?;
+        ensure!(read? > 0, "the server closed it");
+    }
+    Ok(())
+}
