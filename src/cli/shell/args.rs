@@ -13,9 +13,10 @@ use clap::Args as _;
 use zookeeper_client::{Client, Connector};
 
 use super::command_table::{COMMANDS, CommandSpec};
-use super::connection::Connection;
+use super::connection::{Connection, StdinUse};
 use super::screen::{ColorWhen, Screen};
 use crate::connect_string::ConnectString;
+use crate::members::AdminArgs;
 use crate::transport::TransportArgs;
 use quorate_admin::transport::Transport;
 
@@ -47,6 +48,9 @@ pub struct ShellArgs {
     /// A single command to run, as an alternative to -e.
     #[arg(value_name = "WORDS", trailing_var_arg = true, conflicts_with = "commands")]
     pub words: Vec<String>,
+    /// The admin ports, for owners and the past. A user in `--auth-file` also authenticates the session.
+    #[command(flatten)]
+    pub admin: AdminArgs,
     /// TLS and SASL.
     #[command(flatten)]
     pub transport: TransportArgs,
@@ -61,6 +65,11 @@ Examples:
   quorate shell --server zk1:2181,zk2:2181/app       several servers, and a chroot
   quorate shell -e 'create /app x' -e 'get -s /app'
   quorate shell ls -R /app
+  quorate shell du /                                 the largest subtrees
+  quorate shell ls -lo /locks/job                    holder and waiters of a lock, with their addresses
+  quorate shell set /app --file app.json
+  quorate shell cp /solr zk://other:2181/solr
+  quorate shell export --at 03:00 /app app.jsonl
   quorate shell --json -e 'get /app' | jq -r .data
   quorate shell < script                             the exit code is that of the last command
   quorate shell -server zk1:2181 get /app            with the options of zkCli.sh";
@@ -83,12 +92,12 @@ impl ShellArgs {
     }
 
     /// Returns the connection described by the arguments, not opened yet.
-    pub fn connection(&self, connector: Connector, screen: Screen) -> anyhow::Result<Connection> {
+    pub fn connection(&self, connector: Connector, screen: Screen, stdin_use: StdinUse) -> anyhow::Result<Connection> {
         let transport = match &self.client_configuration {
             Some(file) => Transport::in_file(file)?,
             None => self.transport.read()?,
         };
-        Ok(Connection::new(ConnectString::parse(&self.server)?, transport, connector, screen))
+        Connection::new(ConnectString::parse(&self.server)?, transport, self.admin.clone(), connector, screen, stdin_use)
     }
 }
 

@@ -203,8 +203,15 @@ impl ParsedCommand {
         let mut command =
             ParsedCommand { form, options: options.given, words: options.words, deprecated: None };
 
+        // The file takes the place of the argument with the data.
+        let has_file = command.has("-file") && !command.words.is_empty();
+        if has_file {
+            command.words.insert(1, String::new());
+        }
+
         // zkCli ignores surplus arguments, except for two commands.
-        let minds_surplus = matches!(form.verb, Verb::AddWatch | Verb::Version);
+        let is_own = has_file || !form.is_zkcli_command() && !matches!(form.verb, Verb::Digest | Verb::Help);
+        let minds_surplus = is_own || matches!(form.verb, Verb::AddWatch | Verb::Version);
         if command.words.len() < *form.words.start() || minds_surplus && !command.surplus().is_empty() {
             return Err(ParseError::Usage(form));
         }
@@ -246,9 +253,9 @@ impl ParsedCommand {
         self.form.verb == Verb::Create && self.has("e")
     }
 
-    /// Returns whether the command needs no server.
+    /// Returns whether the command works without the shell's session.
     pub fn is_local(&self) -> bool {
-        self.form.verb == Verb::Digest
+        matches!(self.form.verb, Verb::Copy | Verb::Diff | Verb::Digest | Verb::Export | Verb::Import)
     }
 
     /// Returns whether an option was given.

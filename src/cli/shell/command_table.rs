@@ -1,7 +1,7 @@
 //! The table of the shell's commands: names, options, usage lines.
 //!
 //! Invariants:
-//! * names and usage lines are those of zkCli 3.9, except for `exit` (3.10), `digest` and `help`;
+//! * names and usage lines are those of zkCli 3.9, except for `exit` (3.10) and the commands and options that it lacks;
 //! * the table is sorted by name.
 //!
 //! See also: parsing (`command`).
@@ -21,14 +21,26 @@ pub enum Verb {
     Config,
     /// Begins a new session; handled by the shell itself.
     Connect,
+    /// Copies a subtree.
+    Copy,
     Create,
     Delete,
     /// Removes a node and everything below it.
     DeleteAll,
     /// Removes limits.
     DelQuota,
+    /// Compares two subtrees.
+    Diff,
     /// Creates the id of a digest ACL; handled by the shell itself.
     Digest,
+    /// Shows the sizes of subtrees.
+    Du,
+    /// Changes a node's data in an editor.
+    Edit,
+    /// Writes a subtree to a file.
+    Export,
+    /// Searches a subtree.
+    Find,
     /// Shows a node's data.
     Get,
     /// Shows a node's ACL.
@@ -41,6 +53,8 @@ pub enum Verb {
     Help,
     /// Shows the last commands; handled by the shell itself.
     History,
+    /// Copies a subtree from a file.
+    Import,
     /// Shows limits and usage.
     ListQuota,
     /// Lists children.
@@ -63,6 +77,8 @@ pub enum Verb {
     Stat,
     /// Waits until the server has caught up with the leader.
     Sync,
+    /// Draws a subtree.
+    Tree,
     Version,
     /// Shows the identities of this session.
     WhoAmI,
@@ -77,6 +93,8 @@ pub struct OptionSpec {
     value: &'static str,
     /// Its description.
     pub about: &'static str,
+    /// Whether it is an addition to a command of zkCli, and so is missing in the command's usage.
+    is_added: bool,
 }
 
 /// Which options can be combined.
@@ -130,7 +148,8 @@ impl CommandSpec {
 
     /// Returns whether zkCli has this command, too.
     pub fn is_zkcli_command(&self) -> bool {
-        !matches!(self.verb, Verb::Digest | Verb::Help)
+        use Verb::{Copy, Diff, Digest, Du, Edit, Export, Find, Help, Import, Tree};
+        !matches!(self.verb, Copy | Diff | Digest | Du | Edit | Export | Find | Help | Import | Tree)
     }
 
     /// Returns the name and the usage. As in zkCli, two commands also list their options.
@@ -139,33 +158,39 @@ impl CommandSpec {
         if !matches!(self.verb, Verb::Get | Verb::Set) {
             return head;
         }
-        head + &self.option_lines(" ", "   ")
+        head + &option_lines(self.options.iter().filter(|option| !option.is_added), " ", "   ")
     }
 
-    /// Returns the name and the usage without its comment.
+    /// Returns the name and the usage without its comment, and with the options that zkCli lacks.
     pub fn short_usage(&self) -> String {
         let usage = self.usage.split(" # ").next().unwrap_or_default();
-        format!("{} {usage}", self.name).trim_end().to_owned()
+        let added = self.options.iter().filter(|option| option.is_added);
+        let added = added.map(|option| format!(" [{}]", format!("{} {}", option.dashed, option.value).trim_end()));
+        format!("{}{} {usage}", self.name, added.collect::<String>()).trim_end().to_owned()
     }
+}
 
     /// Returns a line for each option, which begins with a line break: the indent, the option, the gap, its description.
-    pub fn option_lines(&self, indent: &str, gap: &str) -> String {
+    pub fn option_lines<'a>(options: impl Iterator<Item = &'a OptionSpec> + Clone, indent: &str, gap: &str) -> String {
         let heading = |option: &OptionSpec| {
             if option.takes_value() { format!("{} <arg>", option.dashed) } else { option.dashed.to_owned() }
         };
-        let headings: Vec<String> = self.options.iter().map(heading).collect();
+        let headings: Vec<String> = options.clone().map(heading).collect();
         let width = headings.iter().map(String::len).max().unwrap_or(0);
-        let lines = self.options.iter().zip(&headings);
+        let lines = options.zip(&headings);
         lines.map(|(option, heading)| format!("\n{indent}{heading:width$}{gap}{}", option.about)).collect()
     }
-}
 
 const fn flag(dashed: &'static str, about: &'static str) -> OptionSpec {
-    OptionSpec { dashed, value: "", about }
+    OptionSpec { dashed, value: "", about, is_added: false }
 }
 
 const fn with(dashed: &'static str, value: &'static str, about: &'static str) -> OptionSpec {
-    OptionSpec { dashed, value, about }
+    OptionSpec { dashed, value, about, is_added: false }
+}
+
+const fn added(option: OptionSpec) -> OptionSpec {
+    OptionSpec { is_added: true, ..option }
 }
 
 /// Returns the entry of a command whose options can all be combined.
@@ -181,6 +206,16 @@ const fn form(
 const STAT: OptionSpec = flag("-s", "also print the stat");
 const WATCH: OptionSpec = flag("-w", "set a watch");
 const VERSION: OptionSpec = with("-v", "version", "expected version");
+const FILE: OptionSpec = added(with("--file", "file", "take the data from this file, or from standard input for -"));
+const OWNER: OptionSpec = added(flag("-o", "name address, user and member of an ephemeral node's owner"));
+const AT: OptionSpec = with("--at", "time", "read the first subtree as it was: 03:00, 10m ago as 10m, or a zxid as 0x2a");
+const LOG_DIR: OptionSpec = with("--log-dir", "dir", "with --at and a data directory: its dataLogDir");
+const DRY_RUN: OptionSpec = flag("--dry-run", "only show what would be written");
+const DELETE: OptionSpec = flag("--delete", "delete the nodes that only the target has, except ephemeral ones");
+const FORCE: OptionSpec = flag("--force", "accept that sequence counters start again, and data above 1 MiB");
+const NO_ACL: OptionSpec = flag("--no-acl", "leave out ACLs: new nodes are open to all");
+const SKIP: OptionSpec = flag("--skip-unreadable", "leave out nodes that you may not read, with their descendants");
+const REMOTE_AUTH: OptionSpec = with("--remote-auth", "file", "file with USER:PASSWORD for the ensemble of zk://");
 
 /// Every command, by name.
 pub const COMMANDS: &[CommandSpec] = &[
@@ -205,6 +240,12 @@ pub const COMMANDS: &[CommandSpec] = &[
     ),
     form(Verb::Connect, ["connect", "host:port", "open a new session"], &[], 0..=1),
     form(
+        Verb::Copy,
+        ["cp", "[options] source target", "copy a subtree, also between ensembles and from backups"],
+        &[AT, DELETE, DRY_RUN, FORCE, LOG_DIR, NO_ACL, REMOTE_AUTH, SKIP],
+        2..=2,
+    ),
+    form(
         Verb::Create,
         ["create", "[-s] [-e] [-c] [-t ttl] path [data] [acl]", "create a node"],
         &[
@@ -212,6 +253,8 @@ pub const COMMANDS: &[CommandSpec] = &[
             flag("-s", "sequential"),
             flag("-c", "container"),
             with("-t", "ttl", "time to live in ms"),
+            added(flag("-p", "also create missing parents, empty and open to all")),
+            FILE,
         ],
         1..=3,
     ),
@@ -237,12 +280,49 @@ pub const COMMANDS: &[CommandSpec] = &[
         words: 1..=1,
     },
     form(
+        Verb::Diff,
+        ["diff", "[options] old new", "compare subtrees of ensembles, exports and backups"],
+        &[AT, LOG_DIR, NO_ACL, REMOTE_AUTH, SKIP],
+        2..=2,
+    ),
+    form(
         Verb::Digest,
         ["digest", "user:password", "create the id of a digest ACL from a password"],
         &[],
         1..=1,
     ),
+    form(
+        Verb::Du,
+        ["du", "[options] path", "show the largest subtrees, with their nodes and bytes"],
+        &[
+            with("--depth", "levels", "levels below the node, default 1"),
+            flag("--nodes", "sort by nodes instead of bytes"),
+            with("--top", "count", "number of subtrees, default 40; 0 for all"),
+        ],
+        1..=1,
+    ),
+    form(Verb::Edit, ["edit", "path", "change the data of a node in $EDITOR"], &[], 1..=1),
     form(Verb::Quit, ["exit", "", "exit the shell"], &[], 0..=0),
+    form(
+        Verb::Export,
+        ["export", "[options] source [file]", "write a subtree to a file, or to standard output"],
+        &[AT, DRY_RUN, LOG_DIR, NO_ACL, REMOTE_AUTH, SKIP],
+        1..=2,
+    ),
+    form(
+        Verb::Find,
+        ["find", "path [options]", "list the nodes of a subtree that meet all conditions"],
+        &[
+            with("--name", "pattern", "the name matches, with * and ?"),
+            with("--data", "text", "the data contains this text"),
+            with("--older", "age", "the data was last set before this age, such as 7d"),
+            with("--newer", "age", "the data was last set within this age, such as 10m"),
+            with("--larger", "size", "the data has more bytes, such as 64k"),
+            with("--smaller", "size", "the data has fewer bytes"),
+            with("--owner", "owner", "ephemeral, of this session (0x…), user or address, or of `any`"),
+        ],
+        1..=1,
+    ),
     form(
         Verb::Get,
         ["get", "[-s] [-w] [-b] [-x] path", "show the data of a node"],
@@ -264,11 +344,17 @@ pub const COMMANDS: &[CommandSpec] = &[
     form(Verb::GetEphemerals, ["getEphemerals", "path", "list ephemeral nodes of this session"], &[], 0..=1),
     form(Verb::Help, ["help", "[command]", "describe a command, or list all commands"], &[], 0..=1),
     form(Verb::History, ["history", "", "show the last commands"], &[], 0..=0),
+    form(
+        Verb::Import,
+        ["import", "[options] file [target]", "copy a subtree from an export or a backup"],
+        &[DELETE, DRY_RUN, FORCE, NO_ACL, REMOTE_AUTH, SKIP],
+        1..=2,
+    ),
     form(Verb::ListQuota, ["listquota", "path", "show quota and usage"], &[], 1..=1),
     form(
         Verb::Ls,
         ["ls", "[-s] [-w] [-R] path", "list the children of a node"],
-        &[STAT, WATCH, flag("-R", "all descendants, one path per line")],
+        &[STAT, WATCH, flag("-R", "all descendants, one path per line"), added(flag("-l", "with sizes, times and owners; the holder of a lock first")), OWNER],
         1..=2,
     ),
     form(Verb::PrintWatches, ["printwatches", "on|off", "show or hide watch events"], &[], 0..=1),
@@ -312,6 +398,7 @@ pub const COMMANDS: &[CommandSpec] = &[
             flag("-b", "Supply data in base64 format"),
             flag("-s", "Print znode stats additionally"),
             with("-v", "version", "Set with an expected version"),
+            FILE,
         ],
         2..=2,
     ),
@@ -335,8 +422,14 @@ pub const COMMANDS: &[CommandSpec] = &[
         together: OptionGroup::One,
         words: 1..=1,
     },
-    form(Verb::Stat, ["stat", "[-w] path", "show the stat of a node"], &[WATCH], 1..=2),
+    form(Verb::Stat, ["stat", "[-w] path", "show the stat of a node"], &[WATCH, OWNER], 1..=2),
     form(Verb::Sync, ["sync", "path", "wait until the server has caught up with the leader"], &[], 1..=1),
+    form(
+        Verb::Tree,
+        ["tree", "[--depth levels] path", "draw a subtree"],
+        &[with("--depth", "levels", "levels below the node, default all")],
+        1..=1,
+    ),
     form(Verb::Version, ["version", "", "show the version of this program"], &[], 0..=0),
     form(Verb::WhoAmI, ["whoami", "", "show the identities of this session"], &[], 0..=0),
 ];
@@ -350,7 +443,8 @@ mod tests {
         assert!(COMMANDS.is_sorted_by_key(|form| form.name));
         for form in COMMANDS.iter().filter(|form| form.verb != Verb::RemoveWatches) {
             for option in form.options {
-                assert!(form.usage.contains(option.dashed), "{} {}", form.name, option.dashed);
+                let usage = form.short_usage();
+                assert!(usage.contains(option.dashed) || usage.contains("[options]"), "{} {}", form.name, option.dashed);
             }
         }
     }

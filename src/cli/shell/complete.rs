@@ -1,4 +1,4 @@
-//! Completion of a typed line: commands, their options, paths of existing nodes.
+//! Completion of a typed line: commands, their options, paths of existing nodes, local files.
 //!
 //! Invariants:
 //! * a completed word is parsed as one word, even with spaces in it;
@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use rustyline::completion::Pair;
+use rustyline::completion::{FilenameCompleter, Pair};
 use tokio::time::timeout;
 use zookeeper_client::Client;
 
@@ -37,6 +37,8 @@ enum WordKind {
     OneOf(Vec<&'static str>),
     /// A path.
     Path,
+    /// A local file, after a prefix of this length.
+    File(usize),
     /// Free text without completions.
     FreeText,
 }
@@ -54,6 +56,11 @@ pub async fn complete(line: &str, client: Option<Client>) -> (usize, Vec<Pair>) 
             let parent = if slash == 0 { "/" } else { &typed.word[..slash] };
             let listed = timeout(WAIT, client.list_children(parent)).await;
             typed.children(listed.map_or(Vec::new(), Result::unwrap_or_default))
+        }
+        WordKind::File(prefix) => {
+            let name = &line[typed.start + prefix..];
+            let (start, found) = FilenameCompleter::new().complete_path(name, name.len()).unwrap_or_default();
+            return (typed.start + prefix + start, found);
         }
         WordKind::Path | WordKind::FreeText => Vec::new(),
     };
@@ -94,6 +101,7 @@ impl<'a> CompletionInput<'a> {
         let taking = last.and_then(|option| form.option(option)).filter(|option| option.takes_value());
         match (form.verb, taking) {
             (Verb::AddWatch, Some(_)) => return WordKind::OneOf(vec!["PERSISTENT", "PERSISTENT_RECURSIVE"]),
+            (_, Some(option)) if matches!(option.dashed, "--file" | "--log-dir" | "--remote-auth") => return WordKind::File(0),
             (_, Some(_)) => return WordKind::FreeText,
             (Verb::PrintWatches, None) => return WordKind::OneOf(vec!["on", "off"]),
             (Verb::Help, None) => return WordKind::OneOf(COMMANDS.iter().map(|form| form.name).collect()),
@@ -102,18 +110,27 @@ impl<'a> CompletionInput<'a> {
         if self.word.starts_with('-') && self.quote.is_none() {
             return WordKind::OneOf(form.options.iter().map(|option| option.dashed).collect());
         }
-        if form.takes_path() && self.is_first_word(form) { WordKind::Path } else { WordKind::FreeText }
+        match (form.verb, self.position(form)) {
+            (Verb::Copy | Verb::Diff | Verb::Export | Verb::Import, _) if self.quote.is_none() && self.word.starts_with("file:") => {
+                WordKind::File("file:".len())
+            }
+            (Verb::Export, 1) | (Verb::Import, 0) => WordKind::File(0),
+            (Verb::Copy | Verb::Diff | Verb::Export | Verb::Import, _) if self.word.is_empty() || self.word.starts_with('/') => WordKind::Path,
+            (_, 0) if form.takes_path() => WordKind::Path,
+            _ => WordKind::FreeText,
+        }
     }
 
-    /// Returns whether only options and their values precede this word.
-    fn is_first_word(&self, form: &CommandSpec) -> bool {
+    /// Returns the number of arguments before this word, without options and their values.
+    fn position(&self, form: &CommandSpec) -> usize {
         let mut is_value = false;
-        self.before[1..].iter().all(|word| {
+        let arguments = self.before[1..].iter().filter(|word| {
             let option = word.strip_prefix('-').and_then(|option| form.option(option));
             let is_passed = std::mem::take(&mut is_value) || word.starts_with('-');
             is_value = option.is_some_and(|option| option.takes_value());
-            is_passed
-        })
+            !is_passed
+        });
+        arguments.count()
     }
 
     /// Returns completions from the children whose names begin with the typed part.
@@ -166,13 +183,19 @@ mod tests {
         let place = |line| CompletionInput::of(line).place();
         let WordKind::OneOf(names) = place("ge") else { panic!("a command comes first") };
         assert!(names.contains(&"getAcl"));
-        assert_eq!(place("stat -"), WordKind::OneOf(vec!["-w"]));
+        assert_eq!(place("stat -"), WordKind::OneOf(vec!["-w", "-o"]));
         assert_eq!(place("addWatch -m "), WordKind::OneOf(vec!["PERSISTENT", "PERSISTENT_RECURSIVE"]));
         assert_eq!(place("printwatches "), WordKind::OneOf(vec!["on", "off"]));
         for path in ["get ", "get -s /a", "set -v 3 /", "setquota -n 5 /", "create \"/a", "getEphemerals /"] {
             assert_eq!(place(path), WordKind::Path, "{path}");
         }
-        for free in ["set /a ", "set -v ", "addauth ", "nonsense /", "reconfig "] {
+        for path in ["du --depth 2 /", "cp /a /", "diff file:a ", "import a /", "export /"] {
+            assert_eq!(place(path), WordKind::Path, "{path}");
+        }
+        for (file, prefix) in [("export /a ", 0), ("import ", 0), ("set /a --file ", 0), ("diff file:a", 5)] {
+            assert_eq!(place(file), WordKind::File(prefix), "{file}");
+        }
+        for free in ["cp /a zk://", "set /a ", "set -v ", "addauth ", "nonsense /", "reconfig "] {
             assert_eq!(place(free), WordKind::FreeText, "{free}");
         }
     }

@@ -1,7 +1,7 @@
 //! The session of a shell, which may be closed and opened again.
 //!
 //! Invariants:
-//! * credentials and watches end with their session.
+//! * the credentials of `addauth` and watches end with their session.
 //!
 //! See also: requests (`execute`).
 
@@ -15,17 +15,33 @@ use super::screen::Screen;
 use super::watches::Watches;
 use super::zkcli_format::{Event, error_on};
 use crate::connect_string::ConnectString;
+use crate::members::AdminArgs;
+use crate::subtree::Ensemble;
+use quorate_admin::inspection::Members;
 use quorate_admin::session_tunnel::SessionTunnel;
 use quorate_admin::transport::{Transport, close};
 
 /// How long an interactive command waits for the session to reconnect: longer than an election takes.
 const RECONNECT_WAIT: Duration = Duration::from_secs(5);
 
+/// The use of standard input.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StdinUse {
+    /// The commands are arguments, so a command may read its data from there.
+    Data,
+    Script,
+    Terminal,
+}
+
 /// The shell's connection to an ensemble.
 pub struct Connection {
     /// The servers, and the chroot.
     pub servers: ConnectString,
     pub transport: Transport,
+    admin: AdminArgs,
+    /// The user in `--auth-file`, as whom every session authenticates; empty without one.
+    login: Vec<(String, Vec<u8>)>,
+    pub stdin_use: StdinUse,
     /// The options of new sessions.
     connector: Connector,
     pub screen: Screen,
@@ -33,7 +49,7 @@ pub struct Connection {
     pub current: watch::Sender<Option<Client>>,
     /// The TLS tunnel of the current session; `None` without TLS.
     tunnel: Option<SessionTunnel>,
-    /// Schemes and credentials from `addauth`.
+    /// Schemes and credentials of the session: the login, and those from `addauth`.
     pub auths: Vec<(String, Vec<u8>)>,
     /// The watches of the session; `None` without one.
     pub watches: Option<Watches>,
@@ -44,11 +60,24 @@ impl Connection {
     pub fn new(
         servers: ConnectString,
         transport: Transport,
+        admin: AdminArgs,
         connector: Connector,
         screen: Screen,
-    ) -> Connection {
-        let (current, tunnel, auths, watches) = Default::default();
-        Connection { servers, transport, connector, screen, current, tunnel, auths, watches }
+        stdin_use: StdinUse,
+    ) -> anyhow::Result<Connection> {
+        let login = Ensemble::of(&servers, &admin.members(&servers.addresses, &transport)?).auths;
+        let (auths, (current, tunnel, watches)) = (login.clone(), Default::default());
+        Ok(Connection { servers, transport, admin, login, stdin_use, connector, screen, current, tunnel, auths, watches })
+    }
+
+    /// Returns the ensemble with the session's credentials, for commands that open sessions of their own.
+    pub fn ensemble(&self) -> Ensemble {
+        Ensemble { servers: self.servers.clone(), transport: self.transport.clone(), auths: self.auths.clone() }
+    }
+
+    /// Returns the admin ports of the ensemble.
+    pub fn members(&self) -> anyhow::Result<Members> {
+        self.admin.members(&self.servers.addresses, &self.transport)
     }
 
     /// Opens a session, after closing the current one.
@@ -57,6 +86,10 @@ impl Connection {
         let opened = self.transport.open(self.connector.clone(), &self.servers.hosts().join(",")).await;
         let (client, tunnel) = opened.map_err(error_on("/"))?;
         self.tunnel = tunnel;
+        for (scheme, auth) in &self.login {
+            client.auth(scheme, auth).await.map_err(error_on("/"))?;
+        }
+
         let client = match self.servers.chroot.as_str() {
             "" => client,
             chroot => {
@@ -70,7 +103,7 @@ impl Connection {
 
     /// Closes the session, and waits until the server has confirmed it. Returns whether there was one.
     pub async fn close(&mut self) -> bool {
-        self.auths.clear();
+        self.auths.clone_from(&self.login);
         self.watches = None;
         let Some(client) = self.current.send_replace(None) else { return false };
         let was_alive = !client.state().is_terminated();

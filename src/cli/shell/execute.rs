@@ -51,11 +51,15 @@ impl CommandRunner<'_> {
             Verb::Delete => self.delete().await,
             Verb::DeleteAll => self.delete_all().await,
             Verb::DelQuota => self.del_quota().await,
+            Verb::Du => Ok(self.disk_usage().await?),
+            Verb::Edit => self.edit().await,
+            Verb::Find => Ok(self.find().await?),
             Verb::Get => self.get().await,
             Verb::GetAcl => self.acl().await,
             Verb::GetAllChildrenNumber => self.descendants().await,
             Verb::GetEphemerals => self.ephemerals().await,
             Verb::ListQuota => self.list_quota().await,
+            Verb::Ls if self.command.has("l") || self.command.has("o") => Ok(self.list_long().await?),
             Verb::Ls => self.list().await,
             Verb::Reconfig => self.reconfigure().await,
             Verb::RemoveWatches => self.remove_watches().await,
@@ -64,11 +68,16 @@ impl CommandRunner<'_> {
             Verb::SetQuota => self.set_quota().await,
             Verb::Stat => self.stat().await,
             Verb::Sync => self.sync().await,
+            Verb::Tree => Ok(self.tree().await?),
             Verb::Version => Ok(version()),
             Verb::WhoAmI => self.users().await,
             Verb::Close
             | Verb::Connect
+            | Verb::Copy
+            | Verb::Diff
             | Verb::Digest
+            | Verb::Export
+            | Verb::Import
             | Verb::Help
             | Verb::History
             | Verb::PrintWatches
@@ -139,16 +148,37 @@ impl CommandRunner<'_> {
             (_, false, false) => CreateMode::Persistent,
         };
 
+        let data = self.data()?;
+        if command.has("p") {
+            self.create_parents().await?;
+        }
         let made = match command.words.len() {
             1 => self.create_null(mode, ttl, &acl).await,
-            _ => self.create_with(mode, ttl, &acl).await,
+            _ => self.create_with(&data, mode, ttl, &acl).await,
         };
         let path = made.map_err(|failure| in_create(failure, self.path()))?;
         Ok(CommandOutput::err(format!("Created {path}")).field("created", path))
     }
 
+    /// Creates the missing ancestors of the command's node: persistent, empty and open to all, as Curator does.
+    async fn create_parents(&self) -> Result<(), CommandError> {
+        let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
+        for (end, _) in self.path().match_indices('/').skip(1) {
+            // Check first: without the permission to create it, a node that exists gives NoAuth instead of NodeExists.
+            let parent = &self.path()[..end];
+            if self.client.check_stat(parent).await == Ok(None) {
+                match self.client.create(parent, &[], &options).await {
+                    Ok(_) | Err(Error::NodeExists) => {}
+                    Err(error) => return Err(zkcli_format::error(&error, parent)),
+                }
+            }
+        }
+        Ok(())
+    }
+
     async fn create_with(
         &self,
+        data: &[u8],
         mode: CreateMode,
         ttl: Option<i64>,
         acl: &[Acl],
@@ -159,8 +189,8 @@ impl CommandRunner<'_> {
             None => options,
         };
         let path = self.path();
-        let made = self.client.create(path, self.command.word(1).as_bytes(), &options).await;
-        let (_, sequence) = made.map_err(error_on(self.path()))?;
+        let made = self.client.create(path, data, &options).await;
+        let (_, sequence) = made.map_err(|error| self.write_error(&error, data))?;
         Ok(if self.command.has("s") { format!("{path}{sequence}") } else { path.to_owned() })
     }
 
@@ -174,7 +204,7 @@ impl CommandRunner<'_> {
         let (op, flags) = match (mode, ttl) {
             // An ephemeral node belongs to the session that creates it, so a short session cannot create it.
             (CreateMode::Ephemeral | CreateMode::EphemeralSequential, _) => {
-                return self.create_with(mode, ttl, acl).await;
+                return self.create_with(&[], mode, ttl, acl).await;
             }
             (CreateMode::Persistent, None) => (Op::Create2, 0),
             (CreateMode::PersistentSequential, None) => (Op::Create2, 2),
@@ -185,7 +215,7 @@ impl CommandRunner<'_> {
 
         // The client library cannot send null data, so a separate session creates the node.
         let Ok(session) = self.connection.open_short_session().await else {
-            return self.create_with(mode, ttl, acl).await;
+            return self.create_with(&[], mode, ttl, acl).await;
         };
 
         let node = NullNode { op, path: self.path(), acl, flags, ttl };
@@ -322,13 +352,18 @@ impl CommandRunner<'_> {
     }
 
     async fn set(&self) -> Result<CommandOutput, CommandError> {
-        let data = self.command.word(1);
+        let data = self.data()?;
         let data = match self.command.has("b") {
-            true => BASE64.decode(data).map_err(|error| format!("data is not base64: {error}"))?,
-            false => data.as_bytes().to_vec(),
+            true => {
+                // Files with base64 have line breaks.
+                let is_file = self.command.has("-file");
+                let data: Vec<u8> = data.into_iter().filter(|byte| !(is_file && byte.is_ascii_whitespace())).collect();
+                BASE64.decode(data).map_err(|error| format!("data is not base64: {error}"))?
+            }
+            false => data,
         };
         let stat = self.client.set_data(self.path(), &data, self.command.number("v")?).await;
-        let stat = stat.map_err(error_on(self.path()))?;
+        let stat = stat.map_err(|error| self.write_error(&error, &data))?;
         Ok(self.with_stat(CommandOutput::none(), &stat))
     }
 
@@ -352,7 +387,15 @@ impl CommandRunner<'_> {
             false => self.client.check_stat(path).await,
         };
         let stat = read.and_then(|stat| stat.ok_or(Error::NoNode)).map_err(error_on(self.path()))?;
-        Ok(CommandOutput::none().and_stat(&stat))
+        let output = CommandOutput::none().and_stat(&stat);
+        if !self.command.has("o") || stat.ephemeral_owner == 0 {
+            return Ok(output);
+        }
+
+        Ok(match self.connection.read_owners().await {
+            Ok(owners) => owners.append_to(output, stat.ephemeral_owner),
+            Err(error) => CommandOutput { ended: Some(error.into()), ..output },
+        })
     }
 
     async fn sync(&self) -> Result<CommandOutput, CommandError> {

@@ -5,8 +5,15 @@
 //!
 //! See also: the help of the program's own arguments (`args`).
 
-use super::command_table::{COMMANDS, CommandSpec, Verb};
+use super::command_table::{COMMANDS, CommandSpec, Verb, option_lines};
 use super::output::{CommandError, CommandOutput};
+
+const LOCATIONS: &str = "
+A subtree is one of:
+  /path                  in this ensemble
+  zk://host:port/path    in another ensemble
+  file:NAME[#/path]      in an export or a backup; s3://, gs:// and az:// name backups, too
+Ephemeral nodes are left out. Only backups and --at show containers and TTL nodes; otherwise they become persistent.";
 
 /// Describes one command, or all of them.
 pub fn answer(name: Option<&str>) -> Result<CommandOutput, CommandError> {
@@ -26,8 +33,10 @@ fn all() -> String {
 
 /// Describes one command: its usage, its options, an example.
 fn of(form: &CommandSpec) -> String {
-    let (usage, options) = (form.short_usage(), form.option_lines("  ", "  "));
-    format!("{usage}\n  {}{options}\nExample: {}", form.about, example(form.verb))
+    let (usage, options) = (form.short_usage(), option_lines(form.options.iter(), "  ", "  "));
+    let has_locations = matches!(form.verb, Verb::Copy | Verb::Diff | Verb::Export | Verb::Import);
+    let locations = if has_locations { LOCATIONS } else { "" };
+    format!("{usage}\n  {}{options}{locations}\nExample: {}", form.about, example(form.verb))
 }
 
 fn example(verb: Verb) -> &'static str {
@@ -37,17 +46,24 @@ fn example(verb: Verb) -> &'static str {
         Verb::Close => "close",
         Verb::Config => "config -c",
         Verb::Connect => "connect zk1:2181,zk2:2181",
+        Verb::Copy => "cp /solr zk://other:2181/solr",
         Verb::Create => "create -e -s /app/worker- '{\"port\": 8080}'",
         Verb::Delete => "delete -v 3 /app",
         Verb::DeleteAll => "deleteall /app",
         Verb::DelQuota => "delquota -n /app",
+        Verb::Diff => "diff file:backup.gz#/app /app",
         Verb::Digest => "digest bob:secret",
+        Verb::Du => "du --depth 2 --nodes /",
+        Verb::Edit => "edit /app/config",
+        Verb::Export => "export --at 03:00 /app app.jsonl",
+        Verb::Find => "find /app --name 'job-*' --older 7d",
         Verb::Get => "get -s /app",
         Verb::GetAcl => "getAcl /app",
         Verb::GetAllChildrenNumber => "getAllChildrenNumber /app",
         Verb::GetEphemerals => "getEphemerals /app",
         Verb::Help => "help create",
         Verb::History => "history",
+        Verb::Import => "import --dry-run app.jsonl /app",
         Verb::ListQuota => "listquota /app",
         Verb::Ls => "ls -R /app",
         Verb::PrintWatches => "printwatches off",
@@ -60,6 +76,7 @@ fn example(verb: Verb) -> &'static str {
         Verb::SetQuota => "setquota -N 1000 /app",
         Verb::Stat => "stat /app",
         Verb::Sync => "sync /app",
+        Verb::Tree => "tree --depth 2 /app",
         Verb::Version => "version",
         Verb::WhoAmI => "whoami",
     }

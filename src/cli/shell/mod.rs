@@ -2,22 +2,28 @@
 //!
 //! Invariants:
 //! * commands, texts and exit codes are those of zkCli 3.9, so that scripts work unchanged; advice is printed only on
-//!   terminals;
+//!   terminals. Commands and options that zkCli lacks are missing in the usage texts that it has;
 //! * data goes to standard output, confirmations and errors to standard error;
 //! * the exit code is that of the last command: 0, 1 for a failure, 127 for an unknown command.
 //!
 //! See also: the arguments (`args`), single commands (`execute`), the line editor (`terminal`).
 
 pub mod args;
+pub mod browse;
 pub mod command;
 pub mod command_table;
 pub mod complete;
 pub mod connection;
+pub mod edit;
 pub mod execute;
 pub mod help;
 pub mod hints;
+pub mod listing;
+pub mod location;
+pub mod long_list;
 pub mod null_data;
 pub mod output;
+pub mod owners;
 pub mod progress;
 pub mod quota;
 pub mod reconfig;
@@ -25,6 +31,7 @@ pub mod screen;
 pub mod session;
 pub mod subtree;
 pub mod terminal;
+pub mod transfer;
 pub mod watches;
 pub mod zkcli_format;
 
@@ -36,6 +43,7 @@ use anyhow::Context as _;
 pub use args::{ShellArgs, translate_zkcli_options};
 
 use command::{Input, ParsedCommand, split};
+use connection::StdinUse;
 use screen::{Audience, Screen};
 use session::Shell;
 
@@ -79,7 +87,7 @@ fn one_shot(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
         }
     }
 
-    let mut shell = Shell::new(args.connection(connector, screen)?, Input::Script)?;
+    let mut shell = Shell::new(args.connection(connector, screen, StdinUse::Data)?, Input::Script)?;
     if needs_session && let Err(code) = shell.begin() {
         return Ok(code);
     }
@@ -94,7 +102,7 @@ fn one_shot(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
 
 fn pipe(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
     screen.greet(&format!("Connecting to {}", args.server));
-    let mut shell = Shell::new(args.connection(args.connector(), screen)?, Input::Script)?;
+    let mut shell = Shell::new(args.connection(args.connector(), screen, StdinUse::Script)?, Input::Script)?;
     if let Err(code) = shell.begin() {
         return Ok(code);
     }

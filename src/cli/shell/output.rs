@@ -12,6 +12,8 @@ use serde_json::{Map, Value, json};
 use zookeeper_client::{Acl, Stat};
 
 use super::zkcli_format;
+use crate::subtree::NodeError;
+use quorate_core::proto::ErrorCode;
 
 /// The stream of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,6 +110,21 @@ impl CommandError {
 impl From<String> for CommandError {
     fn from(message: String) -> CommandError {
         CommandError { message, code: None }
+    }
+}
+
+impl From<anyhow::Error> for CommandError {
+    /// Describes a server's refusal in zkCli's words, after the contexts of the error.
+    fn from(error: anyhow::Error) -> CommandError {
+        let refusal = error.downcast_ref::<NodeError>();
+        let Some((code, path)) = refusal.and_then(|refusal| Some((ErrorCode::from_wire(refusal.code)?, &refusal.path))) else {
+            return format!("{error:#}").into();
+        };
+        let failure = zkcli_format::failure(code, &crate::subtree::printable(path));
+        let mut lines: Vec<String> = error.chain().map(ToString::to_string).collect();
+        lines.pop();
+        lines.push(failure.message);
+        CommandError { message: lines.join("\n"), ..failure }
     }
 }
 

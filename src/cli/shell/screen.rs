@@ -149,6 +149,11 @@ impl Screen {
         self.reader
     }
 
+    /// Returns whether results are printed as JSON.
+    pub fn is_json(&self) -> bool {
+        self.is_json
+    }
+
     /// Returns the color setting of standard output.
     pub fn paint(&self) -> ColorMode {
         self.out

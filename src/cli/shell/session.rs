@@ -21,6 +21,7 @@ use super::help;
 use super::hints;
 use super::output::{CommandError, CommandOutput};
 use super::screen::Audience;
+use super::transfer::Transfer;
 use super::zkcli_format::{self, Event};
 use crate::connect_string::ConnectString;
 use crate::status::diagnose;
@@ -180,9 +181,14 @@ impl Shell {
         code
     }
 
-    /// Executes the shell's own commands; `None` for the others.
+    /// Executes the commands that do not use the session; `None` for the others.
     fn run_builtin(&mut self, command: &ParsedCommand) -> Option<Result<CommandOutput, CommandError>> {
+        let transfer = Transfer::new(command, &self.connection);
         match command.form.verb {
+            Verb::Copy => Some(self.runtime.block_on(transfer.copy()).map_err(Into::into)),
+            Verb::Diff => Some(self.runtime.block_on(transfer.diff()).map_err(Into::into)),
+            Verb::Export => Some(self.runtime.block_on(transfer.export()).map_err(Into::into)),
+            Verb::Import => Some(self.runtime.block_on(transfer.import()).map_err(Into::into)),
             Verb::Close => Some(Ok(self.close_session())),
             Verb::Connect => Some(self.reconnect(command)),
             Verb::Digest => Some(Self::digest(command)),

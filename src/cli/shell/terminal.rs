@@ -25,6 +25,7 @@ use super::ShellArgs;
 use super::command::{Input, split};
 use super::command_table::COMMANDS;
 use super::complete::complete;
+use super::connection::StdinUse;
 use super::hints::is_secret;
 use super::screen::{ColorMode, Screen, TextStyle};
 use super::session::Shell;
@@ -49,7 +50,7 @@ pub fn run(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
         let _ = printer.print(text);
     })));
 
-    let mut shell = Shell::new(args.connection(args.connector(), screen.clone())?, Input::Terminal)?;
+    let mut shell = Shell::new(args.connection(args.connector(), screen.clone(), StdinUse::Terminal)?, Input::Terminal)?;
     if let Err(code) = shell.begin() {
         return Ok(code);
     }

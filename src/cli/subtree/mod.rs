@@ -3,7 +3,7 @@
 //! Nothing here prints or reads a terminal, and every future is `Send`. Paths are those that a client sees, below its chroot.
 //!
 //! ```text
-//! Ensemble { servers, transport, auths }
+//! Ensemble { servers, transport, auths }                  or Ensemble::of(&ConnectString, &Members)
 //! sizes(&Ensemble, path, SizeQuery, OnProgress)           -> Sizes { total, largest, omitted, unreadable }
 //! find(&Ensemble, path, &Filter, visit, OnProgress)       -> unreadable paths; visit(path, &Stat) may break
 //! Plan::delete(&Ensemble, path, OnProgress)               -> Plan

@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, ensure};
 use bytes::{Buf as _, Bytes, BytesMut};
+use quorate_admin::admin_port::Login;
 use quorate_admin::http::AnyStream;
+use quorate_admin::inspection::Members;
 use quorate_admin::transport::Transport;
 use quorate_base::wire::Writer;
 use quorate_core::proto::frame::next_frame;
@@ -96,6 +98,16 @@ pub(super) struct Session {
 }
 
 impl Ensemble {
+    /// Returns the ensemble with the transport of its members, and with their credential if it is that of a user.
+    pub fn of(servers: &ConnectString, members: &Members) -> Ensemble {
+        let user = match &members.login {
+            Login::Given(credential) => credential.of_client(),
+            Login::ByAddress | Login::Prompt(_) => None,
+        };
+        let auths = user.into_iter().map(|(scheme, secret)| (scheme.to_owned(), secret.into())).collect();
+        Ensemble { servers: servers.clone(), transport: members.transport.clone(), auths }
+    }
+
     /// Returns the path of a node without the chroot.
     pub fn server_path(&self, path: &str) -> String {
         join(&self.servers.chroot, path)

@@ -1,0 +1,97 @@
+//! `ls -l`: a line for each child, with its size, its last change and its owner.
+//!
+//! Invariants:
+//! * sequential children are sorted by their number and not by their random prefix, so a lock's holder comes first.
+//!
+//! See also: the clients behind session ids (`owners`).
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::ensure;
+use quorate_admin::table::table;
+use serde_json::{Value, json};
+
+use super::execute::CommandRunner;
+use super::output::{CommandOutput, hex};
+use super::owners::OwnerTable;
+use crate::subtree::{Detail, Node, Walk, printable, sequence_number};
+
+/// Parts of the names of contenders in the locks and elections of Curator, kazoo and Quorate.
+const READERS: [&str; 2] = ["__READ__", "__rlock__"];
+const WRITERS: [&str; 4] = ["lock-", "latch-", "__WRIT__", "__lock__"];
+/// The end of the year 9999, in ms since 1970: the last time that RFC 3339 can show.
+const TIME_MS_MAX: u64 = 253_402_300_799_999;
+
+impl CommandRunner<'_> {
+    pub(super) async fn list_long(&self) -> anyhow::Result<CommandOutput> {
+        let has_others = ["R", "s", "w"].iter().any(|option| self.command.has(option));
+        ensure!(!has_others, "-l and -o cannot be combined with -R, -s or -w");
+
+        let mut walk = Walk::open(&self.connection.ensemble(), self.path(), Detail::Stat).await?.with_depth(1);
+        walk.top().await?;
+        let mut children = Vec::new();
+        while let Some(child) = walk.next().await? {
+            children.push(child);
+        }
+        children.sort_by_key(|child| sequence_number(child.name()));
+
+        let owners = match self.command.has("o") && children.iter().any(Node::is_ephemeral) {
+            true => Some(self.connection.read_owners().await?),
+            false => None,
+        };
+        let rows = children.iter().zip(lock_states(&children));
+        if self.connection.screen.is_json() {
+            let rows = rows.map(|(child, lock)| to_json(child, lock, owners.as_ref()));
+            return Ok(CommandOutput::none().field("children", rows.collect::<Value>()));
+        }
+
+        let mut lines = vec![["CHILDREN", "BYTES", "VERSION", "MODIFIED", "NAME", "OWNER"].map(str::to_owned)];
+        lines.extend(rows.map(|(child, lock)| to_cells(child, lock, owners.as_ref())));
+        Ok(CommandOutput::out(table(&lines).trim_end()))
+    }
+}
+
+/// Returns for each child whether it holds a lock or waits for it; `None` if it is not named like a contender.
+fn lock_states(children: &[Node]) -> impl Iterator<Item = Option<&'static str>> {
+    let (mut has_writer, mut has_contender) = (false, false);
+    children.iter().map(move |child| {
+        let is_named = |parts: &[&str]| parts.iter().any(|part| child.name().contains(part));
+        let (is_reader, is_writer) = (is_named(&READERS), is_named(&WRITERS));
+        if !child.is_ephemeral() || sequence_number(child.name()).is_none() || !(is_reader || is_writer) {
+            return None;
+        }
+
+        // A reader waits only for writers, and a writer for every contender before it.
+        let is_blocked = if is_reader { has_writer } else { has_contender };
+        (has_writer, has_contender) = (has_writer || !is_reader, true);
+        Some(if is_blocked { "waits" } else { "holds" })
+    })
+}
+
+fn to_cells(child: &Node, lock: Option<&str>, owners: Option<&OwnerTable>) -> [String; 6] {
+    let (stat, name) = (&child.stat, printable(child.name()));
+    if child.is_unreadable {
+        return ["?", "?", "?", "no permission", &name, ""].map(str::to_owned);
+    }
+
+    let mut owner: Vec<String> = lock.into_iter().map(|state| format!("{state}:")).collect();
+    if child.is_ephemeral() {
+        owner.push(hex(stat.ephemeral_owner));
+        owner.extend(owners.map(|owners| owners.describe(stat.ephemeral_owner)));
+    }
+    let modified = UNIX_EPOCH + Duration::from_millis(u64::try_from(stat.mtime).unwrap_or(0).min(TIME_MS_MAX));
+    let [children, bytes, version] = [stat.num_children, stat.data_length, stat.version].map(|number| number.to_string());
+    [children, bytes, version, humantime::format_rfc3339_seconds(modified).to_string(), name, owner.join(" ")]
+}
+
+fn to_json(child: &Node, lock: Option<&str>, owners: Option<&OwnerTable>) -> Value {
+    let stat = &child.stat;
+    if child.is_unreadable {
+        return json!({"name": child.name(), "unreadable": true});
+    }
+    json!({
+        "name": child.name(), "numChildren": stat.num_children, "dataLength": stat.data_length,
+        "version": stat.version, "mtime": stat.mtime, "ephemeralOwner": hex(stat.ephemeral_owner),
+        "lock": lock, "owner": owners.map(|owners| owners.json(stat.ephemeral_owner)),
+    })
+}

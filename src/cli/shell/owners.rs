@@ -1,0 +1,84 @@
+//! The clients that own ephemeral nodes, from the admin ports of all members.
+//!
+//! See also: `ls -l` (`long_list`), `find --owner` (`browse`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context as _, ensure};
+use quorate_admin::inspection::{Replies, Session};
+use serde_json::{Value, json};
+
+use super::connection::Connection;
+use super::output::CommandOutput;
+use crate::subtree::{Owners, printable};
+
+/// The sessions that are connected to a member.
+pub struct OwnerTable {
+    sessions: BTreeMap<i64, Session>,
+    /// The members that did not reply.
+    silent: Vec<String>,
+}
+
+impl Connection {
+    pub async fn read_owners(&self) -> anyhow::Result<OwnerTable> {
+        let replies = self.members()?.sessions().await;
+        let Replies { items, silent } = replies.context("cannot list the sessions of the members")?;
+        Ok(OwnerTable { sessions: items.into_iter().map(|session| (session.id, session)).collect(), silent })
+    }
+
+    /// Returns the sessions for `any`, a session id, a user, or the address of a client with or without its port.
+    pub async fn resolve_owner(&self, owner: &str) -> anyhow::Result<Owners> {
+        if owner == "any" {
+            return Ok(Owners::Any);
+        }
+        if let Some(digits) = owner.strip_prefix("0x") {
+            let id = u64::from_str_radix(digits, 16).ok().with_context(|| format!("invalid session id {owner}"))?;
+            return Ok(Owners::Sessions(BTreeSet::from([id.cast_signed()])));
+        }
+
+        let OwnerTable { sessions, silent } = self.read_owners().await?;
+        ensure!(silent.is_empty(), "cannot list the sessions of {}", silent.join(", "));
+        let is_match = |session: &Session| {
+            let host = session.address.rsplit_once(':').map(|(host, _)| host.trim_matches(['[', ']']));
+            let is_user = |user: &String| user == owner || user.split_once(':').is_some_and(|(_, name)| name == owner);
+            session.address == owner || host == Some(owner) || session.users.iter().any(is_user)
+        };
+        Ok(Owners::Sessions(sessions.into_values().filter(is_match).map(|session| session.id).collect()))
+    }
+}
+
+impl OwnerTable {
+    /// Describes the client of a session in one printable line.
+    pub fn describe(&self, id: i64) -> String {
+        let Some(Session { address, users, member, .. }) = self.sessions.get(&id) else { return self.why_unknown() };
+        let users = if users.is_empty() { String::new() } else { format!(" as {}", users.join(",")) };
+        printable(&format!("from {address}{users} on {member}"))
+    }
+
+    /// Returns the client of a session; null if it is not connected.
+    pub fn json(&self, id: i64) -> Value {
+        let json = |session: &Session| json!({"address": session.address, "users": session.users, "member": session.member});
+        self.sessions.get(&id).map_or(Value::Null, json)
+    }
+
+    /// Appends the client of a session to the output of `stat`.
+    pub fn append_to(&self, output: CommandOutput, id: i64) -> CommandOutput {
+        let lines = match self.sessions.get(&id) {
+            Some(Session { address, users, member, .. }) => vec![
+                format!("ownerAddress = {address}"),
+                format!("ownerUser = {}", if users.is_empty() { "none".to_owned() } else { users.join(",") }),
+                format!("ownerMember = {member}"),
+            ],
+            None => vec![format!("ownerAddress = {}", self.why_unknown())],
+        };
+        lines.iter().fold(output, |output, line| output.and_out(printable(line))).field("owner", self.json(id))
+    }
+
+    /// A session and its nodes stay until its timeout after the client has gone.
+    fn why_unknown(&self) -> String {
+        match self.silent.is_empty() {
+            true => "not connected".to_owned(),
+            false => printable(&format!("unknown, no reply from {}", self.silent.join(", "))),
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! `export`, `import`, `cp` and `diff`. They open sessions of their own, and need no server for files.
+//!
+//! Invariants:
+//! * the file of an export appears only once it is complete and durable.
+//!
+//! See also: the operands (`location`), the comparison (`crate::subtree`).
+
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+
+use anyhow::{Context as _, bail, ensure};
+use quorate_admin::backup::is_url;
+use serde_json::json;
+
+use super::command::ParsedCommand;
+use super::connection::Connection;
+use super::listing::{Listing, unreadable_lines};
+use super::location::{Location, Locations};
+use super::output::CommandOutput;
+use super::progress::Progress;
+use crate::output::with_commas;
+use crate::subtree::{
+    Action, Comparison, Difference, ExportSummary, Omissions, Plan, PlanSummary, Risks, Source, Surplus, export, printable,
+};
+
+/// Size of the buffer for the file of an export.
+const WRITE_BYTES: usize = 256 << 10;
+
+/// One of the commands.
+pub struct Transfer<'a> {
+    command: &'a ParsedCommand,
+    connection: &'a Connection,
+    locations: Locations<'a>,
+    omissions: Omissions,
+}
+
+impl<'a> Transfer<'a> {
+    pub fn new(command: &'a ParsedCommand, connection: &'a Connection) -> Transfer<'a> {
+        let omissions = Omissions { acls: command.has("-no-acl"), unreadable: command.has("-skip-unreadable") };
+        Transfer { command, connection, locations: Locations { command, connection }, omissions }
+    }
+
+    pub async fn export(&self) -> anyhow::Result<CommandOutput> {
+        let file = self.command.words.get(1).map_or("-", String::as_str);
+        self.transfer(&Location::parse(self.command.word(0))?, Some(Location::parse_file(file)?)).await
+    }
+
+    pub async fn import(&self) -> anyhow::Result<CommandOutput> {
+        let target = self.command.words.get(1).map(|target| Location::parse(target)).transpose()?;
+        self.transfer(&Location::parse_file(self.command.word(0))?, target).await
+    }
+
+    pub async fn copy(&self) -> anyhow::Result<CommandOutput> {
+        self.transfer(&Location::parse(self.command.word(0))?, Some(Location::parse(self.command.word(1))?)).await
+    }
+
+    pub async fn diff(&self) -> anyhow::Result<CommandOutput> {
+        let (left, right) = (Location::parse(self.command.word(0))?, Location::parse(self.command.word(1))?);
+        let mut old = self.locations.open_first(&left, right.path()).await?;
+        let mut new = self.locations.open(&right, Some(&old.top)).await?;
+        // One missing side is a difference, but two are a mistake.
+        if new.peek().await?.is_none() {
+            old.require_top().await?;
+        }
+
+        let mut comparison = Comparison::new(old, new, self.omissions);
+        let (mut listing, mut progress, mut count) = (Listing::new(&self.connection.screen), self.progress("compared"), 0);
+        while let Some(difference) = comparison.next_difference(&mut |count| progress.update(count, None)).await? {
+            let (sign, change, path, detail) = match difference {
+                Difference::Removed(path) => ('-', "removed", path, String::new()),
+                Difference::Added(path) => ('+', "added", path, String::new()),
+                Difference::Changed(path, detail) => ('!', "changed", path, detail),
+            };
+            let line = format!("{sign} {}{}{detail}", printable(&path), if detail.is_empty() { "" } else { ": " });
+            listing.push(&line, || json!({"path": path, "change": change, "detail": detail}))?;
+            count += 1;
+        }
+
+        let output = with_unreadable(listing.finish("differences")?, &comparison.unreadable);
+        Ok(CommandOutput { ended: (count > 0).then(|| format!("differences: {}", with_commas(count)).into()), ..output })
+    }
+
+    /// Copies a subtree to `target`, by default to the same path in the shell's ensemble.
+    async fn transfer(&self, from: &Location, target: Option<Location>) -> anyhow::Result<CommandOutput> {
+        if let Some(target) = &target {
+            self.locations.require_disjoint(from, target)?;
+        }
+        let source = self.locations.open_first(from, target.as_ref().and_then(Location::path)).await?;
+        let target = target.unwrap_or_else(|| Location::Own(source.top.clone()));
+
+        let output = match &target {
+            Location::File { name, path: None } if !is_url(Path::new(name)) => self.write_export(source, name).await?,
+            Location::File { .. } => bail!("an export is a whole local file, without #/path"),
+            Location::Own(path) | Location::Remote(_, path) => self.write_nodes(source, &target, path).await?,
+        };
+        if !matches!(from, Location::File { .. }) && !self.command.has("-at") {
+            self.connection.screen.print_hint(
+                "a client sees containers and TTL nodes as persistent ones; a backup as the source, or --at 0s, keeps their kind",
+            );
+        }
+        Ok(output)
+    }
+
+    async fn write_export(&self, source: Source, name: &str) -> anyhow::Result<CommandOutput> {
+        let mut progress = self.progress("exported");
+        let write = async |out: &mut (dyn Write + Send)| {
+            let mut out = BufWriter::with_capacity(WRITE_BYTES, out);
+            export(source, self.omissions, &mut out, &mut |count| progress.update(count, None)).await
+        };
+
+        let is_dry = self.command.has("-dry-run");
+        let summary = if is_dry {
+            write(&mut io::sink()).await?
+        } else if name == "-" {
+            ensure!(!self.connection.screen.is_json(), "with --json an export needs a file");
+            write(&mut io::stdout()).await?
+        } else {
+            replace_file(name, write).await?
+        };
+
+        let ExportSummary { nodes, bytes, ephemerals, unreadable } = summary;
+        let mut text = format!(
+            "{} {} nodes with {} bytes of data",
+            if is_dry { "Would export" } else { "Exported" },
+            with_commas(nodes as u64),
+            with_commas(bytes)
+        );
+        if ephemerals > 0 {
+            text += &format!("; ephemeral nodes left out: {}", with_commas(ephemerals as u64));
+        }
+        let output = with_unreadable(CommandOutput::none(), &unreadable).and_err(text);
+        Ok(output.field("nodes", nodes).field("bytes", bytes).field("ephemerals", ephemerals))
+    }
+
+    async fn write_nodes(&self, source: Source, target: &Location, path: &str) -> anyhow::Result<CommandOutput> {
+        let ensemble = self.locations.ensemble(target)?.context("expected an ensemble")?;
+        let surplus = if self.command.has("-delete") { Surplus::Delete } else { Surplus::Keep };
+        let mut plan = {
+            let mut progress = self.progress("compared");
+            Plan::copy(source, &ensemble, path, surplus, self.omissions, &mut |count| progress.update(count, None)).await?
+        };
+
+        let risks = if self.command.has("-force") { Risks::Accept } else { Risks::Refuse };
+        let mut output = match self.command.has("-dry-run") {
+            true => self.list_changes(&mut plan)?,
+            false => {
+                let (mut progress, total) = (self.progress("changed"), plan.summary.total());
+                plan.apply(risks, &mut |count| progress.update(count, Some(total))).await?;
+
+                // The shell's own session may be on another server, which has not applied the writes yet.
+                if let Some(client) = self.connection.client() {
+                    let _ = client.sync("/").await;
+                }
+                CommandOutput::none()
+            }
+        };
+
+        let PlanSummary { creates, updates, deletes, kept, ref unreadable, .. } = plan.summary;
+        let lines = plan.summary.risks();
+        if risks == Risks::Refuse && !lines.is_empty() {
+            output.ended = Some("without --dry-run this is refused; --force accepts it".into());
+        }
+        let output = lines.iter().fold(with_unreadable(output, unreadable), CommandOutput::and_err);
+        let prefix = if self.command.has("-dry-run") { "Would change" } else { "Changed" };
+        let output = output.and_err(format!("{prefix} {}", totals(&plan.summary))).field("risks", lines);
+        Ok(output.field("created", creates).field("updated", updates).field("deleted", deletes).field("kept", kept))
+    }
+
+    fn list_changes(&self, plan: &mut Plan) -> anyhow::Result<CommandOutput> {
+        let mut listing = Listing::new(&self.connection.screen);
+        for change in plan.changes()? {
+            let change = change?;
+            let name = match change.action {
+                Action::Create(_) => "added",
+                Action::Update => "changed",
+                Action::Delete => "removed",
+            };
+            listing.push(&change.to_string(), || json!({"path": change.path, "change": name, "detail": change.detail}))?;
+        }
+        Ok(listing.finish("differences")?)
+    }
+
+    fn progress(&self, done: &'static str) -> Progress {
+        Progress::new(self.connection.screen.reader(), done)
+    }
+}
+
+/// Returns the totals of a plan, such as `3 nodes: 2 created, 1 updated, 0 deleted`.
+pub fn totals(summary: &PlanSummary) -> String {
+    let [total, creates, updates, deletes, kept, ephemerals] =
+        [summary.total(), summary.creates, summary.updates, summary.deletes, summary.kept, summary.omitted_ephemerals]
+            .map(|count| with_commas(count as u64));
+    let mut text = format!("{total} nodes: {creates} created, {updates} updated, {deletes} deleted");
+    if summary.kept > 0 {
+        text += &format!("; other nodes kept: {kept}");
+    }
+    if summary.omitted_ephemerals > 0 {
+        text += &format!("; ephemeral nodes left out: {ephemerals}");
+    }
+    text
+}
+
+/// Names the nodes that the user has allowed to be skipped.
+fn with_unreadable(output: CommandOutput, paths: &[String]) -> CommandOutput {
+    unreadable_lines(paths).into_iter().fold(output, CommandOutput::and_err).field("unreadable", paths)
+}
+
+/// Writes a file under another name, and renames it. Only the user can read it, since nodes often hold secrets.
+async fn replace_file<T>(
+    name: &str,
+    write: impl AsyncFnOnce(&mut (dyn Write + Send)) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let cannot_write = || format!("cannot write {name}");
+
+    // A rename would replace a pipe, a device or a link to one.
+    if fs::metadata(name).is_ok_and(|metadata| !metadata.is_file()) || Path::new(name).is_symlink() {
+        return write(&mut File::create(name).with_context(cannot_write)?).await;
+    }
+
+    // The name is fixed, so that a repetition replaces the file of a run that was killed.
+    let partial = format!("{name}.partial");
+    let _ = fs::remove_file(&partial);
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&partial).with_context(cannot_write)?;
+    let outcome = write(&mut file).await.and_then(|value| {
+        file.sync_all().and_then(|()| fs::rename(&partial, name)).with_context(cannot_write)?;
+        Ok(value)
+    });
+    if outcome.is_err() {
+        let _ = fs::remove_file(&partial);
+    }
+    outcome
+}
