@@ -15,18 +15,21 @@ mod command_groups;
 pub mod command_line;
 pub mod connect_string;
 pub mod data_dirs;
+mod history;
 #[cfg(feature = "operator")]
 pub mod kubernetes;
 pub mod local;
 pub mod log;
 pub mod log_repair;
 pub mod manual;
+pub mod members;
 pub mod output;
 pub mod password;
 pub mod promote;
 mod recipes;
 pub mod recover;
 mod runtime;
+mod sessions;
 pub mod shell;
 pub mod sidecar;
 pub mod snapshot;
@@ -35,7 +38,9 @@ pub mod status;
 mod stop_signals;
 mod stopped_server;
 pub mod subtree;
+mod top;
 pub mod transport;
+mod undo;
 
 use std::process::ExitCode;
 
@@ -88,6 +93,12 @@ Examples:
     Shell(shell::ShellArgs),
     /// Show the members of an ensemble and whether it is healthy.
     Status(status::StatusArgs),
+    /// Show which paths, clients and users cause the traffic.
+    Top(top::TopArgs),
+    /// List the sessions of all members.
+    Sessions(sessions::SessionsArgs),
+    /// Show who has changed a node, and when.
+    History(history::HistoryArgs),
     /// Measure throughput and latency of an ensemble.
     Bench(bench::BenchArgs),
     /// Print, check, truncate and repair transaction logs.
@@ -104,6 +115,8 @@ Examples:
   quorate snapshot restore tree.gz --admin zk1:8080
   quorate snapshot diff LEFT RIGHT")]
     Snapshot(snapshot::SnapshotArgs),
+    /// Make a subtree as it was at a time in the past.
+    Undo(undo::UndoArgs),
     /// Make standbys, which follow another ensemble, an ensemble of their own.
     Promote(promote::PromoteArgs),
     /// Continue with one disk after an ensemble has lost its quorum for good.
@@ -159,9 +172,13 @@ pub fn main() -> ExitCode {
         Command::Shell(args) => shell::run(&args),
         Command::Sidecar(args) => sidecar::run(&args),
         Command::Status(args) => status::run(&args),
+        Command::Top(args) => top::run(&args),
+        Command::Sessions(args) => sessions::run(&args),
+        Command::History(args) => history::run(&args),
         Command::Bench(args) => bench::run(&args),
         Command::Log(args) => log::run(&args),
         Command::Snapshot(args) => snapshot::run(&args),
+        Command::Undo(args) => undo::run(&args),
         Command::Promote(args) => promote::run(&args),
         Command::Recover(args) => recover::run(&args),
         Command::Purge(args) => data_dirs::run_purge(&args),

@@ -92,12 +92,24 @@ impl ShellArgs {
     }
 
     /// Returns the connection described by the arguments, not opened yet.
-    pub fn connection(&self, connector: Connector, screen: Screen, stdin_use: StdinUse) -> anyhow::Result<Connection> {
+    pub fn connection(
+        &self,
+        connector: Connector,
+        screen: Screen,
+        stdin_use: StdinUse,
+    ) -> anyhow::Result<Connection> {
         let transport = match &self.client_configuration {
             Some(file) => Transport::in_file(file)?,
             None => self.transport.read()?,
         };
-        Connection::new(ConnectString::parse(&self.server)?, transport, self.admin.clone(), connector, screen, stdin_use)
+        Connection::new(
+            ConnectString::parse(&self.server)?,
+            transport,
+            self.admin.clone(),
+            connector,
+            screen,
+            stdin_use,
+        )
     }
 }
 

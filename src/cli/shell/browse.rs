@@ -16,8 +16,8 @@ use super::execute::CommandRunner;
 use super::listing::Listing;
 use super::output::CommandOutput;
 use super::progress::Progress;
-use crate::output::with_commas;
-use crate::subtree::{Detail, Filter, Size, SizeOrder, SizeQuery, Walk, find, join, printable, sizes};
+use crate::output::{printable, with_commas};
+use crate::subtree::{Detail, Filter, Size, SizeOrder, SizeQuery, Walk, find, join, sizes};
 
 /// Default number of subtrees that `du` shows: they fit on a screen.
 const DU_ROWS: usize = 40;
@@ -34,9 +34,13 @@ impl CommandRunner<'_> {
         let sizes = sizes(&ensemble, self.path(), query, &mut |count| progress.update(count, None)).await?;
 
         // The total is the widest number of each column.
-        let [nodes_width, bytes_width] = [sizes.total.nodes, sizes.total.bytes].map(|total| with_commas(total).len().max(5));
-        let line = |nodes: &str, bytes: &str, path: &str| format!("{nodes:>nodes_width$}  {bytes:>bytes_width$}  {path}");
-        let row = |size: &Size| line(&with_commas(size.nodes), &with_commas(size.bytes), &printable(&size.path));
+        let [nodes_width, bytes_width] =
+            [sizes.total.nodes, sizes.total.bytes].map(|total| with_commas(total).len().max(5));
+        let line = |nodes: &str, bytes: &str, path: &str| {
+            format!("{nodes:>nodes_width$}  {bytes:>bytes_width$}  {path}")
+        };
+        let row =
+            |size: &Size| line(&with_commas(size.nodes), &with_commas(size.bytes), &printable(&size.path));
         let mut lines = vec![line("NODES", "BYTES", "PATH"), row(&sizes.total)];
         lines.extend(sizes.largest.iter().map(row));
 
@@ -46,14 +50,16 @@ impl CommandRunner<'_> {
             .field("subtrees", sizes.largest.iter().map(json).collect::<Value>())
             .field("omitted", sizes.omitted);
         if sizes.omitted > 0 {
-            output = output.and_err(format!("and {} more; --top 0 shows all", with_commas(sizes.omitted as u64)));
+            output =
+                output.and_err(format!("and {} more; --top 0 shows all", with_commas(sizes.omitted as u64)));
         }
         Ok(output.incomplete_by(sizes.unreadable))
     }
 
     pub(super) async fn tree(&self) -> anyhow::Result<CommandOutput> {
         let depth_max = self.count("-depth")?.unwrap_or(usize::MAX);
-        let mut walk = Walk::open(&self.connection.ensemble(), self.path(), Detail::Stat).await?.with_depth(depth_max);
+        let mut walk =
+            Walk::open(&self.connection.ensemble(), self.path(), Detail::Stat).await?.with_depth(depth_max);
         let (mut listing, mut unreadable) = (Listing::new(&self.connection.screen), Vec::new());
 
         // For each ancestor below the top: the line that leads to its next sibling, or a gap.
@@ -63,7 +69,8 @@ impl CommandRunner<'_> {
             let (path, depth) = (join(self.path(), &node.path), node.depth());
             let mut line = printable(&path);
             if depth > 0 {
-                let (branch, indent) = if node.is_last_child { ("└── ", "    ") } else { ("├── ", "│   ") };
+                let (branch, indent) =
+                    if node.is_last_child { ("└── ", "    ") } else { ("├── ", "│   ") };
                 indents.truncate(depth - 1);
                 line = format!("{}{branch}{}", indents.concat(), printable(node.name()));
                 indents.push(indent);
@@ -72,7 +79,8 @@ impl CommandRunner<'_> {
             if node.is_ephemeral() {
                 line += " (ephemeral)";
             } else if depth == depth_max && node.stat.num_children > 0 {
-                line += &format!(" (children: {})", with_commas(node.stat.num_children.unsigned_abs().into()));
+                line +=
+                    &format!(" (children: {})", with_commas(node.stat.num_children.unsigned_abs().into()));
             }
             listing.push(&line, || path.as_str().into())?;
             unreadable.extend(node.is_unreadable.then_some(path));
@@ -103,7 +111,9 @@ impl CommandRunner<'_> {
         };
         let mut progress = Progress::new(self.connection.screen.reader(), "searched");
         let ensemble = self.connection.ensemble();
-        let unreadable = find(&ensemble, self.path(), &filter, &mut visit, &mut |count| progress.update(count, None)).await?;
+        let unreadable =
+            find(&ensemble, self.path(), &filter, &mut visit, &mut |count| progress.update(count, None))
+                .await?;
 
         printed?;
         Ok(listing.finish("paths")?.incomplete_by(unreadable))
@@ -116,14 +126,16 @@ impl CommandRunner<'_> {
     /// Returns the time that lies back by the option's age, in ms since 1970.
     fn time_ago(&self, option: &str) -> anyhow::Result<Option<i64>> {
         let Some(text) = self.command.value(option) else { return Ok(None) };
-        let age = humantime::parse_duration(text).map_err(|_| anyhow!("-{option} needs an age such as 90s, 10m, 2h or 7d"))?;
+        let age = humantime::parse_duration(text)
+            .map_err(|_| anyhow!("-{option} needs an age such as 90s, 10m, 2h or 7d"))?;
         let time = SystemTime::now().duration_since(UNIX_EPOCH)?.saturating_sub(age);
         Ok(Some(time.as_millis().try_into()?))
     }
 
     fn bytes(&self, option: &str) -> anyhow::Result<Option<u64>> {
         let Some(text) = self.command.value(option).map(str::to_lowercase) else { return Ok(None) };
-        let parse = |(unit, factor): (&str, u64)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(factor);
+        let parse =
+            |(unit, factor): (&str, u64)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(factor);
         let bytes = [("k", 1 << 10), ("m", 1 << 20), ("", 1)].into_iter().find_map(parse);
         bytes.map(Some).with_context(|| format!("-{option} needs a size such as 100, 64k or 1m"))
     }

@@ -165,21 +165,26 @@ impl CommandSpec {
     pub fn short_usage(&self) -> String {
         let usage = self.usage.split(" # ").next().unwrap_or_default();
         let added = self.options.iter().filter(|option| option.is_added);
-        let added = added.map(|option| format!(" [{}]", format!("{} {}", option.dashed, option.value).trim_end()));
+        let added =
+            added.map(|option| format!(" [{}]", format!("{} {}", option.dashed, option.value).trim_end()));
         format!("{}{} {usage}", self.name, added.collect::<String>()).trim_end().to_owned()
     }
 }
 
-    /// Returns a line for each option, which begins with a line break: the indent, the option, the gap, its description.
-    pub fn option_lines<'a>(options: impl Iterator<Item = &'a OptionSpec> + Clone, indent: &str, gap: &str) -> String {
-        let heading = |option: &OptionSpec| {
-            if option.takes_value() { format!("{} <arg>", option.dashed) } else { option.dashed.to_owned() }
-        };
-        let headings: Vec<String> = options.clone().map(heading).collect();
-        let width = headings.iter().map(String::len).max().unwrap_or(0);
-        let lines = options.zip(&headings);
-        lines.map(|(option, heading)| format!("\n{indent}{heading:width$}{gap}{}", option.about)).collect()
-    }
+/// Returns a line for each option, which begins with a line break: the indent, the option, the gap, its description.
+pub fn option_lines<'a>(
+    options: impl Iterator<Item = &'a OptionSpec> + Clone,
+    indent: &str,
+    gap: &str,
+) -> String {
+    let heading = |option: &OptionSpec| {
+        if option.takes_value() { format!("{} <arg>", option.dashed) } else { option.dashed.to_owned() }
+    };
+    let headings: Vec<String> = options.clone().map(heading).collect();
+    let width = headings.iter().map(String::len).max().unwrap_or(0);
+    let lines = options.zip(&headings);
+    lines.map(|(option, heading)| format!("\n{indent}{heading:width$}{gap}{}", option.about)).collect()
+}
 
 const fn flag(dashed: &'static str, about: &'static str) -> OptionSpec {
     OptionSpec { dashed, value: "", about, is_added: false }
@@ -206,16 +211,21 @@ const fn form(
 const STAT: OptionSpec = flag("-s", "also print the stat");
 const WATCH: OptionSpec = flag("-w", "set a watch");
 const VERSION: OptionSpec = with("-v", "version", "expected version");
-const FILE: OptionSpec = added(with("--file", "file", "take the data from this file, or from standard input for -"));
+const FILE: OptionSpec =
+    added(with("--file", "file", "take the data from this file, or from standard input for -"));
 const OWNER: OptionSpec = added(flag("-o", "name address, user and member of an ephemeral node's owner"));
-const AT: OptionSpec = with("--at", "time", "read the first subtree as it was: 03:00, 10m ago as 10m, or a zxid as 0x2a");
+const AT: OptionSpec =
+    with("--at", "time", "read the first subtree as it was: 03:00, 10m ago as 10m, or a zxid as 0x2a");
 const LOG_DIR: OptionSpec = with("--log-dir", "dir", "with --at and a data directory: its dataLogDir");
 const DRY_RUN: OptionSpec = flag("--dry-run", "only show what would be written");
-const DELETE: OptionSpec = flag("--delete", "delete the nodes that only the target has, except ephemeral ones");
+const DELETE: OptionSpec =
+    flag("--delete", "delete the nodes that only the target has, except ephemeral ones");
 const FORCE: OptionSpec = flag("--force", "accept that sequence counters start again, and data above 1 MiB");
 const NO_ACL: OptionSpec = flag("--no-acl", "leave out ACLs: new nodes are open to all");
-const SKIP: OptionSpec = flag("--skip-unreadable", "leave out nodes that you may not read, with their descendants");
-const REMOTE_AUTH: OptionSpec = with("--remote-auth", "file", "file with USER:PASSWORD for the ensemble of zk://");
+const SKIP: OptionSpec =
+    flag("--skip-unreadable", "leave out nodes that you may not read, with their descendants");
+const REMOTE_AUTH: OptionSpec =
+    with("--remote-auth", "file", "file with USER:PASSWORD for the ensemble of zk://");
 
 /// Every command, by name.
 pub const COMMANDS: &[CommandSpec] = &[
@@ -354,7 +364,13 @@ pub const COMMANDS: &[CommandSpec] = &[
     form(
         Verb::Ls,
         ["ls", "[-s] [-w] [-R] path", "list the children of a node"],
-        &[STAT, WATCH, flag("-R", "all descendants, one path per line"), added(flag("-l", "with sizes, times and owners; the holder of a lock first")), OWNER],
+        &[
+            STAT,
+            WATCH,
+            flag("-R", "all descendants, one path per line"),
+            added(flag("-l", "with sizes, times and owners; the holder of a lock first")),
+            OWNER,
+        ],
         1..=2,
     ),
     form(Verb::PrintWatches, ["printwatches", "on|off", "show or hide watch events"], &[], 0..=1),
@@ -444,7 +460,12 @@ mod tests {
         for form in COMMANDS.iter().filter(|form| form.verb != Verb::RemoveWatches) {
             for option in form.options {
                 let usage = form.short_usage();
-                assert!(usage.contains(option.dashed) || usage.contains("[options]"), "{} {}", form.name, option.dashed);
+                assert!(
+                    usage.contains(option.dashed) || usage.contains("[options]"),
+                    "{} {}",
+                    form.name,
+                    option.dashed
+                );
             }
         }
     }

@@ -101,7 +101,9 @@ impl<'a> CompletionInput<'a> {
         let taking = last.and_then(|option| form.option(option)).filter(|option| option.takes_value());
         match (form.verb, taking) {
             (Verb::AddWatch, Some(_)) => return WordKind::OneOf(vec!["PERSISTENT", "PERSISTENT_RECURSIVE"]),
-            (_, Some(option)) if matches!(option.dashed, "--file" | "--log-dir" | "--remote-auth") => return WordKind::File(0),
+            (_, Some(option)) if matches!(option.dashed, "--file" | "--log-dir" | "--remote-auth") => {
+                return WordKind::File(0);
+            }
             (_, Some(_)) => return WordKind::FreeText,
             (Verb::PrintWatches, None) => return WordKind::OneOf(vec!["on", "off"]),
             (Verb::Help, None) => return WordKind::OneOf(COMMANDS.iter().map(|form| form.name).collect()),
@@ -111,11 +113,17 @@ impl<'a> CompletionInput<'a> {
             return WordKind::OneOf(form.options.iter().map(|option| option.dashed).collect());
         }
         match (form.verb, self.position(form)) {
-            (Verb::Copy | Verb::Diff | Verb::Export | Verb::Import, _) if self.quote.is_none() && self.word.starts_with("file:") => {
+            (Verb::Copy | Verb::Diff | Verb::Export | Verb::Import, _)
+                if self.quote.is_none() && self.word.starts_with("file:") =>
+            {
                 WordKind::File("file:".len())
             }
             (Verb::Export, 1) | (Verb::Import, 0) => WordKind::File(0),
-            (Verb::Copy | Verb::Diff | Verb::Export | Verb::Import, _) if self.word.is_empty() || self.word.starts_with('/') => WordKind::Path,
+            (Verb::Copy | Verb::Diff | Verb::Export | Verb::Import, _)
+                if self.word.is_empty() || self.word.starts_with('/') =>
+            {
+                WordKind::Path
+            }
             (_, 0) if form.takes_path() => WordKind::Path,
             _ => WordKind::FreeText,
         }

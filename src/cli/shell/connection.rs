@@ -67,12 +67,28 @@ impl Connection {
     ) -> anyhow::Result<Connection> {
         let login = Ensemble::of(&servers, &admin.members(&servers.addresses, &transport)?).auths;
         let (auths, (current, tunnel, watches)) = (login.clone(), Default::default());
-        Ok(Connection { servers, transport, admin, login, stdin_use, connector, screen, current, tunnel, auths, watches })
+        Ok(Connection {
+            servers,
+            transport,
+            admin,
+            login,
+            stdin_use,
+            connector,
+            screen,
+            current,
+            tunnel,
+            auths,
+            watches,
+        })
     }
 
     /// Returns the ensemble with the session's credentials, for commands that open sessions of their own.
     pub fn ensemble(&self) -> Ensemble {
-        Ensemble { servers: self.servers.clone(), transport: self.transport.clone(), auths: self.auths.clone() }
+        Ensemble {
+            servers: self.servers.clone(),
+            transport: self.transport.clone(),
+            auths: self.auths.clone(),
+        }
     }
 
     /// Returns the admin ports of the ensemble.

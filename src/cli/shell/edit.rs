@@ -25,7 +25,9 @@ impl CommandRunner<'_> {
         let mut data = Vec::new();
         match self.command.value("-file") {
             None => data.extend(self.command.word(1).bytes()),
-            Some("-") => _ = self.connection.stdin()?.read_to_end(&mut data).context("cannot read standard input")?,
+            Some("-") => {
+                _ = self.connection.stdin()?.read_to_end(&mut data).context("cannot read standard input")?
+            }
             Some(file) => data = std::fs::read(file).with_context(|| format!("cannot read {file}"))?,
         }
         Ok(data)
@@ -37,7 +39,8 @@ impl CommandRunner<'_> {
         let mut failure = zkcli_format::error(error, self.path());
         let is_large = data.len() + REQUEST_BYTES > FRAME_BYTES_MAX as usize;
         if is_large && self.command.has("-file") && failure.code.as_deref() == Some("ConnectionLoss") {
-            failure.message += &format!("\n{} bytes of data may exceed the servers' jute.maxbuffer", data.len());
+            failure.message +=
+                &format!("\n{} bytes of data may exceed the servers' jute.maxbuffer", data.len());
         }
         failure
     }
@@ -47,7 +50,8 @@ impl CommandRunner<'_> {
 
         // The extension selects the editor's syntax. Only the user can read the file.
         let extension = Path::new(self.path()).extension().and_then(|extension| extension.to_str());
-        let extension = extension.filter(|text| text.len() < 16 && text.chars().all(|c| c.is_ascii_alphanumeric()));
+        let extension =
+            extension.filter(|text| text.len() < 16 && text.chars().all(|c| c.is_ascii_alphanumeric()));
         let suffix = format!(".{}", extension.unwrap_or("txt"));
         let file = tempfile::Builder::new().prefix("quorate-edit-").suffix(&suffix).tempfile();
         let file = file.and_then(|mut file| file.write_all(&old).map(|()| file.into_temp_path()));
@@ -71,7 +75,8 @@ impl CommandRunner<'_> {
             Err(error) => Err(error.into()),
         };
         if let Err(failure) = written {
-            let message = format!("{}\nyour text is in {}; `set --file` stores it", failure.message, file.display());
+            let message =
+                format!("{}\nyour text is in {}; `set --file` stores it", failure.message, file.display());
             return Err(CommandError { message, ..failure });
         }
         let _ = std::fs::remove_file(file);
@@ -79,7 +84,10 @@ impl CommandRunner<'_> {
     }
 
     fn run_editor(&self, file: &Path) -> anyhow::Result<()> {
-        let named = ["VISUAL", "EDITOR"].iter().filter_map(|name| std::env::var(name).ok()).find(|editor| !editor.is_empty());
+        let named = ["VISUAL", "EDITOR"]
+            .iter()
+            .filter_map(|name| std::env::var(name).ok())
+            .find(|editor| !editor.is_empty());
         let editor = named.unwrap_or_else(|| "vi".to_owned());
 
         // As in git, the variable is a command line, such as `code --wait`.
@@ -101,9 +109,10 @@ impl CommandRunner<'_> {
             false => Err(Error::BadVersion),
         };
         written.map(drop).map_err(|error| match zkcli_format::error(&error, self.path()) {
-            failure if error == Error::BadVersion => {
-                CommandError { message: format!("{} has changed while you edited it", self.path()), ..failure }
-            }
+            failure if error == Error::BadVersion => CommandError {
+                message: format!("{} has changed while you edited it", self.path()),
+                ..failure
+            },
             failure => failure,
         })
     }

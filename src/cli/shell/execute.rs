@@ -357,7 +357,8 @@ impl CommandRunner<'_> {
             true => {
                 // Files with base64 have line breaks.
                 let is_file = self.command.has("-file");
-                let data: Vec<u8> = data.into_iter().filter(|byte| !(is_file && byte.is_ascii_whitespace())).collect();
+                let data: Vec<u8> =
+                    data.into_iter().filter(|byte| !(is_file && byte.is_ascii_whitespace())).collect();
                 BASE64.decode(data).map_err(|error| format!("data is not base64: {error}"))?
             }
             false => data,

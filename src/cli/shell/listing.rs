@@ -11,8 +11,7 @@ use serde_json::Value;
 
 use super::output::CommandOutput;
 use super::screen::{Audience, Screen};
-use crate::output::StdoutError;
-use crate::subtree::printable;
+use crate::output::{StdoutError, printable};
 
 /// Number of unreadable nodes that a text names.
 const UNREADABLE_SHOWN: usize = 10;
@@ -62,7 +61,8 @@ impl Listing {
 
 /// Returns a line for each of the first nodes that were skipped for lack of permission.
 pub fn unreadable_lines(paths: &[String]) -> Vec<String> {
-    let line = |path: &String| format!("no permission to read {}; skipped with its descendants", printable(path));
+    let line =
+        |path: &String| format!("no permission to read {}; skipped with its descendants", printable(path));
     let mut lines: Vec<String> = paths.iter().take(UNREADABLE_SHOWN).map(line).collect();
     if paths.len() > UNREADABLE_SHOWN {
         lines.push(format!("no permission to read {} more nodes", paths.len() - UNREADABLE_SHOWN));

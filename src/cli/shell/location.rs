@@ -43,7 +43,10 @@ impl Location {
         if text.starts_with("file:") || is_url(Path::new(text)) {
             return Location::parse_file(text);
         }
-        ensure!(text.starts_with('/'), "{text} is not /path, zk://HOST:PORT/path, file:NAME or the URL of a backup");
+        ensure!(
+            text.starts_with('/'),
+            "{text} is not /path, zk://HOST:PORT/path, file:NAME or the URL of a backup"
+        );
         Ok(Location::Own(valid_path(text)?))
     }
 
@@ -89,7 +92,8 @@ impl Locations<'_> {
         let mut auths = Vec::new();
         if let Some(file) = self.command.value("-remote-auth") {
             let credential = Credential::in_file(Path::new(file))?;
-            let (scheme, secret) = credential.of_client().with_context(|| format!("{file} has no USER:PASSWORD"))?;
+            let (scheme, secret) =
+                credential.of_client().with_context(|| format!("{file} has no USER:PASSWORD"))?;
             auths.push((scheme.to_owned(), secret.into()));
         }
         Ok(Some(Ensemble { servers, transport: self.connection.transport.clone(), auths }))
@@ -99,9 +103,13 @@ impl Locations<'_> {
     pub fn require_disjoint(&self, source: &Location, target: &Location) -> anyhow::Result<()> {
         let (Some(from), Some(to)) = (self.ensemble(source)?, self.ensemble(target)?) else { return Ok(()) };
         let is_same = from.servers.addresses.iter().any(|address| to.servers.addresses.contains(address));
-        let [from, to] = [(from, source), (to, target)].map(|(ensemble, at)| ensemble.server_path(at.path().unwrap_or("/")));
+        let [from, to] = [(from, source), (to, target)]
+            .map(|(ensemble, at)| ensemble.server_path(at.path().unwrap_or("/")));
         let overlap = is_within(&from, &to) || is_within(&to, &from);
-        ensure!(!is_same || !overlap || self.command.has("-at"), "cannot copy {from} to {to}: one contains the other");
+        ensure!(
+            !is_same || !overlap || self.command.has("-at"),
+            "cannot copy {from} to {to}: one contains the other"
+        );
         Ok(())
     }
 
@@ -111,7 +119,9 @@ impl Locations<'_> {
         let moment: Moment = moment.parse().map_err(|error| anyhow!("--at: {error}"))?;
 
         let (past, chroot) = match location {
-            Location::Own(_) => (self.connection.members()?.tree_at(moment).await?, self.connection.servers.chroot.as_str()),
+            Location::Own(_) => {
+                (self.connection.members()?.tree_at(moment).await?, self.connection.servers.chroot.as_str())
+            }
             Location::File { name, .. } if Path::new(name).is_dir() => {
                 let log_dir = self.command.value("-log-dir").unwrap_or(name).into();
                 (LocalHistory { data_dir: name.into(), log_dir }.tree_at(moment)?, "")

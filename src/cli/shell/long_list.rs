@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 use super::execute::CommandRunner;
 use super::output::{CommandOutput, hex};
 use super::owners::OwnerTable;
-use crate::subtree::{Detail, Node, Walk, printable, sequence_number};
+use crate::output::printable;
+use crate::subtree::{Detail, Node, Walk, sequence_number};
 
 /// Parts of the names of contenders in the locks and elections of Curator, kazoo and Quorate.
 const READERS: [&str; 2] = ["__READ__", "__rlock__"];
@@ -27,7 +28,8 @@ impl CommandRunner<'_> {
         let has_others = ["R", "s", "w"].iter().any(|option| self.command.has(option));
         ensure!(!has_others, "-l and -o cannot be combined with -R, -s or -w");
 
-        let mut walk = Walk::open(&self.connection.ensemble(), self.path(), Detail::Stat).await?.with_depth(1);
+        let mut walk =
+            Walk::open(&self.connection.ensemble(), self.path(), Detail::Stat).await?.with_depth(1);
         walk.top().await?;
         let mut children = Vec::new();
         while let Some(child) = walk.next().await? {
@@ -45,7 +47,8 @@ impl CommandRunner<'_> {
             return Ok(CommandOutput::none().field("children", rows.collect::<Value>()));
         }
 
-        let mut lines = vec![["CHILDREN", "BYTES", "VERSION", "MODIFIED", "NAME", "OWNER"].map(str::to_owned)];
+        let mut lines =
+            vec![["CHILDREN", "BYTES", "VERSION", "MODIFIED", "NAME", "OWNER"].map(str::to_owned)];
         lines.extend(rows.map(|(child, lock)| to_cells(child, lock, owners.as_ref())));
         Ok(CommandOutput::out(table(&lines).trim_end()))
     }
@@ -79,8 +82,10 @@ fn to_cells(child: &Node, lock: Option<&str>, owners: Option<&OwnerTable>) -> [S
         owner.push(hex(stat.ephemeral_owner));
         owner.extend(owners.map(|owners| owners.describe(stat.ephemeral_owner)));
     }
-    let modified = UNIX_EPOCH + Duration::from_millis(u64::try_from(stat.mtime).unwrap_or(0).min(TIME_MS_MAX));
-    let [children, bytes, version] = [stat.num_children, stat.data_length, stat.version].map(|number| number.to_string());
+    let modified =
+        UNIX_EPOCH + Duration::from_millis(u64::try_from(stat.mtime).unwrap_or(0).min(TIME_MS_MAX));
+    let [children, bytes, version] =
+        [stat.num_children, stat.data_length, stat.version].map(|number| number.to_string());
     [children, bytes, version, humantime::format_rfc3339_seconds(modified).to_string(), name, owner.join(" ")]
 }
 

@@ -117,10 +117,12 @@ impl From<anyhow::Error> for CommandError {
     /// Describes a server's refusal in zkCli's words, after the contexts of the error.
     fn from(error: anyhow::Error) -> CommandError {
         let refusal = error.downcast_ref::<NodeError>();
-        let Some((code, path)) = refusal.and_then(|refusal| Some((ErrorCode::from_wire(refusal.code)?, &refusal.path))) else {
+        let Some((code, path)) =
+            refusal.and_then(|refusal| Some((ErrorCode::from_wire(refusal.code)?, &refusal.path)))
+        else {
             return format!("{error:#}").into();
         };
-        let failure = zkcli_format::failure(code, &crate::subtree::printable(path));
+        let failure = zkcli_format::failure(code, &crate::output::printable(path));
         let mut lines: Vec<String> = error.chain().map(ToString::to_string).collect();
         lines.pop();
         lines.push(failure.message);

@@ -10,12 +10,13 @@ use serde_json::{Value, json};
 
 use super::connection::Connection;
 use super::output::CommandOutput;
-use crate::subtree::{Owners, printable};
+use crate::output::printable;
+use crate::subtree::Owners;
 
-/// The sessions that are connected to a member.
+/// The sessions of an ensemble.
 pub struct OwnerTable {
     sessions: BTreeMap<i64, Session>,
-    /// The members that did not reply.
+    /// The reason for each member that did not reply.
     silent: Vec<String>,
 }
 
@@ -32,15 +33,18 @@ impl Connection {
             return Ok(Owners::Any);
         }
         if let Some(digits) = owner.strip_prefix("0x") {
-            let id = u64::from_str_radix(digits, 16).ok().with_context(|| format!("invalid session id {owner}"))?;
+            let id = u64::from_str_radix(digits, 16)
+                .ok()
+                .with_context(|| format!("invalid session id {owner}"))?;
             return Ok(Owners::Sessions(BTreeSet::from([id.cast_signed()])));
         }
 
         let OwnerTable { sessions, silent } = self.read_owners().await?;
-        ensure!(silent.is_empty(), "cannot list the sessions of {}", silent.join(", "));
+        ensure!(silent.is_empty(), "cannot list the sessions of all members: {}", silent.join("; "));
         let is_match = |session: &Session| {
             let host = session.address.rsplit_once(':').map(|(host, _)| host.trim_matches(['[', ']']));
-            let is_user = |user: &String| user == owner || user.split_once(':').is_some_and(|(_, name)| name == owner);
+            let is_user =
+                |user: &String| user == owner || user.split_once(':').is_some_and(|(_, name)| name == owner);
             session.address == owner || host == Some(owner) || session.users.iter().any(is_user)
         };
         Ok(Owners::Sessions(sessions.into_values().filter(is_match).map(|session| session.id).collect()))
@@ -50,12 +54,11 @@ impl Connection {
 impl OwnerTable {
     /// Describes the client of a session in one printable line.
     pub fn describe(&self, id: i64) -> String {
-        let Some(Session { address, users, member, .. }) = self.sessions.get(&id) else { return self.why_unknown() };
-        let users = if users.is_empty() { String::new() } else { format!(" as {}", users.join(",")) };
-        printable(&format!("from {address}{users} on {member}"))
+        let [address, users, member] = self.fields(id);
+        printable(&format!("address {address}, user {users}, member {member}"))
     }
 
-    /// Returns the client of a session; null if it is not connected.
+    /// Returns the client of a session; null if no member knows the session.
     pub fn json(&self, id: i64) -> Value {
         let json = |session: &Session| json!({"address": session.address, "users": session.users, "member": session.member});
         self.sessions.get(&id).map_or(Value::Null, json)
@@ -63,22 +66,24 @@ impl OwnerTable {
 
     /// Appends the client of a session to the output of `stat`.
     pub fn append_to(&self, output: CommandOutput, id: i64) -> CommandOutput {
-        let lines = match self.sessions.get(&id) {
-            Some(Session { address, users, member, .. }) => vec![
-                format!("ownerAddress = {address}"),
-                format!("ownerUser = {}", if users.is_empty() { "none".to_owned() } else { users.join(",") }),
-                format!("ownerMember = {member}"),
-            ],
-            None => vec![format!("ownerAddress = {}", self.why_unknown())],
-        };
-        lines.iter().fold(output, |output, line| output.and_out(printable(line))).field("owner", self.json(id))
+        let [address, users, member] = self.fields(id).map(|field| printable(&field));
+        output
+            .and_out(format!("ownerAddress = {address}\nownerUser = {users}\nownerMember = {member}"))
+            .field("owner", self.json(id))
     }
 
-    /// A session and its nodes stay until its timeout after the client has gone.
-    fn why_unknown(&self) -> String {
-        match self.silent.is_empty() {
-            true => "not connected".to_owned(),
-            false => printable(&format!("unknown, no reply from {}", self.silent.join(", "))),
-        }
+    /// Returns the address, the users and the member of a session.
+    fn fields(&self, id: i64) -> [String; 3] {
+        let session = self.sessions.get(&id);
+        let address = session.map(|session| session.address.as_str()).filter(|address| !address.is_empty());
+        let users = session.map(|session| session.users.join(",")).filter(|users| !users.is_empty());
+
+        // A session and its nodes stay until its timeout after the client has gone.
+        let member = match session.filter(|session| session.member != Session::NO_MEMBER) {
+            Some(session) => session.member.clone(),
+            None if self.silent.is_empty() => "none (disconnected)".to_owned(),
+            None => format!("unknown ({})", self.silent.join("; ")),
+        };
+        [address.unwrap_or("unknown").to_owned(), users.unwrap_or_else(|| "none".to_owned()), member]
     }
 }

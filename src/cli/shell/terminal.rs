@@ -50,7 +50,8 @@ pub fn run(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
         let _ = printer.print(text);
     })));
 
-    let mut shell = Shell::new(args.connection(args.connector(), screen.clone(), StdinUse::Terminal)?, Input::Terminal)?;
+    let mut shell =
+        Shell::new(args.connection(args.connector(), screen.clone(), StdinUse::Terminal)?, Input::Terminal)?;
     if let Err(code) = shell.begin() {
         return Ok(code);
     }

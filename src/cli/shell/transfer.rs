@@ -20,9 +20,10 @@ use super::listing::{Listing, unreadable_lines};
 use super::location::{Location, Locations};
 use super::output::CommandOutput;
 use super::progress::Progress;
-use crate::output::with_commas;
+use crate::output::{printable, with_commas};
 use crate::subtree::{
-    Action, Comparison, Difference, ExportSummary, Omissions, Plan, PlanSummary, Risks, Source, Surplus, export, printable,
+    Action, Comparison, Difference, ExportSummary, Omissions, Plan, PlanSummary, Risks, Source, Surplus,
+    export,
 };
 
 /// Size of the buffer for the file of an export.
@@ -38,7 +39,8 @@ pub struct Transfer<'a> {
 
 impl<'a> Transfer<'a> {
     pub fn new(command: &'a ParsedCommand, connection: &'a Connection) -> Transfer<'a> {
-        let omissions = Omissions { acls: command.has("-no-acl"), unreadable: command.has("-skip-unreadable") };
+        let omissions =
+            Omissions { acls: command.has("-no-acl"), unreadable: command.has("-skip-unreadable") };
         Transfer { command, connection, locations: Locations { command, connection }, omissions }
     }
 
@@ -53,7 +55,8 @@ impl<'a> Transfer<'a> {
     }
 
     pub async fn copy(&self) -> anyhow::Result<CommandOutput> {
-        self.transfer(&Location::parse(self.command.word(0))?, Some(Location::parse(self.command.word(1))?)).await
+        self.transfer(&Location::parse(self.command.word(0))?, Some(Location::parse(self.command.word(1))?))
+            .await
     }
 
     pub async fn diff(&self) -> anyhow::Result<CommandOutput> {
@@ -66,20 +69,27 @@ impl<'a> Transfer<'a> {
         }
 
         let mut comparison = Comparison::new(old, new, self.omissions);
-        let (mut listing, mut progress, mut count) = (Listing::new(&self.connection.screen), self.progress("compared"), 0);
-        while let Some(difference) = comparison.next_difference(&mut |count| progress.update(count, None)).await? {
+        let (mut listing, mut progress, mut count) =
+            (Listing::new(&self.connection.screen), self.progress("compared"), 0);
+        while let Some(difference) =
+            comparison.next_difference(&mut |count| progress.update(count, None)).await?
+        {
             let (sign, change, path, detail) = match difference {
                 Difference::Removed(path) => ('-', "removed", path, String::new()),
                 Difference::Added(path) => ('+', "added", path, String::new()),
                 Difference::Changed(path, detail) => ('!', "changed", path, detail),
             };
-            let line = format!("{sign} {}{}{detail}", printable(&path), if detail.is_empty() { "" } else { ": " });
+            let line =
+                format!("{sign} {}{}{detail}", printable(&path), if detail.is_empty() { "" } else { ": " });
             listing.push(&line, || json!({"path": path, "change": change, "detail": detail}))?;
             count += 1;
         }
 
         let output = with_unreadable(listing.finish("differences")?, &comparison.unreadable);
-        Ok(CommandOutput { ended: (count > 0).then(|| format!("differences: {}", with_commas(count)).into()), ..output })
+        Ok(CommandOutput {
+            ended: (count > 0).then(|| format!("differences: {}", with_commas(count)).into()),
+            ..output
+        })
     }
 
     /// Copies a subtree to `target`, by default to the same path in the shell's ensemble.
@@ -91,9 +101,13 @@ impl<'a> Transfer<'a> {
         let target = target.unwrap_or_else(|| Location::Own(source.top.clone()));
 
         let output = match &target {
-            Location::File { name, path: None } if !is_url(Path::new(name)) => self.write_export(source, name).await?,
+            Location::File { name, path: None } if !is_url(Path::new(name)) => {
+                self.write_export(source, name).await?
+            }
             Location::File { .. } => bail!("an export is a whole local file, without #/path"),
-            Location::Own(path) | Location::Remote(_, path) => self.write_nodes(source, &target, path).await?,
+            Location::Own(path) | Location::Remote(_, path) => {
+                self.write_nodes(source, &target, path).await?
+            }
         };
         if !matches!(from, Location::File { .. }) && !self.command.has("-at") {
             self.connection.screen.print_hint(
@@ -134,12 +148,20 @@ impl<'a> Transfer<'a> {
         Ok(output.field("nodes", nodes).field("bytes", bytes).field("ephemerals", ephemerals))
     }
 
-    async fn write_nodes(&self, source: Source, target: &Location, path: &str) -> anyhow::Result<CommandOutput> {
+    async fn write_nodes(
+        &self,
+        source: Source,
+        target: &Location,
+        path: &str,
+    ) -> anyhow::Result<CommandOutput> {
         let ensemble = self.locations.ensemble(target)?.context("expected an ensemble")?;
         let surplus = if self.command.has("-delete") { Surplus::Delete } else { Surplus::Keep };
         let mut plan = {
             let mut progress = self.progress("compared");
-            Plan::copy(source, &ensemble, path, surplus, self.omissions, &mut |count| progress.update(count, None)).await?
+            Plan::copy(source, &ensemble, path, surplus, self.omissions, &mut |count| {
+                progress.update(count, None)
+            })
+            .await?
         };
 
         let risks = if self.command.has("-force") { Risks::Accept } else { Risks::Refuse };
@@ -165,7 +187,11 @@ impl<'a> Transfer<'a> {
         let output = lines.iter().fold(with_unreadable(output, unreadable), CommandOutput::and_err);
         let prefix = if self.command.has("-dry-run") { "Would change" } else { "Changed" };
         let output = output.and_err(format!("{prefix} {}", totals(&plan.summary))).field("risks", lines);
-        Ok(output.field("created", creates).field("updated", updates).field("deleted", deletes).field("kept", kept))
+        Ok(output
+            .field("created", creates)
+            .field("updated", updates)
+            .field("deleted", deletes)
+            .field("kept", kept))
     }
 
     fn list_changes(&self, plan: &mut Plan) -> anyhow::Result<CommandOutput> {
@@ -177,7 +203,10 @@ impl<'a> Transfer<'a> {
                 Action::Update => "changed",
                 Action::Delete => "removed",
             };
-            listing.push(&change.to_string(), || json!({"path": change.path, "change": name, "detail": change.detail}))?;
+            listing.push(
+                &change.to_string(),
+                || json!({"path": change.path, "change": name, "detail": change.detail}),
+            )?;
         }
         Ok(listing.finish("differences")?)
     }
@@ -189,9 +218,15 @@ impl<'a> Transfer<'a> {
 
 /// Returns the totals of a plan, such as `3 nodes: 2 created, 1 updated, 0 deleted`.
 pub fn totals(summary: &PlanSummary) -> String {
-    let [total, creates, updates, deletes, kept, ephemerals] =
-        [summary.total(), summary.creates, summary.updates, summary.deletes, summary.kept, summary.omitted_ephemerals]
-            .map(|count| with_commas(count as u64));
+    let [total, creates, updates, deletes, kept, ephemerals] = [
+        summary.total(),
+        summary.creates,
+        summary.updates,
+        summary.deletes,
+        summary.kept,
+        summary.omitted_ephemerals,
+    ]
+    .map(|count| with_commas(count as u64));
     let mut text = format!("{total} nodes: {creates} created, {updates} updated, {deletes} deleted");
     if summary.kept > 0 {
         text += &format!("; other nodes kept: {kept}");
@@ -222,7 +257,8 @@ async fn replace_file<T>(
     // The name is fixed, so that a repetition replaces the file of a run that was killed.
     let partial = format!("{name}.partial");
     let _ = fs::remove_file(&partial);
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&partial).with_context(cannot_write)?;
+    let mut file =
+        File::options().write(true).create_new(true).mode(0o600).open(&partial).with_context(cannot_write)?;
     let outcome = write(&mut file).await.and_then(|value| {
         file.sync_all().and_then(|()| fs::rename(&partial, name)).with_context(cannot_write)?;
         Ok(value)

@@ -13,9 +13,10 @@ use quorate_core::tree::NodeKind;
 
 use super::OnProgress;
 use super::change::{Action, Change};
-use super::node::{is_within, printable};
+use super::node::is_within;
 use super::plan::Plan;
 use super::session::{Batch, Ensemble, NodeError, Session};
+use crate::output::printable;
 
 /// Limits of the requests that are sent before their replies are checked.
 const BATCH_REQUESTS: usize = 2_000;

@@ -23,8 +23,9 @@ use quorate_core::tree::NodeKind;
 use serde::{Deserialize, Serialize};
 
 use super::OnProgress;
-use super::node::{Node, acl_text, below, is_within, join, order, parse_acl, printable};
+use super::node::{Node, acl_text, below, is_within, join, order, parse_acl};
 use super::source::{Omissions, Source};
+use crate::output::printable;
 
 const FORMAT_VERSION: u32 = 1;
 

@@ -92,18 +92,6 @@ pub fn sequence_number(name: &str) -> Option<u64> {
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
 }
 
-/// Escapes the characters that would control a terminal, or reorder the text on it.
-pub fn printable(text: &str) -> String {
-    let mut shown = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
-            true => shown.extend(c.escape_default()),
-            false => shown.push(c),
-        }
-    }
-    shown
-}
-
 /// Returns whether the server has replaced the hash of a digest entry, as it does for clients without the admin permission.
 pub(super) fn is_masked(entry: &Acl) -> bool {
     entry.id.scheme == "digest" && entry.id.id.ends_with(":x")

@@ -14,10 +14,11 @@ use quorate_core::tree::{NodeKind, Tree};
 use super::OnProgress;
 use super::change::{Action, Change, ChangeList};
 use super::compare::{Comparison, NodePair, describe, has_other_acl, kind_name};
-use super::node::{Node, is_system, is_within, join, printable, sequence_number};
+use super::node::{Node, is_system, is_within, join, sequence_number};
 use super::session::{Batch, Ensemble, NodeError};
 use super::source::{Omissions, Source};
 use super::walk::Detail;
+use crate::output::printable;
 
 /// Bytes of a request to set data besides path and data; those that a create has in addition; those of an ACL entry
 /// besides its scheme and id.

@@ -19,9 +19,10 @@ use quorate_core::proto::{ErrorCode, Op};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::time::{sleep, timeout};
 
-use super::node::{join, printable};
+use super::node::join;
 use crate::bench::connection::{Connection, name_of};
 use crate::connect_string::ConnectString;
+use crate::output::printable;
 
 /// Requests in one write. Two of these are in flight, which is below the 1,000 requests of all clients after which
 /// ZooKeeper's servers stop reading (`globalOutstandingLimit`).

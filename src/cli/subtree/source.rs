@@ -9,9 +9,10 @@ use quorate_core::proto::ErrorCode;
 use quorate_core::tree::Tree;
 
 use super::export_file::ExportReader;
-use super::node::{Node, is_masked, is_system, is_within, join, printable};
+use super::node::{Node, is_masked, is_system, is_within, join};
 use super::session::{Ensemble, NodeError};
 use super::walk::{Detail, Walk};
+use crate::output::printable;
 
 /// What the user allows to be left out.
 #[derive(Clone, Copy, Debug, Default)]
