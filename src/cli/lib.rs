@@ -37,8 +37,10 @@ pub mod snapshot_diff;
 pub mod status;
 mod stop_signals;
 mod stopped_server;
+pub mod subtree;
 mod top;
 pub mod transport;
+mod undo;
 
 use std::process::ExitCode;
 
@@ -113,6 +115,8 @@ Examples:
   quorate snapshot restore tree.gz --admin zk1:8080
   quorate snapshot diff LEFT RIGHT")]
     Snapshot(snapshot::SnapshotArgs),
+    /// Make a subtree as it was at a time in the past.
+    Undo(undo::UndoArgs),
     /// Make standbys, which follow another ensemble, an ensemble of their own.
     Promote(promote::PromoteArgs),
     /// Continue with one disk after an ensemble has lost its quorum for good.
@@ -174,6 +178,7 @@ pub fn main() -> ExitCode {
         Command::Bench(args) => bench::run(&args),
         Command::Log(args) => log::run(&args),
         Command::Snapshot(args) => snapshot::run(&args),
+        Command::Undo(args) => undo::run(&args),
         Command::Promote(args) => promote::run(&args),
         Command::Recover(args) => recover::run(&args),
         Command::Purge(args) => data_dirs::run_purge(&args),
