@@ -10,6 +10,7 @@ mod decoders;
 mod docs;
 mod full_disk;
 mod guests;
+mod inspection;
 mod local;
 #[cfg(feature = "operator")]
 mod manifests;

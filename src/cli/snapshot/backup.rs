@@ -16,17 +16,22 @@ use quorate_admin::member_disk::RestoreOptions;
 use quorate_admin::peers::KnownPeers;
 use quorate_admin::recovery::Mode;
 use quorate_admin::report::{RestoreReport, STANDBY_RESTORE};
+use quorate_admin::snapshot::nodes;
 use quorate_admin::status::query::{AdminPortChoice, ask};
 use quorate_admin::transport::Transport;
 use quorate_base::{Address, Epoch};
 use quorate_server::check::check_writable;
 use serde_json::json;
 
+use super::protocol_copy;
+use crate::connect_string::ConnectString;
 use crate::data_dirs::DataDirArgs;
+use crate::members::AdminArgs;
 use crate::output::{Terminal, say, to_failure};
 use crate::runtime::{block_on, call};
 use crate::stopped_server::ServerKind;
-use crate::transport::{AdminPorts, TlsArgs, admin_ports, parse_ports, read_credential};
+use crate::subtree::Ensemble;
+use crate::transport::{AdminPorts, TlsArgs, TransportArgs, admin_ports, parse_ports, read_credential};
 
 /// Arguments of `quorate snapshot save`.
 #[derive(Debug, clap::Args)]
@@ -48,6 +53,11 @@ pub struct SaveArgs {
     /// Save the tree as it was at a time (03:00 in UTC, 2026-11-22T03:00:00+01:00), an age (10m, 2h, 1d) or a zxid (0x1f).
     #[arg(long, value_name = "TIME|ZXID", conflicts_with = "keep")]
     at: Option<Moment>,
+    /// Read the tree from the client port of any server, such as ClickHouse Keeper or a hosted ZooKeeper. Stop the
+    /// application first.
+    #[arg(long, value_name = "HOST:PORT,…", value_parser = ConnectString::parse)]
+    #[arg(conflicts_with_all = ["admin", "at", "config", "data_dir"])]
+    server: Option<ConnectString>,
     /// Replace the file if it exists.
     #[arg(long)]
     force: bool,
@@ -61,7 +71,7 @@ pub struct SaveArgs {
     #[arg(long, value_name = "FILE", env = "QUORATE_BACKUP_REPORT")]
     report: Option<PathBuf>,
     #[command(flatten)]
-    tls: TlsArgs,
+    transport: TransportArgs,
 }
 
 /// Arguments of `quorate snapshot restore`.
@@ -109,11 +119,18 @@ pub fn save(args: &SaveArgs) -> anyhow::Result<ExitCode> {
         let past = past_tree(args, moment)?;
         say!("{}", past.reach)?;
         backup.read_tree(past.tree)?
+    } else if let Some(servers) = &args.server {
+        let admin = AdminArgs { admin: None, auth_file: args.auth_file.clone() };
+        let members = admin.members(&servers.addresses, &args.transport.read()?)?;
+        let tree = call(protocol_copy::read(&Ensemble::of(servers, &members)))?;
+        let largest = nodes(&tree).map(|node| node.data().map_or(0, <[u8]>::len)).max().unwrap_or(0);
+        say!("the largest node has {largest} bytes of data; jute.maxbuffer must be above that")?;
+        backup.read_tree(tree)?
     } else if args.directories.are_given() {
         let (layout, options) = args.directories.clone().search()?.read()?;
         backup.read_stopped(&layout, &options)?
     } else {
-        let ports = ports_or_default(&args.admin, &args.tls, &args.auth_file)?;
+        let ports = ports_or_default(&args.admin, &args.transport.tls, &args.auth_file)?;
         backup.read_downloaded(call(backup.download(ports, &Terminal::Full))?)?
     };
 
@@ -134,8 +151,11 @@ fn past_tree(args: &SaveArgs, moment: Moment) -> anyhow::Result<PastTree> {
         return args.directories.clone().search()?.history()?.tree_at(moment);
     }
     call(
-        Replies { items: ports_or_default(&args.admin, &args.tls, &args.auth_file)?, silent: Vec::new() }
-            .tree_at(moment),
+        Replies {
+            items: ports_or_default(&args.admin, &args.transport.tls, &args.auth_file)?,
+            silent: Vec::new(),
+        }
+        .tree_at(moment),
     )
 }
 

@@ -93,7 +93,7 @@ pub fn sequence_number(name: &str) -> Option<u64> {
 }
 
 /// Returns whether the server has replaced the hash of a digest entry, as it does for clients without the admin permission.
-pub(super) fn is_masked(entry: &Acl) -> bool {
+pub fn is_masked(entry: &Acl) -> bool {
     entry.id.scheme == "digest" && entry.id.id.ends_with(":x")
 }
 

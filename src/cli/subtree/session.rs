@@ -13,6 +13,7 @@ use quorate_admin::admin_port::Login;
 use quorate_admin::http::AnyStream;
 use quorate_admin::inspection::Members;
 use quorate_admin::transport::Transport;
+use quorate_base::Zxid;
 use quorate_base::wire::Writer;
 use quorate_core::proto::frame::next_frame;
 use quorate_core::proto::{ErrorCode, Op};
@@ -125,6 +126,26 @@ impl Ensemble {
             }
         }
         Err(last)
+    }
+
+    /// Returns the zxid that a server reports in its replies now.
+    pub async fn last_zxid(&self) -> anyhow::Result<Zxid> {
+        let (mut session, mut batch) = (self.open().await?, Batch::default());
+        batch.push(Op::Exists, |body| body.string("/").bool(false));
+        let exchange = async {
+            session.writer.write_all(&batch.frames.bytes).await?;
+            session.writer.flush().await?;
+            let (length, _xid, zxid) = (
+                session.reader.read_u32().await?,
+                session.reader.read_i32().await?,
+                session.reader.read_i64().await?,
+            );
+            let mut rest = (&mut session.reader).take(u64::from(length).saturating_sub(12));
+            tokio::io::copy(&mut rest, &mut tokio::io::sink()).await.map(|_| Zxid(zxid))
+        };
+        let zxid = timeout(REPLY_WAIT, exchange).await.context("the server does not respond")??;
+        session.close().await;
+        Ok(zxid)
     }
 
     async fn open_on(&self, server: &str) -> anyhow::Result<Session> {

@@ -259,6 +259,15 @@ impl Member {
 
 /// Starts `count` members, with the additional lines `more` in their configuration. Of two members the last one leads.
 pub fn spawn_members(count: usize, more: &str, expected_warnings: &[&str]) -> Vec<Member> {
+    spawn(count, expected_warnings, || "admin.enableServer=false\n".to_owned(), more)
+}
+
+/// Starts `count` members, each with an admin port.
+pub fn spawn_members_with_admin_ports(count: usize) -> Vec<Member> {
+    spawn(count, &[], || format!("admin.serverPort={}\n", free_port()), "")
+}
+
+fn spawn(count: usize, expected_warnings: &[&str], admin: fn() -> String, more: &str) -> Vec<Member> {
     let places: Vec<(Dir, [u16; 3])> =
         (0..count).map(|_| (Dir::new(), std::array::from_fn(|_| free_port()))).collect();
     let line = |(number, (_, [port, quorum, election])): (usize, &(Dir, [u16; 3]))| {
@@ -267,10 +276,8 @@ pub fn spawn_members(count: usize, more: &str, expected_warnings: &[&str]) -> Ve
     let lines: String = places.iter().enumerate().map(line).collect();
     let spawn = |(number, (dir, [port, ..])): (usize, (Dir, [u16; 3]))| {
         dir.write("data/myid", &format!("{}\n", number + 1));
-        let config = format!(
-            "dataDir={}\ntickTime=2000\ninitLimit=10\nsyncLimit=15\nadmin.enableServer=false\n{lines}",
-            dir.data()
-        );
+        let config =
+            format!("dataDir={}\ntickTime=2000\ninitLimit=10\nsyncLimit=15\n{}{lines}", dir.data(), admin());
         let server = Server::spawn(&dir, &format!("{config}{more}"), expected_warnings);
         Member { port, server, dir, config }
     };

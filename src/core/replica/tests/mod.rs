@@ -7,6 +7,7 @@ mod frames;
 mod free_space;
 mod golden;
 mod guests;
+mod keeper;
 mod lease;
 mod local;
 mod order;

@@ -69,3 +69,16 @@ pub(super) const ADVANCED: &[&str] = &[
 
 /// Sets: acknowledgements by learner, of which ZooKeeper times one in a thousand.
 pub(super) const SETS: &[&str] = &["ack_latency"];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn manual_names_every_metric_that_is_always_zero() {
+        let page = include_str!("../../../../docs/compatibility.md");
+        for name in [COUNTERS, BASIC, ADVANCED, SETS].concat() {
+            assert!(page.contains(&format!("`{name}`")), "{name}");
+        }
+    }
+}

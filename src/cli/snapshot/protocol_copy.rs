@@ -1,0 +1,173 @@
+//! `quorate snapshot save --server`: a whole tree by the client protocol, from any server that speaks it.
+//!
+//! Invariants:
+//! * the tree is read twice, and is refused unless both passes agree and no session owns a node;
+//! * the copy begins in an epoch after the source's, since clients refuse a server that is behind what they have seen;
+//! * no sequence number is given out twice.
+
+use std::collections::HashMap;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
+
+use anyhow::{Context as _, bail, ensure};
+use quorate_base::path::parent_of;
+use quorate_base::wire::Writer;
+use quorate_base::{Epoch, Zxid};
+use quorate_core::proto::{Acl, Stat, StatPersisted};
+use quorate_core::tree::Tree;
+
+use crate::output::printable;
+use crate::subtree::{Detail, Ensemble, Node, Walk, is_within, join};
+
+/// The owner of a container in a snapshot, and in the stats of ClickHouse Keeper.
+const CONTAINER: i64 = i64::MIN;
+/// The id of the ACL that allows everything to everybody.
+const OPEN_ACL: i64 = -1;
+/// The nodes that every tree has.
+const SYSTEM_PATHS: [&str; 3] = ["/zookeeper", "/zookeeper/quota", "/zookeeper/config"];
+
+/// Reads the tree of an ensemble whose application is stopped.
+pub async fn read(ensemble: &Ensemble) -> anyhow::Result<Tree> {
+    ensure!(
+        ensemble.server_path("/") == "/",
+        "a backup has the whole tree: remove the path from --server, or use the shell's export"
+    );
+
+    // A parent precedes its children in a snapshot, but its counter depends on their names.
+    let mut counters: HashMap<String, u32> = HashMap::new();
+    let first = visit(ensemble, Detail::Stat, |node| {
+        if let Some(number) = sequence_number(node.name()) {
+            let counter = counters.entry(parent_of(&node.path).to_owned()).or_default();
+            *counter = (number + 1).max(*counter);
+        }
+        Ok(())
+    });
+    let first = first.await?;
+
+    let mut body = SnapshotBody { counters, ..SnapshotBody::default() };
+    let second = visit(ensemble, Detail::All, |node| body.add(node)).await?;
+    ensure!(first == second, "the tree has changed while it was read; stop every program that writes to it");
+
+    let epoch = body.newest.max(ensemble.last_zxid().await?).epoch();
+    ensure!(epoch < Epoch::MAX, "the source's zxid is too high for a later one");
+    Tree::from_body(Zxid::new(Epoch(epoch.0 + 1), 0), body.finish().finish(), None)
+        .context("cannot build the tree")
+}
+
+/// Passes each node to `add`. Returns a hash of their paths and stats.
+async fn visit(
+    ensemble: &Ensemble,
+    detail: Detail,
+    mut add: impl FnMut(&Node) -> anyhow::Result<()>,
+) -> anyhow::Result<u64> {
+    let (mut walk, mut hasher) = (Walk::open(ensemble, "/", detail).await?, DefaultHasher::new());
+    let all = async {
+        while let Some(node) = walk.next().await? {
+            // Keeper describes itself there, and the membership is that of the source.
+            if is_within(&node.path, "/keeper") || node.path == SYSTEM_PATHS[2] {
+                continue;
+            }
+
+            let (Stat { czxid, mzxid, pzxid, cversion, aversion, .. }, path) =
+                (node.stat, || printable(&join("/", &node.path)));
+            ensure!(
+                !node.is_unreadable,
+                "no permission to read {}; pass the application's credential with --auth-file",
+                path()
+            );
+            ensure!(
+                [0, CONTAINER].contains(&node.stat.ephemeral_owner),
+                "{} is ephemeral; stop the application, and wait until its sessions have expired",
+                path()
+            );
+            (&node.path, czxid.0, mzxid.0, pzxid.0, cversion, aversion).hash(&mut hasher);
+            add(&node)?;
+        }
+        Ok(())
+    };
+    let result = all.await;
+    walk.close().await;
+    result.map(|()| hasher.finish())
+}
+
+/// Returns the number at the end of a name, if a sequential create may have appended it. Longer ones are hashes or times.
+fn sequence_number(name: &str) -> Option<u32> {
+    let digits = &name[name.trim_end_matches(|char: char| char.is_ascii_digit()).len()..];
+    digits.parse().ok().filter(|number| digits.len() == 10 && *number < i32::MAX.cast_unsigned())
+}
+
+/// The ACLs and the nodes of a snapshot.
+#[derive(Default)]
+struct SnapshotBody {
+    /// The lowest counter that the children of each parent allow.
+    counters: HashMap<String, u32>,
+    acls: HashMap<Arc<[Acl]>, i64>,
+    nodes: Writer,
+    system_paths: Vec<String>,
+    newest: Zxid,
+}
+
+impl SnapshotBody {
+    fn add(&mut self, node: &Node) -> anyhow::Result<()> {
+        let path = || printable(&join("/", &node.path));
+        let acl = match node.acl.as_ref().filter(|acl| !acl.is_empty()) {
+            Some(acl) if acl.iter().any(crate::subtree::is_masked) => {
+                bail!(
+                    "the ACL of {} is hidden; pass the credential of its administrator with --auth-file",
+                    path()
+                )
+            }
+            Some(acl) => {
+                let next = self.acls.len() as i64 + 1;
+                *self.acls.entry(Arc::clone(acl)).or_insert(next)
+            }
+            None => OPEN_ACL,
+        };
+
+        // The servers' own nodes have children that no create has counted.
+        let is_system = SYSTEM_PATHS.contains(&node.path.as_str());
+        let counter =
+            if is_system { 0 } else { node.counter.max(self.counters.remove(&node.path).unwrap_or(0)) };
+        self.system_paths.extend(is_system.then(|| node.path.clone()));
+
+        let Stat { czxid, mzxid, ctime, mtime, version, aversion, ephemeral_owner, pzxid, .. } = node.stat;
+        let cversion = i32::try_from(counter)
+            .with_context(|| format!("the sequence counter of {} is too high", path()))?;
+        self.newest = self.newest.max(mzxid).max(pzxid);
+        self.nodes.string(&node.path).buffer(node.data.as_deref()).i64(acl);
+        StatPersisted { czxid, mzxid, ctime, mtime, version, cversion, aversion, ephemeral_owner, pzxid }
+            .encode(&mut self.nodes);
+        Ok(())
+    }
+
+    fn finish(mut self) -> Writer {
+        let initial = Tree::new();
+        for path in SYSTEM_PATHS.into_iter().filter(|path| !self.system_paths.iter().any(|seen| seen == path))
+        {
+            let node = initial.node(path).expect("a new tree has these nodes");
+            let next = self.acls.len() as i64 + 1;
+            let acl = *self.acls.entry(Arc::clone(node.acl())).or_insert(next);
+            node.stat_persisted().encode(self.nodes.string(path).buffer(node.data()).i64(acl));
+        }
+
+        // No sessions, the ACLs, the nodes, and the path that marks the end.
+        let mut body = Writer::new();
+        body.count(0).count(self.acls.len());
+        for (acl, id) in &self.acls {
+            Acl::encode_list(acl, body.i64(*id));
+        }
+        body.raw(&self.nodes.bytes).string("/");
+        body
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_ten_digits_are_a_sequence_number() {
+        assert_eq!(["log-0000000041", "0000000007"].map(sequence_number), [Some(41), Some(7)]);
+        assert_eq!(["all_1_20000000041", "part-41", "t-9999999999", ""].map(sequence_number), [None; 4]);
+    }
+}
