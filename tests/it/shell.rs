@@ -5,7 +5,10 @@
 //!
 //! See also: scripts for zkCli (`tests/conformance/suites/zkcli`), single functions (`cli::shell`).
 
+mod browse;
+mod site;
 pub mod terminal;
+mod transfer;
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};

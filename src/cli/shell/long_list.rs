@@ -5,10 +5,8 @@
 //!
 //! See also: the clients behind session ids (`owners`).
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use anyhow::ensure;
-use quorate_admin::table::table;
+use quorate_admin::{date, table};
 use serde_json::{Value, json};
 
 use super::execute::CommandRunner;
@@ -20,8 +18,6 @@ use crate::subtree::{Detail, Node, Walk, sequence_number};
 /// Parts of the names of contenders in the locks and elections of Curator, kazoo and Quorate.
 const READERS: [&str; 2] = ["__READ__", "__rlock__"];
 const WRITERS: [&str; 4] = ["lock-", "latch-", "__WRIT__", "__lock__"];
-/// The end of the year 9999, in ms since 1970: the last time that RFC 3339 can show.
-const TIME_MS_MAX: u64 = 253_402_300_799_999;
 
 impl CommandRunner<'_> {
     pub(super) async fn list_long(&self) -> anyhow::Result<CommandOutput> {
@@ -82,11 +78,9 @@ fn to_cells(child: &Node, lock: Option<&str>, owners: Option<&OwnerTable>) -> [S
         owner.push(hex(stat.ephemeral_owner));
         owner.extend(owners.map(|owners| owners.describe(stat.ephemeral_owner)));
     }
-    let modified =
-        UNIX_EPOCH + Duration::from_millis(u64::try_from(stat.mtime).unwrap_or(0).min(TIME_MS_MAX));
     let [children, bytes, version] =
         [stat.num_children, stat.data_length, stat.version].map(|number| number.to_string());
-    [children, bytes, version, humantime::format_rfc3339_seconds(modified).to_string(), name, owner.join(" ")]
+    [children, bytes, version, date::precise(stat.mtime), name, owner.join(" ")]
 }
 
 fn to_json(child: &Node, lock: Option<&str>, owners: Option<&OwnerTable>) -> Value {
