@@ -250,6 +250,13 @@ fn arguments(command: &[String]) -> Option<Vec<&str>> {
     }
 }
 
+/// Returns whether an option belongs to the command of the shell that these arguments name.
+fn is_shell_option(arguments: &[&str], option: &str) -> bool {
+    let named =
+        quorate_cli::shell::command_table::COMMANDS.iter().filter(|form| arguments.contains(&form.name));
+    named.flat_map(|form| form.options).any(|known| known.dashed == option)
+}
+
 /// Returns commands and options in code blocks that the program does not have.
 fn unknown_arguments(pages: &[Page]) -> Vec<String> {
     let commands = commands();
@@ -271,6 +278,8 @@ fn unknown_arguments(pages: &[Page]) -> Vec<String> {
                 let options = rest.iter().filter(|word| word.starts_with("--") && word.len() > 2);
                 let options = options.map(|word| word.split('=').next().unwrap_or_default());
                 let strange = options.filter(|option| !commands[&command].contains(*option));
+                let strange =
+                    strange.filter(|option| command != "quorate shell" || !is_shell_option(&rest, option));
                 for word in stray.copied().into_iter().chain(strange) {
                     unknown.push(format!("{}:{number}: {command} {word}", page.path));
                 }

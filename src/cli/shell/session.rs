@@ -152,11 +152,13 @@ impl Shell {
 
     fn perform(&mut self, command: &ParsedCommand, client: Client) -> Result<CommandOutput, CommandError> {
         let mut work = CommandRunner { command, client: client.clone(), connection: &mut self.connection };
+
+        // A script waits for as long as the session lives. So does `edit`, whose error names the file with the user's text.
+        let has_time_limit = self.input == Input::Terminal && command.form.verb != Verb::Edit;
         self.runtime.block_on(async {
             tokio::select! {
                 answer = work.perform() => answer,
-                // A script waits for as long as the session lives.
-                () = stays_disconnected(&client), if self.input == Input::Terminal => {
+                () = stays_disconnected(&client), if has_time_limit => {
                     Err(zkcli_format::error(&Error::ConnectionLoss, command.word(0)))
                 }
             }

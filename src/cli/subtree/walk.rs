@@ -23,6 +23,8 @@ use super::session::{Batch, Ensemble, NodeError, Reply, Session};
 const ROUND_NODES: usize = 8_192;
 /// Bytes of data and names after which a round reads no more.
 const ROUND_BYTES: usize = 4 << 20;
+/// Memory of complete nodes beyond which a round does not look. They pile up behind a deep branch.
+const LOOKAHEAD_BYTES: usize = 4 * ROUND_BYTES;
 /// Estimated memory for the name of a child.
 const NAME_BYTES: usize = 64;
 /// Limits of one multi-read. Request and reply stay far below `jute.maxbuffer`.
@@ -154,12 +156,17 @@ impl Walk {
 
     /// Takes the next incomplete nodes off the stack, with the complete ones between them.
     fn take_round(&mut self) -> Vec<PendingNode> {
-        let (mut round, mut room) = (Vec::new(), ROUND_NODES);
-        while room > 0 {
+        let (mut round, mut room, mut complete_bytes) = (Vec::new(), ROUND_NODES, 0);
+        while room > 0 && complete_bytes < LOOKAHEAD_BYTES {
             match self.stack.pop() {
                 None => break,
                 Some(Slot::Node(pending)) => {
-                    room -= usize::from(pending.stage != ReadStage::Complete);
+                    if pending.stage == ReadStage::Complete {
+                        complete_bytes +=
+                            size_of::<Slot>() + pending.node.data.as_ref().map_or(0, Bytes::len);
+                    } else {
+                        room -= 1;
+                    }
                     round.push(pending);
                 }
                 Some(Slot::Children { parent, mut names }) => {

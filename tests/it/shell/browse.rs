@@ -109,8 +109,8 @@ fn long_list_and_stat_name_the_holder_of_a_lock() {
 fn data_comes_from_a_file_or_stdin_only_with_the_option() {
     let site = Site::start();
     let data: Vec<u8> = (0..=255).cycle().take(400_000).collect();
-    std::fs::write(site.dir.path("data"), &data).unwrap();
-    site.ok("create -p --file data /a/b/c");
+    std::fs::write(site.dir.path("value"), &data).unwrap();
+    site.ok("create -p --file value /a/b/c");
     assert_eq!(site.client().data("/a/b/c"), Ok(data));
 
     site.shell_with_input("set /a --file -", "two\nlines\n").expect_success();
@@ -118,7 +118,7 @@ fn data_comes_from_a_file_or_stdin_only_with_the_option() {
     site.ok("set /a -");
     assert_eq!(site.ok("get /a"), "-\n");
 
-    assert_has(&site.shell("set /a x --file data").expect_failure(1), "set path data");
+    assert_has(&site.shell("set /a x --file value").expect_failure(1), "set path data");
     let script = site.shell_with_input("--color=never", "set /a --file -\n");
     assert_has(&script.expect_failure(1), "the commands come from standard input");
 }

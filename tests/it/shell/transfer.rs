@@ -3,6 +3,8 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
 
+use quorate_cli::connect_string::ConnectString;
+use quorate_cli::subtree::{Ensemble, Plan, Risks};
 use serde_json::{Value, json};
 
 use super::run;
@@ -312,4 +314,26 @@ fn undo_writes_nothing_if_a_node_changes_while_it_asks() {
     assert_has(&error, "/a/z has changed since it was compared; nothing was written");
     assert_eq!(site.ok("ls /a"), "[z]\n");
     assert_eq!(site.ok("get /a/z"), "3\n");
+}
+
+/// The console deletes in a task, which also requires that the futures are `Send`.
+#[tokio::test]
+async fn delete_plan_counts_first_and_includes_ephemeral_nodes() {
+    let site = Site::start();
+    site.prepare(&["create -p /a/b/c 333", "create /a-2 x"]);
+    let mut owner = site.client();
+    assert_eq!(owner.create_ephemeral("/a/live"), 0);
+    let servers = ConnectString::parse(&format!("127.0.0.1:{}", site.port)).unwrap();
+    let ensemble = Ensemble { servers, transport: Default::default(), auths: Vec::new() };
+
+    let plan = tokio::spawn(async move { Plan::delete(&ensemble, "/a", &mut |_| {}).await });
+    let mut plan = plan.await.unwrap().unwrap();
+    assert_eq!(
+        (plan.summary.deletes, plan.summary.deleted_bytes, plan.summary.deleted_ephemerals),
+        (4, 3, 1)
+    );
+    site.ok("stat /a/b/c");
+
+    tokio::spawn(async move { plan.apply(Risks::Refuse, &mut |_| {}).await }).await.unwrap().unwrap();
+    assert_eq!(site.ok("ls /"), "[a-2, zookeeper]\n");
 }
