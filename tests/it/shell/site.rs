@@ -24,7 +24,7 @@ impl Site {
         let (dir, port, admin) = (Dir::new(), free_port(), free_port());
         let config = format!(
             "dataDir={}\nclientPort={port}\nadmin.serverPort={admin}\nadmin.rateLimiterIntervalInMS=0\n\
-             extendedTypesEnabled=true\nenforceQuota=true\nforceSync=no\nDigestAuthenticationProvider.superDigest={}\n",
+             extendedTypesEnabled=true\nforceSync=no\nDigestAuthenticationProvider.superDigest={}\n",
             dir.data(),
             digest_id("super:secret")
         );

@@ -156,17 +156,17 @@ fn restrictive_acls_are_set_after_the_children_and_an_interrupted_import_continu
         "create /a x world:anyone:r",
         &format!("create /a/b x {BOB}:r"),
         "create /a/b/c x",
-        "create /a/z x",
-        "create /limited x",
-        "setquota -N 4 /limited",
+        "create /a/z x ip:127.0.0.1:ra",
     ]);
     site.ok("--auth-file super export /a a.jsonl");
 
-    // The quota stops the import before its last node.
-    assert_has(&site.shell("import a.jsonl /limited/a").expect_failure(1), "repeat the command to continue");
-    site.prepare(&["stat /limited/a/b/c", "delquota /limited"]);
-    site.ok("import a.jsonl /limited/a");
-    site.ok("--auth-file super diff /a /limited/a");
+    // The server refuses the last node, which leaves its parent unfinished.
+    site.dir.write("refused", &site.read("a.jsonl").replace("127.0.0.1", "nowhere"));
+    assert_has(&site.shell("import refused /copy").expect_failure(1), "repeat the command to continue");
+    site.prepare(&["stat /copy/b/c"]);
+    assert_eq!(site.ok("getAcl /copy"), "'world,'anyone\n: r\n'ip,'127.0.0.1\n: cdrwa\n");
+    site.ok("import a.jsonl /copy");
+    site.ok("--auth-file super diff /a /copy");
 
     site.ok("--auth-file bob import a.jsonl /by-user");
     site.ok("--auth-file super diff /a /by-user");
