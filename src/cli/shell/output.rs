@@ -12,6 +12,7 @@ use serde_json::{Map, Value, json};
 use zookeeper_client::{Acl, Stat};
 
 use super::zkcli_format;
+use crate::output::{StdoutError, printable};
 use crate::subtree::NodeError;
 use quorate_core::proto::ErrorCode;
 
@@ -116,13 +117,18 @@ impl From<String> for CommandError {
 impl From<anyhow::Error> for CommandError {
     /// Describes a server's refusal in zkCli's words, after the contexts of the error.
     fn from(error: anyhow::Error) -> CommandError {
+        // The reader has closed the pipe, as `head` does, and needs no message.
+        if error.downcast_ref().is_some_and(StdoutError::is_broken_pipe) {
+            return String::new().into();
+        }
+
         let refusal = error.downcast_ref::<NodeError>();
         let Some((code, path)) =
             refusal.and_then(|refusal| Some((ErrorCode::from_wire(refusal.code)?, &refusal.path)))
         else {
             return format!("{error:#}").into();
         };
-        let failure = zkcli_format::failure(code, &crate::output::printable(path));
+        let failure = zkcli_format::failure(code, &printable(path));
         let mut lines: Vec<String> = error.chain().map(ToString::to_string).collect();
         lines.pop();
         lines.push(failure.message);

@@ -255,6 +255,7 @@ impl Screen {
     pub fn print_error(&self, failure: &CommandError) -> u8 {
         match self.is_json {
             true => write_out(&failure.json().to_string()),
+            false if failure.message.is_empty() => {}
             false => write_err(&self.err.lines(TextStyle::Error, &failure.message)),
         }
         1

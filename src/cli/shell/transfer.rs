@@ -20,10 +20,10 @@ use super::listing::{Listing, unreadable_lines};
 use super::location::{Location, Locations};
 use super::output::CommandOutput;
 use super::progress::Progress;
-use crate::output::{printable, with_commas};
+use crate::output::{StdoutError, printable, with_commas};
 use crate::subtree::{
-    Action, Comparison, Difference, ExportSummary, Omissions, Plan, PlanSummary, Risks, Source, Surplus,
-    export,
+    Action, Comparison, Difference, ExportSummary, ExportWriteError, Omissions, Plan, PlanSummary, Risks,
+    Source, Surplus, export,
 };
 
 /// Size of the buffer for the file of an export.
@@ -129,7 +129,12 @@ impl<'a> Transfer<'a> {
             write(&mut io::sink()).await?
         } else if name == "-" {
             ensure!(!self.connection.screen.is_json(), "with --json an export needs a file");
-            write(&mut io::stdout()).await?
+            let written = write(&mut io::stdout()).await;
+            written.map_err(|error| {
+                error
+                    .downcast()
+                    .map_or_else(|other| other, |ExportWriteError(cause)| StdoutError(cause).into())
+            })?
         } else {
             replace_file(name, write).await?
         };

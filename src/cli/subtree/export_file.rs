@@ -82,6 +82,10 @@ pub struct ExportSummary {
     pub unreadable: Vec<String>,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("cannot write the export")]
+pub struct ExportWriteError(#[source] pub std::io::Error);
+
 /// Returns whether a file that begins with these bytes is an export, and not a snapshot.
 pub fn is_export(start: &[u8]) -> bool {
     start.starts_with(b"{")
@@ -127,7 +131,7 @@ pub async fn export(
     }
 
     write_line(out, &mut line, &Trailer { end: summary.nodes + summary.unreadable.len() })?;
-    out.flush().context("cannot write the export")?;
+    out.flush().map_err(ExportWriteError)?;
     Ok(summary)
 }
 
@@ -148,7 +152,7 @@ fn write_line(out: &mut dyn Write, line: &mut Vec<u8>, value: &impl Serialize) -
     }
 
     line.push(b'\n');
-    out.write_all(line).context("cannot write the export")
+    Ok(out.write_all(line).map_err(ExportWriteError)?)
 }
 
 impl<'a> Record<'a> {

@@ -37,7 +37,7 @@ mod walk;
 pub use apply::Risks;
 pub use change::{Action, Change};
 pub use compare::{Comparison, Difference};
-pub use export_file::{ExportReader, ExportSummary, export, is_export};
+pub use export_file::{ExportReader, ExportSummary, ExportWriteError, export, is_export};
 pub use node::{Node, is_within, join, sequence_number};
 pub use plan::{CounterRestart, Plan, PlanSummary, Surplus};
 pub use search::{Filter, Owners, find};

@@ -97,8 +97,11 @@ impl Plan {
         omissions: Omissions,
         progress: OnProgress<'_>,
     ) -> anyhow::Result<Plan> {
-        let source = Source::tree(past, &ensemble.servers.chroot, path)?;
-        let target = Source::server(ensemble, path, Detail::All).await?;
+        let mut source = Source::tree(past, &ensemble.servers.chroot, path)?;
+        let mut target = Source::server(ensemble, path, Detail::All).await?;
+        let exists = source.peek().await?.is_some() || target.peek().await?.is_some();
+        ensure!(exists, "{} exists neither now nor at that time", printable(path));
+
         Planner::new(ensemble, path, Surplus::Delete, omissions).run(source, target, progress).await
     }
 
