@@ -101,10 +101,10 @@ fn backup_of_a_moment_has_the_tree_of_that_txn() {
             .run(&format!("snapshot save past --force --at {} {source}", zxids[version]))
             .expect_success();
         assert!(printed.contains("the history reaches back to"), "{printed}");
-        assert_eq!(fixture.node_in("past", "/a").unwrap()["dataVersion"], version);
+        assert_eq!(fixture.node_in("past", "/a").unwrap()["version"], version);
     }
     fixture.run("snapshot save now --at 0s {admin}").expect_success();
-    assert_eq!(fixture.node_in("now", "/a").unwrap()["dataVersion"], 60);
+    assert_eq!(fixture.node_in("now", "/a").unwrap()["version"], 60);
 
     for (moment, error) in [("1d", "cannot go back to"), ("0x7000", "no txn 0x7000")] {
         let printed = fixture.run(&format!("snapshot save never --at {moment} {{admin}}")).expect_failure(1);

@@ -82,6 +82,12 @@ const EXCEPTIONS: &[(&str, &str, &str, &str)] = &[
     ),
     (
         "pure core",
+        "src/core/replica/meters.rs",
+        "Mutex",
+        "connections count reads in parallel; no decision depends on it",
+    ),
+    (
+        "pure core",
         "src/core/watch",
         "rustc_hash",
         "maps paths to watchers; the order of the table has no effect",

@@ -18,6 +18,7 @@ mod faults;
 mod files;
 mod freezes;
 mod invariants;
+mod keeper;
 mod liars;
 mod links;
 mod losses;
@@ -181,7 +182,9 @@ fn assert_minimum_totals(totals: &Totals) {
         assert!(count >= OF_EACH_OP_MIN, "only {count} replies to operation {op}");
     }
 
+    let of_keeper = keeper::OPS.map(|op| totals.by_op.get(&op).copied().unwrap_or(0));
     for (what, count, minimum) in [
+        ("replies to the rarest write of ClickHouse", of_keeper.into_iter().min().unwrap_or(0), 100),
         ("watches fired by setWatches", totals.fired_on_rearm, 1_000),
         ("events of persistent watches", totals.persistent, 500_000),
         ("sessions expired", totals.expired, 300),

@@ -12,6 +12,7 @@ use quorate_base::Zxid;
 use quorate_base::wire::Writer;
 
 use crate::acl::{AclKind, User};
+use crate::keeper::{FLAGS_PATH, KeeperWrite};
 use crate::wire::{self, op};
 
 /// The flags of create.
@@ -122,6 +123,9 @@ pub enum Request {
     },
     /// Several of the writes above, or none of them.
     Multi(Vec<Request>),
+    /// Reads the feature flags of ClickHouse Keeper.
+    KeeperFlags,
+    Keeper(KeeperWrite),
     /// Changes the membership.
     Reconfig {
         /// Lines of servers to add or replace.
@@ -152,17 +156,32 @@ pub enum Request {
     /// Several reads of data and children at once.
     MultiRead(Vec<Request>),
     /// Reads a node's ACL.
-    GetAcl { path: String },
+    GetAcl {
+        path: String,
+    },
     /// Lists the session's ephemeral nodes.
-    Ephemerals { prefix: String },
+    Ephemerals {
+        prefix: String,
+    },
     /// Counts everything below a node.
-    Count { path: String },
+    Count {
+        path: String,
+    },
     /// Adds a persistent watch.
-    AddWatch { path: String, mode: AddMode },
+    AddWatch {
+        path: String,
+        mode: AddMode,
+    },
     /// Checks whether there is a watch of this kind.
-    CheckWatches { path: String, kind: WatchKind },
+    CheckWatches {
+        path: String,
+        kind: WatchKind,
+    },
     /// Removes watches.
-    RemoveWatches { path: String, kind: WatchKind },
+    RemoveWatches {
+        path: String,
+        kind: WatchKind,
+    },
     /// Registers watches again, on another connection: the paths of each list.
     SetWatches {
         /// The highest zxid that the client had seen.
@@ -193,6 +212,7 @@ impl Request {
             | Request::Create(_)
             | Request::Delete { .. }
             | Request::Multi(_)
+            | Request::Keeper(_)
             | Request::Reconfig { .. }
             | Request::Close => true,
             Request::Get { .. }
@@ -200,6 +220,7 @@ impl Request {
             | Request::Exists { .. }
             | Request::Children { .. }
             | Request::MultiRead(_)
+            | Request::KeeperFlags
             | Request::GetAcl { .. }
             | Request::Ephemerals { .. }
             | Request::Count { .. }
@@ -223,7 +244,9 @@ impl Request {
     /// Returns whether the request creates an ephemeral node, also in a multi.
     pub fn wants_ephemeral(&self) -> bool {
         match self {
-            Request::Create(create) => create.is_ephemeral(),
+            Request::Create(create) | Request::Keeper(KeeperWrite::CreateIfNotExists(create)) => {
+                create.is_ephemeral()
+            }
             Request::Multi(parts) => parts.iter().any(Request::wants_ephemeral),
             _ => false,
         }
@@ -239,7 +262,8 @@ impl Request {
             Request::Check { .. } => op::CHECK,
             Request::Multi(_) => op::MULTI,
             Request::Reconfig { .. } => op::RECONFIG,
-            Request::Get { .. } => op::GET_DATA,
+            Request::Get { .. } | Request::KeeperFlags => op::GET_DATA,
+            Request::Keeper(write) => write.op(),
             Request::Exists { .. } => op::EXISTS,
             Request::Children { op, .. } => *op,
             Request::MultiRead(_) => op::MULTI_READ,
@@ -267,8 +291,12 @@ impl Request {
         wire::frame(body)
     }
 
-    fn put(&self, body: &mut Writer) {
+    pub fn put(&self, body: &mut Writer) {
         match self {
+            Request::KeeperFlags => {
+                body.string(FLAGS_PATH).bool(false);
+            }
+            Request::Keeper(write) => write.put(body),
             Request::Set { path, data, expected } => {
                 body.string(path).buffer(Some(data)).i32(*expected);
             }

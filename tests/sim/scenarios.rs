@@ -72,6 +72,7 @@ pub fn setup_of(founders: usize, variant: u64) -> Setup {
         sync_max: Micros(500),
         local_sessions: SessionMode::Global,
         diff_per_mille: 0,
+        has_keeper: false,
         ..Setup::new(variant + 1)
     }
 }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use quorate_base::rng::Rng;
 use quorate_base::{EnsembleConfig, Millis, ServerId, Zxid};
+use quorate_core::replica::keeper::KeeperSettings;
 use quorate_core::replica::prepare::Switch;
 use quorate_core::replica::{ClientSettings, Reaping, Settings, SnapshotPolicy};
 use quorate_core::session::{SessionMode, TimeoutLimits};
@@ -82,6 +83,8 @@ pub struct Setup {
     pub reaping: Reaping,
     /// Size of the txns that are kept for learners, in thousandths of the size of a snapshot.
     pub diff_per_mille: u64,
+    /// Whether the servers have the extensions of ClickHouse Keeper, and the last client uses them.
+    pub has_keeper: bool,
     /// How servers write their logs.
     pub log_format: LogFormat,
     /// What a member with a lost disk does.
@@ -169,6 +172,7 @@ impl Setup {
                 unused_after: (rng.below(2) == 0).then_some(Millis(2_000)),
             },
             diff_per_mille: if seed.is_multiple_of(2) { 330 } else { 0 },
+            has_keeper: seed % 16 == 10,
             log_format: if seed % 5 < 2 { LogFormat::Preallocated } else { LogFormat::Exact },
             // The configuration of a founder that began alone still contains no other member.
             lost_disk: if seed % 8 == 5 || seed.is_multiple_of(3) {
@@ -291,7 +295,7 @@ impl Setup {
             reaping: self.reaping,
             txn_bytes_max: 2 << 20,
             diff_per_mille: self.diff_per_mille,
-            keeper: None,
+            keeper: self.has_keeper.then_some(KeeperSettings { request_bytes_max: 1 << 20 }),
         }
     }
 

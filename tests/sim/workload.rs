@@ -16,6 +16,7 @@ use quorate_base::rng::Rng;
 
 use crate::acl::User;
 use crate::invariants::quotas::{self, Amount};
+use crate::keeper::Dialect;
 use crate::model::{Model, QUOTA};
 use crate::oracle::code;
 use crate::queue::Micros;
@@ -56,6 +57,7 @@ pub struct Workload {
     /// Requests from outside, to be sent next.
     extra: Vec<Request>,
     is_super: bool,
+    dialect: Dialect,
     is_stopped: bool,
 }
 
@@ -76,6 +78,11 @@ impl Workload {
             base,
             extra: Vec::new(),
             is_super: false,
+            dialect: if setup.has_keeper && index > 0 && index + 1 == setup.clients {
+                Dialect::FlagsUnread
+            } else {
+                Dialect::ZooKeeper
+            },
             is_stopped: false,
             rng,
         }
@@ -126,6 +133,11 @@ impl Workload {
             return vec![create];
         }
 
+        let requests = self.draw(model, watches).into_iter();
+        requests.map(|request| self.dialect.translate(request, &mut self.rng)).collect()
+    }
+
+    fn draw(&mut self, model: &Model, watches: usize) -> Vec<Request> {
         let watch = watches < WATCHES_MAX && self.rng.per_mille(200);
         match self.rng.below(120) {
             0..28 => vec![self.set()],
@@ -161,6 +173,7 @@ impl Workload {
                 let before = model.before(QUEUE, reply.zxid).map_or(0, |node| node.created);
                 self.items.push(format!("{}{before:010}", create.path));
             }
+            Request::KeeperFlags if reply.err == 0 => self.dialect = Dialect::Keeper,
             _ if reply.err != 0 && reply.err != code::NODE_EXISTS => self.on_unknown(request),
             _ => {}
         }
@@ -176,6 +189,9 @@ impl Workload {
     /// Handles the end of a connection, and so of its authentication.
     pub fn on_disconnected(&mut self) {
         self.is_super = false;
+        if self.dialect != Dialect::ZooKeeper {
+            self.dialect = Dialect::FlagsUnread;
+        }
     }
 
     fn set(&mut self) -> Request {

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * a tree is returned only if no txn is missing, and its digests agree with those in the txns;
-//! * a running server only names and sends files: the tree is built by whoever asks for it.
+//! * a running server only names and sends files: the tree is built by the caller.
 
 use std::ops::ControlFlow;
 use std::path::Path;

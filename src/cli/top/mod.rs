@@ -27,7 +27,7 @@ table is live, and its last line names the keys. Otherwise one table follows the
 
 Examples:
   quorate top --server zk1:2181
-  quorate top --by client --sort writes --once       which client writes so much?
+  quorate top --by client --sort writes --once       which client writes the most?
   quorate top /kafka --user alice                    what alice does below /kafka
   quorate top --json --once | jq '.rows[0]'")]
 pub struct TopArgs {

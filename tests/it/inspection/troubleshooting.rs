@@ -78,7 +78,7 @@ fn every_question_of_the_troubleshooting_page_is_answered_by_its_command() {
             }
         });
         let tables =
-            (manual.answer("Which client writes so much?", ""), manual.answer("Which nodes are busy?", ""));
+            (manual.answer("Which client writes the most?", ""), manual.answer("Which nodes are busy?", ""));
         is_done.store(true, Relaxed);
         tables
     });

@@ -20,6 +20,7 @@ use quorate_core::session::SessionMode;
 use super::{LeaderDecision, Oracle, code};
 use crate::acl::{AclKind, Identities, perms};
 use crate::invariants::quotas::{self, Amount, LimitExceeded, QuotaGrowth};
+use crate::keeper::KeeperWrite;
 use crate::model::{Model, Node, parent_of};
 use crate::request::{Create, Request, flags};
 use crate::setup::Rules;
@@ -69,6 +70,7 @@ pub fn check(
     match (request, &txn.change) {
         (Request::Reconfig { .. }, Change::Reconfig { .. } | Change::Error(_)) => context.reconfig(actual),
         (Request::Multi(parts), Change::Multi(changes)) => return context.multi(parts, changes),
+        (Request::Keeper(write), Change::Multi(changes)) => return context.keeper(write, changes),
         (request, change) => {
             let expected = context.write(request, actual);
             let is_same = match &expected {
@@ -194,6 +196,47 @@ impl WriteContext<'_> {
             );
         }
         changes.contains(&Change::Error(code::QUOTA_EXCEEDED))
+    }
+
+    /// Checks the multi that a write of ClickHouse Keeper has become. Returns whether it was refused for a quota.
+    fn keeper(&mut self, write: &KeeperWrite, changes: &[Change]) -> bool {
+        let actual = if let [Change::Error(err)] = changes { *err } else { 0 };
+        if self.check_session(&Request::Keeper(write.clone()), actual) {
+            return false;
+        }
+
+        let (expected, tolerated): (_, &[i32]) = match write {
+            KeeperWrite::CreateIfNotExists(create) => (self.create(create, actual), &[code::NODE_EXISTS]),
+            KeeperWrite::TryRemove { path, expected } => {
+                (self.delete(path, *expected), &[code::NO_NODE, code::BAD_VERSION, code::NOT_EMPTY])
+            }
+            KeeperWrite::RemoveRecursive { path, limit } => {
+                (self.remove_subtree(path, *limit, changes), &[code::NO_NODE])
+            }
+        };
+        let expected = expected
+            .unwrap_or_else(|err| if tolerated.contains(&err) { Change::Check } else { Change::Error(err) });
+        let is_recursive =
+            matches!((write, &expected), (KeeperWrite::RemoveRecursive { .. }, Change::Delete { .. }));
+        let is_right = changes.last().is_some_and(|last| is_same(&expected, last))
+            && (is_recursive || changes.len() == 1);
+        assert!(is_right, "outcome: {}: {write:?} must end with {expected:?}: {changes:?}", self.zxid);
+        actual == code::QUOTA_EXCEEDED
+    }
+
+    /// Deletes the descendants in the order of the txn, and then the top, which fails if one is left.
+    fn remove_subtree(&mut self, top: &str, limit: usize, changes: &[Change]) -> Checked<Change> {
+        if self.model.below(top, Zxid(self.zxid.0 - 1)).count() > limit {
+            return Err(code::NOT_EMPTY);
+        }
+        for change in &changes[..changes.len().saturating_sub(1)] {
+            let Change::Delete { path, .. } = change else {
+                panic!("{}: {change:?} in a removal", self.zxid)
+            };
+            assert!(path.starts_with(&format!("{top}/")), "{}: {path} is removed with {top}", self.zxid);
+            self.delete(path, -1)?;
+        }
+        self.delete(top, -1)
     }
 
     fn write(&mut self, request: &Request, actual: i32) -> Checked<Change> {

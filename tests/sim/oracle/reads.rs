@@ -50,6 +50,10 @@ impl Oracle {
                     "{path} at {zxid} has {expected} below it, and the reply says {count}"
                 );
             }
+            Request::KeeperFlags => {
+                let expected = if sent.is_read_only { code::NO_NODE } else { 0 };
+                assert!(reply.err == expected, "the feature flags got error {}", reply.err);
+            }
             Request::WhoAmI => check_who_am_i(requester, &mut reply.body),
             Request::Check { .. } => {
                 let is_right = (reply.zxid, reply.err) == (Zxid::NONE, code::UNIMPLEMENTED);

@@ -10,6 +10,7 @@
 use quorate_base::{SessionId, Zxid};
 
 use super::{Oracle, SentRequest, code, read};
+use crate::keeper::KeeperWrite;
 use crate::model::{CONFIG, Node, parent_of};
 use crate::request::{Create, Request};
 use crate::wire::{self, Change, Reply, Stat};
@@ -54,8 +55,10 @@ impl Oracle {
             && matches!(request, Request::Create(create) if create.is_ephemeral())
             && outcome.err != 0
             && self.may_be_local(session);
+        // A write of Keeper is a multi in the log, but not for its client.
+        let of_part = outcome.parts.first().filter(|_| matches!(request, Request::Keeper(_)));
         assert!(
-            outcome.err == reply.err || is_local,
+            *of_part.unwrap_or(&outcome.err) == reply.err || is_local,
             "{zxid} ended with {}, and the reply says {}: {request:?}",
             outcome.err,
             reply.err
@@ -80,6 +83,12 @@ impl Oracle {
             }
             Request::Create(create) => self.created(create, zxid, reply),
             Request::Multi(requests) => self.multi_done(requests, parts, reply),
+            Request::Keeper(write) => {
+                if let KeeperWrite::CreateIfNotExists(create) = write {
+                    assert_eq!(read(wire::string(&mut reply.body)), create.path, "{zxid}: {write:?}");
+                }
+                assert!(reply.body.remaining() == 0, "{zxid}: the reply to {write:?} is too long");
+            }
             Request::Reconfig { .. } => {
                 let (text, node) = (read(reply.body.buffer("data")), self.node(CONFIG, zxid));
                 let stat = read(wire::stat(&mut reply.body));

@@ -1,4 +1,4 @@
-"""round_trips.py PORT: prints the requests and the time that a KeeperMap of 1,000 keys costs the standalone server at PORT."""
+"""round_trips.py PORT: prints the requests and the time that three statements cost the standalone server at PORT."""
 import re
 import socket
 import sys
@@ -33,5 +33,8 @@ session.query("create database k")
 session.query("create table k.m (k UInt64, v UInt64) engine = KeeperMap('/m') primary key k")
 session.query("insert into k.m select number, number from numbers(1000)")
 keys = ", ".join(map(str, range(1000)))
-assert measure("read", "select sum(v) from k.m where k in (%s)" % keys) == "499500"
-measure("drop", "drop table k.m sync")
+assert measure("read-of-1000-keys", "select sum(v) from k.m where k in (%s)" % keys) == "499500"
+measure("drop-of-a-keeper-map", "drop table k.m sync")
+
+session.query("create table k.r (x Int32) engine = ReplicatedMergeTree('/clickhouse/tables/r', '1') order by x")
+measure("drop-of-a-replicated-table", "drop table k.r sync")

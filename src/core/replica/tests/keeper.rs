@@ -19,8 +19,10 @@ fn read_flags() -> Bytes {
 
 /// Returns a standalone server with these nodes, and a client that has read the flags.
 fn server_with(paths: &[&str]) -> (TestServer, ConnId) {
-    let mut server =
-        TestServer::with(Settings { keeper: KEEPER, quotas: Switch::On, ..settings() }, Recovered::default());
+    let mut server = TestServer::with(
+        Settings { keeper: KEEPER, quotas: Switch::On, ttl_nodes: Switch::Off, ..settings() },
+        Recovered::default(),
+    );
     let id = server.client();
     assert_eq!(server.err(id, read_flags()), 0);
     paths.iter().for_each(|path| assert_eq!(server.err(id, create(1, path, 0)), 0));

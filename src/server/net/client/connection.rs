@@ -189,7 +189,7 @@ struct Connection {
     requests: LoopRequests,
     /// Delays replies until the next message of the event loop.
     cork: Cork,
-    /// `None` unless somebody samples the traffic.
+    /// `None` unless the traffic is being sampled.
     tap: Option<Box<Tap>>,
     /// The number of identities that the client had when it was last published.
     published_identities: usize,

@@ -1,4 +1,4 @@
-//! Counts the traffic of clients for `quorate top`, only while somebody asks for it.
+//! Counts the traffic of clients for `quorate top`, only during a sample.
 //!
 //! In: the exchanges of each connection (`connection::tap`). Out: a sample for each request of the admin port.
 //!

@@ -96,7 +96,7 @@ fn pipelined_keeper_writes_match_a_sequential_model() {
     clients.iter().for_each(|client| assert_eq!(ensemble.err(*client, read_flags()), 0));
 
     // The requests of a round are prepared before any is applied, so they see each other only as outstanding changes.
-    let (mut dice, mut nodes) = (Rng::new(1), BTreeSet::from([String::new()]));
+    let (mut dice, mut nodes) = (Rng::new(1), BTreeSet::from(["/".to_owned()]));
     for round in 0..200 {
         let (requests, expected): (Vec<_>, Vec<_>) = (0..12).map(|_| step(&mut dice, &mut nodes)).unzip();
         ensemble.frames(clients[round % 2], requests);

@@ -93,7 +93,7 @@ impl Inspection {
                     parameters.required::<String>("ids")?.split(',').filter_map(parse_id).collect();
                 let (log, clients) = (SessionLog::in_dir(&self.files.data_dir), Arc::clone(clients));
                 let find = move |_: &LocalHistory| {
-                    drop(session_recorder::flush(&log, &clients)); // older records are still of use
+                    drop(session_recorder::flush(&log, &clients)); // the older records can still be read
                     Ok(json!(log.find(&ids)?))
                 };
                 self.read(find).await

@@ -1,4 +1,4 @@
-//! Pairs the requests of a connection with their replies, by their bytes, while somebody samples the traffic.
+//! Pairs the requests of a connection with their replies, by their bytes, while the traffic is being sampled.
 //!
 //! Invariants:
 //! * replies come in the order of the requests, so a reply belongs to the oldest pending request, or to one from before the tap;
