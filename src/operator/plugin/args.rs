@@ -98,13 +98,28 @@ Examples:
     },
     /// Open a shell on an ensemble, or run one of its commands
     #[command(after_help = "Examples:\n  quorate kubectl shell main ls /")]
-    Shell {
-        /// Name of the ensemble
-        name: String,
-        /// Arguments of `quorate shell`, such as `ls /`
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        arguments: Vec<String>,
-    },
+    Shell(LocalArgs),
+    /// Show which paths, clients and users cause the load
+    #[command(after_help = "Examples:\n  quorate kubectl top main\n  quorate kubectl top main --once --json")]
+    Top(LocalArgs),
+    /// List the sessions of all members
+    #[command(after_help = "Examples:\n  quorate kubectl sessions main")]
+    Sessions(LocalArgs),
+    /// Show who has changed a node, and when
+    #[command(after_help = "Examples:\n  quorate kubectl history main /app --recursive")]
+    History(LocalArgs),
+    /// Put a subtree back as it was
+    #[command(after_help = "Examples:\n  quorate kubectl undo main /app --to 03:00")]
+    Undo(LocalArgs),
+    /// Serve a page on this machine that shows the ensemble and its data
+    #[command(after_help = "\
+Examples:
+  quorate kubectl console main
+  quorate kubectl console main --super --write          may change every node")]
+    Console(LocalArgs),
+    /// Copy the data of an ensemble to this machine
+    #[command(subcommand, after_help = "Examples:\n  quorate kubectl snapshot save main tree.gz")]
+    Snapshot(SnapshotCommand),
     /// Show the events of an ensemble and of its objects
     #[command(after_help = "Examples:\n  quorate kubectl events main")]
     Events {
@@ -141,6 +156,33 @@ pub(super) enum RolloutCommand {
         /// Name of the ensemble
         name: String,
     },
+}
+
+#[derive(Clone, Debug, clap::Subcommand)]
+pub(super) enum SnapshotCommand {
+    /// Write a backup to a file: of the present, or with --at of the past
+    #[command(after_help = "Examples:\n  quorate kubectl snapshot save main tree.gz --at 03:00")]
+    Save(LocalArgs),
+}
+
+/// The arguments of a command that runs on this machine.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct LocalArgs {
+    /// Name of the ensemble
+    pub(super) name: String,
+    /// Open sessions as the user super, whom no ACL restricts. Must come before the arguments
+    #[arg(long = "super")]
+    pub(super) as_super: bool,
+    /// Arguments of the same command of `quorate`, whose --help lists them
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    pub(super) arguments: Vec<String>,
+}
+
+impl LocalArgs {
+    /// Returns whether the arguments have this flag, as `--flag VALUE` or `--flag=VALUE`.
+    pub(super) fn has_flag(&self, flag: &str) -> bool {
+        self.arguments.iter().any(|argument| argument.split('=').next() == Some(flag))
+    }
 }
 
 /// The flags of a promotion.

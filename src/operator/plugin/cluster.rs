@@ -7,15 +7,12 @@
 //!
 //! See also: flags (`plugin`), the layout of tables (`tables`).
 
-use std::fs::File;
-use std::io::Write as _;
-use std::path::{Path, PathBuf};
 use std::process::{ExitCode, ExitStatus};
 
 use anyhow::{Context as _, anyhow, bail};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use hyper::Request;
-use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
+use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::{Api, ListParams, Patch, PatchParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::runtime::{WatchStreamExt as _, watcher};
@@ -26,7 +23,7 @@ use super::args::PrintFlags;
 use super::forward::Forward;
 use super::{Print, tables};
 use crate::admin_client::{self, AdminClient};
-use crate::crd::{ClientTls, CoordinationEnsemble};
+use crate::crd::CoordinationEnsemble;
 use crate::inject::member::container_of;
 use crate::render::ENSEMBLE;
 
@@ -151,17 +148,12 @@ impl Cluster {
             }
         };
 
-        let secrets = Api::<Secret>::namespaced(self.client.clone(), &self.namespace);
-        let secret =
-            secrets.get(&format!("{name}-identity")).await.context("cannot read the ensemble's identity")?;
-        let token = secret.data.and_then(|mut data| data.remove("adminToken")).map(|bytes| bytes.0);
-        let token = String::from_utf8(token.unwrap_or_default())
-            .context("cannot read the token for the admin port")?;
-
+        let token = self.identity(name, "adminToken").await?;
         let port = ensemble.spec.network.ports.admin;
-        let forward = Forward::open(self, &format!("pod/{leader}"), port).await?;
+        let forward = Forward::open(self, &format!("pod/{leader}"), [port]).await?;
+        let address = format!("127.0.0.1:{}", forward.local_ports[0]);
         let order = json!({"to": id});
-        admin_client::command(AdminClient::plain(&forward.address(), &token), "/v1/transfer", order)
+        admin_client::command(AdminClient::plain(&address, &token), "/v1/transfer", order)
             .await
             .with_context(|| format!("{leader} does not transfer leadership"))?;
         Ok(format!("{name}: {leader} has transferred leadership\n"))
@@ -217,35 +209,13 @@ impl Cluster {
         kubectl
     }
 
-    /// Runs `quorate shell` on the ensemble. Returns its exit code.
-    pub(super) async fn shell(&self, name: &str, arguments: &[String]) -> anyhow::Result<ExitCode> {
-        let spec = self.ensemble(name).await?.spec;
-        let ports = &spec.network.ports;
-        let needs_tls = spec.tls.client == Some(ClientTls::Required);
-        let port = if needs_tls { ports.secure_client } else { ports.client };
-        let forward = Forward::open(self, &format!("service/{name}-client"), port).await?;
-        let program = std::env::current_exe().context("cannot find this program")?;
-        let mut shell = tokio::process::Command::new(program);
-        // Under the name of the plugin, the program would take `shell` for this command of the plugin.
-        let server = if needs_tls { forward.certified_address() } else { forward.address() };
-        shell.arg0("quorate").args(["shell", "--server", &server]);
-        let names_issuers = arguments.iter().any(|argument| argument.starts_with("--tls-ca"));
-        let issuers = if needs_tls && !names_issuers { Some(self.issuers(name).await?) } else { None };
-        if let Some(file) = &issuers {
-            shell.arg("--tls-ca").arg(file.path());
-        }
-        let status = shell.args(arguments).status().await.context("cannot start the shell")?;
-        Ok(exit_code(status))
-    }
-
-    /// Writes the CAs of the members' certificate to a file for the shell.
-    async fn issuers(&self, name: &str) -> anyhow::Result<TemporaryFile> {
-        let configs = Api::<ConfigMap>::namespaced(self.client.clone(), &self.namespace);
-        let discovery =
-            configs.get(&format!("{name}-discovery")).await.context("cannot read the addresses")?;
-        let issuers = discovery.data.and_then(|mut data| data.remove("caCertificate"));
-        let issuers = issuers.with_context(|| format!("the members of {name} have no certificate yet"))?;
-        TemporaryFile::create(&issuers).context("cannot write the CA certificates for the shell")
+    /// Returns a value of the Secret with the ensemble's identity.
+    pub(super) async fn identity(&self, name: &str, key: &str) -> anyhow::Result<String> {
+        let secrets = Api::<Secret>::namespaced(self.client.clone(), &self.namespace);
+        let secret =
+            secrets.get(&format!("{name}-identity")).await.context("cannot read the ensemble's identity")?;
+        let value = secret.data.and_then(|mut data| String::from_utf8(data.remove(key)?.0).ok());
+        value.with_context(|| format!("the Secret {name}-identity has no {key}"))
     }
 }
 
@@ -253,29 +223,4 @@ impl Cluster {
 pub(super) fn exit_code(status: ExitStatus) -> ExitCode {
     let code = status.code().and_then(|code| u8::try_from(code).ok());
     code.map_or(ExitCode::FAILURE, ExitCode::from)
-}
-
-/// A file that is deleted when this is dropped.
-struct TemporaryFile(PathBuf);
-
-impl TemporaryFile {
-    fn create(text: &str) -> std::io::Result<TemporaryFile> {
-        let path = std::env::temp_dir().join(format!("quorate-issuers-{}.pem", std::process::id()));
-        // Fails if the file exists, since another user could have created it.
-        let mut file = File::create_new(&path)?;
-        let created = TemporaryFile(path);
-        file.write_all(text.as_bytes())?;
-        Ok(created)
-    }
-
-    fn path(&self) -> &Path {
-        &self.0
-    }
-}
-
-impl Drop for TemporaryFile {
-    fn drop(&mut self) {
-        // CA certificates are public, so a remaining file does no harm.
-        drop(std::fs::remove_file(&self.0));
-    }
 }

@@ -1,56 +1,114 @@
 //! Forwards ports of a cluster to this machine by `kubectl port-forward`.
 //!
-//! In: a pod or Service, and its port. Out: an address on loopback.
+//! In: a pod, and its ports. Out: ports on loopback.
 //!
 //! Invariants:
-//! * the local port is closed when the [`Forward`] is dropped.
+//! * the local ports are closed when the [`Forward`] is dropped.
 //!
-//! See also: the commands that need a port (`cluster`).
+//! See also: the commands that need a port (`cluster`, `local_command`).
 
+use std::convert::Infallible;
 use std::process::Stdio;
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use tokio::io::{AsyncBufReadExt as _, BufReader};
-use tokio::process::{Child, ChildStdout, Command};
+use tokio::io::{self, AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
+use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 
 use super::cluster::Cluster;
 
-/// A forwarded port.
-pub(super) struct Forward {
-    port: u16,
-    /// The process, which is killed on drop.
-    _kubectl: Child,
-    /// Kept open, since kubectl prints a line for each connection, and exits if it cannot.
-    _output: BufReader<ChildStdout>,
+/// Timeout for opening the ports. The API server takes much longer to give up on a lost node.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
+/// Pause before kubectl is started again.
+const REOPEN_PAUSE: Duration = Duration::from_secs(1);
+
+/// Forwarded ports of one pod.
+pub(super) struct Forward<const N: usize> {
+    target: String,
+    remote_ports: [i32; N],
+    /// The ports on 127.0.0.1, in the order of `remote_ports`.
+    pub(super) local_ports: [u16; N],
+    kubectl: Kubectl,
 }
 
-impl Forward {
-    /// Forwards a free port to `target`, such as `pod/main-0`.
-    pub(super) async fn open(cluster: &Cluster, target: &str, port: i32) -> anyhow::Result<Forward> {
+/// A running `kubectl port-forward`.
+struct Kubectl {
+    /// Killed on drop.
+    _process: Child,
+    /// Kept open, since kubectl prints a line for each connection, and exits if it cannot.
+    output: BufReader<ChildStdout>,
+    errors: ChildStderr,
+}
+
+impl<const N: usize> Forward<N> {
+    /// Forwards free ports to `target`, such as `pod/main-0`.
+    pub(super) async fn open(cluster: &Cluster, target: &str, ports: [i32; N]) -> anyhow::Result<Forward<N>> {
+        let mut kubectl = Kubectl::spawn(cluster, target, ports.map(|port| format!(":{port}")))?;
+
+        let mut local_ports = [0; N];
+        for port in &mut local_ports {
+            let next = tokio::time::timeout(OPEN_TIMEOUT, kubectl.next_port()).await;
+            let next = next.context("timed out").flatten();
+            *port = next.with_context(|| format!("kubectl cannot forward a port to {target}"))?;
+        }
+        Ok(Forward { target: target.to_owned(), remote_ports: ports, local_ports, kubectl })
+    }
+
+    /// Keeps the same local ports open for a command that runs long. kubectl exits after Ctrl-C, when the pod restarts, and in some
+    /// versions when a single connection is reset.
+    pub(super) async fn keep_open(&mut self, cluster: &Cluster) -> Infallible {
+        loop {
+            self.kubectl.discard_output().await;
+            tokio::time::sleep(REOPEN_PAUSE).await;
+
+            let pairs = self.local_ports.iter().zip(self.remote_ports);
+            let pairs = pairs.map(|(local, remote)| format!("{local}:{remote}"));
+            // Until this succeeds, the command reports the member as unreachable.
+            if let Ok(kubectl) = Kubectl::spawn(cluster, &self.target, pairs) {
+                self.kubectl = kubectl;
+            }
+        }
+    }
+}
+
+impl Kubectl {
+    fn spawn(
+        cluster: &Cluster,
+        target: &str,
+        ports: impl IntoIterator<Item = String>,
+    ) -> anyhow::Result<Kubectl> {
         let mut command = Command::new("kubectl");
         command.args(["port-forward", "--address", "127.0.0.1", "--namespace", &cluster.namespace]);
         if let Some(context) = &cluster.context {
             command.args(["--context", context]);
         }
-        command.args([target, &format!(":{port}")]);
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
-        let mut kubectl = command.spawn().context("cannot run kubectl port-forward")?;
-        let output = kubectl.stdout.take().context("cannot read the output of kubectl")?;
-        let (mut output, mut line) = (BufReader::new(output), String::new());
-        output.read_line(&mut line).await.context("cannot read the output of kubectl")?;
-        let Some(port) = local_port(&line) else {
-            bail!("kubectl cannot forward a port to {target}");
-        };
-        Ok(Forward { port, _kubectl: kubectl, _output: output })
+        command.arg(target).args(ports);
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+
+        let mut process = command.spawn().context("cannot run kubectl port-forward")?;
+        let pipes = process.stdout.take().zip(process.stderr.take());
+        let (output, errors) = pipes.context("cannot read the output of kubectl")?;
+        Ok(Kubectl { _process: process, output: BufReader::new(output), errors })
     }
 
-    pub(super) fn address(&self) -> String {
-        format!("127.0.0.1:{}", self.port)
+    /// Returns the next local port that kubectl announces, or its error message.
+    async fn next_port(&mut self) -> anyhow::Result<u16> {
+        let mut text = String::new();
+        self.output.read_line(&mut text).await.context("cannot read its output")?;
+        if let Some(port) = local_port(&text) {
+            return Ok(port);
+        }
+        self.errors.read_to_string(&mut text).await.context("cannot read its output")?;
+        bail!("{}", text.trim())
     }
 
-    /// Returns the local address with the host name that is in the members' certificate.
-    pub(super) fn certified_address(&self) -> String {
-        format!("localhost:{}", self.port)
+    /// Reads the output until kubectl exits. A full pipe would block it, and its lines would garble a live table.
+    async fn discard_output(&mut self) {
+        let (mut output_sink, mut error_sink) = (io::sink(), io::sink());
+        let _ = tokio::join!(
+            io::copy(&mut self.output, &mut output_sink),
+            io::copy(&mut self.errors, &mut error_sink)
+        );
     }
 }
 

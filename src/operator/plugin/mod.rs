@@ -4,7 +4,8 @@
 //!
 //! Invariants:
 //! * commands change only the resource, and the operator applies the change. The exceptions are a leadership transfer and a
-//!   promotion, which are commands to members, and a backup, which is a Job;
+//!   promotion, which are commands to members, a backup, which is a Job, and the commands that run as
+//!   clients on this machine (`local_command`);
 //! * secrets are never printed.
 //!
 //! See also: how the operator applies a change (`plan`), the layout of tables (`tables`).
@@ -13,6 +14,7 @@ mod args;
 mod backup;
 mod cluster;
 mod forward;
+mod local_command;
 mod promote;
 mod recover;
 mod restore;
@@ -27,8 +29,9 @@ use serde_json::json;
 
 use crate::admin::recovery::Mode;
 pub use args::PluginArgs;
-use args::{Command, RolloutCommand};
+use args::{Command, RolloutCommand, SnapshotCommand};
 use cluster::Cluster;
+use local_command::LocalCommand;
 
 pub type Print = dyn Fn(&str) -> anyhow::Result<()>;
 
@@ -82,7 +85,15 @@ async fn perform(cluster: &Cluster, command: Command, print: &Print) -> anyhow::
             let mode = if dry_run { Mode::DryRun } else { Mode::Apply };
             recover::run(cluster, &name, mode, print).await?;
         }
-        Command::Shell { name, arguments } => return cluster.shell(&name, &arguments).await,
+        Command::Shell(args) => return local_command::run(cluster, LocalCommand::Shell, &args).await,
+        Command::Top(args) => return local_command::run(cluster, LocalCommand::Top, &args).await,
+        Command::Sessions(args) => return local_command::run(cluster, LocalCommand::Sessions, &args).await,
+        Command::History(args) => return local_command::run(cluster, LocalCommand::History, &args).await,
+        Command::Undo(args) => return local_command::run(cluster, LocalCommand::Undo, &args).await,
+        Command::Console(args) => return local_command::run(cluster, LocalCommand::Console, &args).await,
+        Command::Snapshot(SnapshotCommand::Save(args)) => {
+ return local_command::run(cluster, LocalCommand::SnapshotSave, &args).await;
+}
         Command::Events { name } => print(&tables::events(&support_bundle::events(cluster, &name).await?))?,
         Command::Report { name } => support_bundle::write(cluster, &name, print).await?,
     }
