@@ -5,7 +5,7 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Run servers", &["server", "local", "sidecar", "operator"]),
     ("Coordinate scripts", &["lock", "elect", "barrier", "queue", "group", "config"]),
-    ("Inspect and manage", &["shell", "status", "bench", "kubectl"]),
+    ("Inspect and manage", &["shell", "status", "console", "bench", "kubectl"]),
     ("Keep and move data", &["snapshot", "log", "promote", "recover", "purge", "init"]),
     ("Install", &["crds", "completions", "man"]),
 ];

@@ -14,6 +14,7 @@ pub mod bench;
 mod command_groups;
 pub mod command_line;
 pub mod connect_string;
+mod console;
 pub mod data_dirs;
 #[cfg(feature = "operator")]
 pub mod kubernetes;
@@ -87,6 +88,8 @@ Examples:
     Shell(shell::ShellArgs),
     /// Show the members of an ensemble and whether it is healthy.
     Status(status::StatusArgs),
+    /// Serve a page on this machine that shows an ensemble, its data and its past.
+    Console(console::ConsoleArgs),
     /// Measure throughput and latency of an ensemble.
     Bench(bench::BenchArgs),
     /// Print, check, truncate and repair transaction logs.
@@ -158,6 +161,7 @@ pub fn main() -> ExitCode {
         Command::Shell(args) => shell::run(&args),
         Command::Sidecar(args) => sidecar::run(&args),
         Command::Status(args) => status::run(&args),
+        Command::Console(args) => console::run(&args),
         Command::Bench(args) => bench::run(&args),
         Command::Log(args) => log::run(&args),
         Command::Snapshot(args) => snapshot::run(&args),

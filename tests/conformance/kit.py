@@ -23,7 +23,8 @@ BINARY = os.path.abspath(os.environ.get("QUORATE_BIN")
 SUPER = "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU="
 # The first of the 100 ports of each suite and script, so that all of them can run side by side.
 PORTS = {"kazoo": 24200, "zkcli": 24300, "4lw": 24400, "fuzz": 24500, "mixed": 24600, "joining": 24700, "exchange": 24800,
-         "observers": 24900, "following": 25000, "moving": 25100, "kerberos": 25200, "backups": 25300, "recipes": 25400}
+         "observers": 24900, "following": 25000, "moving": 25100, "kerberos": 25200, "backups": 25300, "recipes": 25400,
+         "console": 25500}
 # Exit status of a script that cannot run on this machine.
 SKIPPED = 77
 

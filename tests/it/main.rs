@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)] // the location of a panic shows what went wrong
 
 mod bench;
+mod console;
 mod containers;
 mod copies;
 mod data_dirs;

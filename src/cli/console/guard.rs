@@ -1,0 +1,63 @@
+//! Decides which requests come from the user's own page.
+//!
+//! Loopback alone protects nothing: other users of the machine can connect to it, and so can every site in the browser.
+//!
+//! Invariants:
+//! * every request needs the token, which other users and sites do not know;
+//! * `Host` must name loopback, so a site whose name is made to resolve to 127.0.0.1 is refused;
+//! * `Origin` must be the page's own, so a site that has learned the token is refused, too.
+//!
+//! See also: the headers that restrict the page itself (`http`).
+
+use std::fs::File;
+use std::io::{self, Read as _};
+
+use hyper::header::{HOST, ORIGIN};
+use hyper::{Method, Request};
+
+/// The random first component of every path.
+pub struct Token(String);
+
+impl Token {
+    pub fn generate() -> io::Result<Token> {
+        let mut random = [0; 16];
+        File::open("/dev/urandom")?.read_exact(&mut random)?;
+        Ok(Token(format!("{:032x}", u128::from_be_bytes(random))))
+    }
+
+    /// Returns the address of the page.
+    pub fn url(&self, port: u16) -> String {
+        format!("http://127.0.0.1:{port}/{}/", self.0)
+    }
+
+    /// Returns the path after the token, or why the request is refused.
+    pub fn admit<'a, B>(&self, request: &'a Request<B>) -> Result<&'a str, &'static str> {
+        let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
+        let host = host.filter(|host| is_loopback(host)).ok_or("the host must be 127.0.0.1 or localhost")?;
+
+        // Browsers omit the origin only when they load a page or its files.
+        let is_own_origin = match request.headers().get(ORIGIN) {
+            Some(origin) => origin.as_bytes().strip_prefix(b"http://") == Some(host.as_bytes()),
+            None => request.method() == Method::GET,
+        };
+        if !is_own_origin {
+            return Err("the request does not come from the console's page");
+        }
+
+        let parts = request.uri().path().strip_prefix('/').and_then(|path| path.split_once('/'));
+        let parts = parts.filter(|(token, _)| self.is_equal(token));
+        parts.map(|(_, rest)| rest).ok_or("wrong token; open the address that `quorate console` has printed")
+    }
+
+    /// Compares in a time that does not depend on the length of the common prefix.
+    fn is_equal(&self, given: &str) -> bool {
+        let difference = self.0.bytes().zip(given.bytes()).fold(0, |bits, (own, other)| bits | (own ^ other));
+        given.len() == self.0.len() && difference == 0
+    }
+}
+
+/// Returns whether a `Host` header names loopback. The port may be any, since a tunnel of ssh may change it.
+fn is_loopback(host: &str) -> bool {
+    let name = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name);
+    ["127.0.0.1", "localhost", "[::1]"].contains(&name)
+}

@@ -1,0 +1,128 @@
+// The dialogs that write: edit, delete and undo. Deleting and undoing apply a plan that the program has shown before.
+
+import { Latest, call } from "./api.js";
+import { asText, fromBase64, fromHex, toBase64, toHex } from "./data.js";
+import { byId, element, fill, note, table, toast } from "./dom.js";
+import { count, visible } from "./format.js";
+
+const dialog = byId("change");
+
+/** Opens the dialog. `submit` returns the message for its success; if it throws, the dialog stays open. */
+function open(title, content, confirm, submit) {
+  const error = element("p", { class: "bad", role: "alert" });
+  const cancel = element("button", { type: "button", click: () => dialog.close() }, "Cancel");
+  const onSubmit = async (event) => {
+    event.preventDefault();
+    if (confirm.disabled) return;
+    confirm.disabled = true;
+    try {
+      toast(await submit());
+      if (form.isConnected) dialog.close();
+    } catch (failure) {
+      error.textContent = visible(failure.message);
+      // A write goes on after its dialog was closed.
+      if (!dialog.open || !form.isConnected) toast(failure.message);
+      confirm.disabled = false;
+      if (!form.contains(document.activeElement)) cancel.focus();
+    }
+  };
+
+  const heading = element("h1", { id: "change-title" }, visible(title));
+  const form = element("form", { submit: onSubmit }, heading, content, error, element("div", { class: "buttons" }, cancel, confirm));
+  dialog.replaceChildren(form);
+  dialog.showModal();
+  // The focus begins in a field or on Cancel, so that a stray Enter deletes nothing.
+  (form.querySelector("textarea, input") ?? cancel).focus();
+}
+
+export async function edit(path, format, onChange) {
+  const node = await call("node", { path }).catch((error) => toast(error.message));
+  if (!node) return;
+  if (node.data === null) return toast("You may not read this node");
+
+  // A text area would turn carriage returns into line feeds.
+  const data = fromBase64(node.data);
+  const text = asText(data);
+  const isHex = format === "hex" || text === undefined || text.includes("\r");
+  const saveOnCtrlEnter = (event) => event.key === "Enter" && (event.ctrlKey || event.metaKey) && field.form.requestSubmit();
+  const field = element("textarea", { "aria-label": "Data", spellcheck: "false", keydown: saveOnCtrlEnter });
+  field.value = isHex ? toHex(data) : text;
+
+  const hint = `Version ${node.stat.version}, as ${isHex ? "hex" : "text"}. Ctrl+Enter saves, unless the node has changed meanwhile.`;
+  open(`Edit ${path}`, [field, element("p", { class: "muted" }, hint)], element("button", { class: "primary" }, "Save"), async () => {
+    const edited = isHex ? fromHex(field.value) : new TextEncoder().encode(field.value);
+    const stat = await call("edit", { path, data: toBase64(edited), mzxid: node.stat.mzxid });
+    onChange();
+    return `Saved version ${stat.version} of ${path}`;
+  });
+}
+
+/** The preview of a plan, and the button that applies it. */
+class Preview {
+  #loads = new Latest();
+  #plan;
+  place = element("div", { class: "card", tabindex: 0, role: "region", "aria-label": "Preview", hidden: "" });
+
+  constructor(label) {
+    this.button = element("button", { class: "danger", disabled: "" }, label);
+  }
+
+  clear() {
+    this.#loads.begin();
+    this.button.disabled = this.place.hidden = true;
+  }
+
+  async load(name, parameters) {
+    this.clear();
+    const isCurrent = this.#loads.begin();
+    this.place.hidden = false;
+    fill(this.place, note("Reading…"));
+    const preview = await call(name, parameters).catch((error) => ({ error }));
+    if (!isCurrent()) return;
+    if (preview.error) return fill(this.place, element("p", { class: "note bad" }, visible(preview.error.message)));
+
+    const { plan, summary, warnings, steps, omitted } = preview;
+    const columns = [
+      { title: "Change", cell: (step) => step.action },
+      { title: "Node", style: "mono wrap", cell: (step) => step.path },
+    ];
+    fill(
+      this.place,
+      note(element("strong", {}, visible(summary)), warnings.map((text) => element("span", { class: "warning" }, visible(text)))),
+      steps.length > 0 && table(columns, steps),
+      omitted > 0 && note(`and ${count(omitted)} more`),
+    );
+    this.#plan = plan;
+    this.button.disabled = plan === null;
+  }
+
+  /** Applies the plan. `onChange` learns whether all of it was applied: a failure may leave a part. */
+  async apply(onChange) {
+    const result = await call("apply", { plan: this.#plan }).catch((error) => ({ error }));
+    onChange(!result.error);
+    if (result.error) throw result.error;
+    return result.summary;
+  }
+}
+
+export function remove(path, onChange) {
+  const preview = new Preview("Delete");
+  open(`Delete ${path}`, preview.place, preview.button, () => preview.apply(onChange));
+  preview.load("plan-delete", { path });
+}
+
+/** Opens the dialog for a subtree. With a time or zxid `to`, it shows the difference at once. */
+export function undo(path, to, onChange) {
+  const preview = new Preview("Write back");
+  const compare = () => preview.load("plan-undo", { path, to: field.value });
+  const onKey = (event) => {
+    if (event.key !== "Enter") return;
+    event.preventDefault();
+    compare();
+  };
+  const field = element("input", { size: 34, placeholder: "10m, 03:00, a date and time, or a zxid", value: to, keydown: onKey, input: () => preview.clear() });
+
+  const controls = [element("label", {}, "Back to ", field), element("button", { type: "button", click: compare }, "Show the difference")];
+  open(`Undo changes of ${path}`, [element("div", { class: "toolbar" }, controls), preview.place], preview.button, () => preview.apply(onChange));
+  if (to) compare();
+}

@@ -1,0 +1,61 @@
+//! The console's session, with the user's credentials.
+//!
+//! Invariants:
+//! * it is opened by the first call that needs it, so that the members can be shown without a quorum;
+//! * it is replaced after it has expired, as it does while a laptop sleeps.
+
+use anyhow::anyhow;
+use quorate_admin::admin_port::Credential;
+use quorate_admin::session_tunnel::SessionTunnel;
+use quorate_admin::transport::{Transport, close};
+use tokio::sync::Mutex;
+use zookeeper_client::Client;
+
+use super::api::CallError;
+use crate::connect_string::ConnectString;
+use crate::shell::connection::stays_disconnected;
+
+/// A session that is opened on demand.
+pub struct Session {
+    servers: ConnectString,
+    transport: Transport,
+    credential: Option<Credential>,
+    /// Locked while a session is opened, so that concurrent calls share it.
+    current: Mutex<Option<(Client, Option<SessionTunnel>)>>,
+}
+
+impl Session {
+    pub fn new(servers: ConnectString, transport: Transport, credential: Option<Credential>) -> Session {
+        Session { servers, transport, credential, current: Mutex::new(None) }
+    }
+
+    /// Runs requests. Fails if the session has no server for long, since the client would hold them until it expires.
+    pub async fn run<T>(&self, requests: impl AsyncFnOnce(&Client) -> Result<T, CallError>) -> Result<T, CallError> {
+        let client = self.client().await?;
+        tokio::select! {
+            result = requests(&client) => result,
+            () = stays_disconnected(&client) => Err(zookeeper_client::Error::ConnectionLoss.into()),
+        }
+    }
+
+    async fn client(&self) -> anyhow::Result<Client> {
+        let mut current = self.current.lock().await;
+        if let Some((client, _)) = current.as_ref().filter(|(client, _)| !client.state().is_terminated()) {
+            return Ok(client.clone());
+        }
+
+        let mut connector = Client::connector().with_fail_eagerly();
+        if let Some((scheme, secret)) = self.credential.as_ref().and_then(Credential::of_client) {
+            connector = connector.with_auth(scheme, secret.as_bytes());
+        }
+        let opened = self.transport.open(connector, &self.servers.to_string()).await;
+        let opened = opened.map_err(|error| anyhow!("cannot open a session with {}: {error}", self.servers))?;
+        Ok(current.insert(opened).0.clone())
+    }
+
+    pub async fn close(&self) {
+        if let Some((client, _tunnel)) = self.current.lock().await.take() {
+            close(client).await;
+        }
+    }
+}
