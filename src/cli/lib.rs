@@ -16,18 +16,21 @@ pub mod command_line;
 pub mod connect_string;
 mod console;
 pub mod data_dirs;
+mod history;
 #[cfg(feature = "operator")]
 pub mod kubernetes;
 pub mod local;
 pub mod log;
 pub mod log_repair;
 pub mod manual;
+pub mod members;
 pub mod output;
 pub mod password;
 pub mod promote;
 mod recipes;
 pub mod recover;
 mod runtime;
+mod sessions;
 pub mod shell;
 pub mod sidecar;
 pub mod snapshot;
@@ -35,6 +38,7 @@ pub mod snapshot_diff;
 pub mod status;
 mod stop_signals;
 mod stopped_server;
+mod top;
 pub mod transport;
 
 use std::process::ExitCode;
@@ -90,6 +94,12 @@ Examples:
     Status(status::StatusArgs),
     /// Serve a page on this machine that shows an ensemble, its data and its past.
     Console(console::ConsoleArgs),
+    /// Show which paths, clients and users cause the traffic.
+    Top(top::TopArgs),
+    /// List the sessions of all members.
+    Sessions(sessions::SessionsArgs),
+    /// Show who has changed a node, and when.
+    History(history::HistoryArgs),
     /// Measure throughput and latency of an ensemble.
     Bench(bench::BenchArgs),
     /// Print, check, truncate and repair transaction logs.
@@ -162,6 +172,9 @@ pub fn main() -> ExitCode {
         Command::Sidecar(args) => sidecar::run(&args),
         Command::Status(args) => status::run(&args),
         Command::Console(args) => console::run(&args),
+        Command::Top(args) => top::run(&args),
+        Command::Sessions(args) => sessions::run(&args),
+        Command::History(args) => history::run(&args),
         Command::Bench(args) => bench::run(&args),
         Command::Log(args) => log::run(&args),
         Command::Snapshot(args) => snapshot::run(&args),

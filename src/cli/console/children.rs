@@ -13,6 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use zookeeper_client::{Client, Error, Stat};
 
+use super::api::NodePath;
 use super::nodes::{child_path, is_ephemeral};
 
 const PAGE_SIZE: usize = 100;
@@ -26,7 +27,7 @@ const STALE_MAX: Duration = Duration::from_secs(30);
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PageQuery {
-    pub path: String,
+    path: NodePath,
     /// Text that the names contain.
     #[serde(default)]
     filter: String,
@@ -87,7 +88,7 @@ impl ListingCache {
     }
 
     async fn listing(&self, client: &Client, query: &PageQuery) -> Result<Rc<Listing>, Error> {
-        let kept = self.0.borrow().clone().filter(|kept| kept.path == query.path);
+        let kept = self.0.borrow().clone().filter(|kept| kept.path == *query.path);
         if let Some(kept) = kept {
             let stat = client.check_stat(&query.path).await?.ok_or(Error::NoNode)?;
             let lacks_wanted = query.around.as_ref().is_some_and(|name| kept.names.binary_search(name).is_err());
@@ -99,7 +100,7 @@ impl ListingCache {
 
         let (mut names, stat) = client.get_children(&query.path).await?;
         names.sort_unstable();
-        let listing = Rc::new(Listing { path: query.path.clone(), pzxid: stat.pzxid, fetched: Instant::now(), names });
+        let listing = Rc::new(Listing { path: query.path.to_owned(), pzxid: stat.pzxid, fetched: Instant::now(), names });
         if listing.names.len() >= LARGE_PARENT {
             self.0.replace(Some(Rc::clone(&listing)));
         }

@@ -1,36 +1,66 @@
 //! The counters from which the page computes its charts.
 //!
-//! They are the totals of `mntr`, which Apache ZooKeeper has, too. Unlike those of `top`, servers keep them anyway.
+//! They are totals of `mntr`, which Apache ZooKeeper has, too. Unlike those of `top`, servers keep them anyway.
 
-use std::collections::BTreeMap;
-
-use anyhow::anyhow;
 use quorate_admin::admin_port::AdminPort;
-use serde_json::{Value, json};
-use tokio::task::JoinSet;
+use quorate_admin::inspection::Members;
+use quorate_admin::status::members::{Admin, all_of};
+use quorate_admin::status::overview::{EnsembleOverview, Row};
+use quorate_admin::status::query::{AdminPortChoice, send_word};
+use quorate_admin::status::server_info::WAIT;
+use quorate_base::Address;
+use serde_json::{Map, Value, json};
+use tokio::time::timeout;
 
-/// Returns for each member that replies the number of its reads and writes, and the sum of their latencies.
-pub async fn sample(ports: Vec<AdminPort>) -> anyhow::Result<Value> {
-    let mut requests = JoinSet::new();
-    for port in ports {
-        requests.spawn_local(async move { (port.ask("monitor").await, port.host) });
-    }
+/// The default of `admin.serverPort`.
+const USUAL_ADMIN_PORT: u16 = 8080;
 
-    let mut members = BTreeMap::new();
-    let mut last_error = anyhow!("no admin port is known; name it with --admin");
-    for (reply, host) in requests.join_all().await {
-        match reply.and_then(|metrics| counters(&metrics).ok_or_else(|| anyhow!("{host} does not report latencies"))) {
-            Ok(counters) => drop(members.insert(host, counters)),
-            Err(error) => last_error = error,
+/// Returns an object with an entry for each member that replies: the number of its reads and writes, and the sum of their
+/// latencies.
+pub async fn sample(members: &Members, overview: &EnsembleOverview) -> Value {
+    let serving = || overview.rows.iter().filter(|row| row.serves());
+    let addresses = match &members.admin {
+        Admin::At(addresses) => addresses.clone(),
+        Admin::OnHosts(choice) => serving().filter_map(|row| admin_address(row, *choice)).collect(),
+    };
+    let replies = all_of(addresses, |address| {
+        let port = address.to_string().parse::<AdminPort>().map(|port| port.with(&members.transport, &members.login));
+        async move {
+            let metrics = timeout(WAIT, port.ok()?.ask("monitor")).await.ok()?.ok()?;
+            Some((address.to_string(), counters(|name| metrics[name].as_f64())?))
+        }
+    });
+    let mut found: Map<String, Value> = replies.await.into_iter().flatten().collect();
+
+    // Many installations of ZooKeeper have no admin port, but allow the four-letter word.
+    if found.is_empty() {
+        for row in serving() {
+            let text = send_word(&row.answer, "mntr", &members.transport).await.unwrap_or_default();
+            let counters = counters(|name| metric_in(&text, name));
+            found.extend(counters.map(|counters| (row.answer.address.to_string(), counters)));
         }
     }
-    if members.is_empty() { Err(last_error) } else { Ok(json!(members)) }
+    found.into()
 }
 
-fn counters(metrics: &Value) -> Option<Value> {
-    let series = |name: &str| {
-        let (count, total_ms) = (metrics[format!("cnt_{name}")].as_f64()?, metrics[format!("sum_{name}")].as_f64()?);
-        Some(json!({"count": count, "totalMs": total_ms}))
+fn admin_address(row: &Row, choice: AdminPortChoice) -> Option<Address> {
+    let port = match (choice, &row.answer.info.report) {
+        (AdminPortChoice::Skip, _) => return None,
+        (AdminPortChoice::At(port), _) => port,
+        (AdminPortChoice::Default, Some(report)) => report.admin_port?,
+        (AdminPortChoice::Default, None) => USUAL_ADMIN_PORT,
     };
-    Some(json!({"reads": series("readlatency")?, "writes": series("updatelatency")?}))
+    Some(Address { host: row.answer.address.host.clone(), port })
+}
+
+/// Finds a metric in the reply to `mntr`.
+fn metric_in(text: &str, name: &str) -> Option<f64> {
+    text.lines().find_map(|line| line.strip_prefix("zk_")?.strip_prefix(name)?.strip_prefix('\t')?.parse().ok())
+}
+
+fn counters(metric: impl Fn(&str) -> Option<f64>) -> Option<Value> {
+    let series = |name: &str| Some(json!({"count": metric(&format!("cnt_{name}"))?, "totalMs": metric(&format!("sum_{name}"))?}));
+    // The time is taken here, since the page gets the reply only after the slowest member's.
+    let at_ms = std::time::UNIX_EPOCH.elapsed().ok()?.as_secs_f64() * 1_000.0;
+    Some(json!({"atMs": at_ms, "reads": series("readlatency")?, "writes": series("updatelatency")?}))
 }

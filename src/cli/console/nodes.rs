@@ -12,13 +12,13 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use zookeeper_client::{Acl, Client, Error, Stat};
 
-use super::api::CallError;
+use super::api::{CallError, NodePath};
 use crate::shell::zkcli_format::letters;
 
 /// New data for a node.
 #[derive(Deserialize)]
 pub struct Edit {
-    path: String,
+    path: NodePath,
     /// In Base64.
     data: String,
     /// The txn that wrote the data which the user has seen.

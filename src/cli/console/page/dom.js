@@ -1,6 +1,6 @@
 // Builds elements. Strings always become text nodes, so that names and data of nodes are never markup.
 
-import { visible } from "./format.js";
+import { capitalized, visible } from "./format.js";
 
 export const byId = (id) => document.getElementById(id);
 
@@ -30,7 +30,7 @@ export function fill(parent, ...children) {
 export const note = (...children) => element("p", { class: "note" }, ...children);
 
 /** Returns the explanation of an empty panel. */
-export const failure = (title, error) => note(element("strong", {}, title), visible(error.message));
+export const failure = (title, error) => note(element("strong", {}, title), visible(capitalized(error.message.replaceAll("\n", "; "))));
 
 /** Returns a warning that names the members whose part of a table is missing. */
 export const silentNote = (silent) => silent.length > 0 && note(`Incomplete: ${visible(silent.join("; "))}`);

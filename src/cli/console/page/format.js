@@ -11,6 +11,9 @@ export const visible = (text) => text.replace(INVISIBLE, escaped);
 /** Like `visible`, but keeps line breaks and tabs. */
 export const visibleLines = (text) => text.replace(INVISIBLE, (one) => ("\n\t".includes(one) ? one : escaped(one)));
 
+/** Begins a message of the program with a capital, unless it begins with an address or a path. */
+export const capitalized = (text) => text.replace(/^[a-z](?=[a-z]*:? )/, (letter) => letter.toUpperCase());
+
 export const count = (number) => number?.toLocaleString("en-US");
 
 export const plural = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;

@@ -3,7 +3,7 @@
 import { Poller, call } from "./api.js";
 import { SPANS_MS, drawChart } from "./chart.js";
 import { byId, element, failure, fill, table } from "./dom.js";
-import { bytes, count, plural, visible } from "./format.js";
+import { bytes, capitalized, count, visible } from "./format.js";
 
 const POLL_MS = 2000;
 
@@ -39,68 +39,63 @@ function showHealth(word, style, lines) {
   // A status that is written again would be read out again.
   if (byId("health").textContent !== word) byId("health").textContent = word;
   byId("health").className = `badge ${style}`;
-  const paragraph = (line) => element("p", { class: "muted" }, visible(line[0].toUpperCase() + line.slice(1)));
+  const paragraph = (line) => element("p", { class: "muted" }, visible(capitalized(line)));
   fill(byId("verdict"), element("h1", { class: style }, word), lines.map(paragraph));
 }
 
-async function updateMembers() {
-  try {
-    const overview = await call("members");
-    const lines = overview.remarks.length > 0 ? overview.remarks : [plural(overview.members.length, "standalone server")];
-    showHealth(...verdict(overview), lines);
-    fill(byId("member-table"), table(COLUMNS, overview.members));
-  } catch (error) {
-    showHealth("Unknown", "bad", [error.message]);
-    fill(byId("member-table"));
-  }
-}
-
 const [rates, latencies] = [[], []];
+/** The counters of the last reply, by member; `undefined` before the first one. */
 let previous;
-let chartError;
 
 /** Returns requests a second and their mean latency between two samples, over the members that are in both. */
 function measure(before, now, series) {
-  let [requests, totalMs, members] = [0, 0, 0];
-  for (const [host, counters] of Object.entries(now.members)) {
-    const [old, current] = [before.members[host]?.[series], counters[series]];
+  let [rate, requests, totalMs] = [undefined, 0, 0];
+  for (const [host, current] of Object.entries(now)) {
+    const old = before[host];
     // A member that has restarted counts from zero again.
-    if (!old || current.count < old.count) continue;
-    requests += current.count - old.count;
-    totalMs += current.totalMs - old.totalMs;
-    members++;
+    if (!old || current[series].count < old[series].count || current.atMs <= old.atMs) continue;
+    const added = current[series].count - old[series].count;
+    rate = (rate ?? 0) + (1000 * added) / (current.atMs - old.atMs);
+    requests += added;
+    totalMs += current[series].totalMs - old[series].totalMs;
   }
-  return { rate: members ? (1000 * requests) / (now.at - before.at) : undefined, latency: requests ? totalMs / requests : undefined };
+  return { rate, latency: requests > 0 ? totalMs / requests : undefined };
 }
 
-async function updateCharts() {
-  let now = { at: Date.now(), members: {} };
-  try {
-    now = { members: await call("counters"), at: Date.now() };
-    chartError = undefined;
-  } catch (error) {
-    chartError = error;
-  }
-
-  if (previous) {
-    const [reads, writes] = ["reads", "writes"].map((series) => measure(previous, now, series));
-    rates.push({ at: now.at, reads: reads.rate, writes: writes.rate });
-    latencies.push({ at: now.at, reads: reads.latency, writes: writes.latency });
-  }
+function addPoints(counters) {
+  const at = Date.now();
+  const [reads, writes] = ["reads", "writes"].map((series) => measure(previous ?? {}, counters, series));
+  rates.push({ at, reads: reads.rate, writes: writes.rate });
+  latencies.push({ at, reads: reads.latency, writes: writes.latency });
   for (const points of [rates, latencies]) {
-    while (points[0]?.at < now.at - SPANS_MS.at(-1)) points.shift();
+    while (points[0].at < at - SPANS_MS.at(-1)) points.shift();
   }
-  previous = now;
+  previous = counters;
+}
+
+async function update() {
+  try {
+    const overview = await call("members");
+    showHealth(...verdict(overview), overview.remarks);
+    fill(byId("member-table"), table(COLUMNS, overview.members));
+    addPoints(overview.counters);
+  } catch (error) {
+    showHealth("Unknown", "bad", [error.message]);
+    fill(byId("member-table"));
+    addPoints({});
+  }
   show();
 }
 
 export function show() {
+  // An outage is a gap in the charts. Only those that never had a value give way to an explanation.
+  const hasNone = previous && Object.keys(previous).length === 0 && rates.every((point) => point.reads === undefined);
+  const reason = new Error("no member reports its counters. Name its admin port with --admin, or add mntr to 4lw.commands.whitelist");
   for (const [id, title, points] of [["rate", "Requests a second", rates], ["latency", "Mean latency in ms", latencies]]) {
-    if (chartError) fill(byId(id), element("h2", {}, title), failure("No measurements", chartError));
+    if (hasNone) fill(byId(id), element("h2", {}, title), failure("No measurements", reason));
     else drawChart(byId(id), title, points);
   }
 }
 
 addEventListener("resize", show);
-new Poller(POLL_MS, updateMembers).start();
-new Poller(POLL_MS, updateCharts).start();
+new Poller(POLL_MS, update).start();

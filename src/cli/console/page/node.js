@@ -4,7 +4,7 @@ import { Latest, about, call } from "./api.js";
 import { rememberSizes } from "./branches.js";
 import * as changes from "./changes.js";
 import { FORMATS, dataView, detectFormat, fromBase64 } from "./data.js";
-import { bar, byId, choices, element, failure, fill, nodeLink, note, silentNote, table, toast } from "./dom.js";
+import { bar, byId, choices, element, failure, fill, nodeLink, note, table, toast } from "./dom.js";
 import { bytes, childPath, count, plural, time, visible } from "./format.js";
 import { historyPanel } from "./history.js";
 import { sessionTable } from "./sessions.js";
@@ -93,8 +93,7 @@ async function sizesPanel(of, isCurrent, isConfirmed = false) {
 }
 
 async function watchersPanel(of) {
-  const { items, silent } = await call("watchers", { path: of });
-  return [silentNote(silent), items.length > 0 ? sessionTable(items) : note("No session watches this node")];
+  return sessionTable(await call("watchers", { path: of }), "No session watches this node");
 }
 
 const PANELS = {

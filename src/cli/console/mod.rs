@@ -1,0 +1,91 @@
+//! `quorate console`: a page on this machine that shows an ensemble, its data and its past.
+//!
+//! In: [`ConsoleArgs`]. Out: the address of the page, and an HTTP server on loopback until a signal ends it.
+//!
+//! Invariants:
+//! * the servers get no new port: the console is their client, with the user's credentials;
+//! * credentials never reach the browser;
+//! * without `--write`, no node is changed.
+//!
+//! See also: who may use the page (`guard`), its calls (`api`), its scripts (`page/app.js`).
+
+mod api;
+mod changes;
+mod children;
+mod counters;
+mod ensemble;
+mod guard;
+mod http;
+mod nodes;
+mod session;
+mod subtrees;
+
+use std::net::Ipv4Addr;
+use std::process::ExitCode;
+use std::rc::Rc;
+
+use anyhow::{Context as _, ensure};
+use tokio::net::TcpListener;
+use tokio::task::LocalSet;
+
+use crate::members::MemberArgs;
+use crate::output::say;
+use crate::runtime::block_on;
+use crate::stop_signals::StopSignals;
+use api::{Access, Api};
+use guard::Token;
+
+const NOTES: &str = "\
+Open the printed address in a browser. It contains a token, which gives your rights to anyone on this machine who knows it.
+With Apache ZooKeeper the page shows the members, the charts and the tree.
+
+Examples:
+  quorate console                                    the ensemble of the server at localhost:2181
+  quorate console --server zk1:2181 --auth-file super
+  quorate console --write                            can also edit, delete and undo
+  quorate console --port 8765                        for a tunnel: ssh -L 8765:127.0.0.1:8765";
+
+/// Arguments of `quorate console`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = NOTES)]
+pub struct ConsoleArgs {
+    /// Allow the page to edit, delete and undo.
+    #[arg(long)]
+    write: bool,
+    /// Port of the page on 127.0.0.1 [default: a free one].
+    #[arg(long)]
+    port: Option<u16>,
+    #[command(flatten)]
+    members: MemberArgs,
+}
+
+/// Runs `quorate console`.
+pub fn run(args: &ConsoleArgs) -> anyhow::Result<ExitCode> {
+    let servers = &args.members.server;
+    ensure!(
+        servers.chroot.is_empty(),
+        "the console shows a whole ensemble, and takes no chroot; leave {} out, and go to that node in the page",
+        servers.chroot
+    );
+    let access = if args.write { Access::ReadWrite } else { Access::ReadOnly };
+    let api = Rc::new(Api::new(servers.clone(), args.members.read()?, access));
+
+    block_on(LocalSet::new().run_until(async {
+        let mut signals = StopSignals::listen().context("cannot listen for signals")?;
+        let token = Token::generate().context("cannot generate a token")?;
+        let port = args.port.unwrap_or(0);
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
+        let listener = listener.with_context(|| format!("cannot listen on 127.0.0.1:{port}"))?;
+
+        // Only the address goes to standard output, for scripts.
+        say!("{}", token.url(listener.local_addr()?.port()))?;
+        let mode = if args.write { "can change nodes" } else { "is read-only" };
+        eprintln!("Open this address in a browser. The console {mode}. Ctrl-C stops it.");
+
+        tokio::select! {
+            never = http::serve(listener, token, Rc::clone(&api)) => match never {},
+            _ = signals.next() => api.close().await,
+        }
+        Ok(ExitCode::SUCCESS)
+    }))?
+}

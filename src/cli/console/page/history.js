@@ -1,0 +1,47 @@
+// The changes of a node, or of its subtree.
+
+import { about, call } from "./api.js";
+import { element, linkButton, nodeLink, note, table } from "./dom.js";
+import { bytes, capitalized, plural, time, visible } from "./format.js";
+import { sessionLink, userNames } from "./sessions.js";
+
+/** A deleted node is found in the history of its parent, so descendants are included at first. */
+let isRecursive = true;
+
+/** Returns the moment just before a change. The first txn of an epoch has no predecessor by number. */
+function momentBefore(change) {
+  const zxid = BigInt(change.zxid);
+  return (zxid & 0xffffffffn) > 1n ? `0x${(zxid - 1n).toString(16)}` : new Date(change.time_ms - 1).toISOString();
+}
+
+/** Returns a cell of two lines. */
+const withDetail = (main, detail) => [element("div", {}, main), element("div", { class: "detail" }, visible(detail))];
+
+function author({ session, address, users }) {
+  if (session === "0x0") return "the server";
+  return withDetail(sessionLink(session, visible(address ?? session)), address ? (userNames(users) ?? "anonymous") : "client unknown");
+}
+
+/** Returns the elements of the panel. `reload` loads it again; `undo` opens that dialog for a path and a moment. */
+export async function historyPanel(path, { reload, undo }) {
+  const { changes, omitted, reach } = await call("history", { path, isRecursive });
+  const columns = [
+    { title: "Time, UTC", cell: (change) => withDetail(time(change.time_ms), change.zxid) },
+    { title: "Change", cell: (change) => withDetail(change.operation, change.bytes === null ? "" : bytes(change.bytes)) },
+    { title: "Node", style: "mono wrap", cell: (change) => nodeLink(change.path) },
+    { title: "By", cell: author },
+    about.isWritable && { title: "", cell: (change) => linkButton("Undo…", () => undo(change.path, momentBefore(change)), change.zxid) },
+  ];
+
+  const toggle = (event) => {
+    isRecursive = event.target.checked;
+    reload();
+  };
+  const checkbox = element("input", { type: "checkbox", checked: isRecursive && "", "data-key": "recursive", change: toggle });
+  const head = [element("label", {}, checkbox, " With descendants"), element("span", { class: "actions muted" }, capitalized(reach))];
+  return [
+    element("div", { class: "toolbar" }, head),
+    changes.length > 0 ? table(columns.filter(Boolean), changes.reverse()) : note("No change since then"),
+    omitted > 0 && note(`${plural(omitted, "older change")}: see quorate history`),
+  ];
+}
