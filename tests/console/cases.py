@@ -165,7 +165,7 @@ def undo_from_the_history(browser, world, url):
     browser.press("u")
     browser.expect("#change", "Undo changes of /mourned")
     browser.press("soon", ENTER)
-    browser.expect("#change .bad", "soon")
+    browser.expect("#change .bad", "Expected a time")
     browser.press(ESCAPE)
 
     # The newest changes come first: the parent's deletion, and then the child's.

@@ -5,7 +5,16 @@
 //!
 //! See also: the layout of the plugin's tables (`operator::plugin`).
 
+use std::process::Stdio;
+
 use anyhow::{Context as _, ensure};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use quorate::server::temp_dir::TempDir;
+use serde_json::Value;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+use tokio::process::Command;
 
 use crate::cluster::{self, ensemble, json, settled, wait};
 use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT};
@@ -34,7 +43,10 @@ pub async fn every_command(namespace: &str) -> anyhow::Result<()> {
         "the shell did not read what it wrote"
     );
 
-    let members: serde_json::Value = serde_json::from_str(&plugin(namespace, "members main -o json").await?)?;
+    inspection(namespace).await?;
+    console(namespace).await?;
+
+    let members: Value = serde_json::from_str(&plugin(namespace, "members main -o json").await?)?;
     let follower = members.as_array().into_iter().flatten().find(|member| member["role"] == "Follower");
     let follower = follower.and_then(|member| member["pod"].as_str()).context("no member is a follower")?;
     plugin(namespace, &format!("transfer main --to {follower}")).await?;
@@ -57,4 +69,70 @@ pub async fn every_command(namespace: &str) -> anyhow::Result<()> {
     let rollout = plugin(namespace, "rollout status main").await?;
     ensure!(rollout.starts_with("Done: 3 of 3"), "rollout: {rollout}");
     Ok(())
+}
+
+/// The commands that ask all members need no flag, and a deleted node comes back.
+async fn inspection(namespace: &str) -> anyhow::Result<()> {
+    let top: Value = serde_json::from_str(&plugin(namespace, "top main --once --json").await?)?;
+    ensure!(top["silent"].as_array().is_some_and(Vec::is_empty), "top: {top}");
+    let sessions = plugin(namespace, "sessions main").await?;
+    ensure!(sessions.starts_with("SESSION"), "sessions: {sessions}");
+
+    plugin(namespace, "shell main --super delete /a").await?;
+    let history: Value = serde_json::from_str(&plugin(namespace, "history main /a --json").await?)?;
+    let created = history["changes"][0]["zxid"].as_str().with_context(|| format!("history: {history}"))?;
+
+    let dir = TempDir::create()?;
+    let file = dir.path().join("tree.gz").display().to_string();
+    plugin(namespace, &format!("snapshot save main {file} --at {created}")).await?;
+    let dump = cluster::run(env!("CARGO_BIN_EXE_quorate"), &["snapshot", "dump", &file], "").await?;
+    ensure!(dump.lines().any(|line| line == "/a"), "the backup of the past lacks /a: {dump}");
+
+    plugin(namespace, &format!("undo main /a --to {created} --yes")).await?;
+    ensure!(plugin(namespace, "shell main get /a").await? == "value\n", "undo did not bring /a back");
+    Ok(())
+}
+
+/// The console reaches every member as `super`, and leaves no credential behind.
+async fn console(namespace: &str) -> anyhow::Result<()> {
+    let dir = TempDir::create()?;
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.args(["kubectl", "--namespace", namespace, "console", "main", "--super"]).env("TMPDIR", dir.path());
+    let mut process = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
+    let mut url = String::new();
+    BufReader::new(process.stdout.take().context("stdout is not a pipe")?).read_line(&mut url).await?;
+
+    // The plugin is stopped before any check, since killing it would leave its child running.
+    let replies = async {
+        anyhow::Ok([
+            call(&url, "members", "{}").await?,
+            call(&url, "node", r#"{"path": "/a"}"#).await?,
+            call(&url, "sessions", r#"{"filter": "super"}"#).await?,
+        ])
+    };
+    let replies = replies.await;
+    kill(Pid::from_raw(process.id().context("the console has exited")?.cast_signed()), Signal::SIGTERM)?;
+    let status = process.wait().await?;
+
+    let [members, node, sessions] = replies?;
+    let serving = members["members"].as_array().into_iter().flatten().filter(|member| member["serves"] == true);
+    let counted = members["counters"].as_object().map(|counters| counters.len());
+    ensure!(serving.count() == 3 && counted == Some(3), "members: {members}");
+    ensure!(node["stat"].is_object(), "node: {node}");
+    ensure!(sessions["matching"].as_u64() >= Some(1), "sessions: {sessions}");
+    ensure!(status.success(), "the console ended with {status}");
+    ensure!(dir.path().read_dir()?.next().is_none(), "the plugin has left its credentials behind");
+    Ok(())
+}
+
+/// Calls the console at `url`, as its page does.
+async fn call(url: &str, name: &str, body: &str) -> anyhow::Result<Value> {
+    let parts = url.trim().strip_prefix("http://").and_then(|rest| rest.split_once('/'));
+    let (host, token) = parts.context("the console has printed no address")?;
+    let headers = format!("Host: {host}\r\nOrigin: http://{host}\r\nConnection: close\r\nContent-Length: {}", body.len());
+
+    let (mut stream, mut reply) = (TcpStream::connect(host).await?, String::new());
+    stream.write_all(format!("POST /{token}api/{name} HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes()).await?;
+    stream.read_to_string(&mut reply).await?;
+    Ok(serde_json::from_str(reply.split_once("\r\n\r\n").context("the reply has no body")?.1)?)
 }

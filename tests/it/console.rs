@@ -190,8 +190,9 @@ fn deletion_removes_only_what_its_preview_has_shown() {
     let preview = console.ask("plan-delete", json!({"path": "/a"}));
     assert_eq!(preview["steps"].as_array().unwrap().len(), 2, "{preview}");
     client.create("/a/new", b"unseen");
-    assert_eq!(console.apply(&preview), 409);
-    assert_eq!(client.data("/a/new").unwrap(), b"unseen");
+    let (_, refusal) = console.call("apply", json!({"plan": preview["plan"]}));
+    assert!(refusal["error"].as_str().unwrap().contains("nothing was written"), "{refusal}");
+    assert!(client.data("/a/old").is_ok() && client.data("/a/new").is_ok());
 
     let (outdated, preview) = (preview, console.ask("plan-delete", json!({"path": "/a"})));
     assert_eq!([console.apply(&outdated), console.apply(&preview), console.apply(&preview)], [409, 200, 409]);
@@ -215,6 +216,25 @@ fn undo_writes_back_a_deleted_subtree() {
     assert_eq!(console.apply(&preview), 200);
     assert_eq!(client.data("/a/b").unwrap(), [0, 255]);
     assert_eq!(console.ask("plan-undo", json!({"path": "/a", "to": before}))["plan"], Value::Null);
+}
+
+#[test]
+fn undo_that_restarts_a_sequence_counter_must_be_accepted() {
+    let server = Standalone::start();
+    let (console, mut client) = (server.console(&["--write"]), server.client());
+    let delete = |path: &str| console.apply(&console.ask("plan-delete", json!({"path": path})));
+    client.create("/q", b"");
+    client.create("/q/job-0000000000", b"");
+    delete("/q/job-0000000000");
+    client.create("/q/job-0000000001", b"");
+    let undo = json!({"path": "/q", "to": console.mzxid("/q/job-0000000001")});
+    delete("/q");
+
+    let preview = console.ask("plan-undo", undo.clone());
+    assert!(preview["risks"][0].is_string() && console.apply(&preview) != 200, "{preview}");
+    assert!(client.data("/q").is_err());
+    console.ask("apply", json!({"plan": console.ask("plan-undo", undo)["plan"], "acceptsRisks": true}));
+    assert!(client.data("/q/job-0000000001").is_ok());
 }
 
 #[test]

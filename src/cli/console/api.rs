@@ -8,7 +8,6 @@
 //! See also: their transport (`http`), their callers (`page/api.js`).
 
 use anyhow::anyhow;
-use quorate_admin::admin_port::Login;
 use quorate_admin::inspection::Members;
 use quorate_admin::transport::is_without_reply;
 use serde::Deserialize;
@@ -21,6 +20,7 @@ use super::children::ListingCache;
 use super::session::Session;
 use super::{ensemble, nodes, subtrees};
 use crate::connect_string::ConnectString;
+use crate::subtree::Ensemble;
 
 /// What the page may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,7 +86,8 @@ struct NodeQuery {
 
 /// The state behind the calls.
 pub struct Api {
-    servers: String,
+    /// The client ports, for the sessions that read or change whole subtrees.
+    clients: Ensemble,
     members: Members,
     access: Access,
     session: Session,
@@ -95,14 +96,11 @@ pub struct Api {
 }
 
 impl Api {
-    pub fn new(servers: ConnectString, members: Members, access: Access) -> Api {
-        let credential = match &members.login {
-            Login::Given(credential) => Some(credential.clone()),
-            Login::ByAddress | Login::Prompt(_) => None,
-        };
+    pub fn new(servers: &ConnectString, members: Members, access: Access) -> Api {
+        let clients = Ensemble::of(servers, &members);
         Api {
-            servers: servers.to_string(),
-            session: Session::new(servers, members.transport.clone(), credential),
+            session: Session::new(clients.clone()),
+            clients,
             members,
             access,
             listings: ListingCache::default(),
@@ -111,11 +109,11 @@ impl Api {
     }
 
     pub async fn call(&self, name: &str, body: &[u8]) -> Result<Value, CallError> {
-        let Api { members, session, listings, plan, .. } = self;
+        let Api { clients, members, session, listings, plan, .. } = self;
         let path = || parse(body).map(|query: NodeQuery| query.path);
         let is_writable = self.access == Access::ReadWrite;
         match name {
-            "about" => Ok(json!({"server": self.servers, "isWritable": is_writable})),
+            "about" => Ok(json!({"server": clients.servers.to_string(), "isWritable": is_writable})),
             "members" => Ok(ensemble::members(members).await),
             "sessions" => ensemble::sessions(members, parse(body)?).await,
             "watchers" => ensemble::watchers(members, &path()?).await,
@@ -124,14 +122,14 @@ impl Api {
 
             "children" => session.run(async |client| Ok(listings.page(client, &parse(body)?).await?)).await,
             "node" => session.run(async |client| nodes::read(client, &path()?).await).await,
-            "sizes" => session.run(async |client| subtrees::sizes(client, parse(body)?).await).await,
-            "search" => session.run(async |client| subtrees::search(client, parse(body)?).await).await,
+            "sizes" => subtrees::sizes(session, clients, parse(body)?).await,
+            "search" => subtrees::search(clients, parse(body)?).await,
 
             "edit" | "plan-delete" | "plan-undo" | "apply" if !is_writable => Err(CallError::ReadOnly),
             "edit" => session.run(async |client| nodes::edit(client, &parse(body)?).await).await,
-            "plan-delete" => session.run(async |client| plan.prepare_delete(client, &path()?).await).await,
-            "plan-undo" => session.run(async |client| plan.prepare_undo(client, members, parse(body)?).await).await,
-            "apply" => session.run(async |client| plan.apply(client, parse(body)?).await).await,
+            "plan-delete" => plan.prepare_delete(clients, &path()?).await,
+            "plan-undo" => plan.prepare_undo(clients, members, parse(body)?).await,
+            "apply" => plan.apply(parse(body)?).await,
             _ => Err(CallError::Unknown),
         }
     }

@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 use zookeeper_client::{Client, Error, Stat};
 
 use super::api::NodePath;
-use super::nodes::{child_path, is_ephemeral};
+use super::nodes::is_ephemeral;
+use crate::subtree::join;
 
 const PAGE_SIZE: usize = 100;
 /// Number of children from which their names are kept.
@@ -65,10 +66,11 @@ impl ListingCache {
         let offset = wanted.min(matching.len().saturating_sub(1)) / PAGE_SIZE * PAGE_SIZE;
 
         // The client sends a request when it is created, so these share one round trip.
-        let request = |name| (name, client.check_stat(&child_path(&query.path, name)));
-        let requests: Vec<_> = matching[offset..].iter().take(PAGE_SIZE).map(|name| request(name.as_str())).collect();
+        let names = &matching[offset..matching.len().min(offset + PAGE_SIZE)];
+        let paths: Vec<String> = names.iter().map(|name| join(&query.path, &format!("/{name}"))).collect();
+        let requests: Vec<_> = paths.iter().map(|path| client.check_stat(path)).collect();
         let mut children = Vec::new();
-        for (name, request) in requests {
+        for (name, request) in names.iter().zip(requests) {
             match request.await {
                 Ok(Some(stat)) => children.push(child_json(name, &stat)),
                 Ok(None) => {}

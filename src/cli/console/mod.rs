@@ -68,7 +68,7 @@ pub fn run(args: &ConsoleArgs) -> anyhow::Result<ExitCode> {
         servers.chroot
     );
     let access = if args.write { Access::ReadWrite } else { Access::ReadOnly };
-    let api = Rc::new(Api::new(servers.clone(), args.members.read()?, access));
+    let api = Rc::new(Api::new(servers, args.members.read()?, access));
 
     block_on(LocalSet::new().run_until(async {
         let mut signals = StopSignals::listen().context("cannot listen for signals")?;

@@ -25,10 +25,6 @@ pub struct Edit {
     mzxid: String,
 }
 
-pub fn child_path(parent: &str, name: &str) -> String {
-    format!("{}/{name}", parent.trim_end_matches('/'))
-}
-
 /// Returns whether a session owns the node. Servers report no owner for containers and nodes with a TTL.
 pub fn is_ephemeral(stat: &Stat) -> bool {
     stat.ephemeral_owner != 0

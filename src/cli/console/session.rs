@@ -5,28 +5,25 @@
 //! * it is replaced after it has expired, as it does while a laptop sleeps.
 
 use anyhow::anyhow;
-use quorate_admin::admin_port::Credential;
 use quorate_admin::session_tunnel::SessionTunnel;
-use quorate_admin::transport::{Transport, close};
+use quorate_admin::transport::close;
 use tokio::sync::Mutex;
 use zookeeper_client::Client;
 
 use super::api::CallError;
-use crate::connect_string::ConnectString;
 use crate::shell::connection::stays_disconnected;
+use crate::subtree::Ensemble;
 
 /// A session that is opened on demand.
 pub struct Session {
-    servers: ConnectString,
-    transport: Transport,
-    credential: Option<Credential>,
+    ensemble: Ensemble,
     /// Locked while a session is opened, so that concurrent calls share it.
     current: Mutex<Option<(Client, Option<SessionTunnel>)>>,
 }
 
 impl Session {
-    pub fn new(servers: ConnectString, transport: Transport, credential: Option<Credential>) -> Session {
-        Session { servers, transport, credential, current: Mutex::new(None) }
+    pub fn new(ensemble: Ensemble) -> Session {
+        Session { ensemble, current: Mutex::new(None) }
     }
 
     /// Runs requests. Fails if the session has no server for long, since the client would hold them until it expires.
@@ -44,12 +41,13 @@ impl Session {
             return Ok(client.clone());
         }
 
+        let Ensemble { servers, transport, auths } = &self.ensemble;
         let mut connector = Client::connector().with_fail_eagerly();
-        if let Some((scheme, secret)) = self.credential.as_ref().and_then(Credential::of_client) {
-            connector = connector.with_auth(scheme, secret.as_bytes());
+        for (scheme, secret) in auths {
+            connector = connector.with_auth(scheme, secret);
         }
-        let opened = self.transport.open(connector, &self.servers.to_string()).await;
-        let opened = opened.map_err(|error| anyhow!("cannot open a session with {}: {error}", self.servers))?;
+        let opened = transport.open(connector, &servers.to_string()).await;
+        let opened = opened.map_err(|error| anyhow!("cannot open a session with {servers}: {error}"))?;
         Ok(current.insert(opened).0.clone())
     }
 

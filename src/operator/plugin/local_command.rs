@@ -63,7 +63,11 @@ impl LocalCommand {
 }
 
 /// Returns the exit code of the command.
-pub(super) async fn run(cluster: &Cluster, command: LocalCommand, args: &LocalArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn run(
+    cluster: &Cluster,
+    command: LocalCommand,
+    args: &LocalArgs,
+) -> anyhow::Result<ExitCode> {
     let spec = cluster.ensemble(&args.name).await?.spec;
     let has_own_tls = args.has_flag("--tls-ca") || args.has_flag("--client-configuration");
     let needs_issuers = spec.tls.client == Some(ClientTls::Required) || args.has_flag("--tls-cert");
@@ -71,7 +75,8 @@ pub(super) async fn run(cluster: &Cluster, command: LocalCommand, args: &LocalAr
 
     // The members' certificate names localhost, but not its address.
     let ports = &spec.network.ports;
-    let (host, client_port) = if has_tls { ("localhost", ports.secure_client) } else { ("127.0.0.1", ports.client) };
+    let (host, client_port) =
+        if has_tls { ("localhost", ports.secure_client) } else { ("127.0.0.1", ports.client) };
     let mut forwards = forward_members(cluster, &args.name, [client_port, ports.admin]).await?;
     let addresses = |index: usize| {
         let addresses = forwards.iter().map(|forward| format!("{host}:{}", forward.local_ports[index]));
@@ -85,7 +90,8 @@ pub(super) async fn run(cluster: &Cluster, command: LocalCommand, args: &LocalAr
         program.args(["--server", &addresses(0)]);
     }
 
-    let issuers = if needs_issuers && !has_own_tls { Some(issuers(cluster, &args.name).await?) } else { None };
+    let issuers =
+        if needs_issuers && !has_own_tls { Some(issuers(cluster, &args.name).await?) } else { None };
     let credentials = credentials(cluster, command, args, &spec.auth).await?;
 
     // From here on a signal must not end this process, which would leave the files behind.
@@ -156,7 +162,8 @@ async fn credentials(
     let has_own_file = args.has_flag("--auth-file");
     let has_own_sasl = args.has_flag("--sasl-user") || args.has_flag("--client-configuration");
     let is_anonymous = !has_own_file && !has_own_sasl && !args.has_flag("--tls-cert");
-    let refuses_anonymous = auth.client_sasl == Some(ClientSasl::Required) || !auth.enforce_schemes.is_empty();
+    let refuses_anonymous =
+        auth.client_sasl == Some(ClientSasl::Required) || !auth.enforce_schemes.is_empty();
     let needs_super = is_anonymous && refuses_anonymous;
     let is_super = command.opens_session() && (args.as_super || needs_super);
     if has_own_file && !is_super {

@@ -92,8 +92,8 @@ async fn perform(cluster: &Cluster, command: Command, print: &Print) -> anyhow::
         Command::Undo(args) => return local_command::run(cluster, LocalCommand::Undo, &args).await,
         Command::Console(args) => return local_command::run(cluster, LocalCommand::Console, &args).await,
         Command::Snapshot(SnapshotCommand::Save(args)) => {
- return local_command::run(cluster, LocalCommand::SnapshotSave, &args).await;
-}
+            return local_command::run(cluster, LocalCommand::SnapshotSave, &args).await;
+        }
         Command::Events { name } => print(&tables::events(&support_bundle::events(cluster, &name).await?))?,
         Command::Report { name } => support_bundle::write(cluster, &name, print).await?,
     }

@@ -3,7 +3,7 @@
 import { Latest, call } from "./api.js";
 import { asText, fromBase64, fromHex, toBase64, toHex } from "./data.js";
 import { byId, element, fill, note, table, toast } from "./dom.js";
-import { count, visible } from "./format.js";
+import { capitalized, count, visible } from "./format.js";
 
 const dialog = byId("change");
 
@@ -13,18 +13,18 @@ function open(title, content, confirm, submit) {
   const cancel = element("button", { type: "button", click: () => dialog.close() }, "Cancel");
   const onSubmit = async (event) => {
     event.preventDefault();
-    if (confirm.disabled) return;
-    confirm.disabled = true;
+    if (confirm.disabled || form.ariaBusy === "true") return;
+    form.ariaBusy = "true";
     try {
       toast(await submit());
       if (form.isConnected) dialog.close();
     } catch (failure) {
-      error.textContent = visible(failure.message);
+      error.textContent = visible(capitalized(failure.message));
       // A write goes on after its dialog was closed.
       if (!dialog.open || !form.isConnected) toast(failure.message);
-      confirm.disabled = false;
-      if (!form.contains(document.activeElement)) cancel.focus();
+      if (confirm.disabled) cancel.focus();
     }
+    form.ariaBusy = "false";
   };
 
   const heading = element("h1", { id: "change-title" }, visible(title));
@@ -57,10 +57,17 @@ export async function edit(path, format, onChange) {
   });
 }
 
+const STEP_COLUMNS = [
+  { title: "Change", cell: (step) => step.action },
+  { title: "Node", style: "mono wrap", cell: (step) => step.path },
+  { title: "", style: "muted wrap", cell: (step) => step.detail },
+];
+
 /** The preview of a plan, and the button that applies it. */
 class Preview {
   #loads = new Latest();
-  #plan;
+  #confirmation;
+  #reload;
   place = element("div", { class: "card", tabindex: 0, role: "region", "aria-label": "Preview", hidden: "" });
 
   constructor(label) {
@@ -79,29 +86,37 @@ class Preview {
     fill(this.place, note("Reading…"));
     const preview = await call(name, parameters).catch((error) => ({ error }));
     if (!isCurrent()) return;
-    if (preview.error) return fill(this.place, element("p", { class: "note bad" }, visible(preview.error.message)));
+    if (preview.error) return fill(this.place, element("p", { class: "note bad" }, visible(capitalized(preview.error.message))));
 
-    const { plan, summary, warnings, steps, omitted } = preview;
-    const columns = [
-      { title: "Change", cell: (step) => step.action },
-      { title: "Node", style: "mono wrap", cell: (step) => step.path },
-    ];
+    const { plan, summary, detail, warnings, risks, steps, omitted } = preview;
+    const warning = (text) => element("span", { class: "warning" }, visible(capitalized(text)));
+    const update = () => (this.button.disabled = plan === null || (risks.length > 0 && !accept.checked));
+    const accept = element("input", { type: "checkbox", change: update });
     fill(
       this.place,
-      note(element("strong", {}, visible(summary)), warnings.map((text) => element("span", { class: "warning" }, visible(text)))),
-      steps.length > 0 && table(columns, steps),
+      note(
+        element("strong", {}, capitalized(summary)),
+        capitalized(detail),
+        [...warnings, ...risks].map(warning),
+        risks.length > 0 && plan !== null && element("label", { class: "warning" }, accept, " Write it anyway"),
+      ),
+      steps.length > 0 && table(STEP_COLUMNS, steps),
       omitted > 0 && note(`and ${count(omitted)} more`),
     );
-    this.#plan = plan;
-    this.button.disabled = plan === null;
+    this.#confirmation = () => ({ plan, acceptsRisks: accept.checked });
+    this.#reload = () => this.load(name, parameters);
+    update();
   }
 
   /** Applies the plan. `onChange` learns whether all of it was applied: a failure may leave a part. */
   async apply(onChange) {
-    const result = await call("apply", { plan: this.#plan }).catch((error) => ({ error }));
+    const result = await call("apply", this.#confirmation()).catch((error) => ({ error }));
     onChange(!result.error);
-    if (result.error) throw result.error;
-    return result.summary;
+    if (!result.error) return capitalized(result.summary);
+
+    // A plan can be applied only once, so show what there is to do now.
+    this.#reload();
+    throw result.error;
   }
 }
 
