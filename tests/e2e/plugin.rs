@@ -97,7 +97,9 @@ async fn inspection(namespace: &str) -> anyhow::Result<()> {
 async fn console(namespace: &str) -> anyhow::Result<()> {
     let dir = TempDir::create()?;
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    command.args(["kubectl", "--namespace", namespace, "console", "main", "--super"]).env("TMPDIR", dir.path());
+    command
+        .args(["kubectl", "--namespace", namespace, "console", "main", "--super"])
+        .env("TMPDIR", dir.path());
     let mut process = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
     let mut url = String::new();
     BufReader::new(process.stdout.take().context("stdout is not a pipe")?).read_line(&mut url).await?;
@@ -115,7 +117,8 @@ async fn console(namespace: &str) -> anyhow::Result<()> {
     let status = process.wait().await?;
 
     let [members, node, sessions] = replies?;
-    let serving = members["members"].as_array().into_iter().flatten().filter(|member| member["serves"] == true);
+    let serving =
+        members["members"].as_array().into_iter().flatten().filter(|member| member["serves"] == true);
     let counted = members["counters"].as_object().map(|counters| counters.len());
     ensure!(serving.count() == 3 && counted == Some(3), "members: {members}");
     ensure!(node["stat"].is_object(), "node: {node}");
@@ -129,10 +132,15 @@ async fn console(namespace: &str) -> anyhow::Result<()> {
 async fn call(url: &str, name: &str, body: &str) -> anyhow::Result<Value> {
     let parts = url.trim().strip_prefix("http://").and_then(|rest| rest.split_once('/'));
     let (host, token) = parts.context("the console has printed no address")?;
-    let headers = format!("Host: {host}\r\nOrigin: http://{host}\r\nConnection: close\r\nContent-Length: {}", body.len());
+    let headers = format!(
+        "Host: {host}\r\nOrigin: http://{host}\r\nConnection: close\r\nContent-Length: {}",
+        body.len()
+    );
 
     let (mut stream, mut reply) = (TcpStream::connect(host).await?, String::new());
-    stream.write_all(format!("POST /{token}api/{name} HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes()).await?;
+    stream
+        .write_all(format!("POST /{token}api/{name} HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes())
+        .await?;
     stream.read_to_string(&mut reply).await?;
     Ok(serde_json::from_str(reply.split_once("\r\n\r\n").context("the reply has no body")?.1)?)
 }

@@ -54,7 +54,9 @@ impl Standalone {
 
         let mut url = String::new();
         BufReader::new(process.stdout.take().unwrap()).read_line(&mut url).unwrap();
-        let ["http:", "", host, token, "\n"] = url.split('/').collect::<Vec<_>>()[..] else { panic!("{url:?}") };
+        let ["http:", "", host, token, "\n"] = url.split('/').collect::<Vec<_>>()[..] else {
+            panic!("{url:?}")
+        };
         Console { process, host: host.to_owned(), token: token.to_owned() }
     }
 }
@@ -64,7 +66,9 @@ impl Console {
     fn send(&self, line: &str, headers: &str, body: &str) -> (u16, String) {
         let mut stream = TcpStream::connect(&self.host).unwrap();
         let length = body.len();
-        let request = format!("{line} HTTP/1.1\r\n{headers}Connection: close\r\nContent-Length: {length}\r\n\r\n{body}");
+        let request = format!(
+            "{line} HTTP/1.1\r\n{headers}Connection: close\r\nContent-Length: {length}\r\n\r\n{body}"
+        );
         stream.write_all(request.as_bytes()).unwrap();
         let mut reply = String::new();
         stream.read_to_string(&mut reply).unwrap();
@@ -116,8 +120,12 @@ fn every_request_needs_the_token() {
     let (token, headers) = (&console.token, console.own_headers());
     assert!(token.len() == 32 && *token != other.token && console.host.starts_with("127.0.0.1:"));
 
-    for prefix in ["", "/", &format!("/{}", other.token), &format!("/{}", &token[..31]), &format!("/{token}0")] {
-        for line in [format!("GET {prefix}/"), format!("GET {prefix}/app.js"), format!("POST {prefix}/api/about")] {
+    for prefix in
+        ["", "/", &format!("/{}", other.token), &format!("/{}", &token[..31]), &format!("/{token}0")]
+    {
+        for line in
+            [format!("GET {prefix}/"), format!("GET {prefix}/app.js"), format!("POST {prefix}/api/about")]
+        {
             let (status, reply) = console.send(&line, &headers, "");
             assert!(status == 403 && !reply.contains(token), "{line}: {reply}");
         }
@@ -134,7 +142,9 @@ fn foreign_host_or_origin_is_refused_despite_the_token() {
     let server = Standalone::start();
     let console = server.console(&[]);
     let (own, line) = (console.host.as_str(), format!("POST /{}/api/about", console.token));
-    let status = |host: &str, origin: &str| console.send(&line, &format!("Host: {host}\r\nOrigin: {origin}\r\n"), "").0;
+    let status = |host: &str, origin: &str| {
+        console.send(&line, &format!("Host: {host}\r\nOrigin: {origin}\r\n"), "").0
+    };
 
     for host in ["example.test", "127.0.0.1.example.test:80", "localhost:80@example.test", ""] {
         assert_eq!(status(host, &format!("http://{host}")), 403, "{host}");
@@ -145,7 +155,10 @@ fn foreign_host_or_origin_is_refused_despite_the_token() {
     assert_eq!(console.send(&line, &format!("Host: {own}\r\n"), "").0, 403);
 
     // The second is the end of a tunnel.
-    assert_eq!((status(own, &format!("http://{own}")), status("localhost:1", "http://localhost:1")), (200, 200));
+    assert_eq!(
+        (status(own, &format!("http://{own}")), status("localhost:1", "http://localhost:1")),
+        (200, 200)
+    );
 }
 
 #[test]
@@ -249,7 +262,10 @@ fn hostile_names_and_large_ids_arrive_unchanged() {
     assert_eq!((&page["total"], &page["children"][0]["name"]), (&json!(2), &json!(name)));
     let owner = console.ask("node", json!({"path": path}))["stat"]["ephemeralOwner"].take();
     let sessions = console.ask("sessions", json!({}));
-    assert!(owner.is_string() && sessions["items"].as_array().unwrap().iter().any(|one| one["id"] == owner), "{sessions}");
+    assert!(
+        owner.is_string() && sessions["items"].as_array().unwrap().iter().any(|one| one["id"] == owner),
+        "{sessions}"
+    );
 
     for parameters in [json!({"path": "a"}), json!({"path": "/a/../b"}), json!({"path": 1}), json!([])] {
         assert_eq!(console.call("node", parameters.clone()).0, 400, "{parameters}");
@@ -274,7 +290,10 @@ fn large_parent_is_paged_and_reloaded() {
     client.create("/q/x", b"");
     assert_eq!(console.ask("children", json!({"path": "/q", "around": "x"}))["children"][0]["name"], "x");
     client.create("/q/y", b"");
-    assert_eq!(console.ask("children", json!({"path": "/q", "filter": "y", "isReload": true}))["matching"], 1);
+    assert_eq!(
+        console.ask("children", json!({"path": "/q", "filter": "y", "isReload": true}))["matching"],
+        1
+    );
 }
 
 #[test]

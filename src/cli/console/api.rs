@@ -51,7 +51,9 @@ impl From<Error> for CallError {
         CallError::Failed(match error {
             Error::NoNode => anyhow!("the node does not exist; if it was deleted, see its history"),
             Error::NoAuth => anyhow!("the node's ACL does not permit this; see --auth-file and --sasl-user"),
-            error if is_without_reply(&error) => anyhow!("no reply ({error}); a write may still have been applied"),
+            error if is_without_reply(&error) => {
+                anyhow!("no reply ({error}); a write may still have been applied")
+            }
             error => error.into(),
         })
     }

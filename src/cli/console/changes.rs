@@ -47,14 +47,21 @@ impl PendingPlan {
     pub async fn prepare_delete(&self, ensemble: &Ensemble, path: &str) -> Result<Value, CallError> {
         // The cursor begins on the root, so two keys would be enough to lose everything.
         if path == "/" || is_within(path, "/zookeeper") {
-            return Err(CallError::Invalid("the root and the nodes of /zookeeper cannot be deleted".to_owned()));
+            return Err(CallError::Invalid(
+                "the root and the nodes of /zookeeper cannot be deleted".to_owned(),
+            ));
         }
         let plan = Plan::delete(ensemble, path, &mut |_| {}).await?;
         let bytes = format!("{} bytes of data", with_commas(plan.summary.deleted_bytes));
         self.preview(plan, &bytes)
     }
 
-    pub async fn prepare_undo(&self, ensemble: &Ensemble, members: &Members, query: UndoQuery) -> Result<Value, CallError> {
+    pub async fn prepare_undo(
+        &self,
+        ensemble: &Ensemble,
+        members: &Members,
+        query: UndoQuery,
+    ) -> Result<Value, CallError> {
         let moment: Moment = query.to.parse().map_err(CallError::Invalid)?;
         let PastTree { tree, zxid, reach } = members.tree_at(moment).await?;
         let plan = Plan::undo(ensemble, &query.path, tree, Omissions::default(), &mut |_| {}).await?;
@@ -71,7 +78,10 @@ impl PendingPlan {
             (summary.deleted_ephemerals, "ephemeral nodes, whose sessions still count on them"),
             (summary.omitted_ephemerals, "ephemeral nodes of that time, which stay as they are now"),
         ];
-        let ephemerals = ephemerals.into_iter().filter(|(count, _)| *count > 0).map(|(count, text)| format!("{text}: {count}"));
+        let ephemerals = ephemerals
+            .into_iter()
+            .filter(|(count, _)| *count > 0)
+            .map(|(count, text)| format!("{text}: {count}"));
 
         self.number.set(self.number.get().wrapping_add(1));
         let reply = json!({
@@ -110,7 +120,9 @@ fn step_json(change: &Change) -> Value {
 /// Formats the numbers of a plan with these verbs, as in `create 1 node, delete 2 nodes`.
 fn totals(summary: &PlanSummary, verbs: [&str; 3]) -> String {
     let counts = verbs.into_iter().zip([summary.creates, summary.updates, summary.deletes]);
-    let part = |(verb, count)| format!("{verb} {} node{}", with_commas(count as u64), if count == 1 { "" } else { "s" });
+    let part = |(verb, count)| {
+        format!("{verb} {} node{}", with_commas(count as u64), if count == 1 { "" } else { "s" })
+    };
     let parts: Vec<String> = counts.filter(|(_, count)| *count > 0).map(part).collect();
     if parts.is_empty() { "no change".to_owned() } else { parts.join(", ") }
 }

@@ -58,7 +58,8 @@ pub struct ListingCache(RefCell<Option<Rc<Listing>>>);
 impl ListingCache {
     pub async fn page(&self, client: &Client, query: &PageQuery) -> Result<Value, Error> {
         let listing = self.listing(client, query).await?;
-        let matching: Vec<&String> = listing.names.iter().filter(|name| name.contains(&query.filter)).collect();
+        let matching: Vec<&String> =
+            listing.names.iter().filter(|name| name.contains(&query.filter)).collect();
         let wanted = match &query.around {
             Some(around) => matching.partition_point(|name| *name < around),
             None => query.offset,
@@ -93,7 +94,8 @@ impl ListingCache {
         let kept = self.0.borrow().clone().filter(|kept| kept.path == *query.path);
         if let Some(kept) = kept {
             let stat = client.check_stat(&query.path).await?.ok_or(Error::NoNode)?;
-            let lacks_wanted = query.around.as_ref().is_some_and(|name| kept.names.binary_search(name).is_err());
+            let lacks_wanted =
+                query.around.as_ref().is_some_and(|name| kept.names.binary_search(name).is_err());
             let may_be_stale = !query.is_reload && !lacks_wanted && kept.fetched.elapsed() < STALE_MAX;
             if stat.pzxid == kept.pzxid || may_be_stale {
                 return Ok(kept);
@@ -102,7 +104,12 @@ impl ListingCache {
 
         let (mut names, stat) = client.get_children(&query.path).await?;
         names.sort_unstable();
-        let listing = Rc::new(Listing { path: query.path.to_owned(), pzxid: stat.pzxid, fetched: Instant::now(), names });
+        let listing = Rc::new(Listing {
+            path: query.path.to_owned(),
+            pzxid: stat.pzxid,
+            fetched: Instant::now(),
+            names,
+        });
         if listing.names.len() >= LARGE_PARENT {
             self.0.replace(Some(Rc::clone(&listing)));
         }

@@ -24,7 +24,10 @@ pub async fn sample(members: &Members, overview: &EnsembleOverview) -> Value {
         Admin::OnHosts(choice) => serving().filter_map(|row| admin_address(row, *choice)).collect(),
     };
     let replies = all_of(addresses, |address| {
-        let port = address.to_string().parse::<AdminPort>().map(|port| port.with(&members.transport, &members.login));
+        let port = address
+            .to_string()
+            .parse::<AdminPort>()
+            .map(|port| port.with(&members.transport, &members.login));
         async move {
             let metrics = timeout(WAIT, port.ok()?.ask("monitor")).await.ok()?.ok()?;
             Some((address.to_string(), counters(|name| metrics[name].as_f64())?))
@@ -55,11 +58,14 @@ fn admin_address(row: &Row, choice: AdminPortChoice) -> Option<Address> {
 
 /// Finds a metric in the reply to `mntr`.
 fn metric_in(text: &str, name: &str) -> Option<f64> {
-    text.lines().find_map(|line| line.strip_prefix("zk_")?.strip_prefix(name)?.strip_prefix('\t')?.parse().ok())
+    text.lines()
+        .find_map(|line| line.strip_prefix("zk_")?.strip_prefix(name)?.strip_prefix('\t')?.parse().ok())
 }
 
 fn counters(metric: impl Fn(&str) -> Option<f64>) -> Option<Value> {
-    let series = |name: &str| Some(json!({"count": metric(&format!("cnt_{name}"))?, "totalMs": metric(&format!("sum_{name}"))?}));
+    let series = |name: &str| {
+        Some(json!({"count": metric(&format!("cnt_{name}"))?, "totalMs": metric(&format!("sum_{name}"))?}))
+    };
     // The time is taken here, since the page gets the reply only after the slowest member's.
     let at_ms = std::time::UNIX_EPOCH.elapsed().ok()?.as_secs_f64() * 1_000.0;
     Some(json!({"atMs": at_ms, "reads": series("readlatency")?, "writes": series("updatelatency")?}))

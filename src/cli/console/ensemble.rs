@@ -7,7 +7,9 @@
 
 use std::time::Duration;
 
-use quorate_admin::inspection::{Grouping, HistoryQuery, Members, Replies, Session, SortKey, TrafficMeter, View};
+use quorate_admin::inspection::{
+    Grouping, HistoryQuery, Members, Replies, Session, SortKey, TrafficMeter, View,
+};
 use quorate_admin::status::table;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -33,7 +35,8 @@ pub async fn members(members: &Members) -> Value {
         member["id"] = member["id"].as_i64().map(|id| id.to_string()).into();
     }
     let text = table::text(&overview);
-    reply["remarks"] = text.lines().skip_while(|line| !line.is_empty()).filter(|line| !line.is_empty()).collect();
+    reply["remarks"] =
+        text.lines().skip_while(|line| !line.is_empty()).filter(|line| !line.is_empty()).collect();
     reply["counters"] = counters::sample(members, &overview).await;
     reply
 }
@@ -75,7 +78,12 @@ pub struct ChangeQuery {
 
 /// Returns the newest changes, and how far back the history reaches.
 pub async fn history(members: &Members, query: ChangeQuery) -> Result<Value, CallError> {
-    let query = HistoryQuery { path: query.path.to_owned(), recursive: query.is_recursive, since: None, limit: ROWS_MAX };
+    let query = HistoryQuery {
+        path: query.path.to_owned(),
+        recursive: query.is_recursive,
+        since: None,
+        limit: ROWS_MAX,
+    };
     let history = members.history(&query).await?;
     Ok(json!({"changes": history.changes, "omitted": history.omitted, "reach": history.reach.to_string()}))
 }

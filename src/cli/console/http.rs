@@ -61,7 +61,8 @@ pub async fn serve(listener: TcpListener, token: Token, api: Rc<Api>) -> Infalli
 
         let (token, api) = (Rc::clone(&token), Rc::clone(&api));
         connections.spawn_local(async move {
-            let service = service_fn(|request| async { Ok::<_, Infallible>(respond(request, &token, &api).await) });
+            let service =
+                service_fn(|request| async { Ok::<_, Infallible>(respond(request, &token, &api).await) });
             // The timer closes connections that send no request. Without `half_close`, closing the tab would abandon a
             // deletion or an undo halfway.
             let mut options = http1::Builder::new();
@@ -100,7 +101,9 @@ fn file_reply(name: &str) -> Reply {
 async fn call_reply(api: &Api, name: &str, body: Incoming) -> Reply {
     let body = match Limited::new(body, CALL_BYTES_MAX).collect().await {
         Ok(body) => body.to_bytes(),
-        Err(error) => return error_reply(StatusCode::BAD_REQUEST, &format!("cannot read the request: {error}")),
+        Err(error) => {
+            return error_reply(StatusCode::BAD_REQUEST, &format!("cannot read the request: {error}"));
+        }
     };
     let error = match api.call(name, &body).await {
         Ok(value) => return json_reply(StatusCode::OK, &value),

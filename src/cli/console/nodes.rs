@@ -41,9 +41,7 @@ pub async fn read(client: &Client, path: &str) -> Result<Value, CallError> {
 
     // An edit depends on the stat, so it must be the one that came with the data.
     let stat = data.as_ref().map(|(_, stat)| stat).or(acl.as_ref().map(|(_, stat)| stat));
-    let entry = |entry: &Acl| {
-        json!({"scheme": entry.scheme(), "id": entry.id(), "permissions": letters(entry.permission())})
-    };
+    let entry = |entry: &Acl| json!({"scheme": entry.scheme(), "id": entry.id(), "permissions": letters(entry.permission())});
     Ok(json!({
         "data": data.as_ref().map(|(data, _)| STANDARD.encode(data)),
         "stat": stat.map(stat_json),
@@ -76,7 +74,8 @@ fn stat_json(stat: &Stat) -> Value {
 /// Sets the data of a node, and returns its new stat.
 pub async fn edit(client: &Client, edit: &Edit) -> Result<Value, CallError> {
     let data = STANDARD.decode(&edit.data).map_err(|error| CallError::Invalid(format!("data: {error}")))?;
-    let conflict = || CallError::Conflict("the node has changed since it was read, so nothing was written".to_owned());
+    let conflict =
+        || CallError::Conflict("the node has changed since it was read, so nothing was written".to_owned());
 
     // The version alone would not show that the node was deleted and created again.
     let stat = client.check_stat(&edit.path).await?;

@@ -27,7 +27,10 @@ impl Session {
     }
 
     /// Runs requests. Fails if the session has no server for long, since the client would hold them until it expires.
-    pub async fn run<T>(&self, requests: impl AsyncFnOnce(&Client) -> Result<T, CallError>) -> Result<T, CallError> {
+    pub async fn run<T>(
+        &self,
+        requests: impl AsyncFnOnce(&Client) -> Result<T, CallError>,
+    ) -> Result<T, CallError> {
         let client = self.client().await?;
         tokio::select! {
             result = requests(&client) => result,

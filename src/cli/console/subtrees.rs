@@ -29,7 +29,8 @@ pub struct SizesQuery {
 /// Returns the sizes of a subtree and of its children; only the number of its nodes if it is too large.
 pub async fn sizes(session: &Session, ensemble: &Ensemble, query: SizesQuery) -> Result<Value, CallError> {
     if !query.is_confirmed {
-        let nodes = 1 + session.run(async |client| Ok(client.count_descendants_number(&query.path).await?)).await?;
+        let nodes =
+            1 + session.run(async |client| Ok(client.count_descendants_number(&query.path).await?)).await?;
         if nodes > UNCONFIRMED_NODES_MAX {
             return Ok(json!({"nodes": nodes}));
         }
@@ -37,7 +38,8 @@ pub async fn sizes(session: &Session, ensemble: &Ensemble, query: SizesQuery) ->
 
     let parts = SizeQuery { depth: 1, order: SizeOrder::Bytes, limit: SIZES_MAX };
     let sizes = subtree::sizes(ensemble, &query.path, parts, &mut |_| {}).await?;
-    let child = |size: &Size| json!({"name": size.path.rsplit('/').next(), "nodes": size.nodes, "bytes": size.bytes});
+    let child =
+        |size: &Size| json!({"name": size.path.rsplit('/').next(), "nodes": size.nodes, "bytes": size.bytes});
     Ok(json!({
         "nodes": sizes.total.nodes,
         "bytes": sizes.total.bytes,
@@ -75,7 +77,9 @@ pub async fn search(ensemble: &Ensemble, query: SearchQuery) -> Result<Value, Ca
 
     let cut = (paths.len() > MATCHES_MAX).then(|| "there are more, which find in the shell lists".to_owned());
     paths.truncate(MATCHES_MAX);
-    Ok(json!({"paths": paths, "remarks": Vec::from_iter(cut.into_iter().chain(unreadable_remark(&unreadable)))}))
+    Ok(
+        json!({"paths": paths, "remarks": Vec::from_iter(cut.into_iter().chain(unreadable_remark(&unreadable)))}),
+    )
 }
 
 /// Says which nodes were skipped for lack of permission.
