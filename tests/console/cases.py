@@ -168,11 +168,11 @@ def undo_from_the_history(browser, world, url):
     browser.expect("#change .bad", "Expected a time")
     browser.press(ESCAPE)
 
-    # The newest changes come first: the parent's deletion, and then the child's.
+    # The second row is the child's deletion. Like the first, it stands for that of the whole subtree.
     browser.tab_to("Undo…")
     browser.tab_to("Undo…")
     browser.press(ENTER)
-    browser.expect("#change", "create", HOSTILE_NAME)
+    browser.expect("#change", "Create 2 nodes", HOSTILE_NAME)
     browser.tab_to("Write back")
     browser.press(ENTER)
     browser.expect("#rows", "mourned")

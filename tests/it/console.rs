@@ -224,7 +224,10 @@ fn undo_writes_back_a_deleted_subtree() {
     let before = console.mzxid("/a/b");
     assert_eq!(console.apply(&console.ask("plan-delete", json!({"path": "/a"}))), 200);
 
-    let preview = console.ask("plan-undo", json!({"path": "/a", "to": before}));
+    // The last change is the parent's deletion, but the child's belongs to it.
+    let history = console.ask("history", json!({"path": "/a", "isRecursive": true}));
+    let point = console.ask("undo-point", json!({"path": "/a", "zxid": history["changes"][3]["zxid"]}));
+    let preview = console.ask("plan-undo", json!({"path": "/a", "to": point["to"]}));
     assert!(client.data("/a").is_err());
     assert_eq!(console.apply(&preview), 200);
     assert_eq!(client.data("/a/b").unwrap(), [0, 255]);

@@ -18,7 +18,7 @@ use zookeeper_client::Error;
 use super::changes::PendingPlan;
 use super::children::ListingCache;
 use super::session::Session;
-use super::{ensemble, nodes, subtrees};
+use super::{ensemble, nodes, subtrees, undo_point};
 use crate::connect_string::ConnectString;
 use crate::subtree::Ensemble;
 
@@ -120,6 +120,7 @@ impl Api {
             "sessions" => ensemble::sessions(members, parse(body)?).await,
             "watchers" => ensemble::watchers(members, &path()?).await,
             "history" => ensemble::history(members, parse(body)?).await,
+            "undo-point" => undo_point::find(members, parse(body)?).await,
             "top" => ensemble::top(members, parse(body)?).await,
 
             "children" => session.run(async |client| Ok(listings.page(client, &parse(body)?).await?)).await,

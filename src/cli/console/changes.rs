@@ -13,6 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::api::{CallError, NodePath};
+use super::ensemble::explain;
 use super::subtrees::unreadable_remark;
 use crate::output::with_commas;
 use crate::subtree::{Action, Change, Ensemble, Omissions, Plan, PlanSummary, Risks, is_within};
@@ -63,7 +64,7 @@ impl PendingPlan {
         query: UndoQuery,
     ) -> Result<Value, CallError> {
         let moment: Moment = query.to.parse().map_err(CallError::Invalid)?;
-        let PastTree { tree, zxid, reach } = members.tree_at(moment).await?;
+        let PastTree { tree, zxid, reach } = members.tree_at(moment).await.map_err(explain)?;
         let plan = Plan::undo(ensemble, &query.path, tree, Omissions::default(), &mut |_| {}).await?;
         self.preview(plan, &format!("compared with zxid {zxid}; {reach}"))
     }

@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use anyhow::anyhow;
 use quorate_admin::inspection::{
     Grouping, HistoryQuery, Members, Replies, Session, SortKey, TrafficMeter, View,
 };
@@ -21,6 +22,16 @@ use super::counters;
 const ROWS_MAX: usize = 200;
 /// How long the members count for one table of the traffic.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Adds the reason to the error of an admin port that does not have a command.
+pub fn explain(error: anyhow::Error) -> anyhow::Error {
+    match format!("{error:#}").contains("Unknown command") {
+        true => {
+            anyhow!("this needs a current Quorate; the servers are Apache ZooKeeper, or an older version")
+        }
+        false => error,
+    }
+}
 
 /// Returns the JSON of `quorate status`, the lines below its table, and the counters for the charts.
 pub async fn members(members: &Members) -> Value {
@@ -54,11 +65,11 @@ pub async fn sessions(members: &Members, query: SessionQuery) -> Result<Value, C
         let id = format!("{:#x}", session.id);
         [&id, &session.address].into_iter().chain(&session.users).any(|text| text.contains(&query.filter))
     };
-    Ok(session_table(members.sessions().await?, is_wanted))
+    Ok(session_table(members.sessions().await.map_err(explain)?, is_wanted))
 }
 
 pub async fn watchers(members: &Members, path: &str) -> Result<Value, CallError> {
-    Ok(session_table(members.watchers(path).await?, |_| true))
+    Ok(session_table(members.watchers(path).await.map_err(explain)?, |_| true))
 }
 
 fn session_table(replies: Replies<Session>, is_wanted: impl Fn(&Session) -> bool) -> Value {
@@ -84,7 +95,7 @@ pub async fn history(members: &Members, query: ChangeQuery) -> Result<Value, Cal
         since: None,
         limit: ROWS_MAX,
     };
-    let history = members.history(&query).await?;
+    let history = members.history(&query).await.map_err(explain)?;
     Ok(json!({"changes": history.changes, "omitted": history.omitted, "reach": history.reach.to_string()}))
 }
 
@@ -100,7 +111,8 @@ pub struct TrafficQuery {
 /// Has the members count for a moment, and returns the tables of `quorate top`.
 pub async fn top(members: &Members, query: TrafficQuery) -> Result<Value, CallError> {
     let TrafficQuery { below, by, sort, client, user } = query;
-    let traffic = TrafficMeter::new(members.clone()).sample(&below, SAMPLE_INTERVAL).await?;
+    let traffic =
+        TrafficMeter::new(members.clone()).sample(&below, SAMPLE_INTERVAL).await.map_err(explain)?;
 
     let view = View { by, sort, client, user };
     let mut rows = traffic.rows(&view);

@@ -19,6 +19,7 @@ mod http;
 mod nodes;
 mod session;
 mod subtrees;
+mod undo_point;
 
 use std::net::Ipv4Addr;
 use std::process::ExitCode;

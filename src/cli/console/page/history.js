@@ -1,17 +1,19 @@
 // The changes of a node, or of its subtree.
 
 import { about, call } from "./api.js";
-import { element, linkButton, nodeLink, note, table } from "./dom.js";
+import { element, linkButton, nodeLink, note, table, toast } from "./dom.js";
 import { bytes, capitalized, plural, time, visible } from "./format.js";
 import { sessionLink, userNames } from "./sessions.js";
 
 /** A deleted node is found in the history of its parent, so descendants are included at first. */
 let isRecursive = true;
 
-/** Returns the moment just before a change. The first txn of an epoch has no predecessor by number. */
-function momentBefore(change) {
-  const zxid = BigInt(change.zxid);
-  return (zxid & 0xffffffffn) > 1n ? `0x${(zxid - 1n).toString(16)}` : new Date(change.time_ms - 1).toISOString();
+/** Returns the node to put back for a change: its own, or the highest ancestor that was deleted later. */
+function undonePath(change, changes) {
+  const isDeletedAncestor = (other) =>
+    other.operation === "delete" && change.path.startsWith(`${other.path}/`) && BigInt(other.zxid) >= BigInt(change.zxid);
+  const ancestors = change.operation === "delete" ? changes.filter(isDeletedAncestor) : [];
+  return ancestors.map((other) => other.path).sort()[0] ?? change.path;
 }
 
 /** Returns a cell of two lines. */
@@ -25,12 +27,17 @@ function author({ session, address, users }) {
 /** Returns the elements of the panel. `reload` loads it again; `undo` opens that dialog for a path and a moment. */
 export async function historyPanel(path, { reload, undo }) {
   const { changes, omitted, reach } = await call("history", { path, isRecursive });
+  const undoChange = async (change) => {
+    const top = undonePath(change, changes);
+    const point = await call("undo-point", { path: top, zxid: change.zxid }).catch((error) => toast(error.message));
+    if (point) undo(top, point.to);
+  };
   const columns = [
     { title: "Time, UTC", cell: (change) => withDetail(time(change.time_ms), change.zxid) },
     { title: "Change", cell: (change) => withDetail(change.operation, change.bytes === null ? "" : bytes(change.bytes)) },
     { title: "Node", style: "mono wrap", cell: (change) => nodeLink(change.path) },
     { title: "By", cell: author },
-    about.isWritable && { title: "", cell: (change) => linkButton("Undo…", () => undo(change.path, momentBefore(change)), change.zxid) },
+    about.isWritable && { title: "", cell: (change) => linkButton("Undo…", () => undoChange(change), change.zxid) },
   ];
 
   const toggle = (event) => {

@@ -1,0 +1,58 @@
+//! Finds the moment to which an undo of a change in the history goes back.
+//!
+//! A subtree is deleted node by node. Just before the deletion of its top, it is already empty, so all of these count as one
+//! change.
+
+use anyhow::Context as _;
+use quorate_admin::inspection::{Change, HistoryQuery, Members, Moment, parse_id};
+use quorate_base::Zxid;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::api::{CallError, NodePath};
+use super::ensemble::explain;
+
+/// The longest pause between two deletions that belong together.
+const PAUSE_MAX_MS: i64 = 10_000;
+
+#[derive(Deserialize)]
+pub struct PointQuery {
+    /// The top of the subtree.
+    path: NodePath,
+    /// A change in it.
+    zxid: String,
+}
+
+/// Returns the moment as `to`, in the form that an undo takes.
+pub async fn find(members: &Members, query: PointQuery) -> Result<Value, CallError> {
+    let zxid = parse_id(&query.zxid).ok_or_else(|| CallError::Invalid("expected a zxid".to_owned()))?;
+    let limit = HistoryQuery::LIMIT_MAX;
+    let all = HistoryQuery { path: query.path.to_owned(), recursive: true, since: None, limit };
+    let history = members.history(&all).await.map_err(explain)?;
+
+    // The oldest change in a list that is cut may not be the beginning.
+    let start = start_of(&history.changes, zxid).filter(|start| *start > 0 || history.omitted == 0);
+    let start = start.context("cannot find where this change began; press u, and enter a time before it")?;
+
+    // The first txn of an epoch has no predecessor by number.
+    let first = &history.changes[start];
+    let moment = match Zxid(first.zxid).counter() {
+        0 | 1 => Moment::Time(first.time_ms - 1),
+        _ => Moment::Zxid(Zxid(first.zxid - 1)),
+    };
+    Ok(json!({"to": moment.to_string()}))
+}
+
+/// Returns the index of the txn `zxid`, or of the first of the deletions by the same session that lead up to it.
+fn start_of(changes: &[Change], zxid: i64) -> Option<usize> {
+    let mut start = changes.iter().position(|change| change.zxid == zxid)?;
+    while let [.., previous, current] = &changes[..=start]
+        && previous.operation == "delete"
+        && current.operation == "delete"
+        && previous.session == current.session
+        && current.time_ms - previous.time_ms <= PAUSE_MAX_MS
+    {
+        start -= 1;
+    }
+    Some(start)
+}
