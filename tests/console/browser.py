@@ -11,8 +11,8 @@ import urllib.request
 import kit
 
 # WebDriver's codes of keys. A modifier stays down until the end of the same call of `press`.
-BACKSPACE, TAB, ENTER, SHIFT, CONTROL, ESCAPE = "\ue003", "\ue004", "\ue007", "\ue008", "\ue009", "\ue00c"
-END, HOME, LEFT, UP, RIGHT, DOWN = "\ue010", "\ue011", "\ue012", "\ue013", "\ue014", "\ue015"
+BACKSPACE, TAB, ENTER, CONTROL, ESCAPE = "\ue003", "\ue004", "\ue007", "\ue009", "\ue00c"
+END, LEFT, UP, RIGHT, DOWN = "\ue010", "\ue012", "\ue013", "\ue014", "\ue015"
 
 FLAGS = [
     "--headless", "--disable-gpu", "--disable-dev-shm-usage", "--hide-scrollbars",
@@ -81,7 +81,7 @@ class Browser:
         actions, held = [], []
         for key in "".join(keys):
             actions.append({"type": "keyDown", "value": key})
-            (held if key in (SHIFT, CONTROL) else actions).append({"type": "keyUp", "value": key})
+            (held if key == CONTROL else actions).append({"type": "keyUp", "value": key})
         self.command("/actions", actions=[{"type": "key", "id": "keyboard", "actions": actions + held}])
 
     def tab_to(self, text):

@@ -1,5 +1,6 @@
 """What a user does with the console, by keyboard alone. Each case gets a browser, a world, and the address of a console."""
-from browser import BACKSPACE, CONTROL, DOWN, END, ENTER, ESCAPE, LEFT, RIGHT, TAB, UP
+import kit
+from browser import BACKSPACE, CONTROL, DOWN, END, ENTER, ESCAPE, LEFT, RIGHT, TAB, UP, WAIT_SECONDS
 from world import HOSTILE_NAME, LARGE_NUMBER
 
 CURSOR = "#rows [aria-selected=true]"
@@ -48,6 +49,8 @@ def tree_and_formats(browser, world, url):
 def large_parent_is_paged_and_filtered(browser, world, url):
     browser.open(url + "#tree/queue/job-07777")
     browser.expect(CURSOR, "job-07777")
+    go_to(browser, "/app")
+    go_to(browser, "/queue/job-07777")
     browser.expect("#rows", "Previous: 7,601–7,700 of 12,000", "Next: 7,801–7,900 of 12,000")
     assert browser.value("document.querySelectorAll('#rows .row').length") < 120
 
@@ -160,7 +163,9 @@ def delete_after_a_preview(browser, world, url, path="/doomed"):
 
 def undo_from_the_history(browser, world, url):
     delete_after_a_preview(browser, world, url, "/mourned")
-    browser.press("/", "/mourned", ENTER, "h")
+    browser.press("/", "/mourned", ENTER)
+    browser.expect(PANEL, "does not exist")
+    browser.press("h")
     browser.expect(PANEL, "delete", HOSTILE_NAME)
     browser.press("u")
     browser.expect("#change", "Undo changes of /mourned")
@@ -192,7 +197,15 @@ def watchers_and_sessions(browser, world, url):
 def top_descends_and_groups(browser, world, url):
     browser.open(url)
     browser.press("4")
-    browser.expect("#top-table", "/app", "/kafka")
+
+    # On a busy machine a sample may lack a row, so pause at one that has both.
+    def pause_at_both():
+        browser.expect("#top-table", "/app", "/kafka")
+        browser.press("p")
+        has_both = all(path in browser.text("#top-table") for path in ("/app", "/kafka"))
+        return has_both or browser.press("p")
+
+    kit.until("a paused table", WAIT_SECONDS, pause_at_both)
     browser.tab_to("/app")
     browser.press(ENTER)
     browser.expect("#top-table", "/app/heartbeat", without="/kafka")

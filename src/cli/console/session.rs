@@ -32,8 +32,13 @@ impl Session {
         requests: impl AsyncFnOnce(&Client) -> Result<T, CallError>,
     ) -> Result<T, CallError> {
         let client = self.client().await?;
+        let synced = async {
+            // Its server may be behind the one on which a plan, or the user's own client, has just written.
+            client.sync("/").await?;
+            requests(&client).await
+        };
         tokio::select! {
-            result = requests(&client) => result,
+            result = synced => result,
             () = stays_disconnected(&client) => Err(zookeeper_client::Error::ConnectionLoss.into()),
         }
     }

@@ -5,8 +5,8 @@ import { decimal } from "./format.js";
 
 /** The widths of the time axis. A chart begins with the shortest, so that its first points are not lost in a corner. */
 export const SPANS_MS = [60_000, 120_000, 300_000, 600_000];
-const HEIGHT = 190;
-const MARGIN = { left: 48, right: 2, top: 16, bottom: 24 };
+const HEIGHT = 220;
+const MARGIN = { left: 38, right: 2, top: 16, bottom: 24 };
 const SERIES = ["reads", "writes"];
 
 function shape(tag, attributes, ...children) {

@@ -45,7 +45,7 @@ export async function historyPanel(path, { reload, undo }) {
     reload();
   };
   const checkbox = element("input", { type: "checkbox", checked: isRecursive && "", "data-key": "recursive", change: toggle });
-  const head = [element("label", {}, checkbox, " With descendants"), element("span", { class: "actions muted" }, capitalized(reach))];
+  const head = [element("label", {}, checkbox, " With descendants"), element("span", { class: "muted detail" }, capitalized(reach))];
   return [
     element("div", { class: "toolbar" }, head),
     changes.length > 0 ? table(columns.filter(Boolean), changes.reverse()) : note("No change since then"),

@@ -7,7 +7,7 @@ import { FORMATS, dataView, detectFormat, fromBase64 } from "./data.js";
 import { bar, byId, choices, element, failure, fill, nodeLink, note, table, toast } from "./dom.js";
 import { bytes, childPath, count, plural, time, visible } from "./format.js";
 import { historyPanel } from "./history.js";
-import { sessionTable } from "./sessions.js";
+import { CLIENT_COLUMNS, sessionTable } from "./sessions.js";
 
 /** A held arrow key passes many nodes, of which only the last is worth a request. */
 const SETTLE_MS = 80;
@@ -93,7 +93,7 @@ async function sizesPanel(of, isCurrent, isConfirmed = false) {
 }
 
 async function watchersPanel(of) {
-  return sessionTable(await call("watchers", { path: of }), "No session watches this node");
+  return sessionTable(await call("watchers", { path: of }), CLIENT_COLUMNS, "No session watches this node");
 }
 
 const PANELS = {

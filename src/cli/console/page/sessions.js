@@ -13,11 +13,16 @@ export const userNames = (users) => users.join(", ") || null;
 
 export const sessionLink = (id, text = id) => element("a", { href: `#sessions/${id}`, "data-key": id, title: `Session ${id}` }, text);
 
-const COLUMNS = [
+/** The columns that say who a session is. */
+export const CLIENT_COLUMNS = [
   { title: "Session", style: "mono", cell: (session) => sessionLink(session.id) },
   { title: "Address", style: "mono", cell: (session) => session.address || null },
   { title: "User", cell: (session) => userNames(session.users) },
   { title: "Member", cell: (session) => session.member },
+];
+
+const COLUMNS = [
+  ...CLIENT_COLUMNS,
   { title: "Connected, UTC", cell: (session) => session.connected_ms && time(session.connected_ms) },
   { title: "Timeout", style: "number", cell: (session) => `${decimal(session.timeout_ms / 1000)} s` },
   { title: "Requests", style: "number", cell: (session) => count(session.requests) },
@@ -25,9 +30,9 @@ const COLUMNS = [
 ];
 
 /** Returns the elements for a list of sessions. */
-export function sessionTable({ items, matching, silent }, textIfEmpty) {
+export function sessionTable({ items, matching, silent }, columns, textIfEmpty) {
   const cut = matching > items.length && note(`These are the busiest ${count(items.length)} of ${count(matching)}`);
-  return [silentNote(silent), items.length > 0 ? table(COLUMNS, items) : note(textIfEmpty), cut];
+  return [silentNote(silent), items.length > 0 ? table(columns, items) : note(textIfEmpty), cut];
 }
 
 const poller = new Poller(POLL_MS, async (isCurrent) => {
@@ -35,7 +40,7 @@ const poller = new Poller(POLL_MS, async (isCurrent) => {
   if (!isCurrent()) return;
   const { error, matching, total } = reply;
   byId("session-count").textContent = error ? "" : matching < total ? `${count(matching)} of ${count(total)}` : count(total);
-  fill(byId("session-table"), error ? failure("Sessions are not available", error) : sessionTable(reply, "No such session is open"));
+  fill(byId("session-table"), error ? failure("Sessions are not available", error) : sessionTable(reply, COLUMNS, "No such session is open"));
 });
 
 let typing;

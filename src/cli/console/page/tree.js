@@ -3,7 +3,7 @@
 import { Latest, call } from "./api.js";
 import * as branches from "./branches.js";
 import { byId, element, fill, nodeAddress } from "./dom.js";
-import { bytes, count, parentPath, plural, visible } from "./format.js";
+import { baseName, bytes, count, parentPath, plural, visible } from "./format.js";
 import * as node from "./node.js";
 
 /** Rows that Page Up and Page Down move. */
@@ -35,9 +35,9 @@ function rowElement(row, index) {
     id: `row-${index}`,
     class: `row ${style}`,
     role: "treeitem",
-    title: row.path && visible(row.path) + (row.isEphemeral ? " (ephemeral)" : ""),
+    title: row.path && visible(row.path),
     "aria-level": row.depth + 1,
-    "aria-selected": String(row.key === cursor),
+    "aria-selected": "false",
     "aria-expanded": isBranch && String(branches.isOpen(row.path)),
     click,
   };
@@ -51,15 +51,23 @@ function draw() {
   markCursor();
 }
 
+/** Returns the index of the cursor's row. If that is gone, the cursor is on the nearest ancestor of the selected node. */
+function cursorIndex() {
+  const indexOf = (key) => rows.findIndex((row) => row.key === key);
+  let index = indexOf(cursor);
+  for (let path = selected; index < 0 && path !== "/"; path = parentPath(path)) index = indexOf(path);
+  return Math.max(index, 0);
+}
+
 function markCursor() {
-  const index = rows.findIndex((row) => row.key === cursor);
+  const index = cursorIndex();
   list.querySelector("[aria-selected=true]")?.setAttribute("aria-selected", "false");
   list.children[index]?.setAttribute("aria-selected", "true");
   list.setAttribute("aria-activedescendant", `row-${index}`);
 
   // The scope stays while the field has the focus, since typing removes rows.
   const row = rows[index];
-  if (row && !results && document.activeElement !== input) {
+  if (row && !results && !input.form.contains(document.activeElement)) {
     scope = row.path && row.children !== 0 ? row.path : row.parent;
     if (mode.value === "filter") input.value = branches.filterOf(scope);
   }
@@ -96,7 +104,7 @@ async function activate(row) {
 }
 
 function onListKey(event) {
-  const index = Math.max(rows.findIndex((row) => row.key === cursor), 0);
+  const index = cursorIndex();
   const row = rows[index];
   const isOpen = !results && branches.isOpen(row.path);
   const step = (by) => moveTo(rows[Math.min(Math.max(index + by, 0), rows.length - 1)]);
@@ -146,21 +154,28 @@ async function onSubmit(event) {
   }
 }
 
+/** Filters the children while the user types. The other searches read a whole subtree, so they wait for Enter. */
 function onInput() {
-  if (mode.value !== "filter") return markCursor();
-  results = undefined;
-  branches.open(scope, { filter: input.value.startsWith("/") ? "" : input.value });
+  if (mode.value === "filter") {
+    searches.begin();
+    results = undefined;
+  }
+  const filter = mode.value !== "filter" || input.value.startsWith("/") ? "" : input.value;
+  if (filter === branches.filterOf(scope)) draw();
+  else branches.open(scope, { filter });
 }
 
-async function endSearch() {
-  if (branches.filterOf(scope)) await branches.open(scope, { filter: "" });
+function endSearch() {
+  const around = parentPath(selected) === scope ? baseName(selected) : undefined;
+  if (branches.filterOf(scope)) branches.open(scope, { filter: "", around });
   show(selected);
 }
 
 /** Reads everything again. After a deletion, `path` is the node that takes the place of the selected one. */
-async function reload(path = selected) {
-  await branches.reload();
-  await show(path);
+function reload(path = selected) {
+  branches.reload();
+  // A write may end after the user has gone to another view.
+  if (!byId("tree").hidden) show(path);
 }
 
 export async function show(path = selected) {
@@ -173,13 +188,24 @@ export async function show(path = selected) {
   scrollToCursor();
 }
 
-export const keys = { ...node.keys, "/": () => input.select() ?? input.focus(), Escape: endSearch, r: () => reload() };
+function focusSearch() {
+  input.focus();
+  input.select();
+}
+
+export const keys = { ...node.keys, "/": focusSearch, Escape: endSearch, r: () => reload() };
 
 branches.listen(draw);
-node.listen({ changed: () => reload(), deleted: (path) => (branches.close(path), reload(parentPath(path))) });
+node.listen({
+  changed: () => reload(),
+  deleted: (path) => {
+    branches.close(path);
+    reload(parentPath(path));
+  },
+});
 list.addEventListener("keydown", onListKey);
 input.addEventListener("input", onInput);
-mode.addEventListener("change", () => (mode.value !== "filter" && branches.filterOf(scope) ? branches.open(scope, { filter: "" }) : onInput()));
+mode.addEventListener("change", onInput);
 byId("search").addEventListener("submit", onSubmit);
 // A select submits no form by itself.
 mode.addEventListener("keydown", (event) => event.key === "Enter" && onSubmit(event));
