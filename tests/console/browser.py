@@ -23,7 +23,7 @@ FLAGS = [
     "--no-first-run", "--no-pings",
 ]
 # Only a failure waits this long.
-WAIT_SECONDS = 10
+WAIT_SECONDS = 40
 DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 

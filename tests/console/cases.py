@@ -77,8 +77,8 @@ def search_finds_names_and_data(browser, world, url):
 
 
 def names_and_data_stay_text(browser, world, url):
-    browser.open(url + "#tree/hostile")
-    browser.expect(CURSOR, "hostile")
+    browser.open(url + "#tree/uploads")
+    browser.expect(CURSOR, "uploads")
     browser.press(RIGHT)
     browser.expect("#rows", HOSTILE_NAME)
     browser.press(DOWN, DOWN)

@@ -63,9 +63,13 @@ fn metric_in(text: &str, name: &str) -> Option<f64> {
 }
 
 fn counters(metric: impl Fn(&str) -> Option<f64>) -> Option<Value> {
+    // ZooKeeper's provider for Prometheus has the second form of each name.
     let series = |name: &str| {
-        Some(json!({"count": metric(&format!("cnt_{name}"))?, "totalMs": metric(&format!("sum_{name}"))?}))
+        let count = metric(&format!("cnt_{name}")).or_else(|| metric(&format!("{name}_count")))?;
+        let total_ms = metric(&format!("sum_{name}")).or_else(|| metric(&format!("{name}_sum")))?;
+        Some(json!({"count": count, "totalMs": total_ms}))
     };
+
     // The time is taken here, since the page gets the reply only after the slowest member's.
     let at_ms = std::time::UNIX_EPOCH.elapsed().ok()?.as_secs_f64() * 1_000.0;
     Some(json!({"atMs": at_ms, "reads": series("readlatency")?, "writes": series("updatelatency")?}))

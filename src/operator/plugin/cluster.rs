@@ -212,8 +212,8 @@ impl Cluster {
     /// Returns a value of the Secret with the ensemble's identity.
     pub(super) async fn identity(&self, name: &str, key: &str) -> anyhow::Result<String> {
         let secrets = Api::<Secret>::namespaced(self.client.clone(), &self.namespace);
-        let secret =
-            secrets.get(&format!("{name}-identity")).await.context("cannot read the ensemble's identity")?;
+        let secret = secrets.get(&format!("{name}-identity")).await;
+        let secret = secret.with_context(|| format!("cannot read the Secret {name}-identity"))?;
         let value = secret.data.and_then(|mut data| String::from_utf8(data.remove(key)?.0).ok());
         value.with_context(|| format!("the Secret {name}-identity has no {key}"))
     }

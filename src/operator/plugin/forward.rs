@@ -54,8 +54,8 @@ impl<const N: usize> Forward<N> {
         Ok(Forward { target: target.to_owned(), remote_ports: ports, local_ports, kubectl })
     }
 
-    /// Keeps the same local ports open for a command that runs long. kubectl exits after Ctrl-C, when the pod restarts, and in some
-    /// versions when a single connection is reset.
+    /// Keeps the same local ports open for a command that runs long. kubectl exits after Ctrl-C, when the pod restarts,
+    /// and in some versions when a single connection is reset.
     pub(super) async fn keep_open(&mut self, cluster: &Cluster) -> Infallible {
         loop {
             self.kubectl.discard_output().await;

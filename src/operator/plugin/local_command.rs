@@ -177,7 +177,7 @@ async fn credentials(
         Err(error) if args.as_super => return Err(error),
         Err(error) => {
             if command != LocalCommand::Shell {
-                eprintln!("quorate: {error:#}; continuing without an administrator's credential");
+                eprintln!("quorate: {error}; continuing without an administrator's credential");
             }
             return Ok(Credentials::default());
         }

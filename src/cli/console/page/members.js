@@ -46,6 +46,8 @@ function showHealth(word, style, lines) {
 const [rates, latencies] = [[], []];
 /** The counters of the last reply, by member; `undefined` before the first one. */
 let previous;
+/** Whether members serve, but none has reported counters. An outage is only a gap in the charts. */
+let lacksCounters = false;
 
 /** Returns requests a second and their mean latency between two samples, over the members that are in both. */
 function measure(before, now, series) {
@@ -79,6 +81,8 @@ async function update() {
     showHealth(...verdict(overview), overview.remarks);
     fill(byId("member-table"), table(COLUMNS, overview.members));
     addPoints(overview.counters);
+    const hadNone = Object.keys(overview.counters).length === 0 && rates.every((point) => point.reads === undefined);
+    lacksCounters = hadNone && overview.members.some((member) => member.serves);
   } catch (error) {
     showHealth("Unknown", "bad", [error.message]);
     fill(byId("member-table"));
@@ -88,11 +92,9 @@ async function update() {
 }
 
 export function show() {
-  // An outage is a gap in the charts. Only those that never had a value give way to an explanation.
-  const hasNone = previous && Object.keys(previous).length === 0 && rates.every((point) => point.reads === undefined);
   const reason = new Error("no member reports its counters. Name its admin port with --admin, or add mntr to 4lw.commands.whitelist");
   for (const [id, title, points] of [["rate", "Requests a second", rates], ["latency", "Mean latency in ms", latencies]]) {
-    if (hasNone) fill(byId(id), element("h2", {}, title), failure("No measurements", reason));
+    if (lacksCounters) fill(byId(id), element("h2", {}, title), failure("No measurements", reason));
     else drawChart(byId(id), title, points);
   }
 }

@@ -156,12 +156,13 @@ async function onSubmit(event) {
 
 /** Filters the children while the user types. The other searches read a whole subtree, so they wait for Enter. */
 function onInput() {
-  if (mode.value === "filter") {
+  if (mode.value === "filter" && results) {
     searches.begin();
     results = undefined;
+    draw();
   }
   const filter = mode.value !== "filter" || input.value.startsWith("/") ? "" : input.value;
-  if (filter === branches.filterOf(scope)) draw();
+  if (filter === branches.filterOf(scope)) markCursor();
   else branches.open(scope, { filter });
 }
 
