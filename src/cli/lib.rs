@@ -14,6 +14,7 @@ pub mod bench;
 mod command_groups;
 pub mod command_line;
 pub mod connect_string;
+mod console;
 pub mod data_dirs;
 mod history;
 #[cfg(feature = "operator")]
@@ -93,6 +94,8 @@ Examples:
     Shell(shell::ShellArgs),
     /// Show the members of an ensemble and whether it is healthy.
     Status(status::StatusArgs),
+    /// Serve a page on this machine that shows an ensemble, its data and its past.
+    Console(console::ConsoleArgs),
     /// Show which paths, clients and users cause the traffic.
     Top(top::TopArgs),
     /// List the sessions of all members.
@@ -172,6 +175,7 @@ pub fn main() -> ExitCode {
         Command::Shell(args) => shell::run(&args),
         Command::Sidecar(args) => sidecar::run(&args),
         Command::Status(args) => status::run(&args),
+        Command::Console(args) => console::run(&args),
         Command::Top(args) => top::run(&args),
         Command::Sessions(args) => sessions::run(&args),
         Command::History(args) => history::run(&args),

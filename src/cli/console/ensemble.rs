@@ -1,0 +1,122 @@
+//! The calls that ask the members instead of the tree: health, sessions, watchers, history and traffic.
+//!
+//! Invariants:
+//! * a table is cut to what a browser can draw, and its reply says how long it was.
+//!
+//! See also: the questions themselves (`admin::inspection`).
+
+use std::time::Duration;
+
+use anyhow::anyhow;
+use quorate_admin::inspection::{
+    Grouping, HistoryQuery, Members, Replies, Session, SortKey, TrafficMeter, View,
+};
+use quorate_admin::status::table;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::api::{CallError, NodePath};
+use super::counters;
+
+/// Maximum number of rows in a table.
+const ROWS_MAX: usize = 200;
+/// How long the members count for one table of the traffic.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Adds the reason to the error of an admin port that does not have a command.
+pub fn explain(error: anyhow::Error) -> anyhow::Error {
+    match format!("{error:#}").contains("Unknown command") {
+        true => {
+            anyhow!("this needs a current Quorate; the servers are Apache ZooKeeper, or an older version")
+        }
+        false => error,
+    }
+}
+
+/// Returns the JSON of `quorate status`, the lines below its table, and the counters for the charts.
+pub async fn members(members: &Members) -> Value {
+    // The servers do not reply at the same moment, so a change of the leader may look like two of them.
+    let mut overview = members.overview().await;
+    if !overview.problems().is_empty() {
+        overview = members.overview().await;
+    }
+
+    let mut reply = table::json(&overview);
+    for member in reply["members"].as_array_mut().into_iter().flatten() {
+        member["id"] = member["id"].as_i64().map(|id| id.to_string()).into();
+    }
+    let text = table::text(&overview);
+    reply["remarks"] =
+        text.lines().skip_while(|line| !line.is_empty()).filter(|line| !line.is_empty()).collect();
+    reply["counters"] = counters::sample(members, &overview).await;
+    reply
+}
+
+#[derive(Deserialize)]
+pub struct SessionQuery {
+    /// Text in the id, the address or a user.
+    #[serde(default)]
+    filter: String,
+}
+
+/// Returns the sessions that match, the busiest first.
+pub async fn sessions(members: &Members, query: SessionQuery) -> Result<Value, CallError> {
+    let is_wanted = |session: &Session| {
+        let id = format!("{:#x}", session.id);
+        [&id, &session.address].into_iter().chain(&session.users).any(|text| text.contains(&query.filter))
+    };
+    Ok(session_table(members.sessions().await.map_err(explain)?, is_wanted))
+}
+
+pub async fn watchers(members: &Members, path: &str) -> Result<Value, CallError> {
+    Ok(session_table(members.watchers(path).await.map_err(explain)?, |_| true))
+}
+
+fn session_table(replies: Replies<Session>, is_wanted: impl Fn(&Session) -> bool) -> Value {
+    let mut wanted: Vec<&Session> = replies.items.iter().filter(|session| is_wanted(session)).collect();
+    wanted.sort_by_key(|session| std::cmp::Reverse(session.requests));
+    let matching = wanted.len();
+    wanted.truncate(ROWS_MAX);
+    json!({"items": wanted, "matching": matching, "total": replies.items.len(), "silent": replies.silent})
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ChangeQuery {
+    path: NodePath,
+    is_recursive: bool,
+}
+
+/// Returns the newest changes, and how far back the history reaches.
+pub async fn history(members: &Members, query: ChangeQuery) -> Result<Value, CallError> {
+    let query = HistoryQuery {
+        path: query.path.to_owned(),
+        recursive: query.is_recursive,
+        since: None,
+        limit: ROWS_MAX,
+    };
+    let history = members.history(&query).await.map_err(explain)?;
+    Ok(json!({"changes": history.changes, "omitted": history.omitted, "reach": history.reach.to_string()}))
+}
+
+#[derive(Deserialize)]
+pub struct TrafficQuery {
+    below: NodePath,
+    by: Grouping,
+    sort: SortKey,
+    client: Option<String>,
+    user: Option<String>,
+}
+
+/// Has the members count for a moment, and returns the tables of `quorate top`.
+pub async fn top(members: &Members, query: TrafficQuery) -> Result<Value, CallError> {
+    let TrafficQuery { below, by, sort, client, user } = query;
+    let traffic =
+        TrafficMeter::new(members.clone()).sample(&below, SAMPLE_INTERVAL).await.map_err(explain)?;
+
+    let view = View { by, sort, client, user };
+    let mut rows = traffic.rows(&view);
+    let omitted = rows.len().saturating_sub(ROWS_MAX);
+    rows.truncate(ROWS_MAX);
+    Ok(json!({"rows": rows, "omitted": omitted, "slowest": traffic.slowest(&view), "silent": traffic.silent}))
+}
