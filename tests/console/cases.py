@@ -77,8 +77,8 @@ def search_finds_names_and_data(browser, world, url):
 
 
 def names_and_data_stay_text(browser, world, url):
-    browser.open(url + "#tree/uploads")
-    browser.expect(CURSOR, "uploads")
+    browser.open(url + "#tree/inbox")
+    browser.expect(CURSOR, "inbox")
     browser.press(RIGHT)
     browser.expect("#rows", HOSTILE_NAME)
     browser.press(DOWN, DOWN)

@@ -82,7 +82,7 @@ class World:
 def plant(client):
     nodes = {
         "/app": "", "/app/config": "threads=4\n", "/app/heartbeat": "", "/app/key": bytes(range(250, 256)) + b"\0abc",
-        "/uploads": "", "/uploads/" + HOSTILE_NAME: HOSTILE_DATA, "/uploads/100% #1?": "odd",
+        "/inbox": "", "/inbox/" + HOSTILE_NAME: HOSTILE_DATA, "/inbox/100% #1?": "odd",
         "/kafka": "", "/kafka/brokers": "", "/kafka/brokers/ids": "", "/kafka/brokers/topics": "",
         "/kafka/brokers/topics/orders": "x" * 3000, "/kafka/brokers/topics/payments": "x" * 900,
         "/kafka/controller": '{"brokerid":1}', "/queue": "",
