@@ -135,7 +135,8 @@ export function undo(path, to, onChange) {
     event.preventDefault();
     compare();
   };
-  const field = element("input", { size: 34, placeholder: "10m, 03:00, a date and time, or a zxid", value: to, keydown: onKey, input: () => preview.clear() });
+  const placeholder = "10m, 03:00 in UTC, a date, or a zxid";
+  const field = element("input", { size: 34, placeholder, value: to, keydown: onKey, input: () => preview.clear() });
 
   const controls = [element("label", {}, "Back to ", field), element("button", { type: "button", click: compare }, "Show the difference")];
   open(`Undo changes of ${path}`, [element("div", { class: "toolbar" }, controls), preview.place], preview.button, () => preview.apply(onChange));
