@@ -573,6 +573,10 @@ spec:
                       with quorate. or admin.
                     maxProperties: 64
                     type: object
+                  clickhouse:
+                    description: 'Give ClickHouse the extensions of ClickHouse Keeper. Default: false.'
+                    nullable: true
+                    type: boolean
                   fourLetterWords:
                     description: 'Enabled four-letter words; * for all. Default: srvr, mntr, ruok.'
                     items:
@@ -581,6 +585,23 @@ spec:
                     maxItems: 32
                     nullable: true
                     type: array
+                  history:
+                    description: 'History that a purge keeps for `quorate history` and `quorate undo`. Default: only that of the retained snapshots.'
+                    nullable: true
+                    properties:
+                      maxSizeMebibytes:
+                        description: 'Maximum space on each member for the files that are kept only for this, in MiB. Default: 1024.'
+                        format: int32
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
+                      time:
+                        description: 'How far back the history reaches, in minutes, hours or days: 90m, 24h, 7d.'
+                        pattern: ^[0-9]{1,4}[mhd]$
+                        type: string
+                    required:
+                    - time
+                    type: object
                   initLimit:
                     default: 10
                     description: Ticks within which a member must connect to the leader and sync with it.

@@ -7,7 +7,7 @@ use quorate_admin::{date, table};
 
 use crate::data_dirs::DataDirArgs;
 use crate::members::{MemberArgs, users_cell};
-use crate::output::{self, printable, say, with_commas};
+use crate::output::{self, printable, printable_json, say, with_commas};
 use crate::runtime::call;
 
 /// Arguments of `quorate history`.
@@ -53,7 +53,7 @@ pub fn run(args: &HistoryArgs) -> anyhow::Result<ExitCode> {
         false => call(args.members.read()?.history(&query))?,
     };
     if args.json {
-        say!("{}", serde_json::to_string(&history)?)?;
+        say!("{}", printable_json(&serde_json::to_string(&history)?))?;
         return Ok(ExitCode::SUCCESS);
     }
 

@@ -4,13 +4,14 @@
 
 use std::path::PathBuf;
 
-use anyhow::ensure;
+use anyhow::anyhow;
 use quorate_admin::admin_port::Login;
 use quorate_admin::inspection::Members;
 use quorate_admin::status::members::Admin;
 use quorate_admin::status::query::AdminPortChoice;
 use quorate_admin::transport::Transport;
 use quorate_base::Address;
+use quorate_base::path::validate;
 
 use crate::connect_string::ConnectString;
 use crate::output::printable;
@@ -60,7 +61,8 @@ impl MemberArgs {
 
     /// Returns a path as the servers know it: with the chroot of `--server`, and without a slash at its end.
     pub fn server_path(&self, path: &str) -> anyhow::Result<String> {
-        ensure!(path.starts_with('/'), "the path {path:?} must begin with /");
+        let plain = path.strip_suffix('/').filter(|plain| !plain.is_empty()).unwrap_or(path);
+        validate(plain).map_err(|flaw| anyhow!("invalid path {path:?}: {flaw}"))?;
         let whole = format!("{}{path}", self.server.chroot.trim_end_matches('/'));
         Ok(format!("/{}", whole.trim_matches('/')))
     }

@@ -102,11 +102,20 @@ pub fn report_failure(failure: impl Into<Failure>) -> ExitCode {
 
 /// Returns a text of a user with escapes for the characters that would control a terminal, or reorder a line.
 pub fn printable(text: &str) -> String {
-    let is_special =
-        |char: char| char.is_control() || matches!(char, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     text.chars()
         .map(|char| if is_special(char) { char.escape_default().to_string() } else { char.into() })
         .collect()
+}
+
+/// Returns a line of JSON in which these characters are escapes, too. JSON escapes only those below the space.
+pub fn printable_json(json: &str) -> String {
+    json.chars()
+        .map(|char| if is_special(char) { format!("\\u{:04x}", u32::from(char)) } else { char.into() })
+        .collect()
+}
+
+fn is_special(char: char) -> bool {
+    char.is_control() || matches!(char, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Formats a number in groups of three digits, such as `38,135`.

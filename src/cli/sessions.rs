@@ -7,7 +7,7 @@ use quorate_admin::{date, table};
 
 use crate::data_dirs::OutputFormat;
 use crate::members::{MemberArgs, users_cell, warn_of_silent};
-use crate::output::{self, say, with_commas};
+use crate::output::{self, printable_json, say, with_commas};
 use crate::runtime::call;
 
 /// Arguments of `quorate sessions`.
@@ -43,7 +43,7 @@ pub fn run(args: &SessionsArgs) -> anyhow::Result<ExitCode> {
 
     if args.form.json {
         for session in &sessions.items {
-            say!("{}", serde_json::to_string(session)?)?;
+            say!("{}", printable_json(&serde_json::to_string(session)?))?;
         }
     } else {
         let head = ["SESSION", "MEMBER", "ADDRESS", "USER", "TIMEOUT", "EPHEMERALS", "REQUESTS", "CONNECTED"];

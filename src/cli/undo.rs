@@ -87,7 +87,7 @@ pub fn run(args: &UndoArgs) -> anyhow::Result<ExitCode> {
 async fn plan(args: &UndoArgs) -> anyhow::Result<Plan> {
     let members = args.members.read()?;
     let PastTree { tree, zxid, reach } = members.tree_at(args.to).await?;
-    say!("{} as of zxid {zxid}; {reach}", args.path)?;
+    say!("{} as of zxid {zxid}, for {}; {reach}", args.path, args.to.describe())?;
 
     let ensemble = Ensemble::of(&args.members.server, &members);
     let omissions = Omissions { acls: args.no_acl, unreadable: args.skip_unreadable };

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * no file is changed or locked, so the server may be running;
-//! * memory use is bounded by a piece of a log.
+//! * txns are read in pieces, so memory does not grow with the logs.
 //!
 //! See also: decoding the txns, and building the tree (`admin::inspection`).
 
@@ -60,6 +60,18 @@ impl<'a> PastFiles<'a> {
         self.snapshots.first().map(|file| file.zxid)
     }
 
+    /// Returns whether a snapshot shows that there was a txn between these two.
+    pub fn has_snapshot_between(&self, before: Zxid, after: Zxid) -> bool {
+        self.snapshots.iter().any(|file| file.zxid.counter() > 0 && before < file.zxid && file.zxid < after)
+    }
+
+    /// Fails if the newest log is damaged before its end, which would hide its later txns.
+    pub fn check_newest_log(&self) -> Result<(), Error> {
+        let Some(log) = self.logs.last() else { return Ok(()) };
+        log_format::scan(&log.path, &self.disk.read(&log.path).map_err(Error::io("read", &log.path))?)
+            .map(drop)
+    }
+
     /// Returns the first txn that is not older than `zxid`.
     pub fn first_from(&self, zxid: Zxid) -> Result<Option<PastTxn>, Error> {
         let mut first = None;
@@ -103,14 +115,14 @@ impl<'a> PastFiles<'a> {
     }
 
     /// Returns the files from which the tree after the txn `zxid` is built, each with the number of bytes that are needed:
-    /// a valid snapshot, and then logs. `None` if no snapshot is old enough.
-    pub fn files_for(&self, zxid: Zxid) -> Result<Option<Vec<(PathBuf, u64)>>, Error> {
+    /// a valid snapshot, and then the logs up to the txn `end`. `None` if no snapshot is old enough.
+    pub fn files_for(&self, zxid: Zxid, end: Zxid) -> Result<Option<Vec<(PathBuf, u64)>>, Error> {
         let Some(base) = self.base_for(zxid)? else { return Ok(None) };
         let mut files = vec![(base.path.clone(), base.bytes)];
-        for log in logs_for(&self.logs, base.zxid).iter().filter(|log| log.zxid <= zxid) {
+        for log in logs_for(&self.logs, base.zxid).iter().filter(|log| log.zxid <= end) {
             let mut needed = None;
             let _: ControlFlow<()> = visit_log(self.disk, log, &mut |txn| {
-                if txn.zxid > zxid {
+                if txn.zxid > end {
                     return ControlFlow::Break(());
                 }
                 needed = (txn.zxid > base.zxid).then_some(txn.end);

@@ -73,23 +73,35 @@ impl Snapshots {
     fn oldest_retained(&self, oldest_kept: Zxid, history: Retention) -> Result<Zxid, Error> {
         let snapshots = list_snapshots(&*self.disk, &self.dir)?;
         let logs = list_logs(&*self.disk, &self.log_dir)?;
-        let bytes_from = |oldest: Zxid| -> u64 {
-            let kept = snapshots.iter().filter(|file| file.zxid >= oldest);
-            kept.chain(logs_for(&logs, oldest)).map(|file| file.bytes).sum()
-        };
 
-        let (mut oldest, needed_bytes) = (oldest_kept, bytes_from(oldest_kept));
+        let (mut oldest, mut bytes) = (oldest_kept, 0);
         for older in snapshots.iter().rev().filter(|file| file.zxid < oldest_kept) {
             // A snapshot has no time, but it is not newer than the start of the next log.
             let next_log = logs.iter().find(|log| log.zxid > oldest);
             let time = next_log.map_or(Ok(None), |log| start_time(&*self.disk, log))?;
             let is_old_enough = time.is_some_and(|time| time <= history.since_ms);
-            if is_old_enough || bytes_from(older.zxid) - needed_bytes > history.bytes_max {
+
+            let (needed, kept) = (logs_for(&logs, older.zxid), logs_for(&logs, oldest));
+            for file in needed[..needed.len() - kept.len()].iter().chain([older]) {
+                bytes += self.used_bytes(file)?;
+            }
+            if is_old_enough || bytes > history.bytes_max {
                 break;
             }
             oldest = older.zxid;
         }
         Ok(oldest)
+    }
+
+    /// The size of a file without its holes. A log is preallocated as one.
+    fn used_bytes(&self, file: &NamedFile) -> Result<u64, Error> {
+        let (mut offset, mut bytes) = (0, 0);
+        while let Some(data) =
+            self.disk.next_data(&file.path, offset).map_err(Error::io("read", &file.path))?
+        {
+            (offset, bytes) = (data.end, bytes + data.end - data.start);
+        }
+        Ok(bytes)
     }
 
     /// The oldest of the newest `keep` valid snapshots; `None` if there are fewer.
@@ -192,7 +204,7 @@ mod tests {
         assert_eq!(retained(Retention { since_ms: 55, bytes_max: u64::MAX }), [4, 5, 6, 7, 8, 9, 10]);
         assert_eq!(retained(Retention { since_ms: 500, bytes_max: u64::MAX }), [8, 9, 10]);
         assert_eq!(retained(Retention { since_ms: 0, bytes_max: 0 }), [8, 9, 10]);
-        let limited = retained(Retention { since_ms: 0, bytes_max: 10_000 });
+        let limited = retained(Retention { since_ms: 0, bytes_max: 2_500 });
         assert!((4..11).contains(&limited.len()), "{limited:?}");
     }
 

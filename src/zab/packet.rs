@@ -66,8 +66,8 @@ pub struct QuorateExtension {
     pub client_policy: Option<Bytes>,
     /// The history of a leader or an observer master, in LEADERINFO; `None` if it has no id.
     pub lineage: Option<Lineage>,
-    /// In LEADERINFO: whether a forwarded multi may have the operations of ClickHouse Keeper.
-    pub serves_keeper: bool,
+    /// In LEADERINFO: the leader's feature flags of ClickHouse Keeper, whose operations a forwarded multi may then have.
+    pub keeper_flags: Option<u16>,
 }
 
 /// A packet on the quorum port, with its type number in Apache ZooKeeper.

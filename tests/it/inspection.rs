@@ -3,13 +3,14 @@
 mod troubleshooting;
 
 use std::io::Write as _;
+use std::os::unix::fs::FileExt as _;
 use std::process::Command;
 
 use serde_json::Value;
 
 use crate::server::client::{Client, query};
 use crate::server::http;
-use crate::server::process::{Dir, ProgramOutput, Server, free_port};
+use crate::server::process::{Dir, ProgramOutput, Server, free_port, spawn_members_with_admin_ports};
 
 /// A standalone server with an admin port.
 struct Fixture {
@@ -113,6 +114,81 @@ fn backup_of_a_moment_has_the_tree_of_that_txn() {
 }
 
 #[test]
+fn damaged_log_is_refused_instead_of_giving_an_older_tree() {
+    let mut fixture = Fixture::start("", Server::spawn);
+    let mut client = Client::connect(fixture.port);
+    assert_eq!([client.create("/a", b"marker"), client.create("/b", b""), client.create("/c", b"")], [0; 3]);
+    let log = std::fs::File::options()
+        .read(true)
+        .write(true)
+        .open(fixture.dir.path("data/version-2/log.1"))
+        .unwrap();
+    let mut start = [0; 512];
+    log.read_exact_at(&mut start, 0).unwrap();
+    log.write_all_at(b"M", start.windows(6).position(|bytes| bytes == b"marker").unwrap() as u64).unwrap();
+
+    for command in ["history /b {server}", "snapshot save past --at 0s {admin}"] {
+        assert!(fixture.run(command).expect_failure(1).contains("the log cannot be read after"), "{command}");
+    }
+    fixture.server.kill();
+    for command in ["history /b {data}", "snapshot save past --at 0s {data}"] {
+        assert!(fixture.run(command).expect_failure(22).contains("log.1"), "{command}");
+    }
+}
+
+#[test]
+fn member_that_cannot_reach_its_leader_does_not_answer_for_the_past() {
+    let mut members = spawn_members_with_admin_ports(2);
+    members.iter_mut().for_each(|member| member.server.wait_until_serving());
+    let report: Value = serde_json::from_str(&query(members[0].port, "memb")).unwrap();
+    let admin = u16::try_from(report["adminPort"].as_u64().unwrap()).unwrap();
+    let history = || http(admin, "GET /commands/history?path=/", "Authorization: ip\r\n").1;
+    assert!(history().contains("changes"));
+
+    members[1].server.pause();
+    let reply = history();
+    members[1].server.resume();
+    assert!(reply.contains("behind its leader") || reply.contains("not currently serving"), "{reply}");
+}
+
+#[test]
+fn undo_refuses_the_past_of_another_server_and_warns_of_a_revived_counter() {
+    let (fixture, other) = (Fixture::start("", Server::spawn), Fixture::start("", Server::spawn));
+    let shell = |command: &str| fixture.run(&format!("shell {{server}} {command}")).expect_success();
+    shell("create /q");
+    shell("create -s /q/n-");
+    let zxid = column(&fixture.json("history /q --recursive --json {server}")["changes"], "zxid").remove(1);
+    shell("create -s /q/n-");
+    shell("deleteall /q");
+
+    let undo = format!("undo /q --to {zxid} --yes {{server}}");
+    let refused = fixture.run(&format!("{undo} --admin 127.0.0.1:{}", other.admin)).expect_failure(1);
+    assert!(refused.contains("another ensemble"), "{refused}");
+    assert!(fixture.run(&undo).expect_failure(1).contains("/q: the sequence counter would start again at 1"));
+}
+
+#[test]
+fn import_below_a_chroot_takes_the_same_subtree_of_a_backup() {
+    let fixture = Fixture::start("", Server::spawn);
+    let mut client = Client::connect(fixture.port);
+    assert_eq!(
+        [
+            client.create("/app", b""),
+            client.create("/app/config", b"own"),
+            client.create("/config", b"other")
+        ],
+        [0; 3]
+    );
+    fixture.run("snapshot save backup {admin}").expect_success();
+    assert_eq!(client.set("/app/config", b"changed"), 0);
+
+    fixture.run("shell {server}/app import backup /config").expect_success();
+    assert_eq!(Client::connect(fixture.port).data("/app/config"), Ok(b"own".to_vec()));
+    fixture.run("shell {server}/app export / nodes").expect_success();
+    assert!(fixture.run("shell {server} import --delete nodes").expect_failure(1).contains("another chroot"));
+}
+
+#[test]
 fn history_and_past_tree_are_read_from_the_files_of_zookeeper() {
     let fixture = Fixture::start("", Server::spawn);
     let data = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/zookeeper-3.9.5/standalone");
@@ -211,7 +287,7 @@ fn backup_by_the_client_protocol_keeps_stats_and_sequence_counters() {
     assert_eq!(shell(&copy, "stat /log").expect_success(), shell(&source, "stat /log").expect_success());
     assert!(shell(&copy, "create -s /log/n-").stderr.contains("/log/n-0000000002"));
     let mut client = Client::connect(copy.port);
-    assert_eq!([client.data("/private"), client.data("/keeper")], [Err(-102), Err(-101)]);
+    assert_eq!([client.data("/private"), client.data("/keeper")], [Err(-102), Ok(Vec::new())]);
     let zxid = query(copy.port, "srvr")
         .lines()
         .find_map(|line| i64::from_str_radix(line.strip_prefix("Zxid: 0x")?, 16).ok());

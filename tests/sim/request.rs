@@ -293,9 +293,7 @@ impl Request {
 
     pub fn put(&self, body: &mut Writer) {
         match self {
-            Request::KeeperFlags => {
-                body.string(FLAGS_PATH).bool(false);
-            }
+            Request::KeeperFlags => Request::Get { path: FLAGS_PATH.to_owned(), watch: false }.put(body),
             Request::Keeper(write) => write.put(body),
             Request::Set { path, data, expected } => {
                 body.string(path).buffer(Some(data)).i32(*expected);

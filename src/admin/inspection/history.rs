@@ -9,7 +9,7 @@ use std::fmt;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use quorate_base::{ServerId, Zxid};
 use quorate_core::tree::txn::DeleteReason;
 use quorate_core::tree::{Txn, TxnBody};
@@ -131,14 +131,14 @@ impl LocalHistory {
 
     /// Returns the changes, with the clients that this server has recorded.
     pub fn history(&self, query: &HistoryQuery) -> anyhow::Result<History> {
-        let mut history = self.changes(query, Zxid(i64::MAX))?;
+        let mut history = self.changes(query, None)?;
         let records = SessionLog::in_dir(&self.data_dir).find(&history.sessions());
         history.name_clients(records.context("cannot read the records of sessions")?);
         Ok(history)
     }
 
-    /// Returns the changes up to the txn `committed`, without their clients.
-    pub fn changes(&self, query: &HistoryQuery, committed: Zxid) -> anyhow::Result<History> {
+    /// Returns the changes without their clients. A running server names the last txn that it has `applied`.
+    pub fn changes(&self, query: &HistoryQuery, applied: Option<Zxid>) -> anyhow::Result<History> {
         let files = self.files()?;
         let start = match query.since {
             None => Zxid::ZERO,
@@ -153,13 +153,13 @@ impl LocalHistory {
         let (mut changes, mut omitted, mut previous) = (VecDeque::new(), 0, None::<Zxid>);
         let limit = query.limit.min(HistoryQuery::LIMIT_MAX);
         files.visit_from(start, |logged| {
-            if logged.zxid > committed {
+            if applied.is_some_and(|applied| logged.zxid > applied) {
                 return ControlFlow::Break(());
             }
             let Ok(txn) = Txn::decode(logged.bytes.clone()) else { return ControlFlow::Continue(()) };
 
             // Txns are missing after damage, and in ZooKeeper after a leader has sent its whole tree.
-            if previous.replace(logged.zxid).is_some_and(|previous| !previous.may_precede(logged.zxid)) {
+            if previous.replace(logged.zxid).is_some_and(|previous| !is_next(&files, previous, logged.zxid)) {
                 reach = Reach { zxid: logged.zxid.0, time_ms: Some(logged.time_ms) };
             }
             visit_changes(&txn.body, &mut |operation, path, bytes| {
@@ -183,8 +183,23 @@ impl LocalHistory {
             });
             ControlFlow::Continue(())
         })?;
+
+        check_end(&files, previous.unwrap_or(start), applied)?;
         Ok(History { changes: changes.into(), omitted, reach })
     }
+}
+
+/// Returns whether nothing shows a missing txn between two. The first txn of an epoch may follow any other.
+pub(super) fn is_next(files: &PastFiles<'_>, previous: Zxid, next: Zxid) -> bool {
+    previous.next() == next || previous.may_precede(next) && !files.has_snapshot_between(previous, next)
+}
+
+/// Fails unless the history really ends with `last`, the last txn that could be read.
+pub(super) fn check_end(files: &PastFiles<'_>, last: Zxid, applied: Option<Zxid>) -> anyhow::Result<()> {
+    let Some(applied) = applied else { return Ok(files.check_newest_log()?) };
+    let end = last.max(files.oldest_snapshot().unwrap_or(last));
+    ensure!(end >= applied, "the log cannot be read after {last}, but the server has applied {applied}");
+    Ok(())
 }
 
 /// Passes each change of a txn to `visit`: its operation, its path and the size of its data.

@@ -25,9 +25,10 @@ use super::{
     TreeRecipe, encode_parameter,
 };
 use crate::admin_port::{AdminPort, Login};
+use crate::report::MemberDocument;
 use crate::status::members::{Admin, survey};
 use crate::status::overview::{EnsembleOverview, Row};
-use crate::status::query::AdminPortChoice;
+use crate::status::query::{self, AdminPortChoice};
 use crate::transport::Transport;
 
 /// Timeout for a question to all members, beyond the interval of a sample.
@@ -123,7 +124,35 @@ impl Members {
 
     /// Downloads the files for the tree of a moment, and builds it.
     pub async fn tree_at(&self, moment: Moment) -> anyhow::Result<PastTree> {
-        self.admin_ports().await?.tree_at(moment).await
+        let ports = self.admin_ports().await?;
+        self.check_same_ensemble(&ports).await?;
+        ports.tree_at(moment).await
+    }
+
+    /// Fails if the user has named admin ports that are not those of `servers`, whose nodes an undo would overwrite.
+    async fn check_same_ensemble(&self, ports: &Replies<AdminPort>) -> anyhow::Result<()> {
+        if self.admin == Admin::OnHosts(AdminPortChoice::Default) {
+            return Ok(());
+        }
+        let ask =
+            |server: &Address| query::ask(server.clone(), AdminPortChoice::Skip, self.transport.clone());
+        let servers = join_all(self.servers.iter().map(ask)).await;
+        let mut reports = servers.iter().filter_map(|server| server.info.report.as_ref());
+        let Some(expected) = reports.find(|report| report.serving) else { return Ok(()) };
+
+        // A standalone server's history has no id.
+        let identity = |report: &MemberDocument| match &report.history {
+            Some(history) => (Some(history.id.clone()), None),
+            None => (None, report.admin_port.filter(|_| report.config.content.is_empty())),
+        };
+        for (port, report) in
+            ports.items.iter().zip(join_all(ports.items.iter().map(AdminPort::member)).await)
+        {
+            let is_other =
+                report.is_some_and(|report| report.serving && identity(&report) != identity(expected));
+            ensure!(!is_other, "the admin port {} belongs to another ensemble than --server", port.host);
+        }
+        Ok(())
     }
 }
 

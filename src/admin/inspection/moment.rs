@@ -32,7 +32,8 @@ impl Moment {
         let time = if let Ok(time) = text.parse::<Timestamp>() {
             time.as_millisecond()
         } else if let Ok(time) = text.parse::<DateTime>() {
-            in_utc(time)?
+            // The library would ignore the name of a zone in brackets.
+            in_utc(time).filter(|_| !text.contains('['))?
         } else if text.contains(':') {
             // The library would ignore an offset, and requires two digits for the hour.
             let is_plain = text.chars().all(|char| char.is_ascii_digit() || ":.".contains(char));
@@ -61,6 +62,18 @@ impl FromStr for Moment {
         Moment::parse(text.trim(), Timestamp::now()).ok_or_else(|| {
             "expected a time (03:00 in UTC, 2026-11-22T03:00:00+01:00), an age (10m, 2h, 1d) or a zxid (0x1f)".to_owned()
         })
+    }
+}
+
+impl Moment {
+    /// Describes the moment so that a user notices a wrong day or zone.
+    pub fn describe(self) -> String {
+        let Moment::Time(time) = self else { return self.to_string() };
+        let age = SignedDuration::from_secs(Timestamp::now().as_millisecond().saturating_sub(time) / 1_000);
+        format!(
+            "{self} ({})",
+            if age.is_negative() { "in the future".to_owned() } else { format!("{age:#} ago") }
+        )
     }
 }
 
@@ -94,7 +107,16 @@ mod tests {
         ] {
             assert_eq!(parse(text).as_deref(), Some(expected), "{text}");
         }
-        for text in ["", "31", "0x", "yesterday", "25:00", "03:00+01:00", "0xffffffffffffffff"] {
+        for text in [
+            "",
+            "31",
+            "0x",
+            "yesterday",
+            "25:00",
+            "03:00+01:00",
+            "2026-11-22T03:00[Europe/Berlin]",
+            "0xffffffffffffffff",
+        ] {
             assert_eq!(parse(text), None, "{text}");
         }
     }

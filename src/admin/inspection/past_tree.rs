@@ -13,6 +13,7 @@ use quorate_core::tree::{Tree, Txn};
 use quorate_storage::past::PastFiles;
 use serde::{Deserialize, Serialize};
 
+use super::history::{check_end, is_next};
 use super::{LocalHistory, Moment, Reach};
 use crate::snapshot::load;
 
@@ -31,13 +32,15 @@ pub struct TreeRecipe {
     pub zxid: i64,
     /// A snapshot and then logs, each with the number of bytes that are needed of it.
     pub files: Vec<(String, u64)>,
+    /// Whether the digest of the next txn must show that none is missing before it. Its zxid cannot, if it begins an epoch.
+    pub checks_next: bool,
     pub reach: Reach,
 }
 
 impl LocalHistory {
     /// Builds the tree of a moment.
     pub fn tree_at(&self, moment: Moment) -> anyhow::Result<PastTree> {
-        self.build(&self.recipe(moment, Zxid(i64::MAX))?)
+        self.build(&self.recipe(moment, None)?)
     }
 
     /// Returns the oldest moment whose tree can be built.
@@ -48,27 +51,28 @@ impl LocalHistory {
         Ok(Reach { zxid: oldest.0, time_ms: files.first_from(oldest)?.map(|txn| txn.time_ms) })
     }
 
-    /// Finds the files for the tree of a moment. Txns after `committed` do not count.
-    pub fn recipe(&self, moment: Moment, committed: Zxid) -> anyhow::Result<TreeRecipe> {
+    /// Finds the files for the tree of a moment. A running server names the last txn that it has `applied`.
+    pub fn recipe(&self, moment: Moment, applied: Option<Zxid>) -> anyhow::Result<TreeRecipe> {
         let (files, reach) = (self.files()?, self.reach()?);
         let too_old = || format!("cannot go back to {moment}: {reach}");
-        let zxid = match moment {
-            Moment::Time(time) => last_txn_until(&files, time, committed)?.with_context(too_old)?,
+        let (zxid, next) = match moment {
+            Moment::Time(time) => txns_around(&files, time, applied)?.with_context(too_old)?,
             Moment::Zxid(zxid) => {
                 ensure!(zxid.0 >= reach.zxid, too_old());
                 let is_logged = files.first_from(zxid)?.is_some_and(|txn| txn.zxid == zxid);
+                let is_applied = applied.is_none_or(|applied| zxid <= applied);
                 ensure!(
-                    zxid <= committed && (is_logged || zxid.0 == reach.zxid),
+                    is_applied && (is_logged || zxid.0 == reach.zxid),
                     "no txn {moment} in the log; {reach}"
                 );
-                zxid
+                (zxid, None)
             }
         };
 
         let name = |path: &Path| path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let needed = files.files_for(zxid)?.with_context(too_old)?;
+        let needed = files.files_for(zxid, next.unwrap_or(zxid))?.with_context(too_old)?;
         let files = needed.iter().map(|(path, bytes)| (name(path), *bytes)).collect();
-        Ok(TreeRecipe { zxid: zxid.0, files, reach })
+        Ok(TreeRecipe { zxid: zxid.0, files, checks_next: next.is_some(), reach })
     }
 
     /// Builds a tree from the files in these directories.
@@ -79,14 +83,18 @@ impl LocalHistory {
 
         let mut is_exact = true;
         files.visit_from(tree.zxid().next(), |logged| {
-            let is_next = logged.zxid <= zxid && tree.zxid().may_precede(logged.zxid);
-            let Some(txn) = Txn::decode(logged.bytes).ok().filter(|_| is_next) else {
+            let follows = logged.zxid <= zxid && tree.zxid().may_precede(logged.zxid);
+            let Some(txn) = Txn::decode(logged.bytes).ok().filter(|_| follows) else {
                 return ControlFlow::Break(());
             };
             is_exact = tree.apply(&txn).mismatch.is_none();
             if is_exact { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
 
+        if recipe.checks_next && is_exact {
+            let next = files.first_from(zxid.next())?.and_then(|next| Txn::decode(next.bytes).ok());
+            is_exact = next.is_some_and(|next| tree.clone().apply(&next).mismatch.is_none());
+        }
         if !is_exact || tree.zxid() != zxid {
             bail!(
                 "cannot build the tree of {zxid}: txns near {} are missing or damaged; try another member",
@@ -97,8 +105,12 @@ impl LocalHistory {
     }
 }
 
-/// Returns the last txn before the first one that is later than `time_ms`.
-fn last_txn_until(files: &PastFiles<'_>, time_ms: i64, committed: Zxid) -> anyhow::Result<Option<Zxid>> {
+/// Returns the last txn until `time_ms`, and the next one if there is one; `None` if the logs begin later.
+fn txns_around(
+    files: &PastFiles<'_>,
+    time_ms: i64,
+    applied: Option<Zxid>,
+) -> anyhow::Result<Option<(Zxid, Option<Zxid>)>> {
     let Some(start) = files.log_start_before(time_ms)? else { return Ok(None) };
     let (mut last, mut next) = (start, None);
     files.visit_from(start, |txn| {
@@ -110,10 +122,15 @@ fn last_txn_until(files: &PastFiles<'_>, time_ms: i64, committed: Zxid) -> anyho
         ControlFlow::Continue(())
     })?;
 
-    // The missing txns may be older than that time.
-    ensure!(
-        next.is_none_or(|next| last.may_precede(next)),
-        "txns after {last} are missing; try another member"
-    );
-    Ok(Some(last.min(committed)))
+    // Missing txns may be older than that time.
+    match next {
+        Some(next) => {
+            ensure!(is_next(files, last, next), "txns after {last} are missing; try another member")
+        }
+        None => check_end(files, last, applied)?,
+    }
+    Ok(Some(match applied {
+        Some(applied) if applied <= last => (applied, None),
+        Some(_) | None => (last, next),
+    }))
 }

@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 
 /// Size at which the file replaces its predecessor: about 80,000 connections.
 const FILE_BYTES_MAX: u64 = 8 << 20;
+/// How far the clock of a record may be ahead of the leader's, which dates the txns.
+const CLOCK_SKEW_MS: i64 = 100;
 
 /// The client of a connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,12 +119,9 @@ fn encode(records: &[SessionRecord], bytes_max: u64, lines: &mut Vec<u8>) -> io:
 /// Returns the client of a session at a time: by its last record until then, or else by its first one.
 pub(super) fn client_at(records: &[SessionRecord], session: i64, time_ms: i64) -> Option<&Client> {
     let own = || records.iter().filter(|record| record.client.session == session);
-    let until_then = own().filter(|record| record.time_ms <= time_ms).max_by_key(|record| record.time_ms);
-    let known = until_then.or_else(|| own().min_by_key(|record| record.time_ms))?;
-
-    // Clocks differ, and a credential is recorded a moment after the requests that follow it.
-    let same_connection = own().filter(|record| record.client.address == known.client.address);
-    same_connection.map(|record| &record.client).max_by_key(|client| client.users.len())
+    let until_then = own().filter(|record| record.time_ms <= time_ms.saturating_add(CLOCK_SKEW_MS));
+    let latest = until_then.max_by_key(|record| record.time_ms);
+    latest.or_else(|| own().min_by_key(|record| record.time_ms)).map(|record| &record.client)
 }
 
 #[cfg(test)]
@@ -154,9 +153,9 @@ mod tests {
 
     #[test]
     fn moved_session_has_the_address_of_that_time() {
-        let records = [record(1, 20, "new"), record(1, 10, "old"), record(2, 0, "other")];
+        let records = [record(1, 2_000, "new"), record(1, 1_000, "old"), record(2, 0, "other")];
         let at = |time| client_at(&records, 1, time).unwrap().address.clone();
-        assert_eq!([5, 15, 25].map(at), ["old", "old", "new"]);
+        assert_eq!([500, 1_500, 2_500].map(at), ["old", "old", "new"]);
         assert_eq!(client_at(&records, 3, 0), None);
     }
 }

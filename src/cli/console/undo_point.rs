@@ -46,13 +46,15 @@ pub async fn find(members: &Members, query: PointQuery) -> Result<Value, CallErr
 /// Returns the index of the txn `zxid`, or of the first of the deletions by the same session that lead up to it.
 fn start_of(changes: &[Change], zxid: i64) -> Option<usize> {
     let mut start = changes.iter().position(|change| change.zxid == zxid)?;
-    while let [.., previous, current] = &changes[..=start]
-        && previous.operation == "delete"
-        && current.operation == "delete"
-        && previous.session == current.session
-        && current.time_ms - previous.time_ms <= PAUSE_MAX_MS
-    {
-        start -= 1;
+    for (index, earlier) in changes[..start].iter().enumerate().rev() {
+        // Other clients react to the deletions meanwhile.
+        let (current, is_own) = (&changes[start], earlier.session == changes[start].session);
+        let is_near = current.operation == "delete" && current.time_ms - earlier.time_ms <= PAUSE_MAX_MS;
+        match (is_near, is_own) {
+            (true, true) if earlier.operation == "delete" => start = index,
+            (true, false) => {}
+            (true, true) | (false, _) => break,
+        }
     }
     Some(start)
 }

@@ -20,7 +20,7 @@ use super::command::ParsedCommand;
 use super::connection::Connection;
 use crate::connect_string::ConnectString;
 use crate::output::Terminal;
-use crate::subtree::{Detail, Ensemble, ExportReader, Source, is_export, is_within};
+use crate::subtree::{Detail, Ensemble, ExportReader, Source, is_export, is_within, join};
 
 #[derive(Clone, Debug)]
 pub enum Location {
@@ -97,6 +97,13 @@ impl Locations<'_> {
             auths.push((scheme.to_owned(), secret.into()));
         }
         Ok(Some(Ensemble { servers, transport: self.connection.transport.clone(), auths }))
+    }
+
+    /// Returns the path of a location as a backup has it: with the chroot.
+    pub fn server_path(&self, location: &Location) -> Option<String> {
+        let chroot =
+            if let Location::Own(_) = location { self.connection.servers.chroot.as_str() } else { "" };
+        location.path().map(|path| join(chroot, path))
     }
 
     /// Fails if one subtree contains the other: the copy would change its own source, and could not be repeated.

@@ -23,7 +23,7 @@ use super::progress::Progress;
 use crate::output::{StdoutError, printable, with_commas};
 use crate::subtree::{
     Action, Comparison, Difference, ExportSummary, ExportWriteError, Omissions, Plan, PlanSummary, Risks,
-    Source, Surplus, export,
+    Source, Surplus, export, join,
 };
 
 /// Size of the buffer for the file of an export.
@@ -61,8 +61,8 @@ impl<'a> Transfer<'a> {
 
     pub async fn diff(&self) -> anyhow::Result<CommandOutput> {
         let (left, right) = (Location::parse(self.command.word(0))?, Location::parse(self.command.word(1))?);
-        let mut old = self.locations.open_first(&left, right.path()).await?;
-        let mut new = self.locations.open(&right, Some(&old.top)).await?;
+        let mut old = self.locations.open_first(&left, self.locations.server_path(&right).as_deref()).await?;
+        let mut new = self.locations.open(&right, Some(&join(&old.chroot, &old.top))).await?;
         // One missing side is a difference, but two are a mistake.
         if new.peek().await?.is_none() {
             old.require_top().await?;
@@ -97,7 +97,12 @@ impl<'a> Transfer<'a> {
         if let Some(target) = &target {
             self.locations.require_disjoint(from, target)?;
         }
-        let source = self.locations.open_first(from, target.as_ref().and_then(Location::path)).await?;
+        let same_path = target.as_ref().and_then(|target| self.locations.server_path(target));
+        let source = self.locations.open_first(from, same_path.as_deref()).await?;
+        ensure!(
+            target.is_some() || source.chroot == self.connection.servers.chroot,
+            "the file has another chroot than this shell; name the target"
+        );
         let target = target.unwrap_or_else(|| Location::Own(source.top.clone()));
 
         let output = match &target {
@@ -254,13 +259,14 @@ async fn replace_file<T>(
 ) -> anyhow::Result<T> {
     let cannot_write = || format!("cannot write {name}");
 
-    // A rename would replace a pipe, a device or a link to one.
-    if fs::metadata(name).is_ok_and(|metadata| !metadata.is_file()) || Path::new(name).is_symlink() {
+    // A rename would replace a pipe or a device, and a link instead of its file.
+    if fs::metadata(name).is_ok_and(|metadata| !metadata.is_file()) {
         return write(&mut File::create(name).with_context(cannot_write)?).await;
     }
+    let name = &fs::canonicalize(name).unwrap_or_else(|_| name.into());
 
     // The name is fixed, so that a repetition replaces the file of a run that was killed.
-    let partial = format!("{name}.partial");
+    let partial = format!("{}.partial", name.display());
     let _ = fs::remove_file(&partial);
     let mut file =
         File::options().write(true).create_new(true).mode(0o600).open(&partial).with_context(cannot_write)?;

@@ -33,9 +33,17 @@ pub async fn read(ensemble: &Ensemble) -> anyhow::Result<Tree> {
         "a backup has the whole tree: remove the path from --server, or use the shell's export"
     );
 
+    // Keeper describes itself below /keeper. On any other server that is data.
+    let mut probe = Walk::open(ensemble, "/keeper/api_version", Detail::Stat).await?;
+    let left_out = probe.next().await?.map(|_| "/keeper");
+    probe.close().await;
+    left_out
+        .iter()
+        .for_each(|path| eprintln!("quorate: leaving out {path}, which belongs to ClickHouse Keeper"));
+
     // A parent precedes its children in a snapshot, but its counter depends on their names.
     let mut counters: HashMap<String, u32> = HashMap::new();
-    let first = visit(ensemble, Detail::Stat, |node| {
+    let first = visit(ensemble, left_out, Detail::Stat, |node| {
         if let Some(number) = sequence_number(node.name()) {
             let counter = counters.entry(parent_of(&node.path).to_owned()).or_default();
             *counter = (number + 1).max(*counter);
@@ -45,7 +53,7 @@ pub async fn read(ensemble: &Ensemble) -> anyhow::Result<Tree> {
     let first = first.await?;
 
     let mut body = SnapshotBody { counters, ..SnapshotBody::default() };
-    let second = visit(ensemble, Detail::All, |node| body.add(node)).await?;
+    let second = visit(ensemble, left_out, Detail::All, |node| body.add(node)).await?;
     ensure!(first == second, "the tree has changed while it was read; stop every program that writes to it");
 
     let epoch = body.newest.max(ensemble.last_zxid().await?).epoch();
@@ -57,14 +65,15 @@ pub async fn read(ensemble: &Ensemble) -> anyhow::Result<Tree> {
 /// Passes each node to `add`. Returns a hash of their paths and stats.
 async fn visit(
     ensemble: &Ensemble,
+    left_out: Option<&str>,
     detail: Detail,
     mut add: impl FnMut(&Node) -> anyhow::Result<()>,
 ) -> anyhow::Result<u64> {
     let (mut walk, mut hasher) = (Walk::open(ensemble, "/", detail).await?, DefaultHasher::new());
     let all = async {
         while let Some(node) = walk.next().await? {
-            // Keeper describes itself there, and the membership is that of the source.
-            if is_within(&node.path, "/keeper") || node.path == SYSTEM_PATHS[2] {
+            // The membership is that of the source.
+            if left_out.is_some_and(|top| is_within(&node.path, top)) || node.path == SYSTEM_PATHS[2] {
                 continue;
             }
 
@@ -90,10 +99,10 @@ async fn visit(
     result.map(|()| hasher.finish())
 }
 
-/// Returns the number at the end of a name, if a sequential create may have appended it. Longer ones are hashes or times.
+/// Returns the number at the end of a name, if a sequential create may have appended it. One without a leading zero is more likely a hash or a time.
 fn sequence_number(name: &str) -> Option<u32> {
     let digits = &name[name.trim_end_matches(|char: char| char.is_ascii_digit()).len()..];
-    digits.parse().ok().filter(|number| digits.len() == 10 && *number < i32::MAX.cast_unsigned())
+    digits.parse().ok().filter(|_| digits.len() == 10 && digits.starts_with('0'))
 }
 
 /// The ACLs and the nodes of a snapshot.
@@ -168,6 +177,6 @@ mod tests {
     #[test]
     fn only_ten_digits_are_a_sequence_number() {
         assert_eq!(["log-0000000041", "0000000007"].map(sequence_number), [Some(41), Some(7)]);
-        assert_eq!(["all_1_20000000041", "part-41", "t-9999999999", ""].map(sequence_number), [None; 4]);
+        assert_eq!(["all_1_20000000041", "part-41", "t-1798370000", ""].map(sequence_number), [None; 4]);
     }
 }

@@ -45,7 +45,18 @@ impl Plan {
         let outcome = async {
             applier.verify(self.changes.read()?).await?;
             let written = applier.write(self.changes.read()?, progress).await;
-            written.context("stopped with the changes applied in part; repeat the command to continue")
+            written.with_context(|| {
+                let mut text =
+                    "stopped with the changes applied in part; correct the cause, and repeat the command"
+                        .to_owned();
+                for FinalAcl { path, .. } in applier.ancestors.iter().chain(&applier.due) {
+                    text += &format!(
+                        "\nuntil then the ACL of {} may allow this user or address everything",
+                        printable(path)
+                    );
+                }
+                text
+            })
         };
         let outcome = outcome.await;
         applier.session.close().await;
@@ -107,9 +118,7 @@ impl Applier {
                 let is_unchanged = match action {
                     Action::Create(_) => now.is_none(),
                     Action::Update => now.is_some_and(is_same),
-                    Action::Delete => {
-                        now.is_none_or(|now| is_same(now) && now.num_children <= old.num_children)
-                    }
+                    Action::Delete => now.is_none_or(|now| is_same(now) && creates(now) == creates(old)),
                 };
                 if !is_unchanged {
                     bail!("{} has changed since it was compared; nothing was written", printable(&path));
@@ -253,6 +262,11 @@ impl Applier {
         }
         Ok(())
     }
+}
+
+/// Returns a number that grows with each child that is created, and not with one that is deleted.
+fn creates(stat: Stat) -> i32 {
+    stat.cversion.wrapping_add(stat.num_children)
 }
 
 /// Returns whether an ACL allows everything to every client.

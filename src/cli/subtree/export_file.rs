@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use super::OnProgress;
 use super::node::{Node, acl_text, below, is_within, join, order, parse_acl};
 use super::source::{Omissions, Source};
-use crate::output::printable;
+use crate::output::{printable, printable_json};
 
 const FORMAT_VERSION: u32 = 1;
 
@@ -34,6 +34,9 @@ struct Header {
     #[serde(rename = "quorateExport")]
     version: u32,
     path: String,
+    /// The chroot to which all paths are relative.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    chroot: String,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -100,7 +103,11 @@ pub async fn export(
 ) -> anyhow::Result<ExportSummary> {
     source.require_top().await?;
     let (mut summary, mut line) = (ExportSummary::default(), Vec::new());
-    write_line(out, &mut line, &Header { version: FORMAT_VERSION, path: source.top.clone() })?;
+    write_line(
+        out,
+        &mut line,
+        &Header { version: FORMAT_VERSION, path: source.top.clone(), chroot: source.chroot.clone() },
+    )?;
 
     // Most nodes have the ACL of the previous one.
     let (mut acl, mut acl_texts): (Option<Arc<[Acl]>>, Vec<String>) = (None, Vec::new());
@@ -140,15 +147,8 @@ fn write_line(out: &mut dyn Write, line: &mut Vec<u8>, value: &impl Serialize) -
     serde_json::to_writer(&mut *line, value)?;
 
     // JSON leaves the control characters from U+007F to U+009F unescaped, and the file may be shown on a terminal.
-    if memchr::memchr2(0x7f, 0xc2, line).is_some() {
-        let mut escaped = String::new();
-        for c in String::from_utf8_lossy(line).chars() {
-            match c.is_control() {
-                true => escaped += &format!("\\u{:04x}", u32::from(c)),
-                false => escaped.push(c),
-            }
-        }
-        *line = escaped.into_bytes();
+    if memchr::memchr3(0x7f, 0xc2, 0xe2, line).is_some() {
+        *line = printable_json(&String::from_utf8_lossy(line)).into_bytes();
     }
 
     line.push(b'\n');
@@ -201,6 +201,7 @@ pub struct ExportReader {
     /// The top of the file, and of the subtree in it that is yielded.
     file_top: String,
     top: String,
+    pub(super) chroot: String,
     /// The path of the previous node; `None` before the first one.
     previous: Option<String>,
     nodes: usize,
@@ -218,7 +219,7 @@ impl ExportReader {
         input.read_until(b'\n', &mut line).with_context(|| format!("cannot read {name}"))?;
         let header =
             serde_json::from_slice::<Header>(&line).ok().filter(|header| validate(&header.path).is_ok());
-        let Header { version, path: file_top } =
+        let Header { version, path: file_top, chroot } =
             header.with_context(|| format!("{name} is not an export"))?;
         ensure!(
             version == FORMAT_VERSION,
@@ -237,6 +238,7 @@ impl ExportReader {
             name: name.to_owned(),
             file_top,
             top,
+            chroot,
             previous: None,
             nodes: 0,
             has_ended: false,

@@ -102,7 +102,8 @@ impl Plan {
         let exists = source.peek().await?.is_some() || target.peek().await?.is_some();
         ensure!(exists, "{} exists neither now nor at that time", printable(path));
 
-        Planner::new(ensemble, path, Surplus::Delete, omissions).run(source, target, progress).await
+        let planner = Planner { is_undo: true, ..Planner::new(ensemble, path, Surplus::Delete, omissions) };
+        planner.run(source, target, progress).await
     }
 
     /// Plans to delete the subtree at `path`, with its ephemeral nodes. The root and unreadable nodes stay.
@@ -131,8 +132,13 @@ impl PlanSummary {
         let restarts =
             self.restarts.iter().map(|CounterRestart { path, source, target, has_sequential_children }| {
                 let note = if *has_sequential_children { ", and it has sequential children" } else { "" };
+                let next = if target < source {
+                    source.to_string()
+                } else {
+                    "a number that is not known".to_owned()
+                };
                 format!(
-                    "{}: the sequence counter would start again at {target} instead of {source}{note}",
+                    "{}: the sequence counter would start again at {target} instead of {next}{note}",
                     printable(path)
                 )
             });
@@ -151,6 +157,8 @@ struct Ancestor {
     counters: CounterRestart,
     /// Its deletion, which follows those of its descendants unless one of them stays.
     delete: Option<Change>,
+    /// Whether an undo recreates it. Its counter may have risen between that time and its deletion.
+    is_revived: bool,
 }
 
 struct Planner {
@@ -159,13 +167,14 @@ struct Planner {
     surplus: Surplus,
     omissions: Omissions,
     ancestors: Vec<Ancestor>,
+    is_undo: bool,
 }
 
 impl Planner {
     fn new(ensemble: &Ensemble, top: &str, surplus: Surplus, omissions: Omissions) -> Planner {
         let plan =
             Plan { summary: PlanSummary::default(), ensemble: ensemble.clone(), changes: ChangeList::new() };
-        Planner { plan, top: top.to_owned(), surplus, omissions, ancestors: Vec::new() }
+        Planner { plan, top: top.to_owned(), surplus, omissions, ancestors: Vec::new(), is_undo: false }
     }
 
     async fn run(
@@ -212,7 +221,7 @@ impl Planner {
         }
         let [target, source] = [&old, &new].map(|node| node.as_ref().map_or(0, |node| node.counter));
 
-        let mut delete = None;
+        let (mut delete, is_revived) = (None, self.is_undo && old.is_none());
         match (old, new) {
             (None, None) => {}
             (None, Some(new)) => {
@@ -232,7 +241,7 @@ impl Planner {
         }
 
         let counters = CounterRestart { path, source, target, has_sequential_children: false };
-        self.ancestors.push(Ancestor { counters, delete });
+        self.ancestors.push(Ancestor { counters, delete, is_revived });
         Ok(())
     }
 
@@ -303,9 +312,9 @@ impl Planner {
 
     /// Completes the innermost ancestor, after its last descendant.
     fn finish_ancestor(&mut self) -> anyhow::Result<()> {
-        let Some(Ancestor { counters, delete }) = self.ancestors.pop() else { return Ok(()) };
+        let Some(Ancestor { counters, delete, is_revived }) = self.ancestors.pop() else { return Ok(()) };
         let summary = &mut self.plan.summary;
-        if counters.target < counters.source {
+        if counters.target < counters.source || is_revived && counters.has_sequential_children {
             summary.restarts.push(counters);
         }
 

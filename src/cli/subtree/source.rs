@@ -28,6 +28,8 @@ pub struct Source {
     reader: SourceReader,
     /// The path of the top, as the user knows it.
     pub top: String,
+    /// The chroot to which `top` is relative; empty for none.
+    pub chroot: String,
     /// The path of `/zookeeper` below the top, if the subtree contains it.
     system: Option<&'static str>,
     peeked: Option<Node>,
@@ -42,33 +44,39 @@ enum SourceReader {
 }
 
 impl Source {
-    fn new(reader: SourceReader, top: &str, server_top: &str) -> anyhow::Result<Source> {
+    fn new(reader: SourceReader, chroot: &str, top: &str) -> anyhow::Result<Source> {
+        let server_top = &join(chroot, top);
         ensure!(!is_system(server_top), "{} belongs to the servers, and is always left out", printable(top));
         let system = (server_top == "/").then_some("/zookeeper");
-        Ok(Source { reader, top: top.to_owned(), system, peeked: None })
+        Ok(Source { reader, top: top.to_owned(), chroot: chroot.to_owned(), system, peeked: None })
     }
 
     /// Returns a source without nodes.
     pub(super) fn empty() -> Source {
-        Source { reader: SourceReader::Empty, top: String::new(), system: None, peeked: None }
+        Source {
+            reader: SourceReader::Empty,
+            top: String::new(),
+            chroot: String::new(),
+            system: None,
+            peeked: None,
+        }
     }
 
     /// Reads the subtree at `top` from an ensemble.
     pub async fn server(ensemble: &Ensemble, top: &str, detail: Detail) -> anyhow::Result<Source> {
-        let mut source = Source::new(SourceReader::Empty, top, &ensemble.server_path(top))?;
+        let mut source = Source::new(SourceReader::Empty, &ensemble.servers.chroot, top)?;
         source.reader = SourceReader::Server(Box::new(Walk::open(ensemble, top, detail).await?));
         Ok(source)
     }
 
     /// Reads the subtree at `top` below a chroot, which may be empty, from a backup or a tree of the past.
     pub fn tree(tree: Tree, chroot: &str, top: &str) -> anyhow::Result<Source> {
-        let path = join(chroot, top);
-        Source::new(SourceReader::Tree(Box::new(tree), path.clone(), vec![String::new()]), top, &path)
+        Source::new(SourceReader::Tree(Box::new(tree), join(chroot, top), vec![String::new()]), chroot, top)
     }
 
     pub fn export(reader: ExportReader) -> Source {
-        let top = reader.top().to_owned();
-        Source { reader: SourceReader::Export(Box::new(reader)), top, system: None, peeked: None }
+        let (top, chroot) = (reader.top().to_owned(), reader.chroot.clone());
+        Source { reader: SourceReader::Export(Box::new(reader)), top, chroot, system: None, peeked: None }
     }
 
     /// Fails unless the top exists and can be copied.

@@ -15,7 +15,7 @@ use quorate_admin::inspection::{Grouping, SortKey, TrafficMeter, View};
 use serde_json::json;
 
 use crate::members::{MemberArgs, warn_of_silent};
-use crate::output::say;
+use crate::output::{printable_json, say};
 use crate::runtime::call;
 use navigation::Page;
 
@@ -78,10 +78,8 @@ pub fn run(args: &TopArgs) -> anyhow::Result<ExitCode> {
             if args.json {
                 let (rows, slowest) = (traffic.rows(&page.view), traffic.slowest(&page.view));
                 let Page { below, view: View { by, .. }, .. } = &page;
-                say!(
-                    "{}",
-                    json!({"below": below, "by": by, "rows": rows, "slowest": slowest, "silent": traffic.silent})
-                )?;
+                let sample = json!({"below": below, "by": by, "rows": rows, "slowest": slowest, "silent": traffic.silent});
+                say!("{}", printable_json(&sample.to_string()))?;
             } else {
                 warn_of_silent(&traffic.silent);
                 say!("{}", frame::report(&traffic, &page))?;

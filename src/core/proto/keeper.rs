@@ -126,6 +126,16 @@ impl KeeperRequest {
             (Some(Op::MultiRead), _) => {
                 Some(KeeperRequest::Read(KeeperRead::Multi(decode_elements(&mut reader, decode_read)?)))
             }
+            // ZooKeeper allows a check only in a multi.
+            (Some(Op::Check), _) => {
+                let any = Stat::decode(&mut Reader::new(Bytes::from_static(&[0xff; 68])))?;
+                let check = KeeperCheck {
+                    path: path(&mut reader)?,
+                    version: reader.i32("version")?,
+                    stat: Some(any),
+                };
+                Some(KeeperRequest::Read(KeeperRead::Check(check)))
+            }
             (_, Some(op)) if op.is_write() => {
                 let write =
                     decode_action(op, &mut reader)?.map(|action| KeeperWrite { action, is_alone: true });

@@ -13,6 +13,7 @@
 //! (`machine`).
 
 pub mod auth_info;
+mod context;
 mod counts;
 mod keeper;
 mod lease;
@@ -25,78 +26,30 @@ mod waiting_reads;
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use tracing::info;
 
 use self::auth_info::{AuthInfo, TooManyIds};
+pub use self::context::{ClientSettings, ServerContext};
 use self::counts::SentCounts;
 use self::keeper::Dialect;
-use self::sasl::Sasl;
-use self::unsent::UnsentBytes;
 use self::waiting_reads::WaitingRead;
 use super::event::{AfterReply, CloseMode, ConnectionMessage, Event, NegotiatedSession};
-use super::lease::{ServerLease, SessionLease};
-use super::meters::Meters;
+use super::lease::SessionLease;
 use crate::proto::reply_bytes::ReplyBytes;
 use crate::proto::response::encode_reply;
 use crate::proto::{ConnectRequest, ConnectResponse, Id, Op};
-use crate::tree::{AclCheck, HINTS_MAX, Schemes, SharedTree};
-use crate::watch::{ClosedWatches, Overflow, Watcher, Watches};
+use crate::tree::{HINTS_MAX, Schemes};
+use crate::watch::{ClosedWatches, Overflow, Watcher};
 use quorate_base::sasl::Exchange;
-use quorate_base::{ConnId, LogThrottle, Millis, Zxid};
+use quorate_base::{ConnId, Millis, Zxid};
 
 /// High watermark of unsent replies: no further read is answered above it. It may be exceeded by the size of one reply,
 /// and for reads that a write follows by that of [`READS_PER_HOLD`] replies.
 const OUTPUT_HIGH_WATERMARK: usize = 256 << 10;
 /// How many reads of one connection share a read lock of the tree before a writer can get it.
 const READS_PER_HOLD: usize = HINTS_MAX;
-
-/// The tree, the watches and the settings, which connections share with their replica.
-#[derive(Debug)]
-pub struct ServerContext {
-    pub tree: SharedTree,
-    pub watches: Watches,
-    pub settings: ClientSettings,
-    pub lease: ServerLease,
-    pub unsent: UnsentBytes,
-    /// Whether this server orders writes itself, as a leader or standalone. Others forward them to their leader.
-    pub is_leading: AtomicBool,
-    /// Whether the event loop reports ephemeral nodes that are deleted with their sessions.
-    pub is_audited: AtomicBool,
-    pub meters: Meters,
-    /// Limits the log lines that any client can cause.
-    pub rejections: LogThrottle,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClientSettings {
-    /// The interval at which a connection reports activity to the event loop: half a tick, or less for a short session
-    /// ([`NegotiatedSession::touch_every`]).
-    pub touch_every: Millis,
-    /// How long a connection may stay without a session. ZooKeeper: 10 s.
-    pub session_wait: Millis,
-    /// Maximum number of pending requests of one connection. Above it, reading from its socket pauses.
-    pub pending_max: usize,
-    /// High watermark for the bytes of one connection's requests and replies in the event loop. Above it, reading from
-    /// its socket pauses. It may be exceeded by the size of one frame or reply.
-    pub pending_high_watermark: usize,
-    /// The schemes by which clients authenticate.
-    pub schemes: Schemes,
-    /// `None` if SASL is not configured.
-    pub sasl: Option<Sasl>,
-    pub acl_check: AclCheck,
-}
-
-impl ClientSettings {
-    /// The limit for what a client may have the server hold for it beyond its pending requests, in bytes: the reply to
-    /// a multiRead, which may name one node many times, and the events that it has not read. ZooKeeper has no limit, but
-    /// its clients accept replies of 1 MiB, unless configured otherwise.
-    pub fn backlog_bytes_max(&self) -> usize {
-        self.pending_high_watermark.saturating_mul(2).max(16 << 20)
-    }
-}
 
 /// The state of one client's connection.
 #[derive(Debug)]
@@ -345,7 +298,7 @@ impl ConnectionCore {
     }
 
     /// Handles a disconnect: notifies the event loop, and removes a first portion of the watches. Returns the others, for
-    /// [`Watches::remove_portion`].
+    /// [`remove_portion`](crate::watch::Watches::remove_portion).
     pub fn on_disconnect(&mut self, now: Millis) -> Option<ClosedWatches> {
         // Before the disconnect, after which the event loop does not know this connection's session.
         self.report_touch(now);

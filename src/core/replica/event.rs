@@ -48,6 +48,8 @@ pub enum Event {
     ClientDisconnected(ConnId),
     /// The free space of this server's disk has changed.
     DiskSpace(DiskSpace),
+    /// Renew the lease now, which shows that the tree is current.
+    RenewLease,
     /// Transfer leadership to this voter, or to the best one.
     TransferLeadership(Option<ServerId>),
     /// Change the membership without a client. Ignored unless this server leads, and can propose the change now.

@@ -27,12 +27,19 @@ pub struct ServerLease {
     expires: AtomicU64,
     /// Whether each [`SessionLease`] applies, too.
     limits_sessions: AtomicBool,
+    /// The start of that renewal.
+    renewed: AtomicU64,
 }
 
 impl ServerLease {
     /// Returns whether the tree may be too old for any client but a read-only one.
     pub fn has_lapsed(&self, now: Millis) -> bool {
         now.0 >= self.expires.load(Relaxed)
+    }
+
+    /// Returns whether the tree is known to have every txn that was committed before `time`.
+    pub fn is_current_at(&self, time: Millis) -> bool {
+        self.renewed.load(Acquire) > time.0
     }
 
     /// Returns when `session` may have expired; `None` if this kind of lease says nothing about sessions.
@@ -139,6 +146,11 @@ impl LeaseRenewer {
         }
     }
 
+    /// Schedules a renewal at once.
+    pub fn renew_now(&mut self, now: Millis) {
+        self.due = self.due.min(now);
+    }
+
     fn recent_age(&self, timeout: Millis) -> Millis {
         Millis(timeout.min(self.sync_limit).0 / 4)
     }
@@ -157,6 +169,9 @@ impl LeaseRenewer {
             Some((started, LeaseKind::SyncLimit | LeaseKind::Full)) => started + self.sync_limit,
         };
         shared.expires.store(expires.0, Relaxed);
+        let started =
+            if expires == NEVER { NEVER } else { renewed.map_or(Millis(0), |(started, _)| started) };
+        shared.renewed.store(started.0, Release);
         // Released, so that a connection that sees the flag also sees the traffic that was covered before.
         shared.limits_sessions.store(matches!(renewed, Some((_, LeaseKind::Full))), Release);
     }

@@ -54,8 +54,8 @@ pub struct Replica {
     /// Local sessions, which end with this server's role.
     pub(super) locals: LocalSessions,
     pub(super) guests: Guests,
-    /// The epoch of the last leader or observer master, if that serves the requests of ClickHouse Keeper.
-    pub(super) keeper_epoch: Option<Epoch>,
+    /// The epoch of the last leader or observer master, and the flags of ClickHouse Keeper that it offers, if any.
+    pub(super) leader_keeper_flags: Option<(Epoch, u16)>,
     /// Writes by top-level node since the start.
     pub(super) written: Namespaces,
     pub(super) snapshots: SnapshotScheduler,
@@ -162,7 +162,7 @@ impl Replica {
             ids,
             locals,
             guests: Guests::default(),
-            keeper_epoch: None,
+            leader_keeper_flags: None,
             written,
             snapshots,
             effects: Vec::new(),
@@ -293,6 +293,7 @@ impl Replica {
             Event::SessionTouched(conn, at) => self.on_touched(conn, at),
             Event::ClientDisconnected(conn) => self.clients.on_disconnected(conn),
             Event::DiskSpace(space) => self.zab.set_disk_space(space),
+            Event::RenewLease => self.lease.renew_now(now.mono),
             Event::Reconfig(request) => self.on_reconfig(now, &request),
             Event::TransferLeadership(to) => self.transfer.start(now, to, &mut self.zab, &mut self.effects),
         }
@@ -306,7 +307,7 @@ impl Replica {
                 effects::Effect::Send(link, mut packet) => {
                     self.guests.on_sent(link, &mut packet, &self.settings);
                     if let Packet::LeaderInfo { mark: Some(mark), .. } = &mut packet {
-                        mark.serves_keeper = self.keeper_offer().is_some();
+                        mark.keeper_flags = self.keeper_flags();
                     }
                     self.effects.push(Effect::Send(link, packet));
                 }
@@ -409,7 +410,7 @@ impl Replica {
                 self.on_snapshot_end(link, *zxid, body.clone()).err().map(|error| error.to_string())
             }
             Packet::LeaderInfo { epoch, mark } => {
-                self.keeper_epoch = mark.as_ref().filter(|mark| mark.serves_keeper).map(|_| *epoch);
+                self.leader_keeper_flags = mark.as_ref().and_then(|mark| Some((*epoch, mark.keeper_flags?)));
                 self.guests.adopt_policy(mark.as_ref(), &self.settings).err().map(|error| error.to_string())
             }
             Packet::LearnerInfo { .. }

@@ -163,16 +163,9 @@ pub fn execute(
 /// Counts the nodes that a read has returned.
 pub fn count(tree: &Tree, local: &LocalRequest, reply: &Reply, tallies: &mut NamespaceTallies) {
     let mut add = |path: Option<&str>, response: &Response| {
-        let Some(path) = path else { return };
-        let bytes = match response {
-            Response::Data { data, .. } => data.as_ref().map_or(0, Bytes::len),
-            Response::Names(names) | Response::Children { names, .. } => {
-                names.text_bytes().or_else(|| find(tree, path).map(|node| names_bytes(&node))).unwrap_or(0)
-            }
-            Response::Encoded(bytes) => bytes.len(),
-            _ => 0,
-        };
-        tallies.add_read(path, bytes);
+        if let Some(path) = path {
+            tallies.add_read(path, content_bytes(tree, path, response));
+        }
     };
 
     match (local, &reply.response) {
@@ -189,6 +182,18 @@ pub fn count(tree: &Tree, local: &LocalRequest, reply: &Reply, tallies: &mut Nam
             }
         }
         (_, response) => add(local.path(), response),
+    }
+}
+
+/// Returns the size of the data or the names in the reply to a read of `path`. That of a very long list is an estimate.
+pub(super) fn content_bytes(tree: &Tree, path: &str, response: &Response) -> usize {
+    match response {
+        Response::Data { data, .. } => data.as_ref().map_or(0, Bytes::len),
+        Response::Names(names) | Response::Children { names, .. } => {
+            names.text_bytes().or_else(|| find(tree, path).map(|node| names_bytes(&node))).unwrap_or(0)
+        }
+        Response::Encoded(bytes) => bytes.len(),
+        _ => 0,
     }
 }
 
@@ -368,7 +373,12 @@ fn multi_read(tree: &Tree, context: &ReadContext<'_>, reads: &[ReadOp]) -> (i32,
                 (data_bytes(&node), (Op::GetData, response))
             }
             ReadOp::GetChildren(_) => {
-                (names_bytes(&node), (Op::GetChildren, Response::Names(node.children_for_reply())))
+                // A few long names are far above the estimate, and a request may list them thousands of times.
+                let names = node.children_for_reply();
+                (
+                    names_bytes(&node).max(names.text_bytes().unwrap_or(0)),
+                    (Op::GetChildren, Response::Names(names)),
+                )
             }
         });
 

@@ -52,13 +52,14 @@ pub(super) fn put_mark(writer: &mut Writer, mark: &Option<QuorateExtension>) {
 pub(super) fn with_leader_identities(mark: QuorateExtension, identities: &[AuthId]) -> QuorateExtension {
     let find = |scheme: &str| identities.iter().find(|identity| identity.scheme == scheme);
     let lineage = find(LINEAGE_SCHEME).and_then(|identity| Lineage::parse(&identity.id));
-    QuorateExtension { lineage, serves_keeper: find(KEEPER_SCHEME).is_some(), ..mark }
+    let keeper_flags = find(KEEPER_SCHEME).and_then(|identity| u16::from_str_radix(&identity.id, 16).ok());
+    QuorateExtension { lineage, keeper_flags, ..mark }
 }
 
 /// The identities of LEADERINFO.
 pub(super) fn leader_identities(mark: &QuorateExtension) -> impl Iterator<Item = AuthId> {
     let lineage = mark.lineage.map(|lineage| (LINEAGE_SCHEME, lineage.to_string()));
-    let keeper = mark.serves_keeper.then(|| (KEEPER_SCHEME, String::new()));
+    let keeper = mark.keeper_flags.map(|flags| (KEEPER_SCHEME, format!("{flags:x}")));
     lineage.into_iter().chain(keeper).map(|(scheme, id)| AuthId { scheme: scheme.to_owned(), id })
 }
 

@@ -199,16 +199,16 @@ fn a_mark() -> impl Strategy<Value = Option<QuorateExtension>> {
         ensemble_id,
         proptest::option::of(sessions),
         proptest::option::of(crate::tests::a_lineage()),
-        any::<bool>(),
+        any::<Option<u16>>(),
     );
-    let mark = parts.prop_map(|(ensemble_id, guest, lineage, serves_keeper)| {
+    let mark = parts.prop_map(|(ensemble_id, guest, lineage, keeper_flags)| {
         let (sessions, client_policy) = guest.unzip();
         QuorateExtension {
             ensemble_id,
             sessions,
             client_policy: client_policy.flatten(),
             lineage,
-            serves_keeper,
+            keeper_flags,
         }
     });
     proptest::option::of(mark)
@@ -226,7 +226,7 @@ fn from_learners() -> impl Strategy<Value = Packet> {
                 accepted: Epoch(accepted),
                 id: Some(ServerId(id)),
                 config_version: Some(Zxid(version)),
-                mark: mark.map(|mark| QuorateExtension { lineage: None, serves_keeper: false, ..mark }),
+                mark: mark.map(|mark| QuorateExtension { lineage: None, keeper_flags: None, ..mark }),
             }
         ),
         (proptest::option::of(0..=Epoch::MAX.0), any::<i64>())

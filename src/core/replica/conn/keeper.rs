@@ -18,6 +18,9 @@ use crate::replica::keeper::{FLAGS_PATH, KeeperOffer};
 use crate::replica::read::LocalRequest;
 use quorate_base::Millis;
 
+/// Size of a request's xid and type.
+const HEADER_BYTES: usize = 8;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dialect {
     ZooKeeper,
@@ -27,10 +30,25 @@ pub(super) enum Dialect {
 }
 
 impl ConnectionCore {
+    /// Returns the limit of a request, if it is not `jute.maxbuffer`.
+    pub fn frame_bytes_max(&self) -> Option<u32> {
+        if let Dialect::Keeper(offer) = self.dialect { Some(offer.request_bytes_max) } else { None }
+    }
+
     /// Decodes a request in Keeper's dialect; `None` if ZooKeeper's applies.
     #[inline]
-    pub(super) fn decode_keeper(&self, code: i32, body: &Bytes) -> Option<RequestKind> {
-        let Dialect::Keeper(_) = self.dialect else { return None };
+    pub(super) fn decode_keeper(&self, now: Millis, code: i32, body: &Bytes) -> Option<RequestKind> {
+        let Dialect::Keeper(KeeperOffer { write_bytes_max: limit, .. }) = self.dialect else { return None };
+
+        // ClickHouse would repeat the request after a closed connection or a marshalling error.
+        let bytes = HEADER_BYTES + body.len();
+        if bytes > limit as usize && code != Op::MultiRead.as_wire() {
+            if let Some(suppressed) = self.service.rejections.record(now) {
+                warn!(from = %self.address, bytes, limit, suppressed, "request of ClickHouse is too large; raise jute.maxbuffer");
+            }
+            return Some(RequestKind::Local(LocalRequest::Error(ErrorCode::BadArguments)));
+        }
+
         Some(match KeeperRequest::decode(code, body.clone()).transpose()? {
             Ok(KeeperRequest::Read(read)) => RequestKind::Local(LocalRequest::Keeper(Box::new(read))),
             Ok(KeeperRequest::Write(ops)) => {

@@ -29,7 +29,7 @@ impl ConnectionCore {
         };
 
         // Only an admitted client can have chosen this dialect.
-        if let Some(kind) = self.decode_keeper(header.op, &frame) {
+        if let Some(kind) = self.decode_keeper(now, header.op, &frame) {
             self.on_session_request(now, header);
             return Some((header.xid, kind));
         }

@@ -21,7 +21,7 @@ use quorate_zab::effects::ServerState;
 
 /// The node whose data tells ClickHouse which extensions it may use.
 pub const FLAGS_PATH: &str = "/keeper/feature_flags";
-/// The flags 0 to 14, from the highest bit on. The form of the request behind flag 15 is not known.
+/// The flags 0 to 14, from the highest bit on. No feature of ClickHouse needs flag 15.
 const FLAGS: u16 = 0xfffe;
 /// Flag 12.
 const CREATE_TTL: u16 = 0x8000 >> 12;
@@ -29,15 +29,18 @@ const CREATE_TTL: u16 = 0x8000 >> 12;
 /// `quorate.clickhouse`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeeperSettings {
-    /// `jute.maxbuffer`: the limit of a request, and of the txn that it becomes.
+    /// `jute.maxbuffer`: the limit of a write, and of the deletes that a recursive removal becomes.
     pub request_bytes_max: u32,
 }
 
-/// What a connection tells a client that asks for the extensions.
+/// The extensions that a connection may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeeperOffer {
     flags: u16,
-    request_bytes_max: u32,
+    /// The limit of every request but a multiRead.
+    pub(super) write_bytes_max: u32,
+    /// The limit that the client is told. ClickHouse reads a whole block of keys in one multiRead, which makes no txn.
+    pub(super) request_bytes_max: u32,
 }
 
 impl KeeperOffer {
@@ -52,18 +55,26 @@ impl KeeperOffer {
 }
 
 impl Replica {
-    /// Returns what this server can offer its clients and its learners now.
-    pub(super) fn keeper_offer(&self) -> Option<KeeperOffer> {
-        let KeeperSettings { request_bytes_max } = self.settings.keeper?;
-        let is_possible = match self.zab.status() {
-            ServerState::Discovering | ServerState::Leading(_) | ServerState::Standalone => true,
-            ServerState::Following(_, epoch) | ServerState::Observing(_, epoch) => {
-                self.keeper_epoch == Some(epoch)
+    /// Returns the flags that this server can offer its clients and its learners now. They are those of the leader, which
+    /// decides about the writes.
+    pub(super) fn keeper_flags(&self) -> Option<u16> {
+        self.settings.keeper.filter(|_| !self.zab.is_following())?;
+        match self.zab.status() {
+            ServerState::Discovering | ServerState::Leading(_) | ServerState::Standalone => {
+                Some(if self.settings.ttl_nodes == Switch::On { FLAGS } else { FLAGS & !CREATE_TTL })
             }
-            ServerState::Looking | ServerState::Joining(_) => false,
-        };
-        let flags = if self.settings.ttl_nodes == Switch::On { FLAGS } else { FLAGS & !CREATE_TTL };
-        (is_possible && !self.zab.is_following()).then_some(KeeperOffer { flags, request_bytes_max })
+            ServerState::Following(_, epoch) | ServerState::Observing(_, epoch) => self
+                .leader_keeper_flags
+                .filter(|(of_flags, _)| *of_flags == epoch)
+                .map(|(_, flags)| flags & FLAGS),
+            ServerState::Looking | ServerState::Joining(_) => None,
+        }
+    }
+
+    pub(super) fn keeper_offer(&self) -> Option<KeeperOffer> {
+        let (flags, write_bytes_max) = (self.keeper_flags()?, self.settings.keeper?.request_bytes_max);
+        let read_bytes_max = self.settings.clients.backlog_bytes_max().min(i32::MAX as usize) as u32;
+        Some(KeeperOffer { flags, write_bytes_max, request_bytes_max: write_bytes_max.max(read_bytes_max) })
     }
 }
 

@@ -19,13 +19,17 @@ use quorate_base::wire::Writer;
 
 /// Size of a child's entry in a list with details, without its name and data.
 const DETAILS_BYTES: usize = 76;
+/// The limit of a reply, well below what its length can express.
+const FRAME_BYTES_MAX: usize = 1 << 30;
 
 /// One request in progress.
 struct Reading<'a> {
     tree: &'a Tree,
     context: &'a ReadContext<'a>,
-    /// How many more bytes the reply may have.
+    /// How many more bytes may be copied into the reply.
     room: usize,
+    /// How many more it may have, with the large data and lists that it shares with the tree.
+    frame_room: usize,
 }
 
 pub(in crate::replica) fn execute(
@@ -33,7 +37,8 @@ pub(in crate::replica) fn execute(
     context: &ReadContext<'_>,
     read: &KeeperRead,
 ) -> Result<Response, ErrorCode> {
-    Reading { tree, context, room: context.service.settings.backlog_bytes_max() }.read(read)
+    let room = context.service.settings.backlog_bytes_max().saturating_mul(4);
+    Reading { tree, context, room, frame_room: FRAME_BYTES_MAX }.read(read)
 }
 
 /// Estimates the size of the reply, if an earlier write may leave `written_bytes` in a node.
@@ -53,8 +58,9 @@ impl<'a> Reading<'a> {
     fn read(&mut self, request: &KeeperRead) -> Result<Response, ErrorCode> {
         match request {
             KeeperRead::Standard(request) => {
-                self.spend(read::estimate_read_bytes(self.tree, request, 0))?;
-                read::read(self.tree, self.context, request, None)
+                let response = read::read(self.tree, self.context, request, None)?;
+                self.spend_on(request.read_path(), &response)?;
+                Ok(response)
             }
             KeeperRead::Multi(reads) => {
                 let result = |read: &KeeperRead| match self.read(read) {
@@ -87,8 +93,9 @@ impl<'a> Reading<'a> {
     ) -> Result<Response, ErrorCode> {
         let parent = readable(self.tree, self.context, read.path.as_deref(), None)?;
         let response = if filter == ChildFilter::All && details.is_none() {
-            self.spend(parent.child_count() as usize * NAME_BYTES)?;
-            Response::Children { names: parent.children_for_reply(), stat: parent.stat() }
+            let response = Response::Children { names: parent.children_for_reply(), stat: parent.stat() };
+            self.spend_on(read.path.as_deref(), &response)?;
+            response
         } else {
             self.list_children(&parent, filter, details)?
         };
@@ -108,7 +115,7 @@ impl<'a> Reading<'a> {
         for name in parent.children() {
             let child = readable(self.tree, self.context, Some(&child_path(&parent_path, name)), None)?;
             let data_bytes = child.data().filter(|_| with_data).map_or(0, <[u8]>::len);
-            self.spend(name.len() + DETAILS_BYTES + data_bytes)?;
+            self.spend(name.len() + if with_stat { DETAILS_BYTES } else { NAME_BYTES } + data_bytes)?;
 
             let is_ephemeral = matches!(child.kind(), NodeKind::Ephemeral(_));
             if filter == ChildFilter::All || is_ephemeral == (filter == ChildFilter::Ephemeral) {
@@ -156,15 +163,27 @@ impl<'a> Reading<'a> {
         Ok(Response::Names(Names::of(&paths)))
     }
 
+    /// Counts a reply of ZooKeeper's own.
+    fn spend_on(&mut self, path: Option<&str>, response: &Response) -> Result<(), ErrorCode> {
+        let bytes = read::content_bytes(self.tree, path.unwrap_or_default(), response);
+        if response.is_large() {
+            self.frame_room = self.frame_room.saturating_sub(bytes);
+        }
+        self.spend(DETAILS_BYTES + if response.is_large() { 0 } else { bytes })
+    }
+
     fn spend(&mut self, bytes: usize) -> Result<(), ErrorCode> {
+        (self.room, self.frame_room) =
+            (self.room.saturating_sub(bytes), self.frame_room.saturating_sub(bytes));
+        if self.room > 0 && self.frame_room > 0 {
+            return Ok(());
+        }
+
         let ReadContext { now, session, service, .. } = self.context;
-        self.room = self.room.checked_sub(bytes).ok_or_else(|| {
-            if let Some(suppressed) = service.rejections.record(*now) {
-                warn!(%session, suppressed, "reply to ClickHouse is too large; raise quorate.clientOutstandingInKb");
-            }
-            ErrorCode::MarshallingError
-        })?;
-        Ok(())
+        if let Some(suppressed) = service.rejections.record(*now) {
+            warn!(%session, suppressed, "reply to ClickHouse is too large; lower its max_block_size, or raise quorate.clientOutstandingInKb");
+        }
+        Err(ErrorCode::MarshallingError)
     }
 }
 

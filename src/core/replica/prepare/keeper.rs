@@ -7,11 +7,13 @@
 
 use std::collections::BTreeSet;
 
-use super::{Checked, TxnPreparer, validate};
+use super::checks::validate;
+use super::{Checked, TxnPreparer};
 use crate::proto::keeper::KeeperAction;
 use crate::proto::{CreateMode, ErrorCode, perms};
 use crate::replica::keeper::read::child_path;
 use crate::tree::TxnBody;
+use quorate_base::path::parent_of;
 
 /// Size of a delete in a multi, without its path.
 const DELETE_BYTES: usize = 12;
@@ -71,6 +73,11 @@ impl TxnPreparer<'_> {
         if super::KEPT.contains(&&*top) {
             return Err(ErrorCode::BadArguments);
         }
+        self.view
+            .node(parent_of(&top))
+            .iter()
+            .try_for_each(|parent| self.check_acl(&parent.acl, perms::DELETE))?;
+
         let bytes_max = self.rules.keeper.map_or(0, |keeper| keeper.request_bytes_max as usize);
         let mut paths = Vec::from_iter(self.view.node(&top).map(|_| top.clone()));
         let mut outstanding = None;

@@ -72,7 +72,12 @@ fn keeper_dialect_begins_with_the_read_of_the_feature_flags() {
     let (mut server, clickhouse) = server_with(&[]);
     assert_eq!(server.request_one(clickhouse, read_flags()).body[..6], *hex("00000002 fff6"), "all but TTL");
     let limit = server.request_one(clickhouse, read(1, Op::GetData, "/keeper/max_request_size", Watch::No));
-    assert_eq!(limit.path(), "1000");
+    assert_eq!(limit.path(), (16 << 20).to_string());
+
+    // Only a write is limited to the size of a txn.
+    let reads = vec![read(1, Op::Exists, "/", Watch::No); 200];
+    assert_eq!(server.err(clickhouse, batch(Op::MultiRead, &reads)), 0);
+    assert_eq!(server.err(clickhouse, set_data(1, "/", &[0; 1_000], -1)), BadArguments.as_wire());
 
     // A failed part keeps its type and has no body, unlike in ZooKeeper.
     let missing = || batch(Op::MultiRead, &[read(1, Op::GetData, "/missing", Watch::No)]);
@@ -115,6 +120,28 @@ fn keeper_flags_need_this_server_and_its_leader() {
     assert_eq!(ensemble.leader(), 1);
     assert!(ensemble.closed.contains_key(&client), "the connection that has seen the flags is closed");
     assert_eq!([1, 2, 3].map(|server| is_offered(&mut ensemble, server)), [false; 3]);
+}
+
+#[test]
+fn flag_for_ttl_nodes_is_that_of_the_leader() {
+    let mut ensemble = TestEnsemble::with(|settings| {
+        settings.keeper = KEEPER;
+        settings.ttl_nodes = if settings.zab.id.0 == 3 { Switch::Off } else { Switch::On };
+    });
+    let client = ensemble.client(1);
+    assert_eq!(ensemble.request(client, read_flags())[0].body[4..6], [0xff, 0xf6]);
+}
+
+#[test]
+fn multi_read_of_a_few_long_names_is_limited_in_both_dialects() {
+    let (mut server, clickhouse) = server_with(&["/a"]);
+    let other = server.client();
+    assert_eq!(server.err(other, create(1, &format!("/a/{}", "n".repeat(900_000)), 0)), 0);
+    let lists = batch(Op::MultiRead, &vec![read(1, Op::GetChildren, "/a", Watch::No); 3_000]);
+    assert_eq!(
+        [other, clickhouse].map(|id| server.err(id, lists.clone())),
+        [ErrorCode::MarshallingError.as_wire(); 2]
+    );
 }
 
 #[test]
@@ -172,6 +199,7 @@ fn keeper_requests_obey_acls() {
     assert_eq!(server.err(id, set_acl(1, "/a/hidden", &acl(perms::ADMIN, "world", "anyone"), -1)), 0);
     for request in [
         with_number(KeeperOp::RemoveRecursive, "/a", 100),
+        with_number(KeeperOp::RemoveRecursive, "/a/hidden/missing", 100),
         with_number(KeeperOp::TryRemove, "/a/hidden/below", -1),
         with_number(KeeperOp::CheckNotExists, "/a/hidden", 7),
         create_if_absent("/a/hidden/below", 0),

@@ -254,7 +254,8 @@ mod tests {
                    minSessionTimeout=15\nquorate.log.level=debug\nrequest_stale_connection_check=false\n\
                    request_stale_latency_check=true\nrequest_throttle_drop_stale=false\n\
                    request_throttle_max_requests=16\nrequest_throttle_stall_time=17\nsnapCount=18\n\
-                   snapSizeLimitInKb=19\nthrottled_op_wait_time=20\n";
+                   snapSizeLimitInKb=19\nthrottled_op_wait_time=20\nquorate.historySizeInMb=21\n\
+                   quorate.historyTime=22m\n";
         let usual = live("").values().expect("the settings are valid");
         for text in ["", odd] {
             let shown = live(text).values().expect("the settings are valid");

@@ -295,7 +295,8 @@ impl Connection {
     fn take_frames(&mut self, clients: &ClientPort) -> Result<(), FrameError> {
         let now = (clients.context.clock)();
         self.update_tap(now, clients);
-        let mut frames = FrameIter::new(&mut self.input.bytes, clients, &mut self.requests.share);
+        let bytes_max = self.conn.frame_bytes_max().unwrap_or(clients.context.limits.frame_bytes_max);
+        let mut frames = FrameIter::new(&mut self.input.bytes, clients, bytes_max, &mut self.requests.share);
         let mut tap = self.tap.as_deref_mut().map(|tap| (tap, Instant::now()));
         let mut tapped = frames.by_ref().inspect(|frame| {
             if let Some((tap, arrived)) = &mut tap {

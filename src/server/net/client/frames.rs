@@ -19,6 +19,7 @@ const FRAMES_AT_ONCE: usize = 64;
 pub(super) struct FrameIter<'a> {
     bytes: &'a mut BytesMut,
     clients: &'a ClientPort,
+    frame_bytes_max: u32,
     /// This connection's share of the budget for large requests.
     share: &'a mut ThrottlerShare,
     /// The number of frames returned so far.
@@ -41,15 +42,16 @@ impl<'a> FrameIter<'a> {
     pub(super) fn new(
         bytes: &'a mut BytesMut,
         clients: &'a ClientPort,
+        frame_bytes_max: u32,
         share: &'a mut ThrottlerShare,
     ) -> FrameIter<'a> {
-        FrameIter { bytes, clients, share, count: 0, end: None }
+        FrameIter { bytes, clients, frame_bytes_max, share, count: 0, end: None }
     }
 
     /// Removes the next frame, and takes its length from the budget. Returns `None` if it is incomplete.
     fn take(&mut self) -> Result<Option<Bytes>, FrameError> {
         let ClientPort { context, gate, .. } = self.clients;
-        let frame = frame::next_frame(self.bytes, context.limits.frame_bytes_max)?;
+        let frame = frame::next_frame(self.bytes, self.frame_bytes_max)?;
         match &frame {
             Some(frame) => gate.acquire_large(self.share, frame.len(), &context.stats)?,
             None => {

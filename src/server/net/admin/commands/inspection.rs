@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! * a reply has its content in the field `result`;
-//! * the past ends with the last txn that this server has applied, and one request at a time reads its files.
+//! * the past includes every txn that was committed before the request, so a server that lags refuses;
+//! * one request at a time reads the files.
 //!
 //! See also: the types, and who asks (`admin::inspection`); who may ask (`commands`).
 
@@ -19,14 +20,18 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
 use super::{HttpResponse, parameter, refused, snapshot_transfer, success};
-use crate::net::client::port::{ClientPort, ConnectionEntry};
+use crate::net::client::port::{ClientPort, ClientPortContext, ConnectionEntry};
 use crate::session_recorder;
-use quorate_base::{ServerId, SessionId};
+use quorate_base::{ServerId, SessionId, Zxid};
 use quorate_core::proto::request::WatcherKind;
+use quorate_core::replica::Event;
 
 /// The interval of a sample of the traffic, in ms: its default, and its maximum.
 const SAMPLE_MS: u64 = 1_000;
 const SAMPLE_MS_MAX: u64 = 60_000;
+/// How long a server may take to catch up with its leader, and the interval of the check.
+const CATCH_UP_WAIT: Duration = Duration::from_secs(3);
+const CATCH_UP_CHECK: Duration = Duration::from_millis(10);
 
 /// A result whose error is only shown to the caller.
 type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
@@ -83,7 +88,6 @@ impl Inspection {
         parameters: Parameters<'_>,
         clients: &Arc<ClientPort>,
     ) -> Outcome<Value> {
-        let applied = || clients.context.service.tree.read(|tree| tree.zxid());
         match name {
             "traffic" => traffic(parameters, clients).await,
             "sessions" => Ok(json!(self.sessions(clients))),
@@ -105,12 +109,12 @@ impl Inspection {
                     since: parameters.optional("since")?,
                     limit: parameters.optional("limit")?.unwrap_or(HistoryQuery::LIMIT_MAX),
                 };
-                let applied = applied();
-                self.read(move |files| Ok(json!(files.changes(&query, applied)?))).await
+                let applied = current_zxid(clients).await?;
+                self.read(move |files| Ok(json!(files.changes(&query, Some(applied))?))).await
             }
             "history_files" => {
-                let (moment, applied) = (parameters.required::<Moment>("at")?, applied());
-                self.read(move |files| Ok(json!(files.recipe(moment, applied)?))).await
+                let (moment, applied) = (parameters.required::<Moment>("at")?, current_zxid(clients).await?);
+                self.read(move |files| Ok(json!(files.recipe(moment, Some(applied))?))).await
             }
             "history_reach" => self.read(|files| Ok(json!(files.reach()?))).await,
             name => unreachable!("{name} is in the table of names, but has no handler"),
@@ -188,6 +192,21 @@ impl Inspection {
         });
         watching.filter_map(|(_, entry)| self.session(&entry)).collect()
     }
+}
+
+/// Waits until the tree has every txn that is committed by now, and returns its last one.
+async fn current_zxid(clients: &ClientPort) -> Outcome<Zxid> {
+    let ClientPortContext { service, inbox, clock, .. } = &clients.context;
+    let asked = clock();
+    let renewed = async {
+        tokio::time::sleep(CATCH_UP_CHECK).await; // so that the renewal begins in a later millisecond
+        drop(inbox.send(Event::RenewLease).await); // without the event loop, the wait times out
+        while !service.lease.is_current_at(asked) {
+            tokio::time::sleep(CATCH_UP_CHECK).await;
+        }
+    };
+    tokio::time::timeout(CATCH_UP_WAIT, renewed).await.map_err(|_| "this server is behind its leader")?;
+    Ok(service.tree.read(|tree| tree.zxid()))
 }
 
 async fn traffic(parameters: Parameters<'_>, clients: &ClientPort) -> Outcome<Value> {

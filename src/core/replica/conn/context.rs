@@ -1,0 +1,56 @@
+//! What all connections of a server share.
+
+use std::sync::atomic::AtomicBool;
+
+use super::sasl::Sasl;
+use super::unsent::UnsentBytes;
+use crate::replica::lease::ServerLease;
+use crate::replica::meters::Meters;
+use crate::tree::{AclCheck, Schemes, SharedTree};
+use crate::watch::Watches;
+use quorate_base::{LogThrottle, Millis};
+
+/// The tree, the watches and the settings, which connections share with their replica.
+#[derive(Debug)]
+pub struct ServerContext {
+    pub tree: SharedTree,
+    pub watches: Watches,
+    pub settings: ClientSettings,
+    pub lease: ServerLease,
+    pub unsent: UnsentBytes,
+    /// Whether this server orders writes itself, as a leader or standalone. Others forward them to their leader.
+    pub is_leading: AtomicBool,
+    /// Whether the event loop reports ephemeral nodes that are deleted with their sessions.
+    pub is_audited: AtomicBool,
+    pub meters: Meters,
+    /// Limits the log lines that any client can cause.
+    pub rejections: LogThrottle,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientSettings {
+    /// The interval at which a connection reports activity to the event loop: half a tick, or less for a short session
+    /// ([`NegotiatedSession::touch_every`]).
+    pub touch_every: Millis,
+    /// How long a connection may stay without a session. ZooKeeper: 10 s.
+    pub session_wait: Millis,
+    /// Maximum number of pending requests of one connection. Above it, reading from its socket pauses.
+    pub pending_max: usize,
+    /// High watermark for the bytes of one connection's requests and replies in the event loop. Above it, reading from
+    /// its socket pauses. It may be exceeded by the size of one frame or reply.
+    pub pending_high_watermark: usize,
+    /// The schemes by which clients authenticate.
+    pub schemes: Schemes,
+    /// `None` if SASL is not configured.
+    pub sasl: Option<Sasl>,
+    pub acl_check: AclCheck,
+}
+
+impl ClientSettings {
+    /// The limit for what a client may have the server hold for it beyond its pending requests, in bytes: the reply to
+    /// a multiRead, which may name one node many times, and the events that it has not read. ZooKeeper has no limit, but
+    /// its clients accept replies of 1 MiB, unless configured otherwise.
+    pub fn backlog_bytes_max(&self) -> usize {
+        self.pending_high_watermark.saturating_mul(2).max(16 << 20)
+    }
+}
