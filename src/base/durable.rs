@@ -175,8 +175,11 @@ pub enum DiskSpace {
 /// Checks whether a txn with this zxid can be applied.
 pub type CheckTxn = fn(Zxid, &Bytes) -> Result<(), String>;
 
+/// Applies a checked txn to a tree. An error says that the digests differ afterwards.
+pub type ApplyTxn<T> = fn(&mut T, Zxid, Bytes) -> Result<(), String>;
+
 /// Applies txns to a copy of a snapshot's tree, or to the empty tree. An error describes the first digest that differs.
-pub type VerifyDigests<T> = fn(Option<&T>, &mut dyn Iterator<Item = (Zxid, Bytes)>) -> Result<(), String>;
+pub type VerifyDigests<T> = fn(Option<&T>, &[(Zxid, Bytes)]) -> Result<(), String>;
 
 /// The body of a snapshot file, which is read piece by piece.
 pub struct BodyStream<'a> {
@@ -194,6 +197,7 @@ pub struct StateDecoder<T> {
     pub read: fn(RecoveredSnapshot<BodyStream<'_>>) -> Result<T, String>,
     /// Validates each txn of the log.
     pub check: CheckTxn,
+    pub apply: ApplyTxn<T>,
     pub verify: VerifyDigests<T>,
 }
 
@@ -204,6 +208,7 @@ impl StateDecoder<ByteChunks> {
             empty: Bytes::from_static(empty),
             read: |snapshot| Ok(ByteChunks::from(snapshot.body.pieces.collect::<Vec<_>>())),
             check: |_, _| Ok(()),
+            apply: |_, _, _| Ok(()),
             verify: |_, _| Ok(()),
         }
     }
@@ -227,7 +232,9 @@ pub struct Recovered<T = ByteChunks> {
     pub epochs: Epochs,
     /// The snapshot; `None` if the disk has none.
     pub snapshot: Option<RecoveredSnapshot<T>>,
-    /// Every txn after the snapshot, in order and without a gap inside an epoch. All of them can be applied.
+    /// The number of txns after the snapshot that are applied to its tree already, because the log is long.
+    pub applied_count: usize,
+    /// Every later txn, in order and without a gap inside an epoch. All of them can be applied.
     pub txns: Vec<(Zxid, Bytes)>,
     /// The stored state, or the damage that this start has found.
     pub state: DiskState,
@@ -244,6 +251,11 @@ pub struct Recovered<T = ByteChunks> {
 }
 
 impl<T> Recovered<T> {
+    /// Returns the number of txns after the snapshot file.
+    pub fn txn_count(&self) -> usize {
+        self.applied_count + self.txns.len()
+    }
+
     /// Returns the last zxid on disk: of the log, else of the snapshot, else 0, or -1 if the server may not vote.
     pub fn last_zxid(&self) -> Zxid {
         let of_snapshot = self.snapshot.as_ref().map(|snapshot| snapshot.zxid);

@@ -26,8 +26,8 @@ pub use byte_chunks::ByteChunks;
 pub use digest_algorithm::DigestAlgorithm;
 pub use disk_state::{DiskCondition, DiskState, DiskSummary, OldFiles};
 pub use durable::{
-    BodyStream, CheckTxn, Compression, DiskSpace, Epochs, LogPosition, Recovered, RecoveredSnapshot,
-    SnapshotBody, SourceRecord, StateDecoder, TxnBatch, Write, WriteSeq,
+    ApplyTxn, BodyStream, CheckTxn, Compression, DiskSpace, Epochs, LogPosition, Recovered,
+    RecoveredSnapshot, SnapshotBody, SourceRecord, StateDecoder, TxnBatch, Write, WriteSeq,
 };
 pub use ensemble_config::{Address, EnsembleConfig, EnsembleConfigError, Member, MemberRole, PeerAddress};
 pub use history::{Branch, Continuity, Fingerprint, HistoryId, Lineage, Origin};

@@ -224,7 +224,7 @@ fn show_summary(path: &Path, summary: &LogSummary, form: OutputFormat) -> Result
 fn print_recovery(found: RecoveryPreview<Tree>, form: OutputFormat) -> Result<(), StdoutError> {
     let (skipped_snapshots, repairs) = (found.skipped_snapshots.clone(), found.repairs.clone());
     let loaded = found.snapshot.as_ref().map(|snapshot| snapshot.zxid);
-    let (count, condition) = (found.txns.len(), found.state.condition);
+    let (count, condition) = (found.applied_count + found.txns.len(), found.state.condition);
     let tree = replay(found);
     let (last, nodes, digest) = (tree.zxid(), tree.node_count(), tree.digest());
     let mismatches = tree.digest_mismatch_count();

@@ -63,7 +63,7 @@ pub fn open(
         recovered.state.condition = DiskCondition::Empty;
     }
 
-    let (last, txns, took) = (recovered.last_zxid(), recovered.txns.len(), started.elapsed());
+    let (last, txns, took) = (recovered.last_zxid(), recovered.txn_count(), started.elapsed());
     let disk = recovered.state.condition;
     info!(%last, txns, ?took, epochs = ?recovered.epochs, may_vote = disk.is_whole(), %disk, "data loaded");
     Ok(LoadedData { store, recovered, empty_disk_vote, took })
@@ -73,7 +73,7 @@ pub fn open(
 pub fn load_stats(LoadedData { store, recovered, took, .. }: &LoadedData) -> ServerStats {
     let stats = ServerStats::default();
     stats.load_time.observe(Millis::from(*took).0);
-    stats.load_txns.observe(recovered.txns.len() as u64);
+    stats.load_txns.observe(recovered.txn_count() as u64);
     stats.load_snapshot_time.observe(Millis::from(store.load_times().snapshot).0);
     stats.load_txns_time.observe(Millis::from(store.load_times().txns).0);
     stats

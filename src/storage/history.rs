@@ -8,20 +8,21 @@
 //!
 //! See also: reading one kind of file (`snapshot`, `replay`), whether the history is all of it (`proof`).
 
-use std::io;
 use std::path::PathBuf;
+use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use super::disk::Disk;
 use super::error::Error;
 use super::layout::{Layout, NamedFile};
-use super::replay::{Replay, ReplayRules, replay};
+use super::log_window::{AppliedTxns, HoldFrom, LogWindow};
+use super::replay::{Replay, ReplayRules, replay, replay_in_pieces};
 use super::snapshot::{self, Sections};
 use quorate_base::{RecoveredSnapshot, StateDecoder, Zxid};
 
-/// Txns of at most this size stay in memory while their digests are verified.
-const KEPT_BYTES_MAX: usize = 16 << 20;
+/// Number of pieces of the log that are read before the tree takes them.
+const PIECES_AHEAD: usize = 8;
 
 /// How long recovery took. Snapshot and txns are read in parallel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,8 +33,8 @@ pub struct LoadTimes {
     pub txns: Duration,
 }
 
-/// A snapshot, the txns after it, and how long reading both took.
-type LoadedSnapshot<T> = (RecoveredSnapshot<T>, Replay, LoadTimes);
+/// A snapshot, the txns after it that are applied and those that are not, and how long reading took.
+type LoadedSnapshot<T> = (RecoveredSnapshot<T>, AppliedTxns, Replay, LoadTimes);
 
 /// A snapshot that cannot be used.
 pub(super) struct SkippedSnapshot {
@@ -47,7 +48,9 @@ pub(super) struct SkippedSnapshot {
 pub(super) struct History<T> {
     /// The snapshot that it begins with; `None` if no snapshot is usable.
     pub snapshot: Option<RecoveredSnapshot<T>>,
-    /// The txns after it, or from the beginning of the log.
+    /// The txns after it that its tree has already.
+    pub applied: AppliedTxns,
+    /// The later txns; without a snapshot, those from the beginning of the log.
     pub replay: Replay,
     /// The damage that snapshots and log show by themselves.
     pub damage: Option<Error>,
@@ -64,32 +67,10 @@ impl<T> History<T> {
         self.replay.end(self.snapshot.as_ref().map_or(Zxid::NONE, |snapshot| snapshot.zxid))
     }
 
-    /// Applies the txns to a copy of the tree. The inner error describes the first digest that differs.
-    pub(super) fn verify(
-        &mut self,
-        disk: &dyn Disk,
-        logs: &[NamedFile],
-        rules: ReplayRules<'_>,
-        contents: &StateDecoder<T>,
-    ) -> Result<Result<(), String>, Error> {
-        let (base, tree) = self.snapshot.as_ref().map(|snapshot| (snapshot.zxid, &snapshot.body)).unzip();
-        let txns = &mut self.replay.txns;
-        let is_long = txns.iter().map(|(_, txn)| txn.len()).sum::<usize>() > KEPT_BYTES_MAX;
-        let Some(newest) = logs.last().filter(|_| is_long) else {
-            return Ok((contents.verify)(tree, &mut txns.iter().cloned()));
-        };
-
-        // The copy grows by about the size of the txns. So they are dropped while it does, and read again once it is gone.
-        let extent = |txns: &[(Zxid, _)]| (txns.len(), txns.last().map(|(zxid, _)| *zxid));
-        let expected = extent(txns);
-        let verified = (contents.verify)(tree, &mut std::mem::take(txns).into_iter());
-        *txns = replay(disk, logs, base, ReplayRules { check: |_, _| Ok(()), ..rules })?.txns;
-        if extent(txns) != expected {
-            return Err(Error::io("read", &newest.path)(io::Error::other(
-                "a second read has returned other txns",
-            )));
-        }
-        Ok(verified)
+    /// Checks the tree against the digests of all txns. An error describes the first one that differs.
+    pub(super) fn verify(&self, contents: &StateDecoder<T>) -> Result<(), String> {
+        self.applied.mismatch.clone().map_or(Ok(()), Err)?;
+        (contents.verify)(self.snapshot.as_ref().map(|snapshot| &snapshot.body), &self.replay.txns)
     }
 }
 
@@ -98,20 +79,21 @@ pub(super) fn find_history<T>(
     disk: &dyn Disk,
     layout: &Layout,
     (files, logs): (&[NamedFile], &[NamedFile]),
-    rules: ReplayRules<'_>,
+    (rules, hold_from): (ReplayRules<'_>, HoldFrom),
     contents: &StateDecoder<T>,
 ) -> Result<History<T>, Error> {
     let mut skipped = Vec::new();
 
     // The newest usable snapshot wins. An older one only needs more of the log.
     for file in files.iter().rev() {
-        match try_snapshot(disk, file, logs, rules, contents)? {
-            Ok((snapshot, replay, times)) => {
+        match try_snapshot(disk, file, logs, (rules, hold_from), contents)? {
+            Ok((snapshot, applied, replay, times)) => {
                 // The log may reach beyond the damaged snapshots. If it does not, txns are lost.
                 let damage =
                     replay.damage.clone().or(check_end(files, &skipped, replay.end(file.zxid)).err());
                 let lacks_log = is_log_missing(files, file.zxid, &replay);
-                return Ok(History { snapshot: Some(snapshot), replay, damage, lacks_log, skipped, times });
+                let snapshot = Some(snapshot);
+                return Ok(History { snapshot, applied, replay, damage, lacks_log, skipped, times });
             }
             Err(unusable) => {
                 tracing::warn!(file = %file.path.display(), what = %unusable.reason, "unusable snapshot: trying an older one");
@@ -129,7 +111,15 @@ pub(super) fn find_history<T>(
         what: reason.clone(),
     });
     let (damage, times) = (unusable.or(replay.damage.clone()), LoadTimes { txns, ..LoadTimes::default() });
-    Ok(History { snapshot: None, replay, damage, lacks_log: false, skipped, times })
+    Ok(History {
+        snapshot: None,
+        applied: AppliedTxns::default(),
+        replay,
+        damage,
+        lacks_log: false,
+        skipped,
+        times,
+    })
 }
 
 fn timed<T>(act: impl FnOnce() -> T) -> (T, Duration) {
@@ -143,17 +133,31 @@ fn try_snapshot<T>(
     disk: &dyn Disk,
     file: &NamedFile,
     logs: &[NamedFile],
-    rules: ReplayRules<'_>,
+    (rules, hold_from): (ReplayRules<'_>, HoldFrom),
     contents: &StateDecoder<T>,
 ) -> Result<Result<LoadedSnapshot<T>, SkippedSnapshot>, Error> {
-    // Snapshot and log are read in parallel, or one after the other if no thread can be started.
-    let replay = || timed(|| replay(disk, logs, Some(file.zxid), rules));
+    let mut window = LogWindow::new(contents.apply, hold_from);
+    let read_log =
+        |sink: &mut dyn FnMut(_)| timed(|| replay_in_pieces(disk, logs, Some(file.zxid), rules, sink));
+
+    // Another thread reads and checks the log, while this one builds the tree. Without that thread, this one does both.
     let ((read, snapshot_took), (replay, txns_took)) = thread::scope(|scope| {
-        let replay_thread = thread::Builder::new().name("replay".to_owned()).spawn_scoped(scope, replay);
-        let read = timed(|| read_snapshot(disk, file, contents));
-        let replay = match replay_thread {
-            Ok(thread) => thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
-            Err(_) => replay(),
+        let (sender, pieces) = mpsc::sync_channel(PIECES_AHEAD);
+        let send_log = move || read_log(&mut |txns| drop(sender.send(txns)));
+        let reader = thread::Builder::new().name("replay".to_owned()).spawn_scoped(scope, send_log);
+
+        let mut read = timed(|| read_snapshot(disk, file, contents));
+        let mut take = |txns| {
+            if let Ok(Ok((snapshot, _))) = &mut read.0 {
+                window.extend(txns, &mut snapshot.body);
+            }
+        };
+        let replay = match reader {
+            Ok(reader) => {
+                pieces.into_iter().for_each(take);
+                reader.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            }
+            Err(_) => read_log(&mut take),
         };
         (read, replay)
     });
@@ -164,7 +168,8 @@ fn try_snapshot<T>(
         Err(reason) => return Ok(Err(SkippedSnapshot { path, reason, is_ahead_of_log: false })),
     };
 
-    let replay = replay?;
+    let (applied, txns) = window.finish();
+    let replay = Replay { txns, ..replay? };
     let end = replay.end(file.zxid);
 
     // A fuzzy snapshot may contain parts of later txns, which only the log completes.
@@ -182,7 +187,7 @@ fn try_snapshot<T>(
         );
     }
 
-    Ok(Ok((snapshot, replay, LoadTimes { snapshot: snapshot_took, txns: txns_took })))
+    Ok(Ok((snapshot, applied, replay, LoadTimes { snapshot: snapshot_took, txns: txns_took })))
 }
 
 /// Checks that the history does not end before the zxid in a skipped snapshot's name.

@@ -98,7 +98,9 @@ pub struct RecoveryPreview<T> {
     pub snapshot: Option<RecoveredSnapshot<T>>,
     /// Snapshots that it would skip, newest first, with the reason.
     pub skipped_snapshots: Vec<(PathBuf, String)>,
-    /// The txns that it would replay.
+    /// The number of txns after the snapshot that are applied to its tree already.
+    pub applied_count: usize,
+    /// The later txns.
     pub txns: Vec<(Zxid, Bytes)>,
     /// Repairs that it would make, in words.
     pub repairs: Vec<String>,
@@ -258,6 +260,7 @@ pub fn read_remains<T>(
         snapshot: history.snapshot,
         skipped_snapshots: skipped.collect(),
         repairs: repairs.chain(invalid_epoch).collect(),
+        applied_count: history.applied.count,
         txns: history.replay.txns,
         epochs,
         state,

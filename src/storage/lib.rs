@@ -44,6 +44,7 @@ mod log;
 mod log_format;
 mod log_reader;
 mod log_sync;
+mod log_window;
 mod mapped_buffer;
 pub mod offline;
 pub mod past;

@@ -36,6 +36,12 @@ const TXN_HEADER_BYTES: usize = 32;
 const SOUGHT_BYTES_MAX: usize = 4 << 20;
 /// The type of a txn that only records an error.
 const TYPE_ERROR: i32 = -1;
+/// The type of a txn that changes the membership.
+const TYPE_RECONFIG: i32 = 16;
+
+pub(super) fn is_reconfig(txn: &[u8]) -> bool {
+    txn.get(28..TXN_HEADER_BYTES) == Some(&TYPE_RECONFIG.to_be_bytes())
+}
 
 /// A valid entry.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -106,6 +106,7 @@ pub(super) fn recover<T>(
     let recovered = Recovered {
         epochs,
         snapshot: history.snapshot.take(),
+        applied_count: history.applied.count,
         txns: std::mem::take(&mut history.replay.txns),
         reached: *reached,
         ensemble_current: membership.current.as_ref().map(|(text, _)| text.clone()),

@@ -24,6 +24,9 @@ use quorate_base::{CheckTxn, Zxid};
 /// Size of the pieces in which a file is read. A piece stays in memory only while one of its txns is needed.
 const PIECE_BYTES: usize = 1 << 20;
 
+/// Takes the next txns of a log.
+type TxnSink<'a> = dyn FnMut(Vec<(Zxid, Bytes)>) + 'a;
+
 /// What a log must satisfy, besides its format.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReplayRules<'a> {
@@ -37,7 +40,7 @@ pub(super) struct ReplayRules<'a> {
 /// The log after a snapshot.
 #[derive(Debug, Default)]
 pub(super) struct Replay {
-    /// Every txn after the snapshot, in order.
+    /// The txns that are not applied to the snapshot's tree, in order.
     pub txns: Vec<(Zxid, Bytes)>,
     /// Repairs needed before anything is appended, in order.
     pub repairs: Vec<LogRepair>,
@@ -84,13 +87,29 @@ pub(super) fn replay(
     base: Option<Zxid>,
     rules: ReplayRules<'_>,
 ) -> Result<Replay, Error> {
+    let mut txns = Vec::new();
+    let replay = replay_in_pieces(disk, logs, base, rules, &mut |piece| txns.extend(piece))?;
+    Ok(Replay { txns, ..replay })
+}
+
+/// Like [`replay`], but passes the txns to `sink` as they are read, and returns none.
+pub(super) fn replay_in_pieces(
+    disk: &dyn Disk,
+    logs: &[NamedFile],
+    base: Option<Zxid>,
+    rules: ReplayRules<'_>,
+    sink: &mut TxnSink<'_>,
+) -> Result<Replay, Error> {
     let needed = base.map_or(logs, |base| logs_for(logs, base));
     let mut replay = Replay::default();
     let mut walk = Walk { base, rules, last: base.unwrap_or(Zxid::ZERO), seen: None, torn: None };
-    match read_files(disk, needed, &mut walk, &mut replay) {
+    match read_files(disk, needed, &mut walk, &mut replay, sink) {
         Err(error) if error.is_damage() => replay.damage = Some(error),
         read => read?,
     }
+
+    // Damage may have ended the log in the middle of a piece.
+    sink(std::mem::take(&mut replay.txns));
     replay.last_read = walk.seen;
     replay.is_torn = walk.torn.is_some();
 
@@ -104,19 +123,20 @@ pub(super) fn last_valid_txn(disk: &dyn Disk, log: &NamedFile) -> Option<Zxid> {
     log_format::last_valid_zxid(&mapped_buffer::read_padded(disk, &log.path, log.bytes).ok()?)
 }
 
-/// Adds the txns of these files to `replay`, and the repairs if there is no damage.
+/// Passes the txns of these files to `sink`, and adds the repairs to `replay` if there is no damage.
 fn read_files(
     disk: &dyn Disk,
     logs: &[NamedFile],
     walk: &mut Walk<'_>,
     replay: &mut Replay,
+    sink: &mut TxnSink<'_>,
 ) -> Result<(), Error> {
     let mut tail = None;
     let mut empty = Vec::new();
 
     for log in logs {
         // What follows the valid entries is judged as a whole: padding, a torn tail, or damage.
-        let last = read_entries(disk, log, walk, replay)?;
+        let last = read_entries(disk, log, walk, replay, sink)?;
         let rest = last.as_ref().map_or(0, |last| last.end() as u64)..log.bytes;
         let bytes =
             mapped_buffer::read_padded_range(disk, &log.path, rest).map_err(Error::io("read", &log.path))?;
@@ -163,12 +183,13 @@ fn read_files(
     Ok(())
 }
 
-/// Adds the txns of a file to `replay`, up to the first entry that is not valid. Returns the last valid one.
+/// Passes the txns of a file to `sink`, up to the first entry that is not valid. Returns the last valid one.
 fn read_entries(
     disk: &dyn Disk,
     log: &NamedFile,
     walk: &mut Walk<'_>,
     replay: &mut Replay,
+    sink: &mut TxnSink<'_>,
 ) -> Result<Option<Entry>, Error> {
     let mut header = Vec::new();
     disk.reader(&log.path, 0)
@@ -196,6 +217,7 @@ fn read_entries(
                 replay.links.push(LogLink { first: entry.zxid, before });
             }
         }
+        sink(std::mem::take(&mut replay.txns));
         start += piece.len();
     }
     Ok(last)

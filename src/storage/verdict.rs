@@ -11,6 +11,7 @@ use super::dynamic_config::{self, StoredMembership};
 use super::error::Error;
 use super::history::{History, find_history};
 use super::layout::Layout;
+use super::log_window::HoldFrom;
 use super::proof::Evidence;
 use super::replay::{ReplayRules, last_valid_txn};
 use super::source_record::source_record;
@@ -55,14 +56,17 @@ impl<T> Verdict<T> {
         let evidence = Evidence::read(disk, layout)?;
         let links = evidence.record.as_ref().map_or(&[][..], |record| &record.links);
         let rules = ReplayRules { check: contents.check, links, allows_hole: evidence.record.is_some() };
-        let mut history = find_history(disk, layout, (&evidence.snapshots, &evidence.logs), rules, contents)?;
+        let membership = dynamic_config::load(disk, layout, evidence.membership())?;
+        let (files, hold_from) =
+            ((&evidence.snapshots[..], &evidence.logs[..]), HoldFrom::new(source.as_ref(), &membership));
+        let history = find_history(disk, layout, files, (rules, hold_from), contents)?;
 
         // The first damage is reported. The tree is checked only if the files are intact.
         let checked = check_files(layout, options, &evidence, &history);
         let damage = interrupted.or(checked.err()).or(source_damage);
         let found = match damage {
             Some(damage) => Some((DiskCondition::Damaged, damage)),
-            None => check_tree(layout, &evidence, || history.verify(disk, &evidence.logs, rules, contents))?,
+            None => check_tree(layout, &evidence, || history.verify(contents)),
         };
         let (condition, damage) = found.unzip();
 
@@ -72,7 +76,6 @@ impl<T> Verdict<T> {
         epochs.accepted = epochs.accepted.max(reached.epoch().min(Epoch::MAX));
 
         let state = DiskState { condition: condition.unwrap_or(evidence.state.condition), ..evidence.state };
-        let membership = dynamic_config::load(disk, layout, evidence.membership())?;
         Ok(Verdict { evidence, history, state, damage, reached, epochs, membership, source })
     }
 
@@ -167,19 +170,19 @@ fn check_without_snapshot<T>(
 fn check_tree(
     layout: &Layout,
     evidence: &Evidence,
-    verify: impl FnOnce() -> Result<Result<(), String>, Error>,
-) -> Result<Option<(DiskCondition, Error)>, Error> {
+    verify: impl FnOnce() -> Result<(), String>,
+) -> Option<(DiskCondition, Error)> {
     let (stored, dir) = (evidence.state.condition, layout.snapshots());
     if stored == DiskCondition::Damaged {
-        return Ok(Some((stored, Error::lost(&state_path(&dir), "an earlier start has found damage"))));
+        return Some((stored, Error::lost(&state_path(&dir), "an earlier start has found damage")));
     }
 
     let mismatch = if stored == DiskCondition::WrongTree {
         Some("an earlier run has found a digest mismatch".to_owned())
     } else {
-        verify()?.err()
+        verify().err()
     };
-    Ok(mismatch.map(|what| (DiskCondition::WrongTree, Error::WrongTree { dir, what })))
+    mismatch.map(|what| (DiskCondition::WrongTree, Error::WrongTree { dir, what }))
 }
 
 /// Returns the last txn of which a damaged disk has any trace.

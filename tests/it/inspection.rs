@@ -261,7 +261,7 @@ fn backup_by_the_client_protocol_keeps_stats_and_sequence_counters() {
         "create -s /log/n-",
         "delete /log/n-0000000001",
         "set /log x",
-        "create /keeper",
+        "create /keeper kept",
     ] {
         shell(&source, command).expect_success();
     }
@@ -287,7 +287,7 @@ fn backup_by_the_client_protocol_keeps_stats_and_sequence_counters() {
     assert_eq!(shell(&copy, "stat /log").expect_success(), shell(&source, "stat /log").expect_success());
     assert!(shell(&copy, "create -s /log/n-").stderr.contains("/log/n-0000000002"));
     let mut client = Client::connect(copy.port);
-    assert_eq!([client.data("/private"), client.data("/keeper")], [Err(-102), Ok(Vec::new())]);
+    assert_eq!([client.data("/private"), client.data("/keeper")], [Err(-102), Ok(b"kept".to_vec())]);
     let zxid = query(copy.port, "srvr")
         .lines()
         .find_map(|line| i64::from_str_radix(line.strip_prefix("Zxid: 0x")?, 16).ok());

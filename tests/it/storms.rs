@@ -121,6 +121,30 @@ fn large_node_is_shared_among_slow_watchers() {
 }
 
 #[test]
+fn slow_clients_that_keep_too_many_versions_are_disconnected_and_keep_their_sessions() {
+    let (dir, port, warning) = (Dir::new(), free_port(), "closing a slow client's connection");
+    let config =
+        format!("dataDir={}\nclientPort={port}\nadmin.enableServer=false\nmaxClientCnxns=0\n", dir.data());
+    let mut server = Server::start(&dir, &config, &[warning]);
+    let mut writer = Client::connect(port);
+    assert_eq!(writer.create("/large", b""), 0);
+
+    // No reader takes its replies. Once its socket is full, each keeps another version of the node.
+    let mut readers = Vec::new();
+    server.retry_until_logged(warning, || {
+        assert_eq!(writer.set("/large", &vec![7; 1_000_000]), 0);
+        let mut reader = Client::connect(port);
+        reader.begin_reads("/large", 50);
+        readers.push(reader);
+    });
+    assert!(readers.len() > 64, "{} versions are within the budget", readers.len());
+
+    for reader in &readers {
+        assert_eq!(Client::reconnect(port, reader.session, &reader.password).session, reader.session);
+    }
+}
+
+#[test]
 fn large_list_shows_each_change_to_every_watcher() {
     let server = Standalone::start("");
     let found = storm(&server.host, "large-list --sessions 4 --nodes 6000");

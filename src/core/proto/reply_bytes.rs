@@ -64,6 +64,10 @@ impl ReplyBytes {
         self.shared.is_empty()
     }
 
+    pub fn shared_parts(&self) -> impl Iterator<Item = &Bytes> {
+        self.shared.iter().map(|(_, part)| part)
+    }
+
     /// Returns all bytes in order, as slices that are not empty.
     pub fn parts(&self) -> impl Iterator<Item = &[u8]> {
         let (own, mut start) = (&self.own.bytes, 0);

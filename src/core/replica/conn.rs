@@ -13,7 +13,7 @@
 //! (`machine`).
 
 pub mod auth_info;
-mod context;
+pub mod context;
 mod counts;
 mod keeper;
 mod lease;
@@ -31,7 +31,7 @@ use bytes::Bytes;
 use tracing::info;
 
 use self::auth_info::{AuthInfo, TooManyIds};
-pub use self::context::{ClientSettings, ServerContext};
+use self::context::ServerContext;
 use self::counts::SentCounts;
 use self::keeper::Dialect;
 use self::waiting_reads::WaitingRead;

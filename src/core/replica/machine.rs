@@ -14,8 +14,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use super::ServerContext;
 use super::clients::Clients;
-use super::conn::ServerContext;
 use super::conn::unsent::UnsentBytes;
 use super::event::{Effect, Event};
 use super::guests::Guests;
@@ -100,9 +100,15 @@ impl Replica {
             EffectiveMembership::new(&settings, &recovered)?;
         let (mut tree, snapshot_zxid) = tree_of(&mut recovered, source)?;
 
-        // A snapshot keeps a later start from finding an overridden reconfig in the log.
+        // The scheduler does not see the txns that are applied already. Without a snapshot of them, a server that restarts
+        // often would never take one.
         let mut snapshots = SnapshotScheduler::new(settings.snapshots, seed);
         snapshots.on_replaced(tree.image_bytes());
+        if recovered.applied_count > 0 {
+            snapshots.require_after(recovered.last_zxid());
+        }
+
+        // A snapshot keeps a later start from finding an overridden reconfig in the log.
         if let Some(reconfig) = last_overridden_reconfig(source, &settings, &recovered.txns) {
             snapshots.require_after(reconfig);
         }

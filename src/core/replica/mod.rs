@@ -38,8 +38,9 @@ mod snapshot_scheduler;
 mod source_check;
 mod transfer;
 
+pub use conn::ConnectionCore;
+pub use conn::context::{ClientSettings, ServerContext};
 pub use conn::sasl::Sasl;
-pub use conn::{ClientSettings, ConnectionCore, ServerContext};
 pub use event::{CloseMode, ConnectionMessage, Effect, Event};
 pub use inspect::{ReplicaStatus, ReplicaSummary};
 pub use lease::{ServerLease, SessionLease};

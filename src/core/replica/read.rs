@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tracing::warn;
 
-use super::conn::ServerContext;
+use super::ServerContext;
 use super::event::AfterReply;
 use super::keeper;
 use super::namespace_stats::NamespaceTallies;

@@ -7,6 +7,7 @@
 
 use bytes::Bytes;
 
+use super::DigestMismatch;
 use super::data_tree::{ROOT, Tree};
 use super::node::NodeKind;
 use super::txn::Txn;
@@ -14,26 +15,23 @@ use quorate_base::Zxid;
 
 impl Tree {
     /// Applies txns to a copy of a tree, or to the empty one. An error describes the first digest that differs.
-    pub(super) fn verify(
-        tree: Option<&Tree>,
-        txns: &mut dyn Iterator<Item = (Zxid, Bytes)>,
-    ) -> Result<(), String> {
-        let mut txns = txns.peekable();
-        if txns.peek().is_none() {
+    pub(super) fn verify(tree: Option<&Tree>, txns: &[(Zxid, Bytes)]) -> Result<(), String> {
+        if txns.is_empty() {
             return Ok(());
         }
         let mut copy = tree.cloned().unwrap_or_default();
-        for (zxid, txn) in txns {
-            let txn =
-                Txn::decode(txn).map_err(|error| format!("the txn {zxid} cannot be decoded: {error}"))?;
-            if let Some(mismatch) = copy.apply(&txn).mismatch {
-                let (found, expected) = (mismatch.found, mismatch.expected);
-                return Err(format!(
-                    "after the txn {zxid} the tree has the digest {found:#x}, and the txn {expected:#x}"
-                ));
-            }
+        txns.iter().try_for_each(|(zxid, txn)| copy.apply_logged(*zxid, txn.clone()))
+    }
+
+    /// Applies a txn of the log. An error describes a digest that differs.
+    pub(super) fn apply_logged(&mut self, zxid: Zxid, txn: Bytes) -> Result<(), String> {
+        let txn = Txn::decode(txn).map_err(|error| format!("the txn {zxid} cannot be decoded: {error}"))?;
+        match self.apply(&txn).mismatch {
+            Some(DigestMismatch { found, expected }) => Err(format!(
+                "after the txn {zxid} the tree has the digest {found:#x}, and the txn {expected:#x}"
+            )),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     /// Returns whether later txns can have made this tree out of `earlier`.

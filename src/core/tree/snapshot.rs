@@ -202,7 +202,13 @@ impl Tree {
             };
             load().map_err(|error| error.to_string())
         };
-        StateDecoder { empty: Tree::new().image().to_body(), read, check: Txn::check, verify: Tree::verify }
+        StateDecoder {
+            empty: Tree::new().image().to_body(),
+            read,
+            check: Txn::check,
+            apply: Tree::apply_logged,
+            verify: Tree::verify,
+        }
     }
 
     /// Loads a snapshot that is in memory, see [`TreeLoader::finish`].

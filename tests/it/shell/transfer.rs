@@ -162,7 +162,10 @@ fn restrictive_acls_are_set_after_the_children_and_an_interrupted_import_continu
 
     // The server refuses the last node, which leaves its parent unfinished.
     site.dir.write("refused", &site.read("a.jsonl").replace("127.0.0.1", "nowhere"));
-    assert_has(&site.shell("import refused /copy").expect_failure(1), "repeat the command to continue");
+    assert_has(
+        &site.shell("import refused /copy").expect_failure(1),
+        "correct the cause, and repeat the command",
+    );
     site.prepare(&["stat /copy/b/c"]);
     assert_eq!(site.ok("getAcl /copy"), "'world,'anyone\n: r\n'ip,'127.0.0.1\n: cdrwa\n");
     site.ok("import a.jsonl /copy");

@@ -4,7 +4,7 @@
 //! * each group starts a fresh ensemble, and stops it at its end;
 //! * a value records whether a snapshot was taken during the measurement, and whether the host disturbed it.
 //!
-//! See also: goals and comparison (`rows`).
+//! See also: the table (`rows`).
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

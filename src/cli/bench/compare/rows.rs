@@ -1,4 +1,4 @@
-//! The rows of the comparison: names, units, directions, goals.
+//! The rows of the comparison: their names and units, and their medians as a table.
 //!
 //! Invariants:
 //! * a ratio above 1 means that Quorate is better, also for rows in which less is better.
@@ -6,7 +6,6 @@
 //! See also: measuring (`measurements`).
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use super::product::Product;
 use crate::bench::measured::format_number;
@@ -21,7 +20,6 @@ const DISTURBED_MARK: &str = "‡";
 pub const LEGEND: &str = "\
 64×16: 64 connections, each with 16 requests in flight
 better by: how many times better Quorate is, by its rate, time or memory
-minimum, goal: what Quorate must reach, and what it aims for: a factor over ZooKeeper (×), or a limit (≤)
 †: a snapshot was taken during the measurement
 ‡: the host took CPU time away in every attempt";
 
@@ -95,83 +93,52 @@ pub enum Row {
     Storm(Storm, Figure),
 }
 
-/// The goal of a row.
-#[derive(Clone, Copy, Debug)]
-enum Goal {
-    /// Better than ZooKeeper by this factor.
-    Times(f64),
-    /// At most this, in the row's unit.
-    AtMost(f64),
-    Open,
-}
-
-/// Name, unit, direction and goals of a row.
+/// Name, unit and direction of a row.
 #[derive(Debug)]
 pub struct RowInfo {
     pub name: String,
     unit: &'static str,
     better: Better,
-    minimum: Goal,
-    goal: Goal,
 }
 
 impl Row {
-    /// Returns name, unit, direction and goals of a row.
     pub fn info(self) -> RowInfo {
-        match self {
-            Row::Reads => more("reads, 64×16", "/s", 6.0, 10.0),
-            Row::Sets => more("sets, 64×16", "/s", 5.0, 8.0),
-            Row::Creates => more("creates, 64×16", "/s", 5.0, 8.0),
-            Row::MostlyReads => more("90 % reads, 64×16", "/s", 5.0, 10.0),
-            Row::MostlyReadsP99 => less("90 % reads, 64×16, p99", "ms", Goal::Times(5.0), Goal::Times(5.0)),
-            Row::SetsAlone => more("sets, 1×1", "/s", 1.5, 2.5),
-            Row::SetsAloneP50 => less("sets, 1×1, p50", "ms", Goal::Open, Goal::Open),
-            Row::SetsAloneP99 => less("sets, 1×1, p99", "ms", Goal::Open, Goal::Open),
-            Row::CpuPerSetAlone => less("CPU of all members per set, 1×1", "µs", Goal::Open, Goal::Open),
-            Row::SetsPipelined => more("sets, 1×16", "/s", 4.0, 8.0),
-            Row::CpuPerRead => less("server CPU per read, 64×16", "µs", Goal::Times(6.0), Goal::Times(12.0)),
-            Row::Events => more("1,000 persistent watchers, events", "/s", 3.0, 8.0),
-            Row::Filled => {
-                less("RSS with 1 M znodes of 100 B", "MiB", Goal::AtMost(260.0), Goal::AtMost(200.0))
-            }
-            Row::SnapshotPeak => less(
-                "its peak during a snapshot, relative to that",
-                "×",
-                Goal::AtMost(1.5),
-                Goal::AtMost(1.5),
-            ),
-            Row::Restart => less("restart with 1 M znodes", "s", Goal::Times(4.0), Goal::Times(8.0)),
-            Row::Restarted => less("RSS after that restart", "MiB", Goal::AtMost(260.0), Goal::AtMost(200.0)),
-            Row::Session => less("idle session", "KiB", Goal::AtMost(8.0), Goal::AtMost(4.0)),
-            Row::Stall => {
-                less("longest stall of a set during a snapshot", "ms", Goal::AtMost(50.0), Goal::AtMost(10.0))
-            }
-            Row::LargeReads => grown("reads among 4 M znodes, slower by"),
-            Row::LargeCreates => grown("creates among 4 M znodes, slower by"),
-            Row::WideReads => grown("reads of 1 M children of one parent, slower by"),
-            Row::WideCreates => grown("creates beside 1 M children of one parent, slower by"),
-            Row::WatchedReads => grown("reads with 200,000 watches, slower by"),
-            Row::WatchedCreates => grown("creates with 200,000 watches, slower by"),
+        let (name, unit, better) = match self {
+            Row::Reads => ("reads, 64×16", "/s", Better::More),
+            Row::Sets => ("sets, 64×16", "/s", Better::More),
+            Row::Creates => ("creates, 64×16", "/s", Better::More),
+            Row::MostlyReads => ("90 % reads, 64×16", "/s", Better::More),
+            Row::MostlyReadsP99 => ("90 % reads, 64×16, p99", "ms", Better::Less),
+            Row::SetsAlone => ("sets, 1×1", "/s", Better::More),
+            Row::SetsAloneP50 => ("sets, 1×1, p50", "ms", Better::Less),
+            Row::SetsAloneP99 => ("sets, 1×1, p99", "ms", Better::Less),
+            Row::CpuPerSetAlone => ("CPU of all members per set, 1×1", "µs", Better::Less),
+            Row::SetsPipelined => ("sets, 1×16", "/s", Better::More),
+            Row::CpuPerRead => ("server CPU per read, 64×16", "µs", Better::Less),
+            Row::Events => ("1,000 persistent watchers, events", "/s", Better::More),
+            Row::Filled => ("RSS with 1 M znodes of 100 B", "MiB", Better::Less),
+            Row::SnapshotPeak => ("its peak during a snapshot, relative to that", "×", Better::Less),
+            Row::Restart => ("restart with 1 M znodes", "s", Better::Less),
+            Row::Restarted => ("RSS after that restart", "MiB", Better::Less),
+            Row::Session => ("idle session", "KiB", Better::Less),
+            Row::Stall => ("longest stall of a set during a snapshot", "ms", Better::Less),
+            Row::LargeReads => ("reads among 4 M znodes, slower by", "×", Better::Less),
+            Row::LargeCreates => ("creates among 4 M znodes, slower by", "×", Better::Less),
+            Row::WideReads => ("reads of 1 M children of one parent, slower by", "×", Better::Less),
+            Row::WideCreates => ("creates beside 1 M children of one parent, slower by", "×", Better::Less),
+            Row::WatchedReads => ("reads with 200,000 watches, slower by", "×", Better::Less),
+            Row::WatchedCreates => ("creates with 200,000 watches, slower by", "×", Better::Less),
             Row::Storm(storm, figure) => {
                 let info = figure.info();
-                let name = format!("{storm}: {}", info.name);
-                RowInfo { name, unit: info.unit, better: info.better, minimum: Goal::Open, goal: Goal::Open }
+                return RowInfo {
+                    name: format!("{storm}: {}", info.name),
+                    unit: info.unit,
+                    better: info.better,
+                };
             }
-        }
+        };
+        RowInfo { name: name.to_owned(), unit, better }
     }
-}
-
-fn more(name: &'static str, unit: &'static str, minimum: f64, goal: f64) -> RowInfo {
-    let name = name.to_owned();
-    RowInfo { name, unit, better: Better::More, minimum: Goal::Times(minimum), goal: Goal::Times(goal) }
-}
-
-fn less(name: &'static str, unit: &'static str, minimum: Goal, goal: Goal) -> RowInfo {
-    RowInfo { name: name.to_owned(), unit, better: Better::Less, minimum, goal }
-}
-
-fn grown(name: &'static str) -> RowInfo {
-    less(name, "×", Goal::AtMost(1.3), Goal::AtMost(1.0))
 }
 
 /// A measured value.
@@ -191,16 +158,6 @@ impl RowInfo {
         let snapshot = if value.has_snapshot { SNAPSHOT_MARK } else { "" };
         let disturbed = if value.is_disturbed { DISTURBED_MARK } else { "" };
         format!("{}{snapshot}{disturbed}", format_number(value.number, self.unit))
-    }
-}
-
-impl fmt::Display for Goal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Goal::Times(times) => write!(f, "{times}×"),
-            Goal::AtMost(limit) => write!(f, "≤ {limit}"),
-            Goal::Open => f.write_str("–"),
-        }
     }
 }
 
@@ -246,23 +203,15 @@ impl Rounds {
     /// Returns the medians as a table in Markdown.
     pub fn to_table(&self) -> String {
         let other = if self.name.is_empty() { "ZooKeeper" } else { &self.name };
-        let mut lines = vec![
-            format!("| What | {other} | Quorate | better by | minimum | goal |"),
-            "| --- | --- | --- | --- | --- | --- |".to_owned(),
-        ];
+        let mut lines =
+            vec![format!("| What | {other} | Quorate | better by |"), "| --- | --- | --- | --- |".to_owned()];
 
         for row in self.quorate.keys() {
             let Some(quorate) = median(&self.quorate, *row) else { continue };
             let (info, zookeeper) = (row.info(), median(&self.zookeeper, *row));
             let zookeeper = zookeeper.map_or("–".to_owned(), |value| info.format(value));
             let ratio = self.ratio(*row).map_or("–".to_owned(), |ratio| format!("{ratio:.1}×"));
-            lines.push(format!(
-                "| {} | {zookeeper} | {} | {ratio} | {} | {} |",
-                info.name,
-                info.format(quorate),
-                info.minimum,
-                info.goal
-            ));
+            lines.push(format!("| {} | {zookeeper} | {} | {ratio} |", info.name, info.format(quorate)));
         }
 
         format!("{}\n\n{LEGEND}", lines.join("\n"))
@@ -322,7 +271,7 @@ mod tests {
         }
         assert_eq!(rounds.ratios(), [("reads, 64×16".into(), 8.0), ("restart with 1 M znodes".into(), 4.0)]);
         let table = rounds.to_table();
-        assert!(table.contains("| reads, 64×16 | 20.0/s‡ | 160/s† | 8.0× | 6× | 10× |"), "{table}");
+        assert!(table.contains("| reads, 64×16 | 20.0/s‡ | 160/s† | 8.0× |\n"), "{table}");
         assert_eq!(rounds.to_json()["rows"][1]["quorate"][0], 2.5);
     }
 }

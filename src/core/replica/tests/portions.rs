@@ -30,6 +30,21 @@ fn standalone_server_serves_only_after_its_last_portion() {
 }
 
 #[test]
+fn snapshot_follows_a_start_that_has_applied_txns() {
+    let mut server = TestServer::new();
+    let conn = server.client();
+    server.frames(conn, creates(3));
+
+    for applied_count in [0, 1] {
+        let recovered = Recovered { txns: server.txns.clone(), applied_count, ..Recovered::default() };
+        let mut replica = Replica::new(server.now, settings(), recovered, SEED).expect("it recovers");
+        let snapshots =
+            replica.step(server.now, Event::Tick).filter(|it| matches!(it, Effect::TakeSnapshot(_)));
+        assert_eq!(snapshots.count(), applied_count);
+    }
+}
+
+#[test]
 fn leader_with_a_backlog_pings_and_defers_the_requests_of_its_follower() {
     let mut ensemble = TestEnsemble::with(|settings| settings.zab.portion_txns = PORTION_TXNS);
     let at = ensemble.client(ensemble.leader());

@@ -22,7 +22,7 @@ use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout, timeout_at};
-use tracing::debug;
+use tracing::{debug, warn};
 
 use self::accounting::note_sizes;
 use self::loop_requests::LoopRequests;
@@ -39,11 +39,14 @@ use quorate_core::proto::Id;
 use quorate_core::proto::reply_bytes::ReplyBytes;
 use quorate_core::replica::conn::ConnectionCore;
 use quorate_core::replica::event::CloseMode;
+use quorate_core::tree::Tree;
 
 /// Interval of the idle check, which frees the buffers of idle connections.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for a client that does not read its replies. It restarts whenever the client reads some.
 const WRITE_WAIT: Duration = Duration::from_secs(60);
+/// A client that needs longer for one write is slow, and is disconnected if slow clients keep too much memory.
+const SLOW_WRITE: Duration = Duration::from_secs(1);
 /// How long a connection that has more to do works before it lets other tasks run.
 const TURN: Duration = Duration::from_millis(1);
 /// Timeout of a graceful close.
@@ -382,16 +385,30 @@ impl Connection {
         clients: &ClientPort,
     ) -> io::Result<()> {
         // The replies to pending requests will wait, too.
-        let _unsent =
-            clients.context.service.unsent.hold(replies.own.bytes.capacity() + self.conn.pending_bytes());
+        let service = &clients.context.service;
+        let _unsent = service.unsent.hold(replies, self.conn.pending_bytes());
         let (mut parts, mut can_read) = (&mut parts[..], true);
         let mut deadline = tokio::time::Instant::now() + WRITE_WAIT;
         let mut turn = pin!(clients.context.workers.take_turn());
+        let mut slow_check = pin!(sleep(SLOW_WRITE));
 
         loop {
             can_read &= !self.input.is_full();
             let into = can_read.then_some(&mut self.input.bytes);
-            match timeout_at(deadline, writable_or_read(&mut self.stream, turn.as_mut(), into)).await?? {
+            let progress = tokio::select! {
+                progress = timeout_at(deadline, writable_or_read(&mut self.stream, turn.as_mut(), into)) => progress??,
+                () = &mut slow_check, if !replies.is_contiguous() => {
+                    // Only the end of a connection frees the version that it is reading. The session survives that.
+                    if service.unsent.has_too_many_versions(service.tree.read(Tree::image_bytes)) {
+                        warn!(from = %self.admitted.entry.from, "closing a slow client's connection: replies keep too many outdated versions of large nodes");
+                        return Err(io::ErrorKind::OutOfMemory.into());
+                    }
+                    slow_check.set(sleep(SLOW_WRITE));
+                    continue;
+                }
+            };
+
+            match progress {
                 Progress::Writable(_turn) => {
                     if try_write(&mut self.stream, &mut parts).await? {
                         return Ok(());

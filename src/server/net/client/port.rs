@@ -33,7 +33,7 @@ use crate::net::tls::ServerTls;
 use crate::net::workers::Workers;
 use crate::session_recorder::SessionRecorder;
 use quorate_base::{ConnId, Millis, Now, SessionId, Zxid};
-use quorate_core::replica::conn::ServerContext;
+use quorate_core::replica::ServerContext;
 use quorate_core::replica::event::{CloseMode, ConnectionMessage, Event};
 use quorate_core::tree::near_limits::NearLimit;
 

@@ -1,0 +1,100 @@
+//! Applies a long log to the snapshot's tree while it is read, and holds back only its end.
+//!
+//! Invariants:
+//! * every txn is either applied or held, and the held ones are the last of the log;
+//! * no txn is applied that could still change this server's membership: the protocol must see those.
+//!
+//! Only a leader knows which txns are committed, so the end of a log may still be truncated. A member whose leader
+//! truncates more than that asks for a snapshot.
+//!
+//! See also: reading the log (`replay`), the rules (`docs/internals/disks.md`).
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use super::dynamic_config::StoredMembership;
+use super::log_format::is_reconfig;
+use quorate_base::{ApplyTxn, EnsembleConfig, SourceRecord, Zxid};
+
+/// Size of the txns that are held back.
+pub(super) const HELD_BYTES: usize = 32 << 20;
+
+/// Where the txns begin that are held however many follow.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum HoldFrom {
+    /// At the first txn.
+    Start,
+    /// At the first reconfig above this zxid.
+    ReconfigAbove(Zxid),
+}
+
+impl HoldFrom {
+    pub(super) fn new(source: Option<&SourceRecord>, membership: &StoredMembership) -> HoldFrom {
+        match source {
+            // A standby's stored membership is its own, while the reconfigs are those of its source.
+            Some(SourceRecord::Following { promotions }) if promotions.is_empty() => {
+                HoldFrom::ReconfigAbove(Zxid::NONE)
+            }
+            // Any txn may be the one that promotes this standby.
+            Some(SourceRecord::Following { .. } | SourceRecord::Joined { .. }) => HoldFrom::Start,
+            Some(SourceRecord::Left(_)) | None => {
+                let stored =
+                    membership.current.as_ref().and_then(|(text, _)| EnsembleConfig::parse(text).ok());
+                HoldFrom::ReconfigAbove(stored.map_or(Zxid::NONE, |stored| stored.version))
+            }
+        }
+    }
+
+    fn holds(self, zxid: Zxid, txn: &[u8]) -> bool {
+        match self {
+            HoldFrom::Start => true,
+            HoldFrom::ReconfigAbove(version) => zxid > version && is_reconfig(txn),
+        }
+    }
+}
+
+/// The txns that a start has applied.
+#[derive(Debug, Default)]
+pub(super) struct AppliedTxns {
+    pub count: usize,
+    /// The first digest that differs.
+    pub mismatch: Option<String>,
+}
+
+/// The last txns that were read.
+pub(super) struct LogWindow<T> {
+    apply: ApplyTxn<T>,
+    hold_from: HoldFrom,
+    held: VecDeque<(Zxid, Bytes)>,
+    held_bytes: usize,
+    applied: AppliedTxns,
+}
+
+impl<T> LogWindow<T> {
+    pub(super) fn new(apply: ApplyTxn<T>, hold_from: HoldFrom) -> LogWindow<T> {
+        LogWindow { apply, hold_from, held: VecDeque::new(), held_bytes: 0, applied: AppliedTxns::default() }
+    }
+
+    /// Adds the next txns, and applies those to `tree` that they push out of the window.
+    pub(super) fn extend(&mut self, txns: Vec<(Zxid, Bytes)>, tree: &mut T) {
+        self.held_bytes += txns.iter().map(|(_, txn)| txn.len()).sum::<usize>();
+        self.held.extend(txns);
+
+        while let Some((zxid, txn)) = self.held.pop_front_if(|(zxid, txn)| {
+            self.held_bytes - txn.len() >= HELD_BYTES && !self.hold_from.holds(*zxid, txn)
+        }) {
+            self.held_bytes -= txn.len();
+            self.applied.count += 1;
+
+            // A mismatch does not end the replay: the tools that recover a disk need all of its txns.
+            if let Err(mismatch) = (self.apply)(tree, zxid, txn) {
+                self.applied.mismatch.get_or_insert(mismatch);
+            }
+        }
+    }
+
+    pub(super) fn finish(self) -> (AppliedTxns, Vec<(Zxid, Bytes)>) {
+        (self.applied, self.held.into())
+    }
+}
