@@ -1,8 +1,8 @@
 //! Whether a server with an empty disk may vote in an ensemble's first election.
 //!
-//! An empty disk is that of a new ensemble, or one that has lost its data. If two of three disks were lost, their servers
-//! could elect a leader without data. So a server with an empty disk first evaluates the notifications of its peers,
-//! which even Apache ZooKeeper sends:
+//! An empty disk is that of a new ensemble, or one that has lost its data. If two of three disks were lost, their
+//! servers could elect a leader without data. So a server with an empty disk first evaluates the notifications of its
+//! peers, which even Apache ZooKeeper sends:
 //!
 //! | Peers report | Result |
 //! | --- | --- |
@@ -12,17 +12,17 @@
 //! | nothing, by some voter | the vote is deferred |
 //! | a txn, by a voter that is a standby | this server lacks `quorate.follow`: no vote, even if none was deferred |
 //!
-//! A bootstrap token names the voters of a new ensemble. Only these have to report, and a silent one defers the vote for
-//! at most [`TOKEN_WAIT`]. This limit is a compromise. Without it, one pod that cannot be scheduled would prevent the
-//! first start of a new ensemble. With it, data is lost only if a majority of the disks is lost while the token is still
-//! valid, and every other voter is silent for the whole time.
+//! A bootstrap token names the voters of a new ensemble. Only these have to report, and a silent one defers the vote
+//! for at most [`TOKEN_WAIT`]. This limit is a compromise. Without it, one pod that cannot be scheduled would prevent
+//! the first start of a new ensemble. With it, data is lost only if a majority of the disks is lost while the token is
+//! still valid, and every other voter is silent for the whole time.
 //!
 //! Invariants:
 //! * this applies only to disks that never took part in an epoch; all others vote normally;
 //! * the decision not to vote is permanent with a token: `server::identity` stores it on disk.
 //!
-//! See also: reading the token (`server::identity`), the votes themselves (`election`), an ensemble whose data is on too
-//! few disks (`recovery`).
+//! See also: reading the token (`server::identity`), the votes themselves (`election`), an ensemble whose data is on
+//! too few disks (`recovery`).
 
 use std::collections::BTreeSet;
 
@@ -60,6 +60,7 @@ impl Zab {
         let is_blank = ctx.history.last() == Zxid::ZERO && ctx.epochs.current == Epoch(0);
         let mut awaited = ctx.membership.voters();
         awaited.retain(|id| *id != ctx.id() && token.is_none_or(|listed| listed.contains(id)));
+
         if ctx.disk.is_whole() && is_blank && !awaited.is_empty() {
             if !ctx.is_following() {
                 info!(?awaited, "empty disk: asking the other servers for data before voting");
@@ -112,12 +113,14 @@ impl ZabContext {
         is_last
     }
 
-    /// Evaluates the notification of a standby. Returns whether this server has lost its vote, with which it could begin an empty
-    /// ensemble in the place of the standbys.
+    /// Evaluates the notification of a standby. Returns whether this server has lost its vote, with which it could
+    /// begin an empty ensemble in the place of the standbys.
     pub(super) fn on_bootstrap_standby(&mut self, from: ServerId, notification: &Notification) -> bool {
         let is_blank = self.history.last() == Zxid::ZERO && self.epochs.accepted == Epoch(0);
         let has_data = notification.report.as_ref().is_some_and(|report| report.disk.last > Zxid::ZERO);
         let is_revoked = matches!(self.disk.bootstrap, BootstrapVote::Revoked);
+
+        // Only a voter's empty disk is a danger. If this server is a standby itself, it takes part in no election.
         if !is_blank || !has_data || is_revoked || self.standby.is_some() || !self.membership.is_voter(from) {
             return false;
         }

@@ -110,10 +110,13 @@ impl Decoder {
 
             let Some(len) = self.record_len(bytes)? else { return Ok(None) };
             let record = QuorumPacket::read(bytes.split_to(len).freeze())?;
+
+            // Only a leader sends SNAP. The next iteration begins to scan the stream that follows the record.
             if record.kind == SNAP && self.side == Side::Learner {
                 self.snapshot = Some((record.zxid, SnapshotScanner::new(self.limits)));
                 continue;
             }
+
             if let Some(packet) = self.packet(record)? {
                 return Ok(Some(packet));
             }
@@ -133,6 +136,8 @@ impl Decoder {
             return Err(DecodeError::Length { field: "authinfo", len: count as i64, max: IDENTITIES_MAX });
         }
 
+        // The identities also have a limit together. Otherwise one record could make the link buffer thousands of
+        // strings of the maximum size.
         let identities = at;
         for _ in 0..2 * count {
             let Some(len) = self.buffer_len(bytes, at, "identity")? else { return Ok(None) };
@@ -182,6 +187,8 @@ impl QuorumPacket {
         let mut reader = Reader::new(bytes);
         let (kind, zxid) = (reader.i32("packet type")?, Zxid(reader.i64("packet zxid")?));
         let data = reader.buffer("packet data")?;
+
+        // An identity takes at least 8 bytes: the lengths of its two strings.
         let count = reader.count("authinfo", 8)?.unwrap_or(0);
         let mut identities = Vec::with_capacity(count);
         for _ in 0..count {
@@ -205,6 +212,8 @@ impl QuorumPacket {
 /// Checks that a txn has a header with the zxid of its packet.
 fn check_txn(zxid: Zxid, txn: &Bytes) -> Result<(), DecodeError> {
     let mut reader = Reader::new(txn.clone());
+
+    // The header is: session (8 bytes), xid (4), zxid (8), time (8) and type (4).
     reader.raw("txn header", 12)?;
     let inner = reader.i64("txn zxid")?;
     reader.raw("txn header", 12)?;
@@ -217,6 +226,8 @@ fn from_learner(record: QuorumPacket) -> Result<Option<Packet>, DecodeError> {
         ACK_EPOCH => {
             let mut reader = record.reader("epoch")?;
             let current = reader.i32("epoch")?;
+
+            // A learner that must not be counted for this epoch sends -1.
             let current = if current == -1 { None } else { Some(epoch("epoch", i64::from(current))?) };
             match current.filter(|_| reader.rest() == SNAPSHOT_REQUEST.as_slice()) {
                 Some(current) => Packet::AckEpochForSnapshot { current, last: record.zxid },
@@ -229,6 +240,8 @@ fn from_learner(record: QuorumPacket) -> Result<Option<Packet>, DecodeError> {
             if let Some(space) = record.identities.iter().find_map(space_of) {
                 return Ok(Some(Packet::SpaceReport(space)));
             }
+
+            // The data has no count: it is a session id and a timeout, 12 bytes, for each session.
             let mut reader = record.reader("touched sessions")?;
             let mut touched = Vec::with_capacity(reader.remaining() / 12);
             while reader.remaining() > 0 {
@@ -259,12 +272,15 @@ fn from_leader(record: QuorumPacket) -> Result<Option<Packet>, DecodeError> {
             if version < PROTOCOL_VERSION {
                 return Err(DecodeError::Unknown { field: "protocol version", value: i64::from(version) });
             }
+
+            // Quorate's extension is in two places: after the version in the data, and in the packet's identities.
             let mark = mark(&mut reader).map(|mark| with_leader_identities(mark, &record.identities));
             Packet::LeaderInfo { epoch: epoch("epoch", record.zxid.0 >> 32)?, mark }
         }
         DIFF => Packet::Diff(record.zxid, anchor(record.data)),
         TRUNC => Packet::Trunc(record.zxid, anchor(record.data)),
         NEW_LEADER => {
+            // A leader that has no membership to send leaves the data null or empty.
             let text = record.data.filter(|data| !data.is_empty());
             let config = text.map(|data| String::from_utf8_lossy(&data).into_owned());
             Packet::NewLeader { zxid: record.zxid, config }
@@ -379,6 +395,8 @@ pub fn encode(packet: &Packet, out: &mut BytesMut) {
             for (session, timeout_ms) in touched {
                 data.i64(session.0).i32(*timeout_ms);
             }
+
+            // The data may be empty, but never null: an Apache ZooKeeper leader fails on that.
             put(out, PING, *zxid, Some(&data.bytes));
         }
         Packet::SpaceReport(space) => {
@@ -404,6 +422,8 @@ pub fn encode(packet: &Packet, out: &mut BytesMut) {
 fn put_learner_info(packet: &Packet, out: &mut BytesMut) {
     let Packet::LearnerInfo { observer, accepted, id, config_version, mark } = packet else { return };
     let (kind, mut data) = (if *observer { OBSERVER_INFO } else { FOLLOWER_INFO }, Writer::new());
+
+    // The fields have no tags, so each one can be written only if all earlier ones are.
     if let Some(id) = id {
         data.i64(id.0).i32(PROTOCOL_VERSION);
         if let Some(version) = config_version {
@@ -457,6 +477,8 @@ fn put_request(request: &ForwardedRequest, out: &mut BytesMut) {
     let len = |bytes: usize| i32::try_from(bytes).expect("everything written was read with a 32-bit length");
     out.put_i32(REQUEST);
     out.put_i64(Zxid::NONE.0);
+
+    // The data is written in place: 16 bytes of session, cxid and op, then the client's body.
     out.put_i32(len(16 + request.body.len()));
     out.put_i64(request.session.0);
     out.put_i32(request.cxid);
@@ -465,7 +487,8 @@ fn put_request(request: &ForwardedRequest, out: &mut BytesMut) {
     put_identities(&request.identities, out);
 }
 
-/// Encodes the identities at the end of a packet. They are never null, since Apache ZooKeeper's ACL check fails on that.
+/// Encodes the identities at the end of a packet. They are never null, since Apache ZooKeeper's ACL check fails on
+/// that.
 fn put_identities(identities: &[AuthId], out: &mut BytesMut) {
     out.put_i32(i32::try_from(identities.len()).expect("everything written was read with a 32-bit length"));
     for identity in identities {

@@ -123,6 +123,7 @@ impl ZabContext {
     ) -> ZabContext {
         let vote =
             Vote { leader: settings.id, zxid: history.last(), round: 0, epoch: raw_epoch(epochs.current) };
+
         ZabContext {
             portion: Portion::new(settings.portion_txns),
             settings,
@@ -243,13 +244,17 @@ impl ZabContext {
         self.status.unwrap_or(ServerState::Looking)
     }
 
-    /// Delivers committed and durable txns, as far as the portion of this step allows, then reports the syncs that waited for them.
+    /// Delivers committed and durable txns, as far as the portion of this step allows, then reports the syncs that
+    /// waited for them.
     pub(super) fn deliver(&mut self) {
         self.commit_up_to_promotion();
         let due = self.history.deliver(self.delivery_limit(), &mut self.portion);
         if !due.is_empty() {
             self.effects.emit(ZabEvent::Deliver(due));
         }
+
+        // A standby completes a sync only while a quorum of standbys reports. Otherwise the others may have been
+        // promoted without it, and have later writes.
         let delivered = self.history.delivered();
         while self.has_standby_quorum()
             && let Some((_, requester)) = self.syncs.pop_front_if(|(after, _)| *after <= delivered)
@@ -395,6 +400,7 @@ impl ZabContext {
             Some(entry) if entry.kind == LinkKind::Accepted && entry.first_packet.is_none() => {
                 entry.first_packet = Some(packet)
             }
+            // A learner sends nothing after its first packet until it gets LEADERINFO.
             Some(_) => self.drop_link(link),
             None => {}
         }

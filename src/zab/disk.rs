@@ -1,4 +1,5 @@
-//! This server's disk: its state, and what follows from it for the vote, the ACKEPOCH and the files that a snapshot replaces.
+//! This server's disk: its state, and what follows from it for the vote, the ACKEPOCH and the files that a snapshot
+//! replaces.
 //!
 //! Invariants:
 //! * only a whole disk is counted, except for the winner of a recovery;
@@ -99,6 +100,7 @@ impl ZabContext {
         } else {
             (Zxid::NONE, ROUND_WITHOUT_VOTE)
         };
+
         match self.membership.current().role(self.id()) {
             Some(MemberRole::Participant)
                 if self.has_vote() || self.disk.condition() == DiskCondition::Empty =>
@@ -107,6 +109,8 @@ impl ZabContext {
             }
             // Votes are ordered by epoch first. This disk must not win, so its vote has neither its id nor its epoch.
             Some(MemberRole::Participant) => Vote { leader: ServerId::NOBODY, zxid, round, epoch: unknown },
+            // As in Apache ZooKeeper, a server outside the membership omits only its id, and an observer also its zxid
+            // and epoch.
             None if !self.settings.observer => Vote { leader: ServerId::NOBODY, zxid, round, epoch },
             Some(MemberRole::Observer) | None => {
                 Vote { leader: ServerId::NOBODY, zxid: Zxid(unknown), round: self.round, epoch: unknown }
@@ -124,10 +128,13 @@ impl ZabContext {
                 last: self.history.last(),
             };
         }
+
         // A leader of either product sends its tree to a learner that reports no txn.
         if is_new_epoch && self.recovery.mandate().is_some_and(|vote| vote.leader == leader) {
             return Packet::AckEpochForSnapshot { current: Epoch(0), last: Zxid::ZERO };
         }
+
+        // Without an epoch and a zxid this server is not counted, and the leader replaces its data.
         Packet::AckEpoch { current: None, last: Zxid::NONE }
     }
 
@@ -150,8 +157,9 @@ impl ZabContext {
         }
     }
 
-    /// Records that the ensemble of this leader does not continue the history on this disk. A server adopts an epoch only
-    /// after a quorum has accepted it, so that is also true of every leader in an earlier epoch than the current one.
+    /// Records that the ensemble of this leader does not continue the history on this disk. A server adopts an epoch
+    /// only after a quorum has accepted it, so that is also true of every leader in an earlier epoch than the current
+    /// one.
     pub(super) fn on_foreign(&mut self, leader: ServerId, epoch: Epoch) {
         let previous = self.disk.condition();
         self.give_up_vote(DiskCondition::Foreign { leader, epoch });
@@ -172,8 +180,8 @@ impl ZabContext {
         ))
     }
 
-    /// Records that the tree contradicts a digest. Returns the pause before this server asks for another one: a leader whose
-    /// digests are always wrong must not send one tree after the other.
+    /// Records that the tree contradicts a digest. Returns the pause before this server asks for another one: a leader
+    /// whose digests are always wrong must not send one tree after the other.
     pub(super) fn on_wrong_tree(&mut self) -> Millis {
         warn!(
             "this tree differs from that of its txns: no vote and no clients until a leader has replaced it"
@@ -205,6 +213,9 @@ impl ZabContext {
         if self.disk.lineage() != lineage {
             self.set_lineage(None);
         }
+
+        // The snapshot replaces damaged or foreign files, but does not make the disk whole: `on_in_epoch` does that,
+        // after NEWLEADER.
         let (body, digest) = snapshot;
         let seq = self.effects.write(Write::Replace { zxid, body, digest, old });
         self.history.replace(zxid, seq);
@@ -236,6 +247,7 @@ impl ZabContext {
             (_, Continuity::Continues) if self.is_following() => OldFiles::Superseded,
             (_, Continuity::Continues) => OldFiles::Deleted,
         };
+
         // No administrator looks after the small volume of a guest.
         if old == OldFiles::Replaced && self.standing() == Standing::Guest {
             OldFiles::Superseded
@@ -276,6 +288,7 @@ impl ZabContext {
             };
         }
 
+        // A recovery begins a new history. Any other leader keeps the id that it has, or names a history without one.
         let origin = match own {
             _ if self.is_recovering(promised) => Origin::Recovery(branch),
             Some(own) => return own,

@@ -1,8 +1,5 @@
 //! The effects of a protocol step. Packets that depend on a write are blocked until it is durable.
 //!
-//! In: writes, packets and news from the roles, in order. Out: the same effects, but a packet that depends on a write
-//! only once the write is synced.
-//!
 //! Invariants:
 //! * a packet sent with [`SendOrder::AfterSync`] leaves only after all earlier writes are synced;
 //! * packets on a link keep their order, except for those sent with [`SendOrder::Unordered`].
@@ -86,8 +83,8 @@ pub enum ZabEvent {
     /// Leader: a learner forwards a write, or the opening or closing of a session. It must lead to exactly one
     /// proposal, even if that is an error txn.
     Request(ServerId, ForwardedRequest),
-    /// Leader: a learner forwards a sync. It must be passed to `Zab::sync_learner` after the proposals of earlier requests,
-    /// and before those of later ones.
+    /// Leader: a learner forwards a sync. It must be passed to `Zab::sync_learner` after the proposals of earlier
+    /// requests, and before those of later ones.
     LearnerSync(LinkId),
     /// Leader: sessions with traffic at a learner, with their timeouts in ms.
     SessionsTouched(Vec<(SessionId, i32)>),
@@ -100,7 +97,8 @@ pub enum ZabEvent {
     SyncCompleted,
     /// The `Zab::renew_lease` that began at this time is complete.
     LeaseRenewed(Millis),
-    /// Standby: the txn that promotes it was delivered last. The history of its own ensemble has every txn up to that one.
+    /// Standby: the txn that promotes it was delivered last. The history of its own ensemble has every txn up to that
+    /// one.
     Promoted,
     /// Guest: open sessions with these ids, of which this is the first.
     SessionIdRange(SessionId),
@@ -164,6 +162,7 @@ impl Effects {
             SendOrder::InOrder => WriteSeq(0),
             SendOrder::AfterSync => self.written,
         };
+
         let overtakes = order == SendOrder::Unordered || !self.blocked_packets.contains_key(&link);
         if overtakes && barrier <= self.synced {
             self.out.push_back(Effect::Send(link, packet));
@@ -174,6 +173,7 @@ impl Effects {
 
     /// Sends the same packets on several links, after all earlier packets on each.
     pub(super) fn send_all(&mut self, mut links: Vec<LinkId>, packets: Vec<Packet>) {
+        // A link with blocked packets gets its own copies, which queue behind those.
         for link in links.extract_if(.., |link| self.blocked_packets.contains_key(link)).collect::<Vec<_>>() {
             packets.iter().for_each(|packet| self.send(link, packet.clone(), SendOrder::InOrder));
         }
@@ -186,6 +186,8 @@ impl Effects {
     pub(super) fn on_synced(&mut self, seq: WriteSeq) {
         assert!(seq <= self.written, "write {seq:?} was never requested, the last one is {:?}", self.written);
         self.synced = self.synced.max(seq);
+
+        // A packet never overtakes an earlier one of its link, so each queue stops at the first that is still blocked.
         let synced = self.synced;
         for (link, waiting) in &mut self.blocked_packets {
             while let Some((_, packet)) = waiting.pop_front_if(|(barrier, _)| *barrier <= synced) {

@@ -1,7 +1,5 @@
 //! Leader election: the fast leader election of Apache ZooKeeper 3.9, compatible on the wire.
 //!
-//! In: notifications, time. Out: notifications, and the next role once an election is over.
-//!
 //! Invariants:
 //! * an election begins only once all writes are durable, so that the vote matches the disk;
 //! * votes are ordered by (epoch, zxid, id); the winner needs a quorum of the committed membership, and also of a
@@ -173,6 +171,7 @@ impl Looking {
     /// Decides after the final wait, and resends the vote at growing intervals.
     pub(super) fn on_tick(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
         if ctx.on_bootstrap_tick() {
+            // This server has just gained its vote, so it begins a round in which it is counted.
             *self = Looking::start(ctx);
         }
 
@@ -186,6 +185,7 @@ impl Looking {
             return Some(campaign.decide(ctx, campaign.proposal));
         }
 
+        // The election port may lose a notification, and a peer may have started since the last one.
         if now >= campaign.resend_at {
             campaign.interval = Millis(campaign.interval.0 * 2).min(RESEND_MAX_MS);
             campaign.resend_at = now + campaign.interval;
@@ -223,6 +223,8 @@ impl Looking {
         }
 
         let campaign = self.campaign.as_mut()?;
+
+        // Votes for a history that no longer exists must not elect its server.
         if campaign.has_outdated_candidate(from, &notification) {
             info!(candidate = %from, "the candidate has lost data since: starting a new round");
             return Some(ZabRole::Looking(Looking::start(ctx)));
@@ -235,6 +237,7 @@ impl Looking {
             return None;
         }
 
+        // The vote of a server that is no voter is not counted, but it gets a reply, as from Apache ZooKeeper.
         if !ctx.membership.is_voter(from) {
             // The sender would reply to a round older than its own, and get this reply again, without end.
             let round = campaign.proposal.round.max(notification.vote.round);
@@ -255,6 +258,7 @@ impl Looking {
         if notification.state == PeerState::Looking && is_behind {
             ctx.notify(from, PeerState::Looking, campaign.proposal);
         }
+
         if !ctx.membership.is_voter(notification.vote.leader) {
             // A server that only a proposed membership gives a vote has no candidate yet, and waits for votes of its
             // own round.
@@ -292,9 +296,13 @@ impl Campaign {
     /// Votes for the current proposal, and notifies all voters.
     fn broadcast(&mut self, ctx: &mut ZabContext) {
         let own_id = ctx.id();
+
+        // A server counts its own vote without a notification, unless it has none.
         if ctx.membership.is_voter(own_id) && self.own_vote.zxid != Zxid::NONE {
             self.received.insert(own_id, Ballot { vote: self.proposal, state: PeerState::Looking });
         }
+
+        // The proposal is new, so neither the back-off nor the final wait of the previous one applies.
         self.interval = RESEND_MIN_MS;
         self.resend_at = ctx.now.mono + self.interval;
         self.decide_at = None;
@@ -309,8 +317,8 @@ impl Campaign {
         }
     }
 
-    /// Notifies the peers without a vote that wait for a report. They may not know that they have lost theirs, and would
-    /// neither hear of this server nor ask it.
+    /// Notifies the non-voters that wait for a report. One of them may not know that it has lost its vote, and would
+    /// otherwise neither get a notification from this server nor send it one.
     fn send_to_unreported(&self, ctx: &mut ZabContext) {
         for peer in &std::mem::take(&mut ctx.unreported) - &ctx.membership.voters() {
             ctx.notify(peer, PeerState::Looking, self.proposal);
@@ -431,9 +439,11 @@ impl Campaign {
 
     fn decide(&self, ctx: &mut ZabContext, vote: Vote) -> ZabRole {
         info!(round = ctx.round, leader = %vote.leader, zxid = %vote.zxid, "elected");
+
         ctx.vote = vote;
         ctx.hint = None;
         ctx.recovery.on_elected();
+
         if vote.leader == ctx.id() {
             ZabRole::Leading(Box::new(Leader::start(ctx)))
         } else {
@@ -466,6 +476,8 @@ fn is_established(
 ) -> bool {
     let leader = expected.vote.leader;
     let following = agreeing(ballots, expected, compare);
+
+    // This server cannot confirm itself. As in Apache ZooKeeper, it leads only by votes of its current round.
     if leader == ctx.id() {
         return expected.vote.round == ctx.round && ctx.membership.is_quorum(&following);
     }

@@ -111,6 +111,7 @@ impl Follower {
         ctx.drop_links(None);
         ctx.stop_serving();
 
+        // A server without a vote may sync from an observer master instead of the leader.
         let (observer_master, leader) = sync_source::next_source(ctx, leader);
         ctx.set_status(ServerState::Joining(leader));
         match observer_master {
@@ -154,19 +155,24 @@ impl Follower {
 
     pub(super) fn on_dial_failed(&mut self, ctx: &mut ZabContext, server: ServerId) -> Option<ZabRole> {
         let FollowerPhase::Connecting { attempts, again_at } = &mut self.phase else { return None };
+
+        // Ignore the failure of a dial that an earlier role or attempt has started.
         if server != self.observer_master.unwrap_or(self.leader) || again_at.is_some() {
             return None;
         }
+
         // Only the leader is dialed again. Instead of an observer master, another one is tried.
         if *attempts >= DIALS_MAX || self.observer_master.is_some() {
             return Some(self.leave(ctx, "cannot connect to its port"));
         }
+
         *again_at = Some(ctx.now.mono + Millis(REDIAL_MS.0 << (*attempts - 1)));
         None
     }
 
     /// Introduces this server to the leader or observer master.
     pub(super) fn on_link_up(&mut self, ctx: &mut ZabContext, link: LinkId, server: ServerId) {
+        // The link may have been dialed for an earlier role, or to another server.
         let is_expected = matches!(self.phase, FollowerPhase::Connecting { .. }) && server == self.source();
         if !is_expected {
             ctx.drop_link(link);
@@ -178,6 +184,7 @@ impl Follower {
         self.phase = FollowerPhase::AwaitingLeaderInfo;
         ctx.source_lag().into_iter().for_each(|lag| lag.start_probe(self.last_received));
 
+        // FOLLOWERINFO, or OBSERVERINFO for an observer master, which accepts nothing else.
         let greeting = Packet::LearnerInfo {
             observer: self.observer_master.is_some(),
             // A leader chooses an epoch above those that its learners report, and a standby must not affect its source.
@@ -229,6 +236,9 @@ impl Follower {
     /// Leaves a silent leader, dials again, and sends signs of life.
     pub(super) fn on_tick(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
         let now = ctx.now.mono;
+
+        // The timeout depends on the phase. As in Apache ZooKeeper, `initLimit` applies up to NEWLEADER, and
+        // `syncLimit` after it.
         let idle_time = ctx.idle_time(self.last_received);
         let limit = match &self.phase {
             // An observer master replies at once, or another one is tried.
@@ -251,6 +261,7 @@ impl Follower {
         }
 
         self.on_observers_tick(ctx);
+
         if let FollowerPhase::Connecting { attempts, again_at } = &mut self.phase {
             if again_at.is_some_and(|at| now >= at) {
                 *again_at = None;
@@ -292,6 +303,9 @@ impl Follower {
         let has_stepped_down = from == self.leader
             && notification.state == PeerState::Looking
             && notification.vote.round > ctx.vote.round;
+
+        // During the broadcast the link shows whether the leader is alive. Before it, this server could wait for all of
+        // `initLimit`.
         if has_stepped_down && !self.is_in_broadcast() {
             Some(self.resync(ctx, "the leader gave up leadership"))
         } else {
@@ -299,8 +313,8 @@ impl Follower {
         }
     }
 
-    /// Ends a step: acknowledges the txns that are durable, and delivers those that are committed, too. Packets that arrive
-    /// together are one step.
+    /// Ends a step: acknowledges the txns that are durable, and delivers those that are committed, too. Packets that
+    /// arrive together are one step.
     pub(super) fn finish_step(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
         self.acknowledge(ctx);
         self.after_commit(ctx)
@@ -345,6 +359,8 @@ impl Follower {
             FollowerPhase::AwaitingSync => self.on_sync_start(ctx, packet),
             FollowerPhase::CompletingSnapshot(_) => self.on_fuzzy_packet(ctx, packet),
             FollowerPhase::InstallingSnapshot { queue, .. } => {
+                // The packets after the snapshot continue its history, so they wait until that has replaced the old
+                // one.
                 queue.push_back(packet);
                 None
             }
@@ -366,6 +382,7 @@ impl Follower {
     fn on_live_packet(&mut self, ctx: &mut ZabContext, packet: Packet) -> Option<ZabRole> {
         match packet {
             Packet::Proposal(proposal) => {
+                // A leader proposes only in its own epoch. After a gap, an ACK would cover txns that this log lacks.
                 if proposal.zxid.epoch() != self.epoch || !ctx.history.may_follow(proposal.zxid) {
                     return Some(self.resync(ctx, "gap between two proposals"));
                 }
@@ -389,6 +406,7 @@ impl Follower {
                 None
             }
             Packet::TransferLeadership { leader, last, round } if self.quorate => {
+                // A reconfig that is committed before this packet takes effect first, and may end this role itself.
                 self.after_commit(ctx).or_else(|| self.on_hand_over(ctx, leader, last, round))
             }
             _ => Some(self.resync(ctx, "unexpected packet during broadcast")),
@@ -404,6 +422,7 @@ impl Follower {
             return None;
         }
         *is_in_sync = true;
+
         // The start of an epoch is not a txn.
         if last_proposed.counter() > 0 {
             *serve_from = last_proposed.max(*serve_from);
@@ -412,6 +431,8 @@ impl Follower {
     }
 
     fn on_commit(&mut self, ctx: &mut ZabContext, zxid: Zxid) -> Option<ZabRole> {
+        // Commits arrive in the order of the proposals. Apache ZooKeeper exits on a mismatch; a new synchronization
+        // repairs it.
         if ctx.history.next_uncommitted().is_none_or(|next| next.zxid != zxid) {
             return Some(self.resync(ctx, "commit out of order"));
         }
@@ -455,7 +476,8 @@ impl Follower {
             return Some(role);
         }
 
-        // A reconfig may designate another leader. All servers learn that from the same commit, so no election is needed.
+        // A reconfig may designate another leader. All servers learn that from the same commit, so no election is
+        // needed.
         while let Some((zxid, leader)) = self.activations.pop_front_if(|(zxid, _)| *zxid <= delivered) {
             if leader != self.leader {
                 info!(%leader, "leadership changes with a reconfig");

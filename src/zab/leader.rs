@@ -118,6 +118,7 @@ impl Leader {
             lineage: None,
             summary: ctx.disk_summary().rank(),
             learners: BTreeMap::new(),
+            // The leader is a member of every quorum that it counts, so it begins with its own accepted epoch.
             promised: BTreeSet::from([ctx.id()]),
             promised_max: ctx.epochs.accepted,
             epoch_acks: BTreeSet::new(),
@@ -148,10 +149,12 @@ impl Leader {
         for (link, _) in &accepted {
             self.learners.insert(*link, LearnerHandler::new(ctx.now.mono));
         }
+
         // A single voter is a quorum and needs no packets.
         if let Some(role) = self.advance(ctx) {
             return Some(role);
         }
+
         accepted.into_iter().find_map(|(link, greeting)| self.on_packet(ctx, link, greeting?))
     }
 
@@ -259,6 +262,8 @@ impl Leader {
     pub(super) fn on_tick(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
         let now = ctx.now.mono;
         let has_lost = self.drop_unresponsive(ctx);
+
+        // A leader that cannot establish its epoch makes way for another election.
         if self.phase != LeaderPhase::Broadcast {
             // Sending a large tree may take longer than initLimit.
             let has_time = now.since(self.since) <= ctx.init_limit();
@@ -342,6 +347,7 @@ impl Leader {
         // All learners get two pings per tick, as from Apache ZooKeeper, and Quorate learners four.
         let all = now.since(self.pinged) >= Millis(tick / 2);
         let quorate = all || now.since(self.pinged_quorate) >= Millis(tick / 4);
+
         if all {
             self.pinged = now;
         }
@@ -363,11 +369,14 @@ impl Leader {
 
     fn ping_one(&mut self, ctx: &mut ZabContext, link: LinkId) {
         let Some(learner) = self.learners.get_mut(&link) else { return };
+
+        // The reply to this ping counts for the pending confirmation round, if there is one.
         learner.on_ping(if self.confirmed_round < self.confirmation_round {
             self.confirmation_round
         } else {
             0
         });
+
         // A Quorate learner serves clients after the first ping with a txn's zxid, so it gets none before it is in
         // sync.
         let is_in_sync = !learner.quorate || learner.is_in_sync();

@@ -22,7 +22,8 @@ pub(super) enum LearnerType {
     Observer,
 }
 
-/// The last txn and the last commit that a learner in sync was sent. Learners with the same position lack the same packets.
+/// The last txn and the last commit that a learner in sync was sent. Learners with the same position lack the same
+/// packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct FeedPosition {
     pub(super) kind: LearnerType,
@@ -36,7 +37,8 @@ impl FeedPosition {
     }
 }
 
-/// Starts a synchronization. Returns the last txn that both servers have; `None` if the replica sends the whole tree first.
+/// Starts a synchronization. Returns the last txn that both servers have; `None` if the replica sends the whole tree
+/// first.
 pub(super) fn start_sync(
     ctx: &mut ZabContext,
     link: LinkId,
@@ -79,16 +81,17 @@ pub(super) fn send_history(
     last
 }
 
-/// Returns the last txn that followers may get: none after a reconfig that is not committed. Its new voters cannot lead yet. If
-/// they alone had later txns after a power failure, no other server could lead them either.
+/// Returns the last txn that followers may get: none after a reconfig that is not committed. Its new voters cannot lead
+/// yet. If they alone had later txns after a power failure, no other server could lead them either.
 pub(super) fn last_to_send(ctx: &ZabContext) -> Zxid {
     let pending = ctx.membership.proposed().map(|proposed| proposed.version);
     let last = ctx.history.last();
     pending.filter(|version| *version > ctx.history.committed()).map_or(last, |version| version.min(last))
 }
 
-/// Sends learners in sync what they lack: new proposals and commits to followers, committed txns to observers. Learners at
-/// the same position get the same packets, which are encoded only once. `leader` leads after a reconfig among these txns.
+/// Sends learners in sync what they lack: new proposals and commits to followers, committed txns to observers. Learners
+/// at the same position get the same packets, which are encoded only once. `leader` leads after a reconfig among these
+/// txns.
 pub(super) fn feed(ctx: &mut ZabContext, learners: BTreeMap<FeedPosition, Vec<LinkId>>, leader: ServerId) {
     let (last, committed) = (last_to_send(ctx), ctx.history.committed());
     for (FeedPosition { kind, sent, committed: last_commit }, links) in learners {

@@ -27,8 +27,8 @@
 //!
 //! A standby observes the leader of another ensemble, its source (`standby`).
 //!
-//! Txns are mostly opaque bytes here. The protocol reads the zxid and the session in a txn's header, the membership in a
-//! reconfig (`membership`), and the path and data of the txn that promotes standbys (`standby`). Everything else is
+//! Txns are mostly opaque bytes here. The protocol reads the zxid and the session in a txn's header, the membership in
+//! a reconfig (`membership`), and the path and data of the txn that promotes standbys (`standby`). Everything else is
 //! decoded by `quorate-core`. ZooKeeper's oracle quorums are not supported.
 
 mod bootstrap_vote;

@@ -55,6 +55,7 @@ impl LogTail {
             txns.into_iter().map(|(zxid, txn)| Proposal { zxid, txn }).collect();
 
         // A txn is a slice of a larger buffer, which would stay in memory as long as any of its slices.
+        // So the newest ones, which may be kept for learners long after their delivery, are copied.
         let mut copied_bytes = 0;
         for (index, entry) in entries.iter_mut().rev().enumerate() {
             copied_bytes += entry.txn.len();
@@ -64,6 +65,7 @@ impl LogTail {
             entry.txn = Bytes::copy_from_slice(&entry.txn);
         }
 
+        // Every recovered txn is durable, but only those in the snapshot are known to be committed.
         let last = entries.back().map_or(snapshot, |entry| entry.zxid);
         let bytes = entries.iter().map(|entry| entry.txn.len()).sum();
         let reconfigs = entries.iter().filter(|entry| is_reconfig(entry)).map(|entry| entry.zxid).collect();
@@ -182,8 +184,8 @@ impl LogTail {
         self.committed = self.committed.min(last).max(self.delivered);
     }
 
-    /// Returns the txns that are newly both committed and durable, at most those up to `last` that fit into `portion`, and
-    /// marks them as delivered.
+    /// Returns the txns that are newly both committed and durable, at most those up to `last` that fit into `portion`,
+    /// and marks them as delivered.
     pub(super) fn deliver(&mut self, last: Option<Zxid>, portion: &mut Portion) -> Vec<Proposal> {
         // A quorum may commit a txn before this disk has it. The tree must not get ahead of the log, since a snapshot
         // of it would contain txns that a crash removes from the log.
@@ -236,6 +238,8 @@ impl LogTail {
     }
 
     fn trim(&mut self) {
+        // Only delivered txns go, and none after the pin. `keep` of them always stay, and more while they fit
+        // `keep_bytes`.
         let limit = self.pin.map_or(self.delivered, |pin| pin.min(self.delivered));
         while self.delivered_count > self.keep && (self.keep == 0 || self.bytes > self.keep_bytes) {
             let Some(entry) = self.entries.pop_front_if(|entry| entry.zxid <= limit) else { return };

@@ -4,7 +4,8 @@
 //! * one struct owns the epochs and the positions of log, commit and delivery, so that they change consistently;
 //! * nothing here blocks or reads a clock.
 //!
-//! See also: the roles (`election`, `leader`, `follower`, `standby_role`, `standalone`), the tree and sessions (`replica`).
+//! See also: the roles (`election`, `leader`, `follower`, `standby_role`, `standalone`), the tree and sessions
+//! (`replica`).
 
 use super::context::{LinkKind, PendingLinkTimeout, ZabContext};
 use super::disk::OwnDisk;
@@ -117,6 +118,7 @@ impl Zab {
         let mut ctx = ZabContext::new(settings, now, recovered.epochs, history, membership, seed);
         ctx.disk = OwnDisk::new(recovered.state, recovered.reached);
 
+        // A standby takes the membership of its source here, so this comes before the choice of a role.
         let pause = ctx.recover_standby(recovered.source);
         if ctx.is_alone() && ctx.disk.is_usable() {
             return Zab { role: ZabRole::Standalone(Standalone::start(&mut ctx)), ctx };
@@ -135,6 +137,7 @@ impl Zab {
     /// Processes one input. [`Zab::finish_step`] must follow.
     pub fn step(&mut self, now: Now, input: Input) {
         self.ctx.set_now(now);
+
         let next = match input {
             Input::Tick => self.on_tick(),
             Input::LinkUp { link, dialed } => self.on_link_up(link, dialed),
@@ -168,8 +171,8 @@ impl Zab {
         self.enter(next);
     }
 
-    /// Ends a step of any number of inputs and proposals: acknowledges, commits, sends and delivers what follows from them.
-    /// The packets of one read are one step, so that their txns share this work.
+    /// Ends a step of any number of inputs and proposals: acknowledges, commits, sends and delivers what follows from
+    /// them. The packets of one read are one step, so that their txns share this work.
     pub fn finish_step(&mut self, now: Now) {
         self.ctx.set_now(now);
         let next = match &mut self.role {
@@ -180,8 +183,8 @@ impl Zab {
         self.enter(next);
     }
 
-    /// Allows the delivery of [`Settings::portion_txns`] further txns. Returns whether txns have waited for that: then the
-    /// next step should follow at once.
+    /// Allows the delivery of [`Settings::portion_txns`] further txns. Returns whether txns have waited for that: then
+    /// the next step should follow at once.
     pub fn renew_portion(&mut self) -> bool {
         std::mem::replace(&mut self.ctx.portion, Portion::new(self.ctx.settings.portion_txns)).has_refused()
     }
@@ -200,12 +203,14 @@ impl Zab {
     }
 
     fn on_tick(&mut self) -> Option<ZabRole> {
+        // Accepted links wait only in a role that may turn into leadership.
         let undecided = match &self.role {
             ZabRole::Looking(_) => PendingLinkTimeout::Normal,
             ZabRole::Following(_) | ZabRole::Standby(_) => PendingLinkTimeout::Short,
             ZabRole::Standalone(_) | ZabRole::Leading(_) => PendingLinkTimeout::None,
         };
         self.ctx.expire_links(undecided);
+
         match &mut self.role {
             ZabRole::Standalone(_) => None,
             ZabRole::Looking(looking) => looking.on_tick(&mut self.ctx),
@@ -241,6 +246,7 @@ impl Zab {
     }
 
     fn on_link_down(&mut self, link: LinkId) -> Option<ZabRole> {
+        // A lingering link belongs to an earlier role, so its end does not concern the present one.
         let was_live = self.ctx.is_live(link);
         self.ctx.remove_link(link);
         if !was_live {
@@ -288,11 +294,14 @@ impl Zab {
             return has_lost_vote.then(|| ZabRole::Looking(Looking::start(&mut self.ctx)));
         }
 
+        // A standalone server has no peers, and a standby only looks for signs of a promotion.
         match &self.role {
             ZabRole::Standalone(_) => return None,
             ZabRole::Standby(_) => return self.ctx.on_member_report(from, &notification),
             ZabRole::Looking(_) | ZabRole::Leading(_) | ZabRole::Following(_) => {}
         }
+
+        // A newer history or membership ends the role before the vote is counted under the old one.
         if let Some(next) = self.on_report(from, &notification) {
             return Some(next);
         }
@@ -360,9 +369,12 @@ impl Zab {
     pub fn restore(&mut self, now: Now, zxid: Zxid, body: SnapshotBody, digest: u64) {
         assert!(matches!(self.role, ZabRole::Standalone(_)), "a member's history belongs to its ensemble");
         self.ctx.set_now(now);
+
+        // After a crash the files may be those of either history, so they have no id until the snapshot is durable.
         self.ctx.set_lineage(None);
         let seq = self.ctx.effects.write(Write::Replace { zxid, body, digest, old: OldFiles::Replaced });
         self.ctx.history.replace(zxid, seq);
+
         let id = HistoryId::of_restore(digest, [digest, zxid.0.cast_unsigned()]);
         self.ctx.set_lineage(Some(Lineage { id, epoch: zxid.epoch(), origin: Origin::Restore }));
     }
@@ -450,6 +462,8 @@ impl Zab {
     /// replaced the tree. A standalone server has no other copy, so its next start refuses the data.
     pub fn on_digest_mismatch(&mut self, now: Now) {
         self.ctx.set_now(now);
+
+        // A disk that is already marked is waiting for its new tree.
         if matches!(self.role, ZabRole::Standalone(_))
             || self.ctx.disk.condition() == DiskCondition::WrongTree
         {

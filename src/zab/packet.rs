@@ -66,7 +66,8 @@ pub struct QuorateExtension {
     pub client_policy: Option<Bytes>,
     /// The history of a leader or an observer master, in LEADERINFO; `None` if it has no id.
     pub lineage: Option<Lineage>,
-    /// In LEADERINFO: the leader's feature flags of ClickHouse Keeper, whose operations a forwarded multi may then have.
+    /// In LEADERINFO: the leader's feature flags of ClickHouse Keeper, whose operations a forwarded multi may then
+    /// have.
     pub keeper_flags: Option<u16>,
 }
 
@@ -100,8 +101,8 @@ pub enum Packet {
         /// The last zxid in its log.
         last: Zxid,
     },
-    /// ACKEPOCH (18) from a Quorate server that is counted, but needs the leader's tree. Apache ZooKeeper reads it like any
-    /// other.
+    /// ACKEPOCH (18) from a Quorate server that is counted, but needs the leader's tree. Apache ZooKeeper reads it like
+    /// any other.
     AckEpochForSnapshot {
         current: Epoch,
         /// The last zxid in its log.
@@ -111,7 +112,8 @@ pub enum Packet {
     Diff(Zxid, Option<PrevTxn>),
     /// TRUNC (14): the learner truncates its history to this zxid.
     Trunc(Zxid, Option<PrevTxn>),
-    /// The next bytes of a long snapshot stream that is being received. More of them follow, and `Snap` has the last ones.
+    /// The next bytes of a long snapshot stream that is being received. More of them follow, and `Snap` has the last
+    /// ones.
     SnapPart(Bytes),
     /// SNAP (15) with the stream after it: sessions, ACL table and nodes including the end marker, but without the
     /// signature `BenWasHere`, which the codec adds and checks.

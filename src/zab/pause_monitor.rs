@@ -40,6 +40,7 @@ impl PauseMonitor {
         // Every silence that includes an earlier pause includes this one, too, so shorter earlier pauses no longer
         // matter.
         while self.longest.pop_back_if(|earlier| earlier.span <= span).is_some() {}
+
         if self.longest.len() == PAUSES_MAX {
             self.longest.pop_front();
         }

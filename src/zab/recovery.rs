@@ -1,7 +1,5 @@
 //! The recovery of an ensemble that has too few whole disks for an election.
 //!
-//! In: the reports of servers that look for a leader. Out: a mandate to support the winner, or what the members wait for.
-//!
 //! Invariants:
 //! * a mandate needs a recent report of every voter, and ends with the election;
 //! * a voter with a mandate has accepted an epoch above everything in the reports.
@@ -18,8 +16,8 @@ use super::vote::{Notification, PeerState, Vote, raw_epoch};
 use quorate_base::recovery::{Verdict, assess, best_remains, best_voter, next_epoch};
 use quorate_base::{DiskCondition, DiskSummary, EnsembleConfig, Epoch, Millis, ServerId, Zxid};
 
-/// How long a report counts. Every Quorate server that looks for a leader notifies the voters at least every two seconds, and
-/// Apache ZooKeeper replies to each notification of a server without a vote.
+/// How long a report counts. Every Quorate server that looks for a leader notifies the voters at least every two
+/// seconds, and Apache ZooKeeper replies to each notification of a server without a vote.
 const REPORT_MS: Millis = Millis(5_000);
 /// When the reason for waiting is logged: not while an ensemble starts, and then at this interval.
 const FIRST_LOG_MS: Millis = Millis(10_000);
@@ -87,6 +85,7 @@ impl Recovery {
 
     /// Records the disk of a server that looks for a leader.
     pub(super) fn on_report(&mut self, at: Millis, from: ServerId, notification: &Notification) {
+        // A server that has found a leader no longer takes part, so its old report goes in any case.
         let previous = self.reports.remove(&from);
         if notification.state != PeerState::Looking {
             return;
@@ -94,6 +93,9 @@ impl Recovery {
 
         let (leader, proposed) = (notification.vote.leader, notification.proposed());
         let usable = notification.history.map_or(notification.vote.zxid, |history| history.last);
+
+        // Apache ZooKeeper reports no disk, only a vote. Once it votes for another server, its earlier vote for itself
+        // is the best information about its own disk.
         let report = match (notification.disk(), previous) {
             (Some(disk), _) => DiskReport { disk, usable, owner: from, proposed, at },
             (None, Some(previous)) if leader != from && previous.owner == from => {
@@ -113,6 +115,7 @@ impl ZabContext {
         if self.recovery.mandate().is_some() || self.standing() != Standing::Member {
             return None;
         }
+
         let now = self.now.mono;
         self.recovery.reports.retain(|_, report| now.since(report.at) <= REPORT_MS);
 
@@ -148,6 +151,8 @@ impl ZabContext {
     pub(super) fn is_recovering(&self, promised: Epoch) -> bool {
         let disks = self.reported_disks();
         let voters = self.membership.voters();
+
+        // A voter that has not reported counts as whole: silence alone must not start a new history.
         let mut whole = voters.clone();
         whole.retain(|id| disks.get(id).is_none_or(|disk| disk.condition.is_whole()));
 
@@ -219,8 +224,8 @@ impl ZabContext {
         disks.iter().map(|(id, disk)| (*id, DiskSummary { last: last(id), ..*disk })).collect()
     }
 
-    /// Adopts the membership that the best disk has proposed. Its server needs a quorum of that one, too, and this disk may
-    /// have lost the reconfig that makes it a voter.
+    /// Adopts the membership that the best disk has proposed. Its server needs a quorum of that one, too, and this disk
+    /// may have lost the reconfig that makes it a voter.
     fn adopt_proposed_membership(&mut self, disks: &BTreeMap<ServerId, DiskSummary>) {
         let best = best_voter(disks, &self.membership.voters()).filter(|_| !self.disk.is_whole());
         let proposed = best.and_then(|best| self.recovery.reports.get(&best)?.proposed.clone());
@@ -238,6 +243,8 @@ impl ZabContext {
         // A voter of Apache ZooKeeper that votes for another server has a whole disk, too.
         let supporters = self.recovery.reports.iter().filter(|(_, report)| report.disk.condition.is_whole());
         let whole = whole.into_iter().chain(supporters.map(|(id, _)| *id)).collect();
+
+        // With a quorum of whole disks, or no disk known to be otherwise, an ordinary election will do.
         if !self.is_voter() || others.is_empty() || self.membership.is_quorum(&whole) {
             return RecoveryPhase::NotNeeded;
         }
@@ -262,6 +269,8 @@ impl ZabContext {
             Verdict::NoData => return RecoveryPhase::AwaitingCommand(None),
         };
 
+        // An observer may have later txns than the winner. It is awaited only for `initLimit`, since it may be gone for
+        // good.
         let now = self.now.mono;
         let since =
             if let RecoveryPhase::AwaitingObservers(since) = self.recovery.phase { since } else { now };

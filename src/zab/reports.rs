@@ -25,8 +25,8 @@ impl Zab {
             ZabRole::Standby(_) => ctx.send_inquiry(peer),
             ZabRole::Looking(looking) => looking.repeat_vote(ctx, peer),
             ZabRole::Leading(_) => ctx.notify(peer, PeerState::Leading, ctx.vote),
-            // Apache ZooKeeper replies to everything from a server without a vote, so the two would never stop. And a leader
-            // that has just restarted would take its followers' reports for its election.
+            // Apache ZooKeeper replies to everything from a server without a vote, so the two would never stop. And a
+            // leader that has just restarted would take its followers' reports for its election.
             ZabRole::Following(_) if !ctx.is_voter() || ctx.vote.leader == peer => {}
             ZabRole::Following(follower) => ctx.notify(peer, follower.peer_state(ctx), ctx.vote),
         }
@@ -35,6 +35,7 @@ impl Zab {
     /// Acts on a newer history or membership in a member's notification. Returns the next role if this one has to end.
     pub(super) fn on_report(&mut self, from: ServerId, notification: &Notification) -> Option<ZabRole> {
         let ctx = &mut self.ctx;
+
         let newer = notification.config.as_deref().and_then(|text| EnsembleConfig::parse(text).ok());
         let newer = newer.filter(|members| members.version > ctx.membership.current().version);
 
@@ -46,8 +47,8 @@ impl Zab {
             ctx.on_foreign(from, epoch);
         }
 
-        // A leader has every membership of its history, and sends it to its learners. One that is just proposed here may be
-        // committed a moment later.
+        // A leader has every membership of its history, and sends it to its learners. One that is just proposed here
+        // may be committed a moment later.
         let is_news = |members: &EnsembleConfig| match &self.role {
             ZabRole::Looking(_) => true,
             ZabRole::Leading(_) => members.version > ctx.membership.last_seen().version,
@@ -58,6 +59,7 @@ impl Zab {
             }
             ZabRole::Standalone(_) | ZabRole::Standby(_) => false,
         };
+
         let newer = newer.filter(|members| outdated.is_some() || is_news(members));
         let has_changed = newer.is_some_and(|members| ctx.adopt_membership(members));
 
@@ -106,6 +108,9 @@ impl ZabContext {
         // A restore on a single member by mistake must not stop an ensemble, so the new history needs a leader first.
         let other =
             report.lineage.filter(|other| Some(other.id) != own_id && report.disk.epoch > other.epoch)?;
+
+        // A restored or recovered history replaces this one if it began later, and a recovered one also if it names
+        // this one as its predecessor.
         let is_later = notification.has_leader() && other.epoch > self.epochs.current;
         match other.origin {
             Origin::Recovery(branch) if is_later || own_id.is_some() && branch.predecessor == own_id => {
@@ -130,6 +135,9 @@ impl ZabContext {
         if !self.disk.is_whole() || newer.version <= known.version || newer.lines() == known.lines() {
             return None;
         }
+
+        // A server that is a quorum by itself takes part in every reconfig. If this disk does not know one, it is not
+        // the disk that took part.
         if self.membership.reconfig() == Reconfig::Enabled {
             let was_needed = self.membership.is_quorum(&[self.id()].into());
             return was_needed.then_some(
@@ -162,12 +170,14 @@ impl ZabContext {
         if self.status().is_serving() {
             return None;
         }
+
         if self.is_following() {
             return self
                 .divergence_reason()
                 .or_else(|| self.id_conflict())
                 .or_else(|| self.minority_reason());
         }
+
         if self.is_alone() && !self.disk.is_usable() {
             return Some(
                 "this disk is damaged, and has the only copy: stop this server, and run `quorate recover`"
@@ -175,6 +185,8 @@ impl ZabContext {
             );
         }
 
+        // With `reconfigEnabled=false` this server cannot adopt the membership of a recovered ensemble, and would wait
+        // for voters that it no longer has.
         let is_foreign = matches!(self.disk.condition(), DiskCondition::Foreign { .. });
         let is_static = self.membership.reconfig() == Reconfig::Disabled;
         let needs_reconfig = is_foreign && is_static && !self.recovery.missing().is_empty();

@@ -45,8 +45,8 @@ pub struct Settings {
     /// Memory limit for txns kept for joining learners, in bytes. Older txns are read from the log. Default
     /// [`PINNED_BYTES_MAX`].
     pub pinned_bytes_max: usize,
-    /// Maximum number of txns in an epoch. After them, the leader steps down, so that the ensemble continues in a new epoch.
-    /// At most [`Zxid::LAST_COUNTER`], the value of every real server.
+    /// Maximum number of txns in an epoch. After them, the leader steps down, so that the ensemble continues in a new
+    /// epoch. At most [`Zxid::LAST_COUNTER`], the value of every real server.
     pub epoch_txns_max: u32,
     /// Maximum number of txns that one step delivers. Default [`PORTION_TXNS`].
     pub portion_txns: usize,
@@ -90,8 +90,8 @@ pub enum Standing {
     Member,
     /// A guest: no membership contains it, it has no vote, and any member may be its source.
     Guest,
-    /// A standby: it follows the leader of another ensemble, which may be of Apache ZooKeeper, and must not affect it. The
-    /// protocol gives this standing to a member with a [`Settings::source`].
+    /// A standby: it follows the leader of another ensemble, which may be of Apache ZooKeeper, and must not affect it.
+    /// The protocol gives this standing to a member with a [`Settings::source`].
     Standby,
 }
 

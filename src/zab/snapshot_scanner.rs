@@ -1,4 +1,5 @@
-//! Finds the end of a snapshot stream, which is sent on the quorum port without its length, and divides the stream into parts.
+//! Finds the end of a snapshot stream, which is sent on the quorum port without its length, and divides the stream into
+//! parts.
 //!
 //! Invariants:
 //! * every byte is examined only once, even if the stream arrives in many pieces;
@@ -41,7 +42,8 @@ impl SnapshotScanner {
         SnapshotScanner { limits, at: 0, next: SnapshotField::Sessions }
     }
 
-    /// Continues the scan. Returns the length of the rest of the stream before its signature, once that has arrived, too.
+    /// Continues the scan. Returns the length of the rest of the stream before its signature, once that has arrived,
+    /// too.
     pub(super) fn advance(&mut self, bytes: &[u8]) -> Result<Option<usize>, DecodeError> {
         loop {
             // `at` may be beyond the received bytes, since the previous field has not arrived completely.
@@ -68,7 +70,8 @@ impl SnapshotScanner {
     fn step(&mut self, bytes: &[u8]) -> Result<bool, DecodeError> {
         let max = self.limits.buffer_bytes_max;
 
-        // The length is not always first: an ACL list begins with its id (8 bytes), and an ACL with its permissions (4).
+        // The length is not always first: an ACL list begins with its id (8 bytes), and an ACL with its permissions
+        // (4).
         let at = match self.next {
             SnapshotField::AclList { .. } => self.at + 8,
             SnapshotField::Acl { .. } => self.at + 4,
@@ -78,6 +81,7 @@ impl SnapshotScanner {
 
         match self.next {
             SnapshotField::Sessions => {
+                // A session is an id and a timeout, 12 bytes.
                 self.at += 4 + 12 * count(len, usize::MAX / 24, "sessions")?;
                 self.next = SnapshotField::AclLists;
             }

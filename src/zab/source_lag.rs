@@ -1,8 +1,8 @@
 //! How far a standby is behind its source.
 //!
-//! The leader of an Apache ZooKeeper ensemble queues packets for an observer without a limit, so a standby behind a slow link
-//! could fill its heap. Pings do not show that, since they wait in the same queue. A standby therefore sends a probe: it asks
-//! about a session that does not exist. Everything that arrives before the reply was in the queue.
+//! The leader of an Apache ZooKeeper ensemble queues packets for an observer without a limit, so a standby behind a
+//! slow link could fill its heap. Pings do not show that, since they wait in the same queue. A standby therefore sends
+//! a probe: it asks about a session that does not exist. Everything that arrives before the reply was in the queue.
 //!
 //! Invariants:
 //! * a standby closes a link whose queue at the source is longer than [`LAG_MAX`] or larger than [`LAG_BYTES_MAX`].
@@ -120,6 +120,7 @@ impl ZabContext {
             return None;
         };
 
+        // The probe has no reply yet. Closing the link is the only way to free its queue at the source.
         let waited = self.idle_time(probe.sent_at);
         match phase {
             SourcePhase::Synchronization if waited > SYNC_MAX.max(self.init_limit()) => warn!(

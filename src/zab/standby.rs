@@ -1,4 +1,5 @@
-//! Standbys: servers that observe the leader of another ensemble, their source, until they are an ensemble of their own.
+//! Standbys: servers that observe the leader of another ensemble, their source, until they are an ensemble of their
+//! own.
 //!
 //! A standby stops following in one of these ways:
 //!
@@ -13,16 +14,16 @@
 //! * the source never counts a standby: it introduces itself as an observer, under an id that no member can have, and
 //!   acknowledges no txn;
 //! * the source's membership never replaces the stored one of this server, unless it contains this server;
-//! * a server records that it has left before it accepts a later epoch. It never connects to the source again, since it would
-//!   push the source to that epoch;
+//! * a server records that it has left before it accepts a later epoch. It never connects to the source again, since it
+//!   would push the source to that epoch;
 //! * no session id is created twice: a standby does not serve under the id of a member of its source.
 //!
-//! Only the leader of an Apache ZooKeeper ensemble listens on its quorum port. So a standby finds it by connecting to all
-//! members in turn. Votes would be misleading: a member that looks for a leader names its former one to servers that it does
-//! not know, and that one may be dead.
+//! Only the leader of an Apache ZooKeeper ensemble listens on its quorum port. So a standby finds it by connecting to
+//! all members in turn. Votes would be misleading: a member that looks for a leader names its former one to servers
+//! that it does not know, and that one may be dead.
 //!
-//! See also: its role while it follows (`standby_role`), the search (`follower::sync_source`), the lag (`source_lag`), the quorum among standbys (`standby_quorum`),
-//! clients during a promotion (`replica::promotion`).
+//! See also: its role while it follows (`standby_role`), the search (`follower::sync_source`), the lag (`source_lag`),
+//! the quorum among standbys (`standby_quorum`), clients during a promotion (`replica::promotion`).
 
 use std::collections::BTreeSet;
 
@@ -147,6 +148,7 @@ impl Zab {
         match step {
             PromotionStep::Announce(_) if !is_following => return Err(PromotionError::Joined),
             PromotionStep::Announce(id) => {
+                // An announcement only has to be stored. The standby keeps its link, and waits for the txn.
                 standby.promotions.push(id);
                 standby.promotions.drain(..standby.promotions.len().saturating_sub(PROMOTIONS_MAX));
                 ctx.write_following();
@@ -154,9 +156,11 @@ impl Zab {
             }
             PromotionStep::Join if !is_following => return Ok(()),
             PromotionStep::Join => {
+                // The standby gets its vote by a reconfig, so it must be able to change its membership.
                 if ctx.settings.reconfig == Reconfig::Disabled || ctx.settings.is_alone(&standby.own) {
                     return Err(PromotionError::FixedMembership);
                 }
+
                 let source = standby.source_members.clone().filter(|_| is_serving);
                 ctx.join_source(source.ok_or(PromotionError::NotConnected)?, None);
                 ctx.write_ensemble();
@@ -174,6 +178,7 @@ impl Zab {
                 ctx.follow_source();
                 ctx.write_following();
             }
+            // A standby that has never been in an epoch has none of the source's data.
             PromotionStep::Force if ctx.epochs.current == Epoch(0) => return Err(PromotionError::NoData),
             PromotionStep::Force if ctx.disk.condition() == DiskCondition::WrongTree => {
                 return Err(PromotionError::WrongTree);
@@ -236,7 +241,8 @@ impl Standby {
 }
 
 impl ZabContext {
-    /// Compares the record on disk with the settings at the start. Returns the pause before this server looks for a leader.
+    /// Compares the record on disk with the settings at the start. Returns the pause before this server looks for a
+    /// leader.
     pub(super) fn recover_standby(&mut self, record: Option<SourceRecord>) -> Millis {
         match record {
             None if self.settings.source.is_none() => {}
@@ -248,6 +254,7 @@ impl ZabContext {
             // Also if `quorate.follow` was removed: an edit of a file must not make a second ensemble.
             Some(SourceRecord::Following { promotions }) => return self.start_following(promotions),
             None => {
+                // This is the first start with `quorate.follow`.
                 let pause = self.start_following(Vec::new());
                 self.write_following();
                 return pause;
@@ -293,16 +300,20 @@ impl ZabContext {
     fn join_source(&mut self, current: EnsembleConfig, proposed: Option<EnsembleConfig>) {
         self.standby.iter_mut().for_each(|standby| standby.has_joined = true);
         info!(members = %current.lines().join(" "), "joining the followed ensemble without a vote");
+
+        // A proposed membership without its txn in the log was never acknowledged.
         let proposed = proposed.filter(|proposed| proposed.version <= self.history.last());
         self.membership = Membership::new(current, proposed, Reconfig::Enabled);
         self.load_proposed_from_log();
     }
 
-    /// Becomes a member of its own ensemble, which continues above `epoch`. The caller starts an election, which waits for
-    /// these writes.
+    /// Becomes a member of its own ensemble, which continues above `epoch`. The caller starts an election, which waits
+    /// for these writes.
     fn leave_source(&mut self, epoch: Epoch) {
         let Some(standby) = self.standby.take() else { return };
         info!(%epoch, "promoted: not following another ensemble any more");
+
+        // The record is written before the epoch: with that epoch, this server must never connect to the source again.
         self.effects.write(Write::Source(SourceRecord::Left(epoch)));
         self.membership = Membership::new(standby.own.clone(), None, self.settings.reconfig);
         self.search = MasterSearch::default();
@@ -319,6 +330,7 @@ impl ZabContext {
             self.epochs.accepted = epoch;
             self.write_epochs();
         }
+
         // The log may have reconfigs of the source. They are older than this version, so they have no effect.
         self.membership.activate(EnsembleConfig { version: Zxid::new(epoch, 0), ..own });
     }
@@ -341,6 +353,8 @@ impl ZabContext {
             self.effects.write(Write::Source(record));
             return;
         }
+
+        // The membership is stored before the record that this server has left. A crash in between leaves it joined.
         self.effects.write(self.membership.write());
         if self.standby.take().is_some() {
             info!("promoted: a reconfig has made this server a member");
@@ -377,6 +391,8 @@ impl ZabContext {
         if standby.promotions.is_empty() {
             return;
         }
+
+        // One step delivers at most a portion, so the search need not look further ahead.
         let (delivered, committed) = (self.history.delivered(), self.history.committed());
         let portion = self.history.after(delivered).take(self.settings.portion_txns);
         let mut due = portion.take_while(|proposal| proposal.zxid <= committed);
@@ -418,6 +434,7 @@ impl ZabContext {
         else {
             return;
         };
+
         standby.quorum.defer_report(self.now.mono);
         let (state, config) = (PeerState::Looking, Some(standby.own.to_string()));
         self.effects
@@ -435,14 +452,15 @@ impl ZabContext {
         let standby = self.standby.as_mut().filter(|standby| standby.own.is_voter(from))?;
         standby.promoted_peers.insert(from);
 
-        // A single peer may have left by mistake. And the txn of an announced promotion is on its way, with which the clients
-        // keep their connections.
+        // A single peer may have left by mistake. And the txn of an announced promotion is on its way, with which the
+        // clients keep their connections.
         let expects_txn = is_serving && !standby.promotions.is_empty();
         if !has_had_leader && (expects_txn || !standby.own.is_quorum(&standby.promoted_peers)) {
             return None;
         }
 
-        // This disk may be a new one of a server that has acknowledged txns there, or have txns that only the source has.
+        // This disk may be a new one of a server that has acknowledged txns there, or have txns that only the source
+        // has.
         warn!(peer = %from, "the other standbys were promoted without this one: joining them");
         if has_had_leader || standby.is_new {
             self.give_up_vote(DiskCondition::Incomplete);
@@ -451,7 +469,8 @@ impl ZabContext {
         Some(ZabRole::Looking(Looking::start(self)))
     }
 
-    /// The epoch at which the sender has left the source, and whether it has had a leader since; `None` unless it is promoted.
+    /// The epoch at which the sender has left the source, and whether it has had a leader since; `None` unless it is
+    /// promoted.
     fn promotion_in(&self, notification: &Notification) -> Option<(Epoch, bool)> {
         if let Some(report) = &notification.report
             && let PeerRole::Promoted(epoch) = report.role
@@ -459,7 +478,8 @@ impl ZabContext {
             return Some((epoch, report.disk.epoch >= epoch));
         }
 
-        // An earlier release shows it only by its leader: with the epoch of a promotion, or the membership of an exchange.
+        // An earlier release shows it only by its leader: with the epoch of a promotion, or the membership of an
+        // exchange.
         let members =
             EnsembleConfig::parse(notification.config.as_deref().filter(|_| notification.has_leader())?)
                 .ok()?;
@@ -474,7 +494,8 @@ impl ZabContext {
 }
 
 impl Follower {
-    /// Records the membership of the source. Leaves it if this server's session ids might be those of one of its members.
+    /// Records the membership of the source. Leaves it if this server's session ids might be those of one of its
+    /// members.
     pub(super) fn on_source_members(
         &mut self,
         ctx: &mut ZabContext,

@@ -1,11 +1,12 @@
 //! The quorum among standbys: their clients learn of a txn only once a majority of the standbys has it on disk.
 //!
-//! The source serves each standby separately, so some may lag. Without this quorum, a write that one standby has acknowledged
-//! would be lost if that standby failed together with the source. The reports are notifications on the election port.
+//! The source serves each standby separately, so some may lag. Without this quorum, a write that one standby has
+//! acknowledged would be lost if that standby failed together with the source. The reports are notifications on the
+//! election port.
 //!
 //! Invariants:
-//! * while a standby serves, a quorum of standbys has every txn that it has delivered. So every forced promotion keeps them,
-//!   and a standby that has missed the promotion acknowledges no more writes;
+//! * while a standby serves, a quorum of standbys has every txn that it has delivered. So every forced promotion keeps
+//!   them, and a standby that has missed the promotion acknowledges no more writes;
 //! * a sync completes only while a quorum reports, so a standby that has missed the promotion completes none;
 //! * txns wait for a quorum no longer than `syncLimit`. Then the standby stops serving, but keeps following.
 
@@ -82,7 +83,8 @@ impl Notification {
 }
 
 impl ZabContext {
-    /// The quorum that txns wait for. `None` without other standbys, and once a reconfig has made them a quorum of the source.
+    /// The quorum that txns wait for. `None` without other standbys, and once a reconfig has made them a quorum of the
+    /// source.
     fn standby_quorum(&self) -> Option<&StandbyQuorum> {
         let standby = self.standby.as_ref().filter(|standby| standby.own.members.len() > 1)?;
         let is_exchange = |next: &EnsembleConfig| {
@@ -142,7 +144,8 @@ impl ZabContext {
         self.standby_quorum().is_some_and(is_ahead) || !self.has_standby_quorum()
     }
 
-    /// Reports to the other standbys which committed txns are on this disk. This server is in sync with a leader of `epoch`.
+    /// Reports to the other standbys which committed txns are on this disk. This server is in sync with a leader of
+    /// `epoch`.
     pub(super) fn report_to_standbys(&mut self, epoch: Epoch) {
         let (own_id, now) = (self.id(), self.now.mono);
         let Some(standby) = self.standby.as_mut().filter(|standby| standby.own.is_voter(own_id)) else {
@@ -151,6 +154,8 @@ impl ZabContext {
 
         // A snapshot of another standby may have the zxid at which the epoch begins.
         let last = self.history.committed().min(self.history.durable()).max(Zxid::new(epoch, 0));
+
+        // Progress is reported at once. Without any, the report is repeated as a sign of life.
         if standby.quorum.stored.get(&own_id) >= Some(&last) && now < standby.quorum.next_report {
             return;
         }
@@ -165,7 +170,8 @@ impl ZabContext {
         peers.into_iter().for_each(|id| self.effects.vote(id, notification.clone()));
     }
 
-    /// Records what another standby has on its disk. Its first vote after a promotion may have replaced its last report.
+    /// Records what another standby has on its disk. Its first vote after a promotion may have replaced its last
+    /// report.
     pub(super) fn on_standby_report(&mut self, from: ServerId, notification: &Notification) {
         let promotion = Zxid::new(self.epoch_after_source(), 0);
         let Some(standby) = self.standby.as_mut().filter(|standby| standby.own.is_voter(from)) else {
@@ -184,6 +190,7 @@ impl ZabContext {
             Some(_) | None => standby.quorum.partial_peers.remove(&from),
         };
 
+        // A vote counts as a report only if it comes from the same promotion, and ends with a txn of the source.
         let is_promoted = |text: &str| EnsembleConfig::parse(text).is_ok_and(|own| own.version == promotion);
         let counts =
             notification.is_standby_report() || notification.config.as_deref().is_some_and(is_promoted);
@@ -194,9 +201,12 @@ impl ZabContext {
         }
     }
 
-    /// Releases the txns that have waited too long for a quorum. Returns whether there are any: then the caller must stop serving.
+    /// Releases the txns that have waited too long for a quorum. Returns whether there are any: then the caller must
+    /// stop serving.
     pub(super) fn release_overdue_txns(&mut self) -> bool {
         let Some(quorum) = self.standby_quorum() else { return false };
+
+        // Only one txn is timed. Once it is confirmed or overdue, the last committed one takes its place.
         let (now, last) = (self.now.mono, self.history.committed());
         let pending = quorum.pending.filter(|(zxid, _)| !quorum.has_confirmed(*zxid));
         let is_overdue = pending.is_some_and(|(_, since)| self.idle_time(since) > self.sync_limit());
@@ -204,6 +214,7 @@ impl ZabContext {
         let Some(standby) = &mut self.standby else { return false };
         standby.quorum.pending = pending.filter(|_| !is_overdue).or(Some((last, now)));
         if is_overdue {
+            // The warning is logged once per outage, not each time further txns are released.
             if standby.quorum.released <= standby.quorum.confirmed.unwrap_or_default() {
                 warn!(
                     "not serving: too few other standbys have the last txns. Check that they run, and reach this election port"

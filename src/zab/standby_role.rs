@@ -1,7 +1,8 @@
 //! The role of a standby while it follows its source, and the checks that the source continues its history.
 //!
 //! Invariants:
-//! * a standby takes part in no election: it sends only its own messages, and reads only promotions from those of members;
+//! * a standby takes part in no election: it sends only its own messages, and reads only promotions from those of
+//!   members;
 //! * it removes no committed txn, and logs none that contradicts its tree: its disk may have the only copy.
 //!
 //! See also: its promotion (`standby`), the checks of trees (`replica::source_check`).
@@ -35,7 +36,8 @@ pub(super) enum StandbyRole {
 /// What a standby knows about the history of its source.
 #[derive(Debug, Default)]
 pub(super) struct SourceCheck {
-    /// The end of the log at the start. A source sends only committed txns, with rare exceptions that a restart forgets.
+    /// The end of the log at the start. A source sends only committed txns, with rare exceptions that a restart
+    /// forgets.
     pub(super) recovered: Zxid,
     /// Whether txns are appended to this log although no digest has shown yet that they fit.
     pub(super) is_unverified: bool,
@@ -79,16 +81,16 @@ impl StandbyRole {
 }
 
 impl Zab {
-    /// Standby: the committed txns that the tree lacks. A snapshot of the source must continue the tree with them. `None` for
-    /// other servers, and if that tree is wrong.
+    /// Standby: the committed txns that the tree lacks. A snapshot of the source must continue the tree with them.
+    /// `None` for other servers, and if that tree is wrong.
     pub fn txns_to_continue(&self) -> Option<impl Iterator<Item = &Proposal>> {
         let ctx = &self.ctx;
         let last = ctx.last_from_source().filter(|_| ctx.disk.condition() != DiskCondition::WrongTree)?;
         Some(ctx.history.after(ctx.history.delivered()).take_while(move |proposal| proposal.zxid <= last))
     }
 
-    /// Standby: the txns between the tree and the one with this zxid, if its digest is the first that can show whether the
-    /// source continues this log. The check is asked for once per synchronization.
+    /// Standby: the txns between the tree and the one with this zxid, if its digest is the first that can show whether
+    /// the source continues this log. Returns them only once per synchronization.
     pub fn take_txns_to_verify(&mut self, zxid: Zxid) -> Option<impl Iterator<Item = &Proposal>> {
         let (is_following, history) = (self.ctx.is_following(), &self.ctx.history);
         let check = &mut self.ctx.standby.as_mut()?.check;
@@ -115,6 +117,8 @@ impl ZabContext {
     /// Checks the first packet of a synchronization with the source. Returns the next role if this standby refuses it.
     pub(super) fn check_source(&mut self, lineage: Option<Lineage>, packet: &Packet) -> Option<ZabRole> {
         let committed = self.last_from_source()?;
+
+        // A foreign history stops this standby until its restart. So does a source that would remove committed txns.
         let reason = match (self.continuity(lineage), packet) {
             (_, Packet::Ping(_)) => return None,
             (Continuity::Foreign, _) => "has another history",
@@ -130,6 +134,8 @@ impl ZabContext {
                 "lacks txns that this standby has"
             }
             (_, _) => {
+                // The source has passed. After DIFF or TRUNC, the first digest still has to show that its txns fit this
+                // tree.
                 let check = &mut self.standby.as_mut()?.check;
                 (check.is_unverified, check.divergence) = (!matches!(packet, Packet::Snap { .. }), None);
                 return None;
@@ -138,7 +144,8 @@ impl ZabContext {
         Some(self.stop_following(reason))
     }
 
-    /// Leaves a leader of the source that has less data than this standby. It may just have been replaced by another one.
+    /// Leaves a leader of the source that has less data than this standby. It may just have been replaced by another
+    /// one.
     pub(super) fn retry_source(&mut self) -> ZabRole {
         if self.standby.as_mut().is_some_and(|standby| standby.check.divergence.replace(BEHIND).is_none()) {
             self.divergence_reason().iter().for_each(|reason| warn!("{reason}"));

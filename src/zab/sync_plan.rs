@@ -37,8 +37,8 @@ pub(super) enum SyncPlan {
     Snap,
 }
 
-/// Chooses the plan. `sync_point` is the last txn to send, `current` the leader's current epoch, whose initial history it
-/// has.
+/// Chooses the plan. `sync_point` is the last txn to send, `current` the leader's current epoch, whose initial history
+/// it has.
 ///
 /// Two histories with the same txn are equal up to it. A learner with a txn of epoch e has the whole initial history of
 /// e, and so does a leader whose current epoch is e or later: therefore both have the last txn before epoch e.

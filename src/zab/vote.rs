@@ -120,6 +120,8 @@ impl InitialMessage {
                 list = list + separator + &text;
             }
         }
+
+        // Only releases that know several addresses understand the second version, so it is used only if needed.
         let version = if list.contains('|') { HELLO_V2 } else { HELLO_V1 };
         let mut out = Writer::new();
         out.i64(version).i64(id.0).string(&list);
@@ -140,6 +142,8 @@ impl InitialMessage {
             return Err(DecodeError::Unknown { field: "election protocol version", value: version });
         }
 
+        // The message is: version (8 bytes), id (8), and the addresses as a string. Its length is checked before its
+        // bytes are awaited.
         let Some(len) = bytes.get(16..20) else { return Ok(None) };
         let len = i32::from_be_bytes(len.try_into().expect("four bytes were taken"));
         let max = ADDRESSES_BYTES_MAX;
@@ -193,10 +197,13 @@ impl Notification {
         payload.i32(self.state.code());
         payload.i64(self.vote.leader.0).i64(self.vote.zxid.0).i64(self.vote.round).i64(self.vote.epoch);
         payload.i32(VERSION).string(self.config.as_deref().unwrap_or_default());
+
+        // Quorate's blocks follow the fields of Apache ZooKeeper, which ignores them.
         if let Some(DiskHistory { is_complete, epoch, last }) = self.history {
             payload.raw(HISTORY).bool(is_complete).i64(raw_epoch(epoch)).i64(last.0);
         }
         self.report.iter().for_each(|report| report.encode(&mut payload));
+
         let len = i32::try_from(payload.bytes.len()).expect("the membership's text was received in a frame");
         out.put_i32(len);
         out.put_slice(&payload.bytes);
@@ -217,6 +224,7 @@ impl Notification {
         if len == 28 || len == 40 {
             return Ok(Notification { state, vote, version: 0, config: None, history: None, report: None });
         }
+
         let version = reader.i32("notification version")?;
         if version < VERSION {
             return Ok(Notification { state, vote, version, config: None, history: None, report: None });

@@ -17,7 +17,8 @@ const ENSEMBLE_ID_BYTES_MAX: usize = 256;
 pub(super) const SNAPSHOT_REQUEST: &[u8; 8] = b"snapshot";
 /// The scheme of the identity by which a learner reports its free disk space.
 const SPACE_SCHEME: &str = "quorate-disk-space";
-/// The scheme of the identity with a leader's history. Earlier releases would take further data for a guest's session ids.
+/// The scheme of the identity with a leader's history. Earlier releases would take further data for a guest's session
+/// ids.
 const LINEAGE_SCHEME: &str = "quorate-history";
 /// The scheme of the identity by which a leader offers the operations of ClickHouse Keeper.
 const KEEPER_SCHEME: &str = "quorate-keeper";
@@ -28,6 +29,7 @@ pub(super) fn mark(reader: &mut Reader) -> Option<QuorateExtension> {
     if magic != MARK.as_slice() {
         return None;
     }
+
     let ensemble_id = reader.string("ensemble id").ok()?.filter(|id| id.len() <= ENSEMBLE_ID_BYTES_MAX);
     let sessions = reader.i64("sessions").ok().map(SessionId);
     // Only a guest gets session ids, and only with them the policy for its clients.

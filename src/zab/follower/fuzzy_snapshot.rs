@@ -1,8 +1,5 @@
 //! Completes the tree of an Apache ZooKeeper leader, which changed while it was sent, with the txns that follow it.
 //!
-//! In: SNAP from a leader that does not run Quorate, and all packets after it up to NEWLEADER. Out: txns for that tree,
-//! and then the complete tree as a snapshot.
-//!
 //! Invariants:
 //! * the tree contains no effects of txns that are committed after NEWLEADER, since such a leader sends the commit of a
 //!   txn before it applies it, and NEWLEADER after the whole tree;
@@ -61,6 +58,7 @@ impl Follower {
                 fuzzy.proposed.push_back(proposal);
                 None
             }
+            // A commit must be for the oldest proposal, as during the broadcast.
             Packet::Commit(zxid) | Packet::CommitAndActivate { zxid, .. } => {
                 let Some(proposal) = fuzzy.proposed.pop_front_if(|oldest| oldest.zxid == zxid) else {
                     return Some(self.resync(ctx, "commit out of order"));
@@ -75,8 +73,8 @@ impl Follower {
             }
             Packet::Inform(_) | Packet::InformAndActivate { .. } => self.on_inform(ctx, packet),
             Packet::NewLeader { .. } => {
-                // The tree is complete now. Proposals that are still uncommitted belong in the log after it, so they are
-                // replayed together with NEWLEADER once it is installed.
+                // The tree is complete now. Proposals that are still uncommitted belong in the log after it, so they
+                // are replayed together with NEWLEADER once it is installed.
                 let zxid = fuzzy.included_up_to;
                 let proposed = std::mem::take(&mut fuzzy.proposed).into_iter().map(Packet::Proposal);
                 let queue = proposed.chain([packet]).collect();

@@ -57,6 +57,8 @@ impl GuestBatch {
 
     /// Whether the guests get everything now: with a tick, or after a pause with the first commit.
     fn is_due(&self, now: Millis, links: usize, trigger: FeedTrigger) -> bool {
+        // The interval grows with the number of links, which keeps the rate of packets constant. A commit waits one
+        // tick longer, so that under steady load the ticks send the batches.
         let interval = Millis(links as u64 / GUESTS_PER_MS);
         now >= self.last_flush + interval + if trigger == FeedTrigger::Commit { TICK } else { Millis(0) }
     }
@@ -93,8 +95,8 @@ impl Observer {
         }
     }
 
-    /// Matches txns with the pending requests. Returns whether this guest forwarded one of the requests, so that a client
-    /// waits for the txn.
+    /// Matches txns with the pending requests. Returns whether this guest forwarded one of the requests, so that a
+    /// client waits for the txn.
     fn match_forwarded_requests(&mut self, sessions: &[SessionId]) -> bool {
         let mut has_match = false;
         for session in sessions {
@@ -109,8 +111,8 @@ impl Observer {
 }
 
 impl Follower {
-    /// Sends the observers in sync what was committed since the last call. The others get it later from the history. Must be
-    /// called before these txns are delivered, after which they may no longer be in memory.
+    /// Sends the observers in sync what was committed since the last call. The others get it later from the history.
+    /// Must be called before these txns are delivered, after which they may no longer be in memory.
     pub(super) fn feed_observers(&mut self, ctx: &mut ZabContext, trigger: FeedTrigger) {
         let committed = ctx.history.committed();
         let previous = std::mem::replace(&mut self.observers.fed, committed);
@@ -119,6 +121,7 @@ impl Follower {
             return;
         }
 
+        // A reconfig is never batched: it is sent with the leader after it, which is known only until it is delivered.
         let commits = NewCommits::after(ctx, previous);
         let is_due = self.observers.guest_batch.is_due(ctx.now.mono, self.observers.links.len(), trigger);
         let is_batched = !is_due && !commits.has_reconfig && self.observers.batches_for_guests();
@@ -154,6 +157,7 @@ impl Follower {
             self.observers.guest_batch.last_flush = ctx.now.mono;
         }
 
+        // If a reconfig is among these txns, its packet names the leader after it.
         let leader = self.activations.back().map_or(self.leader, |(_, leader)| *leader);
         feed(ctx, lacking, leader);
 

@@ -163,6 +163,7 @@ impl Follower {
             self.observers.add(ctx.now.mono, link);
         }
 
+        // Any other link is from a learner that takes this server for its leader. It waits in case that comes true.
         let Some(observer) = self.observers.links.get_mut(&link) else {
             return ctx.store_first_packet(link, packet);
         };
@@ -181,6 +182,7 @@ impl Follower {
         };
 
         match (packet, &mut observer.stage) {
+            // An observer is served only once this server is in sync. Until then its first packet is kept for the tick.
             (packet @ Packet::LearnerInfo { .. }, ObserverStage::Connected(None)) if is_serving => {
                 self.send_leader_info(ctx, link, packet);
             }
@@ -188,6 +190,7 @@ impl Follower {
                 *greeting = Some(Box::new(packet));
             }
             (_, ObserverStage::Connected(_)) => self.drop_observer(ctx, link, "it did not introduce itself"),
+            // An observer master needs no quorum, so each step of the handshake follows the previous one at once.
             (Packet::AckEpoch { current, last }, ObserverStage::EpochProposed) => {
                 let summary = StateSummary { last, current, quorate: observer.quorate };
                 self.synchronize(ctx, link, summary);
@@ -207,12 +210,14 @@ impl Follower {
                 self.send(ctx, Packet::Request(request), SendOrder::Unordered);
             }
             (Packet::Request(request), _) if is_live && FORWARDED_OPS.contains(&request.op) => {
+                // The guest's client waits for this txn, so `feed_observers` must not hold it back for a batch.
                 if observer.is_guest {
                     observer.requested.push_back(request.session);
                 }
                 self.send(ctx, Packet::Request(request), SendOrder::Unordered);
             }
             (packet @ Packet::Revalidate { session, timeout_ms }, _) if is_live => {
+                // The leader's reply has no id. The queue records whose turn it is.
                 let id = observer.id;
                 self.observers.revalidations.push_back(Requester::Observer(link));
                 self.send(ctx, packet, SendOrder::Unordered);
@@ -246,6 +251,7 @@ impl Follower {
             return self.drop_observer(ctx, link, "it belongs to another ensemble");
         }
 
+        // This server cannot serve an observer that has accepted a later epoch, or has a newer membership.
         let version = ctx.membership.current().version;
         let has_later = ctx.membership.reconfig() == Reconfig::Enabled
             && config_version.is_some_and(|observer_version| observer_version > version);
@@ -264,6 +270,7 @@ impl Follower {
             None => {}
         }
 
+        // LEADERINFO names the established epoch. Only a Quorate observer gets an extension.
         let Some(observer) = self.observers.links.get_mut(&link) else { return };
         (observer.id, observer.quorate, observer.stage) = (id, mark.is_some(), ObserverStage::EpochProposed);
         observer.is_guest = is_guest;
@@ -371,6 +378,7 @@ impl Follower {
             return;
         }
 
+        // Observers are pinged four times per tick, like the Quorate learners of a leader.
         let (now, tick) = (ctx.now.mono, ctx.settings.tick);
         let (sync_limit, init_limit) = (ctx.sync_limit(), ctx.init_limit());
         let is_pinged = now.since(self.observers.pinged) >= Millis(tick.0 / 4);
@@ -381,6 +389,7 @@ impl Follower {
         let (is_serving, committed) = (self.is_serving(), ctx.history.committed());
         self.feed_observers(ctx, FeedTrigger::Tick);
 
+        // Each observer either advances to its next stage, or is checked against the timeout of the present one.
         let links: Vec<LinkId> = self.observers.links.keys().copied().collect();
         for link in links {
             let is_queued = |observer: &Observer| matches!(observer.stage, ObserverStage::Queued(_));
@@ -393,6 +402,8 @@ impl Follower {
                         self.send_leader_info(ctx, link, *packet);
                         continue;
                     }
+
+                    // This server is still not in sync after a tick, so the observer is better off with another one.
                     if let Some(Packet::LearnerInfo { id: Some(id), .. }) = greeting.as_deref()
                         && ctx.idle_time(observer.last_received) > tick
                     {
@@ -406,8 +417,8 @@ impl Follower {
                     (tick, "it did not introduce itself")
                 }
                 ObserverStage::Queued(greeting) => {
-                    // The wait is this server's doing, so it does not count as silence. Pings keep the guest from timing
-                    // out.
+                    // The guest is not to blame for this wait, so it does not count as idle time. Pings keep the guest
+                    // from timing out.
                     observer.last_received = now;
                     if is_next {
                         let packet = Packet::clone(greeting);

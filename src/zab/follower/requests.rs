@@ -1,4 +1,5 @@
-//! Requests of a learner's own clients, signs of life of their sessions, renewals of its lease, and its free disk space.
+//! Requests of a learner's own clients, signs of life of their sessions, renewals of its lease, and its free disk
+//! space.
 //!
 //! Invariants:
 //! * requests go to the leader only while this server is in sync.
@@ -70,6 +71,7 @@ impl Follower {
             | FollowerPhase::Broadcast { .. } => false,
         };
 
+        // An Apache ZooKeeper leader gets none: it expects the ACK of NEWLEADER as the next packet.
         let is_due = ctx.now.mono.since(self.last_keep_alive) >= Millis(ctx.settings.tick.0 / 2);
         if let Some(link) = self.link.filter(|_| self.quorate && is_joining && is_due) {
             self.last_keep_alive = ctx.now.mono;
@@ -81,12 +83,14 @@ impl Follower {
         }
     }
 
-    /// Replies to a ping. A shortage of space is reported before each reply, so that the leader never mistakes silence
-    /// for room.
+    /// Replies to a ping. A shortage of space is reported before each reply, so that a leader with a reply and no
+    /// report knows that there is enough.
     pub(super) fn reply_to_ping(&mut self, ctx: &mut ZabContext, zxid: Zxid) {
         if ctx.disk_space != DiskSpace::Enough {
             self.report_free_space(ctx);
         }
+
+        // The reply reports all sessions, including those that were not sent yet.
         self.unsent_touches.clear();
         let touched = std::mem::take(&mut self.touched).into_iter().collect();
         self.send(ctx, Packet::Pong { zxid, touched }, SendOrder::Unordered);
@@ -137,10 +141,11 @@ impl Follower {
         if self.quorate { LeaseKind::Full } else { LeaseKind::SyncLimit }
     }
 
-    /// Begins a renewal of the lease. A sync would prove no more to Apache ZooKeeper than a question about a session
-    /// that does not exist, whose reply follows every earlier commit, too.
+    /// Begins a renewal of the lease. With an Apache ZooKeeper leader it revalidates a session that does not exist: the
+    /// reply follows every earlier commit, too, and a sync would prove no more.
     pub(crate) fn renew_lease(&mut self, ctx: &mut ZabContext, requester: LocalRequester) {
         if self.quorate {
+            // The touches go first, so that the leader has them when it replies.
             self.flush_touches(ctx);
             self.send_sync(ctx, requester, SessionId::NONE, 0, "/");
         } else {

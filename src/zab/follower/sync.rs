@@ -51,6 +51,7 @@ impl Follower {
             return Some(self.resync(ctx, "the leader belongs to another ensemble"));
         }
 
+        // A guest has no server id for its session ids, so it can serve only with a range from the member.
         if ctx.settings.standing == Standing::Guest {
             let Some(sessions) = mark.as_ref().and_then(|mark| mark.sessions) else {
                 return Some(self.resync(ctx, "it does not serve guests"));
@@ -70,7 +71,8 @@ impl Follower {
             return Some(self.refuse_to_join(ctx));
         }
 
-        // Accepting an epoch was a promise to follow no leader of an earlier one. No leader relies on that of a standby.
+        // Accepting an epoch was a promise to follow no leader of an earlier one. No leader relies on that of a
+        // standby.
         if epoch < ctx.epochs.accepted && !ctx.is_following() {
             return Some(self.retry_later(ctx));
         }
@@ -120,7 +122,9 @@ impl Follower {
         if let Some(next) = ctx.check_source(self.lineage, &packet) {
             return Some(next);
         }
+
         match packet {
+            // A disk that is not whole may lack txns or have damaged files, so nothing is appended to it.
             Packet::Diff(..) | Packet::Trunc(..) if !ctx.disk.is_whole() => {
                 Some(self.resync(ctx, "expected SNAP"))
             }
@@ -138,6 +142,7 @@ impl Follower {
                 None
             }
             Packet::Trunc(zxid, _) if ctx.history.can_truncate(zxid) => {
+                // The removed txns were never committed, and neither was a membership that one of them proposed.
                 ctx.history.truncate(&mut ctx.effects, zxid);
                 ctx.withdraw_above(zxid);
                 self.continue_log(ctx, zxid);
@@ -172,8 +177,8 @@ impl Follower {
         }
     }
 
-    /// Whether the leader's history may be continued in this log. Txns that a standby has logged after its promotion were
-    /// never delivered, and are truncated like uncommitted ones.
+    /// Whether the leader's history may be continued in this log. Txns that a standby has logged after its promotion
+    /// were never delivered, and are truncated like uncommitted ones.
     fn may_keep_log(&self, ctx: &ZabContext) -> bool {
         match ctx.continuity(self.lineage) {
             Continuity::Continues | Continuity::Unknown => true,
@@ -205,8 +210,11 @@ impl Follower {
     ) -> Option<ZabRole> {
         let FollowerPhase::InstallingSnapshot { zxid, queue } = &mut self.phase else { return None };
         let (zxid, queue) = (*zxid, std::mem::take(queue));
+
         let from = LeaderEpoch { leader: self.leader, epoch: self.epoch };
         ctx.replace_history(from, self.lineage, zxid, (body, digest));
+
+        // The queued packets continue the new history. The first one that ends this role discards the rest.
         self.phase = FollowerPhase::Syncing(SyncProgress::new(ctx, zxid));
         queue.into_iter().find_map(|packet| self.on_packet(ctx, packet))
     }
@@ -237,6 +245,8 @@ impl Follower {
                 if !is_acknowledged {
                     sync.acked = sync.acked.max(zxid);
                 }
+
+                // A reconfig before NEWLEADER needs no activation: that packet has the membership.
                 if let (true, Packet::CommitAndActivate { leader, .. }) = (is_acknowledged, packet) {
                     self.activations.push_back((zxid, leader));
                 }
@@ -257,6 +267,7 @@ impl Follower {
             return Some(self.resync(ctx, "NEWLEADER and LEADERINFO have different epochs"));
         }
 
+        // The phase is only a placeholder, so that the progress can move into the next one.
         let FollowerPhase::Syncing(mut sync) =
             std::mem::replace(&mut self.phase, FollowerPhase::AwaitingSync)
         else {
@@ -264,6 +275,7 @@ impl Follower {
         };
 
         match config.as_deref().map(EnsembleConfig::parse) {
+            // A standby keeps its own membership, and only records that of its source.
             Some(Ok(source)) if ctx.is_following() => {
                 if let Some(next) = self.on_source_members(ctx, source) {
                     return Some(next);
@@ -317,6 +329,8 @@ impl Follower {
         self.send(ctx, Packet::Ack(Zxid::new(self.epoch, 0)), SendOrder::AfterSync);
         self.acked = sync.acked;
 
+        // An Apache ZooKeeper learner serves from UPTODATE on. A Quorate leader may still send missing txns, and marks
+        // their end with a ping.
         ctx.history.commit(sync.committed);
         self.phase = FollowerPhase::Broadcast {
             serve_from: sync.committed,

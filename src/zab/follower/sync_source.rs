@@ -1,5 +1,5 @@
-//! Syncing from an observer master: a follower that forwards committed txns. To a guest every member is one, and to a standby
-//! every member of its source.
+//! Syncing from an observer master: a follower that forwards committed txns. To a guest every member is one, and to a
+//! standby every member of its source.
 //!
 //! Invariants:
 //! * only servers without a vote sync from an observer master;
@@ -29,7 +29,8 @@ pub(crate) struct MasterSearch {
     failed: BTreeSet<ServerId>,
 }
 
-/// The observer master to sync from, and the leader. Guests and standbys do not know the leader, and use their source instead.
+/// The observer master to sync from, and the leader. Guests and standbys do not know the leader, and use their source
+/// instead.
 pub(super) fn next_source(ctx: &mut ZabContext, leader: ServerId) -> (Option<ServerId>, ServerId) {
     let master = next_master(ctx, leader);
     (master, master.filter(|_| ctx.standing() != Standing::Member).unwrap_or(leader))
@@ -43,6 +44,7 @@ fn next_master(ctx: &mut ZabContext, leader: ServerId) -> Option<ServerId> {
         return None;
     }
 
+    // The leader is no candidate: observer masters exist to relieve it.
     let voters = ctx.membership.current().voters().map(|voter| voter.id);
     let masters: Vec<ServerId> = voters.filter(|id| *id != leader).collect();
     let since = *ctx.search.since.get_or_insert(ctx.now.mono);
@@ -53,6 +55,7 @@ fn next_master(ctx: &mut ZabContext, leader: ServerId) -> Option<ServerId> {
         return None;
     }
 
+    // A master that has failed this server gets another chance only after all others.
     let untried = masters.iter().filter(|id| !ctx.search.failed.contains(id));
     let mut untried: Vec<ServerId> = untried.copied().collect();
     if untried.is_empty() {
@@ -75,6 +78,8 @@ impl Follower {
     /// asks the voters, since there may be a new leader.
     pub(super) fn leave_master(&self, ctx: &mut ZabContext, master: ServerId, reason: &str) -> ZabRole {
         let was_served = matches!(self.phase, FollowerPhase::Broadcast { .. });
+
+        // Guests and standbys try members in turn as a matter of course, so their failed attempts are not worth `info`.
         if was_served || ctx.standing() == Standing::Member {
             info!(from = %master, reason, "looking for another observer master");
         } else {
@@ -87,6 +92,7 @@ impl Follower {
         if !was_served && !are_tried {
             return self.rejoin(ctx);
         }
+
         if are_tried {
             ctx.search.failed.retain(|failed| *failed == master); // the others may be in sync by now
         }
@@ -116,6 +122,7 @@ impl Follower {
 
         let zxid = proposal.zxid;
 
+        // A leader sends INFORM only to observers, and this server has introduced itself as a follower.
         if self.observer_master.is_none() {
             return Some(self.resync(ctx, "INFORM from a leader to a follower"));
         }
@@ -136,6 +143,7 @@ impl Follower {
 
         match &mut self.phase {
             FollowerPhase::Syncing(sync) | FollowerPhase::AwaitingUpToDate(sync) => {
+                // As with COMMIT during a synchronization, the txn is delivered only after UPTODATE.
                 sync.committed = sync.committed.max(zxid);
                 None
             }
@@ -161,6 +169,7 @@ impl Follower {
         if self.has_observers() && !ctx.is_voter() {
             self.drop_observers(ctx);
         }
+
         if self.observer_master.is_none() || !ctx.is_voter() {
             return None;
         }

@@ -24,8 +24,8 @@ impl Leader {
         (may_propose && has_room).then(|| self.last_proposed.next())
     }
 
-    /// Logs a txn. [`Leader::feed`] sends it to the followers at the end of the step, before it is durable here: all disks
-    /// write in parallel.
+    /// Logs a txn. [`Leader::feed`] sends it to the followers at the end of the step, before it is durable here: all
+    /// disks write in parallel.
     pub(crate) fn propose(&mut self, ctx: &mut ZabContext, proposal: Proposal) {
         self.last_proposed = proposal.zxid;
         self.uncommitted.add(proposal.zxid, ctx.now.mono);
@@ -52,8 +52,8 @@ impl Leader {
             LearnerStage::InSync | LearnerStage::CatchingUp(_)
                 if zxid.counter() == 0 || learner.kind == LearnerType::Observer => {}
 
-            // An ACK counts for all earlier txns, so one above what was sent could commit txns that the learner does not
-            // have.
+            // An ACK counts for all earlier txns, so one above what was sent could commit txns that the learner does
+            // not have.
             LearnerStage::InSync | LearnerStage::CatchingUp(_)
                 if (Zxid::ZERO..=learner.sent).contains(&zxid) =>
             {
@@ -73,8 +73,8 @@ impl Leader {
         None
     }
 
-    /// Ends a step: commits what a quorum has on disk, and sends every learner in sync what it lacks. Packets that arrive
-    /// together are one step, so that their txns are committed, sent and delivered together.
+    /// Ends a step: commits what a quorum has on disk, and sends every learner in sync what it lacks. Packets that
+    /// arrive together are one step, so that their txns are committed, sent and delivered together.
     pub(crate) fn finish_step(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
         if self.phase != LeaderPhase::Broadcast {
             return None;
@@ -92,10 +92,11 @@ impl Leader {
             }
         }
 
-        // Before the delivery, after which a txn may no longer be in memory.
+        // Learners are fed before the delivery, after which a txn may no longer be in memory.
         self.feed(ctx, ctx.id());
         ctx.deliver();
         self.complete_own_syncs(ctx);
+
         self.serve_if_delivered(ctx).or_else(|| self.continue_transfer(ctx))
     }
 
@@ -104,8 +105,8 @@ impl Leader {
     fn next_commit(&self, ctx: &ZabContext) -> Option<Zxid> {
         let first = ctx.history.next_uncommitted()?.zxid;
 
-        // A reconfig changes who counts, so it is committed alone. It also waits for the leader's own disk, and for a step
-        // that can deliver it, so that it is delivered at the moment it takes effect.
+        // A reconfig changes who counts, so it is committed alone. It also waits for the leader's own disk, and for a
+        // step that can deliver it, so that it is delivered at the moment it takes effect.
         let reconfig =
             ctx.membership.proposed().map(|proposed| proposed.version).filter(|version| *version >= first);
         let can_deliver =
@@ -127,8 +128,8 @@ impl Leader {
             logged.push((ctx.history.durable().min(limit), ctx.id()));
         }
 
-        // Going from the longest log down, every server seen so far has the current txn. The first quorum thus gives the
-        // highest txn that can be committed.
+        // Going from the longest log down, every server seen so far has the current txn. The first quorum thus gives
+        // the highest txn that can be committed.
         logged.sort_unstable_by(|one, other| other.cmp(one));
         let mut acks = BTreeSet::new();
         logged.into_iter().find_map(|(zxid, id)| {
@@ -141,6 +142,8 @@ impl Leader {
     pub(super) fn feed(&mut self, ctx: &mut ZabContext, leader: ServerId) {
         // The reply to a sync goes between the commits before and after it, so it is sent before the remaining commits.
         self.reply_to_syncs(ctx, leader);
+
+        // Learners at the same position are grouped, so that their packets are encoded only once.
         let (last, committed) = (last_to_send(ctx), ctx.history.committed());
         let mut lacking: BTreeMap<FeedPosition, Vec<LinkId>> = BTreeMap::new();
         for (link, learner) in self.learners.iter_mut().filter(|(_, learner)| learner.is_in_sync()) {
@@ -151,6 +154,7 @@ impl Leader {
                 continue;
             }
 
+            // An observer gets a txn only with its commit, so its two positions are always equal.
             if has_proposals {
                 learner.on_proposed(last, ctx.now.mono);
             } else if learner.kind == LearnerType::Observer {
@@ -175,10 +179,12 @@ impl Leader {
         link: LinkId,
         request: ForwardedRequest,
     ) -> Option<ZabRole> {
+        // A guest is not a member, so it cannot vouch for the administrator's identity.
         let learner = self.learners.get(&link)?;
         let (id, request) =
             (learner.id, if learner.is_guest { request.without_admin_ids() } else { request });
 
+        // A sync passes through the replica, too, so that it keeps its place among this learner's writes.
         if request.op == SYNC_OP {
             ctx.effects.emit(ZabEvent::LearnerSync(link));
         } else if ForwardedRequest::accepts(request.op) {
@@ -200,6 +206,8 @@ impl Leader {
         if !touched.is_empty() {
             ctx.effects.emit(ZabEvent::SessionsTouched(touched));
         }
+
+        // The reply may complete a confirmation round, or show that an observer has received its last part.
         self.on_confirmation(ctx);
         self.on_catch_up_ack(ctx, link);
         None

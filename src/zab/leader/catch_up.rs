@@ -39,10 +39,12 @@ impl Leader {
         if learner.last_commit_sent >= ctx.history.base() {
             return self.catch_up_from_memory(ctx, link);
         }
+
         if !matches!(learner.stage, LearnerStage::CatchingUp(_)) {
             info!(server = %learner.id, after = %position.after, "sending txns from the log to a learner");
         }
         learner.stage = LearnerStage::CatchingUp(CatchUpState::ReadingLog);
+
         // New txns are kept in memory from now on, so the log is needed only up to the first of them.
         learner.is_log_pinned = true;
         ctx.effects.read_log(link, position);
@@ -53,6 +55,8 @@ impl Leader {
     fn catch_up_from_memory(&mut self, ctx: &mut ZabContext, link: LinkId) {
         let committed = ctx.history.committed();
         let Some(learner) = self.learners.get_mut(&link) else { return };
+
+        // Only committed txns are sent in parts, up to the first one that exceeds the size.
         let (mut part, mut bytes) = (Vec::new(), 0);
         for proposal in
             ctx.history.after(learner.last_commit_sent).take_while(|proposal| proposal.zxid <= committed)
@@ -69,6 +73,8 @@ impl Leader {
         if bytes <= PART_BYTES {
             return self.finish_catch_up(ctx, link);
         }
+
+        // More txns remain. The next part waits for the acknowledgement of this one, and the pin moves past it.
         part.into_iter().for_each(|proposal| send_committed(ctx, link, learner, proposal, ctx.id()));
         let position = LogPosition { after: learner.last_commit_sent, at: None };
         self.pin(ctx);
@@ -156,8 +162,8 @@ impl Leader {
     }
 }
 
-/// Sends a committed txn to a learner, or only its commit if the learner already has it. The replies to its earlier syncs
-/// come first. `leader` leads after a reconfig.
+/// Sends a committed txn to a learner, or only its commit if the learner already has it. The replies to its earlier
+/// syncs come first. `leader` leads after a reconfig.
 pub(super) fn send_committed(
     ctx: &mut ZabContext,
     link: LinkId,
@@ -166,9 +172,13 @@ pub(super) fn send_committed(
     leader: ServerId,
 ) {
     let zxid = proposal.zxid;
+
+    // An Apache ZooKeeper learner expects the reply to a sync before the commit of any later txn.
     while learner.syncs.pop_front_if(|sync| sync.after < zxid).is_some() {
         ctx.effects.send(link, Packet::Sync, SendOrder::InOrder);
     }
+
+    // A follower needs the proposal before its commit. An observer gets both in one INFORM.
     let commit = commit_packet(learner.kind, &proposal, leader);
     if learner.kind == LearnerType::Follower && zxid > learner.sent {
         ctx.effects.send(link, Packet::Proposal(proposal), SendOrder::InOrder);

@@ -1,7 +1,5 @@
 //! The phases of a leader before the broadcast: choosing an epoch, having it accepted, synchronizing the learners.
 //!
-//! In: FOLLOWERINFO, ACKEPOCH and the ACK of NEWLEADER. Out: LEADERINFO, the synchronization, UPTODATE.
-//!
 //! Invariants:
 //! * LEADERINFO is sent after the leader's own acceptance of the epoch is durable;
 //! * every quorum is one of the committed membership, and also of a proposed one: the leader's history may end with an
@@ -53,6 +51,8 @@ impl Leader {
         if reconfig == Reconfig::Enabled
             && config_version.is_some_and(|learner_version| learner_version > version)
         {
+            // A voter with a newer membership shows that this server should not have won. Any other learner, or one
+            // that arrives after the epoch is established, is only refused.
             if self.phase != LeaderPhase::Broadcast && id.is_some_and(|id| ctx.membership.is_voter(id)) {
                 return Some(self.step_down(ctx, "a voter has a newer membership"));
             }
@@ -107,6 +107,7 @@ impl Leader {
                 }
                 role
             }
+            // The epoch is already chosen, so a late learner gets it at once.
             LeaderPhase::ProposingEpoch(_) | LeaderPhase::Synchronization(_) | LeaderPhase::Broadcast => {
                 self.send_leader_info(ctx, link);
                 None
@@ -127,6 +128,7 @@ impl Leader {
             self.drop_learner(ctx, link, "a guest with a server's id");
             return true;
         }
+
         let is_full = !self.can_start_guest_sync(ctx);
         if is_full {
             // The guest tries another member.
@@ -164,6 +166,7 @@ impl Leader {
     /// would win if its history is later than this leader's. No quorum has that history, and writes acknowledged by the
     /// current quorum would be lost.
     fn on_later_promise(&mut self, ctx: &mut ZabContext, id: ServerId, accepted: Epoch) -> Option<ZabRole> {
+        // Find the history that the member would vote with, and whether this leader's continues it.
         let (role, own_state) =
             (ctx.membership.current().role(id)?, (ctx.epochs.current, ctx.history.last()));
         let previous_state = match role {
@@ -182,6 +185,7 @@ impl Leader {
             MemberRole::Observer => accepted.0.saturating_sub(self.epoch.0) <= NON_VOTER_EPOCHS_MAX, // it cannot win an election
         };
 
+        // The member retries for as long as it runs, so the warning is logged only when its state changes.
         if !is_in_history {
             let member = RefusedMember { id, accepted, reported: previous_state };
             if self.refused.insert(id, member) != Some(member) {
@@ -254,6 +258,7 @@ impl Leader {
                 }
                 self.advance(ctx)
             }
+            // A quorum has accepted the epoch, so a late learner is synchronized at once.
             LeaderPhase::Synchronization(_) | LeaderPhase::Broadcast => {
                 self.synchronize(ctx, link);
                 None
@@ -266,6 +271,7 @@ impl Leader {
         // The phases are checked in order without `else`, since one call may pass through several.
         let own_id = ctx.id();
         if self.phase == LeaderPhase::Discovery && ctx.membership.is_quorum(&self.promised) {
+            // Lost disks may have seen further elections, so a recovery skips far beyond every known epoch.
             if ctx.is_recovering(self.promised_max) {
                 self.promised_max = self.promised_max.max(ctx.recovery_epoch());
             }
@@ -281,6 +287,7 @@ impl Leader {
             let promise = ctx.write_epochs();
             self.enter(ctx, LeaderPhase::ProposingEpoch(promise));
 
+            // The learners that connected earlier have waited for this epoch.
             let identified =
                 self.learners.iter().filter(|(_, learner)| learner.stage == LearnerStage::Identified);
             let identified: Vec<LinkId> = identified.map(|(link, _)| *link).collect();
@@ -294,6 +301,8 @@ impl Leader {
             if ctx.effects.is_synced(promise) && ctx.has_vote() {
                 self.epoch_acks.insert(own_id);
             }
+
+            // A quorum of other servers is not enough: the leader's own acceptance must be durable, too.
             let is_accepted = self.epoch_acks.contains(&own_id);
             if is_accepted && ctx.membership.is_quorum(&self.epoch_acks) {
                 self.on_epoch_accepted(ctx);
@@ -330,7 +339,8 @@ impl Leader {
         // The id comes before the epoch, so that no disk has that epoch under the id of its predecessor.
         ctx.set_lineage(self.lineage);
 
-        // The current epoch is written only now: it tells later elections that this disk has the epoch's initial history.
+        // The current epoch is written only now: it tells later elections that this disk has the epoch's initial
+        // history.
         ctx.epochs.current = self.epoch;
         ctx.write_epochs();
 
@@ -422,9 +432,13 @@ impl Leader {
 
         let Some(learner) = self.learners.get_mut(&link) else { return };
         let last = send_history(ctx, link, (learner.sent, sync_point), self.epoch, ensemble);
+
+        // The history was sent with its commits. A learner that is ahead of the sync point got none, and keeps its
+        // positions.
         if last > learner.sent {
             (learner.sent, learner.last_commit_sent) = (last, last);
         }
+
         learner.stage = LearnerStage::Syncing;
         self.synced_learners.insert(learner.id);
         self.pin(ctx);
@@ -438,6 +452,7 @@ impl Leader {
         match self.phase {
             LeaderPhase::Discovery | LeaderPhase::ProposingEpoch(_) => None,
             LeaderPhase::Synchronization(_) => {
+                // The learner gets UPTODATE only once a quorum has acknowledged.
                 self.new_leader_acks.insert(id);
                 self.advance(ctx)
             }
@@ -468,6 +483,7 @@ impl Leader {
         ctx.vote = Vote { leader: ctx.id(), epoch: raw_epoch(self.epoch), ..ctx.vote };
         self.enter(ctx, LeaderPhase::Broadcast);
 
+        // These learners have waited for the quorum. Later ones get UPTODATE as soon as they acknowledge.
         let synced =
             self.learners.iter().filter(|(_, learner)| learner.stage == LearnerStage::NewLeaderAcked);
         let synced: Vec<LinkId> = synced.map(|(link, _)| *link).collect();
@@ -475,6 +491,7 @@ impl Leader {
             self.send_up_to_date(ctx, link);
         }
 
+        // The reconfig that was just committed may have removed this server.
         if !ctx.membership.current().is_voter(ctx.id()) {
             return Some(self.step_down(ctx, "the committed membership gives this server no vote"));
         }
@@ -486,7 +503,10 @@ impl Leader {
         if ctx.status().is_serving() || !ctx.has_delivered_all() {
             return None;
         }
+
         ctx.set_status(ServerState::Leading(self.epoch));
+
+        // Learners that need the tree, and requests that need checking against it, have waited for this.
         self.synchronize_waiting(ctx);
         std::mem::take(&mut self.deferred)
             .into_iter()

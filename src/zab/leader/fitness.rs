@@ -24,6 +24,8 @@ pub(super) struct Fitness {
 impl Fitness {
     fn sample(&mut self, ctx: &ZabContext) {
         let is_pending = |(seq, _): &(WriteSeq, Millis)| !ctx.effects.is_synced(*seq);
+
+        // Only one write is watched at a time. Once it is durable, the newest one takes its place.
         let newest = Some((ctx.effects.written(), ctx.now.mono));
         self.unsynced = self.unsynced.filter(is_pending).or(newest.filter(is_pending));
     }
@@ -62,6 +64,8 @@ impl Leader {
         let (committed, durable) = (ctx.history.committed(), ctx.history.durable());
         let mut others = self.in_sync_voters(ctx);
         others.remove(&ctx.id());
+
+        // If this disk has all committed txns, nothing shows that another one is faster.
         if committed <= durable || !ctx.membership.is_quorum(&others) {
             return None;
         }

@@ -31,11 +31,13 @@ impl Leader {
         if self.learners.values().all(|learner| learner.space == DiskSpace::Enough) {
             return DiskSpace::Enough;
         }
+
         let in_sync = self.in_sync_voters(ctx);
         if !ctx.membership.is_quorum(&in_sync) {
             return DiskSpace::Enough; // nothing is committed, whatever space there is
         }
 
+        // The best level at which the voters in sync, without those that have less space, are still a quorum.
         let has_quorum = |level: &DiskSpace| {
             let full_voters =
                 self.learners.values().filter(|learner| learner.space > *level).map(|learner| learner.id);

@@ -45,8 +45,8 @@ pub(super) enum CatchUpState {
     AwaitingAck(LogPosition),
 }
 
-/// Detects that the oldest of several txns is overdue. Only two of them have a time: once `oldest` is complete, `newest`
-/// takes its place, so that txns cost nothing while they are completed in time.
+/// Detects that the oldest of several txns is overdue. Only two of them have a time: once `oldest` is complete,
+/// `newest` takes its place, so that txns cost nothing while they are completed in time.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct OldestPending {
     oldest: Option<(Zxid, Millis)>,
@@ -226,6 +226,9 @@ impl LearnerHandler {
         last_proposed: Zxid,
     ) -> LearnerProgress {
         let votes = current.is_voter(self.id);
+
+        // Zxids of different epochs cannot be subtracted. A follower that has acknowledged nothing in this epoch lacks
+        // all of its txns.
         let lag_txns = match self.kind {
             LearnerType::Follower if last_proposed.epoch() == self.acked.epoch() => {
                 last_proposed.0 - self.acked.0
@@ -233,6 +236,7 @@ impl LearnerHandler {
             LearnerType::Follower => i64::from(last_proposed.counter()),
             LearnerType::Observer => 0,
         };
+
         let lag = u64::try_from(lag_txns).unwrap_or(0);
         let (id, quorate, synced, acked) = (self.id, self.quorate, self.is_in_sync(), self.acked);
         LearnerProgress { id, link, votes, quorate, synced, acked, lag }

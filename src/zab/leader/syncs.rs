@@ -1,8 +1,8 @@
 //! Replies to syncs, of this server's clients, of its lease, and of learners.
 //!
 //! Invariants:
-//! * a sync gets its reply only after a quorum has confirmed that it still followed this leader when the sync arrived. A
-//!   leader that was replaced without noticing would reply with an old state;
+//! * a sync gets its reply only after a quorum has confirmed that it still followed this leader when the sync arrived.
+//!   A leader that was replaced without noticing would reply with an old state;
 //! * a learner gets the reply after the commits of all earlier txns, and before those of later ones. Apache ZooKeeper
 //!   matches both with one queue of its requests, and answers none of them again after a mismatch.
 //!
@@ -63,6 +63,7 @@ impl Leader {
     }
 
     fn request_confirmation(&mut self, ctx: &mut ZabContext) {
+        // Only one round is in flight. All syncs that arrive meanwhile share the next one.
         self.requested_round = self.confirmation_round + 1;
         if self.confirmed_round == self.confirmation_round {
             self.start_confirmation(ctx);
@@ -82,12 +83,14 @@ impl Leader {
         if self.confirmed_round == self.confirmation_round {
             return;
         }
+
         let confirming =
             self.learners.values().filter(|learner| learner.confirmed >= self.confirmation_round);
         let confirming: BTreeSet<ServerId> = confirming.map(|learner| learner.id).chain([ctx.id()]).collect();
         if !ctx.membership.is_quorum(&confirming) {
             return;
         }
+
         self.confirmed_round = self.confirmation_round;
         if self.requested_round > self.confirmation_round {
             self.start_confirmation(ctx);
@@ -109,13 +112,14 @@ impl Leader {
         }
     }
 
-    /// Replies to the due syncs of learners in sync, each after the commits before it. `leader` leads after a reconfig among
-    /// these txns.
+    /// Replies to the due syncs of learners in sync, each after the commits before it. `leader` leads after a reconfig
+    /// among these txns.
     pub(super) fn reply_to_syncs(&mut self, ctx: &mut ZabContext, leader: ServerId) {
         let (committed, confirmed_round) = (self.committed_in_epoch(ctx), self.confirmed_round);
         for (link, learner) in self.learners.iter_mut().filter(|(_, learner)| learner.is_in_sync()) {
             while let Some(sync) = learner.syncs.pop_front_if(|sync| sync.is_due(committed, confirmed_round))
             {
+                // The learner must have every txn that was proposed before its sync when it gets the reply.
                 let unsent = ctx.history.after(learner.last_commit_sent);
                 let earlier: Vec<_> = unsent.take_while(|txn| txn.zxid <= sync.after).cloned().collect();
                 earlier.into_iter().for_each(|txn| send_committed(ctx, *link, learner, txn, leader));

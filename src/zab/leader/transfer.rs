@@ -212,10 +212,13 @@ impl Leader {
     fn designated(&self, ctx: &ZabContext, ensemble: &EnsembleConfig) -> ServerId {
         let own_id = ctx.id();
         let address = |ensemble: &EnsembleConfig| ensemble.members.get(&own_id).map(|member| member.quorum());
+
         // As in Apache ZooKeeper, a leader whose quorum address changes gives up leadership.
         if ensemble.is_voter(own_id) && address(ensemble) == address(ctx.membership.current()) {
             return own_id;
         }
+
+        // The successor must have logged the reconfig, or it would not know the membership that it is to lead.
         let voters = ensemble.voters().map(|voter| (self.acked_of(voter.id), voter.id));
         let has_reconfig = |(acked, id): &(Zxid, ServerId)| *id != own_id && *acked >= ensemble.version;
         voters.filter(has_reconfig).max().map_or(own_id, |(_, id)| id)
@@ -235,6 +238,8 @@ impl Leader {
         let candidates = self.learners.values().filter(|learner| {
             learner.is_in_sync() && learner.kind == LearnerType::Follower && current.is_voter(learner.id)
         });
+
+        // A server of weight 0 can never be elected.
         let candidates = candidates.filter(|learner| current.weight(learner.id) > 0 && is_eligible(learner));
         let rank =
             |learner: &&LearnerHandler| (Reverse(learner.space), learner.quorate, learner.acked, learner.id);
