@@ -33,6 +33,9 @@ impl AlignedBuffer {
 
     fn with_capacity(capacity: usize) -> AlignedBuffer {
         let capacity = capacity.max(1).next_multiple_of(HUGE_PAGE_BYTES);
+
+        // The mapping is only aligned to ordinary pages, so it gets one huge page more, and the content begins at a
+        // boundary inside it.
         let memory = MmapMut::map_anon(capacity + HUGE_PAGE_BYTES)
             .expect("the system has memory for the write buffer");
         let start = memory.as_ptr().align_offset(HUGE_PAGE_BYTES);

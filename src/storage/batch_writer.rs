@@ -104,6 +104,7 @@ impl BatchWriter {
             self.space_check = SpaceCheck { deadline: now + SPACE_CHECK_INTERVAL, bytes: SPACE_CHECK_BYTES };
             match self.store.free_space() {
                 Ok(room) => {
+                    // A small reserve is checked more often, so that writes cannot use much of it between two checks.
                     if room.reserve_bytes > 0 {
                         self.space_check.bytes = SPACE_CHECK_BYTES.min(room.reserve_bytes / LOOK_EVERY_PART);
                     }

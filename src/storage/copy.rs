@@ -25,6 +25,8 @@ pub fn uncompressed(content: &Bytes) -> io::Result<Bytes> {
     if compression == Compression::None {
         return Ok(content.clone());
     }
+
+    // One byte more than the limit is read, to tell content of exactly that size from a larger one.
     let mut plain = Vec::new();
     let decoder = Decoder::new(compression, Box::new(io::Cursor::new(content.clone())));
     if decoder.take(UNCOMPRESSED_BYTES_MAX + 1).read_to_end(&mut plain)? as u64 > UNCOMPRESSED_BYTES_MAX {
@@ -34,8 +36,8 @@ pub fn uncompressed(content: &Bytes) -> io::Result<Bytes> {
     Ok(plain.into())
 }
 
-/// Writes a tree to a file as a snapshot, compressed according to the file's name. `body` writes sessions, ACL table, nodes and end
-/// marker. The content is durable, the name is not.
+/// Writes a tree to a file as a snapshot, compressed according to the file's name. `body` writes sessions, ACL table,
+/// nodes and end marker. The content is durable, the name is not.
 pub fn write_snapshot(
     disk: &dyn Disk,
     path: &Path,
@@ -52,6 +54,8 @@ pub fn copy_snapshot(disk: &dyn Disk, source_path: &Path, target_path: &Path) ->
     let reader = || disk.reader(source_path, 0).map_err(Error::io("read", source_path));
     let mut start = Vec::new();
     reader()?.take(START_BYTES).read_to_end(&mut start).map_err(Error::io("read", source_path))?;
+
+    // The source is decoded according to its first bytes, and the copy is encoded according to its name.
     let (_, compression) = split_suffix(target_path.to_str().unwrap_or_default());
     let mut source = Decoder::new(detect(&start), reader()?);
     let file = SyncedWriter::create(disk, target_path).map_err(Error::io("create", target_path))?;

@@ -158,7 +158,9 @@ impl Disk for FileSystem {
         let seek = |from: u64, whence| lseek(&file, from.cast_signed(), whence).map(i64::cast_unsigned);
         match seek(offset, Whence::SeekData) {
             Ok(start) => Ok(Some(start..seek(start, Whence::SeekHole)?)),
+            // Only a hole follows the offset.
             Err(Errno::ENXIO) => Ok(None),
+            // The file system does not know its holes, so the whole rest counts as data.
             Err(Errno::EINVAL) => Ok(Some(offset..file.metadata()?.len()).filter(|part| !part.is_empty())),
             Err(error) => Err(error.into()),
         }

@@ -1,8 +1,5 @@
 //! The stored membership: dynamic configuration files, and the static file that names them.
 //!
-//! In: the text of the current membership and of a proposed one. Out: the files that Apache ZooKeeper would write; at a
-//! start, the texts read back.
-//!
 //! Invariants:
 //! * every file is replaced atomically and durably, and the static file names a dynamic file that is durable;
 //! * if the static file's directory is not writable, the files are in `dataDir` under fixed names, and the static file
@@ -134,11 +131,15 @@ pub(super) fn store_in_data(
     // Earlier releases find only files named after the static file: the copy makes a downgrade possible.
     let copy = Some(layout.data_dir.join(static_name(&layout.ensemble)));
     let copy = copy.filter(|base| !has_key(disk, base, "dynamicConfigFile"));
+
     let bases = Vec::from_iter([layout.data_dir.join(NAME)].into_iter().chain(copy));
+
+    // The new files are durable before the old ones go, so that a crash leaves at least one membership.
     for base in &bases {
         write(disk, &versioned(base, current.version), &current.without_version())?;
         store_next(disk, base, proposed.as_ref())?;
     }
+
     let kept = bases.iter().flat_map(|base| [versioned(base, current.version), next(base)]);
     keep_only(disk, layout, &kept.collect::<Vec<_>>())?;
     Ok(current.seal())
@@ -149,8 +150,8 @@ pub(super) fn paths_in_data(disk: &dyn Disk, layout: &Layout) -> Result<Vec<Path
     Ok(data_files(disk, layout)?.into_iter().map(|file| file.path).collect())
 }
 
-/// Finds the newest intact membership, in `dataDir` or in the file named by `dynamicConfigFile`. `recorded` is the one that
-/// was stored in `dataDir` last.
+/// Finds the newest intact membership, in `dataDir` or in the file named by `dynamicConfigFile`. `recorded` is the one
+/// that was stored in `dataDir` last.
 pub(super) fn load(
     disk: &dyn Disk,
     layout: &Layout,
@@ -167,6 +168,7 @@ pub(super) fn load(
     let mut candidates: Vec<_> = named.into_iter().chain(data_files(disk, layout)?).collect();
     candidates.sort_by_key(|file| (file.version, file.base == own_file));
 
+    // The newest intact file wins. Only the one that the configuration names must be readable.
     let (mut found, mut base, mut version) = (StoredMembership::default(), None, 0);
     for file in candidates.iter().rev().filter(|file| file.version.is_some()) {
         let is_named = Some(&file.path) == files.dynamic_file.as_ref();
@@ -185,12 +187,15 @@ pub(super) fn load(
             }
             continue;
         };
+
         (base, version) = (Some(&file.base), text.version);
         found.current = Some((text.with_version(), file.path.clone()));
         found.seal = (!is_named).then(|| text.seal());
         break;
     }
 
+    // The name of a file or the record may show a later version than the one that was found. It stays in the seal, so
+    // that the next start reports the loss again.
     let newest = candidates.last().and_then(|file| file.version).max(recorded.map(|seal| seal.version));
     if let Some(lost) = newest.filter(|newest| *newest > version) {
         found.lost = Some(Zxid(lost.cast_signed()));
@@ -271,6 +276,8 @@ fn data_files(disk: &dyn Disk, layout: &Layout) -> Result<Vec<DynamicFile>, Erro
     let mut files = Vec::new();
     for entry in disk.list(dir).map_err(Error::io("list", dir))? {
         let Some((name, end)) = entry.name.rsplit_once(DYNAMIC) else { continue };
+
+        // A version counts only as a server writes it: in lower case, without leading zeros.
         let version = u64::from_str_radix(end, 16).ok().filter(|version| format!("{version:x}") == end);
         let (path, base) = (dir.join(&entry.name), dir.join(name));
         let is_dynamic = (version.is_some() || end == NEXT) && !is_configured(&path);
@@ -353,6 +360,8 @@ fn replaced_keys(id: ServerId, current: &ConfigText) -> Vec<&'static str> {
 /// those that it holds under another name.
 fn edited(old: &str, dynamic: &Path, replaced: &[&str]) -> String {
     let lines: Vec<&str> = properties::lines(old).collect();
+
+    // Whole lines are removed, so that the comments and the order of the rest survive.
     let mut kept = vec![true; lines.len()];
     for property in properties::parse(old).unwrap_or_default() {
         let key = property.key.as_str();

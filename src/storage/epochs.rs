@@ -36,8 +36,8 @@ impl EpochFiles {
         Ok(EpochFiles { accepted: valid(ACCEPTED)?, current: valid(CURRENT)?, damage })
     }
 
-    /// Returns the epochs, repaired after an interrupted start or a partial restore. `last` is the end of a history without
-    /// gaps, which therefore contains the complete initial history of its epoch.
+    /// Returns the epochs, repaired after an interrupted start or a partial restore. `last` is the end of a history
+    /// without gaps, which therefore contains the complete initial history of its epoch.
     pub(super) fn repaired(&self, last: Zxid) -> Epochs {
         // The order that the protocol relies on: epoch of the last txn <= current <= accepted.
         let current = self.current.unwrap_or_default().max(last.epoch());

@@ -52,11 +52,14 @@ impl FreeSpaceMonitor {
             let reserve_bytes = reserve_of(space, self.reserve_bytes);
             let room = space_level(self.room, space.free_bytes, reserve_bytes);
             let report = FreeSpaceReport { room, free_bytes: space.free_bytes, reserve_bytes };
+
+            // The worst level wins, and within a level the file system with the fewest free bytes.
             if lowest.is_none_or(|lowest| (report.room, lowest.free_bytes) > (lowest.room, report.free_bytes))
             {
                 lowest = Some(report);
             }
         }
+
         let lowest = lowest.expect("a server has directories");
         self.room = lowest.room;
         Ok(lowest)
@@ -68,8 +71,8 @@ fn reserve_of(space: Space, configured_bytes: u64) -> u64 {
     configured_bytes.min(space.total_bytes / RESERVED_PART_MAX)
 }
 
-/// The level for this much free space. Below a quarter of the reserve the disk counts as full. Hysteresis: a level clears
-/// at its threshold plus 25% of the reserve.
+/// The level for this much free space. Below a quarter of the reserve the disk counts as full. Hysteresis: a level
+/// clears at its threshold plus 25% of the reserve.
 fn space_level(previous: DiskSpace, free_bytes: u64, reserve_bytes: u64) -> DiskSpace {
     let hysteresis = reserve_bytes / 4;
     let margin = |is_already: bool| if is_already { hysteresis } else { 0 };
@@ -106,6 +109,8 @@ impl<'a> ReserveWriter<'a> {
 impl io::Write for ReserveWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.unchecked_bytes >= LOOK_EVERY_BYTES {
+            // The log and other processes use the same disk, so the space is checked again while the snapshot is
+            // written.
             self.unchecked_bytes = 0;
             let space = self.disk.space(self.dir)?;
             let reserve_bytes = reserve_of(space, self.reserve_bytes);
@@ -116,6 +121,7 @@ impl io::Write for ReserveWriter<'_> {
                 return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
             }
         }
+
         let size = self.out.write(bytes)?;
         self.unchecked_bytes += size as u64;
         Ok(size)

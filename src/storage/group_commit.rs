@@ -59,6 +59,7 @@ impl GroupCommit {
             return Duration::ZERO;
         }
         let remaining = self.last_sync.saturating_sub(elapsed);
+
         // Most clients have sent their next write. The others may be slow or gone, and are given little time.
         if self.has_most(writes) { remaining.min(self.last_sync / NEXT_PART) } else { remaining }
     }

@@ -73,13 +73,15 @@ impl<T> History<T> {
         contents: &StateDecoder<T>,
     ) -> Result<Result<(), String>, Error> {
         let (base, tree) = self.snapshot.as_ref().map(|snapshot| (snapshot.zxid, &snapshot.body)).unzip();
+
         let txns = &mut self.replay.txns;
         let is_long = txns.iter().map(|(_, txn)| txn.len()).sum::<usize>() > KEPT_BYTES_MAX;
         let Some(newest) = logs.last().filter(|_| is_long) else {
             return Ok((contents.verify)(tree, &mut txns.iter().cloned()));
         };
 
-        // The copy grows by about the size of the txns. So they are dropped while it does, and read again once it is gone.
+        // The copy grows by about the size of the txns. So they are dropped while it does, and read again once it is
+        // gone.
         let extent = |txns: &[(Zxid, _)]| (txns.len(), txns.last().map(|(zxid, _)| *zxid));
         let expected = extent(txns);
         let verified = (contents.verify)(tree, &mut std::mem::take(txns).into_iter());
@@ -120,6 +122,7 @@ pub(super) fn find_history<T>(
         }
     }
 
+    // No snapshot is usable. The log is still read, to learn how far it reaches.
     let (replay, txns) = timed(|| replay(disk, logs, None, rules));
     let replay = replay?;
     let unusable = skipped.first().map(|SkippedSnapshot { path, reason, .. }| Error::NoSnapshot {
@@ -164,12 +167,14 @@ fn try_snapshot<T>(
         Err(reason) => return Ok(Err(SkippedSnapshot { path, reason, is_ahead_of_log: false })),
     };
 
+    // An error of the log matters only if the snapshot is usable.
     let replay = replay?;
     let end = replay.end(file.zxid);
 
     // A fuzzy snapshot may contain parts of later txns, which only the log completes.
     let included = sections.last_included().filter(|zxid| zxid.counter() != 0); // else it only begins an epoch
     if let Some(included) = included.filter(|included| *included > end) {
+        // With a log, an older snapshot may still give the right tree. Without one, this may be a restored backup.
         if !replay.is_log_empty {
             let reason =
                 format!("it may contain effects of txns up to {included}, but the log ends with {end}");
@@ -210,7 +215,8 @@ fn read_snapshot<T>(
     file: &NamedFile,
     contents: &StateDecoder<T>,
 ) -> Result<Result<(RecoveredSnapshot<T>, Sections), String>, Error> {
-    // The file is read twice. Only its end has the checksum, and a damaged length could make the decoder wait for gigabytes.
+    // The file is read twice. Only its end has the checksum, and a damaged length could make the decoder wait for
+    // gigabytes.
     let sections = match snapshot::check_file(disk, file) {
         Ok(Ok(sections)) => sections,
         Ok(Err(fault)) => return Ok(Err(fault.to_string())),

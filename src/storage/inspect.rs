@@ -1,9 +1,6 @@
 //! Inspects data files for the administrator: the content of a log or a snapshot, and what a server would recover from
 //! a directory.
 //!
-//! In: files of Quorate or Apache ZooKeeper, or the directories of a stopped server. Out: their content, and every
-//! error with file and offset.
-//!
 //! Invariants:
 //! * nothing is changed on disk;
 //! * files are validated by the code that a start uses, so the findings agree.
@@ -122,6 +119,7 @@ pub fn read_log(disk: &dyn Disk, path: &Path) -> Result<LogContent, Error> {
         txn: bytes.slice(entry.payload),
         mismatch,
     });
+
     let version = bytes.get(4..8).filter(|_| scan.end > 0);
     Ok(LogContent {
         version: version.map(|version| u32::from_be_bytes(version.try_into().expect("four bytes"))),
@@ -146,6 +144,8 @@ fn check_one_log(disk: &dyn Disk, path: &Path, check: CheckTxn) -> Result<LogSum
     log_sync::refuse_interrupted(disk, path)?;
     let bytes = disk.read(path).map_err(Error::io("read", path))?;
     let scan = log_format::scan(path, &bytes)?;
+
+    // The format is valid. A replay from just before the first txn also finds gaps, and txns that cannot be applied.
     let first = scan.entries.first().map(|entry| entry.zxid);
     if let Some(first) = first {
         let file_bytes = bytes.len() as u64;
@@ -155,6 +155,7 @@ fn check_one_log(disk: &dyn Disk, path: &Path, check: CheckTxn) -> Result<LogSum
         let replay = replay(disk, slice::from_ref(&file), Some(Zxid(first.0.saturating_sub(1))), rules)?;
         replay.damage.map_or(Ok(()), Err)?;
     }
+
     Ok(LogSummary {
         txn_count: scan.entries.len(),
         first,
@@ -179,8 +180,8 @@ pub fn read_snapshot(disk: &dyn Disk, path: &Path) -> Result<(SnapshotSummary, B
     Ok((summary(&file, &sections), body))
 }
 
-/// Returns the last txn of which an uncompressed snapshot in memory may hold effects, if it says so, and its body. The error
-/// names the damage and its offset.
+/// Returns the last txn of which an uncompressed snapshot in memory may hold effects, if it says so, and its body. The
+/// error names the damage and its offset.
 pub fn read_snapshot_bytes(content: &Bytes) -> Result<(Option<Zxid>, Bytes), String> {
     let checked = snapshot::check(&mut &content[..]).map_err(|error| error.to_string())?;
     let sections = checked.map_err(|fault| fault.to_string())?;
@@ -214,8 +215,8 @@ pub fn preview_recovery<T>(
     }
 }
 
-/// Like [`preview_recovery`], but returns the usable part of a damaged history, and the damage. Without a usable snapshot, the
-/// txns are those from the beginning of the log.
+/// Like [`preview_recovery`], but returns the usable part of a damaged history, and the damage. Without a usable
+/// snapshot, the txns are those from the beginning of the log.
 pub fn read_remains<T>(
     disk: &dyn Disk,
     layout: &Layout,
@@ -242,6 +243,7 @@ pub fn read_remains<T>(
     let invalid_epoch =
         invalid_epoch.map(|error| format!("the invalid epoch file will be rewritten: {error}"));
 
+    // The repairs that a start would make are only described.
     let describe = |repair: &LogRepair| match repair {
         LogRepair::Truncate(path, end) => {
             format!("{} will be truncated after its last valid txn, at offset {end}", path.display())

@@ -123,6 +123,9 @@ pub(super) fn create_dirs(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     // The last ancestor of a relative path is empty, and means the working directory.
     let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !disk.dir_exists(dir);
     let missing: Vec<&Path> = dir.ancestors().take_while(is_missing).collect();
+
+    // Parents first, and each name is synced in its parent: a crash would otherwise lose the directory with all its
+    // files.
     for dir in missing.into_iter().rev() {
         match disk.create_dir(dir) {
             Err(err) if err.kind() == io::ErrorKind::AlreadyExists => {}

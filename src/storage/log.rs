@@ -190,6 +190,7 @@ impl LogFile {
         };
         let file = file.map_err(Error::io("create", &path))?;
 
+        // The header is only buffered, and is written with the first txns.
         let mut buffer = AlignedBuffer::new();
         buffer.append_with(HEADER.len(), |out| out.put_slice(&HEADER));
         let (start, end, written, padded) = (0, 0, 0, 0);

@@ -5,10 +5,10 @@
 //!   damage is an error;
 //! * no input causes a panic, and no allocation trusts a length that exceeds the file.
 //!
-//! A power failure may lose earlier blocks of an unsynced batch and keep later ones. That leaves a hole: sectors of zeros
-//! before a valid entry. No acknowledged txn is missing then, but a batch that was synced, acknowledged and damaged
-//! afterwards leaves the same bytes, so the file alone cannot decide it. A hole is reported as such, and is harmless only
-//! in the newest file, after the last txn that is known to have been synced (`proof`).
+//! A power failure may lose earlier blocks of an unsynced batch and keep later ones. That leaves a hole: sectors of
+//! zeros before a valid entry. No acknowledged txn is missing then, but a batch that was synced, acknowledged and
+//! damaged afterwards leaves the same bytes, so the file alone cannot decide it. A hole is reported as such, and is
+//! harmless only in the newest file, after the last txn that is known to have been synced (`proof`).
 //!
 //! See also: which files belong together (`replay`), appending (`log`).
 

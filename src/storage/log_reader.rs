@@ -26,6 +26,9 @@ impl Snapshots {
     /// log.
     pub fn read_log(&self, position: LogPosition, bytes_enough: usize) -> Result<TxnBatch, Error> {
         let logs = list_logs(&*self.disk, &self.log_dir)?;
+
+        // A position from an earlier read names its file and offset. Otherwise the search begins in the last file whose
+        // name is not above it.
         let mut offset = position.at.map_or(HEADER.len() as u64, |(_, offset)| offset);
         let first = match position.at {
             None => logs.partition_point(|log| log.zxid <= position.after).saturating_sub(1),
@@ -40,6 +43,8 @@ impl Snapshots {
             if read_file(&*self.disk, log, offset, &mut part, &mut remaining)?.is_break() {
                 break;
             }
+
+            // Only the first file is read from the middle.
             offset = HEADER.len() as u64;
         }
         Ok(part)
@@ -61,10 +66,13 @@ fn read_file(
             if entry.zxid <= previous {
                 continue; // still before the requested position
             }
+
+            // A file may be missing, for example after a purge. A learner must not get txns with a gap.
             if !previous.may_precede(entry.zxid) {
                 let (path, offset) = (log.path.clone(), offset + entry.offset as u64);
                 return Err(Error::Gap { path, offset, found: entry.zxid, before: previous });
             }
+
             *remaining = remaining.saturating_sub(entry.payload.len());
             let next_offset = offset + entry.payload.end as u64 + 1;
             part.next = LogPosition { after: entry.zxid, at: Some((log.zxid, next_offset)) };
@@ -79,8 +87,8 @@ fn read_file(
     Ok(ControlFlow::Continue(()))
 }
 
-/// Reads consecutive valid entries from an offset on, with about `piece_bytes` bytes. Their offsets are those in the returned
-/// bytes, which end with the last of them. `None` if no valid entry begins at the offset.
+/// Reads consecutive valid entries from an offset on, with about `piece_bytes` bytes. Their offsets are those in the
+/// returned bytes, which end with the last of them. `None` if no valid entry begins at the offset.
 pub(super) fn read_piece(
     disk: &dyn Disk,
     log: &NamedFile,
@@ -88,6 +96,7 @@ pub(super) fn read_piece(
     mut piece_bytes: usize,
 ) -> Result<Option<(Bytes, Vec<Entry>)>, Error> {
     loop {
+        // The file's size only limits the allocation: the file may have grown since it was listed.
         let listed_bytes = usize::try_from(log.bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut chunk = Vec::with_capacity(piece_bytes.min(listed_bytes));
         disk.reader(&log.path, offset)

@@ -1,8 +1,8 @@
 //! Makes log files durable, also after a sync has failed.
 //!
 //! Invariants:
-//! * after a failed sync the content is written again into a new file: the system may consider the lost pages clean, and
-//!   then a later sync of the same file succeeds without writing them;
+//! * after a failed sync the content is written again into a new file: the system may consider the lost pages clean,
+//!   and then a later sync of the same file succeeds without writing them;
 //! * an interrupted replacement of a log file is completed or undone by the next start.
 //!
 //! See also: when the running server syncs (`log`), the start (`recover`).

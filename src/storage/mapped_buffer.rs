@@ -26,7 +26,8 @@ pub(super) fn read_padded(disk: &dyn Disk, path: &Path, bytes: u64) -> io::Resul
     read_padded_range(disk, path, 0..bytes)
 }
 
-/// Like [`read_padded`], but the bytes before `range` are not read. Zeros take their place, so that offsets stay the same.
+/// Like [`read_padded`], but the bytes before `range` are not read. Zeros take their place, so that offsets stay the
+/// same.
 pub(super) fn read_padded_range(disk: &dyn Disk, path: &Path, range: Range<u64>) -> io::Result<Bytes> {
     let bytes = range.end.max(range.start);
     let mut memory = MappedBuffer::new(usize::try_from(bytes).unwrap_or(usize::MAX))?;
@@ -39,6 +40,7 @@ pub(super) fn read_padded_range(disk: &dyn Disk, path: &Path, range: Range<u64>)
     while let Some(part) = disk.next_data(path, memory.len as u64)?.filter(is_inside) {
         memory.len = usize::try_from(part.start).expect("the part begins inside the mapped memory");
         let mut source = disk.reader(path, part.start)?.take(part.end.min(bytes) - part.start);
+
         loop {
             match source.read(&mut chunk) {
                 Ok(0) => break,

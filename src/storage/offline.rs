@@ -75,6 +75,8 @@ pub struct RepairedLog {
 pub fn plan_truncation(disk: &dyn Disk, path: &Path, at: TruncateAt) -> Result<Truncation, Error> {
     let bytes = disk.read(path).map_err(Error::io("read", path))?;
     let scan = log_format::scan_lenient(&bytes);
+
+    // A file without a valid header has no point at which it could be cut.
     if let (0, Some(broken)) = (scan.end, &scan.broken) {
         return Err(Error::damaged(path, 0, broken.clone()));
     }
@@ -151,8 +153,8 @@ pub fn copy_repaired(
     Ok(repaired)
 }
 
-/// Returns the content of a log file with corrected checksums. A txn that is incomplete, that `check` refuses, or whose zxid is
-/// out of order is an error.
+/// Returns the content of a log file with corrected checksums. A txn that is incomplete, that `check` refuses, or whose
+/// zxid is out of order is an error.
 pub fn repair(disk: &dyn Disk, path: &Path, check: CheckTxn) -> Result<(RepairedLog, Vec<u8>), Error> {
     let mut bytes = disk.read(path).map_err(Error::io("read", path))?;
     let walked = log_format::scan_lenient(&bytes);
@@ -165,7 +167,8 @@ pub fn repair(disk: &dyn Disk, path: &Path, check: CheckTxn) -> Result<(Repaired
         let Some(flaw) = flaw.clone() else { continue };
         let txn = Bytes::copy_from_slice(&bytes[entry.payload.clone()]);
 
-        // A new checksum would also bless a damaged txn. So it must decode, and its zxid must fit between its neighbors.
+        // A new checksum would also bless a damaged txn. So it must decode, and its zxid must fit between its
+        // neighbors.
         let neighbours = &walked.entries[at.saturating_sub(1)..walked.entries.len().min(at + 2)];
         let in_order = |pair: &[(Entry, _)]| pair[1].0.is_error || pair[0].0.zxid.may_precede(pair[1].0.zxid);
         let reason = match check(entry.zxid, &txn) {
@@ -178,6 +181,7 @@ pub fn repair(disk: &dyn Disk, path: &Path, check: CheckTxn) -> Result<(Repaired
             return Err(Error::damaged(path, entry.offset, what));
         }
 
+        // The entry keeps its length, so it is overwritten in place.
         let mut entry_bytes = Vec::with_capacity(log_format::bytes_of(&txn));
         log_format::encode(&txn, &mut entry_bytes);
         bytes[entry.offset..=entry.payload.end].copy_from_slice(&entry_bytes);
@@ -190,23 +194,27 @@ pub fn repair(disk: &dyn Disk, path: &Path, check: CheckTxn) -> Result<(Repaired
     Ok((RepairedLog { txns, txn_count: scan.entries.len(), torn }, bytes))
 }
 
-/// Checks that a log file may be truncated in place. It must be the last one in its directory, since the history would otherwise
-/// have a gap, and no snapshot may include the removed txns, since they would otherwise come back. The server must be stopped.
-/// `data_dir` is its `dataDir`, if that is known.
+/// Checks that a log file may be truncated in place. It must be the last one in its directory, since the history would
+/// otherwise have a gap, and no snapshot may include the removed txns, since they would otherwise come back. The server
+/// must be stopped. `data_dir` is its `dataDir`, if that is known.
 pub fn check_truncation(disk: &dyn Disk, order: &Truncation, data_dir: Option<&Path>) -> Result<(), Error> {
     let dir = parent(&order.path);
     let layout = Layout::in_dir(parent(dir), ServerId(0));
     let _locks = lock_used_dirs(disk, &layout)?;
+
+    // A file that keeps no txn ends just before the zxid in its name.
     let logs = list_logs(disk, dir)?;
     let own_log = logs.iter().find(|log| log.path == order.path);
     let end = order.last.or(own_log.map(|log| Zxid(log.zxid.0 - 1))).unwrap_or(Zxid::ZERO);
 
+    // Later log files would follow a gap.
     let is_newer = |log: &&NamedFile| log.path != order.path && log.bytes > 0 && log.zxid > end;
     if let Some(newer) = logs.iter().rfind(is_newer) {
         let reason = format!("{} continues it, and would lack the txns before it", newer.path.display());
         return Err(Error::refused(&order.path, reason));
     }
 
+    // A later snapshot would bring the removed txns back.
     let snapshots = data_dir.map_or(dir.to_owned(), |data| Layout::in_dir(data, ServerId(0)).snapshots());
     match list_snapshots(disk, &snapshots)?.iter().rfind(|file| file.zxid > end) {
         Some(snapshot) => Err(Error::refused(
@@ -229,11 +237,13 @@ pub fn truncate_in_place(disk: &dyn Disk, order: &Truncation) -> Result<(), Erro
     if epochs::are_in(disk, dir) && load_refusal(disk, dir)?.is_whole() {
         store_refusal(disk, dir, DiskCondition::Incomplete)?;
     }
+
+    // The marker is durable before the log gets shorter, so that a crash cannot leave a cut log that counts as whole.
     truncate_file(disk, &order.path, order.end)
 }
 
-/// Removes the files that none of the newest `keep` valid snapshots needs, and returns them. With [`ExistingData::Keep`] it
-/// only lists them.
+/// Removes the files that none of the newest `keep` valid snapshots needs, and returns them. With
+/// [`ExistingData::Keep`] it only lists them.
 pub fn purge(
     disk: Arc<dyn Disk>,
     layout: &Layout,
@@ -262,6 +272,7 @@ pub fn initialize(
         create_dirs(disk, parent(dir))?;
     }
 
+    // The lock files are beside `version-2`, so the check for existing data can run under the lock.
     let _locks = lock_dirs(disk, layout)?;
     let existing_dir = dirs.iter().find(|dir| disk.dir_exists(dir));
     if let (Some(existing_dir), ExistingData::Keep) = (existing_dir, existing) {
@@ -278,6 +289,7 @@ pub fn initialize(
         sync_dir(disk, dir)?;
     }
 
+    // `initialize` comes last: it allows a vote with an empty disk, so everything else must be in place.
     let my_id = layout.data_dir.join("myid");
     replace_file(disk, &my_id, format!("{id}\n").as_bytes()).map_err(Error::io("write", &my_id))?;
     let marker = layout.initialize();

@@ -101,6 +101,7 @@ impl<'a> PastFiles<'a> {
         let mut next = zxid;
         for log in logs_for(&self.logs, zxid) {
             let flow = visit_log(self.disk, log, &mut |txn| {
+                // Each txn is passed only once, even if a log repeats its zxid.
                 if txn.zxid < next {
                     return ControlFlow::Continue(());
                 }
@@ -114,11 +115,14 @@ impl<'a> PastFiles<'a> {
         Ok(())
     }
 
-    /// Returns the files from which the tree after the txn `zxid` is built, each with the number of bytes that are needed:
-    /// a valid snapshot, and then the logs up to the txn `end`. `None` if no snapshot is old enough.
+    /// Returns the files from which the tree after the txn `zxid` is built, each with the number of bytes that are
+    /// needed: a valid snapshot, and then the logs up to the txn `end`. `None` if no snapshot is old enough.
     pub fn files_for(&self, zxid: Zxid, end: Zxid) -> Result<Option<Vec<(PathBuf, u64)>>, Error> {
         let Some(base) = self.base_for(zxid)? else { return Ok(None) };
         let mut files = vec![(base.path.clone(), base.bytes)];
+
+        // A log is needed up to the end of its last txn in the range, and not at all if the snapshot has all of its
+        // txns.
         for log in logs_for(&self.logs, base.zxid).iter().filter(|log| log.zxid <= end) {
             let mut needed = None;
             let _: ControlFlow<()> = visit_log(self.disk, log, &mut |txn| {

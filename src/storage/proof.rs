@@ -38,6 +38,7 @@ impl Evidence {
             Err(error) if error.is_damage() => (None, Some(error)),
             record => (record?, None),
         };
+
         let mut evidence = Evidence {
             record: None,
             record_damage,
@@ -47,6 +48,8 @@ impl Evidence {
             logs: list_logs(disk, &layout.logs())?,
             synced: Zxid::NONE,
         };
+
+        // A stale record describes files that another server has changed since, so it proves nothing.
         let mut record = record.filter(|record| !evidence.is_stale(record));
 
         // An administrator has cut the log, so nothing that is known of it holds.
@@ -61,6 +64,7 @@ impl Evidence {
             Some(_) | None => {}
         }
 
+        // Without a record, or under an earlier release, only `quorate-refusal` shows that the disk is not whole.
         evidence.state = record.as_ref().map(|record| record.state).unwrap_or_default();
         if evidence.state.condition.is_whole() {
             evidence.state.condition = match load_refusal(disk, &dir)? {
@@ -121,8 +125,8 @@ impl Evidence {
         self.snapshots.iter().chain(&self.logs).map(|file| file.zxid)
     }
 
-    /// Returns the record, or one that says what the files do. `None` if they or the record are damaged: a new record would
-    /// hide that.
+    /// Returns the record, or one that says what the files do. `None` if they or the record are damaged: a new record
+    /// would hide that.
     pub(super) fn to_record(&self) -> Option<StateRecord> {
         let end = self.named_zxids().max().unwrap_or(Zxid::NONE);
         let is_damaged = self.record_damage.is_some() || self.epoch_files.damage.is_some();

@@ -81,6 +81,7 @@ impl Snapshots {
             let time = next_log.map_or(Ok(None), |log| start_time(&*self.disk, log))?;
             let is_old_enough = time.is_some_and(|time| time <= history.since_ms);
 
+            // Going back one snapshot costs that file, and the logs that only it needs.
             let (needed, kept) = (logs_for(&logs, older.zxid), logs_for(&logs, oldest));
             for file in needed[..needed.len() - kept.len()].iter().chain([older]) {
                 bytes += self.used_bytes(file)?;

@@ -36,6 +36,8 @@ pub(super) fn prepare_dirs(disk: &dyn Disk, layout: &Layout, options: &Options) 
         }
         create_dirs(disk, dir)?;
     }
+
+    // Files of the wrong kind mean that one of the two settings was changed. A start would miss them, and lose data.
     if snapshots != logs {
         refuse_misplaced(disk, &snapshots, "log.", &logs)?;
         refuse_misplaced(disk, &logs, "snapshot.", &snapshots)?;
@@ -67,6 +69,8 @@ pub(super) fn recover<T>(
     };
 
     let mut condition = verdict.state.condition;
+
+    // Damage ends a server without peers. A member starts with what is usable, and waits for a leader's snapshot.
     let state = match (&verdict.damage, options.damage) {
         (Some(damage), OnDamage::Refuse) => return Err(damage.clone().with_remedy()),
         (Some(cause), OnDamage::Report) => {
@@ -86,6 +90,8 @@ pub(super) fn recover<T>(
         }
         (None, _) => {
             repair(snapshots, layout, options, &verdict)?;
+
+            // A disk without any history is either new, and gets an empty snapshot, or may have lost its data.
             if verdict.history.end() == Zxid::NONE {
                 if may_begin_empty(disk, layout, options)? {
                     verdict.history.snapshot = Some(first_snapshot(snapshots, contents)?);
@@ -93,6 +99,7 @@ pub(super) fn recover<T>(
                     condition = DiskCondition::Empty;
                 }
             }
+
             let mut state = state_file(&verdict);
             state.establish_unless_full()?;
             state
@@ -133,6 +140,8 @@ fn repair<T>(
         StateFile::new(snapshots.disk.clone(), layout.clone(), verdict.to_record(options)).establish()?;
         tracing::error!(zxid = %verdict.evidence.synced, "the last txn is incomplete although it was synced; continuing without it");
     }
+
+    // The repair also cuts off the valid txns after the hole, so a copy is kept.
     if let (Some(_), Some(log)) = (&history.replay.hole, verdict.evidence.logs.last()) {
         set_aside::keep_copy(disk, layout, &log.path)?;
     }
@@ -149,8 +158,8 @@ fn repair<T>(
     Ok(())
 }
 
-/// Records how far the files of a damaged disk reach, if it has no record: the damage then still shows once an administrator
-/// has deleted the damaged file. The verdict is not part of it.
+/// Records how far the files of a damaged disk reach, if it has no record: the damage then still shows once an
+/// administrator has deleted the damaged file. The verdict is not part of it.
 fn record_files<T>(
     disk: &dyn Disk,
     layout: &Layout,
@@ -163,6 +172,7 @@ fn record_files<T>(
         return Ok(());
     }
 
+    // A mark that a stale record has left would count as soon as the new record is stored.
     let dir = layout.snapshots();
     SyncedMark::remove(disk, &dir)?;
     match (StateRecord { state: evidence.state, ..verdict.to_record(options) }).store(disk, &dir) {

@@ -87,10 +87,13 @@ pub(super) fn replay(
     let needed = base.map_or(logs, |base| logs_for(logs, base));
     let mut replay = Replay::default();
     let mut walk = Walk { base, rules, last: base.unwrap_or(Zxid::ZERO), seen: None, torn: None };
+
+    // Damage only ends the history: the caller still needs the txns before it.
     match read_files(disk, needed, &mut walk, &mut replay) {
         Err(error) if error.is_damage() => replay.damage = Some(error),
         read => read?,
     }
+
     replay.last_read = walk.seen;
     replay.is_torn = walk.torn.is_some();
 
@@ -127,6 +130,7 @@ fn read_files(
             )));
         }
 
+        // Only the newest file can have a batch that was never synced.
         let allows_hole = walk.rules.allows_hole && Some(log) == logs.last();
         if let Some(hole) = damage.take_if(|damage| damage.is_hole && allows_hole) {
             scan.torn = Some("only later blocks of the last batch were written".to_owned());
@@ -134,6 +138,8 @@ fn read_files(
         }
 
         let torn = scan.torn.clone().map(|what| (log.path.clone(), scan.end, what));
+
+        // A crash may leave a file without any txn. It does not hide the torn tail of the file before it.
         if last.is_none() && damage.is_none() {
             walk.torn = walk.torn.take().or(torn);
             empty.push(log.path.clone());
@@ -170,6 +176,7 @@ fn read_entries(
     walk: &mut Walk<'_>,
     replay: &mut Replay,
 ) -> Result<Option<Entry>, Error> {
+    // A file without a complete header has no entries. The caller decides whether that is damage.
     let mut header = Vec::new();
     disk.reader(&log.path, 0)
         .and_then(|reader| reader.take(HEADER.len() as u64).read_to_end(&mut header))
@@ -178,6 +185,7 @@ fn read_entries(
         return Ok(None);
     }
 
+    // The txns are slices of the pieces, so a piece whose txns the snapshot has is freed at once.
     let (mut start, mut last) = (HEADER.len(), None);
     while let Some((piece, entries)) = read_piece(disk, log, start as u64, PIECE_BYTES)? {
         for found in entries {
@@ -191,7 +199,10 @@ fn read_entries(
                 let what = format!("the txn {} cannot be applied: {flaw}", entry.zxid);
                 Error::damaged(&log.path, entry.offset, what)
             })?;
+
             replay.txns.push((entry.zxid, txn));
+
+            // The txn before a file's first one is recorded, since zxids alone do not show a gap between epochs.
             if entry.zxid == log.zxid {
                 replay.links.push(LogLink { first: entry.zxid, before });
             }
@@ -247,6 +258,7 @@ impl Walk<'_> {
             return Err(Error::damaged(&log.path, entry.offset, what));
         }
 
+        // The first file usually begins before the snapshot. Those txns are only checked for their order.
         self.seen = Some(entry.zxid);
         if self.base.is_some_and(|base| entry.zxid <= base) {
             return Ok(false);

@@ -80,7 +80,8 @@ pub fn restore(
     prepare_dirs(disk, layout, &Options::default())?;
     let _locks = lock_dirs(disk, layout)?;
 
-    // An unfinished truncation would remove the copy at the next start. One that cannot be finished goes with the old files.
+    // An unfinished truncation would remove the copy at the next start. One that cannot be finished goes with the old
+    // files.
     let mut old_files = SetAside::new(disk, layout, CopyKind::Replaced)?;
     match rewrite::complete(disk, layout) {
         Err(error) if error.is_damage() => old_files.take(&existing(disk, [layout.marker()]))?,
@@ -90,12 +91,14 @@ pub fn restore(
     let (dir, old) = (layout.snapshots(), Evidence::read(disk, layout)?);
     let (zxid, id) = begin_history(layout, &old, copy)?;
 
-    // The snapshot gets its name at the moment of the restore: from then on the copy has the highest zxid, and a start uses it.
-    // Its epoch makes the old state stale.
+    // The snapshot gets its name at the moment of the restore: from then on the copy has the highest zxid, and a start
+    // uses it. Its epoch makes the old state stale.
     files.write(zxid, copy.digest, body)?;
+
     let records = [state_path(&dir), mark_path(&dir), refusal_path(&dir), layout.cut_marker()];
     old_files.take(existing(disk, records).iter().chain(&source_record::damaged_file(disk, layout)))?;
 
+    // The proposed membership goes first: its txn is not in the new history. The committed one stays.
     let epoch = zxid.epoch();
     let lineage = Some(Lineage { id, epoch, origin: copy.origin });
     let epochs = Epochs { accepted: epoch, current: epoch };
@@ -111,14 +114,16 @@ pub fn restore(
     Ok(Restored { zxid, history: id, snapshot, renamed: old_files.finish()? })
 }
 
-/// Returns the first zxid and the id of the history that [`restore`] would begin, or why it would refuse. Changes nothing.
+/// Returns the first zxid and the id of the history that [`restore`] would begin, or why it would refuse. Changes
+/// nothing.
 pub fn preview(disk: &dyn Disk, layout: &Layout, copy: BackupInfo) -> Result<(Zxid, HistoryId), Error> {
     refuse_missing(disk, &[layout.data_dir.clone(), layout.log_dir.clone()])?;
     let _locks = lock_used_dirs(disk, layout)?;
     begin_history(layout, &Evidence::read(disk, layout)?, copy)
 }
 
-/// The first zxid and the id of a copy's history, which begins above every epoch of which the disk or the backup has a trace.
+/// The first zxid and the id of a copy's history, which begins above every epoch of which the disk or the backup has a
+/// trace.
 fn begin_history(layout: &Layout, old: &Evidence, copy: BackupInfo) -> Result<(Zxid, HistoryId), Error> {
     let newest = old.named_zxids().max().unwrap_or(Zxid::ZERO);
     let known = old.epochs(newest).accepted.max(copy.last.epoch());
@@ -142,6 +147,7 @@ fn first_zxid(known: Epoch, newest: Zxid, copy: BackupInfo) -> Result<Zxid, Stri
         return Ok(again);
     }
 
+    // An epoch that the administrator has chosen is never replaced by another one.
     let epoch = match copy.epoch {
         Some(epoch) if epoch > known => Some(epoch).filter(|epoch| *epoch <= Epoch::MAX),
         Some(epoch) => {

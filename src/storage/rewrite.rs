@@ -46,10 +46,14 @@ pub(super) fn truncate(
     let disk = &*snapshots.disk;
     let mut generation = snapshots.lock_generation();
     check_target(disk, layout, zxid)?;
+
+    // The record is lowered first, so that a start after a crash does not expect the txns that are removed.
     state.begin_rewrite(zxid, None)?;
     begin(disk, layout, Marker::Truncate(zxid))?;
+
     // A snapshot that is being written may contain txns above `zxid`. This discards it.
     *generation += 1;
+
     redo_truncate(disk, layout, zxid)?;
     end(disk, layout)?;
     state.end_rewrite(zxid)
@@ -68,6 +72,7 @@ pub(super) fn replace(
     let dir = layout.snapshots();
     let compression = snapshots.compression;
 
+    // The snapshot is written under a temporary name first. If that fails, the old history is untouched.
     let (replacement, meta) = (dir.join(REPLACEMENT), SnapshotMeta { zxid, digest, compression });
     let prepared = write_file(disk, &replacement, meta, |out| body.write_to(out))
         .and_then(|()| sync_dir(disk, &dir))
@@ -86,8 +91,10 @@ pub(super) fn replace(
 
     // The new snapshot is durable. From the marker on, the next start uses it instead of the old history.
     begin(disk, layout, Marker::Replace(zxid, compression))?;
+
     // A snapshot that is being written belongs to the old history. This discards it.
     *generation += 1;
+
     redo_replace(disk, layout, zxid, compression, old)?;
     end(disk, layout)?;
     state.end_rewrite(zxid)
@@ -130,9 +137,11 @@ pub(super) fn complete(disk: &dyn Disk, layout: &Layout) -> Result<(), Error> {
                 redo_replace(disk, layout, zxid, compression, old)?;
             }
         }
+
         end(disk, layout)?;
     }
 
+    // A replacement that is still here has no marker: the crash came before the old history was given up.
     let replacement = layout.snapshots().join(REPLACEMENT);
     remove_file(disk, &replacement)
 }
@@ -166,6 +175,8 @@ fn parse(bytes: &[u8]) -> Option<Marker> {
 fn check_target(disk: &dyn Disk, layout: &Layout, zxid: Zxid) -> Result<(), Error> {
     let snapshots = list_snapshots(disk, &layout.snapshots())?;
     let is_snapshot = snapshots.iter().any(|snapshot| snapshot.zxid == zxid);
+
+    // A txn is of no use without an earlier snapshot to apply it to.
     let has_snapshot = snapshots.iter().any(|snapshot| snapshot.zxid <= zxid);
     let logs = list_logs(disk, &layout.logs())?;
     if has_snapshot && (is_snapshot || truncate_point(disk, &logs, zxid)?.is_some_and(|end| end.has_txn)) {
@@ -183,7 +194,8 @@ struct TruncatePoint {
     has_txn: bool,
 }
 
-/// Where to truncate the only log file that can contain txns both up to and above `zxid`; `None` if there is no such file.
+/// Where to truncate the only log file that can contain txns both up to and above `zxid`; `None` if there is no such
+/// file.
 fn truncate_point(disk: &dyn Disk, logs: &[NamedFile], zxid: Zxid) -> Result<Option<TruncatePoint>, Error> {
     let Some(log) = logs_for(logs, zxid).first().filter(|log| log.zxid <= zxid) else { return Ok(None) };
     let bytes = disk.read(&log.path).map_err(Error::io("read", &log.path))?;
@@ -199,6 +211,7 @@ fn redo_truncate(disk: &dyn Disk, layout: &Layout, zxid: Zxid) -> Result<(), Err
     // A start would load the newest snapshot, and with it the removed txns that it contains.
     let snapshots = list_snapshots(disk, &layout.snapshots())?;
     remove_all(disk, &layout.snapshots(), snapshots.iter().filter(|file| file.zxid > zxid))?;
+
     let logs = list_logs(disk, &layout.logs())?;
     remove_all(disk, &layout.logs(), logs.iter().filter(|file| file.zxid > zxid))?;
     match truncate_point(disk, &logs, zxid)? {
@@ -207,7 +220,8 @@ fn redo_truncate(disk: &dyn Disk, layout: &Layout, zxid: Zxid) -> Result<(), Err
     }
 }
 
-/// Gives the new snapshot its name, and removes or renames all other files. After a crash at any point it can be repeated.
+/// Gives the new snapshot its name, and removes or renames all other files. After a crash at any point it can be
+/// repeated.
 fn redo_replace(
     disk: &dyn Disk,
     layout: &Layout,
@@ -229,6 +243,7 @@ fn redo_replace(
     };
     let mut copy = kind.map(|kind| SetAside::new(disk, layout, kind)).transpose()?;
 
+    // After a crash the new snapshot may already have its name.
     if exists(disk, &replacement)? {
         // An old snapshot of the same name may have another tree.
         if let Some(copy) = copy.as_mut().filter(|_| snapshots.iter().any(|file| file.path == path)) {
@@ -241,6 +256,7 @@ fn redo_replace(
     // Nothing else goes unless the new snapshot is there.
     disk.reader(&path, 0).map_err(Error::io("read", &path))?;
     snapshots.retain(|file| file.path != path);
+
     let Some(mut copy) = copy else {
         remove_all(disk, &layout.logs(), logs.iter())?;
         return remove_all(disk, &dir, snapshots.iter());

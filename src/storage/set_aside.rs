@@ -84,6 +84,8 @@ impl<'a> SetAside<'a> {
         if self.kind == CopyKind::Superseded {
             let copies = copies(self.disk, self.layout, "superseded-")?;
             let mut copies: Vec<_> = copies.into_iter().collect();
+
+            // The copies with the most data stay, and of equal ones the newest.
             if copies.len() > SUPERSEDED_MAX {
                 copies.sort_by_cached_key(|(number, files)| (data_bytes(self.disk, files), *number));
             }
@@ -165,6 +167,7 @@ fn data_bytes(disk: &dyn Disk, files: &[KeptFile]) -> u64 {
 
     let logs: Vec<_> =
         files.iter().filter_map(|file| Some((zxid_in_name(&file.name, "log.")?, file))).collect();
+
     let first = logs.iter().map(|(zxid, _)| *zxid).filter(|zxid| *zxid <= base).max().unwrap_or(base);
     let txn_bytes = |file: &KeptFile| match mapped_buffer::read_padded(disk, &file.path, file.bytes) {
         Ok(bytes) => {

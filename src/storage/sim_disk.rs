@@ -247,6 +247,8 @@ impl DiskFile for SimFile {
             Ok(mut state) => state.sync(self.node),
             Err(err) => {
                 let mut state = self.state.lock();
+
+                // The power may fail after the disk has completed the sync, but before the caller learns of it.
                 if state.boot == self.boot && state.takes_effect_anyway() {
                     state.sync(self.node)?;
                 }

@@ -53,9 +53,11 @@ impl<W: Write> SnappyWriter<W> {
             self.out.write_all(&VERSIONS)?;
             self.begun = true;
         }
+
         if self.block.is_empty() {
             return Ok(());
         }
+
         let size = self.encoder.compress(&self.block, &mut self.packed).map_err(io::Error::other)?;
         let length = u32::try_from(size).expect("a block is small");
         self.out.write_all(&length.to_be_bytes())?;
@@ -124,6 +126,7 @@ impl<R: Read> SnappyReader<R> {
             return Err(invalid(format!("a snappy block has the length {length}")));
         }
 
+        // The buffer grows with the bytes that are read, so a damaged length allocates nothing.
         self.packed.clear();
         let limit = length as u64;
         if io::copy(&mut (&mut self.input).take(limit), &mut self.packed)? < limit {

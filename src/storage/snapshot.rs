@@ -387,6 +387,8 @@ pub(super) fn check(reader: &mut dyn Read) -> io::Result<Result<Sections, Snapsh
         // The end of the file is not known yet, and its last bytes have the seals. They stay in the buffer, and the
         // checksum covers only what is before them.
         let Some(checked) = size.checked_sub(WINDOW_BYTES) else { continue };
+
+        // A file with another header is not worth reading to its end.
         if start == 0 && buffer[..8] != HEADER[..8] {
             break;
         }
@@ -396,6 +398,7 @@ pub(super) fn check(reader: &mut dyn Read) -> io::Result<Result<Sections, Snapsh
         size = WINDOW_BYTES;
     }
 
+    // `start` is still 0 if the header was wrong, or the whole file fits into the window.
     let window = &buffer[..size];
     if start == 0 && (size < 8 || window[..8] != HEADER[..8]) {
         let what = "invalid snapshot header".to_owned();
@@ -436,6 +439,8 @@ fn parse_sections(window: &FileTail<'_>) -> Result<Sections, SnapshotDamage> {
     let shapes = digests
         .flat_map(|digest_bytes| [true, false].map(|has_last| TrailerLayout { digest_bytes, has_last }));
 
+    // A shape fits if its body ends with the end marker and a valid seal. If a later seal fails, that error says more
+    // than the general one.
     let mut fault = None;
     for shape in shapes {
         let trailer_bytes = shape.digest_bytes + if shape.has_last { LAST_BYTES } else { 0 };

@@ -24,7 +24,7 @@ pub(super) struct StateFile {
     layout: Layout,
     record: StateRecord,
     mark: SyncedMark,
-    /// Whether the files have been brought in line with the record that this was created with.
+    /// Whether the record and the epoch files have been stored since this was created.
     is_established: bool,
 }
 
@@ -66,10 +66,13 @@ impl StateFile {
 
     /// Records a sync of the log.
     pub(super) fn on_synced(&mut self, progress: LogProgress) -> Result<(), Error> {
+        // The mark is cheap, and is raised after every sync. The record needs syncs of its own, so it is stored only
+        // when a log file begins or ends.
         if progress.last != self.record.end {
             self.record.end = progress.last;
             self.mark.raise(progress.last);
         }
+
         if progress.begun.is_none() && progress.open == self.record.open_log {
             return Ok(());
         }
@@ -106,11 +109,11 @@ impl StateFile {
         }
         self.record.membership = seal;
 
-        // Until then, the record is not to be stored.
+        // The record is first stored by `establish`, which then includes this seal.
         if self.is_established { self.save() } else { Ok(()) }
     }
 
-    /// Returns whether the files are in line with the record. They are not on a damaged disk, before its first write.
+    /// Returns whether the files match the record. They do not on a damaged disk, before its first write.
     pub(super) fn is_established(&self) -> bool {
         self.is_established
     }

@@ -72,7 +72,8 @@ impl StateRecord {
 
     /// Adds a link, unless the zxids alone would show a gap before its file.
     pub(super) fn link(&mut self, link: LogLink) {
-        // A zxid with the counter 0 is no txn, so the same history may end earlier if it is replayed from an older snapshot.
+        // A zxid with the counter 0 is no txn, so the same history may end earlier if it is replayed from an older
+        // snapshot.
         if link.first.epoch() != link.before.epoch() && link.before.counter() != 0 {
             self.links.retain(|known| known.first != link.first);
             self.links.insert(self.links.partition_point(|known| known.first < link.first), link);
@@ -88,7 +89,8 @@ impl StateRecord {
         record.map(Some).ok_or_else(|| Error::damaged(&path, 0, "its checksum or its content is invalid"))
     }
 
-    /// Replaces the record durably. After a crash in between, the disk is not whole.
+    /// Replaces the record durably. The refusal is created before it and removed after it, so that a crash in between
+    /// leaves a disk that is not whole.
     pub(super) fn store(&self, disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
         let condition = self.state.condition;
         if !condition.is_whole() {
@@ -128,6 +130,7 @@ impl StateRecord {
     }
 
     fn parse(text: &str) -> Option<StateRecord> {
+        // The last line has the checksum of all lines before it.
         let (body, checksum) = text.rsplit_once("crc ")?;
         if checksum != format!("{:08x}\n", crc32fast::hash(body.as_bytes())) {
             return None;
@@ -159,6 +162,8 @@ impl StateRecord {
                 _ => {}
             }
         }
+
+        // Every record begins with its condition. Without one, the default would make the disk whole.
         body.starts_with("condition ").then_some(record)
     }
 }
@@ -187,7 +192,8 @@ pub(super) fn load_refusal(disk: &dyn Disk, dir: &Path) -> Result<DiskCondition,
     }
 }
 
-/// Writes `quorate-refusal` for a condition that is not whole. An empty file takes no block, so this works on a full disk.
+/// Writes `quorate-refusal` for a condition that is not whole. An empty file takes no block, so this works on a full
+/// disk.
 pub(super) fn store_refusal(disk: &dyn Disk, dir: &Path, condition: DiskCondition) -> Result<(), Error> {
     let text = if let DiskCondition::Foreign { leader, epoch } = condition {
         format!("leader {leader} epoch {epoch}\n")

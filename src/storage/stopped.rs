@@ -20,8 +20,8 @@ use super::store::lock_dirs;
 use super::synced_mark::SyncedMark;
 use quorate_base::{DiskCondition, EnsembleConfig, Epoch, Epochs, SourceRecord, Zxid};
 
-/// Takes the vote from a whole disk, with this reason. Any other condition stays. With [`DiskCondition::LogLost`], the next
-/// start no longer expects a log.
+/// Takes the vote from a whole disk, with this reason. Any other condition stays. With [`DiskCondition::LogLost`], the
+/// next start no longer expects a log.
 pub fn mark_condition(disk: &dyn Disk, layout: &Layout, condition: DiskCondition) -> Result<(), Error> {
     let dir = layout.snapshots();
     create_dirs(disk, &dir)?;
@@ -29,9 +29,13 @@ pub fn mark_condition(disk: &dyn Disk, layout: &Layout, condition: DiskCondition
     if !evidence.state.condition.is_whole() && evidence.state.condition != condition {
         return Ok(());
     }
+
+    // A new record would hide damage, so only the refusal is written then.
     let Some(mut record) = evidence.to_record() else { return store_refusal(disk, &dir, condition) };
 
     record.state.condition = condition;
+
+    // The record must no longer expect the log: it ends where the remaining files do, and has no open log or links.
     if condition == DiskCondition::LogLost {
         let end = evidence.named_zxids().max().unwrap_or(Zxid::NONE);
         record = StateRecord {
@@ -39,9 +43,12 @@ pub fn mark_condition(disk: &dyn Disk, layout: &Layout, condition: DiskCondition
             ..StateRecord::new(record.state, record.epochs, end)
         };
     }
+
+    // The mark would still ask for the lost log, or is left from a stale record.
     if condition == DiskCondition::LogLost || evidence.record.is_none() {
         SyncedMark::remove(disk, &dir)?;
     }
+
     match record.store(disk, &dir) {
         // `quorate-refusal` takes no space.
         Err(error) if error.is_full() => store_refusal(disk, &dir, condition),
@@ -63,6 +70,8 @@ pub fn accept_epoch(disk: &dyn Disk, layout: &Layout, epoch: Epoch) -> Result<()
     }
 
     let _locks = lock_dirs(disk, layout)?;
+
+    // The record goes first: an epoch file above it would make it stale.
     let epochs = Epochs { accepted: epoch, ..known };
     update_record(disk, layout, |record| record.epochs = epochs)?;
     epochs::write(disk, &layout.snapshots(), epochs)
@@ -96,8 +105,8 @@ pub fn create_missing_dirs(disk: &dyn Disk, layout: &Layout) -> Result<(), Error
     layout.dirs().iter().try_for_each(|dir| create_dirs(disk, dir))
 }
 
-/// Moves all files that a server wrote into a directory `stale-SECONDS`, so that it starts with an empty disk. That includes
-/// the membership: it is outdated, and a server that joins gets the current one from the ensemble.
+/// Moves all files that a server wrote into a directory `stale-SECONDS`, so that it starts with an empty disk. That
+/// includes the membership: it is outdated, and a server that joins gets the current one from the ensemble.
 pub fn retire(disk: &dyn Disk, layout: &Layout, now_seconds: i64, reason: &str) -> Result<(), Error> {
     let stale = |dir: &Path| dir.join(format!("stale-{now_seconds}"));
     let move_files = |from: &Path, to: &Path, files: &[PathBuf]| {
@@ -122,6 +131,7 @@ pub fn retire(disk: &dyn Disk, layout: &Layout, now_seconds: i64, reason: &str) 
             move_files(&dir, &target, files)?;
         }
     }
+
     for dir in BTreeSet::from([data_dir, &layout.log_dir]) {
         tracing::warn!(stale = %stale(dir).display(), "data set aside: {reason}");
     }

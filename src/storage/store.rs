@@ -102,6 +102,7 @@ impl Store {
             .with_reserve(options.reserve_bytes);
         let (recovered, state, info) = recover(&snapshots, &layout, &options, contents)?;
 
+        // The log continues in a new file: no process appends to one that an earlier process has written.
         let free_space = FreeSpaceMonitor::new(disk.clone(), layout.dirs(), options.reserve_bytes);
         let log = Log::new(disk, layout.logs(), options, recovered.last_zxid());
         let store = Store {
@@ -127,6 +128,7 @@ impl Store {
                 store.state.establish()?;
                 store.perform_one(write)?;
             }
+
             // One sync for all appends of the batch. The other writes are durable already.
             store.sync_log()?;
             store.durable = batch.last().map_or(store.durable, |(seq, _)| *seq);
@@ -225,6 +227,7 @@ impl Store {
                 }
             }
             Write::Replace { zxid, body, digest, old } => {
+                // The open log file is about to be removed or renamed, so it is closed first.
                 self.roll_log()?;
                 rewrite::replace(
                     &self.snapshots,
@@ -267,14 +270,15 @@ pub fn lock_dirs(disk: &dyn Disk, layout: &Layout) -> Result<Vec<Box<dyn DiskLoc
     layout.locks().map(lock_one).collect()
 }
 
-/// Like [`lock_dirs`], for a reader. Only a server creates the lock file: directories without one are those of Apache ZooKeeper,
-/// and may be read-only.
+/// Like [`lock_dirs`], for a reader. Only a server creates the lock file: directories without one are those of Apache
+/// ZooKeeper, and may be read-only.
 pub(super) fn lock_used_dirs(disk: &dyn Disk, layout: &Layout) -> Result<Vec<Box<dyn DiskLock>>, Error> {
     use io::ErrorKind::{NotFound, ReadOnlyFilesystem};
     if !layout.locks().any(|path| super::disk::exists(disk, &path).unwrap_or(false)) {
         return Ok(Vec::new());
     }
     match lock_dirs(disk, layout) {
+        // The directory is mounted read-only, or one of the two is missing. It can still be read.
         Err(Error::Io { source, .. }) if matches!(source.kind(), ReadOnlyFilesystem | NotFound) => {
             Ok(Vec::new())
         }

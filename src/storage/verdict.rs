@@ -53,6 +53,8 @@ impl<T> Verdict<T> {
         }
 
         let evidence = Evidence::read(disk, layout)?;
+
+        // Only a record shows how far the log was synced, so only then can a hole be known to be harmless.
         let links = evidence.record.as_ref().map_or(&[][..], |record| &record.links);
         let rules = ReplayRules { check: contents.check, links, allows_hole: evidence.record.is_some() };
         let mut history = find_history(disk, layout, (&evidence.snapshots, &evidence.logs), rules, contents)?;
@@ -89,6 +91,7 @@ impl<T> Verdict<T> {
             record.end = self.evidence.named_zxids().chain([end, self.reached]).max().unwrap_or(end);
             record.open_log = known.and_then(|known| known.open_log);
         } else {
+            // Links beyond the end belong to files that a repair or a truncation has removed.
             record.links.retain(|link| link.first <= end);
             self.history.replay.links.iter().for_each(|link| record.link(*link));
         }
@@ -125,6 +128,7 @@ fn check_files<T>(
         };
     }
 
+    // A member can get its data from a leader, so every sign of a loss costs its vote.
     evidence.check_end(layout, history)?;
     record_damage.cloned().map_or(Ok(()), Err)?;
     if let Some(ahead) = history.skipped.iter().find(|skipped| skipped.is_ahead_of_log) {
@@ -154,6 +158,8 @@ fn check_without_snapshot<T>(
     if history.replay.last_read.is_some() {
         return Err(Error::LogWithoutSnapshot { data: layout.snapshots(), log: layout.logs() });
     }
+
+    // A server adopts an epoch only after it has that epoch's history, so this disk was not always empty.
     let current = evidence.epochs(Zxid::NONE).current;
     if current > Epoch(0) {
         let what =

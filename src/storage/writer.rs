@@ -95,6 +95,7 @@ impl DiskWriter {
 
     fn send(&self, order: DiskRequest) {
         if let Some(orders) = &self.queue {
+            // The count rises before the request is queued, so that the thread never subtracts what was not added.
             self.state.queued.fetch_add(order.len(), Ordering::AcqRel);
             // The thread ends only after it has reported a failure.
             let _ = orders.send(order);
@@ -149,6 +150,8 @@ fn run(state: &WriterState, inbox: &Receiver<DiskRequest>) -> Result<(), Error> 
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
         };
 
+        // Collect what is queued, and what `group` expects soon. A roll ends the batch, since later writes belong in
+        // the next file.
         let mut count = first.len();
         let mut after = add_to_batch(first, &mut batch);
         while after == AfterBatch::Continue && batch.len() < group.target_batch() {

@@ -146,6 +146,8 @@ impl DiskState {
         let node = self.nodes.get_mut(&node).ok_or_else(not_found)?;
         let mut change = change;
         let mut outcome = Ok(());
+
+        // A failed write still leaves a random part of its bytes.
         if let FileChange::Write(offset, bytes) = &mut change {
             let growth = (*offset + bytes.len() as u64).saturating_sub(node.used);
             if capacity.is_some_and(|capacity| growth > capacity) {
@@ -156,6 +158,7 @@ impl DiskState {
                 outcome = Err(io::Error::other("injected write error"));
             }
         }
+
         node.push(change);
         outcome
     }
@@ -193,6 +196,7 @@ impl DiskState {
         let dirs = &self.durable.dirs;
         self.durable.files.retain(|path, _| dirs.contains(parent(path)));
 
+        // A file without a name is gone. The others lose some of their unsynced changes.
         self.seen = self.durable.clone();
         let linked: BTreeSet<u64> = self.seen.files.values().copied().collect();
         self.nodes.retain(|node, _| linked.contains(node));
@@ -269,6 +273,7 @@ impl Inode {
         if let Some(FileChange::Write(offset, bytes)) = torn {
             self.tear(offset, bytes, rng);
         }
+
         self.len = self.durable.len() as u64;
         self.used = self.used.min(self.len);
         self.has_lost_sync = false;
@@ -279,6 +284,8 @@ impl Inode {
     fn tear(&mut self, offset: u64, mut bytes: Vec<u8>, rng: &mut Rng) {
         let end = bytes.len() as u64;
         let mut cut = rng.below(end + 1);
+
+        // A cut among the sectors that already have durable content moves back to a sector boundary.
         let first_sector = match self.synced.next_multiple_of(SECTOR_BYTES).checked_sub(offset) {
             Some(rewritten) if offset < self.synced => rewritten,
             Some(_) | None => 0,
@@ -286,8 +293,10 @@ impl Inode {
         if cut < first_sector {
             cut = ((offset + cut) / SECTOR_BYTES * SECTOR_BYTES).saturating_sub(offset);
         }
+
         bytes.truncate(cut as usize);
         self.apply(&FileChange::Write(offset, bytes));
+
         let missing = cut.max(first_sector).min(end);
         if rng.below(3) > 0 {
             self.apply(&FileChange::Write(offset + missing, vec![0; (end - missing) as usize]));
