@@ -81,9 +81,12 @@ impl CertificateAuthority {
         params.serial_number = Some(SerialNumber::from(request.serial));
         params.use_authority_key_identifier_extension = true;
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+
+        // A guest must not be able to act as a server.
         if !request.hosts.contains(&GUEST) {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
+
         let key = KeyPair::generate()?;
         let certificate = params.signed_by(&key, &self.issuer)?;
         Ok(IssuedCertificate { certificate: certificate.pem(), key: key.serialize_pem() })

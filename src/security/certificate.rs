@@ -104,8 +104,8 @@ pub(crate) fn list_validity(list: &CertificateRevocationListDer<'_>) -> Option<R
     Some(list.last_update().timestamp()..=list.next_update()?.timestamp())
 }
 
-/// Returns whether a certificate may issue others. Old root certificates lack the extension that says so. They are recognized
-/// by being their own issuers.
+/// Returns whether a certificate may issue others. Old root certificates lack the extension that says so. They are
+/// recognized by being their own issuers.
 pub(crate) fn is_authority(certificate: &CertificateDer<'_>) -> bool {
     let Ok(parsed) = parse(certificate) else { return false };
     match parsed.basic_constraints() {
@@ -120,8 +120,8 @@ pub fn parse_pem(text: &str) -> Result<Vec<Certificate>, String> {
     certificates.map_err(|error| error.to_string())
 }
 
-/// Returns whether a certificate names one of these hosts. The common name is used only if there is no alternative name of a
-/// host.
+/// Returns whether a certificate names one of these hosts. The common name is used only if there is no alternative name
+/// of a host.
 pub fn matches_any_host(certificate: &CertificateDer<'_>, hosts: &[Host]) -> bool {
     let is_named = |host: &Host| {
         let name = match host {
@@ -199,6 +199,8 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
 fn distinguished(name: &X509Name<'_>) -> String {
     let mut parts: Vec<String> =
         name.iter_rdn().map(|part| part.iter().map(attribute).collect::<Vec<_>>().join("+")).collect();
+
+    // A certificate has the most general attribute first, and RFC 2253 the most specific.
     parts.reverse();
     parts.join(",")
 }
@@ -209,6 +211,8 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     if let Some((keyword, text)) = keyword.zip(text(attribute.attr_value())) {
         return format!("{keyword}={}", escaped(&text));
     }
+
+    // RFC 2253 writes any other value as `#` and its DER bytes in hexadecimal.
     let bytes = attribute.attr_value().to_der_vec().unwrap_or_default();
     format!("{}=#{}", keyword.unwrap_or(&number), hex(&bytes))
 }
@@ -234,6 +238,7 @@ fn escaped(text: &str) -> String {
     let is_blank = |c: char| c == ' ' || c == '\r';
     let inner = text.trim_matches(is_blank);
     let lead = text.len() - text.trim_start_matches(is_blank).len();
+
     let mut escaped = String::with_capacity(text.len());
     for (at, c) in text.char_indices() {
         let is_outside = at < lead || at >= lead + inner.len();

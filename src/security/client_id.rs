@@ -60,6 +60,8 @@ impl ClientIdSource {
 impl SanRule {
     fn find(&self, names: &[String]) -> Option<String> {
         let mut fitting = names.iter().filter(|name| self.matches.is_match(name));
+
+        // With several matching names the id would be ambiguous.
         let (name, None) = (fitting.next()?, fitting.next()) else { return None };
         Some(self.extract.captures(name)?.get(self.group)?.as_str().to_owned())
     }

@@ -24,8 +24,8 @@ pub(crate) fn decrypt_pem(text: &str, password: Option<&str>) -> Option<Result<V
     Some(key.and_then(|key| decrypt(&key, password)))
 }
 
-/// Decrypts a private key. PKCS12 stores have encrypted keys in the same form, and the library for them supports more ciphers
-/// than PEM libraries. So the key is wrapped into a store that contains nothing else.
+/// Decrypts a private key. PKCS12 stores have encrypted keys in the same form, and the library for them supports more
+/// ciphers than PEM libraries. So the key is wrapped into a store that contains nothing else.
 fn decrypt(key: &[u8], password: Option<&str>) -> Result<Vec<u8>, &'static str> {
     let password = password.ok_or("its private key is encrypted, but no password is set")?;
     let store = store_of(key).expect("a vector has room for every byte");
@@ -51,6 +51,8 @@ fn store_of(key: &[u8]) -> SerializeResult<Vec<u8>> {
         let content = OctetString::new(content).to_der_vec()?;
         sequence(&[&oid!(1.2.840.113549.1.7.1).to_der_vec()?, &tagged(&content)?])
     };
+
+    // From the inside out: a bag with the encrypted key, the content that lists this bag, and the store.
     let bag = sequence(&[&oid!(1.2.840.113549.1.12.10.1.2).to_der_vec()?, &tagged(key)?])?;
     let safe = data(&sequence(&[&bag])?)?;
     sequence(&[&3_u8.to_der_vec()?, &data(&sequence(&[&safe])?)?])

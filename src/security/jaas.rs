@@ -11,8 +11,8 @@ use crate::settings::Secret;
 
 /// ZooKeeper's login module for users with passwords.
 pub const DIGEST_MODULE: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
-/// Login modules whose options are users with passwords. ZooKeeper accepts any module that Java can load. Kafka's is in the
-/// files of ensembles that were installed with Kafka.
+/// Login modules whose options are users with passwords. ZooKeeper accepts any module that Java can load. Kafka's is in
+/// the files of ensembles that were installed with Kafka.
 const PASSWORD_MODULES: [&str; 2] =
     [DIGEST_MODULE, "org.apache.kafka.common.security.plain.PlainLoginModule"];
 /// Java's module for Kerberos.
@@ -68,6 +68,7 @@ pub fn section(text: &str, name: &str) -> Result<Vec<LoginModule>, JaasError> {
         };
         expect(next("{")?, '{', "{ after the name of a section")?;
 
+        // Other sections are parsed, too: that finds their ends, and errors anywhere in the file.
         let mut modules = Vec::new();
         loop {
             let (line, token) = next("} at the end of a section")?;
@@ -112,8 +113,8 @@ fn resolve(value: String, line: usize) -> Result<Secret, JaasError> {
     }
 }
 
-/// Replaces placeholders as Java does. There are no Java properties, so one that names a property is an error, as an unset
-/// property is there. Otherwise its text would be the password.
+/// Replaces placeholders as Java does. There are no Java properties, so one that names a property is an error, as an
+/// unset property is there. Otherwise its text would be the password.
 fn expand(value: &str, line: usize) -> Result<String, JaasError> {
     let (mut expanded, mut rest) = (String::new(), value);
     while let Some((before, after)) = rest.split_once("${") {
@@ -165,6 +166,8 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token)>, JaasError> {
     while let Some(c) = rest.chars().next() {
         let line = 1 + text[..text.len() - rest.len()].matches('\n').count();
         let end_of_line = || rest.find(['\n', '\r']).unwrap_or(rest.len());
+
+        // Each arm returns the number of bytes that it has consumed. Blanks and comments give no token.
         let length = match c {
             c if c.is_whitespace() => c.len_utf8(),
             '#' => end_of_line(),
@@ -186,6 +189,7 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token)>, JaasError> {
                 length
             }
             _ => {
+                // A word ends at a blank, a sign or a quote, or where a comment begins.
                 let ends = |c: char| c.is_whitespace() || "{};=\"'".contains(c);
                 let word = &rest[..rest.find(ends).unwrap_or(rest.len())];
                 let length =
@@ -201,11 +205,12 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token)>, JaasError> {
     Ok(tokens)
 }
 
-/// Returns a quoted word and its length with both quotes, or `None` at the end of the text. As in Java, the end of the line
-/// closes it, too.
+/// Returns a quoted word and its length with both quotes, or `None` at the end of the text. As in Java, the end of the
+/// line closes it, too.
 fn quoted(text: &str, quote: char) -> Option<(String, usize)> {
     let mut word = String::new();
     let mut chars = text.char_indices().skip(1).peekable();
+
     loop {
         match chars.next()? {
             (at, c) if c == quote => return Some((word, at + 1)),

@@ -88,20 +88,24 @@ fn parse(content: &[u8]) -> Option<Result<Entries, &'static str>> {
     Some(Ok(entries))
 }
 
-/// Decrypts a private key. The cipher of JKS XORs the key with a chain of SHA-1 digests: the first is that of the password and
-/// a salt, and each of the others that of the password and the previous digest.
+/// Decrypts a private key. The cipher of JKS XORs the key with a chain of SHA-1 digests: the first is that of the
+/// password and a salt, and each of the others that of the password and the previous digest.
 fn decrypt(encrypted: &[u8], password: &[u8]) -> Option<Vec<u8>> {
+    // The key is a DER sequence of its algorithm and its data: a salt, the encrypted bytes, and a checksum.
     let (_, info) = Sequence::from_der(encrypted).ok()?;
     let (data, _algorithm) = Sequence::from_der(&info.content).ok()?;
     let (_, data) = OctetString::from_der(data).ok()?;
     let (salt, data) = data.as_ref().split_first_chunk::<DIGEST>()?;
     let (data, checksum) = data.split_last_chunk::<DIGEST>()?;
+
     let mut digest = *salt;
     let mut key = Vec::with_capacity(data.len());
     for chunk in data.chunks(DIGEST) {
         digest = Sha1::new().chain_update(password).chain_update(digest).finalize().into();
         key.extend(chunk.iter().zip(digest).map(|(byte, mask)| byte ^ mask));
     }
+
+    // A wrong password gives other bytes, which only the checksum reveals.
     let expected = Sha1::new().chain_update(password).chain_update(&key).finalize();
     (expected[..] == checksum[..]).then_some(key)
 }

@@ -4,7 +4,8 @@
 //! * an error names the file, its format and the reason, and shows no secret;
 //! * the certificates of a private key are not trusted: PKCS12 and JKS stores have separate entries for trusted
 //!   certificates. A PEM file does not distinguish them;
-//! * either of PKCS12 and JKS is accepted for the other, as in Java: `keytool` writes PKCS12 into files that end in `.jks`.
+//! * either of PKCS12 and JKS is accepted for the other, as in Java: `keytool` writes PKCS12 into files that end in
+//!   `.jks`.
 //!
 //! See also: checking certificates (`trust_verifier`).
 
@@ -63,8 +64,8 @@ impl fmt::Display for StoreFormat {
 /// The location, format and password of a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreSettings {
-    /// A file. For PEM also a directory with the files of a Kubernetes Secret: `tls.crt`, `tls.key`, `ca.crt`, and optionally
-    /// `client-ca.crt` with further issuers.
+    /// A file. For PEM also a directory with the files of a Kubernetes Secret: `tls.crt`, `tls.key`, `ca.crt`, and
+    /// optionally `client-ca.crt` with further issuers.
     pub path: PathBuf,
     /// A PEM file with the private key; `None` if `path` has it.
     pub key_file: Option<PathBuf>,
@@ -193,10 +194,14 @@ impl StoreSettings {
     fn read(&self, purpose: StoreKind) -> Result<StoreContent, String> {
         let password = self.password()?;
         let password = password.as_ref().map(Secret::reveal);
+
+        // The password file is the last of the files, and is no store.
         let own_files = self.files(purpose).len() - usize::from(self.password_file.is_some());
         let mut content = StoreContent::default();
         for path in &self.files(purpose)[..own_files] {
             let bytes = read_file(path, &self.path)?;
+
+            // The first bytes decide between JKS and PKCS12, whichever of the two is configured.
             let is_java = bytes.starts_with(&jks::MAGIC);
             match self.format {
                 StoreFormat::Pem => content.add_pem(&bytes, password, purpose)?,
@@ -278,7 +283,8 @@ impl StoreContent {
         let der = |bag: &CertificateBag| CertificateDer::from(bag.cert.as_der().to_vec());
         let mut certificates = archive.certs;
 
-        // Only Java marks trusted certificates. Without any marks, all certificates of a store without a key are trusted.
+        // Only Java marks trusted certificates. Without any marks, all certificates of a store without a key are
+        // trusted.
         let is_marked = !archive.keys.is_empty() || certificates.iter().any(|it| it.trusted);
         self.trusted.extend(certificates.iter().filter(|it| it.trusted || !is_marked).map(der));
 
@@ -303,6 +309,7 @@ impl StoreContent {
     fn add_jks(&mut self, bytes: &[u8], password: Option<&str>, purpose: StoreKind) -> Result<(), String> {
         let entries = jks::read(bytes, password)?;
         if let Some(entry) = entries.keys.first() {
+            // As with PEM, the key is decrypted only if it is used.
             if purpose == StoreKind::Key {
                 self.keys.push(PrivatePkcs8KeyDer::from(entry.open(password)?).into());
             }

@@ -33,8 +33,8 @@ pub use tls::{
     peer_certificate,
 };
 
-/// Returns the token that permits backups and nothing else. It is derived from the admin token, which it does not reveal, so that
-/// servers need no file for it.
+/// Returns the token that permits backups and nothing else. It is derived from the admin token, which it does not
+/// reveal, so that servers need no file for it.
 pub fn backup_token(admin_token: &str) -> String {
     hex(&Sha256::digest(format!("quorate backup\n{admin_token}")))
 }

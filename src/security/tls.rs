@@ -80,14 +80,15 @@ pub fn file_version(path: &Path) -> Option<FileVersion> {
 impl TlsContext {
     /// Reads the stores.
     pub fn load(settings: TlsSettings) -> Result<TlsContext, TlsError> {
+        // The versions are read before the files, so that a change in between is found by the next check.
         let files = versions(&settings);
         let contexts = Arc::new(TlsConfigs::load(&settings)?);
         let state = RwLock::new(State { contexts, files, problem: None, is_reported: false });
         Ok(TlsContext { settings, state })
     }
 
-    /// Creates a context from PEM text instead of files. Every peer needs a trusted certificate, and that of a server must
-    /// name the host.
+    /// Creates a context from PEM text instead of files. Every peer needs a trusted certificate, and that of a server
+    /// must name the host.
     pub fn of_pem(own: &IssuedCertificate, trusted: &str) -> Result<TlsContext, TlsError> {
         let of = |text: &str| StoreContent::of_pem(text).map_err(TlsError::Unusable);
         let own = KeyPair::from_content(of(&format!("{}\n{}", own.certificate, own.key))?);
@@ -139,6 +140,7 @@ impl TlsContext {
             is_same
         };
 
+        // The files are read without the lock, which every handshake needs.
         let loaded = TlsConfigs::load(&self.settings);
         let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
 
@@ -183,8 +185,8 @@ impl TlsContext {
         self.contexts().trusted.clone()
     }
 
-    /// Accepts an encrypted connection. If clients' names are checked, the certificate must name the client's address, or one
-    /// of `hosts`.
+    /// Accepts an encrypted connection. If clients' names are checked, the certificate must name the client's address,
+    /// or one of `hosts`.
     pub async fn accept(&self, stream: TcpStream, hosts: &[Host]) -> Result<TlsStream, HandshakeError> {
         let contexts = self.contexts();
         let acceptor = contexts.acceptor.as_ref().ok_or_else(|| {
@@ -193,8 +195,11 @@ impl TlsContext {
                 Some(_) => "there is no trust store to verify client certificates",
             })
         })?;
+
         let from = stream.peer_addr();
         let stream = TlsStream::from(acceptor.accept(stream).await?);
+
+        // rustls has verified the chain, but checks no name of a client.
         if self.settings.client_names == HostnameVerification::On
             && let Some(certificate) = peer_certificate(&stream)
         {
@@ -205,19 +210,22 @@ impl TlsContext {
         Ok(stream)
     }
 
-    /// Encrypts a connection to a server. If servers' names are checked, its certificate must name one of `hosts` or its
-    /// address.
+    /// Encrypts a connection to a server. If servers' names are checked, its certificate must name one of `hosts` or
+    /// its address.
     pub async fn connect(&self, stream: TcpStream, hosts: &[Host]) -> Result<TlsStream, HandshakeError> {
         let contexts = self.contexts();
         let connector =
             contexts.connector.as_ref().ok_or_else(|| HandshakeError::new("there is no trust store"))?;
         let to = stream.peer_addr().map_err(HandshakeError::from)?.ip().to_canonical();
+
+        // A name is sent as SNI if there is one. The verifier ignores it, since any of the hosts may match.
         let name = hosts.iter().find_map(|host| match host {
             Host::Name(name) => ServerName::try_from(name.clone()).ok(),
             Host::Address(_) => None,
         });
         let stream = connector.connect(name.unwrap_or_else(|| to.into()), stream).await?;
         let stream = TlsStream::from(stream);
+
         if self.settings.server_names == HostnameVerification::On
             && let Some(certificate) = peer_certificate(&stream)
         {

@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! * a private key that does not belong to its certificate is an error;
-//! * TLS sessions are never resumed, so that every connection's certificates are checked, and closed connections use no memory.
+//! * TLS sessions are never resumed, so that every connection's certificates are checked, and closed connections use no
+//!   memory.
 //!
 //! See also: reloading stores (`tls`).
 
@@ -25,7 +26,8 @@ use crate::version_1::readable;
 
 /// The rustls configurations for accepted and for dialed connections.
 pub(crate) struct TlsConfigs {
-    /// For accepted connections; `None` without a key store, and if clients need a certificate, but there is no trust store.
+    /// For accepted connections; `None` without a key store, and if clients need a certificate, but there is no trust
+    /// store.
     pub(crate) acceptor: Option<TlsAcceptor>,
     /// For dialed connections; `None` without a trust store.
     pub(crate) connector: Option<TlsConnector>,
@@ -62,6 +64,7 @@ impl TlsConfigs {
 
         let own = own.map(|own| own_key(own, &provider)).transpose();
         let (key, own) = own.map_err(|reason| wrong(&settings.key_store, StoreKind::Key, reason))?.unzip();
+
         let certificates = trusted.iter().flat_map(|trusted| &trusted.certificates);
         let fingerprints = certificates.map(|certificate| certificate::fingerprint(certificate)).collect();
         let lists = trusted.iter().flat_map(|trusted| &trusted.revoked);
@@ -75,6 +78,8 @@ impl TlsConfigs {
         let trust = trust.map(Arc::new);
 
         let unusable = |error: rustls::Error| TlsError::Unusable(error.to_string());
+
+        // Without a trust store no client could be verified, so a port that needs certificates accepts nobody.
         let acceptor = match (&key, settings.client_auth, &trust) {
             (None, ..) | (Some(_), ClientAuth::Need, None) => None,
             (Some(key), client_auth, trust) => {
@@ -85,6 +90,8 @@ impl TlsConfigs {
                     None => builder.with_no_client_auth(),
                 };
                 let mut config = builder.with_cert_resolver(Arc::<SingleCertAndKey>::clone(key));
+
+                // A resumed session would skip the check of the certificate against the present trust store.
                 config.session_storage = Arc::new(NoServerSessionStorage {});
                 config.send_tls13_tickets = 0;
                 Some(TlsAcceptor::from(Arc::new(config)))
@@ -140,6 +147,7 @@ fn own_key(
         }
         error => format!("its private key cannot be used: {error}"),
     })?;
+
     Ok((Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key.key))), own))
 }
 

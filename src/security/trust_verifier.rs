@@ -122,11 +122,12 @@ impl TrustVerifier {
         })
     }
 
-    /// Verifies the certificates that rustls would refuse: those in the store itself, and those of version 1. Returns `false`
-    /// for all others, which rustls verifies.
+    /// Verifies the certificates that rustls would refuse: those in the store itself, and those of version 1. Returns
+    /// `false` for all others, which rustls verifies.
     fn is_accepted(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> Result<bool, Error> {
         let is_in_store = self.store.iter().any(|trusted| trusted == certificate);
         if !is_in_store {
+            // rustls refuses certificates of version 1, so their issuer is checked here.
             if !is_version_1(certificate) {
                 return Ok(false);
             }
@@ -134,6 +135,7 @@ impl TrustVerifier {
             if !self.store.iter().any(|issuer| is_issued_by(certificate, issuer, algorithms)) {
                 return Err(CertificateError::UnknownIssuer.into());
             }
+
             // Revocation is checked by rustls, which cannot parse this certificate.
             if self.revocation == Revocation::Lists {
                 return Err(CertificateError::Other(OtherError(Arc::new(UncheckedRevocation))).into());
@@ -185,8 +187,8 @@ impl ServerCertVerifier for TrustVerifier {
 
         let issued = self.issued.as_ref().ok_or(CertificateError::UnknownIssuer)?;
         match issued.servers.verify_server_cert(certificate, issuers, name, ocsp_response, now) {
-            // rustls checks the name last, so everything else is valid. `tls` checks the names itself, since a host may have
-            // several.
+            // rustls checks the name last, so everything else is valid. `tls` checks the names itself, since a host may
+            // have several.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) => Ok(ServerCertVerified::assertion()),

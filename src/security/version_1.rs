@@ -1,7 +1,8 @@
 //! Certificates of X.509 version 1, which `openssl x509 -req` issues without a file of extensions.
 //!
 //! Invariants:
-//! * the form for rustls has the same key and names, but an invalid signature, so it must not be used to establish trust.
+//! * the form for rustls has the same key and names, but an invalid signature, so it must not be used to establish
+//!   trust.
 //!
 //! See also: which issuers are trusted (`trust_verifier`).
 
@@ -20,7 +21,8 @@ pub(crate) fn is_version_1(certificate: &CertificateDer<'_>) -> bool {
     as_version_3(certificate).is_some()
 }
 
-/// Returns a certificate in a form that rustls can parse, to get its key and names. Changes only certificates of version 1.
+/// Returns a certificate in a form that rustls can parse, to get its key and names. Changes only certificates of
+/// version 1.
 pub(crate) fn readable<'a>(certificate: &'a CertificateDer<'_>) -> CertificateDer<'a> {
     as_version_3(certificate).unwrap_or_else(|| CertificateDer::from(certificate.as_ref()))
 }
@@ -29,6 +31,8 @@ pub(crate) fn readable<'a>(certificate: &'a CertificateDer<'_>) -> CertificateDe
 fn as_version_3(certificate: &[u8]) -> Option<CertificateDer<'static>> {
     let (signed, _) = split(certificate)?;
     let (content, signature) = split(signed)?;
+
+    // Version 1 has no version field, so its signed part begins with the serial number.
     if content.first() != Some(&SERIAL_NUMBER) {
         return None;
     }
@@ -65,6 +69,7 @@ fn has_signature_of(
     let key = issuer.public_key();
     let (key_algorithm, _) = split(split(key.raw)?.0)?;
 
+    // Only an algorithm for both the signature's and the key's type applies.
     let is_valid = |algorithm: &&dyn SignatureVerificationAlgorithm| {
         *algorithm.signature_alg_id() == *signature_algorithm
             && *algorithm.public_key_alg_id() == *key_algorithm

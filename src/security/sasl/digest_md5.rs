@@ -4,7 +4,8 @@
 //! * a nonce is valid for one exchange, so that no response can be replayed;
 //! * an unknown user and a wrong password give the same error.
 //!
-//! See also: TLS, which encrypts connections (`tls`). ZooKeeper does not use the integrity and encryption of DIGEST-MD5.
+//! See also: TLS, which encrypts connections (`tls`). ZooKeeper does not use the integrity and encryption of
+//! DIGEST-MD5.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -60,8 +61,8 @@ impl SaslService {
 pub struct Users(BTreeMap<String, Secret>);
 
 impl Users {
-    /// Returns the users in the options `user_NAME` of all login modules of a section, or `None` if the section has no module
-    /// for users. As in ZooKeeper, the last password of a user takes effect.
+    /// Returns the users in the options `user_NAME` of all login modules of a section, or `None` if the section has no
+    /// module for users. As in ZooKeeper, the last password of a user takes effect.
     pub fn of(section: &[LoginModule]) -> Option<Users> {
         let modules = || section.iter().filter(|module| module.has_passwords());
         modules().next()?;
@@ -167,6 +168,7 @@ impl Exchange for Server {
             uri: field("digest-uri"),
             authzid: fields.get("authzid").map(String::as_str),
         };
+
         // An empty password is a template that was not filled in, and everybody knows it.
         let password =
             self.users.0.get(proof.user).map(Secret::reveal).filter(|password| !password.is_empty());
@@ -206,12 +208,15 @@ impl Client {
     /// Handles the server's token, and returns the next one, or `None` at the end of the exchange.
     pub fn step(&mut self, token: &[u8]) -> Result<Option<Vec<u8>>, &'static str> {
         let fields = fields(token).ok_or("invalid DIGEST-MD5 challenge")?;
+
         // The second token of the server is its proof.
         if let Some(expected) = self.expected.take() {
             let is_proven = fields.get("rspauth") == Some(&expected);
             return if is_proven { Ok(None) } else { Err("the server does not know the password") };
         }
 
+        // The first token is the challenge. The server's proof has the same inputs as the response, so it is computed
+        // now.
         let nonce_of_server = fields.get("nonce").ok_or("DIGEST-MD5 challenge without a nonce")?;
         let (cnonce, uri) = (nonce(), self.scope.uri());
         let realm = fields.get("realm").map_or(self.scope.realm(), String::as_str);
@@ -249,8 +254,10 @@ struct DigestInput<'a> {
 }
 
 impl DigestInput<'_> {
-    /// Computes the response of RFC 2831, 2.1.2.1. `purpose` is `AUTHENTICATE:` for the client's, and `:` for the server's.
+    /// Computes the response of RFC 2831, 2.1.2.1. `purpose` is `AUTHENTICATE:` for the client's, and `:` for the
+    /// server's.
     fn response(&self, purpose: &str, password: &str, encode: Encode) -> String {
+        // The RFC calls these A1, the secret with both nonces, and A2, the purpose with the URI.
         let secret = Md5::digest([self.user, self.realm, password].map(encode).join(&b':'));
         let mut session = Md5::new().chain_update(secret);
         for part in [self.nonce, self.cnonce].into_iter().chain(self.authzid) {

@@ -26,7 +26,8 @@ pub struct Gssapi {
 }
 
 impl Gssapi {
-    /// Creates the mechanism for tickets of this principal. Its key is in the system's key tab, or in that of `KRB5_KTNAME`.
+    /// Creates the mechanism for tickets of this principal. Its key is in the system's key tab, or in that of
+    /// `KRB5_KTNAME`.
     pub fn new(principal: &str, mapping: PrincipalMapping) -> Result<Gssapi, String> {
         credential(principal)?;
         Ok(Gssapi { principal: principal.to_owned(), mapping, default_realm: default_realm() })
@@ -82,6 +83,8 @@ impl Exchange for Server {
     fn step(&mut self, token: &[u8]) -> SaslStep {
         // Every path that does not set the next state ends the exchange.
         match std::mem::replace(&mut self.stage, GssapiState::Ended) {
+            // Kerberos may need several tokens. If it ends with one for the client, that is sent first, and the offer
+            // follows the client's empty reply.
             GssapiState::Ticket(mut context) => match context.step(token, None) {
                 Ok(answer) if context.is_complete() => match answer {
                     Some(answer) => {
@@ -101,6 +104,7 @@ impl Exchange for Server {
                 // The client's choice must be "no security layer", the only one that was offered.
                 let choice = context.unwrap(token);
                 let is_none = choice.is_ok_and(|choice| choice.first() == Some(&NO_LAYER[0]));
+
                 let name = context.source_name().and_then(|name| name.display_name());
                 match name {
                     Ok(name) if is_none => {
