@@ -14,6 +14,7 @@ const CLIENT_PORT: u16 = 2181;
 impl Address {
     /// Parses the address of one server. IPv6 addresses need brackets.
     pub fn parse(text: &str) -> Result<Address, String> {
+        // An IPv6 address has colons of its own, so its port is found by the closing bracket.
         let (host, port) = match text.strip_prefix('[') {
             Some(rest) => {
                 let (host, port) =

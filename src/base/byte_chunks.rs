@@ -42,6 +42,7 @@ impl ByteChunks {
 
     #[inline]
     pub fn slice(mut self, range: Range<usize>) -> ByteChunks {
+        // Cut the end first, while offsets still count from the original start.
         let mut beyond = self.byte_count().checked_sub(range.end).expect("the range is within the bytes");
         while let Some(last) = self.pieces.back_mut().filter(|_| beyond > 0) {
             let cut = beyond.min(last.len());
@@ -53,8 +54,8 @@ impl ByteChunks {
         self
     }
 
-    /// Reads one record. If a record spans several pieces, `read` fails and is called again with more bytes, so it must not
-    /// have side effects before it succeeds.
+    /// Reads one record. If a record spans several pieces, `read` fails and is called again with more bytes, so it must
+    /// not have side effects before it succeeds.
     #[inline]
     pub fn record<T>(
         &mut self,
@@ -63,6 +64,7 @@ impl ByteChunks {
         let front_bytes = self.pieces.front().map_or(0, Bytes::len);
         let mut len = front_bytes;
         loop {
+            // Most records are within the first piece, and are read without a copy.
             let bytes = match self.pieces.front() {
                 Some(front) if len == front_bytes => Cow::Borrowed(&front[..]),
                 Some(_) | None => Cow::Owned(self.copy_of_first(len)),

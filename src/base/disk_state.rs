@@ -24,8 +24,8 @@ pub enum DiskCondition {
     Damaged,
     /// Its tree contradicts the digest in a txn.
     WrongTree,
-    /// The ensemble of this leader does not continue its history. While `epoch` is below the current epoch of the disk, the
-    /// server cannot join.
+    /// The ensemble of this leader does not continue its history. While `epoch` is below the current epoch of the disk,
+    /// the server cannot join.
     Foreign { leader: ServerId, epoch: Epoch },
 }
 

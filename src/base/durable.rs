@@ -84,8 +84,8 @@ pub enum Write {
     Source(SourceRecord),
 }
 
-/// Sessions, ACL table and nodes up to and with the end marker, as in a snapshot file after its header. They are encoded while
-/// they are written, so that a large tree is not in memory twice.
+/// Sessions, ACL table and nodes up to and with the end marker, as in a snapshot file after its header. They are
+/// encoded while they are written, so that a large tree is not in memory twice.
 #[derive(Clone)]
 pub struct SnapshotBody(Arc<EncodeBody>);
 
@@ -185,8 +185,8 @@ pub struct BodyStream<'a> {
     pub pieces: &'a mut dyn Iterator<Item = Bytes>,
 }
 
-/// Decodes snapshots and txns for `storage`, to which they are opaque. At a start, the snapshot is decoded to `T` while the
-/// log is still being read.
+/// Decodes snapshots and txns for `storage`, to which they are opaque. At a start, the snapshot is decoded to `T` while
+/// the log is still being read.
 #[derive(Clone, Debug)]
 pub struct StateDecoder<T> {
     /// Body of an empty tree's snapshot, which is written to an empty disk that may vote.
@@ -198,7 +198,8 @@ pub struct StateDecoder<T> {
 }
 
 impl StateDecoder<ByteChunks> {
-    /// Creates a decoder that leaves snapshots as they are, and accepts every txn, for tests of the storage without a tree.
+    /// Creates a decoder that leaves snapshots as they are, and accepts every txn, for tests of the storage without a
+    /// tree.
     pub fn unread(empty: &'static [u8]) -> StateDecoder<ByteChunks> {
         StateDecoder {
             empty: Bytes::from_static(empty),

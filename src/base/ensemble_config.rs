@@ -1,8 +1,8 @@
 //! The membership of an ensemble, as text and as a value: servers, roles, addresses, groups, weights, version.
 //!
 //! Invariants:
-//! * Apache ZooKeeper 3.8 and 3.9 can parse the formatted text, unless a line has a client address with TLS, which only 3.10
-//!   supports;
+//! * Apache ZooKeeper 3.8 and 3.9 can parse the formatted text, unless a line has a client address with TLS, which only
+//!   3.10 supports;
 //! * memberships are compared by members, roles and addresses, regardless of the order of the lines.
 //!
 //! See also: which membership is current (`zab`), resolving names (`net`), changing a membership (`reconfig`).
@@ -153,11 +153,13 @@ impl EnsembleConfig {
             return Ok(());
         }
 
+        // ZooKeeper cannot parse a group with an observer that has no explicit weight.
         let weighed = |id: &ServerId| self.weights.contains_key(id);
         let is_observer = |id: &&ServerId| self.role(**id) == Some(MemberRole::Observer);
         if let Some(id) = grouped.iter().filter(is_observer).find(|id| !weighed(id)) {
             return contradiction(format!("observer {id} is in a group, so it needs a weight"));
         }
+
         match self.voters().find(|member| !grouped.contains(&member.id)) {
             Some(Member { id, .. }) => contradiction(format!("participant {id} is in no group")),
             None => Ok(()),
@@ -191,8 +193,8 @@ impl EnsembleConfig {
 
     /// Returns whether these servers form a quorum. Servers without a vote in this membership are ignored.
     ///
-    /// With groups, a quorum needs more than half of the weight in more than half of the groups. As in ZooKeeper, a group whose
-    /// total weight is 0 does not count.
+    /// With groups, a quorum needs more than half of the weight in more than half of the groups. As in ZooKeeper, a
+    /// group whose total weight is 0 does not count.
     pub fn is_quorum(&self, present: &BTreeSet<ServerId>) -> bool {
         if !self.is_hierarchical() {
             let voters = self.voters().count();
@@ -243,6 +245,7 @@ impl Member {
     /// `[;[[clientHost]:]clientPort][;[[clientHost]:]secureClientPort]`, of which the first may be empty. An error
     /// describes the expected form.
     pub fn parse(id: ServerId, value: &str) -> Result<Member, String> {
+        // The client addresses are split off first. Their errors are reported after those of the server's own address.
         let mut parts = value.split(';').map(str::trim);
         let server = parts.next().unwrap_or_default();
         let mut client =
@@ -252,6 +255,7 @@ impl Member {
             return Err("expected at most two parts after the server's address".to_owned());
         }
 
+        // Each address may repeat the role, but they must agree.
         let mut addresses = BTreeSet::new();
         let mut role = None;
         for address in server.split('|') {

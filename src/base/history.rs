@@ -79,7 +79,8 @@ impl HistoryId {
         HistoryId(u64::from(Fingerprint::of(digest).0) << 32 | HistoryId::derive(parts).0 >> 32)
     }
 
-    /// Returns the fingerprint of the backup that this history was restored from. For any other history it matches no backup.
+    /// Returns the fingerprint of the backup that this history was restored from. For any other history it matches no
+    /// backup.
     pub fn fingerprint(self) -> Fingerprint {
         Fingerprint((self.0 >> 32) as u32)
     }
@@ -129,6 +130,7 @@ impl Lineage {
 impl Continuity {
     /// Compares the history of a disk whose last txn is `last` with another one.
     pub fn of(own: Option<Lineage>, last: Zxid, other: Option<Lineage>) -> Continuity {
+        // A disk without txns has nothing that another history could lack.
         if last <= Zxid::ZERO {
             return Continuity::Continues;
         }
@@ -138,6 +140,7 @@ impl Continuity {
             _ if own.id == other.id => Continuity::Continues,
             Some(branch) if last <= branch.zxid => Continuity::Continues,
             Some(_) => Continuity::Branched,
+            // A history that got its id only after it had txns may have two ids, from different leaders.
             None if own.may_rename(&other) || other.may_rename(&own) => Continuity::Unknown,
             None => Continuity::Foreign,
         }

@@ -119,6 +119,8 @@ impl Summary {
     pub fn quantile(&self, per_mille: u64) -> u64 {
         let counts: Vec<u64> = self.buckets.iter().map(|bucket| bucket.load(Relaxed)).collect();
         let wanted = counts.iter().sum::<u64>() * per_mille / 1000;
+
+        // The result is the lower bound of a bucket, which may be below every value that was recorded.
         let mut seen = 0;
         for (bucket, count) in counts.iter().enumerate() {
             seen += count;

@@ -13,8 +13,8 @@ pub struct PathError {
     pub reason: &'static str,
 }
 
-/// Validates a path with all of ZooKeeper's rules: absolute, no trailing `/`, no empty or relative component, no forbidden
-/// character.
+/// Validates a path with all of ZooKeeper's rules: absolute, no trailing `/`, no empty or relative component, no
+/// forbidden character.
 pub fn validate(path: &str) -> Result<(), PathError> {
     let invalid = |reason| Err(PathError { path: path.to_owned(), reason });
     if path == "/" || is_plain(path.as_bytes()) {
@@ -44,14 +44,14 @@ pub fn parent_of(path: &str) -> &str {
     }
 }
 
-/// Returns the position of the last `/`. This is a simple loop because names are short: search functions that are optimized
-/// for long texts take several times as long.
+/// Returns the position of the last `/`. This is a simple loop because names are short: search functions that are
+/// optimized for long texts take several times as long.
 pub fn last_slash(path: &str) -> Option<usize> {
     path.bytes().rposition(|byte| byte == b'/')
 }
 
-/// Returns whether a path is valid by a quick check, which accepts most valid paths: those with only printable ASCII, and
-/// without a component that is empty or begins with a dot.
+/// Returns whether a path is valid by a quick check, which accepts most valid paths: those with only printable ASCII,
+/// and without a component that is empty or begins with a dot.
 fn is_plain(path: &[u8]) -> bool {
     let mut before = 0;
     path.starts_with(b"/")
@@ -63,8 +63,8 @@ fn is_plain(path: &[u8]) -> bool {
         && before != b'/'
 }
 
-/// Returns whether ZooKeeper rejects a character in a path. Those outside the basic plane are surrogates in Java, which it
-/// rejects, too.
+/// Returns whether ZooKeeper rejects a character in a path. Those outside the basic plane are surrogates in Java, which
+/// it rejects, too.
 pub fn is_forbidden(c: char) -> bool {
     matches!(c, '\0'..='\u{1f}' | '\u{7f}'..='\u{9f}' | '\u{e000}'..='\u{f8ff}' | '\u{fff0}'..)
 }

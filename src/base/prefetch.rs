@@ -17,8 +17,8 @@ pub const LINE_BYTES: usize = 64;
 #[inline(always)]
 pub fn prefetch<T: ?Sized>(value: &T) {
     #[cfg(all(target_arch = "x86_64", not(miri)))]
-    // SAFETY: every x86-64 processor has the instruction. It is a hint: it reads nothing that a program could see, and cannot
-    // fault, whatever the address; this one is that of a value that is borrowed.
+    // SAFETY: every x86-64 processor has the instruction. It is a hint: it reads nothing that a program could see, and
+    // cannot fault, whatever the address; this one is that of a value that is borrowed.
     unsafe {
         use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
         _mm_prefetch::<_MM_HINT_T0>(std::ptr::from_ref(value).cast());

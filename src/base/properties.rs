@@ -61,6 +61,7 @@ pub fn parse(text: &str) -> Result<Vec<Property>, PropertyError> {
             continue;
         }
 
+        // A backslash at the end joins the next line, without its leading blanks. A comment is never continued.
         let mut logical = first.to_owned();
         while ends_open(&logical) {
             logical.pop();
@@ -89,9 +90,12 @@ fn split(logical: &str, line: u32) -> Result<Property, PropertyError> {
         escaped = !escaped && c == '\\';
         ends
     });
+
+    // Blanks may surround the separator, or take its place.
     let (key, rest) = logical.split_at(end.unwrap_or(logical.len()));
     let rest = rest.trim_start_matches(is_blank);
     let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest);
+
     let unescaped = |text| unescape(text).ok_or(PropertyError { line });
     let key = unescaped(key)?.trim().to_owned();
     let value = unescaped(rest.trim_start_matches(is_blank))?.trim().to_owned();

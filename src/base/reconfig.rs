@@ -53,6 +53,7 @@ impl EnsembleConfig {
             return Err(ReconfigChangeError::BadArguments(reason.to_owned()));
         }
 
+        // Leaving servers go first, so that a joining one may take over the address of one of them.
         let mut next = self.clone();
         for leaving in entries(&change.leaving) {
             next.members.remove(&id(leaving)?);
@@ -60,6 +61,8 @@ impl EnsembleConfig {
 
         for joining in entries(&change.joining) {
             let joiner = joiner(joining)?;
+
+            // A joining server may replace its own line, so only the other members can conflict with it.
             for other in next.members.values().filter(|other| other.id != joiner.id) {
                 if let Some(address) = shared_address(&joiner, other) {
                     let reason =

@@ -61,10 +61,12 @@ pub fn assess(disks: &BTreeMap<ServerId, DiskSummary>, voters: &BTreeSet<ServerI
     winner.map_or(Verdict::NoData, Verdict::Continue)
 }
 
-/// Returns the disk that an administrator should keep. Each summary ends with the last txn that is usable, which on a damaged
-/// disk may be far from the last one that it had.
+/// Returns the disk that an administrator should keep. Each summary ends with the last txn that is usable, which on a
+/// damaged disk may be far from the last one that it had.
 pub fn best_remains(disks: &BTreeMap<ServerId, DiskSummary>) -> Option<ServerId> {
     let has_whole = disks.values().any(|disk| disk.condition.is_whole() && disk.last > Zxid::ZERO);
+
+    // A wrong tree or another history is the last resort: any whole disk with data is better.
     let is_candidate = |disk: &DiskSummary| match disk.condition {
         DiskCondition::WrongTree => !has_whole,
         DiskCondition::Foreign { .. } => !has_whole && disk.last > Zxid::ZERO,
@@ -75,6 +77,7 @@ pub fn best_remains(disks: &BTreeMap<ServerId, DiskSummary>) -> Option<ServerId>
         | DiskCondition::Restored
         | DiskCondition::Incomplete => disk.last > Zxid::ZERO,
     };
+
     let candidates = disks.iter().filter(|(_, disk)| is_candidate(disk));
     candidates.max_by_key(|(id, disk)| (disk.rank(), disk.condition.is_whole(), **id)).map(|(id, _)| *id)
 }

@@ -76,8 +76,8 @@ impl Reader {
         Ok(self.size(field)?.map(|size| self.bytes.split_to(size)))
     }
 
-    /// Reads a buffer, and then the fields after it with `behind`. If nothing follows these fields, the buffer takes over
-    /// this reader's reference to the memory, which avoids contention on the reference count.
+    /// Reads a buffer, and then the fields after it with `behind`. If nothing follows these fields, the buffer takes
+    /// over this reader's reference to the memory, which avoids contention on the reference count.
     #[inline]
     pub fn buffer_before<T>(
         &mut self,
@@ -116,8 +116,8 @@ pub fn decode_string(bytes: &[u8]) -> String {
     std::str::from_utf8(bytes).map_or_else(|_| replace_malformed(bytes), str::to_owned)
 }
 
-/// Replaces malformed parts. Java replaces an encoded surrogate, or its first two bytes, by one character, but Rust each of
-/// its bytes. So after the first byte of a surrogate, the next ones are skipped.
+/// Replaces malformed parts. Java replaces an encoded surrogate, or its first two bytes, by one character, but Rust
+/// each of its bytes. So after the first byte of a surrogate, the next ones are skipped.
 #[inline]
 fn replace_malformed(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
