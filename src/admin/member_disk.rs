@@ -100,10 +100,13 @@ impl StartMembership {
                 proposed: None,
                 source: MembershipSource::Configuration,
             });
+
         let zab = &settings.zab;
         let uses_stored = effective.source != MembershipSource::Alone && zab.reconfig == Reconfig::Enabled;
         let lost = recovered.ensemble_lost.filter(|lost| uses_stored && *lost > effective.ensemble.version);
 
+        // A server can start with a damaged disk only if another one can supply the data. A lost membership may have
+        // named such servers.
         let has_peers = effective.ensemble.voters().any(|voter| voter.id != zab.id)
             || zab.source.is_some()
             || zab.standing == Standing::Guest

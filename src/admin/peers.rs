@@ -51,8 +51,12 @@ impl KnownPeers {
         let members = ask_members(self.memberships, port.unwrap_or(2181), admin, transport);
         let source = all_of(self.source, |address| ask(address, AdminPortChoice::Skip, transport.clone()));
         let (members, source) = tokio::join!(members, source);
+
+        // The addresses of the stopped servers were asked, too: a reply there is from a server that still runs.
         let (own, members): (Vec<_>, Vec<_>) = members.into_iter().partition(|(id, _)| self.own.contains(id));
 
+        // An unreachable server stops no command, since it may be lost for good. One that demands TLS does: it may
+        // serve.
         let named = members.iter().map(|(id, reply)| (format!("server {id}"), reply));
         for (name, reply) in named.chain(source.iter().map(|reply| ("the followed server".to_owned(), reply)))
         {

@@ -89,12 +89,14 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
                 left.id
             ))?;
         }
+
         evidence.check_standbys()?;
         if self.options.stops_source && !self.options.abandon_clients {
             evidence.check_clients()?;
         }
         self.wait_for(evidence.last_zxid()).await?;
 
+        // Leaving cannot be undone, so it is no fallback if the administrator has named a user for an exchange.
         match self.check_exchange(&evidence).await? {
             Ok(()) => self.exchange(&evidence).await,
             Err(reason) if self.wants_exchange() => Err(no_exchange(&reason)),
@@ -135,10 +137,12 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
         if !self.options.abandon_clients {
             evidence.check_clients()?;
         }
+
         let id = &self.options.id;
         let (port, standby) = self.following(evidence).next().expect("a majority still follows");
         self.check_all(evidence, &PromotionStep::Announce(id.clone())).await?;
         self.network.check_promotion(port, standby).await?;
+
         if self.options.dry_run {
             let ready = "ready: the standbys would leave the followed ensemble, and keep their connections";
             return self.console.print(ready);
@@ -173,13 +177,14 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
             self.console.print("the standbys are promoted already")?;
             return if self.options.dry_run { Ok(()) } else { self.finish(None, &evidence).await };
         }
+
         evidence.check_force()?;
         if !self.options.abandon_clients {
             evidence.check_source_is_lost()?;
         }
 
         // The standby with the most txns is first, so that every quorum of the first election includes it. Those
-        // without a whole disk have no vote, and join once they hear of the promotion.
+        // without a whole disk have no vote, and join once the others report the promotion.
         reachable.retain(|(standby, _)| standby.phase != StandbyPhase::Promoted && standby.has_whole_disk());
         reachable.sort_by_key(|(standby, _)| std::cmp::Reverse(standby.last_zxid));
 
@@ -262,6 +267,7 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
             );
             self.clock.wait(INTERVAL).await;
         }
+
         let seconds = self.elapsed(started).as_duration().as_secs_f64();
         let after = decided.map(|_| format!(" after {seconds:.1} s")).unwrap_or_default();
         self.console.print(&format!("promoted: the new ensemble serves{after}"))?;

@@ -38,6 +38,7 @@ pub struct SessionTunnel {
 impl SessionTunnel {
     /// Opens a port for each of these servers, `host:port,host:port`.
     pub async fn open(servers: &str, transport: &Transport) -> anyhow::Result<SessionTunnel> {
+        // One certificate serves both ends. Its key never leaves this process, so no other process can use the ports.
         let until = SystemTime::now() + VALIDITY;
         let authority = CertificateAuthority::new("sessions", until)?;
         let host = Ipv4Addr::LOCALHOST.to_string();
@@ -61,8 +62,8 @@ impl SessionTunnel {
 async fn accept(listener: TcpListener, tls: Arc<TlsContext>, transport: Transport, server: String) {
     let mut relays = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
-        // A failed relay closes its connection, and the client library tries the next server.
-        // The command line finds the reason with requests of its own.
+        // The results of finished relays are dropped. A failed one closes its connection, and the client library tries
+        // the next server. The command finds the reason with requests of its own.
         while relays.try_join_next().is_some() {}
         relays.spawn(relay(stream, Arc::clone(&tls), transport.clone(), server.clone()));
     }

@@ -96,6 +96,7 @@ pub fn paths(tree: &Tree, top: &str) -> Vec<String> {
     while let Some(path) = waiting.pop() {
         let node = tree.node(&path).expect("paths come from the tree");
         let mut names: Vec<&str> = node.children().collect();
+        // In reverse order, since the stack returns the last name first.
         names.sort_unstable_by(|a, b| b.cmp(a));
         let base = if path == "/" { "" } else { &path };
         waiting.extend(names.into_iter().map(|name| format!("{base}/{name}")));
@@ -119,6 +120,7 @@ pub struct SubtreeSize {
 /// Returns the sums of all nodes of [`paths`], in its order.
 pub fn sums(tree: &Tree, paths: &[String]) -> Vec<SubtreeSize> {
     let mut sums = vec![SubtreeSize::default(); paths.len()];
+
     // Descendants follow their node in `paths`. Going backwards, the totals of every child are complete before they are
     // added to its parent.
     let mut open: Vec<usize> = Vec::new();

@@ -71,7 +71,8 @@ impl Transport {
         let mut authorities =
             bundle.map_or_else(|| Ok(rustls_native_certs::load_native_certs().certs), read)?;
 
-        // The image has no files but this program, and the variable hides the files of any other system.
+        // The built-in authorities stand in for those of the system: the image has none, and elsewhere `SSL_CERT_FILE`
+        // hides them.
         if bundle.is_none() && (authorities.is_empty() || added.is_some()) {
             authorities.extend_from_slice(webpki_root_certs::TLS_SERVER_ROOT_CERTS);
         }
@@ -89,11 +90,14 @@ impl Transport {
         let text = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
         let properties = properties::parse(&properties::decode_text(text));
         let properties = properties.with_context(|| format!("cannot read {}", file.display()))?;
+
         let value = |key: &str| {
+            // The last line for a key wins, as in Java.
             let named = properties.iter().rev().find(|one| one.key.trim_start_matches("zookeeper.") == key);
             named.map(|one| one.value.trim().to_owned()).filter(|value| !value.is_empty())
         };
         let is = |key: &str, word: &str| value(key).is_some_and(|value| value.eq_ignore_ascii_case(word));
+
         let user = match value("java.security.auth.login.config") {
             Some(jaas) if !is("sasl.client", "false") => {
                 let section = value("sasl.clientconfig").unwrap_or_else(|| "Client".to_owned());
@@ -101,9 +105,11 @@ impl Transport {
             }
             _ => None,
         };
+
         if !is("client.secure", "true") {
             return Ok(Transport { tls: None, user });
         }
+
         let store = |name: &str| -> anyhow::Result<Option<StoreSettings>> {
             let Some(path) = value(&format!("ssl.{name}.location")).map(PathBuf::from) else {
                 return Ok(None);

@@ -1,6 +1,6 @@
 //! The settings for S3 that the AWS command line has and `object_store` lacks: its files, and its choice of the endpoint.
 //!
-//! In: environment variables, `~/.aws/credentials` and `~/.aws/config`. Out: the variables that `object_store` reads.
+//! It reads `~/.aws/credentials` and `~/.aws/config`, and sets the variables that `object_store` understands.
 //!
 //! Invariants:
 //! * a variable takes precedence over a file;
@@ -36,6 +36,8 @@ pub fn complete(variables: &mut Variables, bucket: &str) -> anyhow::Result<()> {
         variables.get(name).map_or_else(|| Path::new(&home).join(".aws").join(default), PathBuf::from)
     };
     let profile = variables.get("AWS_PROFILE").map_or("default", String::as_str);
+
+    // A key in the credentials file replaces the same key in the config file.
     let config = file("AWS_CONFIG_FILE", "config");
     let mut keys = section(&config, profile)?;
     keys.extend(section(&file("AWS_SHARED_CREDENTIALS_FILE", "credentials"), profile)?);
@@ -43,12 +45,16 @@ pub fn complete(variables: &mut Variables, bucket: &str) -> anyhow::Result<()> {
         keys.extend(section(&config, &format!("services {services}"))?);
     }
 
+    // A session token belongs to one access key, so the token in a file does not fit a key from the environment.
     if variables.contains_key("AWS_ACCESS_KEY_ID") {
         keys.remove("aws_session_token");
     }
+
+    // `object_store` has two names for the endpoint, and `choose_endpoint` reads only one of them.
     if let Some(endpoint) = variables.remove("AWS_ENDPOINT") {
         variables.entry("AWS_ENDPOINT_URL".to_owned()).or_insert(endpoint);
     }
+
     for (key, name) in KEYS {
         if let Some(value) = keys.remove(key) {
             variables.entry(name.to_owned()).or_insert(value);
@@ -106,6 +112,7 @@ fn section(file: &Path, name: &str) -> anyhow::Result<BTreeMap<String, String>> 
             is_chosen = title.trim().trim_start_matches("profile ").trim() == name;
             outer.clear();
         } else if let Some((key, value)) = line.split_once('=').filter(|_| is_chosen) {
+            // Indented keys belong to the last key without a value, such as `s3 =`.
             if !line.starts_with([' ', '\t']) {
                 outer.clear();
             }

@@ -94,6 +94,8 @@ impl Bucket {
         let (cloud, bucket, folder) = split_url(url).context("it is not a URL")?;
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:".contains(&byte);
         ensure!(!bucket.is_empty() && bucket.bytes().all(is_allowed), "it names no valid bucket");
+
+        // `build` changes the variables. `write` needs the original ones if it has to build a second client.
         let original = variables.clone();
         let store = build(cloud, bucket, &mut variables)?;
         let (url, folder) = (url.trim_end_matches('/').to_owned(), Key::parse(folder)?);
@@ -159,6 +161,7 @@ impl Bucket {
             }
             anyhow::Ok(part.freeze())
         };
+
         if bytes <= part_bytes {
             return self.store.put(&key, next_part()?).await.map(drop).map_err(describe);
         }
@@ -209,6 +212,7 @@ fn build(cloud: Cloud, bucket: &str, variables: &mut Variables) -> anyhow::Resul
         Cloud::Aws => {
             aws_settings::complete(variables, bucket)?;
             connector.authorities = variables.get("AWS_CA_BUNDLE").map(PathBuf::from);
+
             let builder = configure(AmazonS3Builder::new(), AmazonS3Builder::with_config, "AWS_", variables)?;
             // Not every store can delete in bulk.
             let builder = builder.with_bucket_name(bucket).with_disable_bulk_delete(true);
@@ -231,6 +235,7 @@ fn build(cloud: Cloud, bucket: &str, variables: &mut Variables) -> anyhow::Resul
                     variables.entry(name.to_owned()).or_insert(value);
                 }
             }
+
             let set = MicrosoftAzureBuilder::with_config;
             let builder = configure(MicrosoftAzureBuilder::new(), set, "AZURE_", variables)?;
             let builder = builder.with_container_name(bucket);

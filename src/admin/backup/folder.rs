@@ -111,6 +111,7 @@ impl BackupFolder {
             return Ok(Some((BackupFolder::existing(Path::new(parent))?, name.to_owned())));
         }
 
+        // Only the administrator knows which of several ensembles has the right data, so none is chosen.
         match &heads(&backups?)[..] {
             [] if is_url(path) => bail!("no backup in {text}"),
             [] => Ok(None),
@@ -199,6 +200,7 @@ impl BackupFolder {
             return Ok(());
         }
 
+        // Retention starts from the newest backup that loads, so that damaged ones never displace the last valid one.
         for head in backups.iter().rev() {
             let oldest = match load_checked(self.local(&head.to_string()).await?.path()) {
                 Ok(loaded) => OldestNode::of(&loaded.tree),

@@ -1,4 +1,4 @@
-//! The name of a backup, which records its time, its last txn, and the ensemble and history that it is of.
+//! The name of a backup, which records its time, its last txn, and the ensemble and history that it belongs to.
 //!
 //! The record is in the name, so that it appears together with the backup, and one listing of a folder shows all records.
 //!

@@ -57,6 +57,7 @@ impl Backup {
             console.print(&origin)?;
             return Ok(Backup { path, local: folder.local(&name).await?, origin: Some(origin) });
         }
+
         if !path.is_dir() {
             return Ok(Backup {
                 path: path.to_owned(),
@@ -186,12 +187,14 @@ impl Backup {
             file.display()
         );
 
-        // A refused upload would only break off. ZooKeeper would count this check against its rate limit.
+        // The credential is checked first, since a refused upload shows only as a broken connection. Apache ZooKeeper
+        // is not asked: it would count the check against its rate limit.
         if is_quorate {
             port.check("restore", |_, error| error == EMPTY_RESTORE).await?;
         } else if mode == Mode::DryRun {
             console.warn("Apache ZooKeeper cannot check the credential without a restore");
         }
+
         if mode == Mode::DryRun {
             console.print(&format!("ready: {} would hold {holds}", port.host))?;
             return Ok(RestoreOutcome::Restored);
@@ -215,6 +218,8 @@ fn check_peers(peers: &Peers, epoch: Epoch, history: HistoryId) -> anyhow::Resul
         bail!("not restored: server {id} still runs at {address}; stop it first");
     }
 
+    // A member that runs with other data must lose the election, so the restored epoch has to be above its own. A
+    // member with the same history is restored already.
     let reports = peers.running().filter_map(|(reply, _)| Some((reply, reply.info.report.as_ref()?)));
     for (reply, report) in reports.filter(|(reply, _)| reply.info.history() != Some(&history.to_string())) {
         let reached = Epoch(report.accepted_epoch);

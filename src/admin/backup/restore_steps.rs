@@ -1,8 +1,5 @@
 //! The steps for restoring an ensemble, as shell commands.
 //!
-//! In: responses from the members' admin ports, and the membership. Out: the steps, with directories, hosts and a common
-//! epoch.
-//!
 //! Invariants:
 //! * every member gets the same epoch, above every earlier one: the backup wins each election against an old tree;
 //! * a command contains a data directory only if the member itself reported it.
@@ -55,14 +52,17 @@ impl RestoreSteps {
             if stats["server_stats"]["server_state"] == "standalone" {
                 return Ok(None);
             }
+
             let (view, own) = (port.ask("voting_view").await?, port.ask("configuration").await?);
             ensemble.learn(&stats, &view, &own);
+
             let address = Address::parse(&port.host).map_err(anyhow::Error::msg)?;
             let client = own["client_port"].as_u64().and_then(|client| u16::try_from(client).ok());
             clients.push(Address { host: address.host.clone(), port: client.unwrap_or(0) });
             admin.push(address);
         }
 
+        // The other members are asked, too: the new epoch must be above theirs, and the steps name their directories.
         let Some(named) = ports.first() else { return Ok(Some(ensemble)) };
         let overview = survey(&clients, &Admin::At(admin), &named.transport).await;
         ensemble.add_observers(&overview.ensemble.unwrap_or_default());
@@ -129,6 +129,9 @@ impl RestoreSteps {
         let names = self.members.iter().map(|(id, member)| format!("{id} on {}", member.host));
         let observers = self.observers.iter().map(|(id, host)| format!("{id} on {host} (observer)"));
         let names: Vec<String> = names.chain(observers).collect();
+
+        // All members get one epoch, above those of the ensemble and the backup. So the restored data wins every
+        // election.
         let epoch =
             epoch_after(self.epoch.max(epoch)).map_or(String::new(), |epoch| format!(" --epoch {epoch}"));
 

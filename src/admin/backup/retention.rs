@@ -76,7 +76,7 @@ impl<'a> Line<'a> {
         own
     }
 
-    /// Returns whether there is enough evidence that a backup in this line is not of another ensemble.
+    /// Returns whether there is enough evidence that a backup in this line belongs to the same ensemble as the head.
     fn is_proven(&self, backup: &BackupName, oldest: Option<&OldestNode>) -> bool {
         let head = self.head;
         let is_duplicate = backup.fingerprint.is_some() && backup.fingerprint == head.fingerprint;
@@ -145,6 +145,7 @@ fn find_predecessor(
                 .map_or(recorded, end_at),
         );
     }
+
     let begin = &own.first().unwrap_or(&new).time;
     let newest = |is_wanted: &dyn Fn(&BackupName) -> bool| {
         others.iter().copied().rfind(|backup| backup.time <= *begin && is_wanted(backup))
@@ -160,6 +161,7 @@ fn find_predecessor(
     let is_before_branch = |backup: &BackupName| {
         branch.is_some_and(|branch| backup.history == branch.predecessor && backup.zxid <= branch.zxid)
     };
+
     // After a rollback, only the first backup shows which earlier ones its data continues.
     let is_comparable = new.since.is_none() || own.is_empty();
     let source = newest(&|backup| is_comparable && backup.history == new.history && backup.zxid <= new.zxid)

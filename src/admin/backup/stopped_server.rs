@@ -105,6 +105,7 @@ fn collect(dir: &Path, depth: usize, found: &mut Vec<PathBuf>, unreadable: &mut 
     if fs::read_dir(dir.join("version-2")).is_ok() {
         return found.push(dir.to_owned());
     }
+
     let mut below: Vec<PathBuf> = entries.map(|entry| entry.path()).filter(|path| path.is_dir()).collect();
     below.sort();
     if depth < DEPTH_MAX {

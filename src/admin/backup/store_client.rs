@@ -64,6 +64,7 @@ impl HttpConnector for StoreConnector {
                 source: format!("{} is not a duration such as 60s: {text}", key.as_ref()).into(),
             })
         };
+
         let excluded = options.get_config_value(&ClientConfigKey::ProxyExcludes).unwrap_or_default();
         let proxies = match options.get_config_value(&ClientConfigKey::ProxyUrl) {
             Some(url) => Matcher::builder().all(url).no(excluded).build(),
@@ -116,15 +117,18 @@ impl StoreClient {
             proxy.is_none() || next.scheme_str() == Some("http"),
             "the proxy's URL must begin with http://"
         );
+
         let address = address_of(next)?;
         let stream = timeout(self.connect_wait, TcpStream::connect(&address)).await;
         let stream = stream.unwrap_or_else(|elapsed| Err(elapsed.into()));
         let mut stream = stream.with_context(|| format!("cannot connect to {address}"))?;
         stream.set_nodelay(true)?;
+
         if !has_tls(url) {
             return Ok(Box::new(stream));
         }
 
+        // Through a proxy, TLS still ends at the store: the proxy only relays the bytes.
         let transport = Transport::of_system(self.authorities.as_deref())?;
         let handshake = async {
             if let Some(proxy) = proxy {

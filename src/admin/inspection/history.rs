@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * a write that failed is no change;
-//! * every answer says how far back the logs reach without a gap.
+//! * every reply says how far back the logs reach without a gap.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
@@ -34,7 +34,7 @@ pub struct HistoryQuery {
 }
 
 impl HistoryQuery {
-    /// Bounds the memory that a server needs for an answer.
+    /// Bounds the memory that a server needs for a reply.
     pub const LIMIT_MAX: usize = 50_000;
 
     fn is_wanted(&self, path: &str) -> bool {
@@ -68,7 +68,7 @@ pub struct Change {
     pub users: Vec<String>,
 }
 
-/// The oldest txn that a server can tell about.
+/// The oldest txn in the history of a server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reach {
     #[serde(with = "super::hex")]
@@ -140,6 +140,8 @@ impl LocalHistory {
     /// Returns the changes without their clients. A running server names the last txn that it has `applied`.
     pub fn changes(&self, query: &HistoryQuery, applied: Option<Zxid>) -> anyhow::Result<History> {
         let files = self.files()?;
+
+        // Logs that end before `since` are skipped, but still count for the reach.
         let start = match query.since {
             None => Zxid::ZERO,
             Some(Moment::Zxid(zxid)) => zxid,
@@ -153,6 +155,7 @@ impl LocalHistory {
         let (mut changes, mut omitted, mut previous) = (VecDeque::new(), 0, None::<Zxid>);
         let limit = query.limit.min(HistoryQuery::LIMIT_MAX);
         files.visit_from(start, |logged| {
+            // The log of a running server may end with proposals that are not committed yet.
             if applied.is_some_and(|applied| logged.zxid > applied) {
                 return ControlFlow::Break(());
             }
@@ -162,6 +165,7 @@ impl LocalHistory {
             if previous.replace(logged.zxid).is_some_and(|previous| !is_next(&files, previous, logged.zxid)) {
                 reach = Reach { zxid: logged.zxid.0, time_ms: Some(logged.time_ms) };
             }
+
             visit_changes(&txn.body, &mut |operation, path, bytes| {
                 if !query.is_recent(&logged) || !query.is_wanted(path) {
                     return;
@@ -184,6 +188,7 @@ impl LocalHistory {
             ControlFlow::Continue(())
         })?;
 
+        // Without this check, a log that breaks off would look as if the node had not changed since.
         check_end(&files, previous.unwrap_or(start), applied)?;
         Ok(History { changes: changes.into(), omitted, reach })
     }
@@ -215,6 +220,7 @@ fn visit_changes(body: &TxnBody, visit: &mut dyn FnMut(&str, &str, Option<usize>
         TxnBody::Delete { path, reason: DeleteReason::Client } => visit("delete", path, None),
         TxnBody::Delete { path, reason: DeleteReason::Reaped } => visit("reap", path, None),
         TxnBody::CloseSession { paths } => paths.iter().for_each(|path| visit("closeSession", path, None)),
+        // A multi with an error has failed as a whole, and has changed nothing.
         TxnBody::Multi(ops) if ops.iter().any(|op| matches!(op, TxnBody::Error { .. })) => {}
         TxnBody::Multi(ops) => ops.iter().for_each(|op| visit_changes(op, visit)),
         TxnBody::CreateSession { .. } | TxnBody::Check { .. } | TxnBody::Error { .. } => {}

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * no session is opened;
-//! * a member that does not reply is named, and fails a question only if none replies.
+//! * a member that does not reply is named, and a query fails only if none replies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -31,7 +31,7 @@ use crate::status::overview::{EnsembleOverview, Row};
 use crate::status::query::{self, AdminPortChoice};
 use crate::transport::Transport;
 
-/// Timeout for a question to all members, beyond the interval of a sample.
+/// Timeout for a query of all members, beyond the interval of a sample.
 const REPLY_WAIT: Duration = Duration::from_secs(10);
 /// Number of session ids in one URL. The admin port accepts a head of 16 KiB.
 const IDS_PER_REQUEST: usize = 500;
@@ -90,6 +90,7 @@ impl Members {
         let mut sessions: BTreeMap<i64, Session> =
             sessions.into_iter().map(|session| (session.id, session)).collect();
 
+        // A session without a connection gets the client that was recorded last.
         let absent = sessions.values().filter(|session| session.connected_ms.is_none());
         let records = ports.records(&absent.map(|session| session.id).collect()).await;
         for session in sessions.values_mut().filter(|session| session.connected_ms.is_none()) {
@@ -134,6 +135,7 @@ impl Members {
         if self.admin == Admin::OnHosts(AdminPortChoice::Default) {
             return Ok(());
         }
+
         let ask =
             |server: &Address| query::ask(server.clone(), AdminPortChoice::Skip, self.transport.clone());
         let servers = join_all(self.servers.iter().map(ask)).await;
@@ -145,6 +147,7 @@ impl Members {
             Some(history) => (Some(history.id.clone()), None),
             None => (None, report.admin_port.filter(|_| report.config.content.is_empty())),
         };
+
         for (port, report) in
             ports.items.iter().zip(join_all(ports.items.iter().map(AdminPort::member)).await)
         {
@@ -249,6 +252,7 @@ async fn download_tree(port: &AdminPort, moment: Moment) -> anyhow::Result<PastT
         ask(port, &format!("history_files?at={}", encode_parameter(&moment.to_string()))).await?;
     let dir = DownloadDir::create().context("cannot create a temporary directory")?;
     for (name, bytes) in &recipe.files {
+        // The name comes from the server, and must not lead out of the directory.
         ensure!(!name.contains('/'), "unexpected file name from {}", port.host);
         let path = dir.0.join("version-2").join(name);
         let in_file = || format!("cannot write {}", path.display());
@@ -302,6 +306,8 @@ impl TrafficMeter {
         };
         let command = format!("traffic?below={}&ms={}", encode_parameter(below), interval.as_millis());
         let Replies { items, silent } = ports.ask_all(&command, interval).await?;
+
+        // If a member has not replied, the next sample looks up the ports again: the membership may have changed.
         self.ports = silent.is_empty().then_some(ports);
         Ok(Traffic { below: below.to_owned(), samples: items, silent })
     }

@@ -1,6 +1,6 @@
 //! What goes on inside an ensemble: its traffic, its sessions, and the past of its tree.
 //!
-//! A server answers each question for itself on its admin port. `Members` asks all servers, and combines their replies.
+//! A server reports only on itself, on its admin port. `Members` queries all servers, and combines their replies.
 //! The past is read from a server's files by the same code, whether it runs or not.
 
 mod history;

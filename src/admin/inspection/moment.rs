@@ -50,6 +50,7 @@ impl Moment {
 
 fn age_ms(text: &str) -> Option<i64> {
     match text.strip_suffix('d') {
+        // The `d` at the end of `1 second` does not stand for days.
         Some(days) if !days.ends_with("secon") => i64::from(days.parse::<u32>().ok()?).checked_mul(DAY_MS),
         Some(_) | None => i64::try_from(text.parse::<SignedDuration>().ok()?.as_millis().abs()).ok(),
     }

@@ -81,6 +81,7 @@ impl LocalHistory {
         let snapshot = recipe.files.first().and_then(|(name, _)| files.find(name));
         let mut tree = load(snapshot.context("the snapshot was purged meanwhile")?)?.tree;
 
+        // The txns carry digests of the tree, so a txn that is missing in between shows as a mismatch.
         let mut is_exact = true;
         files.visit_from(tree.zxid().next(), |logged| {
             let follows = logged.zxid <= zxid && tree.zxid().may_precede(logged.zxid);
@@ -91,10 +92,13 @@ impl LocalHistory {
             if is_exact { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
 
+        // If txns are missing right after `zxid`, the tree may be older than the moment. The digest of the next txn
+        // shows that.
         if recipe.checks_next && is_exact {
             let next = files.first_from(zxid.next())?.and_then(|next| Txn::decode(next.bytes).ok());
             is_exact = next.is_some_and(|next| tree.clone().apply(&next).mismatch.is_none());
         }
+
         if !is_exact || tree.zxid() != zxid {
             bail!(
                 "cannot build the tree of {zxid}: txns near {} are missing or damaged; try another member",
@@ -122,13 +126,15 @@ fn txns_around(
         ControlFlow::Continue(())
     })?;
 
-    // Missing txns may be older than that time.
+    // The time of a missing txn is unknown, so a gap after `last` may hide txns from before `time_ms`.
     match next {
         Some(next) => {
             ensure!(is_next(files, last, next), "txns after {last} are missing; try another member")
         }
         None => check_end(files, last, applied)?,
     }
+
+    // The log of a running server may end with txns that it has not applied, and that may never be committed.
     Ok(Some(match applied {
         Some(applied) if applied <= last => (applied, None),
         Some(_) | None => (last, next),

@@ -78,7 +78,7 @@ impl SessionLog {
         records: &[SessionRecord],
         connected: impl FnOnce() -> Vec<SessionRecord>,
     ) -> io::Result<()> {
-        // The empty line ends one that a crash has torn.
+        // A crash may have left half a line. This line break ends it, so that the next record can be parsed.
         let mut lines = b"\n".to_vec();
         if fs::metadata(&self.current).is_ok_and(|file| file.len() >= self.bytes_max) {
             fs::rename(&self.current, &self.previous)?;

@@ -185,6 +185,8 @@ impl Traffic {
                         client: (view.by == Grouping::Client).then(|| client.clone()),
                         ..TrafficRow::default()
                     });
+
+                    // The counts are added as rates, since each sample has its own interval.
                     row.add(counts, sample.interval_ms);
                 }
             }

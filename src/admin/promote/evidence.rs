@@ -54,6 +54,7 @@ impl Evidence {
         let global =
             following.iter().take(1).flat_map(|standby| &standby.sessions_elsewhere).filter(is_known);
         let mut elsewhere: BTreeMap<_, _> = global.map(|session| (SessionId(*session), None)).collect();
+
         // These include local sessions, which only their server knows.
         let has_moved =
             |session: SessionId| standbys.iter().any(|standby| standby.sessions_here.contains(&session.0));
@@ -138,6 +139,8 @@ impl Evidence {
             );
         }
 
+        // Causes are checked before their effects, so that the error has the remedy: a standby without a source does
+        // not serve either.
         let following = || self.standbys.iter().filter(|standby| standby.phase != StandbyPhase::Promoted);
         if let Some(lost) = following().find(|standby| !standby.is_connected) {
             self.check_source_has_quorum_port()?;
@@ -153,12 +156,14 @@ impl Evidence {
                 lost.id
             );
         }
+
         if let Some(partial) = following().find(|standby| standby.is_whole == Some(false)) {
             bail!(
                 "the disk of standby {} is not whole: wait until the followed ensemble has filled it",
                 partial.id
             );
         }
+
         if let Some(idle) = following().find(|standby| !standby.is_serving) {
             let reason =
                 idle.reason.as_deref().unwrap_or("it must reach the election ports of the other standbys");
@@ -198,10 +203,15 @@ impl Evidence {
     /// Checks that a majority of the standbys has whole disks, and that none of them reaches the source.
     pub fn check_force(&self) -> anyhow::Result<()> {
         self.check_members()?;
+
+        // Standbys that never got any data may be trying to follow a standalone server. That explains more than the
+        // count below.
         if !self.standbys.iter().any(StandbyReport::has_data) {
             self.check_source_has_quorum_port()?;
         }
 
+        // A standby acknowledges a write only once a majority has stored it, so every majority of whole disks has all
+        // such writes.
         let voters = &self.standbys[0].future_voters;
         let counts = |standby: &&StandbyReport| {
             standby.has_whole_disk() && (voters.is_empty() || voters.contains(&standby.id))
@@ -213,6 +223,7 @@ impl Evidence {
              lost for good, stop the standbys, and run `quorate recover` with their zoo.cfg",
             voters.len().max(1)
         );
+
         if let Some(standby) = self.standbys.iter().find(|standby| standby.is_connected) {
             bail!(
                 "standby {} is still connected to the followed ensemble: promote without --force",
@@ -237,6 +248,8 @@ impl Evidence {
 
     /// Returns what a forced promotion may lose, and what cannot be known.
     pub fn losses(&self) -> String {
+        // The new ensemble continues with the latest whole disk. The proposals that the source has announced show how
+        // much further it had got.
         let whole = self.standbys.iter().filter(|standby| standby.has_whole_disk());
         let last = Zxid(whole.map(|standby| standby.last_zxid).max().unwrap_or(0));
         let of_pings = self.standbys.iter().map(|standby| Zxid(standby.last_proposed));

@@ -113,6 +113,8 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
             ));
         }
 
+        // No membership has this version, so the reconfig changes nothing. A wrong version is a `Temporary` error, and
+        // shows that reconfigs are enabled.
         match session.reconfigure(&evidence.standbys[0].future_members, NO_VERSION).await {
             Ok(()) | Err(RequestError::Temporary(_)) => {}
             Err(RequestError::ReconfigDisabled(_)) => {
@@ -122,6 +124,7 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
                 return Err(format!("the followed ensemble refuses a reconfig: {error}"));
             }
         }
+
         if let Some(reason) = evidence.standbys.iter().find_map(|standby| standby.no_exchange.clone()) {
             return Err(reason);
         }
@@ -160,6 +163,8 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
                 self.clock.wait(INTERVAL).await;
             }
 
+            // Only a refusal is final. After any other outcome the next round sends the reconfig again, unless it was
+            // committed.
             if let Err(RequestError::ReconfigDisabled(error) | RequestError::Refused(error)) = outcome {
                 return Ok(Err(format!("the followed ensemble refuses the reconfig: {error}")));
             }

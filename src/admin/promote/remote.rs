@@ -66,7 +66,7 @@ pub async fn with_other_standbys(
     let Ok(mut others) = first.own_members() else { return ports };
     others.members.retain(|id, _| reports.iter().all(|(report, _)| report.id != id.0));
 
-    // A named port that is silent may belong to one of the others.
+    // A named port that has not replied may belong to one of the other standbys, and must not be added twice.
     let is_named =
         |address: &Address, ports: &[AdminPort]| ports.iter().any(|port| port.host == address.to_string());
     let admin = first.admin_port.map_or(AdminPortChoice::Default, AdminPortChoice::At);
@@ -107,7 +107,8 @@ impl StandbyPort for RemoteStandby {
             PromotionStep::Announce(id) => &format!("id={id}"),
             PromotionStep::Join => "join=true",
             PromotionStep::Follow => "join=false",
-            // `check` has just had this standby look for the source. A second look would wait for its silence again.
+            // `check` has just made this standby query the source. Without `abandon` it would wait for the same timeout
+            // again.
             PromotionStep::Force => {
                 return self.port.order(Method::POST, "promote?force=true&abandon=true").await.map(drop);
             }
@@ -166,7 +167,7 @@ impl RemoteNetwork {
         servers: &str,
         standby: &StandbyReport,
     ) -> Result<RemoteSession, Error> {
-        // Any user is accepted then, and this one has no rights.
+        // Such a server accepts any user of the scheme `digest`, and this one has no rights.
         let connector = if standby.requires_digest {
             connector.with_auth("digest", b"quorate:promote")
         } else {
@@ -221,6 +222,7 @@ impl Network for RemoteNetwork {
         let RemoteSession { client, _tunnel, .. } = self.open_writer(port, standby).await?;
         let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
         let written = match client.create(PROMOTION_PATH, id.as_bytes(), &options).await {
+            // The node may be left from an earlier promotion.
             Err(Error::NodeExists) => client.set_data(PROMOTION_PATH, id.as_bytes(), None).await.map(drop),
             created => created.map(drop),
         };

@@ -70,6 +70,7 @@ impl RunningMember {
 
     /// Like [`RunningMember::of_report`], for a report that is known to have every key.
     pub fn of_document(place: &str, report: &MemberDocument) -> Option<RunningMember> {
+        // An older server reports only whether its disk is complete, and no condition.
         let of_older = if report.disk.complete? { DiskCondition::Whole } else { DiskCondition::Incomplete };
         let disk = DiskEvidence {
             id: ServerId(report.id),
@@ -107,6 +108,8 @@ pub fn recover(
     for StoppedMember { disk, damage, .. } in stopped {
         damage.iter().try_for_each(|damage| console.print(&format!("{}: {damage}", disk.name())))?;
     }
+
+    // A second run must not begin yet another epoch. It only repeats the steps that are left to the administrator.
     if let Some(done) = stopped.iter().find(|member| is_recovered(&member.disk, &disks)) {
         console.print(&next_steps(done, done.disk.members.clone()))?;
         bail!("server {} is recovered already: take these steps", done.disk.id);
@@ -132,6 +135,7 @@ pub fn recover(
     let in_use = versions.chain(disks.iter().map(|disk| disk.last)).map(Zxid::epoch).chain(accepted);
     let epoch = next_epoch(in_use.max().unwrap_or_default());
 
+    // Some disks continue with their membership: that of a single voter need not change, and a static one cannot.
     let is_only_voter = best.members.voters().all(|voter| voter.id == id);
     let are_all_left = best.members.voters().all(|voter| disks.iter().any(|disk| disk.id == voter.id));
     let is_static = !kept.missing_lines.is_empty();
@@ -154,12 +158,15 @@ pub fn recover(
     console.print("To continue, type its id:")?;
     confirm(id, console)?;
 
-    // The epoch comes first. With the new membership alone, the member would lead in an epoch that the lost ones may have used.
+    // The proposed membership may have been committed, so the servers that it adds stay members.
     let mut known = best.members.clone();
     for (id, member) in best.proposed.iter().flat_map(|proposed| &proposed.members) {
         known.members.entry(*id).or_insert_with(|| member.clone());
     }
     let members = next_members(&known, id, epoch);
+
+    // The epoch comes first. With the new membership alone, the member would lead in an epoch that the lost ones may
+    // have used.
     kept.files.begin_epoch(epoch)?;
     kept.files.store_membership(&members)?;
     console.print(&format!(

@@ -1,12 +1,10 @@
 //! Finds all members of an ensemble from the given servers, and queries them.
 //!
-//! In: some servers. Out: an [`EnsembleOverview`].
-//!
 //! Invariants:
 //! * servers are queried in parallel, so that an unresponsive one delays the result by at most [`WAIT`];
 //! * the membership comes from the servers. If one of them is a standby, it is that of the standbys.
 //!
-//! See also: one server (`query`), conclusions from the answers (`overview`).
+//! See also: one server (`query`), conclusions from the replies (`overview`).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -35,12 +33,14 @@ pub async fn survey(named: &[Address], admin: &Admin, transport: &Transport) -> 
         Admin::OnHosts(port) => (*port, Vec::new()),
         Admin::At(addresses) => (AdminPortChoice::Skip, addresses.clone()),
     };
+
     let mut once: Vec<Address> = Vec::new();
     for address in named {
         if !once.contains(address) {
             once.push(address.clone());
         }
     }
+
     let named = all_of(once, |address| ask(address, admin_port, transport.clone()));
     let (mut named, reports) =
         tokio::join!(named, all_of(admin_addresses, |address| ask_admin(address, transport.clone())));
@@ -57,7 +57,10 @@ pub async fn survey(named: &[Address], admin: &Admin, transport: &Transport) -> 
     // In parallel, since the last txns of the standbys are compared with those of their source.
     let source = all_of(source, |address| ask(address, AdminPortChoice::Skip, transport.clone()));
     let (mut rows, source) = tokio::join!(rows, source);
+
+    // A given server that belongs to the source is listed only there.
     rows.retain(|row| row.id.is_some() || !source.iter().any(|server| is_same_port(server, &row.answer)));
+
     for row in &mut rows {
         row.answer.info.id = row.answer.info.id.or(row.id);
         add_report(&mut row.answer, &reports);
@@ -173,6 +176,8 @@ async fn rows_of(
     admin_port: AdminPortChoice,
     transport: &Transport,
 ) -> Vec<Row> {
+    // Members without a client port in the membership are assumed to use that of a given server, if possible one that
+    // serves.
     let port = named.iter().find(|answer| answer.fault.is_none()).unwrap_or(&named[0]).address.port;
     let places: Vec<(ServerId, ClientAddress)> = ensemble
         .members
@@ -188,6 +193,8 @@ async fn rows_of(
     };
     let mut outsiders: Vec<ServerReply> = named.extract_if(.., is_outside).collect();
     identify_by_host(&mut named, &places).await;
+
+    // Each member is matched with the given server that has its id, or else its address.
     let (mut rows, mut alive) = (Vec::new(), Vec::new());
     for (id, place) in places {
         let is_it = |answer: &ServerReply| match answer.info.id {
@@ -205,6 +212,7 @@ async fn rows_of(
             None => alive.push((id, place)),
         }
     }
+
     // In parallel, since their last txns are compared.
     let addresses = alive.iter().map(|(_, place)| place.address.clone()).collect();
     let answers = all_of(addresses, |address| ask(address, admin_port, transport.clone())).await;
@@ -212,6 +220,7 @@ async fn rows_of(
         rows.push(Row { id: Some(id), answer, address_is: place.address_is });
     }
     rows.sort_by_key(|row| row.id);
+
     // What remains are members that were given under a second name, and servers outside the ensemble.
     named.retain(|answer| match answer.info.id {
         Some(id) => !ensemble.members.contains_key(&id),
@@ -243,7 +252,10 @@ async fn identify_by_host(named: &mut [ServerReply], places: &[(ServerId, Client
     if unidentified.is_empty() {
         return;
     }
+
     unidentified.sort_by_key(|answer| answer.address.port);
+
+    // The membership and the command line may have different names for one host, so IP addresses are compared, too.
     let addresses = missing.iter().map(|(_, place)| place.address.clone()).collect();
     let resolved = all_of(addresses, |address| async move {
         resolve(&address, Instant::now() + WAIT).await.unwrap_or_default()

@@ -1,7 +1,5 @@
 //! The state of an ensemble: a row for each member, and the quorum, leader and lags.
 //!
-//! In: answers of servers. Out: the quorum, the leader, the lag of each member.
-//!
 //! Invariants:
 //! * a quorum is reported only if a server reports that it is serving, and enough voters may be alive.
 //!

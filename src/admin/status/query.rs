@@ -80,6 +80,7 @@ pub async fn ask(address: Address, admin: AdminPortChoice, transport: Transport)
             return ServerReply { address, sockets, info, fault: Some(fault) };
         }
     };
+
     let target = Target { sockets: &sockets, deadline, host: &address.host, transport: &transport };
     let (mut info, fault) = match target.words().await {
         Ok(info) => (info, None),
@@ -207,6 +208,7 @@ impl Target<'_> {
                 silence = UnavailableReason::Tls(HandshakeError::from(error).to_string());
             }
 
+            // A port that demands TLS replies to plain bytes with an alert.
             match answer.first() {
                 Some(&TLS_ALERT) if silence == UnavailableReason::Closes => Err(UnavailableReason::TlsOnly),
                 None | Some(&TLS_ALERT) => Err(silence),

@@ -224,6 +224,7 @@ impl ServerInfo {
             self.not_allowed.push(word);
             return;
         }
+
         let number = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
         if word == "mntr" {
             self.disk_free_bytes = number("zk_disk_free_bytes\t");
@@ -231,10 +232,13 @@ impl ServerInfo {
             self.disk_is_low = number("zk_disk_room\t").is_some_and(|room| room > 0);
             return;
         }
+
+        // The reply to `conf`. If snapshots and logs share a directory, both sizes count the same files.
         let path = |name: &str| text.lines().find_map(|line| line.strip_prefix(name));
         let (data, log) = (number("dataDirSize="), number("dataLogSize="));
         let is_one_dir = path("dataDir=") == path("dataLogDir=");
         self.disk_used_bytes = if is_one_dir { data } else { data.zip(log).map(|(data, log)| data + log) };
+
         if let Some((_, membership)) = text.split_once("membership: \n") {
             self.id = number("serverId=").and_then(|id| i64::try_from(id).ok()).map(ServerId);
             self.ensemble = read_membership(membership);
@@ -311,7 +315,8 @@ impl ServerInfo {
         }
     }
 
-    /// Merges in the values of a report. Role, last txn and connections keep the values from the client port.
+    /// Merges in the values of a report. Role, last txn and connections keep the values from the client port, except
+    /// that only the report shows a standby.
     pub fn fill(&mut self, report: ServerInfo) {
         let own = std::mem::take(self);
         *self = ServerInfo {
@@ -344,7 +349,7 @@ fn version(text: &str) -> String {
     }
 }
 
-/// Parses a membership.
+/// Parses a membership. Of a member with several addresses, only the first one is kept.
 pub fn read_membership(text: &str) -> Option<EnsembleConfig> {
     let line = |line: &str| {
         let Some((first, others)) = line.split_once('|') else { return format!("{line}\n") };

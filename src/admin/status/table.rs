@@ -1,7 +1,5 @@
 //! Formats a survey as a table or as JSON.
 //!
-//! In: an [`EnsembleOverview`]. Out: text, one JSON object.
-//!
 //! Invariants:
 //! * `-` or `null` means an unknown value, and a line below the table lists disabled four-letter words;
 //! * in JSON, zxids are hexadecimal strings, as in the shell.
@@ -123,7 +121,7 @@ fn error(survey: &EnsembleOverview, row: &Row) -> Option<String> {
         ));
     }
 
-    // The whole reason stands below the table.
+    // The table has room only for the cause, which ends at the colon. The whole reason is printed below the table.
     let cause =
         info.reason().filter(|_| row.answer.has_replied()).and_then(|reason| reason.split(": ").next());
     Some(match (fault, cause) {
@@ -268,6 +266,7 @@ pub fn json(survey: &EnsembleOverview) -> Value {
             "notAllowed": info.not_allowed,
         })
     };
+
     let source = |row: &Row| {
         let ServerReply { address, info, fault, .. } = &row.answer;
         json!({
@@ -277,6 +276,7 @@ pub fn json(survey: &EnsembleOverview) -> Value {
             "lastZxid": info.zxid.map(|zxid| zxid.to_string()),
         })
     };
+
     json!({
         "healthy": survey.is_healthy(),
         "problems": survey.problems().into_iter().map(|problem| problem.text).collect::<Vec<_>>(),

@@ -85,12 +85,14 @@ impl EnsembleOverview {
         if self.has_quorum() {
             return None;
         }
+
         let demands_tls = |row: &Row| {
             matches!(row.answer.fault, Some(UnavailableReason::TlsOnly | UnavailableReason::Tls(_)))
         };
         if self.rows.iter().any(demands_tls) {
             return Some("run this command with the right --tls-ca, --tls-cert and --tls-key".to_owned());
         }
+
         if !self.rows.iter().any(|row| row.answer.has_replied()) {
             return Some("start these servers, or name others with --server".to_owned());
         }
