@@ -1,7 +1,5 @@
 //! HTTP client of the servers' admin ports.
 //!
-//! In: the address of a pod, and credentials. Out: the server's report, or the result of a command.
-//!
 //! Invariants:
 //! * every call has a timeout and a maximum size of the reply;
 //! * the token is never sent to a server with certificates: authentication is by mutual TLS;
@@ -85,6 +83,7 @@ impl AdminClient {
         if !pod.has_certificates {
             return Ok(AdminClient::plain(&address, token));
         }
+
         let unusable = |reason: &dyn std::fmt::Display| Error::Certificate(reason.to_string());
         let pair = certificates.pair().ok_or_else(|| unusable(&"the members' certificate is missing"))?;
         let tls = TlsContext::of_pem(&pair.own, &pair.trusted).map_err(|error| unusable(&error))?;

@@ -62,6 +62,7 @@ pub async fn application_issues(
     hindrances.extend(pod_management_error(set));
 
     let mut warnings: Vec<String> = pods.iter().flat_map(|pod| container_errors(pod)).collect();
+    // A budget of the application conflicts only if the ensemble has one, too.
     if desired.disruption.is_some() {
         warnings.extend(conflicting_budgets(client, desired, &labels).await?);
     }

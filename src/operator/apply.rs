@@ -245,6 +245,7 @@ impl ActionExecutor<'_> {
         }
 
         record_server_diff(&api, object, reply).await;
+
         // A new identity beside running pods is a rebuilt one, with other passwords.
         let is_identity = key.name == render::identity_name(self.desired);
         let is_reloaded = if observed.is_some() { self.is_mounted(&key) } else { is_identity };
@@ -340,6 +341,7 @@ impl ActionExecutor<'_> {
         self.lease.verify(self.client).await.map_err(|_| Error::LeaseNotHeld)?;
         let leader = self.observed.reports.values().find(|report| report.leader == Some(report.id));
         let leader = leader.ok_or_else(|| Error::Server("no leader is known".to_owned()))?.id;
+
         let pod = self.pod(leader)?;
         let has_sasl = render::has_sasl(&self.desired.spec.auth);
         let server = match (pod.secure_client, self.observed.certificates.pair()) {
@@ -353,6 +355,7 @@ impl ActionExecutor<'_> {
                 ReconfigTarget { address: pod_summary::address(&pod.address, port), pair: None, has_sasl }
             }
         };
+
         let password = &self.identity()?.super_password;
         reconfig_client::reconfigure(&server, password, from, join, leave).await.map_err(Error::Server)
     }

@@ -188,6 +188,7 @@ impl ObjectReader<'_> {
         if let Some(known) = cached.and_then(|cache| cache.get(namespace, key)) {
             return Ok(known);
         }
+
         let api = Api::<DynamicObject>::namespaced_with(self.client.clone(), namespace, &key.kind.resource());
         let reply = api.get_opt(&key.name).await?;
         if let Some(cache) = self.cache {
@@ -243,9 +244,11 @@ impl ObjectReader<'_> {
                     && object.labels().get(label).is_some_and(|found| found == value)
             };
             let mut objects = store.state_filter(is_meant);
+            // The API server lists objects by name, while a store has no order. A plan must not depend on the source.
             objects.sort_by_key(|object| object.name_any());
             return Ok(objects);
         }
+
         let selected = ListParams::default().labels(&format!("{label}={value}"));
         Ok(api.list(&selected).await?.items.into_iter().map(Arc::new).collect())
     }

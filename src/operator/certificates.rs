@@ -198,6 +198,7 @@ impl CaSecret {
                 until.parse().map_err(|_| format!("oldUntil: {until:?} is not a time in milliseconds"))?;
             Ok::<_, String>((certificate, until))
         });
+
         Ok(CaSecret {
             current: optional("tls.crt", "tls.key")?.ok_or("tls.crt is missing")?,
             next: optional("next.crt", "next.key")?,
@@ -234,6 +235,7 @@ impl CaSecret {
             .map_err(|error| format!("cannot read the CA: {error}"))?;
         let hosts: Vec<&str> = order.names.iter().map(String::as_str).collect();
         let until = moment(now_ms + order.lifetime.0.cast_signed()).min(moment(self.current.until_ms));
+
         // The time gives each certificate of a CA another serial number.
         let request =
             CertificateRequest { name: &order.name, hosts: &hosts, serial: now_ms.unsigned_abs(), until };

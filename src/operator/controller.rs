@@ -202,6 +202,7 @@ async fn run_operator(args: OperatorArgs) -> anyhow::Result<ExitReason> {
         defaults = detect_platform(defaults, &clients.calls, &health, PLATFORM_RETRY) => defaults,
         () = terminated() => return Ok(ExitReason::Shutdown),
     };
+
     if args.webhook_port != 0 && args.watch_namespaces.is_empty() {
         let listener = listen(args.webhook_port).await?;
         tasks
@@ -330,6 +331,7 @@ async fn reconcile(
             return Ok(Action::await_change());
         }
     };
+
     // There is no finalizer: Kubernetes deletes the objects by their owner references.
     if resource.metadata.deletion_timestamp.is_some() {
         context.memos.lock().expect("no reconcile panics while it holds the lock").remove(&uid);

@@ -126,6 +126,7 @@ pub(super) async fn check(client: &Client, mode: CrdMode) -> CrdState {
     if lacks.is_empty() {
         return CrdState::UpToDate;
     }
+
     let fields = lacks.iter().take(5).cloned().collect::<Vec<_>>().join(", ");
     CrdState::Incompatible(format!(
         "the CustomResourceDefinition {NAME} belongs to another version and lacks {} fields, among them {fields}; install the one of this operator: quorate crds | kubectl apply --server-side --force-conflicts -f -{refusal}",

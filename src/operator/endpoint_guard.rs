@@ -51,11 +51,14 @@ pub async fn run(clients: KubeClients) {
     };
     let (stores, watches): (Vec<_>, Vec<_>) =
         clients.watched(Api::all, Api::namespaced).into_iter().map(watch).unzip();
+
+    // The stores are updated only while their watches are polled. A watcher retries by itself, so errors are dropped.
     let watch = select_all(watches).for_each(|_| std::future::ready(()));
 
     let look = async {
         let mut guard = EndpointGuard { client: clients.calls, turn: 0, silences: HashMap::new() };
         let mut looks = interval(LOOK);
+        // A round with timeouts takes longer than the interval. The missed rounds must not follow in a burst.
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             looks.tick().await;
@@ -222,6 +225,7 @@ pub async fn update_service(client: &Client, pod: &Pod, change: EndpointChange) 
         EndpointChange::Exclude => None,
         EndpointChange::Include => Some(value),
     };
+
     // With the uid, so that the write fails for a new pod of the same name.
     let patch = json!({"metadata": {"uid": pod.uid(), "labels": {key: value}}});
     let api = Api::<Pod>::namespaced(client.clone(), &namespace);

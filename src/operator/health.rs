@@ -88,6 +88,7 @@ impl Health {
         let gauge =
             |name: &str, help: &str| register_int_gauge_with_registry!(name, help, registry).expect(expect);
         let passes = ("quorate_operator_pass_seconds", "Duration of a reconcile of one ensemble.");
+
         Health {
             passes: register_histogram_with_registry!(passes.0, passes.1, registry).expect(expect),
             failures: counter("quorate_operator_pass_failures_total", "Failed reconciles."),

@@ -31,6 +31,7 @@ pub async fn accept<F>(
     F: Future<Output = ()> + Send + 'static,
 {
     loop {
+        // At the limit, further clients wait in the listener's backlog until a task ends.
         let accepted = tokio::select! {
             Some(_) = connections.join_next() => continue,
             accepted = listener.accept(), if connections.len() < connections_max => accepted,

@@ -132,6 +132,8 @@ impl Identity {
         let members = text("members")?.unwrap_or_default();
         let source = text("bootstrap")?.map(|json| serde_json::from_str(&json)).transpose();
         let source = source.map_err(|error| format!("bootstrap: {error}"))?.unwrap_or_default();
+
+        // The first line has the current id, and further lines have former ones.
         let ids = required("ensembleId")?;
         let mut ids = ids.lines().map(str::to_owned);
 

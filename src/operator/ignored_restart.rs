@@ -30,6 +30,7 @@ pub struct IgnoredRestart {
 
 /// Returns the last `kubectl rollout restart` of one of the StatefulSets, unless it is old.
 pub fn ignored_restart(desired: &DesiredState, objects: &Objects, now_ms: i64) -> Option<IgnoredRestart> {
+    // The annotation stays in the template for good, so only its time shows whether the command is recent.
     let sets = objects.iter().filter(|(key, _)| key.kind == ObjectKind::StatefulSet);
     let given = sets.filter_map(|(key, set)| {
         let restarted_at = set.pointer(RESTARTED_AT)?.as_str()?;

@@ -1,8 +1,5 @@
 //! Decides which of several installed operators manages an ensemble that all of them watch.
 //!
-//! In: the claim in the status, the namespace of an operator's lease, the time. Out: whether this operator manages the
-//! ensemble, or queries the other one.
-//!
 //! Invariants:
 //! * an operator takes over the ensemble of another installation only after that one has not replied to a query for 30 s;
 //! * an operator sends a query at most every five minutes, so that idle operators hardly write.

@@ -195,6 +195,7 @@ impl OperatorLease {
         last_version: &mut Option<(Option<String>, Instant)>,
     ) -> Result<bool, kube::Error> {
         let api = self.api(client);
+
         // If two operators create the lease at once, the API server accepts only one.
         let Some(lease) = api.get_opt(NAME).await? else {
             return match api.create(&PostParams::default(), &self.lease(None)).await {

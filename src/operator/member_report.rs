@@ -139,6 +139,7 @@ impl MemberReport {
             epoch: document.epoch,
             leader_since_seconds: document.leader_since_seconds,
             last_zxid: parse_zxid("lastZxid", &document.last_zxid)?,
+            // Servers that know the order of a recovery always report this key, even if its value is empty.
             can_recover: document.last_txn_time.is_some(),
             last_txn_time: document.last_txn_time.filter(|time| !time.is_empty()),
             restored: document.restored,

@@ -194,6 +194,7 @@ impl ObjectCollector<'_> {
         let Some(jobs) = if_allowed(reader.labelled(ObjectKind::Job, namespace, name).await)? else {
             return Ok(None);
         };
+
         let pods = reader.pods(namespace, BACKUP_OF, name).await?;
         let pods: Vec<&Pod> = pods.iter().map(|pod| &**pod).collect();
 

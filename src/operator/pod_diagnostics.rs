@@ -46,6 +46,7 @@ pub async fn pod_create_errors(
             continue;
         }
 
+        // The StatefulSet controller reports a pod that it cannot create only in an event.
         let selected = format!("regarding.kind=StatefulSet,regarding.name={}", desired.pool_name(*pool));
         let api = Api::<Event>::namespaced(client.clone(), &desired.namespace);
         let now_ms = Timestamp::now().as_millisecond();

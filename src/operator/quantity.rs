@@ -37,6 +37,7 @@ fn unit(suffix: &str) -> Option<i128> {
         0.. => ONE.saturating_mul(10i128.saturating_pow(exponent.unsigned_abs())),
         _ => ONE / 10i128.saturating_pow(exponent.unsigned_abs()),
     };
+
     Some(match suffix {
         "n" => decimal(-9),
         "u" => decimal(-6),

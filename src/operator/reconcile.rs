@@ -153,6 +153,7 @@ async fn restore_pin(
     if resource.status.as_ref().is_some_and(|status| !status.effective.version.is_empty()) {
         return Ok(resource);
     }
+
     let key = ObjectKey { kind: ObjectKind::Secret, name: render::identity_name_of(&resource.name_any()) };
     let secret = reader.get(&resource.namespace().unwrap_or_default(), &key).await;
     let secret = secret.map_err(cannot("read the identity Secret"))?;

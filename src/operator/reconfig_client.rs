@@ -48,6 +48,8 @@ pub async fn reconfigure(
         .map_err(|error: zookeeper_client::Error| format!("cannot load the members' certificate: {error}"))?;
 
     let step = async {
+        // A reconfig needs the user `super`. It also authenticates by SASL, since the ensemble may refuse clients that
+        // do not.
         let connector = Client::connector()
             .with_session_timeout(SESSION)
             .with_fail_eagerly()

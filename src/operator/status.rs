@@ -55,8 +55,10 @@ pub fn status(desired: &DesiredState, observed: &ObservedState, plan: &Plan, now
 
     let view = EnsembleView::new(desired, observed, now_ms).expect("the identity can be used");
     let quorum = conditions::quorum(&view);
+
     // `since` survives in the status, so that the duration of an outage outlasts a restart of the operator.
     let since = if old.quorum.state == quorum.health() { old.quorum.since.clone() } else { None };
+
     let members = members(&view);
     let of = |pool: Pool| observed.pods.iter().filter(move |pod| pod.pool == pool);
     let is_ready = |pod: &&PodSummary| pod.ready_since_ms.is_some();

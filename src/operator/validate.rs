@@ -1,8 +1,5 @@
 //! Converts a resource to a [`DesiredState`]: fills in defaults and parses values.
 //!
-//! In: a resource that the API server accepted, and the [`Defaults`] of the operator. Out: the desired state, or a
-//! [`ValidationError`].
-//!
 //! Invariants:
 //! * the result depends only on the resource and the defaults;
 //! * an error names the field and a valid value.
@@ -141,6 +138,7 @@ pub fn validate(
             .filter(|_| defaults.has_traffic_distribution),
         certificates: certificates(resource)?,
         operator_namespace: defaults.namespace.clone(),
+        // `plan::tls` derives this from the observed state.
         tls: None,
         settings,
         spec,
@@ -193,10 +191,11 @@ fn check_additional_keys(spec: &EnsembleSpec) -> Result<(), ValidationError> {
                 "the key {key:?} may have only letters, digits, dots, hyphens and underscores"
             ));
         }
+        // A server reads a key with the prefix `zookeeper.` as the same key without it.
         if key.strip_prefix("zookeeper.").is_some_and(is_managed_setting) {
             return refuse(format!("the key {key} is managed by the operator; remove it"));
         }
-        // It would continue in the next line.
+        // In `zoo.cfg`, a backslash at the end of a line joins it with the next one.
         if value.chars().rev().take_while(|c| *c == '\\').count() % 2 == 1 {
             return refuse(format!("the value of {key} ends with a backslash; write two"));
         }
@@ -235,6 +234,7 @@ pub fn pinned(resource: &CoordinationEnsemble, defaults: &Defaults) -> PinnedSta
         version: defaults.version.clone(),
         image: format!("{}:{}", defaults.repository, defaults.tag),
     };
+
     let Some(version) = &resource.spec.version else { return present_pin.unwrap_or_else(own) };
     let present_pin = present_pin.filter(|present_pin| present_pin.version == *version);
     let repository = present_pin
@@ -270,6 +270,7 @@ fn known_pin(resource: &CoordinationEnsemble, defaults: &Defaults) -> Option<Pin
         return None;
     }
 
+    // Parts of the image that the spec names are not pinned, so that the defaults apply once they are removed.
     let (used, named) = (split(&effective.image), &resource.spec.image);
     let repository = used.map(|(repository, _)| repository).filter(|_| named.repository.is_none());
     let tag = used.map(|(_, tag)| tag).filter(|_| named.tag.is_none());

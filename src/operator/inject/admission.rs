@@ -57,6 +57,8 @@ pub async fn review(review: &Value, client: &Client, defaults: &Defaults) -> Val
         (INJECT, Ok(None))
     };
 
+    // A rejection is a normal reply. After an HTTP error the API server would apply the webhook's failure policy
+    // instead.
     match outcome {
         Ok(None) => {}
         Ok(Some(patch)) => {
@@ -128,14 +130,16 @@ async fn sidecar_patch(
         return Ok(None);
     }
 
-    // Unless TLS between members is disabled, the sidecar needs the guests' certificate.
     check_version(client, name).await?;
     let (ensemble, desired) = ensemble(request, name, client, defaults).await?;
+
+    // Unless TLS between members is disabled, the sidecar needs the guests' certificate.
     let has_certificate = ensemble
         .status
         .as_ref()
         .is_some_and(|status| !status.tls.phase.is_empty() && status.tls.phase != PeerTlsMode::Disabled);
     let certificate = if has_certificate { render::guests_name(&desired) } else { String::new() };
+
     let resources = SidecarResources::read(&pod, ensemble.annotations())?;
     let sidecar = Sidecar { port: port(&pod)?, certificate, resources, ..sidecar(&desired)? };
 
@@ -197,6 +201,7 @@ fn sidecar(desired: &DesiredState) -> Result<Sidecar, String> {
         Some(ClientTls::Both | ClientTls::Disabled) | None => format!("{client}:{}", ports.client),
     };
 
+    // With the voters in its arguments, the sidecar need not ask the ensemble for them when it starts.
     let voters =
         (0..desired.voters).map(|ordinal| desired.member(Pool::Voters, ordinal, MemberRole::Participant));
     Ok(Sidecar {

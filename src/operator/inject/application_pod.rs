@@ -34,6 +34,7 @@ pub fn add_container(pod: &mut Value, mut container: Value) {
     {
         container["securityContext"]["runAsUser"] = json!(IMAGE_USER);
     }
+
     let mut containers = pod["spec"]["initContainers"].as_array().cloned().unwrap_or_default();
     let is_proxy = |container: &Value| PROXIES.iter().any(|proxy| container["name"] == *proxy);
     let place = containers.iter().rposition(is_proxy).map_or(0, |proxy| proxy + 1);
@@ -69,8 +70,11 @@ pub fn spare_probe_port(pod: &mut Value, port: i32) {
     if !has_proxy("initContainers") && !has_proxy("containers") {
         return;
     }
+
     let port = port.to_string();
     add_to_annotation(pod, SPARED_PORTS, &port);
+
+    // `istio-init` was added before this webhook ran, and already has the excluded ports in its arguments.
     let (name, flag) = ISTIO_INIT;
     let containers = pod["spec"]["initContainers"].as_array_mut().into_iter().flatten();
     for container in containers.filter(|container| container["name"] == name) {

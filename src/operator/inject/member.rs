@@ -103,6 +103,7 @@ pub fn template_of(pod: &Pod) -> PodTemplateSpec {
     let Some(member) = spec.init_containers.iter().flatten().find(|container| container.name == NAME) else {
         return PodTemplateSpec { metadata: None, spec: Some(spec.clone()) };
     };
+
     let mut member = member.clone();
     for mount in member.volume_mounts.iter_mut().flatten() {
         mount.name = mount.name.strip_prefix(PREFIX).unwrap_or(&mount.name).to_owned();

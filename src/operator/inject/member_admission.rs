@@ -139,6 +139,7 @@ fn check_votes(ensemble: &CoordinationEnsemble, set: &str, pods: u64) -> Result<
     if pods_with_votes.is_empty() {
         return Ok(());
     }
+
     let (name, listed) = (ensemble.name_any(), pods_with_votes.join(", "));
     Err(format!(
         "pods {listed} have voting members of CoordinationEnsemble {name}. First run: kubectl scale ens/{name} \

@@ -72,6 +72,8 @@ impl Sidecar {
             mounts.push(json!({"name": CERTIFICATE, "mountPath": CERTIFICATE_PATH, "readOnly": true}));
         }
 
+        // `restartPolicy: Always` makes an init container a native sidecar. The kubelet starts the application once the
+        // startup probe succeeds.
         let probe = |path: &str| json!({"path": path, "port": probe_port});
         let mut container = json!({
             "name": NAME,

@@ -26,18 +26,25 @@ pub fn decide(view: &EnsembleView<'_>) -> Vec<PlanAction> {
         let adoption = secret.and_then(|secret| apply_if_changed(view, secret));
         return Vec::from_iter(adoption.or_else(|| delete(view, &key, reason)));
     };
+
     let schedule = render::backup_schedule(view.desired, backup, &view.identity);
+    // The Secret names the CronJob as its owner, so it has to wait for the CronJob's uid.
     let Some(uid) = uid(view, &key) else { return Vec::from_iter(apply_if_changed(view, schedule)) };
 
     let objects = [schedule.clone(), render::backup_secret(view.desired, &view.identity, &uid)];
     let actions: Vec<PlanAction> =
         objects.into_iter().filter_map(|object| apply_if_changed(view, object)).collect();
+
+    // A Job is started only once both objects match the spec.
     if actions.is_empty() { Vec::from_iter(job(view, &schedule, &uid)) } else { actions }
 }
 
 /// Deletes a Job of an earlier spec that blocks the schedule, or starts one that shows whether this spec works.
 fn job(view: &EnsembleView<'_>, schedule: &ManagedObject, uid: &str) -> Option<PlanAction> {
     let (runs, hash) = (view.observed.backup_runs.as_ref()?, render::backup_hash(schedule));
+
+    // The CronJob starts no Job while another one is active, so a failing Job of an earlier spec delays the corrected
+    // one.
     let blocks = |run: &&BackupRun| {
         run.is_active
             && run.template_hash != hash
@@ -52,6 +59,7 @@ fn job(view: &EnsembleView<'_>, schedule: &ManagedObject, uid: &str) -> Option<P
         return Some(PlanAction::Delete { object, uid: uid.clone(), reason });
     }
 
+    // A backup needs members that serve. Each template is tried once, and the schedule does the rest.
     let is_true = |kind| condition(&view.observed.status, kind).map(|condition| condition.status == "True");
     let is_needed = is_true("BackupHealthy") == Some(false) && is_true("Available") == Some(true);
     let is_tried = runs.iter().any(|run| run.is_active || run.template_hash == hash);

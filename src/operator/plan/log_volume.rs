@@ -26,6 +26,7 @@ pub fn log_volume_blocker(desired: &DesiredState, observed: &ObservedState) -> O
     if has_begun(observed) {
         return None;
     }
+
     let class = log.storage_class_name.as_deref().unwrap_or("default");
     let why = if desired.settings == ConfigReload::OnRestart {
         format!("version {} cannot move the log; upgrade to {FIRST_WITH_TLS}", desired.version)

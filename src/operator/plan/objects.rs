@@ -278,6 +278,7 @@ fn needed_objects(desired: &DesiredState) -> impl Iterator<Item = ObjectKey> {
 /// Returns whether an action depends on an earlier one of the same plan that the API server has rejected. Changes of pods and
 /// members depend on the objects that pods need; the restart of a pod with a new volume depends on the deletion of its old PVC.
 pub fn rests_on(desired: &DesiredState, action: &PlanAction, refused: &PlanAction) -> bool {
+    // The name of a PVC ends with that of its pod.
     if let PlanAction::Delete { object, .. } = refused {
         return matches!(action, PlanAction::RestartPod { pod, .. } if object.name.ends_with(&format!("-{pod}")));
     }

@@ -113,6 +113,7 @@ fn failed_pod_without_quorum<'a>(view: &EnsembleView<'a>) -> Option<(&'a PodSumm
     if view.leader.is_some() || view.observed.pods.iter().any(|pod| pod.condition == PodState::Terminating) {
         return None;
     }
+
     let history = |id: ServerId| view.reports.get(&id).map(|report| (report.epoch, report.last_zxid));
     let best = view.reports.keys().filter_map(|id| history(*id)).max();
     let is_lost = |pod: &&PodSummary| {

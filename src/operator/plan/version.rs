@@ -30,6 +30,7 @@ pub fn check_upgrade(current: &str, target: &str) -> Option<(RolloutStage, Strin
         );
         return Some((RolloutStage::DowngradeRefused, text));
     }
+
     let next = if to.0 == major { (major, minor + 1) } else { (major + 1, 0) };
     let text =
         format!("cannot upgrade from {current} to {target} directly: upgrade to {}.{} first", next.0, next.1);

@@ -1,7 +1,5 @@
 //! The commands of `kubectl quorate`, with their flags.
 //!
-//! In: nothing. Out: the types that clap fills.
-//!
 //! Invariants:
 //! * commands that show ensembles print a table, or JSON with `-o json`.
 //!

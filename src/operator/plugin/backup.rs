@@ -1,7 +1,5 @@
 //! `kubectl quorate backup` takes a backup outside of the schedule.
 //!
-//! In: the CronJob of an ensemble. Out: a Job like those of the CronJob, and its log.
-//!
 //! Invariants:
 //! * the Job belongs to the CronJob, which deletes it and shows it as the last backup.
 //!
@@ -55,6 +53,7 @@ pub(super) async fn take(cluster: &Cluster, name: &str, print: &Print) -> anyhow
         let attempts = pods.list(&selector).await.context("cannot list the pods of the Job")?.items;
 
         let run = BackupRun::read(&cluster.client, &current, &Vec::from_iter(&attempts)).await;
+        // A failed attempt is not the end: the Job tries again for as long as it is active.
         match run.state {
             RunState::Succeeded(..) => break (run.state, attempts),
             _ if !run.is_active => break (run.state, attempts),
@@ -66,6 +65,7 @@ pub(super) async fn take(cluster: &Cluster, name: &str, print: &Print) -> anyhow
         }
     };
 
+    // The log of the last attempt has the name of the backup, or the error.
     if let Some(pod) = attempts.iter().max_by_key(|pod| pod.creation_timestamp()) {
         let params = LogParams { container: Some(BACKUP_CONTAINER.to_owned()), ..LogParams::default() };
         print(&pods.logs(&pod.name_any(), &params).await.context("cannot read the log of the Job")?)?;

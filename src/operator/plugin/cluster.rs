@@ -1,7 +1,5 @@
 //! Reads, watches and changes the ensembles of a cluster.
 //!
-//! In: names. Out: text, changed resources.
-//!
 //! Invariants:
 //! * the error for an unknown name contains the name and the namespace.
 //!
@@ -119,6 +117,8 @@ impl Cluster {
             return Ok(());
         }
 
+        // The watch begins with the present state, and also reports changes that the view does not show. So only a new
+        // text is printed.
         let one = watcher::Config::default().fields(&format!("metadata.name={name}"));
         let mut changes = std::pin::pin!(watcher(self.ensembles(), one).default_backoff().applied_objects());
         while let Some(ensemble) = changes.try_next().await.context("cannot watch the ensemble")? {
@@ -148,6 +148,7 @@ impl Cluster {
             }
         };
 
+        // The admin port accepts connections without TLS even if the members use it, so the token is enough.
         let token = self.identity(name, "adminToken").await?;
         let port = ensemble.spec.network.ports.admin;
         let forward = Forward::open(self, &format!("pod/{leader}"), [port]).await?;

@@ -1,7 +1,5 @@
 //! Forwards ports of a cluster to this machine by `kubectl port-forward`.
 //!
-//! In: a pod, and its ports. Out: ports on loopback.
-//!
 //! Invariants:
 //! * the local ports are closed when the [`Forward`] is dropped.
 //!

@@ -1,7 +1,5 @@
 //! Runs a command of `quorate` on this machine, connected to an ensemble in the cluster.
 //!
-//! In: the command, the name of an ensemble, further arguments. Out: the command's exit code.
-//!
 //! Invariants:
 //! * secrets reach the command in files that only this user can read, and that are deleted when it ends;
 //! * a flag that the user has given is not replaced;

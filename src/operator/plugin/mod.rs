@@ -1,7 +1,5 @@
 //! `kubectl quorate`: shows and changes ensembles.
 //!
-//! In: flags, and the resources of a cluster, with the rights of kubectl's user. Out: tables, JSON, changed resources.
-//!
 //! Invariants:
 //! * commands change only the resource, and the operator applies the change. The exceptions are a leadership transfer and a
 //!   promotion, which are commands to members, a backup, which is a Job, and the commands that run as

@@ -1,7 +1,5 @@
 //! `kubectl quorate promote`: runs `quorate promote` in a member's pod, and stops the old ensemble on request.
 //!
-//! In: an ensemble that follows another one, the StatefulSet of that one. Out: the promotion, a StatefulSet without pods.
-//!
 //! Invariants:
 //! * only a StatefulSet whose pods are in `bootstrap.follow.servers` is stopped, and only after the promotion;
 //! * stopping deletes no volume, and lasts if Helm or Argo CD restore the number of replicas;
@@ -47,11 +45,15 @@ pub(super) async fn run(
     let follow = ensemble.spec.bootstrap.follow.as_ref();
     let follow = follow
         .with_context(|| format!("{name} follows no other ensemble: it has no spec.bootstrap.follow"))?;
+
+    // `--stop` is checked first, since a promotion cannot be undone.
     let source = source_set(&follow.servers, &cluster.namespace);
     let stopped = match &flags.stop {
         Some(wanted) => Some(check_stop(cluster, wanted, source.as_ref()).await?),
         None => None,
     };
+
+    // The command runs in a member's pod, which has the admin token and can reach both ensembles.
     let pods = cluster.running_members(name).await?;
     let mut arguments = vec![format!("--auth-file={IDENTITY_PATH}/adminToken")];
     arguments.push(format!("--admin={}", admin_ports(&ensemble, name, &cluster.namespace).join(",")));
@@ -136,6 +138,7 @@ async fn access_flags(
         ),
     ];
 
+    // The pod may run an earlier release, which would refuse flags that it does not know.
     let help = cluster.exec(&pods[0], "promote").arg("--help").stdin(Stdio::null()).output().await;
     let help = help.map(|help| String::from_utf8_lossy(&help.stdout).into_owned()).unwrap_or_default();
     let usable = wanted
@@ -171,6 +174,7 @@ fn source_set(servers: &[String], own_namespace: &str) -> Option<SourceSet> {
             namespace: namespace.to_owned(),
         })
     };
+
     let mut sets = servers.iter().map(set_of).collect::<Option<BTreeSet<SourceSet>>>()?;
     sets.pop_first().filter(|_| sets.is_empty())
 }
@@ -187,12 +191,15 @@ async fn check_stop(
     let source = source.filter(|source| source.name == name);
     let source = source
         .with_context(|| format!("--stop {wanted}: spec.bootstrap.follow.servers does not name its pods"))?;
+
     let sets = Api::<StatefulSet>::namespaced(cluster.client.clone(), &source.namespace);
     let set = sets
         .get(name)
         .await
         .with_context(|| format!("cannot read {wanted} in the namespace {}", source.namespace))?;
     check_set(&set, source).with_context(|| format!("--stop {wanted}"))?;
+
+    // A dry run passes the same authorization and admission as the real patch.
     let tried = stop(cluster, source, &PatchParams::default().dry_run()).await;
     tried.with_context(|| format!("--stop {wanted}: cannot change it"))?;
     Ok(source.clone())

@@ -1,7 +1,5 @@
 //! `kubectl quorate recover`: shows the disks that are left, and orders the operator to continue with the latest one.
 //!
-//! In: the members' reports, the status, a typed confirmation. Out: the annotation `quorate.dev/recover`.
-//!
 //! Invariants:
 //! * the command changes only the resource, and only after the confirmation.
 //!
@@ -38,6 +36,7 @@ pub(super) async fn run(cluster: &Cluster, name: &str, mode: Mode, print: &Print
         ensemble.spec.deployment.is_none(),
         "the members of {name} run in an application: restore a backup"
     );
+
     let status = ensemble.status.clone().unwrap_or_default();
     let (reports, silent) = reports(cluster, &ensemble, &status).await;
     let all: Vec<DiskEvidence> = reports.iter().map(|(pod, report)| evidence(pod, report)).collect();
@@ -49,8 +48,12 @@ pub(super) async fn run(cluster: &Cluster, name: &str, mode: Mode, print: &Print
     let disks: Vec<DiskEvidence> =
         all.iter().filter(|disk| disk.has_leader || is_voter(disk.id.0)).cloned().collect();
     let best = choose(&disks).map_err(|reason| anyhow!("not recovered: {reason}"))?;
+
+    // The operator must agree, since this command may just be unable to reach the members.
     let state = &status.quorum.state;
     ensure!(*state == QuorumHealth::Lost, "not recovered: the state of the quorum is {state}, not Lost");
+
+    // The status remembers how far the members that no longer report had got.
     let seen = i64::from_str_radix(status.highest_zxid_seen.trim_start_matches("0x"), 16).unwrap_or(0);
     let seen = all.iter().map(|disk| disk.last).fold(Zxid(seen), Zxid::max);
     print(&format!("{}\n", possible_loss(&disks, best, seen)))?;
@@ -62,6 +65,8 @@ pub(super) async fn run(cluster: &Cluster, name: &str, mode: Mode, print: &Print
             "not recovered: the server in {pod} is too old for that; restore its volume with spec.bootstrap.restore"
         );
     };
+
+    // This comes before the confirmation, so that a dry run also shows missing rights.
     cluster.check_change(name).await?;
     if mode == Mode::DryRun {
         return Ok(());
@@ -75,10 +80,12 @@ pub(super) async fn run(cluster: &Cluster, name: &str, mode: Mode, print: &Print
     std::io::stdin().read_line(&mut answer).context("cannot read the confirmation")?;
     ensure!(answer.trim() == name, "not recovered: the confirmation is not {name}");
 
+    // The operator checks this epoch again, so the order is void if the members elect a leader meanwhile.
     let epoch =
         next_epoch(highest_epoch(status.highest_epoch_seen, reports.iter().map(|(_, report)| report)));
     let order = RecoveryOrder { ensemble_id: status.ensemble_id, kept, epoch };
     cluster.change(name, json!({"metadata": {"annotations": {RECOVER: order.to_string()}}})).await?;
+
     let serving = timeout(SERVING_WAIT, await_condition(cluster.ensembles(), name, is_available)).await;
     let serving =
         serving.with_context(|| format!("{name} does not serve yet; see `kubectl quorate status {name}`"))?;
@@ -86,6 +93,8 @@ pub(super) async fn run(cluster: &Cluster, name: &str, mode: Mode, print: &Print
         .context("cannot watch the ensemble")?
         .and_then(|ensemble| ensemble.status)
         .unwrap_or_default();
+
+    // A recovery gives the ensemble a new id, so the old one shows that the order was not applied.
     ensure!(status.ensemble_id != order.ensemble_id, "not recovered: the quorum has returned by itself");
     print(&format!(
         "{name} serves again. The other members get their votes when their disks are filled.\n\
@@ -105,6 +114,7 @@ async fn reports(
         let report = MemberReport::parse(report.ok()?.ok()?.to_string().as_bytes()).ok()?;
         (report.ensemble_id.as_ref() == Some(&status.ensemble_id)).then_some(report)
     };
+
     let members = &status.members;
     let replies = futures_util::future::join_all(members.iter().map(|member| ask(&member.pod))).await;
     let (mut reports, mut silent) = (Vec::new(), Vec::new());

@@ -31,6 +31,9 @@ pub(super) async fn in_place(
 ) -> anyhow::Result<()> {
     let ensemble = cluster.ensemble(name).await?;
     let status = ensemble.status.clone().unwrap_or_default();
+
+    // The order names one of the empty disks, so that it cannot apply to later ones. After a failed restore, the new
+    // order names the same disk as the earlier one.
     let is_lost = condition(&status, "DisksComplete").is_some_and(|it| it.reason == ALL_DISKS_LOST);
     let has_failed = condition(&status, "Stalled").is_some_and(|it| it.reason == "RestoreFailed");
     let earlier =
@@ -40,6 +43,7 @@ pub(super) async fn in_place(
     let disk = disk.with_context(|| {
         format!("not restored: not all disks of {name} are known to be empty. To restore into a new ensemble, add --to NEW")
     })?;
+
     ensure!(
         ensemble.spec.deployment.is_none(),
         "not restored: the members of {name} run in an application. Add --to NEW"
@@ -54,6 +58,7 @@ pub(super) async fn in_place(
     let restore = source(&ensemble, file)?;
     let order = format!("{disk} {}", restore_location(&restore));
     let bootstrap = json!({"restore": restore});
+    // A merge patch keeps the fields that it does not name, such as those of another store, so these are set to null.
     let bootstrap = replacement(&json!(ensemble.spec.bootstrap), bootstrap);
     let order = json!({"annotations": {RESTORE: order}});
     cluster.change(name, json!({"metadata": order, "spec": {"bootstrap": bootstrap}})).await?;
@@ -69,6 +74,7 @@ pub(super) async fn in_place(
         let success = condition(status, "Initialized").filter(|_| serves).map(|it| Ok(it.message.clone()));
         success.or(failure.map(|it| Err(it.message.clone())))
     };
+
     let ended =
         await_condition(cluster.ensembles(), name, |ensemble: Option<&_>| outcome(ensemble).is_some());
     let ended = timeout(SERVING_WAIT, ended).await;
@@ -91,6 +97,7 @@ pub(super) fn manifest(
     let (name, mut spec) = (ensemble.name_any(), ensemble.spec.clone());
     spec.bootstrap = BootstrapSpec { restore: Some(source(ensemble, file)?), follow: None };
     spec.pod.service_account_name = store_account(ensemble).or(spec.pod.service_account_name);
+    // A hibernated ensemble would restore nothing.
     if spec.replicas == 0 {
         spec.replicas = 3;
     }

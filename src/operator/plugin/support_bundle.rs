@@ -1,7 +1,5 @@
 //! Prints a support bundle of an ensemble as a stream of YAML documents.
 //!
-//! In: the ensemble's objects, their events and logs, and the members' reports. Out: YAML.
-//!
 //! Invariants:
 //! * Secrets are never read, and values are hidden if their names suggest a secret;
 //! * a document that cannot be read is replaced by its error, and the others follow.
@@ -109,6 +107,8 @@ pub(super) async fn events(cluster: &Cluster, name: &str) -> anyhow::Result<Vec<
         let objects = api.list_metadata(&of(name)).await.context("cannot list the ensemble's objects")?;
         names.extend(objects.items.iter().map(kube::ResourceExt::name_any));
     }
+
+    // Events do not have the labels of their objects, so they are selected by name.
     let api: Api<Event> = Api::namespaced(cluster.client.clone(), &cluster.namespace);
     let mut events = api.list(&ListParams::default()).await.context("cannot list events")?.items;
     events.retain(|event| event.involved_object.name.as_ref().is_some_and(|name| names.contains(name)));

@@ -1,7 +1,5 @@
 //! Formats ensembles as text.
 //!
-//! In: resources with the operator's status. Out: tables and sentences.
-//!
 //! Invariants:
 //! * the state comes only from the status; an ensemble without a status is shown as pending.
 //!

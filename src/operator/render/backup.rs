@@ -136,8 +136,11 @@ fn template(desired: &DesiredState, backup: &BackupSpec, identity: &Identity) ->
         },
     }));
 
+    // The Job's own overrides come last, so that they win.
     template.merge_from(shared_overrides(spec));
     template.merge_from(backup.pod_overrides.clone().unwrap_or_default());
+
+    // With the labels from the spec, the pod could be taken for a member, or get a sidecar.
     let labels = template.metadata.get_or_insert_default().labels.get_or_insert_default();
     labels.retain(|label, _| ![ENSEMBLE, POOL, INJECT].contains(&label.as_str()));
     labels.insert(BACKUP_OF.to_owned(), desired.name.clone());

@@ -54,6 +54,7 @@ pub fn certificate_spec(desired: &DesiredState) -> CertificateSpec {
         names.extend((0..desired.size).map(|ordinal| template.replace("{member}", &ordinal.to_string())));
     }
 
+    // The names of a parsed certificate are sorted, too. The plan compares both lists.
     names.sort();
     names.dedup();
 
@@ -84,6 +85,8 @@ pub fn certificate(desired: &DesiredState, issuer: &CertManagerIssuer) -> Manage
     let CertificateSpec { name, names, .. } = certificate_spec(desired);
     let seconds = |span: crate::base::Millis| format!("{}s", span.0 / 1000);
     let resource = ObjectKind::Certificate.resource();
+
+    // The certificate needs both usages, since members are servers and clients of each other.
     let certificate = json!({
         "apiVersion": resource.api_version,
         "kind": resource.kind,

@@ -6,7 +6,7 @@
 //! * nor does it include the members: servers have the committed ensemble config on their disks, and use these lines only for the
 //!   first start. The same is true for the ensemble that they follow at first.
 //!
-//! See also: the meaning of a setting (`config`).
+//! See also: the meaning of a setting (`docs/configuration.md`).
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -102,12 +102,14 @@ pub fn settings_text(desired: &DesiredState) -> String {
         ("quorate.log.format", name_in_spec(logging.format.unwrap_or(LogFormat::Json))),
     ];
 
+    // Servers of earlier versions reject these keys.
     if desired.settings == ConfigReload::Live {
         lines.push(("quorate.reloadOnChange", "true".to_owned()));
         if desired.data_log.as_ref().is_some_and(|log| log.kind == VolumeType::Ephemeral) {
             lines.push(("quorate.temporaryLog", "true".to_owned()));
         }
     }
+
     if spec.clickhouse == Some(true) {
         lines.push(("quorate.clickhouse", "true".to_owned()));
     }
@@ -188,6 +190,7 @@ pub(super) fn settings_key(desired: &DesiredState) -> String {
         !LIVE_SETTINGS.contains(&key)
     };
     let hash = |text: String| object::hash(&Value::String(text));
+
     // The name is part of the pod template. Without live settings in the hash, a change of them updates the
     // file without a restart.
     match desired.settings {
@@ -265,6 +268,7 @@ fn with_members(
         writeln!(text, "{key}={value}").expect("writing to a String never fails");
     }
 
+    // The file of an older template may be for pods without certificates, which cannot use any TLS mode.
     if let Some(link) = link.filter(|_| settings.contains(TLS_PATH)) {
         let (connects, accepts_both) = link.ssl_flags();
         writeln!(text, "sslQuorum={connects}\nportUnification={accepts_both}")

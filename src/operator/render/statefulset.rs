@@ -34,6 +34,8 @@ pub struct StatefulSetParams<'a> {
 pub fn stateful_set(desired: &DesiredState, pool: Pool, inputs: StatefulSetParams<'_>) -> ManagedObject {
     let mut metadata = names::owned(desired, desired.pool_name(pool));
     metadata["labels"] = json!(pool_labels(desired, pool));
+
+    // The StatefulSet itself stores the stable template, so that a rollout survives a restart of the operator.
     let stable = serde_json::to_string(inputs.stable).expect("templates serialize to JSON");
     metadata["annotations"] = json!({STABLE_TEMPLATE: stable});
     if !inputs.moving.is_empty() {
@@ -41,6 +43,8 @@ pub fn stateful_set(desired: &DesiredState, pool: Pool, inputs: StatefulSetParam
         metadata["annotations"][MOVING_VOLUMES] = json!(names.join(","));
     }
 
+    // `Parallel`, since no member becomes ready before a quorum runs. `OnDelete`, since only the operator knows which
+    // member may restart next.
     let set = json!({
         "metadata": metadata,
         "spec": {

@@ -114,6 +114,7 @@ fn health(view: &EnsembleView<'_>, status: &BackupStatus) -> NewCondition {
     };
     let is_late =
         status.due_time.as_ref().is_some_and(|due| view.now_ms >= due.0.as_millisecond() + grace_ms);
+
     let Reason { code, text } = match (problem, running) {
         (Some(problem), _) => Reason { text: format!("{last}; {}", problem.text), ..problem },
         _ if last_ms.is_none() => Reason::new("NoBackupYet", last),

@@ -123,6 +123,7 @@ pub(super) fn quorum(view: &EnsembleView<'_>) -> QuorumState {
     if view.desired.size == 0 || is_copy(view) {
         return QuorumState::Hibernated;
     }
+
     // A missing leader is an outage only if the operator can see the members, and they had a leader to lose.
     if view.leader.is_none() {
         return if may_serve_unreachable(view) {
@@ -133,10 +134,12 @@ pub(super) fn quorum(view: &EnsembleView<'_>) -> QuorumState {
             QuorumState::Lost
         };
     }
+
     let level = view.in_sync_voters();
     if !view.members.is_quorum(&level) {
         return QuorumState::Lost;
     }
+
     // One or two voters can never lose one. That is normal for them, and not a risk.
     let voters = view.members.voters().count();
     let can_lose = level.len() > voters / 2 + 1;
@@ -217,6 +220,7 @@ pub(super) fn all(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> 
         sole_operator(view),
         paused(view.observed),
     ];
+
     let optional = backup::conditions(view).into_iter().chain(restore::data_loss(view));
     conditions.into_iter().chain(optional).chain(source::conditions(view)).collect()
 }
@@ -354,6 +358,7 @@ pub(super) fn storage_problem(view: &EnsembleView<'_>, plan: &Plan) -> Option<Re
     };
     let foreign = view.observed.pods.iter().find(has_foreign_disk);
     if let Some(pod) = foreign {
+        // A new ensemble may find disks that were restored without their Secret. An annotation is enough to use those.
         if let Some(text) = view.observed.pods.iter().find_map(|pod| restore::adoption(view, pod)) {
             return Some(Reason::new("StorageForeign", text));
         }
@@ -449,6 +454,7 @@ fn spec_accepted(view: &EnsembleView<'_>) -> NewCondition {
         warnings.push("rollout.mode is Paused: members keep their current template".to_owned());
     }
 
+    // Warnings only appear in the message. The condition is False only for a blocker.
     let (code, text) = if warnings.is_empty() {
         ("Accepted", "the spec can be applied".to_owned())
     } else {

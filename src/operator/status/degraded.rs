@@ -85,6 +85,7 @@ fn unhealthy_members(view: &EnsembleView<'_>, quorum: QuorumState) -> Option<Rea
     if matches!(quorum, QuorumState::Hibernated | QuorumState::Starting) || view.is_bootstrapping() {
         return None;
     }
+
     let is_down = |id: &ServerId| !view.is_healthy(*id) && !is_first_start(view, *id);
     let down: Vec<ServerId> = view.members.members.keys().copied().filter(is_down).collect();
     let text = format!("servers {} are not in sync or not ready", list(&down));

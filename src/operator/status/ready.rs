@@ -135,6 +135,8 @@ fn members(view: &EnsembleView<'_>, plan: &Plan) -> Option<Reason> {
         let text = format!("waiting for {} pods to terminate", pods.len());
         return (!pods.is_empty()).then(|| Reason::new("Hibernated", text));
     }
+
+    // A rollout takes members down on purpose, and `rollout` reports it with a reason of its own.
     let is_restarting = plan.progress.rollout.stage != RolloutStage::Done;
     let is_whole = pods.len() == wanted(view) && healthy_count(view) == pods.len();
     let text = match &plan.progress.membership_difference {

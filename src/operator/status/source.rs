@@ -1,7 +1,5 @@
 //! The conditions about an ensemble that the members follow or have followed, their source.
 //!
-//! In: a view of the ensemble. Out: `SourceConnected` and `SourceSettingsAgree` before the promotion, `SourceInUse` after it.
-//!
 //! Invariants:
 //! * an ensemble without `bootstrap.follow` has none of them;
 //! * the message of members that are in sync has no figure that changes, so that the status is not written again and again.
@@ -40,6 +38,7 @@ fn connected(view: &EnsembleView<'_>, sources: &[&SourceReport]) -> NewCondition
         );
     }
 
+    // A member that serves no clients has either lost the source, or follows it and waits for something else.
     let closed = view.reports.values().filter(|report| report.service == ServingState::Closed);
     let (waiting, lost): (Vec<&MemberReport>, Vec<&MemberReport>) =
         closed.partition(|report| report.source.as_ref().is_some_and(|source| source.is_connected));
@@ -58,8 +57,11 @@ fn connected(view: &EnsembleView<'_>, sources: &[&SourceReport]) -> NewCondition
             text += &format!(" ({})", source.errors.join("; "));
         }
         if let Some(age) = age {
+            // In whole minutes, so that an outage does not cause a write of the status in every reconcile.
             text += &format!(". The data is up to {} min old", age.div_ceil(60));
         }
+
+        // A forced promotion needs data. If the members never got any, their settings are probably wrong.
         let name = &view.desired.name;
         text += &match view.reports.values().any(|report| report.last_zxid > Zxid::ZERO) {
             true => format!(". If that ensemble is lost for good, promote them with `kubectl quorate promote {name} --force`"),
