@@ -1,9 +1,9 @@
 //! Keeps the membership equal to the pods of a StatefulSet, without an operator and without access to Kubernetes.
 //!
-//! The configuration file is a ConfigMap. It says how many pods are wanted, but up to 90 s late, and also if Kubernetes has
-//! refused the change of the StatefulSet. Only the pods show what has happened. So the leader adds every pod that runs, and
-//! removes a pod that is both absent from the file and stopping or gone. A stopping pod waits while the quorum needs it, since
-//! its removal needs that quorum.
+//! The configuration file is a ConfigMap. It says how many pods are wanted, but up to 90 s late, and also if Kubernetes
+//! has refused the change of the StatefulSet. Only the pods show what has happened. So the leader adds every pod that
+//! runs, and removes a pod that is both absent from the file and stopping or gone. A stopping pod waits while the
+//! quorum needs it, since its removal needs that quorum.
 //!
 //! Invariants:
 //! * a pod that runs keeps its vote, and so does one that the file lists;
@@ -64,6 +64,8 @@ impl AutoReconfig {
     /// Runs until the stop `signal`, and cancels `stop` once the ensemble can do without this server.
     pub async fn run(self, signal: CancellationToken, stop: CancellationToken) {
         let _stop = stop.drop_guard();
+
+        // Until the signal, reconcile whenever this server serves.
         let mut last_served = None;
         let reconcile = async {
             loop {
@@ -76,7 +78,8 @@ impl AutoReconfig {
         };
         signal.run_until_cancelled(reconcile).await;
 
-        // Before the others are asked: of two pods that stop at once, at least one sees that the other does.
+        // Recorded before the other pods are queried: of two pods that stop at once, at least one sees the other
+        // stopping.
         self.health.on_stop_signal();
         let had_leader = last_served.is_some_and(|at| at.elapsed() < LEADERLESS_MAX);
         if had_leader && timeout(STOP_WAIT, self.wait_until_dispensable()).await.is_err() {
@@ -96,7 +99,8 @@ impl AutoReconfig {
         }
         let Some(listed) = self.listed().await else { return };
 
-        // A learner may also be a sidecar or a standby, so its pod is asked.
+        // Query the pods whose vote may change: the learners without one, which may also be sidecars or standbys, and
+        // the voters that the file no longer lists.
         let voters = voter_ids(current);
         let learners = report.replica.zab.peers.iter().filter(|learner| learner.synced);
         let joining =
@@ -110,6 +114,7 @@ impl AutoReconfig {
         running.extend(synced.filter(|id| voters.contains(id) && !stopping.contains(id)));
         running.insert(report.id);
 
+        // The request names the current version, so it fails if the membership has changed since the report.
         let next = membership_of(&self.pods, &next_voters(&voters, &listed, &running));
         let has_clients = |ensemble: &EnsembleConfig| ensemble.voters().all(|voter| voter.client.is_some());
         if voter_ids(&next) != voters || has_clients(&next) != has_clients(current) {
@@ -129,6 +134,7 @@ impl AutoReconfig {
         Some(ids.map(ServerId).collect::<Ids>()).filter(|ids| !ids.is_empty())
     }
 
+    /// Queries the admin ports of these pods. A pod that does not reply or does not serve is in neither set.
     async fn ask(&self, ids: Ids) -> ServingPods {
         let address = |id: &ServerId| Address { host: self.pods.host(*id), port: self.admin_port };
         let addresses: Vec<Address> = ids.iter().map(address).collect();
@@ -152,7 +158,7 @@ impl AutoReconfig {
     async fn wait_until_dispensable(&self) {
         let (started, mut is_logged) = (Instant::now(), false);
         while let Some(report) = self.status().await {
-            // The pod 0 remains at every size, so it is either restarted or the ensemble ends.
+            // Pod 0 exists at every size, so it stops only for a restart or with the whole ensemble.
             let (id, ensemble) = (report.id, &report.replica.ensemble);
             if id == self.pods.first || !ensemble.is_voter(id) || !self.pods.includes(ensemble) {
                 return;
@@ -163,14 +169,17 @@ impl AutoReconfig {
             let waiting = stopping.range(..id).filter(|_| started.elapsed() > EXIT_TIME);
             let remaining =
                 waiting.filter(|other| **other != self.pods.first).chain(&running).copied().collect();
+
             if ensemble.is_quorum(&remaining) || self.is_uninstalled().await {
                 return;
             }
+
             if !std::mem::replace(&mut is_logged, true) {
                 info!("the quorum needs this server; stopping once it is removed or other voters return");
             }
 
-            // The kubelet no longer updates the file of this pod.
+            // A leader would have to remove itself, but the kubelet no longer updates the file of a stopping pod. So a
+            // running pod takes over.
             if let (ServerState::Leading(_), Some(successor)) = (report.status(), running.first()) {
                 drop(self.clients.context.loop_handle.transfer(Some(*successor)).await); // the next check retries
             }
@@ -204,8 +213,8 @@ fn next_voters(voters: &Ids, listed: &Ids, running: &Ids) -> Ids {
     next
 }
 
-/// Returns the membership of these pods. A sole voter has no client address, like a standalone server: Curator would connect to
-/// that address, even from outside of the cluster.
+/// Returns the membership of these pods. A sole voter has no client address, like a standalone server: Curator would
+/// connect to that address, even from outside of the cluster.
 fn membership_of(pods: &Pods, voters: &Ids) -> EnsembleConfig {
     let member = |id: &ServerId| {
         let mut member = pods.voter(*id);

@@ -1,7 +1,5 @@
 //! `quorate server --check`: checks whether a start would succeed.
 //!
-//! In: the arguments. Out: notes and warnings on standard output, or the reason why a start would fail.
-//!
 //! Invariants:
 //! * no file is created, changed or locked, and no port is opened, so that a server may run meanwhile.
 //!
@@ -36,6 +34,7 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
     listeners::check_named(&loaded.config, &stored)?;
     check_client_port(&loaded, &stored)?;
 
+    // A standby whose settings no longer name its source can start, so this is only a warning.
     let is_following =
         matches!(source_record(&FileSystem, &layout), Ok(Some(SourceRecord::Following { .. })));
     let no_source = (is_following && loaded.config.source.is_none()).then(|| NO_SOURCE.to_owned());
@@ -53,6 +52,7 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
 fn check_directories(loaded: &LoadedConfig, layout: &Layout) -> Result<(), Failure> {
     let dir_autocreate = loaded.config.storage.create_directories;
     check_dirs(&FileSystem, layout, &Options { dir_autocreate, ..Options::default() })?;
+
     let [snapshots, logs] = [&layout.data_dir, &layout.log_dir].map(|dir| dir.join("version-2"));
     check_writable(&snapshots)?;
     check_writable(&logs)?;
@@ -90,7 +90,8 @@ pub fn check_writable(dir: &Path) -> Result<(), Failure> {
     access(nearest, AccessFlags::W_OK | AccessFlags::X_OK).map_err(|error| failure(error.into()))
 }
 
-/// Returns an error if no client could reach the server: neither the settings nor its line of the membership have a port.
+/// Returns an error if no client could reach the server: neither the settings nor its line of the membership have a
+/// port.
 fn check_client_port(loaded: &LoadedConfig, stored: &EnsembleConfig) -> Result<(), Failure> {
     let own_member = stored.members.get(&loaded.config.id());
     let is_in_membership =

@@ -3,8 +3,6 @@
 //! Invariants:
 //! * the monotonic clock never goes back, and starts at 1 s, so that 0 is earlier than any event;
 //! * on Linux it also runs while the machine is suspended, since leases must end meanwhile.
-//!
-//! See also: the types of time (`base::time`).
 
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::sync::OnceLock;

@@ -1,9 +1,7 @@
 //! The path of a server's configuration, which it leaves in the lock files of its directories.
 //!
 //! A tool that is given only one directory or one log file finds the other directory and the other members with it.
-//!
-//! Invariants:
-//! * the path is only a hint: the directory may be a copy, so a reader checks that the configuration names it.
+//! The path is only a hint: the directory may be a copy, so a reader checks that the configuration names it.
 
 use std::ffi::OsString;
 use std::fs;

@@ -54,8 +54,8 @@ impl CrashLoopGuard {
         CrashLoopGuard { file: dir.join(FILE), limit_bytes: guest.memory_bytes.unwrap_or_else(cgroup_limit) }
     }
 
-    /// Counts an attempt as failed, until `reset`, so that a crash needs no further write. Returns `false` if too many have
-    /// failed before.
+    /// Counts an attempt as failed, until `reset`, so that a crash needs no further write. Returns `false` if too many
+    /// have failed before.
     pub fn start_attempt(&self) -> bool {
         let failed =
             fs::read_to_string(&self.file).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0);
@@ -79,7 +79,8 @@ impl CrashLoopGuard {
         }
     }
 
-    /// Checks the memory until `shutdown`. Above the limit the process re-executes its program, before the kernel kills it.
+    /// Checks the memory until `shutdown`. Above the limit the process re-executes its program, before the kernel kills
+    /// it.
     pub async fn watch(self, shutdown: CancellationToken) {
         // Without a limit, only the end of the first minutes matters.
         let interval = if self.limit_bytes < UNLIMITED { MEMORY_CHECK_INTERVAL } else { STABLE_AFTER };

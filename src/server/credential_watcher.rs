@@ -1,9 +1,10 @@
-//! Credentials that are replaced while the server runs: TLS stores, SASL users, the password of `super` and the admin token.
+//! Credentials that are replaced while the server runs: TLS stores, SASL users, the password of `super` and the admin
+//! token.
 //!
 //! Invariants:
 //! * if new files are unusable, the server keeps the credentials that it has, and logs a warning unless it is the admin
 //!   token or that password;
-//! * files are read on a blocking thread, so that a volume that hangs delays only the checks here.
+//! * files are read on a blocking thread, so that a volume that hangs delays only these checks.
 //!
 //! See also: the first load (`credentials`).
 
@@ -58,6 +59,7 @@ impl CredentialWatcher {
 
     /// Checks the files each second until `stop`.
     pub async fn run(mut self, stop: CancellationToken) {
+        // Warn once at the start if a certificate has already expired.
         for (port, tls) in self.ports.each() {
             if let Some(days) = tls.days_left().filter(|days| *days < 0) {
                 warn!(port, days, "certificate expired; peers reject it");
@@ -109,6 +111,7 @@ impl CredentialWatcher {
 
     fn reload_users(&mut self) {
         let Some((sasl, Authenticator { users: Some(current), .. })) = &self.sasl else { return };
+
         let accounts = read_accounts(sasl, None)
             .and_then(|accounts| accounts.ok_or_else(|| format!("it has no section {}", sasl.section)));
         match accounts {

@@ -1,8 +1,6 @@
 //! The secrets of a server: TLS stores and SASL users.
 //!
-//! Invariants:
-//! * the start and `--check` report each unusable file with the reason.
-//!
+//! The start and `--check` report each unusable file, with the reason.
 //! See also: settings as text (`config`), handshakes (`security`), changed files (`credential_watcher`).
 
 use std::os::unix::process::CommandExt as _;
@@ -151,8 +149,8 @@ fn refuse_jaas(raw: &RawConfig, reason: &str) -> Failure {
     setting.problem(&format!("a valid JAAS file; {reason}")).into()
 }
 
-/// Reads the accounts in a JAAS file. Returns `None` if it has no section for clients: as in ZooKeeper, the file may be for
-/// the members only.
+/// Reads the accounts in a JAAS file. Returns `None` if it has no section for clients: as in ZooKeeper, the file may be
+/// for the members only.
 pub(super) fn read_accounts(sasl: &config::Sasl, is_fips: Option<bool>) -> Result<Option<Accounts>, String> {
     // A directory has one file for each user, as a mounted Secret does.
     if sasl.file.is_dir() {
@@ -209,12 +207,15 @@ fn member_sasl(sasl: &config::MemberSasl, is_fips: Option<bool>) -> Result<Quoru
         return Err("fips-mode=true does not allow DIGEST-MD5".to_owned());
     }
 
+    // The sections cover the two directions: who may connect to this server, and who it is when it dials.
     let users = Users::of(&users);
     let users =
         users.ok_or_else(|| format!("section {} has no {}", sasl.server_section, jaas::DIGEST_MODULE))?;
+
     let login = jaas::login(&login);
     let login =
         login.ok_or_else(|| format!("section {} has no username and password", sasl.learner_section))?;
+
     let users = DigestMd5::new(SaslService::Quorum, users);
     Ok(QuorumAuth { users, login: sasl.authenticates.then_some(login), is_required: sasl.requires })
 }
@@ -248,8 +249,8 @@ impl Authenticator {
     }
 }
 
-/// Sets `KRB5_KTNAME` to the key tab, from where the Kerberos library reads it, by re-executing this program. Does nothing if
-/// the variable is already set, as it is after that.
+/// Sets `KRB5_KTNAME` to the key tab, from where the Kerberos library reads it, by re-executing this program. Does
+/// nothing if the variable is already set, as it is after that.
 pub fn name_key_tab(accounts: Option<&Accounts>) -> Result<(), Failure> {
     const VARIABLE: &str = "KRB5_KTNAME";
     let Some(Accounts::Kerberos { key_tab: Some(file), .. }) = accounts else { return Ok(()) };

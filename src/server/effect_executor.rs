@@ -45,8 +45,8 @@ use quorate_zab::effects::ServerState;
 const SLOW_WRITE_MIN: Duration = Duration::from_millis(1);
 /// Maximum pause after a slow write. Without a maximum, a disk that stalls would delay the snapshot for twice as long.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
-/// Size of the parts in which the log is read and sent to a learner. Large enough for a small overhead, and small enough to
-/// cross a slow link within a fraction of a tick.
+/// Size of the parts in which the log is read and sent to a learner. Large enough for a small overhead, and small
+/// enough to cross a slow link within a fraction of a tick.
 const LOG_PART_BYTES: usize = 1 << 20;
 /// Minimum interval of log lines about exceeded quotas, as in Apache ZooKeeper. Suppressed lines are counted.
 const QUOTA_LOG_INTERVAL: Millis = Millis(100);
@@ -66,7 +66,8 @@ pub struct ExecutorParts {
     pub tasks: TaskTracker,
 }
 
-/// Packets and messages of one event loop iteration. Delivered together, they cost one lock and one wake-up per receiver.
+/// Packets and messages of one event loop iteration. Delivered together, they cost one lock and one wake-up per
+/// receiver.
 #[derive(Default)]
 struct OutputBatch {
     packets: Outbox,
@@ -111,8 +112,8 @@ pub struct EffectExecutor {
     leader_serves: bool,
     /// The membership in the configuration, which has the addresses of this server.
     configured: ConfiguredMembership,
-    /// Whether this is a guest or a standby. They connect to one member after the other, so they log their attempts to join
-    /// only at `debug`.
+    /// Whether this is a guest or a standby. They connect to one member after the other, so they log their attempts to
+    /// join only at `debug`.
     pub is_outsider: bool,
     /// When this server stopped serving; `None` while it serves.
     not_serving_since: Option<Millis>,
@@ -215,6 +216,7 @@ impl EffectExecutor {
 
     /// Adds a write to the next batch for the disk.
     fn write(&mut self, seq: WriteSeq, write: Write) {
+        // Only a server that orders writes makes proposals. The appends of a learner do not count.
         if let (Write::Append { txn, .. }, ServerState::Leading(_) | ServerState::Standalone) =
             (&write, self.status.0)
         {
@@ -231,6 +233,8 @@ impl EffectExecutor {
         {
             peers.set_members(memberships);
         }
+
+        // A standby that joins or leaves its source is no longer an outsider.
         if let Write::Source(record) = &write {
             self.is_outsider = matches!(record, SourceRecord::Following { .. });
         }
@@ -249,11 +253,11 @@ impl EffectExecutor {
         }
     }
 
-    /// Delivers the batch: packets first, so that other servers work while this one writes, then writes and replies. A few
-    /// writes may be deferred to the next flush. Returns how long the event loop has waited for the disk.
+    /// Delivers the batch: packets first, so that other servers work while this one writes, then writes and replies. A
+    /// few writes may be deferred to the next flush. Returns how long the event loop has waited for the disk.
     ///
-    /// Where the event loop writes inline, the replies go first. They belong to earlier txns, so they need not wait for this
-    /// sync.
+    /// Where the event loop writes inline, the replies go first. They belong to earlier txns, so they need not wait for
+    /// this sync.
     pub fn flush(&mut self) -> Duration {
         self.count_proposals();
         if self.batch.written != self.written {
@@ -274,8 +278,8 @@ impl EffectExecutor {
             return self.writes.write_inline();
         }
 
-        // Otherwise the disk thread writes. While every worker is busy, a small batch waits for more writes to share its
-        // sync.
+        // Otherwise the disk thread writes. While every worker is busy, a small batch waits for more writes to share
+        // its sync.
         if !self.writes.should_wait() {
             self.writes.submit();
         }
@@ -290,8 +294,8 @@ impl EffectExecutor {
         }
     }
 
-    /// Returns whether this server follows a leader. Only then may the event loop of an ensemble's member wait for the disk:
-    /// the learners of a leader give up on it when it sends nothing.
+    /// Returns whether this server follows a leader. Only then may the event loop of an ensemble's member wait for the
+    /// disk: the learners of a leader give up on it when it sends nothing.
     fn follows(&self) -> bool {
         matches!(self.status.0, ServerState::Following(..) | ServerState::Observing(..))
     }
@@ -314,6 +318,7 @@ impl EffectExecutor {
         self.status = (status, now);
         let elapsed = now.since(since).0;
 
+        // The time in the previous role is the duration of the election or of the synchronization.
         match (previous, status) {
             (ServerState::Looking, _) => self.stats.election_time.observe(elapsed),
             (_, ServerState::Looking) => self.stats.looking.add(1),
@@ -330,12 +335,14 @@ impl EffectExecutor {
             peers.election.presence().on_status(status);
         }
 
-        // Read-only clients may have seen txns that are never committed, so they must not see the tree of the next leader.
+        // Read-only clients may have seen txns that are never committed, so they must not see the tree of the next
+        // leader.
         if self.is_read_only && !status.is_leaderless() {
             self.is_read_only = false;
             self.clients.close_all();
         }
 
+        // Without a leader the clients are disconnected, so that they try another server. Read-only mode keeps them.
         if status.is_serving() {
             self.on_serving(status, now);
         } else {
@@ -362,7 +369,9 @@ impl EffectExecutor {
             }
         }
 
+        // A server that serves has the ensemble's data, so no bootstrap token may apply to its disk again.
         self.identity.iter_mut().for_each(DiskIdentity::mark_in_sync);
+
         let leads = matches!(status, ServerState::Leading(_));
         if leads && !self.leader_serves {
             self.clients.close_all();
@@ -388,8 +397,8 @@ impl EffectExecutor {
         });
     }
 
-    /// Writes a snapshot in a background thread. A failure is reported to the requester. Without a requester it stops the
-    /// server, unless only the disk space is missing.
+    /// Writes a snapshot in a background thread. A failure is reported to the requester. Without a requester it stops
+    /// the server, unless only the disk space is missing.
     pub fn take_snapshot(
         &mut self,
         image: TreeSnapshot,
@@ -397,6 +406,7 @@ impl EffectExecutor {
     ) {
         // Later txns go to a new log file, so that a purge can delete the older ones.
         self.writes.roll();
+
         let (snapshots, stats, inbox) = (self.snapshots.clone(), Arc::clone(&self.stats), self.inbox.clone());
         self.tasks.spawn_blocking(move || {
             let (zxid, started) = (image.zxid(), Instant::now());
@@ -405,6 +415,7 @@ impl EffectExecutor {
             let took = started.elapsed();
             stats.snapshot_time.observe(Millis::from(took).0);
 
+            // The log still has every txn, so a missing snapshot loses nothing.
             match &written {
                 Ok(()) => info!(%zxid, ?took, "snapshot written"),
                 Err(Error::HistoryReplaced { .. }) => {
@@ -445,8 +456,8 @@ impl EffectExecutor {
     }
 }
 
-/// A writer that pauses after each slow write for as long as it took, since the log and the clients need the disk and the
-/// processors, too.
+/// A writer that pauses after each slow write for as long as it took, since the log and the clients need the disk and
+/// the processors, too.
 struct PacedWriter<'a>(&'a mut dyn io::Write);
 
 impl io::Write for PacedWriter<'_> {
@@ -465,7 +476,8 @@ impl io::Write for PacedWriter<'_> {
     }
 }
 
-/// Returns the memberships whose servers are peers after a write, with the current one first, or `None` if they do not change.
+/// Returns the memberships whose servers are peers after a write, with the current one first, or `None` if they do not
+/// change.
 fn memberships(write: &Write, configured: &EnsembleConfig) -> Option<Vec<EnsembleConfig>> {
     match write {
         Write::Ensemble { current, proposed } => {

@@ -77,11 +77,11 @@ pub struct PendingReply {
 }
 
 impl EventLoop {
-    /// Runs until the server should stop and every reply is queued. The caller keeps the returned inbox until the queues are
-    /// written, since links close without it.
+    /// Runs until the server should stop and every reply is queued. The caller keeps the returned inbox until the
+    /// queues are written, since links close without it.
     ///
-    /// The sources of each iteration are polled in order. Reports of the disk come before new events, because replies and
-    /// acknowledgements wait for them. Deferred writes are flushed when no other source is ready.
+    /// The sources of each iteration are polled in order. Reports of the disk come before new events, because replies
+    /// and acknowledgements wait for them. Deferred writes are flushed when no other source is ready.
     pub async fn run(mut self) -> EndedLoop {
         let mut batch = Vec::new();
         let mut next_tick = Instant::now();
@@ -102,7 +102,8 @@ impl EventLoop {
                 self.purge_if_due();
             }
 
-            // After the stop signal, the loop runs until the pending requests have their replies, or until the deadline.
+            // After the stop signal, the loop runs until the pending requests have their replies, or until the
+            // deadline.
             if deadline.is_some_and(|deadline| clock::mono() >= deadline || self.is_drained()) {
                 return EndedLoop { executor: self.executor, inbox: self.inbox };
             }
@@ -145,6 +146,7 @@ impl EventLoop {
                 () = tick.as_mut() => None,
             };
 
+            // Pass the whole batch to the replica. Without events, only the deferred writes are left to flush.
             let started = std::time::Instant::now();
             let (waiting, waited) = (self.inbox.count(), self.executor.clients.take_queue_mark());
             stages.on_events(&batch, waiting, waited, self.executor.status.0);
@@ -220,8 +222,8 @@ impl EventLoop {
         }
     }
 
-    /// Handles all queued events after a pause of the event loop, before the tick that expires sessions. Otherwise a session
-    /// could expire although its client has sent something during the pause.
+    /// Handles all queued events after a pause of the event loop, before the tick that expires sessions. Otherwise a
+    /// session could expire although its client has sent something during the pause.
     fn drain_inbox(&mut self) {
         let events = self.inbox.take_queued();
         self.step_all(events.into_iter());
@@ -231,8 +233,8 @@ impl EventLoop {
         self.step_all(std::iter::once(event));
     }
 
-    /// Passes events to the replica, and performs the effects. One flush serves all events, so that their txns share a sync.
-    /// Returns how long the event loop has waited for the disk.
+    /// Passes events to the replica, and performs the effects. One flush serves all events, so that their txns share a
+    /// sync. Returns how long the event loop has waited for the disk.
     fn step_all(&mut self, events: impl Iterator<Item = Event>) -> Duration {
         let (now, started) = (clock::now(), Instant::now());
         for event in events {
@@ -310,6 +312,7 @@ impl EventLoop {
         info!("stop requested");
         self.executor.ports.close_clients();
         self.executor.clients.stop_reading();
+
         let voters = self.replica.inspect().ensemble.voters().count();
         if matches!(self.executor.status.0, ServerState::Leading(_)) && voters > 1 {
             self.step(Event::TransferLeadership(None));

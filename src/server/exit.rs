@@ -185,6 +185,8 @@ fn port_setting(raw: &RawConfig, kind: PortKind, at: &Address, id: ServerId) -> 
     if let Some(setting) = raw.setting(key) {
         return setting.clone();
     }
+
+    // The key is not in the static file: a `server.N` line may be in the dynamic one, and anything else is a default.
     let (file, value) = match raw.setting("dynamicConfigFile") {
         Some(dynamic) if key == server_key => (dynamic.value.clone(), at.to_string()),
         _ => ("default".to_owned(), at.port.to_string()),

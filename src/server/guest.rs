@@ -62,6 +62,7 @@ pub async fn find_members(config: &mut Config, proxy: &EnsembleProxy, stop: &Can
         return true;
     }
 
+    // Retry until `stop`. An error is logged only when it differs from the previous one.
     let mut last_error = String::new();
     loop {
         let fetched = timeout(FETCH_TIMEOUT, fetch_membership(proxy));
@@ -70,7 +71,7 @@ pub async fn find_members(config: &mut Config, proxy: &EnsembleProxy, stop: &Can
             Ok(ensemble) => {
                 info!(members = ensemble.lines().join(" "), "found the members of the ensemble");
 
-                // With the lowest version, so that the membership of any member replaces this one.
+                // The lowest version, so that the membership of any member replaces this one.
                 mode.members = EnsembleConfig { version: Zxid::ZERO, ..ensemble };
                 return true;
             }
@@ -87,8 +88,8 @@ pub async fn find_members(config: &mut Config, proxy: &EnsembleProxy, stop: &Can
     }
 }
 
-/// Reads the membership as a client with its own session. If the ensemble requires authentication, retries with a `digest`
-/// credential. Any user will do, since the scheme `digest` has no list of users.
+/// Reads the membership as a client with its own session. If the ensemble requires authentication, retries with a
+/// `digest` credential. Any user will do, since the scheme `digest` has no list of users.
 async fn fetch_membership(proxy: &EnsembleProxy) -> Result<EnsembleConfig, String> {
     let failed = |error| format!("cannot read {MEMBERSHIP}: {error}");
     let mut stream = proxy.connect().await?;
@@ -106,8 +107,8 @@ async fn fetch_membership(proxy: &EnsembleProxy) -> Result<EnsembleConfig, Strin
     Ok(ensemble)
 }
 
-/// Opens a session, with this `digest` credential if there is one, and reads the membership. The inner error is the error
-/// code of the reply.
+/// Opens a session, with this `digest` credential if there is one, and reads the membership. The inner error is the
+/// error code of the reply.
 async fn read_membership(
     stream: &mut AnyStream,
     credential: Option<&[u8]>,
@@ -123,10 +124,12 @@ async fn read_membership(
         request(stream, auth).await?;
     }
 
+    // `getData` with the xid 1, and without a watch.
     let mut get = Writer::new();
     get.i32(1).i32(Op::GetData.as_wire()).string(MEMBERSHIP).bool(false);
     let mut reply = Reader::new(request(stream, get).await?);
 
+    // The header of a reply is its xid, zxid and error code. The data follows only if that code is 0.
     let invalid = |error: quorate_base::wire::DecodeError| {
         io::Error::new(io::ErrorKind::InvalidData, error.to_string())
     };
@@ -136,6 +139,7 @@ async fn read_membership(
         return Ok(Err(error));
     }
     let text = reply.string("data").map_err(invalid)?.unwrap_or_default();
+
     let mut close = Writer::new();
     close.i32(2).i32(Op::CloseSession.as_wire());
     drop(request(stream, close).await); // if this fails, the session expires
@@ -148,6 +152,7 @@ async fn request(stream: &mut AnyStream, frame: Writer) -> io::Result<Bytes> {
     let length = u32::try_from(frame.len()).expect("requests here are short");
     stream.write_all(&[&length.to_be_bytes(), &frame[..]].concat()).await?;
     stream.flush().await?;
+
     let length = stream.read_u32().await?;
     if length > REPLY_BYTES_MAX {
         return Err(io::Error::new(io::ErrorKind::InvalidData, format!("reply too large: {length} bytes")));

@@ -1,7 +1,5 @@
 //! The identity of a disk: its ensemble, and whether an empty disk may vote.
 //!
-//! In: the operator's files, the identity on disk, whether the disk holds data. Out: a [`DiskIdentity`], or an error.
-//!
 //! Invariants:
 //! * a disk of another ensemble or of another server is rejected before any of its files changes;
 //! * the data of a retired disk is never used again: its files are moved into another directory;
@@ -64,7 +62,8 @@ pub struct DiskIdentity {
     pub id: ServerId,
     /// Whether the disk was ever in sync with an ensemble.
     pub initialised: bool,
-    /// Whether the ensemble had data while this disk had none. Then it cannot vote before it is in sync, whatever the token.
+    /// Whether the ensemble had data while this disk had none. Then it cannot vote before it is in sync, whatever the
+    /// token.
     pub is_behind: bool,
     pub log: LogVolume,
     pub mode: StartMode,
@@ -75,9 +74,9 @@ pub struct DiskIdentity {
 
 /// Reads or creates the identity of the disk. Returns `None` if the configuration names no identity files.
 ///
-/// The content of the disk decides how the server starts. An empty disk must not vote unless the bootstrap token allows it:
-/// the server may have acknowledged txns on a disk that was lost, and a quorum with its vote could elect a leader without
-/// them.
+/// The content of the disk decides how the server starts. An empty disk must not vote unless the bootstrap token allows
+/// it: the server may have acknowledged txns on a disk that was lost, and a quorum with its vote could elect a leader
+/// without them.
 pub fn establish(config: &Config, layout: &Layout) -> Result<Option<DiskIdentity>, Failure> {
     let Some(files) = &config.identity else { return Ok(None) };
     let (ensemble_id, former_ids) = read_ensemble_ids(&files.ensemble_id)?;
@@ -85,6 +84,7 @@ pub fn establish(config: &Config, layout: &Layout) -> Result<Option<DiskIdentity
     let path = config.data_dir.join(FILE);
     let mut content = content(&config.data_dir)?.max(content(&config.data_log_dir)?);
     let log_identity = log_volume::identity(config)?;
+
     // A copied or recovered disk gets the current ensemble id before the ids are compared.
     let stored = read_current(&path, &ensemble_id, &former_ids)?;
     let (stored, recovery) = apply_recovery(stored, &ensemble_id, files, layout)?;
@@ -93,7 +93,7 @@ pub fn establish(config: &Config, layout: &Layout) -> Result<Option<DiskIdentity
     let stale = match (&stored, &log_identity) {
         (Some(_), _) if recovery.is_some() => recovery,
         (Some(stored), _) => {
-            // First, since the data of another ensemble must stay where it is.
+            // Checked first, since the data of another ensemble must stay where it is.
             check(stored, &ensemble_id, config)?;
             if is_retired(files, stored)? {
                 Some(RETIRED)
@@ -118,16 +118,20 @@ pub fn establish(config: &Config, layout: &Layout) -> Result<Option<DiskIdentity
         }
         (None, _) => None,
     };
+
     // The operator orders a restore by retiring empty disks and issuing a new token, which must then count.
     let bootstrap_voters = bootstrap_voters(files)?;
     let is_restored =
         stale == Some(RETIRED) && content == DataContent::None && bootstrap_voters.contains(&config.id());
+
     if let Some(reason) = stale {
         // Moved before the identity is replaced, so that an interrupted start repeats both steps.
         stopped::retire(&FileSystem, layout, clock::now().wall_ms / 1000, reason)?;
         content = DataContent::None;
     }
 
+    // A stale disk gets a new identity, which records that it is no new disk. Only an ordered restore may use the token
+    // again.
     let mut identity = match stored {
         Some(stored) if stale.is_none() => stored,
         _ => create(ensemble_id, config, path, stale.filter(|_| !is_restored))?,
@@ -146,6 +150,7 @@ pub fn establish(config: &Config, layout: &Layout) -> Result<Option<DiskIdentity
         DataContent::EmptyTree | DataContent::None => StartMode::Join,
     };
 
+    // Only the token lets an empty disk vote, so ZooKeeper's file `initialize` must not do it instead.
     if identity.mode == StartMode::Bootstrap {
         identity.electorate = bootstrap_voters;
     } else {
@@ -159,12 +164,15 @@ pub fn check_standby(config: &Config, layout: &Layout) -> Result<(), Failure> {
     if config.source.is_none() {
         return Ok(());
     }
+
     let dir = config.data_dir.display();
     let record = match source_record(&FileSystem, layout) {
-        // The disk is then damaged, and its files are kept.
+        // An unreadable record makes the disk count as damaged, so its files are kept.
         Err(error) if error.is_damage() => return Ok(()),
         record => record?,
     };
+
+    // A disk that has ever followed a source has a record of it. So data without a record has another origin.
     match record {
         None if content(&config.data_dir)?.max(content(&config.data_log_dir)?) == DataContent::Data => {
             return Err(Failure::WrongEnsemble(format!(
@@ -185,7 +193,8 @@ pub fn check_standby(config: &Config, layout: &Layout) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Removes ZooKeeper's file `initialize`, which lets an empty disk vote. On a disk with an identity only the token does.
+/// Removes ZooKeeper's file `initialize`, which lets an empty disk vote. On a disk with an identity only the token
+/// does.
 fn ignore_initialize(config: &Config) -> Result<(), Failure> {
     let path = config.data_log_dir.join("initialize");
     if if_exists(&path, std::fs::remove_file(&path))?.is_some() {
@@ -219,7 +228,8 @@ impl DiskIdentity {
         }
     }
 
-    /// Writes the identity. If that fails, ends the process: with the old identity an empty disk could vote after a restart.
+    /// Writes the identity. If that fails, ends the process: with the old identity an empty disk could vote after a
+    /// restart.
     fn store_or_exit(&self) {
         if let Err(source) = self.store() {
             tracing::error!(error = %source, "cannot write the disk identity; stopping the server");
@@ -275,12 +285,14 @@ fn read_ensemble_ids(path: &Path) -> Result<(String, Vec<String>), Failure> {
         );
         return Err(in_file(path)(source));
     }
+
     let former_ids = text.lines().skip(1).map(|id| id.trim().to_owned()).filter(|id| !id.is_empty());
     Ok((id.to_owned(), former_ids.collect()))
 }
 
 /// Returns the servers that may vote with an empty disk: the ids after the bootstrap token.
 fn bootstrap_voters(files: &IdentityFiles) -> Result<BTreeSet<ServerId>, Failure> {
+    // The first word is the token itself.
     let text = read_optional(files.bootstrap_token.as_deref())?;
     let words = text.split([' ', ',', '\n', '\t', '\r']).filter(|word| !word.is_empty());
     Ok(words.skip(1).filter_map(|word| word.parse().ok().map(ServerId)).collect())
@@ -299,8 +311,8 @@ fn read_optional(path: Option<&Path>) -> Result<String, Failure> {
     Ok(if_exists(path, std::fs::read_to_string(path))?.unwrap_or_default())
 }
 
-/// Creates and stores a new identity. A disk whose data is `stale`, for this reason, had an identity before: no token lets it
-/// vote while it is empty.
+/// Creates and stores a new identity. A disk whose data is `stale`, for this reason, had an identity before: no token
+/// lets it vote while it is empty.
 fn create(
     ensemble_id: String,
     config: &Config,
@@ -318,7 +330,8 @@ fn create(
     Ok(identity)
 }
 
-/// Reads the identity of a disk, if it has one. Replaces the ensemble id of a disk that was copied from another ensemble.
+/// Reads the identity of a disk, if it has one. Replaces the ensemble id of a disk that was copied from another
+/// ensemble.
 fn read_current(
     path: &Path,
     ensemble_id: &str,
@@ -345,6 +358,8 @@ fn apply_recovery(
 
     let text = read_optional(files.retired.as_deref())?;
     let mut orders = text.lines().filter_map(RecoveryOrder::parse);
+
+    // An order applies only to a disk that still has the id from before the recovery.
     match orders.find(|order| order.ensemble_id == stored.ensemble_id && order.ensemble_id != ensemble_id) {
         None => Ok((Some(stored), None)),
         Some(order) if order.kept == stored.incarnation => {
@@ -406,6 +421,8 @@ pub(super) enum DataContent {
 pub(super) fn content(dir: &Path) -> Result<DataContent, Failure> {
     let dir = dir.join("version-2");
     let Some(entries) = if_exists(&dir, std::fs::read_dir(&dir))? else { return Ok(DataContent::None) };
+
+    // With an epoch the server has had a leader, so even `snapshot.0` counts as data.
     let epoch = read_optional(Some(&dir.join("currentEpoch")));
     let is_in_epoch = !epoch.is_ok_and(|epoch| matches!(epoch.trim(), "" | "0"));
     let content_of = |name: &str| match name.strip_prefix("snapshot.") {
@@ -415,6 +432,7 @@ pub(super) fn content(dir: &Path) -> Result<DataContent, Failure> {
         None if name.starts_with("log.") => DataContent::Data,
         None => DataContent::None,
     };
+
     let names = entries.flatten().map(|entry| entry.file_name());
     Ok(names.filter_map(|name| name.to_str().map(content_of)).max().unwrap_or(DataContent::None))
 }

@@ -13,8 +13,8 @@ use tokio::sync::mpsc::Receiver;
 
 use quorate_core::replica::event::Event;
 
-/// Maximum number of events from each queue in a batch. Each may bring many requests, so small batches let the disk work
-/// while the next requests are prepared.
+/// Maximum number of events from each queue in a batch. Each may bring many requests, so small batches let the disk
+/// work while the next requests are prepared.
 const BATCH_MAX: usize = 32;
 
 pub struct Inbox {
@@ -35,6 +35,7 @@ impl Inbox {
     /// Waits for events, and appends a batch of them. Loses none if it is cancelled.
     pub async fn receive(&mut self, batch: &mut Vec<Event>) {
         poll_fn(|context| {
+            // Both queues are polled every time, so that neither starves the other. `Ready(0)` is a closed queue.
             let polls = [&mut self.peers, &mut self.clients]
                 .map(|queue| queue.poll_recv_many(context, batch, BATCH_MAX));
             if polls.iter().any(|poll| matches!(poll, Poll::Ready(1..))) {

@@ -1,13 +1,11 @@
 //! Begins a new ensemble with a backup or with copied disks, instead of an empty tree.
 //!
-//! In: `quorate.restore`, the identity of the disk. Out: restored directories.
-//!
 //! Invariants:
 //! * only a disk that may vote in the first election is restored: any other one gets its data from the leader;
-//! * the restored disk has no vote until every voter has reported its own. If a majority of the disks is lost while the bootstrap
-//!   token is still valid, the last one has writes that the backup lacks, and its history wins;
-//! * the next leader's epoch is above that of a membership which the operator has set. For restored data the operator takes
-//!   that epoch from the clock, so that no client has seen a later zxid;
+//! * the restored disk has no vote until every voter has reported its own. If a majority of the disks is lost while the
+//!   bootstrap token is still valid, the last one has writes that the backup lacks, and its history wins;
+//! * the next leader's epoch is above that of a membership which the operator has set. For restored data the operator
+//!   takes that epoch from the clock, so that no client has seen a later zxid;
 //! * no session continues: its client may believe that it holds a lock whose node is not in the backup;
 //! * if the restore fails, the server stops, since with an empty disk it could elect a leader without the data.
 //!
@@ -26,8 +24,8 @@ use quorate_base::{DiskCondition, Epoch};
 use quorate_storage::stopped::{accept_epoch, mark_condition};
 use quorate_storage::{FileSystem, Layout};
 
-/// Restores the backup that the configuration names, if this disk is new. Returns the identity of the disk after that, and
-/// what was restored.
+/// Restores the backup that the configuration names, if this disk is new. Returns the identity of the disk after that,
+/// and what was restored.
 pub async fn restore(
     config: &Config,
     layout: &Layout,
@@ -36,13 +34,19 @@ pub async fn restore(
     let Some(known) = &identity else { return Ok((None, None)) };
     let backup = config.identity.as_ref().and_then(|files| files.restore.as_ref());
     let Some(backup) = backup.filter(|_| !known.initialised && known.mode != StartMode::Join) else {
+        // Nothing is restored. A disk with data must still reject leaders from before a membership that the operator
+        // has set.
         if known.mode == StartMode::Resume {
             accept_epoch(&FileSystem, layout, assigned_epoch(config))?;
         }
         return Ok((identity, None));
     };
+
     // After an interrupted first start the backup is there already.
     let restored = if known.mode == StartMode::Bootstrap { Some(run(config, backup).await?) } else { None };
+
+    // The mark withholds the vote until the disks are compared. The identity is read again, since the disk now has
+    // data.
     mark_condition(&FileSystem, layout, DiskCondition::Restored)?;
     Ok((establish(config, layout)?, restored))
 }
@@ -51,6 +55,8 @@ pub async fn restore(
 fn assigned_epoch(config: &Config) -> Epoch {
     let ServerMode::Ensemble(mode) = &config.mode else { return Epoch(0) };
     let version = mode.members.version;
+
+    // The operator marks its versions with the highest counter.
     if version.counter() == u32::MAX { version.epoch() } else { Epoch(0) }
 }
 
@@ -75,8 +81,8 @@ async fn run(config: &Config, backup: &str) -> Result<String, Failure> {
     }
 }
 
-/// Runs the restore in a process of its own, whose memory is free again when the server loads the data. Returns its report, or why
-/// there is none.
+/// Runs the restore in a process of its own, whose memory is free again when the server loads the data. Returns its
+/// report, or why there is none.
 async fn run_process(config: &Config, backup: &str) -> Result<RestoreReport, String> {
     let mut command = Command::new(std::env::current_exe().map_err(|error| error.to_string())?);
     command.args([
@@ -91,6 +97,7 @@ async fn run_process(config: &Config, backup: &str) -> Result<RestoreReport, Str
     if config.data_log_dir != config.data_dir {
         command.arg("--data-log-dir").arg(&config.data_log_dir);
     }
+
     // A container may have no other directory that can be written.
     command.env("TMPDIR", &config.data_dir).stdin(Stdio::null()).kill_on_drop(true);
     let output = command.output().await.map_err(|error| error.to_string())?;

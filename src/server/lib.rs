@@ -112,7 +112,8 @@ pub struct ServerArgs {
 }
 
 impl ServerArgs {
-    /// Returns the arguments with the file in `config` and all settings in `settings`, in whichever order they were given.
+    /// Returns the arguments with the file in `config` and all settings in `settings`, in whichever order they were
+    /// given.
     fn normalized(&self) -> Result<ServerArgs, Failure> {
         // No key has a slash, but the path of a file may have an equals sign.
         let is_setting = |argument: &&str| {

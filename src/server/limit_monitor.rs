@@ -24,18 +24,22 @@ pub async fn run(clients: Arc<ClientPort>, frame_bytes_max: u32) {
     loop {
         tokio::time::sleep(pause).await;
         let tree = &clients.context.service.tree;
+
+        // The digest also shows a tree that was replaced by another one with the same zxid.
         let state = Some(tree.read(|tree| (tree.zxid(), tree.digest())));
         if std::mem::replace(&mut scanned, state) == state {
             pause = PAUSE_MIN;
             continue;
         }
 
+        // Scan an image on another thread, so that the tree is not locked meanwhile.
         let (started, image) = (Instant::now(), tree.read(Tree::image));
         let Ok(found) = tokio::task::spawn_blocking(move || image.near_limits(frame_bytes_max)).await else {
             return;
         };
         pause = PAUSE_MIN.max(started.elapsed() * PAUSE_FACTOR);
 
+        // Publish all findings, but warn only of the new ones.
         let known = clients.near_limits.send_replace(found.clone());
         let is_new =
             |near: &&NearLimit| !known.iter().any(|old| (old.limit, &old.path) == (near.limit, &near.path));

@@ -1,17 +1,12 @@
 //! Limits of the operating system for this process.
-//!
-//! Invariants:
-//! * no limit is lowered.
-//!
-//! See also: limits of the settings (`config`).
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 /// Number of open files reserved for everything except clients. If the limit is low, half of it is reserved.
 const OTHER_FILES: u64 = 128;
 
-/// Raises the soft limit of open files to the hard limit, as a JVM does at its start. Each connection is an open file, and the
-/// soft limit of many systems is 1,024.
+/// Raises the soft limit of open files to the hard limit, as a JVM does at its start. Each connection is an open file,
+/// and the soft limit of many systems is 1,024.
 pub fn raise_open_files() {
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return };
     if soft < hard && setrlimit(Resource::RLIMIT_NOFILE, hard, hard).is_err() {

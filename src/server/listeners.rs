@@ -29,8 +29,8 @@ use crate::net::client::accept::ClientListener;
 use crate::net::client::port::ClientPort;
 use quorate_base::{Address, EnsembleConfig, MemberRole};
 
-/// Default backlog of a listener: Linux's usual maximum. With ZooKeeper's 50, thousands of clients that reconnect after an
-/// election lose packets, and wait for a second or more.
+/// Default backlog of a listener: Linux's usual maximum. With ZooKeeper's 50, thousands of clients that reconnect after
+/// an election lose packets, and wait for a second or more.
 const BACKLOG: u32 = 4_096;
 /// Time between attempts to bind a port.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -103,10 +103,13 @@ impl BoundPorts {
         self.0.retain(|kind, outcomes| {
             desired.get(kind).is_some_and(|addresses| outcomes.iter().map(|(at, _)| at).eq(addresses))
         });
+
         for (kind, addresses) in desired {
             if addresses.is_empty() || self.0.contains_key(&kind) {
                 continue;
             }
+
+            // `electionPortBindRetry` applies to the ports between servers. The others fail at the first attempt.
             let attempts = match (&config.mode, kind) {
                 (ServerMode::Ensemble(mode), PortKind::Quorum | PortKind::Election) => {
                     mode.election.bind_tries
@@ -137,8 +140,8 @@ impl Listeners {
         }
     }
 
-    /// Opens every port of the effective membership, which may differ from the one whose ports were bound. For a port with
-    /// several addresses, one open listener is enough; the others are retried in the background.
+    /// Opens every port of the effective membership, which may differ from the one whose ports were bound. For a port
+    /// with several addresses, one open listener is enough; the others are retried in the background.
     pub async fn open(&mut self, ensemble: &EnsembleConfig, mut ports: BoundPorts) -> Result<(), Failure> {
         ports.bind_missing(&self.config, ensemble).await?;
         for (kind, outcomes) in ports.0 {
@@ -158,8 +161,8 @@ impl Listeners {
         Ok(())
     }
 
-    /// Moves the ports whose addresses differ in the new membership. A port closes its old addresses only when one of the new
-    /// ones is open, so that the server stays reachable if it cannot bind them yet.
+    /// Moves the ports whose addresses differ in the new membership. A port closes its old addresses only when one of
+    /// the new ones is open, so that the server stays reachable if it cannot bind them yet.
     pub fn reconfigure(&mut self, ensemble: &EnsembleConfig) {
         // Forget the listeners that were closed since the last change.
         self.open.retain(|_, handle| !handle.stop.is_cancelled());
@@ -217,6 +220,7 @@ impl Listeners {
         let (options, handle) = (options(&self.config, kind), self.add(kind, at.clone()));
         let acceptors = self.acceptors.clone();
         self.tasks.spawn(async move {
+            // Only the first failure is logged.
             let mut is_logged = false;
             let listeners = loop {
                 match listen(&at, options).await {
@@ -232,17 +236,19 @@ impl Listeners {
 
             info!(%kind, at = %bound(&listeners), "listening");
             handle.accept(kind, listeners, &acceptors);
+
             // Only now, so that the port is never closed at both addresses.
             replaced.iter().for_each(CancellationToken::cancel);
         });
     }
 }
 
-/// Returns the addresses on which each port should listen: a server may have several, and none for a port that should be
-/// closed.
+/// Returns the addresses on which each port should listen: a server may have several, and none for a port that should
+/// be closed.
 fn desired(config: &Config, ensemble: &EnsembleConfig) -> BTreeMap<PortKind, Vec<Address>> {
     let mut desired = BTreeMap::new();
     let member = ensemble.members.get(&config.id());
+
     // For the client ports, the address in the membership takes precedence over the static setting.
     let address = member.and_then(|member| member.client.clone());
     let client = address.or_else(|| config.client.as_ref().map(address_of));
@@ -257,11 +263,14 @@ fn desired(config: &Config, ensemble: &EnsembleConfig) -> BTreeMap<PortKind, Vec
     }
 
     let ServerMode::Ensemble(mode) = &config.mode else { return desired };
+
     // A server that was removed from the membership keeps the ports of its configured line.
     let Some(member) = member.or_else(|| mode.members.members.get(&mode.id)) else { return desired };
+
     desired.insert(PortKind::Quorum, listen_addresses(mode, member.quorum()));
     desired.insert(PortKind::Election, listen_addresses(mode, member.election()));
 
+    // Only a voter serves observers. For any other member the empty list closes the port.
     if let Some(master) = mode.observer_master {
         let serves = member.role == MemberRole::Participant;
         let addresses = if serves { listen_addresses(mode, member.at_port(master.port)) } else { Vec::new() };
@@ -352,8 +361,8 @@ async fn listen(at: &Address, options: ListenOptions) -> io::Result<Vec<TcpListe
 
 fn start_listening(sockets: Vec<TcpSocket>, options: ListenOptions) -> io::Result<Vec<TcpListener>> {
     let listen = |socket: TcpSocket| {
-        // Set only now, because bound sockets with this option would share the address. Accepted connections inherit it, so
-        // that a restarted server can bind the port while they are in TIME_WAIT.
+        // Set only now, because bound sockets with this option would share the address. Accepted connections inherit
+        // it, so that a restarted server can bind the port while they are in TIME_WAIT.
         socket.set_reuseaddr(true)?;
         socket.listen(options.backlog)
     };
@@ -367,7 +376,8 @@ async fn bind(at: &Address, options: ListenOptions) -> io::Result<Vec<TcpSocket>
     bind_all(&addresses_of(at).await?, sockets_max, options)
 }
 
-/// Binds the addresses, up to `sockets_max`. Skips addresses that this machine does not have, unless it has none of them.
+/// Binds the addresses, up to `sockets_max`. Skips addresses that this machine does not have, unless it has none of
+/// them.
 fn bind_all(
     addresses: &[SocketAddr],
     sockets_max: usize,
@@ -392,9 +402,9 @@ fn bind_one(address: SocketAddr, options: ListenOptions) -> io::Result<TcpSocket
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     // Accepted sockets inherit this on Linux.
     socket.set_keepalive(options.keep_alive)?;
-    // The first attempt is without SO_REUSEADDR: sockets with it could share the address until one of them listens, and a
-    // second server could start while this one loads its data. The second attempt succeeds despite the closed connections
-    // of an earlier process.
+    // The first attempt is without SO_REUSEADDR: sockets with it could share the address until one of them listens, and
+    // a second server could start while this one loads its data. The second attempt succeeds despite the closed
+    // connections of an earlier process.
     if socket.bind(address).is_err() {
         socket.set_reuseaddr(true)?;
         socket.bind(address)?;
@@ -415,11 +425,14 @@ async fn addresses_of(at: &Address) -> io::Result<Vec<SocketAddr>> {
         let any = [IpAddr::from(Ipv6Addr::UNSPECIFIED), IpAddr::from(Ipv4Addr::UNSPECIFIED)];
         return Ok(any.map(|address| SocketAddr::new(address, at.port)).to_vec());
     }
+
+    // An IPv6 address with a scope, such as `fe80::1%eth0`.
     if let Some((address, scope)) = at.host.split_once('%')
         && let Ok(address) = address.parse()
     {
         return Ok(vec![SocketAddrV6::new(address, at.port, 0, scope_of(scope)?).into()]);
     }
+
     let mut addresses: Vec<SocketAddr> = lookup_host((at.host.as_str(), at.port)).await?.collect();
     addresses.sort_by_key(SocketAddr::is_ipv6);
     addresses.dedup();
@@ -438,7 +451,8 @@ fn scope_of(scope: &str) -> io::Result<u32> {
     })
 }
 
-/// Finds the index of an interface in Linux's table of IPv6 addresses: the second field of the line that ends in its name.
+/// Finds the index of an interface in Linux's table of IPv6 addresses: the second field of the line that ends in its
+/// name.
 fn number_of(interface: &str, table: &str) -> Option<u32> {
     table.lines().find_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
@@ -447,8 +461,8 @@ fn number_of(interface: &str, table: &str) -> Option<u32> {
     })
 }
 
-/// Returns the addresses of open listeners, for the log: a configured name may resolve to unexpected ones, and with port 0
-/// the system chooses the port.
+/// Returns the addresses of open listeners, for the log: a configured name may resolve to unexpected ones, and with
+/// port 0 the system chooses the port.
 fn bound(listeners: &[TcpListener]) -> String {
     let addresses = listeners.iter().filter_map(|listener| listener.local_addr().ok());
     addresses.map(|address| address.to_string()).collect::<Vec<_>>().join(",")

@@ -103,6 +103,7 @@ fn read_snapshot(content: &Bytes) -> Result<(Zxid, Bytes), String> {
 
 /// Reads the configuration that the arguments name.
 pub fn load(args: &ServerArgs) -> Result<LoadedConfig, Failure> {
+    // A configuration file among the arguments switches off the variables of the container.
     let container = (args.container && args.config.is_none()).then(Container::of_process).transpose()?;
     let file = container.as_ref().map_or(&args.config, |container| &container.file);
     let (name, text) = match file {
@@ -112,6 +113,7 @@ pub fn load(args: &ServerArgs) -> Result<LoadedConfig, Failure> {
     let mut raw = RawConfig::parse(&name, &text)?;
     container.iter().for_each(|container| container.add_to(&mut raw));
 
+    // The command line comes after the file and the variables, and so overrides them.
     for setting in &args.settings {
         raw.set(setting)?;
     }
@@ -152,12 +154,15 @@ fn load_beside(
         Some(file) => Some((file.to_owned(), read(Path::new(file))?)),
         None => None,
     };
+
+    // The file `myid` takes precedence over a container's variable: the id belongs to the disk.
     let my_id = read_my_id(raw)?.or_else(|| Some(container.as_ref()?.id.clone()));
     let found = HostInputs { dynamic, my_id, host_name: host_name() };
     let (mut config, mut warnings) = check(raw, &found).map_err(Failure::Config)?;
 
     if let (Some(_), ServerMode::Ensemble(mode)) = (&config.guest, &mut config.mode) {
-        // A random negative id, since there are many guests, and the ids of members are positive.
+        // Guests are many and have no configured id, so each picks a random one. It is negative, unlike those of
+        // members.
         mode.id = ServerId(-2 - (clock::seed() >> 2).cast_signed());
     }
 
@@ -165,6 +170,7 @@ fn load_beside(
     config.data_dir = absolute(&config.data_dir);
     config.data_log_dir = absolute(&config.data_log_dir);
 
+    // Read every secret now, so that an unusable file stops the start before anything has changed.
     let super_user = SuperUser::load(&config.access)?.map(Arc::new);
     let token_file = config.admin.as_ref().and_then(|admin| admin.token_file.as_deref());
     let load_token = |path: &Path| AdminToken::load(path).map(Arc::new).map_err(in_file(path));
@@ -181,8 +187,8 @@ fn load_beside(
     Ok(LoadedConfig { config, raw, found, notes, warnings, super_user, admin_token, credentials, container })
 }
 
-/// Sets the defaults of a server without a configuration file: its ports are open to this machine only, and its data is in the
-/// user's data directory.
+/// Sets the defaults of a server without a configuration file: its ports are open to this machine only, and its data is
+/// in the user's data directory.
 fn set_defaults(raw: &mut RawConfig) -> Result<Vec<String>, Failure> {
     let mut notes = Vec::new();
     if raw.value("dataDir").is_none() {
@@ -197,6 +203,7 @@ fn set_defaults(raw: &mut RawConfig) -> Result<Vec<String>, Failure> {
         raw.set_default("dataDir", &dir);
     }
 
+    // With `server.N` lines, the client port may be in this server's line.
     let names_members = raw.settings().any(|setting| setting.key.starts_with("server."));
     if raw.value("clientPort").is_none() && !names_members {
         notes.push("clientPort is not set: listening on 127.0.0.1:2181".to_owned());

@@ -51,6 +51,8 @@ pub fn open(
 ) -> Result<LoadedData, Failure> {
     let (started, storage) = (Instant::now(), &config.storage);
     let mut options = Options { damage, ..options_of(config) };
+
+    // The bootstrap token overrides `db.autocreate`, which is off for every disk with an identity.
     options.db_autocreate |= start_mode == Some(StartMode::Bootstrap);
 
     // As in ZooKeeper, the file `initialize` lets an empty disk vote. Checked first, since opening the data removes it.
@@ -58,6 +60,7 @@ pub fn open(
     let empty_disk_vote = if is_intended { EmptyDiskVote::Always } else { storage.empty_disk_vote };
 
     let (store, mut recovered) = Store::open(Arc::new(FileSystem), layout, options, &Tree::contents())?;
+
     // An empty disk without the bootstrap token may replace one that had acknowledged txns.
     if start_mode == Some(StartMode::Join) && recovered.state.condition.is_whole() {
         recovered.state.condition = DiskCondition::Empty;

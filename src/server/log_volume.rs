@@ -55,8 +55,8 @@ pub(super) fn identity(config: &Config) -> Result<Option<DiskIdentity>, Failure>
     identity::read(&config.data_log_dir.join(FILE))
 }
 
-/// Returns why acknowledged txns may be missing, or `None` if the log belongs to the data. Moves a log that was stored with the
-/// data to its configured volume.
+/// Returns why acknowledged txns may be missing, or `None` if the log belongs to the data. Moves a log that was stored
+/// with the data to its configured volume.
 pub(super) fn find_mismatch(
     data: &DiskIdentity,
     log: Option<&DiskIdentity>,
@@ -128,6 +128,7 @@ pub(super) fn record_volume(
         (data.log == volume, log.is_some_and(|log| log.incarnation == data.incarnation));
     data.log = volume;
 
+    // The log volume gets a copy of the identity. Its incarnation shows which data the log belongs to.
     if volume == LogVolume::Separate && !is_marked {
         let path = config.data_log_dir.join(FILE);
         fs::create_dir_all(&config.data_log_dir)
@@ -142,8 +143,8 @@ pub(super) fn record_volume(
     Ok(())
 }
 
-/// Copies the log to its own volume, records that, and only then removes it from the data volume. After an interruption the
-/// next start therefore finds a complete log.
+/// Copies the log to its own volume, records that, and only then removes it from the data volume. After an interruption
+/// the next start therefore finds a complete log.
 fn move_logs(data: &DiskIdentity, config: &Config, names: &[PathBuf]) -> Result<(), Failure> {
     let (from, to) = (config.data_dir.join("version-2"), config.data_log_dir.join("version-2"));
     tracing::info!(from = %from.display(), to = %to.display(), files = names.len(), "moving the log to its own volume");
@@ -153,9 +154,12 @@ fn move_logs(data: &DiskIdentity, config: &Config, names: &[PathBuf]) -> Result<
         let copy = || fs::copy(from.join(name), &target).and_then(|_| File::open(&target)?.sync_all());
         copy().map_err(in_file(&target))?;
     }
+
+    // The names of the copies must be durable, too, before the originals are removed.
     for dir in [&to, &config.data_log_dir] {
         File::open(dir).and_then(|dir| dir.sync_all()).map_err(in_file(dir))?;
     }
+
     record_volume(&mut data.clone(), None, config)?;
     remove(&config.data_dir, names)
 }

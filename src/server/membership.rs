@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! * the log names the effective membership and its file before any port opens;
-//! * once the configuration of an ensemble overrides a stored membership, that one never becomes effective again by itself:
-//!   a quorum of it may lack txns that were committed meanwhile.
+//! * once the configuration of an ensemble overrides a stored membership, that one never becomes effective again by
+//!   itself: a quorum of it may lack txns that were committed meanwhile.
 //!
 //! See also: the choice between memberships (`replica::membership`), reading and writing them (`storage`).
 
@@ -51,6 +51,7 @@ pub fn establish(
 ) -> Result<EnsembleConfig, Failure> {
     let stored = store.membership_file().map(Path::to_owned);
     let name_of = |file: &Option<PathBuf>| file.as_ref().map(|file| file.display().to_string());
+
     let effective = EffectiveMembership::new(settings, recovered);
     let EffectiveMembership { ensemble, source, .. } = effective.map_err(|error| {
         let file = name_of(&stored).unwrap_or_default();

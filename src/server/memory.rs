@@ -13,7 +13,8 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 const TRIM_INTERVAL: Duration = Duration::from_secs(5);
-/// Size of an allocation that makes the allocator purge when it is freed. Nothing is written to it, so it uses no memory.
+/// Size of an allocation that makes the allocator purge when it is freed. Nothing is written to it, so it uses no
+/// memory.
 const LARGE_BYTES: usize = 8 << 20;
 
 /// Triggers the allocator's purge regularly until `shutdown`.

@@ -1,8 +1,5 @@
 //! The transports between servers: the quorum port and the election port.
 //!
-//! Invariants:
-//! * both transports have the same memberships.
-//!
 //! See also: the transports themselves (`net`), their listeners (`listeners`).
 
 use std::sync::Arc;
@@ -21,8 +18,8 @@ use quorate_base::EnsembleConfig;
 use quorate_core::replica::event::Event;
 use quorate_zab::codec::Limits;
 
-/// Size up to which the servers of a standby's ensemble accept a txn or a node, whatever their `jute.maxbuffer` is. With a
-/// lower limit than that of its source, a standby could never get the data.
+/// Size up to which the servers of a standby's ensemble accept a txn or a node, whatever their `jute.maxbuffer` is.
+/// With a lower limit than that of its source, a standby could never get the data.
 const SOURCE_BUFFER_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Clone)]
@@ -81,8 +78,8 @@ impl PeerTransports {
         peers
     }
 
-    /// Sets the peers: the members of the current and of the proposed membership, since a server of the proposed one may already
-    /// lead.
+    /// Sets the peers: the members of the current and of the proposed membership, since a server of the proposed one
+    /// may already lead.
     pub fn set_members(&self, memberships: Vec<EnsembleConfig>) {
         self.quorum.set_members(memberships.clone());
         self.election.set_members(memberships);

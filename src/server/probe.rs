@@ -1,4 +1,5 @@
-//! `quorate server --status`: whether the server with this configuration serves, for health checks and `zkServer.sh status`.
+//! `quorate server --status`: whether the server with this configuration serves, for health checks and
+//! `zkServer.sh status`.
 //!
 //! See also: the state of a whole ensemble (`quorate status`).
 
@@ -39,6 +40,7 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
             return Err(Failure::Unexpected(text.to_owned()));
         }
     };
+
     writeln!(io::stdout(), "{line}")
         .map_err(|error| Failure::Unexpected(format!("cannot write to standard output: {error}")))
 }

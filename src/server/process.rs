@@ -24,16 +24,19 @@ pub fn serve(args: &ServerArgs) -> Result<(), Failure> {
     for warning in &loaded.warnings {
         warn!("{warning}");
     }
+
     if let Some(container) = &loaded.container {
         container.prepare(&loaded.config.data_dir, &loaded.config.data_log_dir)?;
     }
 
-    // Signals are caught before the data is loaded, so that an early one does not kill the process.
+    // Two pools, so that thousands of connections do not delay the event loop (see `net::workers`).
     let start_pool = |name| {
         workers::start(name, usize::MAX)
             .map_err(|error| Failure::Unexpected(format!("cannot start the async runtime: {error}")))
     };
     let (runtime, overflow) = (start_pool("worker")?, start_pool("client-worker")?);
+
+    // Signals are caught before the data is loaded, so that an early one does not kill the process.
     let stop = signals::listen_for_stop(&runtime, args)?;
     let reload_signal = Some(signals::listen_for_reload(&runtime)?);
 

@@ -1,6 +1,7 @@
 //! Reads the configuration of a stopped server for `quorate recover`.
 //!
-//! See also: its disk (`admin::member_disk`), the choice of the disk (`admin::recovery`), the operator's orders (`identity`).
+//! See also: its disk (`admin::member_disk`), the choice of the disk (`admin::recovery`), the operator's orders
+//! (`identity`).
 
 use std::path::Path;
 
@@ -20,6 +21,7 @@ pub fn read_member(file: &Path) -> Result<StoppedMember<ReadFiles>, Failure> {
     let (settings, options) = (settings::of_replica(&loaded, None, None), options_of(&loaded.config));
     let member = disk_of(&layout_of(&loaded)).read(&settings, &options, file, clock::now().wall_ms / 1000);
 
+    // A standalone server needs no quorum, so it has something to recover only if its disk is damaged.
     let is_intact = member.as_ref().ok().is_none_or(|member| member.damage.is_empty());
     if matches!(loaded.config.mode, ServerMode::Standalone) && is_intact {
         // A disk that could not be read may still be damaged.
@@ -31,12 +33,15 @@ pub fn read_member(file: &Path) -> Result<StoppedMember<ReadFiles>, Failure> {
         let expected = "the server.N lines of an ensemble: a standalone server needs no quorum";
         return Err(ConfigError::new(file.display().to_string(), "", None, expected).into());
     }
+
     let mut member = member?;
 
+    // Checked before the recovery changes anything.
     for dir in [&loaded.config.data_dir, &loaded.config.data_log_dir] {
         check_writable(dir)?;
         check_writable(&dir.join("version-2"))?;
     }
+
     let has_sasl_super =
         loaded.config.security.sasl.as_ref().is_some_and(|sasl| !sasl.super_users.is_empty());
     member.lacks_super = loaded.super_user.is_none() && !has_sasl_super && !loaded.config.access.skip_acl;

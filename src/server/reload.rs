@@ -46,6 +46,8 @@ impl Reload {
                 Some(()) = async { signal.as_mut()?.recv().await } => {}
                 () = self.changed(&mut version) => {}
             }
+
+            // Reading the files may block, so it runs on another thread.
             let args = self.args.clone();
             match tokio::task::spawn_blocking(move || load(&args)).await {
                 Ok(Ok(loaded)) => self.apply(&loaded).await,
@@ -76,12 +78,14 @@ impl Reload {
             warn!("configuration reload skipped: the server is starting");
             return;
         };
+
         for warning in &loaded.warnings {
             warn!("{warning}");
         }
         for key in self.live.for_restart(&loaded.raw) {
             warn!(key, "changed setting needs a restart");
         }
+
         match self.live.reload(&clients, &loaded.raw).await {
             Ok(()) => {
                 // Only after the settings are accepted, so that a rejected configuration changes nothing.

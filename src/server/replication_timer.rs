@@ -1,7 +1,7 @@
 //! Measures how long the steps of a txn's replication take, from its creation by the leader.
 //!
-//! In: the events, logged txns and committed zxid of each event loop iteration. Out: times in the statistics, in ms. As in
-//! Apache ZooKeeper they are differences between the wall clocks of two servers.
+//! In: the events, logged txns and committed zxid of each event loop iteration. Out: times in the statistics, in ms. As
+//! in Apache ZooKeeper they are differences between the wall clocks of two servers.
 //!
 //! Invariants:
 //! * txns that a learner gets during its synchronization are not timed, since they are old;
@@ -87,9 +87,11 @@ impl ReplicationTimer {
         let count = |is_counted: fn(&&Packet) -> bool| packets().filter(is_counted).count() as u64;
         self.stats.proposals_received.add(count(|packet| matches!(packet, Packet::Proposal(_))));
         self.stats.commits_received.add(count(|packet| matches!(packet, Packet::Commit(_))));
+
         // Txns that arrive during the synchronization are old, and would distort the latencies.
         let (ServerState::Following(..) | ServerState::Observing(..)) = status else { return };
 
+        // Keep the creation time of each proposal, since a COMMIT has only the zxid.
         let creation = |proposal: &Proposal| (proposal.zxid, Txn::time_of(&proposal.txn));
         let proposals = || {
             packets().filter_map(|packet| match packet {
@@ -101,6 +103,7 @@ impl ReplicationTimer {
         let capacity = TIMED_MAX.saturating_sub(self.proposed.len());
         self.proposed.extend(proposals().take(capacity));
 
+        // An observer gets no proposals: its INFORM is the txn and the commit in one.
         let proposed = &mut self.proposed;
         let committed = packets().filter_map(|packet| match packet {
             Packet::Commit(zxid) => {
@@ -114,8 +117,8 @@ impl ReplicationTimer {
         self.stats.commit_latency.observe_all(committed.filter_map(|(_, made_at)| age(now_ms, made_at)));
     }
 
-    /// Records the end of an event loop iteration: the last submitted write, all txns logged so far, and the last committed
-    /// zxid.
+    /// Records the end of an event loop iteration: the last submitted write, all txns logged so far, and the last
+    /// committed zxid.
     pub fn on_batch_done(
         &mut self,
         now_ms: i64,
@@ -126,6 +129,7 @@ impl ReplicationTimer {
         let leads = matches!(status, ServerState::Leading(_));
         let votes = leads || matches!(status, ServerState::Following(..));
 
+        // Only voters acknowledge txns, and only a leader waits for a quorum.
         let count = logged.count - self.logged.count;
         self.logged = logged;
         if count > 0 && votes {

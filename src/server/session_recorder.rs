@@ -62,6 +62,7 @@ pub fn flush(log: &SessionLog, clients: &ClientPort) -> std::io::Result<()> {
 pub async fn run(log: SessionLog, clients: Arc<ClientPort>) {
     let (stop, mut has_failed) = (&clients.context.stop, false);
     while !stop.is_cancelled() {
+        // The pause collects records for one write. A stop ends the wait, but the last records are still written.
         let next = async {
             tokio::time::sleep(WRITE_PAUSE).await;
             clients.recorder.has_pending.notified().await;
@@ -70,6 +71,8 @@ pub async fn run(log: SessionLog, clients: Arc<ClientPort>) {
 
         let (log, port) = (log.clone(), Arc::clone(&clients));
         let Ok(written) = tokio::task::spawn_blocking(move || flush(&log, &port)).await else { return };
+
+        // A lasting failure is logged once.
         if let Some(error) = written.as_ref().err().filter(|_| !has_failed) {
             warn!(%error, "cannot record the clients of sessions; the history will lack their names");
         }

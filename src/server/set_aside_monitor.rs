@@ -51,7 +51,7 @@ fn copies(layout: &Layout) -> BTreeMap<String, u64> {
     copies
 }
 
-/// The disk thread reports a disk that cannot be read, so errors are ignored here.
+/// Lists a directory. Errors are ignored, since the disk thread reports a disk that cannot be read.
 fn entries(dir: &Path) -> impl Iterator<Item = DirEntry> + use<> {
     fs::read_dir(dir).into_iter().flatten().flatten()
 }

@@ -1,9 +1,4 @@
 //! Converts the configuration into the settings of a replica.
-//!
-//! Invariants:
-//! * every setting has one field in the configuration and one in the replica.
-//!
-//! See also: the text of a `zoo.cfg` (`config`), settings that change later (`net::admin::runtime_config`).
 
 use std::sync::Arc;
 
@@ -31,6 +26,7 @@ pub fn of_replica(
     let (changes, runtime) = (&config.changes, runtime_config::of_replica(config));
     let reconfig = if changes.reconfig_enabled { Reconfig::Enabled } else { Reconfig::Disabled };
 
+    // A standalone server has no learners, so it needs no members and keeps no txns for a DIFF.
     let (zab, ensemble, size_factor) = match &config.mode {
         ServerMode::Standalone => {
             (zab::Settings::standalone(config.tick, reconfig), EnsembleConfig::default(), Ratio(0))

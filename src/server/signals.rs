@@ -1,8 +1,8 @@
 //! Signals: SIGTERM and SIGINT stop the server, SIGHUP reloads its configuration.
 //!
 //! Invariants:
-//! * after these functions return, none of these signals ends the process by itself. Neither does SIGXFSZ, which the kernel
-//!   sends when a file exceeds the size limit: the write fails instead, with an error that names the file.
+//! * after these functions return, none of these signals ends the process by itself. Neither does SIGXFSZ, which the
+//!   kernel sends when a file exceeds the size limit: the write fails instead, with an error that names the file.
 //!
 //! See also: stopping in order (`start`), reading the configuration (`reload`).
 

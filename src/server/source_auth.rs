@@ -1,7 +1,8 @@
 //! Keeps a standby from serving clients that its source would refuse.
 //!
-//! ZooKeeper enforces authentication only at its own client ports, and no command shows these settings. So a standby tries an
-//! anonymous session there: at its start, and after each election of the source, which a restart with new settings causes.
+//! ZooKeeper enforces authentication only at its own client ports, and no command shows these settings. So a standby
+//! tries an anonymous session there: at its start, and after each election of the source, which a restart with new
+//! settings causes.
 //!
 //! Invariants:
 //! * no client is served before the first check has ended.
@@ -72,10 +73,13 @@ pub async fn run(config: &Config, clients: &ClientPort) {
             continue;
         }
         let Some(report) = clients.context.loop_handle.status().await else { continue };
+
+        // After the promotion the source has no say in who may connect.
         if report.replica.zab.standby.is_none() {
             return clients.source.send_modify(|findings| findings.admission = Admission::Open);
         }
 
+        // A new epoch of the source may come from a restart with other settings, so it needs a new check.
         let (epoch, known) = (report.replica.zab.epochs.current, report.source.admission);
         let is_current = |(checked_epoch, at): (Epoch, Instant)| {
             checked_epoch == epoch && (known == Admission::Open || at.elapsed() < RETRY_PAUSE)
@@ -88,6 +92,8 @@ pub async fn run(config: &Config, clients: &ClientPort) {
         checked = Some((epoch, Instant::now()));
         let admission = admission(finding, own_demand(config), &known);
         clients.source.send_modify(|findings| findings.admission = admission.clone());
+
+        // Only a change is logged. A refusal also disconnects the clients that were admitted before it.
         match &admission {
             Admission::Refused(reason) if admission != known => {
                 error!("{reason}");
@@ -103,6 +109,7 @@ pub async fn run(config: &Config, clients: &ClientPort) {
 
 /// Decides whether clients are served. Without a reply of the source, an earlier decision stays.
 fn admission(finding: Finding, own: Demand, known: &Admission) -> Admission {
+    // Closed connections suggest TLS. But a source that was already accepted may just have reached a connection limit.
     let demand = match finding {
         Finding::Demands(demand) => demand,
         Finding::Closing if *known != Admission::Open => Demand::Tls,
@@ -114,6 +121,7 @@ fn admission(finding: Finding, own: Demand, known: &Admission) -> Admission {
         Finding::Absent | Finding::Busy | Finding::Closing => return known.clone(),
     };
 
+    // Refuse clients only if this server demands less than the source.
     match demand {
         Demand::Digest if own < Demand::Digest => {
             refusal("refuses anonymous clients", "Copy its enforce.auth.enabled and enforce.auth.schemes")
@@ -163,6 +171,7 @@ async fn check_source(config: &Config, clients: &ClientPort) -> Finding {
 
     let started = Instant::now();
     loop {
+        // Fall back to the ports in the source's membership if no configured one is reachable.
         let finding = match check(&config.source_clients).await {
             Finding::Absent => check(&listed_client_ports(clients)).await,
             finding => finding,
@@ -191,6 +200,7 @@ async fn check_server(address: &Address) -> Finding {
         SourceState::Serving(_) => {}
     }
 
+    // Try the weakest client first. If a `digest` user is refused, too, the source wants SASL or a certificate.
     for demand in [Demand::Nothing, Demand::Digest] {
         match timeout(PROBE_TIMEOUT, is_served(address, demand)).await {
             Ok(Some(true)) => return Finding::Demands(demand),
@@ -204,6 +214,8 @@ async fn check_server(address: &Address) -> Finding {
 /// Returns whether the server replies to a client that meets only this demand; `None` if the connection fails.
 async fn is_served(address: &Address, demand: Demand) -> Option<bool> {
     let mut stream = connect(address).await?;
+
+    // The error code follows the xid and the zxid.
     let is_refusal = |reply: &[u8]| {
         let error = i32::from_be_bytes(*reply.get(12..)?.first_chunk()?);
         Some(
@@ -213,7 +225,8 @@ async fn is_served(address: &Address, demand: Demand) -> Option<bool> {
         )
     };
 
-    // The shortest timeout, since ZooKeeper lets the session of a refused client expire.
+    // The connect request asks for the shortest timeout, since ZooKeeper leaves the session of a refused client to
+    // expire.
     let mut request = Writer::new();
     request.i32(0).i64(0).i32(1).i64(0).i32(16).raw(&[0; 16]).bool(false);
     exchange(&mut stream, request.finish()).await?;
@@ -226,6 +239,7 @@ async fn is_served(address: &Address, demand: Demand) -> Option<bool> {
         }
     }
 
+    // ZooKeeper opens the session in any case, and refuses only its first request.
     let mut request = Writer::new();
     request.i32(1).i32(Op::Exists.as_wire()).string("/").bool(false);
     if is_refusal(&exchange(&mut stream, request.finish()).await?)? {

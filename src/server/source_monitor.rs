@@ -27,7 +27,8 @@ use quorate_zab::effects::ServerState;
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval while a standby is not in sync, so that it reports the differences soon after it is.
 const WAITING_INTERVAL: Duration = Duration::from_millis(500);
-/// When a standby logs that it cannot connect: after more time than an election of the source takes, and then at this interval.
+/// When a standby logs that it cannot connect: after more time than an election of the source takes, and then at this
+/// interval.
 const FIRST_WARNING: Duration = Duration::from_secs(5);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after a scan of the tree is at least this multiple of its duration.
@@ -99,6 +100,8 @@ impl SourceMonitor {
         let (of_clients, of_quorum) =
             tokio::join!(states_of(&self.config.source_clients), states_of(&quorum_ports));
 
+        // Two mistakes can be recognized: a standalone source, and a client port in `quorate.follow`. A real quorum
+        // port does not reply to `srvr`.
         let is_standalone = |(_, state): &(Address, SourceState)| matches!(state, SourceState::Serving(info) if info.role == Some(Role::Standalone));
         let is_client_port = |(_, state): &&(Address, SourceState)| {
             matches!(state, SourceState::Serving(_) | SourceState::Electing)
@@ -121,11 +124,14 @@ impl SourceMonitor {
 
     /// Returns the pause before the next check.
     async fn compare_settings(&self) -> Duration {
+        // Scan an image of the tree on another thread. The longer that takes, the longer the next pause.
         let (image, started) = (self.clients.context.service.tree.read(Tree::image), Instant::now());
         let (settings, frame_bytes_max) = (self.settings.clone(), self.config.connections.frame_bytes_max);
         let scan = spawn_blocking(move || differences_in_tree(&image, &settings, frame_bytes_max));
         let mut differences = scan.await.unwrap_or_default();
         let pause = CHECK_INTERVAL.max(started.elapsed() * SCAN_PAUSE_FACTOR);
+
+        // One server that allows `conf` is enough.
         for address in &self.config.source_clients {
             if let Some(conf) = send_word(address, "conf").await.filter(|reply| reply.contains("tickTime=")) {
                 differences.extend(differences_in_conf(&conf, &self.config));
@@ -133,6 +139,7 @@ impl SourceMonitor {
             }
         }
 
+        // Log only the differences that are new. The standby is in sync, so an earlier obstacle is gone.
         self.clients.source.send_modify(|findings| {
             for difference in
                 differences.iter().filter(|difference| !findings.differences.contains(difference))

@@ -82,7 +82,8 @@ pub async fn state_of(address: &Address) -> SourceState {
     }
 }
 
-/// Returns the reply to a four-letter word; `None` if the server is unreachable, or does not end the connection in time.
+/// Returns the reply to a four-letter word; `None` if the server is unreachable, or does not end the connection in
+/// time.
 pub async fn send_word(address: &Address, word: &str) -> Option<String> {
     let mut stream = connect(address).await?;
     let mut reply = Vec::new();

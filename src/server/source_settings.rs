@@ -39,6 +39,7 @@ pub fn differences_in_tree(image: &TreeSnapshot, settings: &Settings, frame_byte
         ));
     }
 
+    // An ACL entry whose scheme is disabled here would lock its user out after the move.
     for scheme in features.ids.iter().map(|id| &*id.scheme).collect::<BTreeSet<&str>>() {
         let state = match scheme {
             "world" | "ip" | "auth" => SchemeState::Enabled,

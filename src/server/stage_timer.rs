@@ -3,7 +3,8 @@
 //! Invariants:
 //! * the memory for a batch does not depend on its number of events.
 //!
-//! See also: the time until the reply, which each connection measures (`net::client`), and replication (`replication_timer`).
+//! See also: the time until the reply, which each connection measures (`net::client`), and replication
+//! (`replication_timer`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -42,7 +43,8 @@ impl StageTimer {
         }
     }
 
-    /// Records the events of an iteration. `waiting` more are queued, and the first client event has waited for `waited`.
+    /// Records the events of an iteration. `waiting` more are queued, and the first client event has waited for
+    /// `waited`.
     pub fn on_events(
         &mut self,
         events: &[Event],
@@ -74,13 +76,14 @@ impl StageTimer {
         }
     }
 
-    /// Records the end of an iteration that began at `started`. `last` is the last write that was submitted to the disk, and
-    /// `waited` is how long the event loop has waited for the disk itself.
+    /// Records the end of an iteration that began at `started`. `last` is the last write that was submitted to the
+    /// disk, and `waited` is how long the event loop has waited for the disk itself.
     pub fn on_batch_done(&mut self, started: Instant, waited: Duration, last: WriteSeq) {
         let took = started.elapsed().saturating_sub(waited);
         let now = started + took;
         self.stats.step_time.observe(Millis::from(took).0);
         self.stats.stage_apply.observe(took);
+
         if last > self.last_submitted {
             self.stats.writes_queued.add(last.0 - self.last_submitted.0);
             self.last_submitted = last;

@@ -58,7 +58,8 @@ use quorate_core::replica::{Replica, Settings};
 use quorate_core::tree::Tree;
 use quorate_storage::{DiskReport, DiskWriter, Layout, Store};
 
-/// Capacity of each queue of the event loop's inbox. When it is full, connections or links wait, which gives backpressure.
+/// Capacity of each queue of the event loop's inbox. When it is full, connections or links wait, which gives
+/// backpressure.
 const INBOX_MAX: usize = 4096;
 /// Timeout for the last replies at shutdown, and again for the end of the tasks.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(300);
@@ -102,6 +103,8 @@ pub fn serve(args: &ServerArgs, loaded: LoadedConfig, host: Host) -> Result<(), 
     };
 
     let outcome = runtime.block_on(start.run(args, reload_signal));
+
+    // After a failed start nothing has cancelled the tasks yet.
     shutdown.cancel();
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
 
@@ -137,6 +140,7 @@ impl Startup {
         super::watchdog::start(Arc::clone(&health), self.shutdown.clone())?;
         self.loaded.credentials.apply(&self.tls);
 
+        // These tasks start before the data is loaded, so that they notice a file that changes meanwhile.
         let reload = Reload {
             args: args.clone(),
             health: Arc::clone(&health),
@@ -183,7 +187,8 @@ impl Startup {
         let disk = Arc::default();
         self.open_admin(health, &disk).await?;
 
-        // Bound before any file changes: if another server runs with the same files, it has these ports, and the start fails.
+        // Bound before any file changes: if another server runs with the same files, it has these ports, and the start
+        // fails.
         let tokens = (&self.stop, &self.shutdown);
         let proxy = guest::open(&self.loaded.config, &self.tls.members, &self.tasks, tokens).await?;
         let settings = settings::of_replica(&self.loaded, None, self.authenticator.as_ref());
@@ -209,6 +214,7 @@ impl Startup {
                 attempts.back_off(&self.stop).await;
                 return Ok(None);
             }
+
             self.tasks.spawn(attempts.clone().watch(self.shutdown.clone()));
             self.attempts = Some(attempts);
             if !guest::find_members(&mut self.loaded.config, &proxy, &self.stop).await {
@@ -273,9 +279,11 @@ impl Startup {
         };
         let replica = replica(settings.clone(), recovered, identity.as_ref(), empty_disk_vote)?;
 
+        // Peers and clients have a queue each, so that replication does not wait for clients.
         let (inbox, events) = mpsc::channel(INBOX_MAX);
         let (client_inbox, client_events) = mpsc::channel(INBOX_MAX);
         let (requests, pending_requests) = mpsc::channel(QUESTIONS_MAX);
+
         let snapshots = store.snapshots();
         let slow_sync = Arc::new(AtomicU64::new(config.storage.sync_warning.0));
         let (writer, durable, disk_space) =
@@ -295,6 +303,7 @@ impl Startup {
             }
         };
 
+        // Before the ports open, so that a standby admits no client until its source is checked.
         self.monitor_source(settings, &replica, &clients);
 
         // The ports open last: every part that a connection needs exists by now.
@@ -335,6 +344,8 @@ impl Startup {
             clients: Arc::clone(&event_loop.executor.clients),
             health: Arc::clone(health),
         };
+
+        // The task takes over the stop signal. The event loop gets a new token, which the task cancels.
         let signal = std::mem::take(&mut event_loop.stop);
         self.tasks.spawn(task.run(signal, event_loop.stop.clone()));
     }
@@ -346,12 +357,14 @@ impl Startup {
             return;
         }
 
+        // With `Pending`, new connections wait for the result of the first check.
         if replica.inspect().zab.standby.is_some() && !config.allows_weaker_auth {
             clients.source.send_modify(|findings| findings.admission = Admission::Pending);
             let (config, clients) = (config.clone(), Arc::clone(&clients));
             let check = async move { source_auth::run(&config, &clients).await };
             self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(check));
         }
+
         let monitor = SourceMonitor { config, settings, clients };
         self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor.run()));
     }
@@ -483,10 +496,13 @@ fn start_writer(
             stats.flush_time.observe(millis);
             stats.batch_size.observe(seq.0 - synced.0);
             synced = seq;
+
             if millis >= slow_sync.load(Relaxed) {
                 stats.syncs_slow.add(1);
                 warn!(?took, "slow log sync");
             }
+
+            // The new value of `durable` wakes the event loop, which may then acknowledge the writes.
             health.on_durable(seq);
             durable.send_replace(seq);
         }
@@ -515,6 +531,8 @@ fn replica(
 ) -> Result<Replica, Failure> {
     let replica = Replica::new(clock::now(), settings, recovered, clock::seed());
     let mut replica = replica.map_err(|error| Failure::InvalidData(error.to_string()))?;
+
+    // By default an empty disk waits for its peers' reports before it votes: they may have data that it has lost.
     match identity {
         Some(identity) => replica.defer_bootstrap_vote(Some(&identity.electorate)),
         None if empty_disk_vote == EmptyDiskVote::WithEmptyPeers => replica.defer_bootstrap_vote(None),

@@ -21,6 +21,7 @@ const SETTINGS: [(&str, &str); 6] = [
 
 /// Adds the members of the StatefulSet that the pod `host` belongs to.
 pub fn add_members(raw: &mut RawConfig, members: u8, service: &str, host: &str) -> Result<(), Failure> {
+    // A pod is named SET-ORDINAL.
     let name = host.split('.').next().unwrap_or_default();
     let set = name.rsplit_once('-').filter(|(_, number)| number.parse::<u32>().is_ok());
     let Some((set, _)) = set else {

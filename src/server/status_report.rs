@@ -1,9 +1,4 @@
-//! Collects the status for four-letter words, commands and metrics.
-//!
-//! Invariants:
-//! * collecting changes nothing.
-//!
-//! See also: formatting the report (`net`).
+//! Collects the status for four-letter words, commands and metrics. `net::status_report` has its type.
 
 use super::peer_transports::PeerTransports;
 use crate::net::client::port::ClientPort;

@@ -1,5 +1,5 @@
-//! A thread that acts when the event loop cannot: it keeps sockets and timers served, closes connections whose lease has
-//! lapsed, and tells systemd that the server is alive.
+//! A thread that acts when the event loop cannot: it keeps sockets and timers served, closes connections whose lease
+//! has lapsed, and tells systemd that the server is alive.
 //!
 //! Invariants:
 //! * the thread never waits for the runtime, the disk or systemd;
@@ -58,8 +58,8 @@ impl Watchdog {
         }
         let Some(clients) = self.health.clients() else { return };
 
-        // The worker that is stuck in the event loop may be the one that polled sockets and timers. A parked worker takes
-        // that over only after it has run a task.
+        // The worker that is stuck in the event loop may be the one that polled sockets and timers. A parked worker
+        // takes that over only after it has run a task.
         if self.health.loop_idle_time() >= INTERVAL {
             drop(self.runtime.spawn(async {}));
         }
@@ -95,11 +95,14 @@ impl SystemdWatchdog {
             return Ok(None);
         };
 
+        // A leading `@` stands for a socket in Linux's abstract namespace.
         let address = match name.strip_prefix('@') {
             #[cfg(target_os = "linux")]
             Some(name) => SocketAddr::from_abstract_name(name)?,
             _ => SocketAddr::from_pathname(&name)?,
         };
+
+        // Non-blocking, so that this thread never waits for systemd.
         let socket = UnixDatagram::unbound()?;
         socket.set_nonblocking(true)?;
         let interval = Millis::from(Duration::from_micros(micros / 4));
@@ -112,6 +115,7 @@ impl SystemdWatchdog {
         }
         self.due = now + self.interval;
 
+        // A server that receives a large tree looks stalled, and a restart would only begin the transfer again.
         let before = std::mem::replace(&mut self.work, WorkDone::read());
         match health.is_alive() {
             Err(reason) if !health.is_refilling(before, self.work) => {

@@ -4,9 +4,9 @@
 //! * writes reach the disk in the order of `push`;
 //! * a write is deferred only while every worker is busy, and for at most [`DELAY_MAX`].
 //!
-//! A sync costs as much processor time for one write as for a hundred, on this machine and on its host. So while the workers
-//! are busy, a few writes wait for more, which the workers' tasks will bring. Without this, a load of mostly reads would cause
-//! thousands of syncs per second, with a few writes each.
+//! A sync costs as much processor time for one write as for a hundred, on this machine and on its host. So while the
+//! workers are busy, a few writes wait for more, which the workers' tasks will bring. Without this, a load of mostly
+//! reads would cause thousands of syncs per second, with a few writes each.
 //!
 //! See also: files (`storage`), handling a disk failure (`start`).
 
@@ -24,8 +24,8 @@ const DELAY_MAX: Duration = Duration::from_micros(500);
 /// Limits of the batches that the event loop writes itself: number of writes, and their total size.
 const WRITES_HERE_MAX: usize = 32;
 const BYTES_HERE_MAX: usize = 64 << 10;
-/// Mean duration of a sync from which all writes go to the disk thread for a while. A single slow sync is not enough, since a
-/// write by way of the disk thread takes a third longer.
+/// Mean duration of a sync from which all writes go to the disk thread for a while. A single slow sync is not enough,
+/// since a write by way of the disk thread takes a third longer.
 const DISK_SLOW: Duration = Duration::from_millis(2);
 /// Number of syncs that the moving mean covers, roughly.
 const DISK_MEAN_OF: u32 = 8;
@@ -78,13 +78,15 @@ impl WriteScheduler {
             && self.since.elapsed() < DELAY_MAX
     }
 
-    /// Returns whether the event loop may write the batch inline. That saves two thread switches, but delays all other events
-    /// for the duration of a sync. So the writes must be few and small, a worker idle, and the disk fast.
+    /// Returns whether the event loop may write the batch inline. That saves two thread switches, but delays all other
+    /// events for the duration of a sync. So the writes must be few and small, a worker idle, and the disk fast.
     pub fn can_write_inline(&self) -> bool {
         let writes = &self.gathered;
         if writes.is_empty() || writes.len() > WRITES_HERE_MAX {
             return false;
         }
+
+        // Only appends qualify: any other write, such as a whole snapshot, may take long.
         let bytes = writes.iter().try_fold(0, |sum, (_, write)| {
             let Write::Append { txn, .. } = write else { return None };
             Some(sum + txn.len())
@@ -101,6 +103,8 @@ impl WriteScheduler {
             self.writer.write(writes);
             return begun.elapsed(); // not part of the mean, since this did not wait for the disk
         }
+
+        // While the disk is slow, leave the writes to its thread. The mean starts over for the next attempt.
         let took = begun.elapsed();
         self.disk_mean = (self.disk_mean * (DISK_MEAN_OF - 1) + took) / DISK_MEAN_OF;
         if self.disk_mean >= DISK_SLOW {

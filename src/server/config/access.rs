@@ -62,8 +62,8 @@ impl ConfigValidator<'_> {
         self.raw.settings().any(|setting| setting.key.starts_with("authProvider.") && setting.value == class)
     }
 
-    /// Returns the names for the scheme `ensemble`, or `None` if the scheme is disabled. ZooKeeper enables it only if its
-    /// class is named. For Quorate `ensembleAuthName` is enough.
+    /// Returns the names for the scheme `ensemble`, or `None` if the scheme is disabled. ZooKeeper enables it only if
+    /// its class is named. For Quorate `ensembleAuthName` is enough.
     fn ensemble_names(&self) -> Option<Vec<String>> {
         let is_provided = self.names_provider(ENSEMBLE_PROVIDER);
         let Some(setting) = self.raw.setting("ensembleAuthName") else {
@@ -124,6 +124,7 @@ impl ConfigValidator<'_> {
         if let Some(setting) = self.raw.setting("security.auth_to_local").filter(|it| it.value != "DEFAULT") {
             self.problems.push(setting.problem("DEFAULT, the only supported rule"));
         }
+
         let is_super =
             |setting: &&Setting| setting.key == "superUser" || setting.key.starts_with("superUser.");
         Some(Sasl {
@@ -169,6 +170,7 @@ impl ConfigValidator<'_> {
             self.missing(JAAS_FILE, "a JAAS file, since quorum.auth.enableSasl is true");
             return None;
         };
+
         let section = |key, default: &str| self.raw.value(key).unwrap_or(default).to_owned();
         Some(MemberSasl {
             file,

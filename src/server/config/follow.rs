@@ -1,7 +1,5 @@
 //! The settings of a standby: a server that follows another ensemble, its source.
 //!
-//! In: `quorate.follow`, `quorate.follow.clients`, `myid`. Out: the source's addresses, and a [`ServerMode`].
-//!
 //! Invariants:
 //! * the ids given to the source's members are negative, so that no server has one of them.
 //!
@@ -24,6 +22,7 @@ impl ConfigValidator<'_> {
         if let Some(guest) = self.raw.non_empty("quorate.guestOf") {
             self.problems.push(guest.problem("no value, since quorate.follow is set"));
         }
+
         let member = |(index, Address { host, port }): (i64, Address)| {
             let id = ServerId(FIRST_ID - index);
 
@@ -48,6 +47,7 @@ impl ConfigValidator<'_> {
             addresses
         });
 
+        // A client port in `quorate.follow` is an easy mistake, and could never be followed.
         let mut quorum =
             source.into_iter().flat_map(|source| source.members.values()).flat_map(Member::quorum);
         let mistaken = quorum.find(|address| address.port == CLIENT_PORT || clients.contains(address));
@@ -58,7 +58,8 @@ impl ConfigValidator<'_> {
         clients
     }
 
-    /// Returns the mode of a standby, or `None` after a problem. One that will be standalone needs the limits of a learner, too.
+    /// Returns the mode of a standby, or `None` after a problem. One that will be standalone needs the limits of a
+    /// learner, too.
     pub(super) fn standby_mode(
         &mut self,
         members: Option<EnsembleConfig>,
@@ -84,11 +85,14 @@ impl ConfigValidator<'_> {
     /// Parses a list of addresses. Returns `None` if the key is not set, or after a problem.
     fn addresses(&mut self, key: &str, kind: &str, default_port: u16) -> Option<Vec<Address>> {
         let setting = self.raw.non_empty(key)?;
+
+        // `Address::parse` may supply a port of its own, so the text shows whether one was given.
         let parse = |text: &str| {
             let address = Address::parse(text)?;
             let has_port = text.ends_with(&format!(":{}", address.port));
             Ok(if has_port { address } else { Address { port: default_port, ..address } })
         };
+
         let parts = setting.value.split(',').map(str::trim).filter(|part| !part.is_empty());
         let expected = format!("{kind} ports of an ensemble, as HOST:{default_port},…");
         match parts.map(parse).collect::<Result<Vec<Address>, String>>() {

@@ -1,7 +1,5 @@
 //! The settings of a guest: a server outside the membership that serves clients with a copy of the ensemble's data.
 //!
-//! In: `quorate.guestOf`, `quorate.guestMemoryInMb` and `quorate.guestWaitInMs`. Out: a [`GuestSettings`] and its [`ServerMode`].
-//!
 //! Invariants:
 //! * the settings contain no id for a guest, which gets a new one at each start.
 //!
@@ -33,6 +31,7 @@ impl ConfigValidator<'_> {
             None if has_tls => Err(format!("{part:?} lacks tls://, which another address has")),
             None => Address::parse(part),
         });
+
         match addresses.collect::<Result<Vec<Address>, String>>() {
             Ok(ensemble) if !ensemble.is_empty() => {
                 Some(GuestSettings { ensemble, has_tls, memory_bytes, wait })

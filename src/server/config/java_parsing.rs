@@ -138,12 +138,15 @@ fn decode(text: &str) -> Option<i128> {
         Some(digits) => (true, digits),
         None => (false, text.strip_prefix('+').unwrap_or(text)),
     };
+
     let hexadecimal = ["0x", "0X", "#"].iter().find_map(|prefix| digits.strip_prefix(prefix));
     let (digits, radix) = match (hexadecimal, digits.strip_prefix('0')) {
         (Some(digits), _) => (digits, 16),
         (None, Some(digits)) if !digits.is_empty() => (digits, 8),
         (None, _) => (digits, 10),
     };
+
+    // `from_str_radix` would accept a second sign, which Java refuses.
     let number = i128::from_str_radix(digits, radix).ok().filter(|_| !digits.starts_with(['+', '-']))?;
     Some(if is_negative { -number } else { number })
 }

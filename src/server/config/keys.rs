@@ -21,7 +21,8 @@ pub(super) enum KeySupport {
 }
 
 /// The keys that take effect, besides those of TLS (`tls`) and those that ZooKeeper reads as system properties
-/// (`java_parsing`). In this list and the next ones, an entry that ends in a dot stands for all keys that begin with it.
+/// (`java_parsing`). In this list and the next ones, an entry that ends in a dot stands for all keys that begin with
+/// it.
 const USED: &[&str] = &[
     "4lw.commands.whitelist",
     "DigestAuthenticationProvider.digestAlg",
@@ -361,6 +362,8 @@ pub(super) fn nearest(key: &str) -> Option<&'static str> {
     let known = USED.iter().chain(UNSUPPORTED).chain(no_effect).copied().filter(|name| !name.ends_with('.'));
     let known = known.chain(java_parsing::properties()).chain(GUIDE_NAMES.iter().map(|[guide, _]| *guide));
     let known = known.chain(REFUSED.iter().map(|(name, _)| *name));
+
+    // Allow one edit for every four letters, and at most four.
     let limit = (key.len() / 4).clamp(1, 4);
     // A large difference in length alone rules a key out, which saves most comparisons.
     let length = key.chars().count();
@@ -369,8 +372,8 @@ pub(super) fn nearest(key: &str) -> Option<&'static str> {
     near.min().map(|(_, name)| name)
 }
 
-/// Returns the edit distance (Levenshtein) of two keys, ignoring case. Keeps only one row of the matrix: `row[j]` is the
-/// distance of the letters of `a` so far to the first `j` letters of `b`.
+/// Returns the edit distance (Levenshtein) of two keys, ignoring case. Keeps only one row of the matrix: `row[j]` is
+/// the distance of the letters of `a` so far to the first `j` letters of `b`.
 fn distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().flat_map(char::to_lowercase).collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();

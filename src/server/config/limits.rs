@@ -41,6 +41,7 @@ impl ConfigValidator<'_> {
             renewed: self.number("connection_throttle_renew_session_weight", 2, 1..=u32::MAX),
             local: self.number("connection_throttle_local_session_weight", 1, 1..=u32::MAX),
         };
+
         ConnectionThrottle {
             tokens: self.number_by_any_name("connection_throttle_tokens", 0, all.clone()),
             fill_time: Millis(u64::from(fill_time)),
@@ -53,7 +54,8 @@ impl ConfigValidator<'_> {
         }
     }
 
-    /// Returns a number from a key that has another name in ZooKeeper's guide. The value under that name is the default.
+    /// Returns a number from a key that has another name in ZooKeeper's guide. The value under that name is the
+    /// default.
     fn number_by_any_name<T>(&mut self, key: &str, default: T, range: RangeInclusive<T>) -> T
     where
         T: Copy + Display + Into<i128> + TryFrom<i128>,

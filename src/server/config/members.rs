@@ -1,7 +1,5 @@
 //! The configured membership, and this server's id and role in it.
 //!
-//! In: `server.N`, `group.N`, `weight.N`, the dynamic file, `myid`, the host name. Out: a [`ServerMode`].
-//!
 //! Invariants:
 //! * a member of an ensemble has an id, an `initLimit` and a `syncLimit`;
 //! * the client ports in the static file and those in this server's `server.N` line are equal.
@@ -31,6 +29,7 @@ impl ConfigValidator<'_> {
             self.raw.settings().filter(|setting| is_dynamic(&setting.key)).cloned().collect();
 
         let mut ensemble = EnsembleConfig::default();
+
         // With a dynamic file, the membership must come from that file alone.
         if let Some((file, text)) = &found.dynamic {
             for setting in lines {
@@ -46,12 +45,13 @@ impl ConfigValidator<'_> {
             }
         }
 
-        // Of several lines with the same id the last one takes effect. Settings of the command line have the line 0, which
-        // wraps and so sorts them after those of the file.
+        // Of several lines with the same id the last one takes effect. Settings of the command line have the line 0,
+        // which wraps and so sorts them after those of the file.
         lines.sort_by_key(|setting| setting.line.wrapping_sub(1));
         for setting in &lines {
             self.take_line(&mut ensemble, setting);
         }
+
         if let Some((file, _)) = &found.dynamic {
             ensemble.version = Zxid(version_of(file));
 
@@ -112,6 +112,7 @@ impl ConfigValidator<'_> {
                 None => Vec::new(),
             };
 
+            // Host names are compared as text, without case: nothing is resolved here.
             let own = [
                 ("quorum", member.quorum()),
                 ("election", member.election()),
@@ -199,6 +200,7 @@ impl ConfigValidator<'_> {
             return written;
         };
 
+        // The ports must be equal. Hosts that differ as text may still be one address, which is only a warning.
         if let (Some(written), Some(setting)) = (&written, self.raw.setting(key)) {
             let expected = format!("the client address of server.{id}, which is {own}");
             match written.host.as_deref().filter(|host| !is_any(host)) {
@@ -239,6 +241,7 @@ impl ConfigValidator<'_> {
             self.contradiction("expected at least one participant, but all members are observers");
             return None;
         }
+
         // As in ZooKeeper, a single participant runs standalone unless `standaloneEnabled` is false.
         if voters == 1 && member.standalone_enabled {
             if all > 1 {
@@ -281,10 +284,12 @@ impl ConfigValidator<'_> {
             self.problems.push(setting.problem("3, the only supported algorithm"));
         }
 
+        // The limits default to 0 here. `mode` demands them only of a member of an ensemble.
         let ticks = 0..=1_000_000;
         let init_limit_ticks = self.number("initLimit", 0, ticks.clone());
         let sync_limit_ticks = self.number("syncLimit", 0, ticks.clone());
         let connect = self.number("connectToLearnerMasterLimit", 0, ticks);
+
         MemberSettings {
             id: ServerId(0),
             members: EnsembleConfig::default(),

@@ -1,7 +1,5 @@
 //! The members of an ensemble whose servers are the pods of a StatefulSet.
 //!
-//! In: `quorate.autoReconfig`, and the `server.N` line of the pod 0. Out: the line of every other pod.
-//!
 //! See also: changing the membership (`server::auto_reconfig`).
 
 use super::validate::ConfigValidator;
@@ -66,8 +64,8 @@ impl Pods {
 }
 
 impl ConfigValidator<'_> {
-    /// Returns the pods if the membership follows them. Adds the line of this server to `members` if they lack it, as they do
-    /// after `kubectl scale`.
+    /// Returns the pods if the membership follows them. Adds the line of this server to `members` if they lack it, as
+    /// they do after `kubectl scale`.
     pub(super) fn pods(
         &mut self,
         members: Option<&mut EnsembleConfig>,
@@ -83,6 +81,7 @@ impl ConfigValidator<'_> {
             return None;
         };
 
+        // A new pod starts as an observer. The leader gives it a vote once it is in sync.
         if let Some(id) = id.filter(|id| *id > pods.first) {
             members.members.entry(id).or_insert(Member { role: MemberRole::Observer, ..pods.voter(id) });
         }

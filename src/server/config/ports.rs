@@ -23,7 +23,8 @@ struct LocalPort {
     name: &'static str,
     /// The key that sets it.
     key: String,
-    /// Whether the port is from this server's `server.N` line. `members` compares the ports of these lines with each other.
+    /// Whether the port is from this server's `server.N` line. `members` compares the ports of these lines with each
+    /// other.
     is_of_line: bool,
     at: ListenAddress,
 }
@@ -72,6 +73,7 @@ impl ConfigValidator<'_> {
     }
 
     pub(super) fn admin(&mut self, mode: &ServerMode) -> Option<AdminSettings> {
+        // The port is on unless the value is `false`, since probes and operators expect it.
         if let Some(setting) = self.raw.setting("admin.enableServer") {
             match setting.value.to_ascii_lowercase().as_str() {
                 "true" => {}
@@ -154,6 +156,8 @@ impl ConfigValidator<'_> {
             self.warn_unless_strict(setting, "a host name or an address", &outcome);
             return Some(LOOPBACK.to_owned());
         }
+
+        // A colon is valid only in an IPv6 address. Anywhere else it probably begins a port.
         let (address, _scope) = host.split_once('%').unwrap_or((host, ""));
         if host.contains(':') && address.parse::<Ipv6Addr>().is_err() {
             self.problems.push(setting.problem("a host name or an address, without a port"));
@@ -166,6 +170,8 @@ impl ConfigValidator<'_> {
         let ports = own_ports(config);
         for (at, one) in ports.iter().enumerate() {
             let Some(other) = ports[..at].iter().find(|other| one.excludes(other)) else { continue };
+
+            // Blame a key that is written in the configuration. A default has no line to point to.
             let problem = match (self.raw.setting(&one.key), self.raw.setting(&other.key)) {
                 (Some(setting), _) => setting.problem(&expected_beside(other)),
                 (None, Some(setting)) => setting.problem(&expected_beside(one)),
@@ -181,8 +187,8 @@ impl ConfigValidator<'_> {
     }
 }
 
-/// Merges the two metrics ports if their addresses are equal, as ZooKeeper 3.10 does. The port then accepts connections with
-/// and without TLS.
+/// Merges the two metrics ports if their addresses are equal, as ZooKeeper 3.10 does. The port then accepts connections
+/// with and without TLS.
 pub(super) fn unify_metrics(config: &mut Config) {
     if config.metrics.is_some() && config.metrics == config.security.secure_metrics {
         config.metrics = None;
@@ -207,6 +213,8 @@ fn own_ports(config: &Config) -> Vec<LocalPort> {
         && let Some(own) = mode.members.members.get(&mode.id)
     {
         let line = format!("server.{}", mode.id);
+
+        // `None` stands for all addresses, and so conflicts with every host.
         let host_of = |host: String| (!mode.listen_on_all && !is_any(&host)).then_some(host);
         for (name, addresses) in [("quorum", own.quorum()), ("election", own.election())] {
             let places = addresses.into_iter().map(|at| (host_of(at.host), at.port));
@@ -215,6 +223,7 @@ fn own_ports(config: &Config) -> Vec<LocalPort> {
                 places.into_iter().map(|(host, at)| port(name, &line, &ListenAddress { host, port: at })),
             );
         }
+
         // A client port from the `server.N` line is reported under that line's key.
         if own.client.is_some() {
             client_key.clone_from(&line);

@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! * the last of several settings of one key takes effect, and an override takes precedence over the file;
-//! * the key `zookeeper.X` means `X`, if that is a known key, except where it would loosen security: ZooKeeper ignores such
-//!   keys in a file, and the security of existing ensembles may depend on that;
+//! * the key `zookeeper.X` means `X`, if that is a known key, except where it would loosen security: ZooKeeper ignores
+//!   such keys in a file, and the security of existing ensembles may depend on that;
 //! * no message shows a secret.
 //!
 //! See also: validating values (`validate`), the table of keys (`keys`).
@@ -64,7 +64,7 @@ impl fmt::Display for ConfigError {
     }
 }
 
-/// Removes control characters, which keys and values may contain through the escapes of properties files.
+/// Escapes control characters, which keys and values may contain through the escapes of properties files.
 pub(super) fn one_line(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
     for c in text.chars() {
@@ -214,8 +214,8 @@ impl RawConfig {
         }
     }
 
-    /// Reports an unknown key, with the most similar known one. ZooKeeper has no keys with Quorate's prefix, so an unknown one
-    /// is a problem even without strict mode.
+    /// Reports an unknown key, with the most similar known one. ZooKeeper has no keys with Quorate's prefix, so an
+    /// unknown one is a problem even without strict mode.
     fn on_unknown(&mut self, setting: &Setting) {
         let key = &setting.key;
         let expected = match keys::nearest(key) {

@@ -61,7 +61,8 @@ pub struct PortSecurity {
 pub struct SourceSecurity {
     /// `quorate.follow.sslQuorum`, `quorate.follow.ssl.*`: the stores; `None` without TLS.
     pub tls: Option<TlsSettings>,
-    /// `quorate.follow.user`, `quorate.follow.passwordFile`: the user and the file with its password; `None` without SASL.
+    /// `quorate.follow.user`, `quorate.follow.passwordFile`: the user and the file with its password; `None` without
+    /// SASL.
     pub login: Option<(String, PathBuf)>,
 }
 

@@ -34,11 +34,13 @@ pub struct Config {
     pub mode: ServerMode,
     /// The ensemble that this server is a guest of; `None` for a member and for a standalone server.
     pub guest: Option<GuestSettings>,
-    /// `quorate.follow`: the ensemble of which this server is a standby until its promotion, with the quorum ports only.
+    /// `quorate.follow`: the ensemble of which this server is a standby until its promotion, with the quorum ports
+    /// only.
     pub source: Option<EnsembleConfig>,
     /// `quorate.follow.clients`: the client ports of the ensemble that this server follows or has followed.
     pub source_clients: Vec<Address>,
-    /// `quorate.follow.allowWeakerAuth`: whether a standby may serve clients that its source would refuse. Default false.
+    /// `quorate.follow.allowWeakerAuth`: whether a standby may serve clients that its source would refuse. Default
+    /// false.
     pub allows_weaker_auth: bool,
     /// Txn log, snapshots and purge.
     pub storage: StorageSettings,
@@ -75,8 +77,8 @@ pub struct GuestSettings {
     pub ensemble: Vec<Address>,
     /// Whether those ports expect TLS: they are written as `tls://HOST:PORT`.
     pub has_tls: bool,
-    /// `quorate.guestMemoryInMb`: memory above which this server drops its data, and only proxies its clients. Default 90 % of
-    /// the control group's limit.
+    /// `quorate.guestMemoryInMb`: memory above which this server drops its data, and only proxies its clients. Default
+    /// 90 % of the control group's limit.
     pub memory_bytes: Option<u64>,
     /// `quorate.guestWaitInMs`: how long the startup probe fails while this server is not in sync. Default 60 s.
     pub wait: Millis,
@@ -98,7 +100,7 @@ pub struct ConnectionSettings {
     pub per_address_max: u32,
     /// `maxCnxns`: connections in all. Default 0 for no limit.
     pub total_max: u32,
-    /// `clientPortListenBacklog`: the socket's listen backlog. Default -1; 0 and less mean 50.
+    /// `clientPortListenBacklog`: the socket's listen backlog. Default -1; 0 and less mean 4096.
     pub backlog: i32,
     /// `jute.maxbuffer`: the maximum size of a client's request, in bytes. Default 1048575.
     pub frame_bytes_max: u32,
@@ -309,7 +311,8 @@ pub struct StorageSettings {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistorySettings {
-    /// `quorate.historyTime`: how far back the tree can be built after a purge. `None` (0, the default) keeps nothing more.
+    /// `quorate.historyTime`: how far back the tree can be built after a purge. `None` (0, the default) keeps nothing
+    /// more.
     pub time: Option<Millis>,
     /// `quorate.historySizeInMb`: maximum size of the files that are kept only for that. Default 1 GiB.
     pub bytes_max: u64,
@@ -414,7 +417,8 @@ pub struct IdentityFiles {
     /// `quorate.retiredFile`: disks that must not rejoin, one per line: an incarnation, or `id=N` for any disk of that
     /// server. `None`, or a missing file: no disk is retired.
     pub retired: Option<PathBuf>,
-    /// `quorate.restore`: the backup with which a server begins that may vote with an empty disk. `None`: with the empty tree.
+    /// `quorate.restore`: the backup with which a server begins that may vote with an empty disk. `None`: with the
+    /// empty tree.
     pub restore: Option<String>,
     /// `quorate.temporaryLog`: accept an empty `dataLogDir` at every start, and the loss of its txns. Default false: a
     /// server whose log is missing has no vote until it is in sync.
@@ -440,8 +444,8 @@ pub enum LogFormat {
 }
 
 impl Config {
-    /// Returns the settings for observers that sync from followers, or `None` if they sync from the leader. The queue limit
-    /// is at least four txns of the maximum size.
+    /// Returns the settings for observers that sync from followers, or `None` if they sync from the leader. The queue
+    /// limit is at least four txns of the maximum size.
     pub fn observer_master(&self) -> Option<ObserverMaster> {
         let ServerMode::Ensemble(mode) = &self.mode else { return None };
         let ObserverMaster { port, bytes_max } = mode.observer_master?;

@@ -96,6 +96,7 @@ impl ConfigValidator<'_> {
             _ => None,
         };
 
+        // The upper limit keeps the product within 64 bits.
         let number = digits.trim().parse::<i64>().ok().filter(|number| *number <= 1_000_000_000);
         match (number, unit) {
             (Some(..=0), Some(_)) => None,

@@ -1,7 +1,5 @@
 //! TLS settings of every port: whether it is on, the stores, and the accepted certificates.
 //!
-//! In: settings as written, under ZooKeeper's keys `ssl.*`, `ssl.quorum.*` and `metricsProvider.ssl.*`. Out: validated settings.
-//!
 //! Invariants:
 //! * a setting that protects connections either takes effect or is refused;
 //! * without a trust store no client certificate is accepted, where Java would accept those of public authorities.
@@ -107,6 +105,7 @@ impl ConfigValidator<'_> {
         let secure_client = self.secure_client_port(own);
         let secure_metrics = self.secure_metrics();
         let member_ports = (self.is_on("sslQuorum"), self.is_on("portUnification"));
+
         SecuritySettings {
             clients: self.client_security(secure_client.as_ref()),
             members: self.member_security(member_ports),
@@ -135,6 +134,7 @@ impl ConfigValidator<'_> {
             return ClientIdSource::Subject;
         }
 
+        // The type is a tag of X.509's GeneralName: 2 for a DNS name, 6 for a URI.
         let kind = self.number("ssl.x509.clientCertIdSanMatchType", 6, 1..=7);
         let mut pattern = |key: &str| {
             let text = self.raw.value(key).unwrap_or(".*");
@@ -175,6 +175,7 @@ impl ConfigValidator<'_> {
             } else {
                 "not requesting client certificates"
             };
+
             // A doubt and no error: the port is safe without a trust store, since it then accepts no certificate.
             self.doubt(self.missing_trust_store(&CLIENTS), outcome);
         }
@@ -183,8 +184,8 @@ impl ConfigValidator<'_> {
         self.port(&CLIENTS, accepts, tls, "client.certReload")
     }
 
-    /// Returns the security of the quorum and election ports. By changing `portUnification` and `sslQuorum` in steps, an
-    /// ensemble switches to TLS, and back, without downtime.
+    /// Returns the security of the quorum and election ports. By changing `portUnification` and `sslQuorum` in steps,
+    /// an ensemble switches to TLS, and back, without downtime.
     fn member_security(&mut self, (is_tls, is_unified): (bool, bool)) -> PortSecurity {
         let accepts = match (is_tls, is_unified) {
             (false, false) => return PLAIN,
@@ -200,12 +201,14 @@ impl ConfigValidator<'_> {
         let default = if is_strict { HostnameVerification::On } else { HostnameVerification::Off };
         tls.server_names = self.names(&MEMBERS.key("hostnameVerification"), default);
         tls.client_names = self.names(&MEMBERS.key("clientHostnameVerification"), tls.server_names);
+
         // Switching off `hostnameVerification` switches off the check of clients, too.
         if tls.server_names == HostnameVerification::Off {
             tls.client_names = HostnameVerification::Off;
         }
 
         self.require_stores(&MEMBERS, &tls);
+
         // A member also dials its peers, so it needs a trust store even if it asks for no client certificates.
         if tls.trust_store.is_none() && tls.client_auth == ClientAuth::None {
             let expected = "a trust store, to check the certificates of other servers";
@@ -218,6 +221,7 @@ impl ConfigValidator<'_> {
     fn source_security(&mut self) -> Option<SourceSecurity> {
         self.raw.non_empty("quorate.follow")?;
 
+        // Without any of these keys, the standby uses the settings of its own members.
         let has_tls = self.flag("quorate.follow.sslQuorum");
         let user = self.raw.non_empty("quorate.follow.user").map(|user| user.value.clone());
         let password =
@@ -252,7 +256,8 @@ impl ConfigValidator<'_> {
             (true, _) => AcceptedTls::Tls,
             (false, true) => AcceptedTls::Both,
             (false, false) => {
-                // These keys have no effect without TLS. Ignoring them would leave the port less protected than intended.
+                // These keys have no effect without TLS. Ignoring them would leave the port less protected than
+                // intended.
                 for key in ["admin.needClientAuth", ADMIN_TRUSTS_MEMBERS] {
                     if let Some(setting) = self.raw.setting(key).filter(|_| self.is_on(key)) {
                         let expected = "admin.forceHttps or admin.portUnification to be true too";
@@ -263,6 +268,7 @@ impl ConfigValidator<'_> {
             }
         };
 
+        // `Want` lets a member show its certificate, while other callers need none.
         let mut tls = self.tls(&MEMBERS);
         tls.client_auth = match (self.is_on("admin.needClientAuth"), self.is_on(ADMIN_TRUSTS_MEMBERS)) {
             (true, _) => ClientAuth::Need,
@@ -284,6 +290,7 @@ impl ConfigValidator<'_> {
         if port.is_none() {
             return PLAIN;
         }
+
         let mut tls = self.tls(&METRICS);
         let [needs, wants] = ["metricsProvider.ssl.need.client.auth", "metricsProvider.ssl.want.client.auth"]
             .map(|key| self.flag(key).unwrap_or(true));
@@ -292,6 +299,7 @@ impl ConfigValidator<'_> {
             (false, true) if tls.trust_store.is_some() => ClientAuth::Want,
             (false, _) => ClientAuth::None,
         };
+
         self.require_stores(&METRICS, &tls);
         self.port(&METRICS, AcceptedTls::Tls, tls, "client.certReload")
     }
@@ -385,14 +393,15 @@ impl ConfigValidator<'_> {
         }
     }
 
-    /// Returns the allowed versions of TLS. `ssl.protocol` without a list of versions allows only that version for clients.
-    /// Between servers TLS 1.3 then also allows TLS 1.2, as in ZooKeeper.
+    /// Returns the allowed versions of TLS. `ssl.protocol` without a list of versions allows only that version for
+    /// clients. Between servers TLS 1.3 then also allows TLS 1.2, as in ZooKeeper.
     fn protocols(&mut self, keys: &PortKeys) -> Vec<Protocol> {
         const EXPECTED: &str = "TLSv1.2, TLSv1.3 or both";
         let all = vec![Protocol::Tls12, Protocol::Tls13];
         let list = self.raw.non_empty(&keys.key("enabledProtocols"));
         let Some(setting) = list.or_else(|| self.raw.non_empty(&keys.key("protocol"))) else { return all };
 
+        // Unknown versions are skipped with a warning, as long as one is left.
         let named = setting.value.split(',').map(str::trim);
         let (known, unknown): (Vec<_>, Vec<_>) =
             named.map(|name| (name, Protocol::named(name))).partition(|(_, protocol)| protocol.is_some());
@@ -407,7 +416,7 @@ impl ConfigValidator<'_> {
             self.warn_unless_strict(setting, EXPECTED, &format!("not using {}", names.join(", ")));
         }
 
-        // Only `protocol` is set, and not for clients: see above.
+        // Except for clients, `protocol=TLSv1.3` without a list also allows TLS 1.2.
         if list.is_none() && keys.prefix != CLIENTS.prefix && protocols == [Protocol::Tls13] {
             protocols = all;
         }
@@ -423,6 +432,8 @@ impl ConfigValidator<'_> {
         let named = setting.value.split(',').map(|name| name.trim().to_owned());
         let (known, unknown): (Vec<String>, Vec<String>) = named.partition(|name| supported.contains(name));
         let expected = format!("some of {}", supported.join(", "));
+
+        // Unknown suites are skipped with a warning, as long as one is left.
         if known.is_empty() {
             self.problems.push(setting.problem(&expected));
         } else if !unknown.is_empty() {

@@ -50,6 +50,7 @@ pub struct HostInputs {
 
 /// Validates settings and builds a configuration from them.
 pub fn check(raw: &RawConfig, found: &HostInputs) -> Result<(Config, Vec<String>), Vec<ConfigError>> {
+    // The keys come first: those that are unknown, have no effect, or are refused.
     let (problems, warnings) = (raw.problems.clone(), raw.warnings.clone());
     let mut checker = ConfigValidator { raw, problems, warnings };
     raw.doubts.iter().cloned().for_each(|(problem, outcome)| checker.doubt(problem, outcome));
@@ -70,6 +71,7 @@ pub fn check(raw: &RawConfig, found: &HostInputs) -> Result<(Config, Vec<String>
         (None, Some(_)) => checker.standby_mode(members, id, tick),
         (None, None) => checker.mode(members, id, tick),
     };
+
     // After a problem, validation continues with placeholders, so that one run reports every problem.
     let mode = mode.unwrap_or(ServerMode::Standalone);
 
@@ -123,8 +125,8 @@ pub(super) struct ConfigValidator<'a> {
 }
 
 impl ConfigValidator<'_> {
-    /// Reports a value that a normal start replaces or ignores: as a warning, or as a problem in strict mode. `outcome` is
-    /// the value or state that applies after the warning.
+    /// Reports a value that a normal start replaces or ignores: as a warning, or as a problem in strict mode. `outcome`
+    /// is the value or state that applies after the warning.
     pub(super) fn warn_unless_strict(&mut self, setting: &Setting, expected: &str, outcome: &str) {
         self.doubt(setting.problem(expected), outcome);
     }
@@ -239,6 +241,8 @@ impl ConfigValidator<'_> {
             return Some(value);
         }
 
+        // Java reads any other text as false. That is refused for a key that enables a protection, unless the text
+        // clearly means no.
         const EXPECTED: &str = "true or false";
         match java_parsing::of(key) {
             JavaParser::Flag => {}
@@ -286,12 +290,14 @@ impl ConfigValidator<'_> {
     }
 
     fn session_timeouts(&mut self, tick: Millis) -> (Millis, Millis) {
+        // -1 selects ZooKeeper's default, which is a number of ticks.
         let read = |this: &mut Self, key, ticks| match this.number(key, -1, -1..=i64::from(i32::MAX)) {
             -1 => Millis(tick.0 * ticks),
             timeout => Millis(timeout.unsigned_abs()),
         };
         let min = read(self, "minSessionTimeout", 2);
         let max = read(self, "maxSessionTimeout", 20);
+
         if min > max
             && let Some(setting) =
                 self.raw.setting("minSessionTimeout").or(self.raw.setting("maxSessionTimeout"))
@@ -427,6 +433,7 @@ impl ConfigValidator<'_> {
         if words.contains("*") {
             return FourLetterWords::All;
         }
+
         let unknown: Vec<&str> =
             words.iter().map(String::as_str).filter(|word| !WORDS.contains(word)).collect();
         if let (false, Some(setting)) = (unknown.is_empty(), setting) {

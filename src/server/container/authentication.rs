@@ -23,6 +23,8 @@ const FOR_MEMBERS: &str = "ZOO_ENABLE_QUORUM_AUTH";
 pub(super) fn settings(environment: &mut Environment, data_dir: &str) -> Result<Vec<Setting>, Failure> {
     environment.require_switch(FOR_CLIENTS, "ZOO_SERVER_USERS")?;
     environment.require_switch(FOR_MEMBERS, "ZOO_QUORUM_SERVER_USERS")?;
+
+    // An error in a list is raised below, and only if its switch is on.
     let clients = users(environment, "ZOO_SERVER_USERS", "ZOO_SERVER_PASSWORDS");
     let members = users(environment, "ZOO_QUORUM_SERVER_USERS", "ZOO_QUORUM_SERVER_PASSWORDS");
     let login =
@@ -51,6 +53,7 @@ pub(super) fn settings(environment: &mut Environment, data_dir: &str) -> Result<
         settings.extend(keys.map(|key| Setting::without_line(FOR_MEMBERS, key, "true")));
     }
 
+    // One JAAS file has the sections for clients and for members.
     if let Some(first) = settings.first() {
         let file = write_jaas(&jaas, data_dir)?.display().to_string();
         settings.push(Setting::without_line(&first.file, "java.security.auth.login.config", &file));
@@ -96,6 +99,7 @@ fn write_jaas(text: &str, data_dir: &str) -> Result<PathBuf, Failure> {
     let file = std::env::temp_dir().join(format!("quorate-jaas-{:x}.conf", hasher.finish()));
     let new = file.with_extension(crate::random_id());
 
+    // Write a new file that only this user can read, and rename it, so that a reader never sees half of it.
     let created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new);
     let written = created.and_then(|mut created| created.write_all(text.as_bytes()));
     written.and_then(|()| fs::rename(&new, &file)).map_err(in_file(&file))?;

@@ -13,6 +13,8 @@ pub(super) fn statements(script: &str) -> Vec<Statement> {
     let (mut statements, mut depth) = (Vec::new(), 0_usize);
     for text in split(script) {
         let command = text.trim().strip_prefix("export ").unwrap_or(text.trim());
+
+        // Track the nesting of blocks: an assignment inside one may never run.
         match command.split_whitespace().next().unwrap_or_default() {
             "if" | "case" | "for" | "while" | "until" => depth += 1,
             "fi" | "esac" | "done" | "}" => depth = depth.saturating_sub(1),

@@ -43,6 +43,8 @@ pub(super) fn of_container(
     warnings: &mut Vec<String>,
 ) -> Result<Vec<Setting>, Failure> {
     let mut settings = Vec::new();
+
+    // A property that depends on the shell cannot be evaluated. Ignoring it is safe only if it is not about security.
     if let Some(file) = java_env {
         for (setting, is_certain) in of_script(file, &std::fs::read_to_string(file).map_err(in_file(file))?) {
             let text = format!(
@@ -58,6 +60,7 @@ pub(super) fn of_container(
             }
         }
     }
+
     for name in VARIABLES {
         settings.extend(properties(name, &environment.take(name).unwrap_or_default()));
     }
@@ -89,6 +92,8 @@ fn of_script(file: &Path, script: &str) -> Vec<(Setting, bool)> {
         if text.contains("CLIENT_JVMFLAGS=") {
             continue;
         }
+
+        // A property is certain if it is assigned unconditionally to a known variable, and needs no expansion.
         let is_plain = variable.is_some_and(|name| VARIABLES.contains(&name.as_str()));
         for setting in properties(&file.to_string_lossy(), &text) {
             let is_certain = is_plain && !setting.value.contains(['$', '`']);

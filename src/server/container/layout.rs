@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! * data in two places stops the start, since either may be the one that is wanted;
-//! * a new server uses a volume of the user rather than an anonymous one, and the log is never on a worse one than the data.
+//! * a new server uses a volume of the user rather than an anonymous one, and the log is never on a worse one than the
+//!   data.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -40,6 +41,7 @@ pub(super) fn data_dirs(environment: &mut Environment, root: &Path) -> Result<(S
     let (data_dir, log_dir) = match environment.take("ZOO_DATA_DIR") {
         Some(dir) => (PathBuf::from(dir), layouts[0].1.clone()),
         None => {
+            // Existing data decides the layout. For a new server a mounted volume does.
             let in_use = Vec::from_iter(
                 layouts.iter().filter(|(data, log)| has_files(data, "") || has_files(log, "log.")),
             );
@@ -51,6 +53,7 @@ pub(super) fn data_dirs(environment: &mut Environment, root: &Path) -> Result<(S
                 );
                 return Err(ConfigError::new("environment", "ZOO_DATA_DIR", None, expected).into());
             }
+
             let mounted = layouts.iter().find(|(data, _)| is_mounted(data));
             in_use.first().copied().or(mounted).unwrap_or(&layouts[0]).clone()
         }
@@ -66,7 +69,8 @@ pub(super) fn data_dirs(environment: &mut Environment, root: &Path) -> Result<(S
     Ok((setting("dataDir", &data_dir), setting("dataLogDir", &log_dir)))
 }
 
-/// Returns whether a server has left files in a directory whose names begin with `prefix`. Files that this user may not list count.
+/// Returns whether a server has left files in a directory whose names begin with `prefix`. Files that this user may not
+/// list count.
 fn has_files(dir: &Path, prefix: &str) -> bool {
     match fs::read_dir(dir.join("version-2")) {
         Ok(entries) => entries.flatten().any(|entry| entry.file_name().to_string_lossy().starts_with(prefix)),
@@ -76,8 +80,10 @@ fn has_files(dir: &Path, prefix: &str) -> bool {
 
 /// Returns the mount points, without the root and the anonymous volumes that a runtime creates for the image.
 fn user_mounts(root: &Path) -> Vec<PathBuf> {
+    // A runtime names an anonymous volume by 64 hexadecimal digits.
     let is_random = |name: &str| name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
     let mount = |line: &str| {
+        // The fourth and fifth fields of `mountinfo` are the source's directory and the mount point.
         let mut fields = line.split(' ').skip(3);
         let (source, target) = (fields.next()?, fields.next()?);
         let name = source.rsplit_once("/volumes/").and_then(|(_, rest)| rest.split('/').next());

@@ -67,6 +67,7 @@ impl Container {
         container.defaults =
             jvm_flags::of_container(&mut environment, java_env.as_deref(), &mut container.warnings)?;
 
+        // The variables apply only without a mounted `zoo.cfg`, which replaces them.
         let mut sources =
             Vec::from_iter(container.file.iter().map(|file| format!("settings from {}", file.display())));
         if container.file.is_none() {
@@ -103,6 +104,7 @@ impl Container {
             );
             ConfigError::new(place, "", None, text)
         };
+
         let unknown = self.settings.iter().chain(&self.defaults).filter(|setting| !is_known(&setting.key));
         let unknown = unknown.filter(|setting| is_about_security(&setting.key));
         let mut problems: Vec<ConfigError> =
@@ -141,6 +143,8 @@ impl Container {
     pub fn prepare(&self, data_dir: &Path, log_dir: &Path) -> Result<(), Failure> {
         layout::create_writable(data_dir)?;
         layout::create_writable(log_dir)?;
+
+        // An existing `myid` never changes. The default id is not written.
         let (file, (variable, id)) = (data_dir.join("myid"), &self.id);
         match fs::read_to_string(&file) {
             Ok(stored) if stored.trim() != id && variable != "default" => {

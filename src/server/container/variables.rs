@@ -47,7 +47,8 @@ const BITNAMI_TLS: &[(&str, &str)] = &[
     ("TRUSTSTORE_PASSWORD", "trustStore.password"),
     ("TRUSTSTORE_TYPE", "trustStore.type"),
 ];
-/// The keys that Confluent's image sets. Its variables are `ZOOKEEPER_` and the key in capitals, with underscores here and there.
+/// The keys that Confluent's image sets. Its variables are `ZOOKEEPER_` and the key in capitals, with underscores here
+/// and there.
 const CONFLUENT: &str = "4lw.commands.whitelist X509AuthenticationProvider.superUser admin.commandURL admin.enableServer \
     admin.idleTimeout admin.serverAddress admin.serverPort authProvider.sasl authProvider.x509 autopurge.purgeInterval \
     autopurge.snapRetainCount client.portUnification clientPort clientPortAddress cnxTimeout electionAlg forceSync \
@@ -80,6 +81,7 @@ pub(super) struct Environment {
 impl Environment {
     /// Keeps the variables that are not empty, without Kubernetes' links to Services.
     pub(super) fn new(mut values: BTreeMap<String, String>) -> Result<Environment, Failure> {
+        // Kubernetes sets variables for each Service, so one named `zookeeper` would look like settings.
         let is_link = |name: &str, value: &str| {
             value.starts_with("tcp://")
                 || ["_SERVICE_HOST", "_SERVICE_PORT", "_TCP_"].iter().any(|part| name.contains(part))
@@ -168,11 +170,13 @@ pub(super) fn id(environment: &mut Environment) -> (String, String) {
 pub(super) fn settings(environment: &mut Environment) -> Result<Vec<Setting>, Failure> {
     let mut settings = confluent(environment);
     settings.extend(VALUES.iter().filter_map(|(name, key)| environment.setting(name, key)));
+
     for (name, key) in SWITCHES {
         settings.extend(
             environment.switch(name)?.map(|is_on| Setting::without_line(name, key, &is_on.to_string())),
         );
     }
+
     let level = environment.take("ZOO_LOG_LEVEL").map(|level| level.to_ascii_lowercase());
     settings.extend(level.map(|level| Setting::without_line("ZOO_LOG_LEVEL", "quorate.log.level", &level)));
     settings.extend(bitnami_ports(environment)?);
@@ -181,6 +185,7 @@ pub(super) fn settings(environment: &mut Environment) -> Result<Vec<Setting>, Fa
     for entry in environment.take("ZOO_CFG_EXTRA").unwrap_or_default().split_whitespace() {
         settings.push(key_and_value("ZOO_CFG_EXTRA", entry)?);
     }
+
     for name in Vec::from_iter(environment.unused().cloned()) {
         let key = name.strip_prefix("ZOO_CFG_").map(|key| key.replace('_', "."));
         settings.extend(key.and_then(|key| environment.setting(&name, &key)));
@@ -189,13 +194,14 @@ pub(super) fn settings(environment: &mut Environment) -> Result<Vec<Setting>, Fa
 }
 
 fn key_and_value(name: &str, entry: &str) -> Result<Setting, Failure> {
-    // The entry may be part of a password.
+    // The error does not show the entry, which may be part of a password.
     let problem = || ConfigError::new(name, "", None, "expected KEY=VALUE, with spaces between the settings");
     let (key, value) = entry.split_once('=').ok_or_else(problem)?;
     Ok(Setting::without_line(name, key, value))
 }
 
 fn confluent(environment: &mut Environment) -> Vec<Setting> {
+    // The variables place their underscores irregularly, so names are compared by their letters only.
     let letters = |name: &str| name.replace(['.', '_'], "").to_ascii_uppercase();
     let of_tls = CONFLUENT_TLS.split(' ').flat_map(|end| [format!("ssl.{end}"), format!("ssl.quorum.{end}")]);
     let keys = CONFLUENT.split(' ').map(str::to_owned).chain(of_tls);
@@ -232,8 +238,11 @@ fn bitnami_ports(environment: &mut Environment) -> Result<Vec<Setting>, Failure>
     let clients =
         [pair("ZOO_TLS_PORT_NUMBER", "secureClientPort"), pair("ZOO_TLS_CLIENT_AUTH", "ssl.clientAuth")];
     let members = [pair("ZOO_TLS_QUORUM_CLIENT_AUTH", "ssl.quorum.clientAuth")];
+
     environment.require_switch("ZOO_TLS_CLIENT_ENABLE", "ZOO_TLS_CLIENT_KEYSTORE_FILE")?;
     environment.require_switch("ZOO_TLS_QUORUM_ENABLE", "ZOO_TLS_QUORUM_KEYSTORE_FILE")?;
+
+    // Each feature has a switch, the settings that it implies, and its variables.
     let provider =
         ("metricsProvider.className", "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider");
     let port = environment.take("ZOO_PORT_NUMBER").unwrap_or_else(|| "2181".to_owned());
@@ -257,6 +266,7 @@ fn bitnami_ports(environment: &mut Environment) -> Result<Vec<Setting>, Failure>
 
     let mut settings = Vec::new();
     for (switch, fixed, variables) in features {
+        // The variables are read even if the switch is off, so that they are not reported as unknown.
         let given = Vec::from_iter(variables.iter().filter_map(|(name, key)| environment.setting(name, key)));
         if environment.switch(switch)? == Some(true) {
             settings.extend(fixed.iter().map(|(key, value)| Setting::without_line(switch, key, value)));
@@ -273,15 +283,19 @@ fn servers(environment: &mut Environment) -> Result<Vec<Setting>, Failure> {
         .take("ZOO_PORT_NUMBER")
         .or_else(|| environment.take("ZOO_PORT"))
         .unwrap_or_else(|| "2181".to_owned());
+
+    // Without a list, a server that must not be standalone is the only member of its ensemble.
     let Some(list) = environment.take(NAME) else {
         let is_ensemble = environment.switch("ZOO_STANDALONE_ENABLED")? == Some(false);
         let own = || Setting::without_line("default", "server.1", &format!("localhost:2888:3888;{port}"));
         return Ok(Vec::from_iter(is_ensemble.then(own)));
     };
+
     if list.contains('=') {
         return list.split_whitespace().map(|entry| key_and_value(NAME, entry)).collect();
     }
 
+    // Bitnami's form: an entry without `::N` gets its position as its id, and a single entry means a standalone server.
     let entries: Vec<&str> = list.split([';', ',', ' ', '\n']).filter(|entry| !entry.is_empty()).collect();
     let member = |(number, entry): (u32, &&str)| {
         let with_id = entry.rsplit_once("::").filter(|(_, id)| id.parse::<u32>().is_ok());

@@ -27,9 +27,12 @@ pub async fn connect(addresses: &[Address], deadline: Duration) -> Result<TcpStr
     if let Ok(Some(stream)) = outcome {
         return Ok(stream);
     }
+
     if addresses.is_empty() {
         return Err("no known address".to_owned()); // no membership has one
     }
+
+    // An address without an error of its own was still pending at the deadline.
     let timeout_error = format!("no answer for {}", human_duration(deadline));
     let reason = |address: &Address| {
         let failure = failures.iter().find(|(failed, _)| failed == address);
@@ -56,6 +59,8 @@ pub async fn connect_with(
 ) -> Result<AnyStream, String> {
     let started = Instant::now();
     let stream = connect(addresses, deadline).await?;
+
+    // TLS and SASL get what is left of the same deadline.
     let secured = async {
         let mut stream = tls.dial(stream, addresses).await.map_err(|error| format!("TLS: {error}"))?;
         if let (SaslTiming::AtOnce, Some(sasl)) = (authenticate, tls.security().sasl) {

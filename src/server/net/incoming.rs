@@ -56,6 +56,8 @@ impl Handshakes {
     pub async fn run<T>(&self, handshake: impl Future<Output = T>) -> io::Result<T> {
         let token = CancellationToken::new();
         let _guard = token.clone().drop_guard();
+
+        // The guard cancels the token when this handshake ends, which frees its place.
         {
             let mut pending = self.pending();
             if pending.len() >= self.max {

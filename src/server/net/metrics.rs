@@ -144,9 +144,9 @@ pub struct ClientPortMetrics<'a> {
     pub stats: &'a ServerStats,
     /// The tree, the watches and the meters of the replica.
     pub service: &'a ServerContext,
-    /// Connections from other machines.
+    /// Connections from other machines without a client certificate.
     pub remote: usize,
-    /// Connections from this machine.
+    /// Connections from this machine without a client certificate.
     pub local: usize,
     /// The probability that a connect request is refused, from 0 to 1.
     pub drop_probability: f64,
@@ -159,6 +159,7 @@ pub fn of_server(report: &StatusReport, clients: &ClientPortMetrics<'_>) -> Vec<
     let mut metrics = gauges(report, stats, remote + local);
     metrics.extend(of_leader(report, stats).into_iter().chain(of_namespaces(report)));
     metrics.push(of_tallies("read_per_namespace", &service.meters.reads()));
+
     // A proposal that is no longer outstanding counts as committed.
     let commits = stats.proposals.count().saturating_sub(report.replica.zab.outstanding as u64);
     metrics.push(Metric::counter("commit_count", commits));
@@ -307,6 +308,7 @@ fn of_leader(report: &StatusReport, stats: &ServerStats) -> Vec<Metric> {
         learners.iter().filter(|learner| is_counted(learner)).count() as u64
     };
     let observers = Metric::gauge("synced_observers", count(|learner| !learner.votes && learner.synced));
+
     // Besides the leader, only an observer master has learners.
     let ServerState::Leading(_) = report.status() else {
         metrics.extend(report.is_observer_master().then_some(observers));
@@ -470,6 +472,8 @@ pub fn to_prometheus(metrics: &[Metric]) -> String {
 fn lines(name: &str, key: Option<&str>, value: &Value) -> String {
     let key_label = key.map(label).unwrap_or_default();
     let labels = if key.is_some() { format!("{{{key_label}}}") } else { String::new() };
+
+    // Whole numbers get a decimal point, since ZooKeeper's provider prints every value as a double.
     let (measured, quantiles) = match value {
         Value::Whole(value) => return format!("{name}{labels} {value}.0\n"),
         Value::Decimal(value) => return format!("{name}{labels} {}\n", decimal(*value)),
@@ -477,6 +481,7 @@ fn lines(name: &str, key: Option<&str>, value: &Value) -> String {
         Value::Basic(measured) => (measured, if key.is_some() { &[] } else { BASIC }),
         Value::Advanced(measured) => (measured, ADVANCED),
     };
+
     let quantile = |(quantile, at): &(&str, usize)| {
         format!("{name}{{{key_label}quantile=\"{quantile}\",}} {}.0\n", measured.quantiles[*at])
     };

@@ -19,7 +19,8 @@ use quorate_zab::effects::ServerState;
 
 /// Time before an unreachable member is logged. A broken connection is replaced sooner.
 const GRACE_PERIOD: Millis = Millis(2_000);
-/// Like `GRACE_PERIOD`, for a member that has not been reachable since this server started: members often start together.
+/// Like `GRACE_PERIOD`, for a member that has not been reachable since this server started: members often start
+/// together.
 const STARTUP_GRACE_PERIOD: Millis = Millis(5_000);
 /// Interval of log lines about an unreachable member while this server does not serve.
 const LOG_INTERVAL: Millis = Millis(30_000);
@@ -245,6 +246,7 @@ impl PeerTable {
 
     /// Records an outage of voters that are connected but do not send votes: such a process hangs.
     fn find_silent(&mut self, now: Millis) {
+        // Votes are expected only during an election, so silence counts from its start.
         let (ServerState::Looking, looking_since) = self.status else { return };
         let voters = self.records.iter().filter(|(_, record)| record.role == MemberRole::Participant);
         let linked = voters.filter(|(_, record)| record.outages.is_empty());

@@ -53,6 +53,8 @@ impl QuorumAuth {
         let Some((user, password)) = &self.login else { return Ok(()) };
         let (mut client, mut bytes) =
             (Client::new(SaslService::Quorum, user, password.clone()), BytesMut::new());
+
+        // An empty token asks the peer for its challenge.
         send(stream, AuthStatus::InProgress, &[]).await?;
 
         for _ in 0..=ROUNDS_MAX {
@@ -61,6 +63,8 @@ impl QuorumAuth {
                 AuthStatus::Error => return Err(failed("the peer refused the password")),
                 AuthStatus::InProgress | AuthStatus::Success => client.step(&token).map_err(failed)?,
             };
+
+            // Success counts only if the peer has proved that it knows the password, too.
             match answer {
                 None if status == AuthStatus::Success && bytes.is_empty() => return Ok(()),
                 Some(token) if status == AuthStatus::InProgress => send(stream, status, &token).await?,
@@ -70,7 +74,8 @@ impl QuorumAuth {
         Err(failed("the exchange has too many rounds"))
     }
 
-    /// Authenticates the peer of an accepted connection. `bytes` is the read buffer; bytes after the last token stay in it.
+    /// Authenticates the peer of an accepted connection. `bytes` is the read buffer; bytes after the last token stay in
+    /// it.
     pub async fn admit(&self, stream: &mut AnyStream, bytes: &mut BytesMut) -> io::Result<()> {
         // A peer that authenticates begins with the magic number. Any other bytes stay in the buffer, as its first
         // packet.
@@ -117,6 +122,7 @@ async fn receive(stream: &mut AnyStream, bytes: &mut BytesMut) -> io::Result<(Au
     let mut head = bytes.split_to(HEAD_BYTES);
     let (magic, status, length) = (head.get_i64(), head.get_i32(), head.get_i32());
     let length = usize::try_from(length).unwrap_or(0); // -1 for none
+
     let status = match status {
         0 => AuthStatus::InProgress,
         1 => AuthStatus::Success,
@@ -126,11 +132,13 @@ async fn receive(stream: &mut AnyStream, bytes: &mut BytesMut) -> io::Result<(Au
     if magic != MAGIC || length > TOKEN_BYTES_MAX {
         return Err(failed("invalid packet"));
     }
+
     read_exactly(stream, bytes, length).await?;
     Ok((status, bytes.split_to(length).to_vec()))
 }
 
-/// Reads until the buffer has `length` bytes, and none beyond: the peer's first packet may follow its last token at once.
+/// Reads until the buffer has `length` bytes, and none beyond: the peer's first packet may follow its last token at
+/// once.
 async fn read_exactly(stream: &mut AnyStream, bytes: &mut BytesMut, length: usize) -> io::Result<()> {
     while bytes.len() < length {
         let missing = (length - bytes.len()) as u64;

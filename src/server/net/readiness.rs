@@ -32,6 +32,7 @@ impl StatusReport {
 
     /// Returns why the server accepts no clients; `None` if it does.
     pub fn outage(&self, clients: &ClientPort) -> Option<String> {
+        // A drain and a lapsed lease come first, since they apply although the server has its role.
         if clients.is_draining() {
             return Some("server is draining".to_owned());
         }
@@ -42,6 +43,7 @@ impl StatusReport {
             return self.refusal().map(str::to_owned);
         }
 
+        // The protocol's own reason is the most specific one. Without it, derive one from the role.
         let zab = &self.replica.zab;
         Some(zab.waiting.clone().unwrap_or_else(|| match (&zab.standby, self.status()) {
             (Some(standby), _) if standby.is_connected => {
@@ -76,6 +78,8 @@ impl StatusReport {
             |id: &ServerId| self.peers.iter().any(|peer| peer.id == *id && peer.outage.is_some());
         let (unreachable, reachable): (BTreeSet<ServerId>, _) =
             ensemble.voters().map(|voter| voter.id).partition(is_unreachable);
+
+        // If the reachable voters are a quorum, they will elect a leader without any help.
         if unreachable.is_empty() || ensemble.is_quorum(&reachable) {
             return "not serving: an election is in progress".to_owned();
         }

@@ -193,8 +193,8 @@ impl LoopHandle {
         Some(async move { drop(timeout(ANSWER_WAIT, answered).await) })
     }
 
-    /// Takes a step in the promotion of this standby, and returns once it is durable. Returns `None` if the event loop does not
-    /// reply.
+    /// Takes a step in the promotion of this standby, and returns once it is durable. Returns `None` if the event loop
+    /// does not reply.
     pub async fn promote(&self, step: PromotionStep) -> Option<Result<Zxid, String>> {
         self.request(PROMOTION_WAIT, |reply| LoopRequest::Promote(step, reply)).await
     }

@@ -88,6 +88,7 @@ impl WriteHalf {
                 return half.flush().await;
             }
         };
+
         while bytes.has_remaining() {
             match half.try_write(bytes.chunk()) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
@@ -149,6 +150,8 @@ pub async fn try_write(stream: &mut AnyStream, bytes: &mut &mut [IoSlice<'_>]) -
             Poll::Ready(count) => IoSlice::advance_slices(bytes, count),
             Poll::Pending => {}
         }
+
+        // A layer may still buffer bytes that it has accepted.
         Poll::Ready(Ok(bytes.is_empty() && Pin::new(&mut *stream).poll_flush(context)?.is_ready()))
     })
     .await

@@ -169,6 +169,7 @@ impl PortTls {
         if !is_tls {
             return Ok(Accepted { stream: Box::new(stream), certificate: None });
         }
+
         let tls = security.tls.ok_or_else(|| io::Error::other("no key store is configured"))?;
         let mut hosts = lock(&self.hosts).clone();
 

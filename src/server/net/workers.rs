@@ -4,9 +4,9 @@
 //! * at most `MAIN_CONNECTIONS_MAX` clients share the workers of the event loop and of the links to peers;
 //! * a worker is idle while it waits for a task, and otherwise busy.
 //!
-//! Tasks of one pool of workers wait in one queue. Behind thousands of connections a ping or a vote would wait for seconds,
-//! while the kernel gives every thread its share, even of a single core. So there is a second pool for connections. The first
-//! ones stay in the main pool, because a request that crosses pools costs two more wake-ups.
+//! Tasks of one pool of workers wait in one queue. Behind thousands of connections a ping or a vote would wait for
+//! seconds, while the kernel gives every thread its share, even of a single core. So there is a second pool for
+//! connections. The first ones stay in the main pool, because a request that crosses pools costs two more wake-ups.
 //!
 //! A system call costs as much for one request as for a hundred. So while the workers are busy, replies and writes wait
 //! to be combined, since each saved call leaves time for other requests. As soon as a processor is idle, nothing waits.
@@ -28,8 +28,8 @@ const MAIN_CONNECTIONS_MAX: usize = 128;
 
 /// Starts a pool of workers, whose threads get this name. Their number follows that of the cores, up to `count_max`.
 pub fn start(name: &str, count_max: usize) -> io::Result<Runtime> {
-    // One core is left to the disk thread and to snapshots. At least two workers: while the event loop waits for the disk,
-    // the other one serves probes.
+    // One core is left to the disk thread and to snapshots. At least two workers: while the event loop waits for the
+    // disk, the other one serves probes.
     let count = std::thread::available_parallelism().map_or(2, |cores| (cores.get() - 1).max(2));
     Builder::new_multi_thread()
         .worker_threads(count.min(count_max))
@@ -64,8 +64,8 @@ impl Workers {
         Arc::clone(&self.places).try_acquire_owned().ok()
     }
 
-    /// Waits for a turn to write a large reply. Those who wait are not in the workers' queues, so a small request is behind a
-    /// few large writes instead of thousands.
+    /// Waits for a turn to write a large reply. Waiting tasks are not in the workers' queues, so a small request is
+    /// behind a few large writes instead of thousands.
     pub async fn take_turn(&self) -> SemaphorePermit<'_> {
         let turn = self.turns.acquire().await.expect("the semaphore is never closed");
         // Otherwise each task would return its turn before the next one asks, and none would ever wait.
@@ -75,7 +75,7 @@ impl Workers {
 
     /// Returns whether as many workers run a task as one pool has.
     pub fn are_busy(&self) -> bool {
-        // The counter increases when a worker starts to wait for a task, and when it stops.
+        // The counter increases when a worker parks and when it wakes, so an even count means that it is awake.
         let busy_count = |pool: &RuntimeMetrics| {
             (0..pool.num_workers())
                 .filter(|worker| pool.worker_park_unpark_count(*worker).is_multiple_of(2))

@@ -1,10 +1,9 @@
 //! Access to the admin port: what a caller may do, by the server's environment and the caller's credentials.
 //!
-//! In: the scope of the port, the caller's address and certificate, the header `Authorization`. Out: an [`Access`].
-//!
 //! Invariants:
 //! * the port of a sidecar serves only the probes;
-//! * an address counts as a credential only if it is this machine's, and outside pods: then the caller has an account here.
+//! * an address counts as a credential only if it is this machine's, and outside pods: then the caller has an account
+//!   here.
 //!
 //! See also: the token (`token`), users and the ACL of `/` (`commands::authorization`), TLS (`net::tls`).
 

@@ -149,6 +149,7 @@ impl Commands {
         command: CommandRequest<'_>,
         clients: Option<Arc<ClientPort>>,
     ) -> HttpResponse {
+        // The status codes are ZooKeeper's, including 200 for an unknown command.
         match *command.request.method() {
             Method::GET | Method::HEAD | Method::POST => {}
             Method::TRACE => return empty(StatusCode::FORBIDDEN),
@@ -158,22 +159,28 @@ impl Commands {
         if command.name.is_empty() {
             return if is_post { wrong_method("the list of commands", "GET") } else { self.list() };
         }
+
         let names =
             NAMES.iter().find(|(name, aliases)| *name == command.name || aliases.contains(&command.name));
         let Some(&(name, _)) = names else {
             let error = format!("Unknown command: {}", command.name);
             return refused(StatusCode::OK, command.name, &error);
         };
+
         let wants_post = BY_POST.contains(&name);
         if is_post != wants_post {
             return wrong_method(name, if wants_post { "POST" } else { "GET" });
         }
         let command = CommandRequest { name, ..command };
+
+        // These commands change the server or give out data whatever the ACLs say, so they always need a credential.
         if ["snapshot", "restore", "promote", "shed_connections"].contains(&name)
             || name.starts_with("history")
         {
             return self.guarded(command, clients).await;
         }
+
+        // The others need one only if their four-letter word is not allowed.
         if let Some(clients) = &clients
             && let Some((_, word)) = BY_WORD.iter().find(|(command, _)| *command == name)
             && let Some(refusal) = authorization::check_word(&command, word, clients)
@@ -185,6 +192,7 @@ impl Commands {
 
     /// Runs a command whose access is already checked.
     async fn open(&self, name: &str, query: Option<&str>, clients: Option<Arc<ClientPort>>) -> HttpResponse {
+        // The commands are ordered by what they need. These two work even while the data is loaded.
         let needs_no_server = match name {
             "environment" => Some(answers::environment()),
             "system_properties" => Some(answers::properties(&self.written)),
@@ -193,6 +201,8 @@ impl Commands {
         if let Some(fields) = needs_no_server {
             return success(name, fields);
         }
+
+        // These need the client port, but no report of the event loop.
         let not_serving = || refused(StatusCode::OK, name, NOT_SERVING);
         let Some(clients) = clients else { return not_serving() };
         match name {
@@ -206,10 +216,13 @@ impl Commands {
             "session_records" | "sessions" | "traffic" | "watchers" => return not_serving(),
             _ => {}
         }
+
         if name == "standby" && clients.is_serving() {
             // The first check has a session at the source, which must not count as a client there.
             clients.admits_clients().await;
         }
+
+        // These need a report, but no leader: they are most useful without one.
         let Some(report) = clients.context.loop_handle.status().await else { return not_serving() };
         match name {
             "zabstate" => return success(name, answers::zabstate(&report)),
@@ -220,6 +233,8 @@ impl Commands {
             }
             _ => {}
         }
+
+        // All others need a server that serves, at least in read-only mode.
         if !report.is_serving() && !report.replica.is_read_only {
             return not_serving();
         }

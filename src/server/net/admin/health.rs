@@ -1,7 +1,5 @@
 //! The health of the server: whether it is alive, has started, and makes progress.
 //!
-//! In: progress of the event loop and of the disk. Out: results for probes.
-//!
 //! Invariants:
 //! * no result depends on another server, on a quorum or on clients;
 //! * a check never waits.
@@ -71,7 +69,7 @@ impl Health {
 
     /// Makes the server, a guest, count as started once it serves clients, or after this time.
     pub fn wait_as_guest(&self, wait: Millis) {
-        let _ = self.guest_wait.set(wait); // set once, before the first probe
+        let _ = self.guest_wait.set(wait); // set once, during the start
     }
 
     /// Makes the server, a member, count as started once it serves clients, or after this time.
@@ -89,7 +87,7 @@ impl Health {
         self.pods.get().is_some_and(|pods| pods.includes(ensemble)) && !ensemble.is_voter(id)
     }
 
-    /// Records a stop signal that the server does not follow at once.
+    /// Records a stop signal after which the server may keep running for a while.
     pub fn on_stop_signal(&self) {
         self.is_stopping.store(true, Relaxed);
     }
@@ -149,14 +147,16 @@ impl Health {
         }
     }
 
-    /// Returns whether a server that seems stalled is receiving a leader's tree. That is one step of the event loop, and
-    /// then one write, whatever its size.
+    /// Returns whether a server that seems stalled is receiving a leader's tree. That is one step of the event loop,
+    /// and then one write, whatever its size.
     pub fn is_refilling(&self, before: WorkDone, now: WorkDone) -> bool {
         !self.clients.get().is_some_and(|clients| clients.is_serving())
             && self.is_stalled_part_working(before, now)
     }
 
     fn is_stalled_part_working(&self, before: WorkDone, now: WorkDone) -> bool {
+        // With no write pending the event loop is the stalled part, and must use the processor. Otherwise the disk must
+        // be writing.
         match self.is_written() {
             true => now.cpu_ticks >= before.cpu_ticks + REFILL_CPU_TICKS_MIN,
             false => now.written_bytes >= before.written_bytes + REFILL_BYTES_MIN,
@@ -185,6 +185,7 @@ impl Health {
     /// Checks that the data is loaded, or that loading makes progress. For a server in an application's pod, checks
     /// whether the application may start.
     pub fn has_started(&self) -> Result<(), String> {
+        // In an application's pod, the probe delays the application until this server is in sync, or the wait is over.
         let is_loaded = self.clients.get().is_some();
         if let Some(wait) = self.guest_wait.get().or(self.member_wait.get().filter(|_| is_loaded)) {
             let is_serving = self.clients.get().is_some_and(|clients| clients.is_serving());
@@ -194,6 +195,8 @@ impl Health {
         if is_loaded {
             return Ok(());
         }
+
+        // Loading may take any time, as long as the process reads or computes.
         let work = WorkDone::read();
         let (now, progress) = ((self.clock)(), work.read_bytes.wrapping_add(work.cpu_ticks));
         let mut load = lock(&self.load);
@@ -220,6 +223,8 @@ impl WorkDone {
         let number = |text: Option<&str>| text.and_then(|text| text.parse().ok()).unwrap_or(0);
         let io = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
         let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+
+        // The program's name comes first, and may contain blanks. The twelfth field after it is `utime`.
         let fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields);
         WorkDone {
             read_bytes: number(word_after(&io, "read_bytes:")),

@@ -1,7 +1,5 @@
 //! The admin port and the metrics port: HTTP for probes, for the operator and for Prometheus.
 //!
-//! In: requests. Out: states, reports, metrics; requests to transfer leadership or to drain clients.
-//!
 //! Invariants:
 //! * a probe has no side effect and needs no other server;
 //! * a connection serves one request, within a timeout. If there are too many connections, the newest replaces one that
@@ -203,6 +201,8 @@ async fn serve(
     state: Arc<HttpConnectionState>,
 ) {
     let (tls, accepts) = port.tls(&context.tls);
+
+    // A caller on this machine may also connect to an address other than loopback. Its own address is then the same.
     let is_local = stream.local_addr().is_ok_and(|own| own.ip().to_canonical() == from.ip());
 
     let accepted = tokio::select! {
@@ -235,6 +235,7 @@ async fn serve(
         }
     });
 
+    // One request per connection, so that idle connections use up no places.
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
         .header_read_timeout(context.timeouts.head)
@@ -254,6 +255,8 @@ async fn serve(
         () = limit => {}
         served = connection => drop(served), // a broken request concerns only its client
     }
+
+    // Marks the connection as ended for `evict_connection`.
     state.stop.cancel();
 }
 
@@ -272,6 +275,7 @@ async fn answer(
         return refusal(StatusCode::NOT_FOUND, "a sidecar serves /livez, /startupz and /readyz only");
     }
 
+    // ZooKeeper's commands check the credentials themselves, by their own rules.
     if let (HttpPort::Admin, Some(name)) = (port, context.commands.name_in(&path)) {
         let access = Access::for_caller(caller, context.scope, request.headers(), context.token.as_deref());
         let request = CommandRequest { name, request, from: caller.address, access };
@@ -316,6 +320,8 @@ async fn change(
         let checked = AdminToken::check(context.token.as_deref(), request.headers());
         checked.map_err(|(status, reason)| (status, reason.to_owned()))?;
     }
+
+    // The body is read only for an authorized caller, and is limited in size and time.
     let body = Limited::new(request.into_body(), BODY_BYTES_MAX).collect();
     let body = timeout(context.timeouts.body, body)
         .await
@@ -325,6 +331,7 @@ async fn change(
         bytes if bytes.is_empty() => json!({}),
         bytes => serde_json::from_slice(&bytes).map_err(|_| invalid("request body is not valid JSON"))?,
     };
+
     match path {
         "/v1/drain" => drain(context, &order),
         "/v1/config" => configure(context, &order).await,

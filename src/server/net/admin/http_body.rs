@@ -1,12 +1,8 @@
 //! The body of an HTTP reply: bytes in memory, or a file that is streamed.
 //!
-//! In: bytes, or chunks of a file from another task. Out: a body for hyper.
-//!
 //! Invariants:
 //! * at most two chunks of a file are queued in memory;
 //! * the length is known before the first byte.
-//!
-//! See also: the content of replies (`http`, `commands`).
 
 use std::convert::Infallible;
 use std::pin::Pin;

@@ -1,7 +1,5 @@
 //! The admin port and the metrics port: probes, reports, ZooKeeper's commands, settings that change.
 //!
-//! In: HTTP requests. Out: status and metrics; requests to the event loop and to the client port.
-//!
 //! Invariants:
 //! * a probe has no side effect and needs no other server;
 //! * a request that changes something, or shows what ACLs may hide, needs a credential.

@@ -1,4 +1,5 @@
-//! Fills the document of `GET /v1/member` and of the word `memb` from the status of the event loop, the certificates and the disk.
+//! Fills the document of `GET /v1/member` and of the word `memb` from the status of the event loop, the certificates
+//! and the disk.
 //!
 //! See also: its keys (`admin::report`), serving it (`http`).
 
@@ -43,6 +44,8 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
         ServerState::Observing(..) => "Observer",
         ServerState::Looking | ServerState::Discovering | ServerState::Joining(_) => "Looking",
     };
+
+    // A server with a leader reports that leader's epoch, and any other one the epoch on its disk.
     let epoch = match zab.status {
         ServerState::Leading(epoch) | ServerState::Following(_, epoch) | ServerState::Observing(_, epoch) => {
             epoch
@@ -52,6 +55,7 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
         | ServerState::Joining(_)
         | ServerState::Standalone => zab.epochs.current,
     };
+
     let (config, has_leader) = (&clients.context.four_letter, report.is_serving());
 
     MemberDocument {
@@ -158,6 +162,7 @@ fn source_report(report: &StatusReport) -> Option<SourceReport> {
         return Some(SourceReport { clients: Some(clients), leaders, uncounted, ..SourceReport::default() });
     };
 
+    // The most specific reason wins. The errors of single connections are shown only if there is none.
     let obstacle = report.source.obstacle.as_deref().filter(|_| !standby.is_connected);
     let reason = report.replica.zab.waiting.as_deref().or(report.refusal()).or(obstacle);
     Some(SourceReport {

@@ -172,6 +172,7 @@ impl RuntimeConfig {
     /// Applies a change to a copy of the settings, and keeps the copy once the server uses it.
     async fn change(&self, clients: &ClientPort, change: impl FnOnce(&mut RawConfig)) -> Result<(), String> {
         let applied = {
+            // Validate the whole configuration, as a start does, since settings depend on each other.
             let mut written = lock(&self.current);
             let mut changed = written.clone();
             change(&mut changed);

@@ -1,7 +1,5 @@
 //! The token of the admin port, for requests that change something.
 //!
-//! In: the file of `quorate.adminTokenFile`, the header `Authorization`. Out: whether the caller has the token.
-//!
 //! Invariants:
 //! * a request reads no file, which may be on a volume that hangs;
 //! * tokens are compared in constant time.

@@ -57,12 +57,14 @@ impl ClientPort {
         };
 
         debug!(%from, "connection accepted on the client port");
+
         // Read for each connection, since a reload may change what the standard port accepts.
         let accepts = match port {
             ClientListener::Standard => context.tls.clients.security().accepts,
             ClientListener::Secure => AcceptedTls::Tls,
         };
 
+        // The first connections share the workers of the event loop, which saves two wake-ups per request.
         if let Some(place) = context.workers.take_place() {
             context.tasks.spawn(async move {
                 serve(stream, accepts, admitted).await;
@@ -71,7 +73,8 @@ impl ClientPort {
             return;
         }
 
-        // The socket moves, too: the pool with which it is registered polls it.
+        // All further ones go to the overflow pool. The socket moves, too, since the pool with which it is registered
+        // polls it.
         let (stream, pool) = (stream.into_std(), &context.workers.overflow);
         let stream = stream.and_then(|stream| {
             let _entered = pool.enter();
@@ -111,6 +114,7 @@ async fn encrypt(stream: TcpStream, accepts: AcceptedTls, admitted: ConnectionGu
     let context = &clients.context;
     let limit = context.limits.sessionless_timeout.as_duration();
     drop(stream.set_nodelay(true)); // a closed socket fails in the handshake
+
     // Boxed, since the task of a connection is as large as the largest future that it awaits.
     let handshake = Box::pin(timeout(limit, context.tls.clients.accept(stream, accepts)));
     let address = admitted.entry.from;
@@ -144,6 +148,7 @@ fn identified(accepted: Accepted, admitted: &ConnectionGuard) -> Result<(Accepte
 
 fn identities_of(certificate: &Certificate, x509: &X509) -> Result<Vec<Id>, HandshakeError> {
     let name = x509.id.of(certificate).map_err(std::io::Error::other)?;
+
     let is_super = x509.super_user.as_ref() == Some(&name);
     let extra = is_super.then(|| Id::new("super", name.clone()));
     Ok(std::iter::once(Id::new("x509", name)).chain(extra).collect())

@@ -110,6 +110,7 @@ impl AuditRecord {
         let is_undone = self.is_multi && reply.get(BODY_AT..BODY_AT + UNDONE.len()) == Some(&UNDONE);
         let is_success = reply.get(ERR_AT..ERR_AT + 4) == Some(&[0; 4]) && !is_undone;
         let result = if is_success { "success" } else { "failure" };
+
         // Nothing of a failed multi has happened, so it gets one line instead of one for each operation.
         if self.is_multi && !is_success {
             return vec![(format!("{}\toperation=multiOperation\tresult={result}", self.prefix), false)];

@@ -69,6 +69,7 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
         return;
     };
     let (Ok(()), Some(&first)) = (read, bytes.first_chunk()) else { return };
+
     if first[0] == HANDSHAKE {
         clients.context.tls.clients.log_rejection(
             "client",
@@ -83,13 +84,15 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
         return Box::pin(answer_word(word, stream, bytes, admitted)).await;
     }
 
-    // Words get a reply in every state, sessions only while this server serves. The client then tries another server.
+    // Four-letter words get a reply in every state. A session is refused unless this server serves, and its client then
+    // tries another server.
     let is_admitted = clients.is_serving() && clients.admits_clients().await;
     if !is_admitted || clients.is_draining() || clients.is_reading_stopped() {
         clients.context.stats.closed_not_serving.add(1);
         return;
     }
 
+    // The identities in the certificate count from the first request.
     let now = (clients.context.clock)();
     let mut conn =
         ConnectionCore::new(now, admitted.id, admitted.entry.from.ip(), Arc::clone(&clients.context.service));
@@ -115,10 +118,11 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
         end = connection.serve() => end,
     };
 
+    // However the connection has ended, its watches and its share of the limits must be released.
     let now = (clients.context.clock)();
     connection.requests.disconnect(&mut connection.conn, now, &connection.admitted).await;
 
-    // Only now, since whatever is moved before an `await` makes the task of each connection larger.
+    // Taken apart only now, since whatever is moved before an `await` makes the task of each connection larger.
     let Connection { stream, admitted, .. } = connection;
     drop(admitted); // the limits do not count a connection that is being closed
     match end {
@@ -142,6 +146,7 @@ async fn answer_word(
     admitted.entry.received.fetch_add(1, Relaxed);
     admitted.entry.connection_stats.on_word();
 
+    // Only `stmk` has an argument.
     let length = 4 + word.argument_bytes(&clients.context.four_letter);
     let read = tokio::select! {
         () = abort.cancelled() => return,
@@ -150,6 +155,7 @@ async fn answer_word(
     let Ok(Ok(())) = read else { return };
 
     let answer = four_letter::answer(word, &bytes[4..], &clients).await;
+
     // Released before the write, so that a slow reader does not count against the connection limits.
     drop(admitted);
     clients.context.stats.packets_sent.add(1);
@@ -208,6 +214,7 @@ impl Connection {
         let mut turn_started = None;
 
         loop {
+            // Decode what has arrived. After invalid bytes the framing is lost, so the connection ends.
             if self.input.may_have_frames
                 && self.wants_frames(&clients)
                 && let Err(error) = self.take_frames(&clients)
@@ -216,6 +223,7 @@ impl Connection {
                 return CloseMode::Immediate;
             }
 
+            // Flush before a close takes effect, so that the last replies are sent.
             if let Err(end) = self.flush(&clients).await {
                 return end;
             }
@@ -236,6 +244,7 @@ impl Connection {
             }
             turn_started = None;
 
+            // Nothing is left to do: wait for the event loop, the client or a timer.
             let pause = self.next_tick(&clients);
             let is_shrunk = self.input.is_shrunk();
 
@@ -305,6 +314,7 @@ impl Connection {
         });
         self.conn.on_frames(now, &mut tapped);
 
+        // The iterator may have stopped before the end of the buffer. The rest is then decoded without another read.
         let (count, end) = (frames.count as u64, frames.end);
         self.input.may_have_frames = end.is_none();
         end.unwrap_or(Ok(()))?;
@@ -331,7 +341,8 @@ impl Connection {
 
         let bytes = self.conn.take_bytes();
 
-        // After the reads, and after the wait for the event loop's inbox, which may have been long.
+        // The lease is checked last: after the reads, and after the wait for the event loop's inbox, which may have
+        // been long. Otherwise a paused server could send data that is out of date.
         let answered_at = (clients.context.clock)();
         if !self.conn.check_lease(answered_at) {
             return Err(CloseMode::Immediate);
@@ -345,6 +356,7 @@ impl Connection {
 
         clients.context.stats.response_bytes.add(bytes.len() as u64);
         note_sizes(bytes.frames().map(|(size, _)| size), &clients.context.stats.response_sizes);
+
         let started = Instant::now();
         self.update_tap(answered_at, clients);
         if let Some(tap) = &mut self.tap
@@ -373,15 +385,16 @@ impl Connection {
         })
     }
 
-    /// Writes the remaining `parts` of large replies in turns, and reads meanwhile: a client may read slowly, and its pings
-    /// must keep the session alive.
+    /// Writes the remaining `parts` of large replies in turns, and reads meanwhile: a client may read slowly, and its
+    /// pings must keep the session alive.
     async fn write(
         &mut self,
         replies: &ReplyBytes,
         mut parts: Vec<IoSlice<'_>>,
         clients: &ClientPort,
     ) -> io::Result<()> {
-        // The replies to pending requests will wait, too.
+        // Count this memory against the budget for unsent replies, with that of the pending requests, whose replies
+        // will wait, too.
         let _unsent =
             clients.context.service.unsent.hold(replies.own.bytes.capacity() + self.conn.pending_bytes());
         let (mut parts, mut can_read) = (&mut parts[..], true);
@@ -389,6 +402,7 @@ impl Connection {
         let mut turn = pin!(clients.context.workers.take_turn());
 
         loop {
+            // Reading stops at a full buffer, so that a client that only sends costs bounded memory.
             can_read &= !self.input.is_full();
             let into = can_read.then_some(&mut self.input.bytes);
             match timeout_at(deadline, writable_or_read(&mut self.stream, turn.as_mut(), into)).await?? {

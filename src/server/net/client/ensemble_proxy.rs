@@ -204,11 +204,14 @@ impl FrameCounter {
     /// Calls `on_frame` with the xid of each frame whose head is complete with these bytes.
     fn feed(&mut self, mut bytes: &[u8], mut on_frame: impl FnMut(i32)) {
         while !bytes.is_empty() {
+            // Skip the body of the current frame.
             if self.remaining > 0 {
                 let count = self.remaining.min(bytes.len());
                 (self.remaining, bytes) = (self.remaining - count, &bytes[count..]);
                 continue;
             }
+
+            // Collect the next head, which may arrive in parts. Its length includes the four bytes of the xid.
             let count = (FrameCounter::HEAD_BYTES - self.head.len()).min(bytes.len());
             self.head.extend_from_slice(&bytes[..count]);
             bytes = &bytes[count..];

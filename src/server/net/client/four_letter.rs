@@ -119,6 +119,8 @@ pub async fn answer(word: FourLetterWord, argument: &[u8], clients: &ClientPort)
         }
         serving_word => {
             let report = clients.context.loop_handle.status().await;
+
+            // Without a leader ZooKeeper's texts differ: `isro` replies `null`, and `hash` omits the line break.
             match report.filter(|report| report.is_serving() || report.replica.is_read_only) {
                 Some(report) => answer_serving(serving_word, &report, clients).await,
                 None if word == FourLetterWord::Isro => "null".to_owned(),

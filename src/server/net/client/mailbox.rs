@@ -40,6 +40,8 @@ impl Mailbox {
     /// several, wake it once, after the last. The mailbox is full with more than `bytes_max` bytes of replies.
     pub(super) fn push(&self, message: ConnectionMessage, bytes_max: usize) -> Result<bool, MailboxFull> {
         let mut waiting = lock(&self.waiting);
+
+        // Consecutive notifications merge, so that many watch events take one place in the mailbox.
         if let (ConnectionMessage::Notify(zxid), Some(ConnectionMessage::Notify(last))) =
             (&message, waiting.messages.last_mut())
         {
@@ -58,6 +60,7 @@ impl Mailbox {
             | ConnectionMessage::Notify(_)
             | ConnectionMessage::Close(_) => 0,
         };
+
         // Queued even beyond the limit: the caller closes the connection then.
         waiting.messages.push(message);
 

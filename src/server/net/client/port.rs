@@ -396,6 +396,7 @@ impl ClientPort {
             ("open files for clients", self.context.clients_max, self.count()),
         ];
 
+        // A limit of 0 means none.
         let is_reached = |max: u32, count: usize| max != 0 && count >= max as usize;
         if let Some((key, max, _)) = limits.into_iter().find(|(_, max, count)| is_reached(*max, *count)) {
             if *count == 0 {
@@ -439,7 +440,7 @@ impl ConnectionEntry {
             return false;
         }
 
-        // The estimates of replies, which stop the reading of requests much earlier, may be too low.
+        // A last resort. Reading stops much earlier, but by estimates of the replies, which may be too low.
         let bytes_max = context.service.settings.backlog_bytes_max().saturating_mul(4);
         match self.mailbox.push(message, bytes_max) {
             Ok(must_wake) => must_wake,

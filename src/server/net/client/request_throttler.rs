@@ -86,6 +86,8 @@ impl RequestThrottler {
             self.in_process.fetch_sub(part.in_process - in_process, Relaxed);
         }
         part.in_process = in_process;
+
+        // The share of large requests only falls here. It rises in `acquire_large`.
         if part.large_bytes > large_bytes {
             self.large_bytes.fetch_sub(part.large_bytes - large_bytes, Relaxed);
             part.large_bytes = large_bytes;

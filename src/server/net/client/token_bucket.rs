@@ -64,12 +64,13 @@ impl TokenBucket {
             return true;
         }
 
+        // Refill the bucket for the whole intervals that have passed.
         let intervals = now.since(self.filled).0 / fill_time.0.max(1);
         if intervals > 0 {
             let refill = intervals.saturating_mul(u64::from(fill_count));
             self.tokens = self.tokens.saturating_add(refill).min(u64::from(max));
 
-            // Not `now`: the started interval counts towards the next token.
+            // Not `now`: the interval that has begun counts towards the next token.
             self.filled = self.filled + Millis(intervals * fill_time.0.max(1));
         }
 

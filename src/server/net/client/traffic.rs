@@ -25,7 +25,8 @@ const PROBES_MAX: usize = 4;
 /// Maximum number of paths in a sample, for one connection and for all. Further ones are counted together.
 const PATHS_PER_CLIENT_MAX: usize = 256;
 const PATHS_MAX: usize = 16_384;
-/// How long connections follow their requests after a sample, so that the next one has those that take longer than it.
+/// How long connections keep tracking their requests after a sample, so that the next one includes slow requests that
+/// began before it.
 const LINGER: Millis = Millis(3_000);
 
 /// A request with its reply, or a watch event.
@@ -40,7 +41,7 @@ pub(super) struct Exchange<'a> {
 /// The samples in progress.
 #[derive(Default)]
 pub struct TrafficProbes {
-    /// Until when connections follow their requests, on the monotonic clock.
+    /// Until when connections track their requests, on the monotonic clock.
     active_until: AtomicU64,
     probes: Mutex<Vec<Weak<Probe>>>,
 }
@@ -71,9 +72,11 @@ impl TrafficProbes {
         now.0 < self.active_until.load(Relaxed)
     }
 
-    /// Counts the traffic at and below a node for `interval`. `None` if too many others do that.
+    /// Counts the traffic at and below a node for `interval`. Returns `None` if too many samples are in progress.
     pub async fn sample(&self, below: String, now: Millis, interval: Duration) -> Option<TrafficSample> {
         let probe = Arc::new(Probe { below, table: Mutex::default() });
+
+        // The list has weak references, so a sample frees its place even if its request is cancelled.
         {
             let mut probes = lock(&self.probes);
             probes.retain(|probe| probe.strong_count() > 0);
@@ -125,7 +128,8 @@ impl Probe {
         }
     }
 
-    /// Returns the path of the row for a request: the node `below`, or its child. `None` if the request is for another node.
+    /// Returns the path of the row for a request: the node `below`, or its child. `None` if the request is for another
+    /// node.
     fn row_of<'a>(&self, path: &'a [u8]) -> Option<&'a [u8]> {
         let rest = path_below(path, &self.below)?;
         let deeper = rest.iter().skip(1).position(|byte| *byte == b'/');
@@ -136,7 +140,8 @@ impl Probe {
 impl Table {
     fn add(&mut self, client: &Arc<Client>, runs: &[(&[u8], Counts)]) {
         if !self.clients.contains_key(&client.address) {
-            // Clients that come and go are not bounded by the limits of connections.
+            // The connection limits do not bound clients that come and go. Beyond this limit they share one row without
+            // an address.
             let client = if self.clients.len() < PATHS_MAX { Arc::clone(client) } else { Arc::default() };
             let rows =
                 ClientRows { client: Arc::clone(&client), paths: HashMap::new(), rest: Counts::default() };

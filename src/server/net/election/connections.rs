@@ -39,8 +39,9 @@ const UNKNOWN_PEERS_MAX: usize = 64;
 const DIAL_BACK_TIMEOUT: Duration = Duration::from_millis(700);
 /// When the smaller id dials, an existing connection younger than this is kept: both servers dialed at once.
 const SIMULTANEOUS_DIAL: Duration = Duration::from_millis(700);
-/// Age up to which a notification is sent on a new connection. A server that looks for a leader repeats its vote sooner. With
-/// old votes for it, a restarted Apache ZooKeeper server would lead without followers, and not join anybody for `initLimit`.
+/// Age up to which a notification is sent on a new connection. A server that looks for a leader repeats its vote
+/// sooner. On old votes, a restarted Apache ZooKeeper server would lead without followers, and join no other leader for
+/// `initLimit`.
 pub(super) const NOTIFICATION_AGE_MAX: Duration = Duration::from_millis(2_500);
 /// Pause after an attempt to dial has failed. Standbys have a notification to send after every write.
 const FAILED_DIAL_PAUSE: Duration = Duration::from_millis(100);
@@ -213,6 +214,8 @@ impl PeerConnections {
         for id in self.peers.keys().copied().collect::<Vec<_>>() {
             let Some(peer) = self.peers.get_mut(&id) else { continue };
             let (at, pause) = peer.next_redial;
+
+            // The pause doubles after each attempt, up to `REDIAL_MAX`.
             if peer.is_watched && peer.link.is_none() && now >= at {
                 peer.next_redial = (now + pause, (2 * pause).min(REDIAL_MAX));
                 self.dial(id);
@@ -223,6 +226,8 @@ impl PeerConnections {
 
     fn on_send(&mut self, id: ServerId, payload: Bytes) {
         let Some(peer) = self.peer(id) else { return };
+
+        // Only the newest notification matters, so it replaces one that is not sent yet.
         peer.newest.send_replace(Some(payload));
         peer.queued_at = Instant::now();
         if peer.link.is_none() {
@@ -234,6 +239,7 @@ impl PeerConnections {
         let watches = |(id, peer): (&ServerId, &PeerEntry)| peer.is_watched.then_some(*id);
         let watched_before: BTreeSet<ServerId> = self.peers.iter().filter_map(watches).collect();
 
+        // Both flags are set again below, from the new memberships.
         for peer in self.peers.values_mut() {
             (peer.is_member, peer.is_watched) = (false, false);
         }
@@ -251,7 +257,8 @@ impl PeerConnections {
             let peer = self.peers.entry(member.id).or_insert_with(PeerEntry::new);
             peer.is_member = true;
             if peer.addresses != addresses {
-                // The connection may lead to another server, unless this is the first known address.
+                // After a change of address the connection may lead to another server. A peer's first known address is
+                // no change.
                 if let Some((_, stop, _)) = peer.link.take_if(|_| !peer.addresses.is_empty()) {
                     info!(peer = %member.id, to = list(&addresses), "address of the election port changed; closing the connection");
                     stop.cancel();
@@ -361,6 +368,7 @@ impl PeerConnections {
         if peer.link.as_ref().is_none_or(|(current, _, _)| *current != number) {
             return;
         }
+
         debug!(peer = %id, reason, "connection closed on the election port");
         peer.link = None;
         if peer.is_member {
@@ -376,6 +384,8 @@ impl PeerConnections {
             return;
         }
         peer.is_calling = true;
+
+        // Dial in a task, so that an unreachable peer delays no other.
         let (addresses, own_addresses) = (peer.addresses.clone(), self.own_addresses.clone());
         let (events, settings, stop) = (self.events.clone(), self.settings.clone(), self.stop.clone());
         self.settings.tasks.spawn(async move {
@@ -392,6 +402,7 @@ impl PeerConnections {
         self.link_number += 1;
         let (number, stop) = (self.link_number, self.stop.child_token());
         let Some(peer) = self.peers.get_mut(&id) else { return };
+
         // An old vote could mislead a peer that has just restarted (see `NOTIFICATION_AGE_MAX`).
         if peer.queued_at.elapsed() > NOTIFICATION_AGE_MAX {
             peer.newest.send_replace(None);

@@ -103,29 +103,33 @@ pub(super) async fn accept(
     }
 }
 
-/// Reads the initial message of an accepted connection, after its TLS handshake and before SASL, as in ZooKeeper. Returns
-/// `None` if it is closed without a byte, as by a check whether the port is reachable.
+/// Reads the initial message of an accepted connection, after its TLS handshake and before SASL, as in ZooKeeper.
+/// Returns `None` if it is closed without a byte, as by a check whether the port is reachable.
 async fn handshake(stream: TcpStream, settings: &ElectionSettings) -> io::Result<Option<ConnectionEvent>> {
     stream.set_nodelay(true)?;
     let timeout_error =
         |_| io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for the initial message");
     let opened = async {
+        // A port check closes without a byte, which is not worth a warning.
         if stream.peek(&mut [0]).await? == 0 {
             return Ok(None);
         }
 
         let security = settings.tls.security();
         let accepted = settings.tls.accept(stream, security.accepts).await.map_err(io::Error::other)?;
+
         // A guest must not take part in elections.
         if accepted.certificate.as_ref().is_some_and(|certificate| is_guest(certificate)) {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the certificate is a guest's"));
         }
+
         let mut stream = accepted.stream;
         let mut bytes = BytesMut::new();
         let hello = read_hello(&mut stream, &mut bytes).await?;
         if let Some(sasl) = security.sasl {
             sasl.admit(&mut stream, &mut bytes).await?;
         }
+
         let from = stream.socket().peer_addr()?.ip();
         Ok(Some(ConnectionEvent::Accepted { hello, from, socket: Socket { stream, bytes } }))
     };
@@ -194,7 +198,7 @@ pub(super) async fn write(half: WriteHalf, link: ConnectionTask, mut newest: wat
     }
 }
 
-/// Tells the event loop of the new connection, and sends it every notification until the connection ends.
+/// Notifies the event loop of the new connection, and sends it every notification until the connection ends.
 pub(super) async fn read(
     mut half: ReadHalf,
     mut bytes: BytesMut,

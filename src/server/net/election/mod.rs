@@ -1,7 +1,5 @@
 //! The election port: one connection for each pair of servers, opened by the larger id.
 //!
-//! In: notifications to send, connections of other servers. Out: notifications as events.
-//!
 //! Invariants:
 //! * a newer notification to a server replaces a queued one; the last one is sent again on a new connection;
 //! * connecting never delays anything else, and a connection without an initial message is closed after a timeout;

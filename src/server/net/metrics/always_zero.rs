@@ -1,9 +1,4 @@
 //! Names of ZooKeeper's metrics that stay at zero, since this server does not have the component that they measure.
-//!
-//! Invariants:
-//! * a name in these lists is measured nowhere.
-//!
-//! See also: the counters (`stats`, `replica::meters`).
 
 /// Counters of ZooKeeper's reply cache, its cleaner of dead watchers, its handshake limit, late replies, queues between
 /// its threads, and errors after which this server exits.

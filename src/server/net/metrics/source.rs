@@ -1,8 +1,4 @@
 //! Metrics about the ensemble that this server follows or has followed, its source.
-//!
-//! Invariants:
-//! * a server without a source has none of them.
-//!
 //! See also: the lag (`zab::source_lag`), the checks of the source (`server::source_monitor`).
 
 use super::Metric;

@@ -176,6 +176,8 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
         let is_complete = !packets.is_empty();
         if is_complete {
             packets.iter().for_each(|packet| link.traffic.on_received(packet));
+
+            // A guest's certificate must not be enough to become a member, and so to vote.
             let is_member =
                 |packet: &Packet| matches!(packet, Packet::LearnerInfo { .. }) && !packet.is_from_guest();
             if link.is_guest && packets.iter().any(is_member) {
@@ -183,6 +185,7 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
                 return;
             }
 
+            // Backpressure for snapshots: the next part is read only when the event loop has nearly caught up.
             if matches!(packets.last(), Some(Packet::SnapPart(_))) {
                 wait_for_short_queue(&link.state.inbox).await;
             }
@@ -243,8 +246,8 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
     }
 }
 
-/// Waits until the event loop has nearly caught up. A network is faster than the decoding of a snapshot, whose parts would
-/// fill the inbox with hundreds of MiB, and delay the votes behind them.
+/// Waits until the event loop has nearly caught up. A network is faster than the decoding of a snapshot, whose parts
+/// would fill the inbox with hundreds of MiB, and delay the votes behind them.
 async fn wait_for_short_queue(inbox: &mpsc::Sender<Event>) {
     while inbox.max_capacity() - inbox.capacity() > QUEUED_EVENTS_MAX && !inbox.is_closed() {
         sleep(Duration::from_millis(1)).await;
@@ -264,6 +267,8 @@ pub(super) async fn write(writer: Arc<LinkWriter>, link: &LinkContext, mut queue
 
         link.traffic.on_dequeued(&batch, queue.len());
         let count = batch.len();
+
+        // Small packets are gathered in `bytes`, and share one write.
         let written = async {
             for outgoing in batch.drain(..) {
                 write_one(&writer, &mut bytes, outgoing, link).await?;
@@ -307,6 +312,7 @@ async fn write_one(
             bytes.extend_from_slice(&encoded);
         }
         Outgoing::Snapshot(image) => {
+            // The body is streamed, so the buffered packets and the head must be written first.
             encode_snapshot_head(image.zxid(), bytes);
             writer.half.write_all(bytes).await?;
             write_snapshot(writer, image, &link.traffic).await?;
@@ -330,6 +336,7 @@ async fn write_snapshot(writer: &LinkWriter, image: TreeSnapshot, stats: &LinkSt
         sent_bytes += chunk.len();
         writer.half.write_all(&mut chunk).await?;
     }
+
     info!(peer = %stats.peer_name(), sent_bytes, "snapshot sent");
     producer.await.map_err(io::Error::other)?
 }

@@ -197,6 +197,9 @@ impl QuorumTransport {
     /// Connects to a server, and reports `Input::LinkUp` or `Input::DialFailed`.
     pub fn dial(&self, peer: ServerId) {
         let QuorumSettings { connect_limit, source, tls, presence, .. } = &self.state.settings;
+
+        // The source has several quorum ports, of which only the leader's has to listen. So each gets one attempt,
+        // while this server's own leader gets several.
         let of_source =
             source.as_ref().and_then(|source| Some((source.members.members.get(&peer)?, &source.tls)));
         self.spawn_dial(match of_source {
@@ -303,6 +306,8 @@ async fn accept(listener: TcpListener, origin: LinkOrigin, state: Arc<PortState>
 /// Opens a link after its TLS handshake and SASL authentication, as far as they are configured.
 async fn admit(stream: TcpStream, from: SocketAddr, origin: LinkOrigin, state: Arc<PortState>) {
     let tls = Arc::clone(&state.settings.tls);
+
+    // A guest's certificate marks the link, so that its reader can refuse a member's LEARNERINFO.
     let handshake = async {
         let security = tls.security();
         let (accepted, mut bytes) = (tls.accept(stream, security.accepts).await?, BytesMut::new());
@@ -407,6 +412,8 @@ async fn open(
         debug!(%error, "cannot set TCP_NODELAY"); // a closed socket: the next read fails
     }
 
+    // The learner always dials, so the direction decides which packets the link accepts. An observer of a follower has
+    // its own queue limit.
     let id = LinkId(state.next_link.fetch_add(1, Ordering::Relaxed));
     let limit = state.settings.waiting.link_bytes_max;
     let dialed = if let LinkOrigin::Dialed(peer) = origin { Some(peer) } else { None };
@@ -451,6 +458,7 @@ async fn open(
         return;
     }
 
+    // The shutdown waits for this count, so that the last packets are written.
     link.state.writing.fetch_add(1, Ordering::Relaxed);
     let writing = Arc::clone(&link);
     let tasks = link.state.settings.tasks.clone();
@@ -459,7 +467,8 @@ async fn open(
         writing.state.writing.fetch_sub(1, Ordering::Relaxed);
     });
 
-    // The reader ends the link. If the handle is gone, the event loop has closed the link itself, and expects no report.
+    // The reader ends the link. If the handle is gone, the event loop has closed the link itself, and expects no
+    // report.
     tasks.spawn(async move {
         read((read_half, bytes), &link, side).await;
         link.stop.cancel();

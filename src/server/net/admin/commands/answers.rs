@@ -1,7 +1,5 @@
 //! The replies to the commands, field by field.
 //!
-//! In: status, counters, lists of connections and watches. Out: JSON objects with ZooKeeper's names and types.
-//!
 //! Invariants:
 //! * session ids are decimal numbers here, unlike in the replies to four-letter words.
 //!
@@ -65,6 +63,8 @@ fn connection(connection: &ConnectionInfo, detail: Detail) -> Value {
     if detail == Detail::Brief {
         return fields;
     }
+
+    // Before the first reply, the last xid and zxid are -1 with a session, and 0 without one.
     let (latest, session) = (activity.latest, activity.session());
     let (timeout, unset) = match activity.kind {
         ConnectionKind::Session(granted) => (granted.timeout.0, -1),
@@ -193,6 +193,7 @@ pub(super) fn server_stats(report: &StatusReport, clients: &ClientPort) -> Value
     let [data, log] = context.four_letter.dir_sizes();
     let (remote, local) = connection_lists::plain_counts(clients);
     let responses = sizes(stats.response_sizes.all());
+
     let mut info = json!({
         "version": VERSION,
         "read_only": report.replica.is_read_only,
@@ -321,6 +322,7 @@ pub(super) fn zabstate(report: &StatusReport) -> Value {
         ServerState::Leading(_) | ServerState::Following(..) | ServerState::Observing(..) => "broadcast",
     };
 
+    // A server outside the membership has no addresses to show.
     let EnsembleConfig { members, .. } = &report.replica.ensemble;
     let Some(member) = members.get(&report.id) else {
         return json!({"voting": false, "zabstate": phase});

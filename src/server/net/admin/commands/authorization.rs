@@ -3,8 +3,8 @@
 //! In: requests with `Authorization: SCHEME CREDENTIAL`. Out: 401, 403, 429, 503, or the result.
 //!
 //! Invariants:
-//! * a caller without the token or a member's certificate must hold every permission on `/`, or be super; the token for backups
-//!   is enough for snapshots;
+//! * a caller without the token or a member's certificate must hold every permission on `/`, or be super; the token for
+//!   backups is enough for snapshots;
 //! * on this machine, the permissions of `world:anyone` count, as for clients; elsewhere only those of named users;
 //! * a named user counts only while no anonymous client could have added its entry;
 //! * a disabled command is refused before it uses up a permit.
@@ -93,6 +93,8 @@ impl Commands {
         if let Err((status, error)) = authorize(&command, &clients) {
             return refuse(&command, (status, error), &clients);
         }
+
+        // A standby is promoted also when it has lost its source, and does not serve.
         let (request, access) = (command.request, command.access);
         if name == "promote" {
             return super::promotion::promote(request.uri().query(), &clients).await;
@@ -100,6 +102,7 @@ impl Commands {
         if !clients.is_serving() {
             return refused(StatusCode::OK, name, NOT_SERVING);
         }
+
         match name {
             "snapshot" => self.snapshot(request.uri().query(), access, &clients).await,
             "restore" => self.restore(request.into_body(), &clients).await,
@@ -117,12 +120,15 @@ impl Commands {
         let Some(limit) = &self.limits.snapshot else {
             return switched_off("snapshot", "admin.snapshot.enabled");
         };
-        // A backup with a token, such as a scheduled one, must neither fail because of another recent one nor prevent one.
+
+        // The limit does not apply to a caller with a token: a scheduled backup must neither fail because of a recent
+        // snapshot, nor block the next one.
         let is_limited = !matches!(access, Access::Backup | Access::Full) && self.limits.interval > Millis(0);
         if is_limited && limit.record((clients.context.clock)()).is_none() {
             stats.snapshots_limited.add(1);
             return self.limits.rate_limited("snapshot");
         }
+
         match super::snapshot_transfer::snapshot(clients, query).await {
             Ok(answer) => answer,
             Err(error) => {
@@ -194,12 +200,15 @@ fn refuse(
 
 /// Checks that the caller has all permissions on the root. The error is the refusal.
 fn authorize(command: &CommandRequest<'_>, clients: &ClientPort) -> Result<(), Refusal> {
+    // A local caller gets ZooKeeper's texts. Any other one gets a text that explains the stricter rules.
     let (missing, not_authenticated, not_authorized) = match command.access {
         Access::Full => return Ok(()),
         Access::Backup if command.name == "snapshot" => return Ok(()),
         Access::Local => ("Auth info is missing for the command", "Not authenticated", "Not authorized"),
         Access::Backup | Access::Remote => (NO_USER, NO_USER, NO_USER),
     };
+
+    // The header is `SCHEME CREDENTIAL`, and is checked like a client's `addauth`.
     let service = &clients.context.service;
     let Some(header) = command.request.headers().get(AUTHORIZATION) else {
         return Err((StatusCode::UNAUTHORIZED, missing));
@@ -210,10 +219,13 @@ fn authorize(command: &CommandRequest<'_>, clients: &ClientPort) -> Result<(), R
         Some((scheme, credential)) => (scheme, Some(credential.as_bytes())),
         None => (header, None),
     };
+
     let schemes = &service.settings.schemes;
     let identities = schemes.authenticate(Some(scheme), credential, command.from);
     let identities = identities.map_err(|_| not_authenticated)?;
 
+    // The user `super` always passes. So does a local caller, if the ACL of `/` grants everything to its address or to
+    // everybody.
     let check = service.settings.acl_check;
     service.tree.read(|tree| {
         let root = tree.node("/").expect("the root always exists").acl();
@@ -224,6 +236,7 @@ fn authorize(command: &CommandRequest<'_>, clients: &ClientPort) -> Result<(), R
             return Ok(());
         }
 
+        // While the ACL is open, any client could have added itself to it, so its users prove nothing.
         match is_named_user(root, &identities, is_local.then_some(command.from)) {
             true if is_open(check, root) => Err((StatusCode::FORBIDDEN, OPEN_ROOT)),
             true => Ok(()),
@@ -254,7 +267,7 @@ fn is_open(check: AclCheck, root: &[Acl]) -> bool {
         || root.iter().any(|entry| is_anonymous(entry) && entry.perms & perms::ADMIN != 0)
 }
 
-/// An address is no user: clients behind the same proxy share it.
+/// Returns whether an entry names no user. An address is none: clients behind the same proxy share it.
 fn is_anonymous(entry: &Acl) -> bool {
     ["world", "ip"].contains(&entry.id.scheme.as_ref())
 }

@@ -5,7 +5,7 @@
 //! * the past includes every txn that was committed before the request, so a server that lags refuses;
 //! * one request at a time reads the files.
 //!
-//! See also: the types, and who asks (`admin::inspection`); who may ask (`commands`).
+//! See also: the types and their users (`admin::inspection`), access control (`commands`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -154,6 +154,8 @@ impl Inspection {
             timeout_ms: u64::try_from(*timeout_ms).unwrap_or(0),
             ..Session::default()
         };
+
+        // Every global session is in the tree. A connection to this server replaces its entry by one with the details.
         let all = tree.read(|tree| tree.sessions().clone());
         let connected = clients.entries().into_iter().filter_map(|(_, entry)| self.session(&entry));
         let mut sessions: BTreeMap<i64, Session> =
@@ -179,6 +181,7 @@ impl Inspection {
         })
     }
 
+    /// Returns the sessions that watch `path`, directly or by a recursive watch on an ancestor.
     fn watchers(&self, path: &str, clients: &ClientPort) -> Vec<Session> {
         let watches = &clients.context.service.watches;
         let ancestors: Vec<&str> = path.match_indices('/').map(|(at, _)| &path[..at.max(1)]).collect();
@@ -198,6 +201,8 @@ impl Inspection {
 async fn current_zxid(clients: &ClientPort) -> Outcome<Zxid> {
     let ClientPortContext { service, inbox, clock, .. } = &clients.context;
     let asked = clock();
+
+    // A lease that is renewed after this moment proves that the tree has every earlier commit.
     let renewed = async {
         tokio::time::sleep(CATCH_UP_CHECK).await; // so that the renewal begins in a later millisecond
         drop(inbox.send(Event::RenewLease).await); // without the event loop, the wait times out

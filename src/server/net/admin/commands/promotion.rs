@@ -1,7 +1,5 @@
 //! The commands about standbys: `standby` reports one, `promote` takes a step towards an ensemble of its own.
 //!
-//! In: requests of `quorate promote`. Out: the sessions that are known here, and a step of the promotion.
-//!
 //! Invariants:
 //! * a server that has never followed another ensemble refuses both commands;
 //! * a standby refuses every step that `quorate promote` would not send, as far as it can know.
@@ -28,8 +26,8 @@ use quorate_zab::{PromotionError, PromotionStep, StandbyStatus};
 
 /// Maximum length of a promotion's id.
 const ID_BYTES_MAX: usize = 64;
-/// How long a step waits for its conditions, and the interval of their check. Reports of other standbys count for a second, so
-/// they may be older than what the command has seen.
+/// How long a step waits for its conditions, and the interval of their check. Reports of other standbys count for a
+/// second, so they may be older than what the command has seen.
 const CONDITIONS_WAIT: Duration = Duration::from_secs(2);
 const CONDITIONS_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval of a check that queries the source.
@@ -66,7 +64,8 @@ pub fn standby_settings(config: &Config) -> Option<StandbyReport> {
     })
 }
 
-/// Returns the state of a standby: its last txn, and all sessions of the source. Those of its own clients are listed apart.
+/// Returns the state of a standby: its last txn, and all sessions of the source. Those of its own clients are listed
+/// apart.
 pub(super) fn standby(
     settings: Option<&StandbyReport>,
     report: &StatusReport,
@@ -111,13 +110,16 @@ fn sessions(clients: &ClientPort) -> (BTreeSet<SessionId>, Vec<SessionId>) {
     (connected, elsewhere)
 }
 
-/// Announces the promotion `?id=ID`, joins the source with `?join=true` and undoes that with `?join=false`, or promotes this
-/// standby at once with `?force=true`. `&abandon=true` ignores the source's clients. `?check=STEP` only checks the conditions.
+/// Announces the promotion `?id=ID`, joins the source with `?join=true` and undoes that with `?join=false`, or promotes
+/// this standby at once with `?force=true`. `&abandon=true` ignores the source's clients. `?check=STEP` only checks the
+/// conditions.
 pub(super) async fn promote(query: Option<&str>, clients: &ClientPort) -> HttpResponse {
     let name = "promote";
     let is_valid = |id: &&str| {
         (1..=ID_BYTES_MAX).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_alphanumeric())
     };
+
+    // Exactly one parameter selects the step.
     let [id, join, force, check] = ["id", "join", "force", "check"].map(|key| parameter(query, key));
     let (step, logged) = match (id.filter(is_valid), join, force, check) {
         // The id is not logged, since others could promote the standby with it.
@@ -135,6 +137,7 @@ pub(super) async fn promote(query: Option<&str>, clients: &ClientPort) -> HttpRe
         }
     };
 
+    // First the conditions among the standbys, then those at the source.
     let mut checked = wait_for_conditions(&step, clients).await;
     if checked.is_ok() {
         let abandons_clients = parameter(query, "abandon") == Some("true");
@@ -148,6 +151,8 @@ pub(super) async fn promote(query: Option<&str>, clients: &ClientPort) -> HttpRe
     if let Err(error) = checked {
         return refused(StatusCode::CONFLICT, name, &error);
     }
+
+    // `?check=STEP` is a dry run.
     if check.is_some() {
         return success(name, json!({}));
     }
@@ -200,11 +205,13 @@ fn check_force(report: &StatusReport, standby: &StandbyStatus) -> Result<(), Str
             "{which} standby is still connected to the followed ensemble: promote without --force"
         ));
     }
+
     if report.replica.zab.last_logged <= Zxid::ZERO {
         return Err(PromotionError::NoData.to_string());
     }
     check_whole(report)?;
 
+    // A txn reaches clients only once a majority of standbys has it. So a majority of whole disks has every such txn.
     let reachable = report.peers.iter().filter(|peer| peer.outage.is_none()).map(|peer| peer.id);
     let whole: BTreeSet<ServerId> =
         reachable.filter(|id| !standby.partial_peers.contains(id)).chain([report.id]).collect();
@@ -217,8 +224,8 @@ fn check_force(report: &StatusReport, standby: &StandbyStatus) -> Result<(), Str
     Ok(())
 }
 
-/// Waits until the source has no client with a session. A standby cannot see whether a session is at another standby, and the
-/// source counts probes as connections, too. So only both signs together count.
+/// Waits until the source has no client with a session. A standby cannot see whether a session is at another standby,
+/// and the source counts probes as connections, too. So only both signs together count.
 async fn wait_for_source_clients(clients: &ClientPort) -> Result<(), String> {
     let deadline = Instant::now() + CONDITIONS_WAIT;
     while !sessions(clients).1.is_empty() {
@@ -235,7 +242,8 @@ async fn wait_for_source_clients(clients: &ClientPort) -> Result<(), String> {
 
 /// Returns a server of the source that has connections besides that of this query.
 async fn source_with_clients(clients: &ClientPort) -> Option<Address> {
-    // Those that serve are asked again one by one: several addresses may lead to one server, which would count the other queries.
+    // Servers with connections are queried again, one by one: several addresses may lead to one server, which would
+    // count the parallel queries as clients.
     for (address, state) in states_of(&clients.context.four_letter.source_clients()).await {
         if state.has_clients() && state_of(&address).await.has_clients() {
             return Some(address);

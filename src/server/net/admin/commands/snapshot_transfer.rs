@@ -1,12 +1,10 @@
 //! Transfers of a whole tree over HTTP: sends a newly written snapshot, or restores an uploaded one.
 //!
-//! In: a request for a snapshot, or an uploaded file. Out: a reply whose body is the file, or a replaced tree.
-//!
 //! Invariants:
 //! * the sent snapshot is durable, and stays in the data directory;
 //! * a transfer ends if its client reads nothing for a while, and needs the memory of two chunks until then.
 //!
-//! See also: authorization (`authorization`), writing the file (`server::edge`).
+//! See also: authorization (`authorization`), writing the file (`effect_executor`).
 
 use std::fs::File;
 use std::io::{Read as _, Take};
@@ -45,6 +43,8 @@ const ON_A_MEMBER: &str = "a single member cannot be restored, since the ensembl
 /// not be written or read.
 pub(super) async fn snapshot(clients: &ClientPort, query: Option<&str>) -> Result<HttpResponse, String> {
     let handle = &clients.context.loop_handle;
+
+    // The reply names the snapshot's history, so that must be the same before and after the write.
     let history = async || handle.status().await.map(|report| report.replica.zab.lineage);
     let lineage = history().await.ok_or("server loop does not respond")?;
     let written = handle.snapshot().await.ok_or("server loop does not respond")??;
@@ -57,6 +57,7 @@ pub(super) async fn snapshot(clients: &ClientPort, query: Option<&str>) -> Resul
     let bytes = file.metadata().map_err(open)?.len();
     let is_streamed = parameter(query, "streaming").is_none_or(|value| value.eq_ignore_ascii_case("true"));
     let mut answer = if is_streamed { stream(file, bytes, clients) } else { success("snapshot", json!({})) };
+
     let header = |text: String| text.parse::<HeaderValue>().expect("ASCII is a valid header value");
     answer.headers_mut().insert("last_zxid", header(written.zxid.to_string()));
     answer.headers_mut().insert("snapshot_size", header(bytes.to_string()));
@@ -73,6 +74,7 @@ pub(super) async fn restore(
     clients: &ClientPort,
     read: ReadSnapshot,
 ) -> Result<Zxid, String> {
+    // Refuse before the upload, which may be large.
     let report = clients.context.loop_handle.status().await.ok_or("server loop does not respond")?;
     if report.replica.zab.standby.is_some() {
         return Err(STANDBY_RESTORE.to_owned());
@@ -80,6 +82,7 @@ pub(super) async fn restore(
     if report.status() != ServerState::Standalone {
         return Err(ON_A_MEMBER.to_owned());
     }
+
     let content = receive(body).await?;
     let read = tokio::task::spawn_blocking(move || read(&content)).await;
     let (last, body) = read.map_err(|error| error.to_string())??;

@@ -30,6 +30,8 @@ pub(super) fn note_sizes(frames: impl Iterator<Item = usize>, sizes: &SizeStats)
         (min, max, last) = (min.min(size), max.max(size), Some(size));
     }
     let Some(last) = last else { return };
+
+    // The last size is recorded last, since the statistics keep the latest value.
     for size in [min, max].into_iter().filter(|size| *size != last).chain([last]) {
         sizes.observe(size);
     }
@@ -59,11 +61,13 @@ impl Connection {
         };
 
         for message in batch.drain(..) {
+            // Of the other messages, only the reply to the connect request counts as a sent packet here.
             let ConnectionMessage::Replies(sent_replies) = &message else {
                 replies += u64::from(matches!(message, ConnectionMessage::Connected(_)));
                 self.conn.on_message(now, message);
                 continue;
             };
+
             replies += sent_replies.count() as u64;
             for frame in sent_replies.each() {
                 let Some(request) = self.requests.on_reply(frame) else { continue };
@@ -92,6 +96,7 @@ impl Connection {
     /// Publishes the session and the users of the connection, if they have changed.
     #[inline]
     pub(super) fn publish_client(&mut self) {
+        // Identities are only ever added, so their number shows a change.
         let identities = self.conn.identities();
         let Some(granted) = self.conn.granted().filter(|_| identities.len() != self.published_identities)
         else {

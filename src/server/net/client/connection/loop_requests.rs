@@ -1,6 +1,4 @@
-//! The requests of one connection that the event loop has, or gets once the limits of all connections allow it.
-//!
-//! In: events of the connection for the event loop, and frames of replies. Out: the events in the event loop's inbox.
+//! The requests of one connection that are in the event loop, or are throttled on their way there.
 //!
 //! Invariants:
 //! * requests keep their order, and a request that waited too long gets its error in that order;
@@ -72,6 +70,7 @@ impl LoopRequests {
         let clients = &admitted.clients;
         let stats = &clients.context.stats;
         conn.move_events(&mut self.events);
+
         // Once a request is throttled, later ones queue behind it, even if the limit has been lifted.
         if clients.gate.throttles() || self.are_throttled() {
             self.throttle(conn.granted(), socket, now, admitted).await?;
@@ -81,6 +80,8 @@ impl LoopRequests {
             clients.mark_queue();
         }
 
+        // Count each event, and pass it on. The rate limit on sessions applies here, before the event loop has any work
+        // with them.
         let mut events = std::mem::take(&mut self.events);
         for event in events.drain(..) {
             match &event {
@@ -96,6 +97,7 @@ impl LoopRequests {
                 Event::Requests(_, requests) => self.record(requests, conn.granted(), now, admitted),
                 _ => {}
             }
+
             // Waits while the inbox is full, which stops this connection from reading.
             if clients.context.inbox.send(event).await.is_err() {
                 return Err(CloseMode::Immediate);
@@ -129,6 +131,7 @@ impl LoopRequests {
             }
         }
 
+        // Release requests from the front, as long as the limit allows.
         let mut ready = Vec::new();
         while let Some((queued_at, _)) = self.throttled.front() {
             let waited = queued_at.elapsed();
@@ -138,6 +141,7 @@ impl LoopRequests {
                 }
                 break;
             }
+
             let Some((_, mut request)) = self.throttled.pop_front() else { break };
 
             // Closing a session is never throttled, as in ZooKeeper.
@@ -204,12 +208,15 @@ impl LoopRequests {
     ) {
         admitted.clients.gate.update(&mut self.share, 0, 0);
         let watches = conn.on_disconnect(now).map(Box::new); // boxed, so that the task stays small
+
+        // The event loop knows only the connections whose connect request it has received.
         for event in conn.take_events() {
             if self.is_registered {
                 drop(admitted.clients.context.inbox.send(event).await);
             }
         }
 
+        // In portions, so that a client with many watches does not keep the worker from other tasks.
         let Some(mut watches) = watches else { return };
         while admitted.clients.context.service.watches.remove_portion(&mut watches) {
             yield_now().await;

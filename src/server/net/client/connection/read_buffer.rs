@@ -56,8 +56,8 @@ impl ReadBuffer {
         Ok(count)
     }
 
-    /// Reads bytes that have already arrived, and returns their number. An error or the end of the stream is left to the
-    /// next awaited read.
+    /// Reads bytes that have already arrived, and returns their number. An error or the end of the stream is left to
+    /// the next awaited read.
     pub(super) async fn try_read(&mut self, stream: &mut AnyStream) -> usize {
         self.bytes.reserve(self.read_size);
         let Some(Ok(count @ 1..)) = try_read(stream, &mut self.bytes).await else { return 0 };
@@ -79,7 +79,8 @@ impl ReadBuffer {
         self.idle_state = IdleState::Active;
     }
 
-    /// Returns whether the buffer has the size of the largest read, so that a slow client must read before it sends more.
+    /// Returns whether the buffer has the size of the largest read, so that a slow client must read before it sends
+    /// more.
     pub(super) fn is_full(&self) -> bool {
         self.bytes.len() >= READ_BYTES_MAX
     }
@@ -95,6 +96,8 @@ impl ReadBuffer {
             self.idle_state = IdleState::Idle;
             return false;
         }
+
+        // A partial frame must stay in the buffer.
         self.idle_state = IdleState::Shrunk;
         self.read_size = READ_BYTES_MIN;
         if self.bytes.is_empty() {

@@ -1,7 +1,8 @@
 //! Pairs the requests of a connection with their replies, by their bytes, while the traffic is being sampled.
 //!
 //! Invariants:
-//! * replies come in the order of the requests, so a reply belongs to the oldest pending request, or to one from before the tap;
+//! * replies come in the order of the requests, so a reply belongs to the oldest pending request, or to one from before
+//!   the tap;
 //! * a multi counts as one request, for the path of its first operation.
 //!
 //! See also: the samples (`traffic`).
@@ -16,7 +17,7 @@ use quorate_core::proto::keeper::KeeperOp;
 use quorate_core::proto::reply_bytes::ReplyBytes;
 use quorate_core::proto::{ErrorCode, Op};
 
-/// Longer paths are cut.
+/// Maximum length of a recorded path. Longer ones are truncated.
 const PATH_BYTES_MAX: usize = 512;
 /// Size of the header of a request, of a reply, and of an operation in a multi.
 const REQUEST_HEADER: usize = 8;
@@ -44,6 +45,8 @@ impl Tap {
     #[inline]
     pub(super) fn on_request(&mut self, frame: &[u8], arrived: Instant) {
         let Some((xid, code)) = int_at(frame, 0).zip(int_at(frame, 4)) else { return };
+
+        // Pings and authentication are not counted. Most other requests begin with their path.
         let path = match Op::from_wire(code) {
             Some(Op::Ping | Op::Auth | Op::Sasl) => return,
             Some(Op::SetWatches | Op::SetWatches2 | Op::Reconfig | Op::WhoAmI | Op::CloseSession) => &[],
@@ -60,7 +63,7 @@ impl Tap {
         });
     }
 
-    /// Passes the events among these frames to `record`, and the requests to which the others reply.
+    /// Passes the watch events among these frames to `record`, and each reply together with its request.
     pub(super) fn on_replies(
         &mut self,
         replies: &ReplyBytes,
@@ -103,6 +106,7 @@ impl PendingRequest {
             (Some(Op::Exists), err) if err == ErrorCode::NoNode.as_wire() => false,
             (_, err) => err != 0,
         };
+
         let is_write = match op {
             Some(
                 Op::Create | Op::Create2 | Op::CreateContainer | Op::CreateTtl | Op::Delete | Op::SetData,
@@ -111,6 +115,7 @@ impl PendingRequest {
             Some(_) => false,
             None => KeeperOp::from_wire(self.code).is_some_and(KeeperOp::is_write),
         };
+
         Counts {
             reads: u64::from(!is_write),
             writes: u64::from(is_write),

@@ -1,9 +1,4 @@
 //! The allowed four-letter words, and the texts that depend on the configuration.
-//!
-//! Invariants:
-//! * changed settings apply to the next word.
-//!
-//! See also: the replies (`four_letter`, `admin::commands`).
 
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -38,7 +33,8 @@ impl FourLetterConfig {
     pub fn allows(&self, word: &str) -> bool {
         let config = lock(&self.config);
 
-        // An anonymous client learns from `memb` little more than from /zookeeper/config, which it can read unless it is refused.
+        // `memb` shows little more than /zookeeper/config, which an anonymous client can read unless authentication is
+        // enforced.
         config.words.allow(word) || word == MEMBER_WORD && config.access.required_schemes.is_empty()
     }
 

@@ -1,9 +1,4 @@
 //! The four-letter words that list connections, sessions, ephemeral nodes and watches.
-//!
-//! Invariants:
-//! * a list that would be too long is replaced by one line that says so.
-//!
-//! See also: the lists themselves (`connection_lists`).
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
@@ -40,6 +35,8 @@ fn write_session(text: &mut String, connection: &ConnectionInfo) {
     let (session, timeout) = (granted.session.0, granted.timeout.0);
     let (operation, since) = (activity.operation(), connection.since.wall_ms);
     write!(text, ",sid=0x{session:x},lop={operation},est={since},to={timeout}").expect(TAKES);
+
+    // As in ZooKeeper, the negative xids of pings and watches are left out.
     if let Some(latest) = activity.latest.filter(|latest| latest.xid >= 0) {
         write!(text, ",lcxid=0x{:x}", latest.xid).expect(TAKES);
     }
@@ -63,6 +60,7 @@ fn write_session(text: &mut String, connection: &ConnectionInfo) {
 pub fn dump(clients: &ClientPort, expiries: Option<Expiries>, now: Now) -> String {
     let mut text = "SessionTracker dump:\n".to_owned();
 
+    // Only the server that expires sessions knows when. Any other one lists their timeouts, as in ZooKeeper.
     match expiries {
         Some(expiries) => {
             let sets = expiries.into_iter().map(|(at, sessions)| {
@@ -105,6 +103,7 @@ fn expiry_sets(kind: &str, sets: BTreeMap<Millis, Vec<String>>, now: Now) -> Str
     let count: usize = sets.values().map(Vec::len).sum();
     let mut text = format!("{kind} Sets ({})/({count}):\n", sets.len());
     for (at, lines) in sets {
+        // Expiry times are on the monotonic clock, and are shown on the wall clock.
         let from_now = i64::try_from(at.0).unwrap_or(i64::MAX).saturating_sub_unsigned(now.mono.0);
         let at = date::text(now.wall_ms.saturating_add(from_now));
         write_list(&mut text, &format!("{} expire at {at}:", lines.len()), &lines);
