@@ -3,7 +3,8 @@
 //! In: requested timeouts, touches, moves between servers, the clock. Out: ids, negotiated timeouts, expired sessions.
 //!
 //! Invariants:
-//! * a session never expires before its timeout has passed since the last touch, and is due at most one tick after that;
+//! * a session never expires before its timeout has passed since the last touch, and is due at most one tick after
+//!   that;
 //! * time during which this process was paused, and so could not receive a touch, does not count;
 //! * an id is never assigned twice, and never if the replicated table contains it;
 //! * a session that is closing is never revived.
@@ -20,12 +21,13 @@ const SERVER_SHIFT: u32 = SessionId::SERVER_SHIFT;
 const COUNTER_MASK: i64 = (1 << SERVER_SHIFT) - 1;
 /// A guest requests another range when it has fewer ids left than this.
 const RANGE_REFILL_AT: i64 = 1 << 10;
-/// Minimum distance by which ids are advanced if the clock went back: more than the number of sessions that one process opens.
+/// Minimum distance by which ids are advanced if the clock went back: more than the number of sessions that one process
+/// opens.
 const CLOCK_BACK_GAP: i64 = 1 << 24;
 /// Maximum random addition to that distance: about four hours of clock time in an id.
 const CLOCK_BACK_SPREAD: u64 = 0xff_ffff_0000;
-/// Maximum time between two steps that counts for expiry. The event loop ticks every 25 ms, so a longer gap means that the
-/// process was paused or starved.
+/// Maximum time between two steps that counts for expiry. The event loop ticks every 25 ms, so a longer gap means that
+/// the process was paused or starved.
 const STEP_MAX: Millis = Millis(250);
 /// Maximum number of local sessions that expire at one tick.
 const LOCAL_EXPIRY_PORTION: usize = 1024;
@@ -39,6 +41,8 @@ const PASSWORD_SALT: i64 = 0xB341_5C00;
 pub fn password(session: SessionId) -> [u8; 16] {
     const MULTIPLIER: u64 = 0x5_DEEC_E66D;
     const MASK: u64 = (1 << 48) - 1;
+
+    // Java's linear congruential generator. Each step gives four bytes, least significant first.
     let mut state = ((session.0 ^ PASSWORD_SALT) as u64 ^ MULTIPLIER) & MASK;
     let mut password = [0; 16];
     for word in password.chunks_exact_mut(4) {
@@ -111,6 +115,7 @@ impl SessionIds {
         if self.end.is_some() {
             return; // no other server uses an assigned range
         }
+
         let own_ids = used.filter(|id| id.0 & !COUNTER_MASK == self.server_byte);
         let highest = own_ids.map(|id| id.0 & COUNTER_MASK).max();
         if let Some(highest) = highest.filter(|highest| *highest >= self.counter) {
@@ -123,6 +128,7 @@ impl SessionIds {
         loop {
             let id = self.server_byte | self.counter;
             self.counter = self.counter.wrapping_add(1) & COUNTER_MASK;
+            // 0 means "no session", and the other value marks a container.
             if id != SessionId::NONE.0 && id != CONTAINER_OWNER {
                 return SessionId(id);
             }
@@ -166,8 +172,8 @@ impl ActiveClock {
         self.last_step = now;
     }
 
-    /// Returns the time on this clock at `at`. That may be before the latest pause, since a touch that a connection read
-    /// just before the pause is processed only after it. Then only the earlier pauses are subtracted.
+    /// Returns the time on this clock at `at`. That may be before the latest pause, since a touch that a connection
+    /// read just before the pause is processed only after it. Then only the earlier pauses are subtracted.
     fn time_at(&self, at: Millis) -> Millis {
         let (started, paused) = self.before_pause;
         at.since(self.paused).max(at.min(started).since(paused))
@@ -218,8 +224,8 @@ impl SessionTracker {
         tracker
     }
 
-    /// Records the time of a step of this process, before the step touches or expires sessions. A long gap since the last
-    /// one was a pause, which moves every expiry by its length.
+    /// Records the time of a step of this process, before the step touches or expires sessions. A long gap since the
+    /// last one was a pause, which moves every expiry by its length.
     pub fn on_step(&mut self, now: Millis) {
         if now.since(self.clock.last_step) > STEP_MAX {
             self.resumed.get_or_insert(now);
@@ -229,18 +235,20 @@ impl SessionTracker {
 
     /// Tracks a session whose creation is proposed. Its owner is the server of the requesting client.
     pub fn open(&mut self, now: Millis, session: SessionId, timeout: Millis, owner: ServerId) {
+        // A session that is tracked already must lose its old entry in `due`.
         self.remove(session);
         self.insert(now, session, timeout, Some(owner));
     }
 
-    /// Extends a session whose client sent something at `at`, by the timeout that its connection negotiated last. Returns
-    /// `false` if the session is unknown or closing.
+    /// Extends a session whose client sent something at `at`, by the timeout that its connection negotiated last.
+    /// Returns `false` if the session is unknown or closing.
     pub fn touch(&mut self, at: Millis, session: SessionId, timeout: Millis) -> bool {
         let expires = self.expiry(at, timeout);
         let Some(tracked) = self.sessions.get_mut(&session) else { return false };
         if tracked.phase == SessionPhase::Closing {
             return false;
         }
+
         // A delayed report of an earlier touch must not shorten the session.
         if expires > tracked.expires {
             let previous = std::mem::replace(&mut tracked.expires, expires);
@@ -250,8 +258,9 @@ impl SessionTracker {
         true
     }
 
-    /// Restarts the timeout of a session that a client resumes on the server `owner`, and makes that server its owner. As
-    /// in ZooKeeper, a shorter timeout than before applies at once. Returns `false` if the session is unknown or closing.
+    /// Restarts the timeout of a session that a client resumes on the server `owner`, and makes that server its owner.
+    /// As in ZooKeeper, a shorter timeout than before applies at once. Returns `false` if the session is unknown or
+    /// closing.
     pub fn reopen(&mut self, now: Millis, session: SessionId, timeout: Millis, owner: ServerId) -> bool {
         let is_alive = self.is_alive(session);
         if is_alive {
@@ -260,8 +269,9 @@ impl SessionTracker {
         is_alive
     }
 
-    /// Checks whether a client of the server `requester` may write in this session. If the session has no owner yet, the
-    /// requester becomes its owner. So after a client has moved, delayed writes through its previous server are refused.
+    /// Checks whether a client of the server `requester` may write in this session. If the session has no owner yet,
+    /// the requester becomes its owner. So after a client has moved, delayed writes through its previous server are
+    /// refused.
     pub fn check(&mut self, session: SessionId, requester: ServerId) -> Result<(), SessionError> {
         let tracked = self.sessions.get_mut(&session).ok_or(SessionError::Unknown)?;
         if tracked.phase == SessionPhase::Closing {
@@ -331,7 +341,7 @@ impl SessionTracker {
         self.due.entry(expires).or_default().insert(session);
     }
 
-    /// Returns the smallest multiple of a tick strictly after `at + timeout`, on `clock`. Rounded to ticks, many sessions
+    /// Returns the first multiple of a tick strictly after `at + timeout`, on `clock`. Rounded to ticks, many sessions
     /// share an entry in `due`.
     fn expiry(&self, at: Millis, timeout: Millis) -> Millis {
         let end = self.clock.time_at(at) + timeout;

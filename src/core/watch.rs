@@ -192,6 +192,7 @@ impl Watches {
                 return;
             }
 
+            // A watch that is over the limit cannot be dropped silently, so the overflow closes the connection.
             let mut state = watcher.lock();
             if state.long_paths_bytes + long_bytes(path) > LONG_PATHS_BYTES_MAX {
                 watcher.overflow(&mut state);
@@ -306,8 +307,8 @@ impl Watches {
         distinct(fired)
     }
 
-    /// Returns the same for a change of a list of children. As in ZooKeeper, recursive watches get no event for it: they get
-    /// that of the child itself.
+    /// Like `trigger_data`, for a change of a list of children. As in ZooKeeper, recursive watches get no event for it:
+    /// they get that of the child itself.
     fn trigger_children(&self, path: &str) -> Vec<Arc<Watcher>> {
         let mut fired = Vec::new();
         self.collect(path, Some(WatchKind::Child), WatchKind::PersistentChild, &mut fired);
@@ -389,19 +390,20 @@ impl Watcher {
         self.lock().identities = identities;
     }
 
-    /// Queues an event for a change that a client missed while it was disconnected. The event has no zxid. It is ordered
-    /// after the events of txns up to `zxid`, and no ACL hides it.
+    /// Queues an event for a change that a client missed while it was disconnected. The event has no zxid. It is
+    /// ordered after the events of txns up to `zxid`, and no ACL hides it.
     pub fn queue_missed_event(&self, zxid: Zxid, kind: EventKind, path: &str) {
         self.deliver(zxid, &encode(kind, path, Zxid::NONE));
     }
 
-    /// Moves the events of txns up to `zxid` from the mailbox to the end of `output`, and returns their number. Returns an
-    /// error if events or a watch were dropped because of a limit: then the connection must be closed.
+    /// Moves the events of txns up to `zxid` from the mailbox to the end of `output`, and returns their number. Returns
+    /// an error if events or a watch were dropped because of a limit: then the connection must be closed.
     pub fn drain(&self, zxid: Zxid, output: &mut BytesMut) -> Result<u64, Overflow> {
         if self.waiting.load(Ordering::Acquire) == 0 {
             return Ok(0);
         }
 
+        // Later events stay queued: they must follow the replies that do not show their changes yet.
         let (mut state, mut count) = (self.lock(), 0);
         while let Some((_, frame)) = state.mailbox.pop_front_if(|(of_event, _)| *of_event <= zxid) {
             state.mailbox_bytes -= frame.len();
@@ -436,14 +438,15 @@ impl Watcher {
         acl::allows(check, acl, perms::READ, &self.lock().identities)
     }
 
-    /// Queues an event. Returns whether the connection must be notified, which also applies to an overflow: its task then
-    /// closes it.
+    /// Queues an event. Returns whether the connection must be notified, which also applies to an overflow: its task
+    /// then closes it.
     fn deliver(&self, zxid: Zxid, frame: &Bytes) -> bool {
         let mut state = self.lock();
         if state.phase != QueueState::Open {
             return false;
         }
 
+        // The event loop cannot wait for a slow client, and a client that misses an event must not stay connected.
         if state.mailbox_bytes + frame.len() > self.mailbox_bytes_max {
             self.overflow(&mut state);
             return true;
@@ -468,7 +471,7 @@ impl Watcher {
 )]
 pub struct Overflow;
 
-/// Returns the watches that `checkWatches` and `removeWatches` mean by a kind, as in Apache ZooKeeper.
+/// Returns the kinds of watches that a kind in `checkWatches` and `removeWatches` covers, as in Apache ZooKeeper.
 fn kinds_of(kind: WatcherKind) -> &'static [WatchKind] {
     match kind {
         WatcherKind::Children => &[WatchKind::Child],

@@ -6,7 +6,7 @@
 use super::wire_enum::wire_enum;
 
 wire_enum! {
-    /// Why a request failed, as reported to the client. Every code is negative: 0 means success, and is no `ErrorCode`.
+    /// Why a request failed, as reported to the client. Every code is negative: 0 means success, and has no variant.
     ErrorCode {
         /// An exception in the leader's pipeline. Occurs only in txns of Apache ZooKeeper leaders.
         SystemError = -1,
@@ -53,7 +53,7 @@ wire_enum! {
         SessionClosedRequireSaslAuth = -124,
         /// A hard quota would be exceeded.
         QuotaExceeded = -125,
-        /// The request was throttled for too long.
+        /// The request was not executed: a disk is nearly full, or the server is overloaded.
         ThrottledOp = -127,
     }
 }

@@ -69,6 +69,7 @@ impl ConnectResponse {
 
     /// Appends the frame, including its length.
     pub fn encode(&self, writer: &mut Writer) {
+        // The length is fixed: version, timeout, session and a password of 16 bytes, and the optional byte.
         writer.i32(if self.read_only.is_some() { 37 } else { 36 });
         writer.i32(0).i32(self.timeout_ms).i64(self.session.0).buffer(Some(&self.password));
         if let Some(read_only) = self.read_only {

@@ -71,7 +71,7 @@ pub enum KeeperRead {
     Setting(Bytes),
 }
 
-/// What a list has of each child besides its name.
+/// The details that a list has for each child besides its name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ListDetails {
     pub with_stat: bool,
@@ -128,6 +128,7 @@ impl KeeperRequest {
             }
             // ZooKeeper allows a check only in a multi.
             (Some(Op::Check), _) => {
+                // The same as `CheckStat` with -1 in every field, which compares only the version.
                 let any = Stat::decode(&mut Reader::new(Bytes::from_static(&[0xff; 68])))?;
                 let check = KeeperCheck {
                     path: path(&mut reader)?,
@@ -156,13 +157,15 @@ pub fn decode_multi(body: Bytes) -> Result<Vec<MultiOp>, DecodeError> {
     })
 }
 
-/// Returns the body of a valid write as that of a multi.
+/// Converts the body of a valid write to that of a multi.
 pub fn as_multi_body(code: i32, body: Bytes) -> Bytes {
     let Some(op) = KeeperOp::from_wire(code) else { return body };
 
     // Bytes after the request would be taken for the next operation.
     let mut reader = Reader::new(body.clone());
     drop(decode_action(op, &mut reader));
+
+    // One operation between its header and the final header.
     let mut multi = Writer::new();
     multi.i32(code).bool(false).i32(-1).raw(&body[..body.len() - reader.remaining()]);
     multi.i32(-1).bool(true).i32(-1);
@@ -282,6 +285,7 @@ impl KeeperAction {
 pub type KeeperResult = (i32, Result<Response, i32>);
 
 pub(super) fn encode_results(results: &[KeeperResult], replies: &mut ReplyBytes) {
+    // Unlike in ZooKeeper, a failed operation keeps its type, and has no body.
     for (code, result) in results {
         replies.own.i32(*code).bool(false).i32(result.as_ref().err().copied().unwrap_or(0));
         if let Ok(response) = result {

@@ -96,13 +96,15 @@ pub(super) fn decode_reads(reader: &mut Reader) -> Result<Vec<ReadOp>, DecodeErr
     })
 }
 
-/// Decodes the elements of a multi up to its final header. `decode` returns `None` for an operation that is not allowed.
+/// Decodes the elements of a multi up to its final header. `decode` returns `None` for an operation that is not
+/// allowed.
 pub(super) fn decode_elements<T>(
     reader: &mut Reader,
     decode: impl Fn(i32, &mut Reader) -> Result<Option<T>, DecodeError>,
 ) -> Result<Vec<T>, DecodeError> {
     let mut elements = Vec::new();
     loop {
+        // There is no count: each element has a header, and one with `done` ends the list.
         let code = reader.i32("multi type")?;
         let is_end = reader.bool("multi done")?;
         reader.i32("multi err")?;
@@ -125,6 +127,8 @@ pub(super) fn create_op(op: Op, reader: &mut Reader) -> Result<CreateRequest, De
         return Err(DecodeError::Null { field: "acl" });
     }
 
+    // Container flags make a container, whatever the operation is. Op 21 without a TTL is a plain create, and only op
+    // 21 can have one.
     let unknown = DecodeError::Unknown { field: "create flags", value: i64::from(request.flags) };
     let mode = CreateMode::from_wire(request.flags).ok_or(unknown.clone())?;
     let op = match op {

@@ -245,6 +245,7 @@ impl Request {
         let op = Op::from_wire(code).ok_or(RequestError::UnknownOp(code))?;
         match decode_body(op, &mut Reader::new(body)) {
             Ok(request) => request.ok_or(RequestError::UnknownOp(code)),
+            // ZooKeeper closes the connection for these, and replies with an error for all others.
             Err(source) if matches!(op, Op::Auth | Op::Sasl) => Err(RequestError::Frame(source)),
             Err(source) => Err(RequestError::Body { op, source }),
         }
@@ -296,6 +297,8 @@ impl Request {
 /// Decodes the body of a request; `None` if clients may not request the operation.
 fn decode_body(op: Op, reader: &mut Reader) -> Result<Option<Request>, DecodeError> {
     Ok(Some(match op {
+        // These belong to servers or inside a multi. ZooKeeper accepts `deleteContainer` from any client, without
+        // checking an ACL.
         Op::CreateSession | Op::Error | Op::Check | Op::DeleteContainer => return Ok(None),
         Op::Create | Op::Create2 | Op::CreateContainer | Op::CreateTtl => {
             Request::Create(create(op, reader)?)

@@ -1,7 +1,7 @@
 //! `Response`: one variant for each reply.
 //!
 //! Invariants:
-//! * a reply has a body exactly if its error is 0 and the operation has one, except for multiRead.
+//! * a reply has a body exactly if its error is 0 and the operation has one, except for multiRead and SASL.
 //!
 //! See also: the zxid of a reply, and the order of replies (`replica`).
 
@@ -76,7 +76,7 @@ pub enum Response {
 pub enum Names {
     /// The count and the strings, as they are sent.
     Encoded(Bytes),
-    /// Returns the same for a list that takes too long to encode while the tree is locked.
+    /// A function that returns those bytes, for a list that takes too long to encode while the tree is locked.
     Deferred(Arc<dyn Fn() -> Bytes + Send + Sync>),
 }
 
@@ -126,8 +126,8 @@ impl fmt::Debug for Names {
     }
 }
 
-/// The result of one operation of a multi or multiRead: its type and reply, or an error code. In a failed multi that is 0
-/// before the failing operation, and -2 after it. The other results of a multiRead remain valid.
+/// The result of one operation of a multi or multiRead: its type and reply, or an error code. In a failed multi that is
+/// 0 before the failing operation, and -2 after it. The other results of a multiRead remain valid.
 pub type MultiResult = Result<(Op, Response), i32>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -149,8 +149,8 @@ impl ReplyHeader {
     }
 }
 
-/// Appends a reply frame. A failed reply has no body, except that of a multiRead, which has the results before the
-/// failure, as in ZooKeeper.
+/// Appends a reply frame. As in ZooKeeper, a failed reply has no body, except that a multiRead has the results before
+/// the failure, and SASL a null token.
 pub fn encode_reply(header: ReplyHeader, response: &Response, replies: &mut ReplyBytes) {
     replies.frame(|replies| {
         header.encode(&mut replies.own);
@@ -256,11 +256,14 @@ impl Response {
                             replies.own.i32(op.as_wire()).bool(false).i32(0);
                             response.encode(replies);
                         }
+                        // The code occurs twice: in the header, and as the body.
                         Err(code) => {
                             replies.own.i32(Op::Error.as_wire()).bool(false).i32(*code).i32(*code);
                         }
                     }
                 }
+
+                // The final header, with `done` set.
                 replies.own.i32(-1).bool(true).i32(-1);
             }
         }

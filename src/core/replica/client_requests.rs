@@ -21,10 +21,11 @@ use quorate_base::{ConnId, DiskSpace, Now};
 impl Replica {
     pub(super) fn on_requests(&mut self, now: Now, conn: ConnId, requests: Vec<ClientRequest>) {
         if requests.len() > 1 {
-            // All nodes at once, so that the memory accesses overlap.
+            // Prefetches the nodes of all requests first, so that their cache misses overlap.
             let lookups = requests.iter().filter_map(|request| request.kind.seen());
             self.service.tree.read(|tree| tree.fetch(lookups));
         }
+
         for request in requests {
             self.on_request(now, conn, request);
         }
@@ -69,6 +70,7 @@ impl Replica {
     }
 
     fn start(&mut self, now: Now, conn: ConnId, request: RunnableRequest) {
+        // One close may delete many nodes, so closes start in portions.
         if ends_session(&request.kind) {
             self.clients.closes.push(conn, request);
             self.start_closes(now);
@@ -111,6 +113,7 @@ impl Replica {
                     }
                 }
             }
+            // As in ZooKeeper, its error uses a zxid, so it is ordered like a write.
             RequestKind::MalformedMulti { body } => match (&self.role, body) {
                 (ServingRole::Learning(_), Some(body)) => {
                     let write = Write { xid, identities: &identities, op: Op::Multi, body };
@@ -126,6 +129,8 @@ impl Replica {
     pub(super) fn on_synced(&mut self, now: Now) {
         let conn = self.clients.complete_sync();
         self.flush(now, conn);
+
+        // These writes were blocked so that the sync could not observe them.
         while let Some(start) = self.clients.take_unblocked(conn) {
             self.start(now, conn, start);
         }
@@ -144,11 +149,12 @@ impl Replica {
             // The reads run here, on the event loop, so that no later write of the client is applied before them.
             let watches = &self.service.watches;
 
-            // `None` if the connection has closed, and the event loop is not notified of that yet.
+            // There is no watcher if the connection has closed, and its `ClientDisconnected` is still queued.
             let Some(watcher) = watcher.get_or_insert_with(|| watches.watcher(conn)) else { break };
             let Some(client) = self.clients.client(conn) else { break };
             let (session, service) = (client.session, &*self.service);
             let context = ReadContext { now: now.mono, session, identities: &identities, service, watcher };
+
             let clients = &mut self.clients;
             self.service.tree.read(|tree| {
                 let answer = read::execute(tree, &context, xid, &local, None);
@@ -157,6 +163,7 @@ impl Replica {
             });
         }
 
+        // The last replies are sent now: the end of the step would no longer find the client.
         if self.clients.is_closing(conn) {
             self.clients.flush(conn, &mut self.effects);
             self.clients.remove(conn);
@@ -172,6 +179,8 @@ impl Replica {
             ReplyTo::Nobody => return,
         };
 
+        // The leader does not know this server's local sessions, and reports them as expired. The client gets the real
+        // cause.
         let (err, response) = match applied.to_response(txn) {
             Ok(response) => (0, response),
             Err(_) if origin == ReplyTo::LocalEphemeral(conn) => {
@@ -197,6 +206,8 @@ impl Replica {
             | TxnBody::Multi(_) => AfterReply::KeepOpen,
         };
 
+        // The reply has the zxid of the txn, even for an error. The flush then runs the reads that are queued behind
+        // it.
         let zxid = applied.zxid;
         let has_more = self.clients.complete_write(conn, zxid, |xid, shape| {
             let (err, response) = match shape {

@@ -1,4 +1,4 @@
-//! The sessions of this server's clients: opening, resuming and upgrading them, and their end.
+//! Opens, resumes, upgrades and ends the sessions of this server's clients.
 //!
 //! Invariants:
 //! * one session has one connection on this server;
@@ -33,7 +33,7 @@ impl Replica {
         self.admit_or_defer(now, DeferredClient { conn, request, deadline: now.mono + ADMISSION_TIMEOUT });
     }
 
-    /// Decides about the deferred clients that need not wait any longer, or have waited too long.
+    /// Admits or refuses the deferred clients whose wait is over, and defers the others again.
     pub(super) fn admit_deferred_clients(&mut self, now: Now) {
         for client in self.clients.take_deferred() {
             self.admit_or_defer(now, client);
@@ -41,12 +41,16 @@ impl Replica {
     }
 
     fn admit_or_defer(&mut self, now: Now, client: DeferredClient) {
-        // A member refuses a client that has seen later txns, which then tries another server. The client of a guest has
-        // no other server, and may come from the ensemble, which is a little ahead of the guest. So it waits.
+        // A member refuses a client that has seen later txns, which then tries another server. The client of a guest
+        // has no other server, and may come from the ensemble, which is a little ahead of the guest. So it waits.
         let awaits_txns =
             self.settings.zab.standing == Standing::Guest && self.is_behind_client(&client.request);
+
         let timeout = self.session_timeout(&client.request);
         let awaits_lease = self.needs_lease() && !self.lease.is_recent(now.mono, timeout);
+
+        // `admit` also does the refusing, so it gets a client whose deadline has passed, or that cannot be served at
+        // all.
         if !(awaits_txns || awaits_lease) || now.mono >= client.deadline || !self.may_serve(&client.request) {
             return self.admit(now, client.conn, &client.request);
         }
@@ -84,6 +88,7 @@ impl Replica {
             return self.send_to_client(conn, ConnectionMessage::Close(CloseMode::Immediate));
         }
 
+        // The lease of a session begins with the last renewal. If that is too old, the connection could never reply.
         let timeout = self.session_timeout(request);
         let lease = self.needs_lease().then(|| self.lease.new_session(timeout));
         if lease.as_ref().is_some_and(|lease| !self.service.lease.allows(now.mono, lease)) {
@@ -104,6 +109,8 @@ impl Replica {
             return self.open_session(now, conn, client);
         }
 
+        // The password is checked first. ZooKeeper closes the session's connection before it checks, so that a client
+        // with a wrong password can disconnect the right one.
         let session = request.session;
         if !session::is_password(session, Some(&request.password)) {
             let refusal = ConnectResponse::refused(request.read_only.map(|_| self.is_read_only()));
@@ -178,6 +185,8 @@ impl Replica {
     /// Grants the session that a client has requested, and disconnects an older client of the same session.
     pub(super) fn grant(&mut self, conn: ConnId) {
         let Some(client) = self.clients.client(conn) else { return };
+
+        // Another connection may have got the session while this one waited for the leader.
         if let Some(previous) = self.clients.conn_of(client.session).filter(|previous| *previous != conn) {
             self.drop_client(previous, CloseMode::Immediate);
         }
@@ -191,6 +200,8 @@ impl Replica {
             read_only: client.read_only.map(|_| is_read_only),
         };
 
+        // `Connected` comes last: the connection then handles the frames that the client has pipelined, for which the
+        // other messages must already apply.
         if let Some(lease) = client.lease.clone() {
             self.send_to_client(conn, ConnectionMessage::Lease(lease));
         }
@@ -252,6 +263,7 @@ impl Replica {
             return ReplyTo::Request(conn);
         }
 
+        // Without upgrades the write is still ordered, and the leader rejects it.
         if self.locals.mode() != SessionMode::LocalUpgrading {
             // In a multi the client gets the leader's error, as from Apache ZooKeeper.
             return match request {
@@ -260,7 +272,8 @@ impl Replica {
             };
         }
 
-        // The local session goes first, so that this server's clock cannot expire a session that other servers know.
+        // The local session is removed first, so that this server's clock cannot expire a session that other servers
+        // know.
         let timeout = self.locals.remove(session).expect("the session is local");
         self.clients.on_upgraded(conn);
         self.replicate_session(now, ReplyTo::Nobody, session, timeout);
@@ -284,7 +297,7 @@ impl Replica {
         }
     }
 
-    /// Disconnects the clients of closed sessions, except for one that has requested it and gets a reply.
+    /// Disconnects the clients of closed sessions. A client that has requested the close gets its reply first.
     pub(super) fn disconnect_closed_sessions(&mut self, origin: ReplyTo, applied: &ApplyResult) {
         for outcome in applied.outcomes.iter() {
             let Outcome::SessionClosed(session) = outcome else { continue };
@@ -292,6 +305,7 @@ impl Replica {
             if let ServingRole::Learning(learning) = &mut self.role {
                 learning.on_session_closed(*session);
             }
+
             if let Some(conn) =
                 self.clients.conn_of(*session).filter(|conn| origin != ReplyTo::Request(*conn))
             {

@@ -30,8 +30,8 @@ pub struct Clients {
     by_session: BTreeMap<SessionId, ConnId>,
     /// Clients that wait for their admission. They are not in `by_conn` yet.
     deferred: BTreeMap<ConnId, DeferredClient>,
-    /// Connections with pending syncs, oldest first: the order in which the leader completes them. An entry outlives its
-    /// connection, so that a completion is never taken for a later sync.
+    /// Connections with pending syncs, oldest first: the order in which the leader completes them. An entry outlives
+    /// its connection, so that a completion is never taken for a later sync.
     syncs: VecDeque<ConnId>,
     pub(super) closes: SessionCloses,
     /// Clients with unsent replies, in the order of their first ones.
@@ -178,7 +178,7 @@ impl Clients {
         self.syncs.clear();
         self.closes = SessionCloses::default();
 
-        // Sorted, since the order of the table must not show in the effects.
+        // Sorted, so that the order of the effects does not depend on the hash table.
         let mut conns: Vec<ConnId> = self.by_conn.drain().map(|(conn, _)| conn).collect();
         conns.sort_unstable();
         conns.extend(std::mem::take(&mut self.deferred).into_keys());
@@ -239,6 +239,8 @@ impl Clients {
         answer: impl FnOnce(i32, Option<&ReplyShape>) -> Reply,
     ) -> bool {
         let Some(client) = self.by_conn.get_mut(&conn) else { return false };
+
+        // Usually the write is the client's oldest request, and its reply is buffered at once.
         if let Some(request) =
             client.pending.pop_front_if(|request| matches!(request.state, RequestState::Writing(_)))
         {
@@ -291,6 +293,7 @@ impl Clients {
         while let Some(conn) = self.replied.pop_front() {
             self.flush(conn, effects);
         }
+
         if !self.to_notify.is_empty() {
             let conns = std::mem::take(&mut self.to_notify).into_iter().collect();
             effects.push(Effect::Notify(tree.read(Tree::zxid), conns));
@@ -302,11 +305,13 @@ impl Clients {
         self.syncs.iter().map(|conn| self.client(*conn).map_or(SessionId::NONE, |client| client.session))
     }
 
-    /// Completes the oldest sync, and returns its connection. The reply may have to wait for earlier ones, and then gets
-    /// the zxid of the tree at that time, since the zxids of replies never decrease.
+    /// Completes the oldest sync, and returns its connection. The reply may have to wait for earlier ones, and then
+    /// gets the zxid of the tree at that time, since the zxids of replies never decrease.
     pub fn complete_sync(&mut self) -> ConnId {
         let conn = self.syncs.pop_front().expect("a completed sync has a connection in the queue");
         let Some(client) = self.by_conn.get_mut(&conn) else { return conn };
+
+        // The sync becomes a read, which no longer blocks the writes behind it.
         let pending = &mut client.pending;
         let request = pending.iter_mut().find(|request| matches!(request.state, RequestState::Syncing(..)));
         let request = request.expect("a completed sync has a pending request");
@@ -325,6 +330,7 @@ impl Clients {
         let PendingRequest { xid, pending_bytes, state } =
             client.pending.pop_front_if(|request| request.is_ready())?;
         client.replies.release(pending_bytes);
+
         match state {
             RequestState::Answered(state, answer) => {
                 self.queue_reply(conn, state, &answer);
@@ -342,12 +348,15 @@ impl Clients {
     pub fn take_unblocked(&mut self, conn: ConnId) -> Option<RunnableRequest> {
         let client = self.by_conn.get_mut(&conn)?;
         let index = client.pending.iter().position(|request| request.state.blocks_writes())?;
+
         // If this is a pending sync, everything after it stays blocked.
         let PendingRequest { xid, state: RequestState::Blocked(kind, identities), .. } =
             &client.pending[index]
         else {
             return None;
         };
+
+        // The request starts as in `push`. If it is a sync, it goes on blocking the requests after it.
         let (state, start) = client.initial_state(*xid, RequestKind::clone(kind), Arc::clone(identities));
         if let RequestState::Syncing(..) = state {
             self.syncs.push_back(conn);

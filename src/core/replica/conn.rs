@@ -122,6 +122,7 @@ impl ConnectionCore {
         let auth_info = AuthInfo::new(peer);
         let watcher = service.watches.open(id, Arc::clone(auth_info.list()));
         let is_admitted = service.settings.schemes.has_required_scheme(auth_info.list());
+
         ConnectionCore {
             id,
             service,
@@ -189,6 +190,8 @@ impl ConnectionCore {
     /// [`ConnectionCore::can_read`].
     pub fn on_frames(&mut self, now: Millis, frames: &mut impl Iterator<Item = Bytes>) {
         self.check_lease(now);
+
+        // Reads are queued and answered in batches, each under one read lock of the tree.
         let mut next = frames.next();
         while let Some(frame) = next {
             self.take(now, frame);
@@ -197,6 +200,7 @@ impl ConnectionCore {
             }
             next = if self.can_read() { frames.next() } else { None };
         }
+
         self.update_watcher_ids();
         self.answer_ready_reads();
         self.prefetch_nodes();
@@ -228,6 +232,7 @@ impl ConnectionCore {
             }
             ConnectionMessage::Keeper(offer) => self.dialect = Dialect::Offered(offer),
             ConnectionMessage::Lease(lease) => self.lease = Some(lease),
+            // The lease was checked above.
             ConnectionMessage::CheckLease => {}
             ConnectionMessage::Connected(response) => self.on_connected(now, &response),
             ConnectionMessage::Replies(replies) => {
@@ -255,7 +260,8 @@ impl ConnectionCore {
                 }
                 self.after_reply(replies.then);
 
-                // Reads that waited behind these replies can run once the event loop has no more requests of this client.
+                // Reads that waited behind these replies can run once the event loop has no more requests of this
+                // client.
                 self.answer_ready_reads();
             }
             ConnectionMessage::Notify(zxid) => self.drain(zxid),
@@ -297,10 +303,10 @@ impl ConnectionCore {
         }
     }
 
-    /// Handles a disconnect: notifies the event loop, and removes a first portion of the watches. Returns the others, for
-    /// [`remove_portion`](crate::watch::Watches::remove_portion).
+    /// Handles a disconnect: notifies the event loop, and removes a first portion of the watches. Returns the others,
+    /// for [`remove_portion`](crate::watch::Watches::remove_portion).
     pub fn on_disconnect(&mut self, now: Millis) -> Option<ClosedWatches> {
-        // Before the disconnect, after which the event loop does not know this connection's session.
+        // Reported first: after `ClientDisconnected` the event loop no longer knows this connection's session.
         self.report_touch(now);
         self.state = ConnectionPhase::Closed(CloseMode::Immediate);
         self.events.push(Event::ClientDisconnected(self.id));
@@ -337,6 +343,7 @@ impl ConnectionCore {
     /// [`has ready reads`](ConnectionCore::has_ready_reads).
     pub fn take_bytes(&mut self) -> ReplyBytes {
         self.answer_ready_reads();
+
         let bytes = std::mem::take(&mut self.output);
         if !bytes.is_empty() {
             self.written_bytes = bytes.own.bytes.len();

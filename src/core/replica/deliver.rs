@@ -53,7 +53,8 @@ impl Replica {
     /// Applies txns in batches, which end where a client must read the state between two txns.
     pub(super) fn on_deliver(&mut self, now: Now, proposals: Vec<Proposal>) {
         if let ServingRole::ReadOnly(_) = self.role {
-            // This server starts to lead. The status for that comes after these txns.
+            // This server is about to lead, and its new status arrives only after these txns. They must be applied to
+            // the committed tree, which `stop_serving` restores.
             self.stop_serving(CloseMode::Immediate);
         }
 
@@ -104,13 +105,14 @@ impl Replica {
         }
         self.service.meters.applied.add(batch.len() as u64);
 
-        // Not during a synchronization, whose txns are old.
+        // Txns from a synchronization are old, and would distort the statistics.
         if let ServingRole::Leading(_) | ServingRole::Learning(_) = self.role {
             let took = batch.iter().map(|due| u64::try_from(now.wall_ms - due.txn.header.time).unwrap_or(0));
             self.service.meters.propagation.observe_all(took);
             batch.iter().for_each(|due| self.written.on_applied(&due.txn.body));
         }
 
+        // The larger the tree, the more txns are worth keeping to spare a lagging learner a snapshot.
         self.zab.set_retained_bytes(self.settings.diff_bytes(image_bytes));
 
         // The tree has these changes now, so later requests no longer need their outstanding copies.
@@ -118,6 +120,7 @@ impl Replica {
             leading.on_applied(&applied);
         }
 
+        // Replies are created after the lock is released, since the reads that are queued behind them take it again.
         for (due, applied) in batch.iter().zip(&applied) {
             self.on_applied(now, due, applied);
         }
@@ -126,12 +129,14 @@ impl Replica {
         if self.has_wrong_tree() {
             return;
         }
+
         for due in batch {
             if self.snapshots.is_due_after_txn(due.bytes, image_bytes) {
                 self.effects.push(Effect::TakeSnapshot(self.service.tree.read(Tree::image)));
             }
         }
 
+        // Regardless of the limits, one snapshot follows a reconfig that the configuration overrides.
         if applied.last().is_some_and(|last| self.snapshots.begin_required(last.zxid)) {
             self.effects.push(Effect::TakeSnapshot(self.service.tree.read(Tree::image)));
         }
@@ -142,8 +147,8 @@ impl Replica {
         self.zab.disk_condition() == DiskCondition::WrongTree
     }
 
-    /// Shows this server's membership in `/zookeeper/config` again, after a reconfig of an ensemble that it has followed. That
-    /// reconfig is in its log, but older than the membership, which begins with an epoch.
+    /// Restores this server's membership in `/zookeeper/config` after a reconfig of its former source was applied. That
+    /// reconfig is in the log, but older than the membership, whose version is the start of an epoch.
     fn restore_config(&mut self, now: Now, applied: &[PendingTxn]) {
         let ensemble = self.zab.ensemble();
         let version = ensemble.version;
@@ -173,6 +178,8 @@ impl Replica {
 
     fn on_applied(&mut self, now: Now, due: &PendingTxn, applied: &ApplyResult) {
         let PendingTxn { txn, origin, .. } = due;
+
+        // The session may be one that this server opened before its last start, and its id must not be assigned again.
         if let TxnBody::CreateSession { .. } = txn.body {
             self.ids.skip_past(std::iter::once(txn.header.session));
         }
@@ -181,6 +188,7 @@ impl Replica {
         self.disconnect_closed_sessions(*origin, applied);
         self.drop_client_if_moved(*origin, txn);
 
+        // Revoking the lease stops the connections from serving the wrong tree, even before they receive a message.
         if let Some(DigestMismatch { expected, found }) = applied.mismatch {
             error!(zxid = %applied.zxid, expected, found, "tree digest mismatch");
             self.revoke_lease();

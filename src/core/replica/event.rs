@@ -128,7 +128,8 @@ pub enum Effect {
     DropLink(LinkId),
     /// Write this tree as a snapshot file. All its txns are already durable in the log.
     TakeSnapshot(TreeSnapshot),
-    /// Drop this image in the background. It is the last owner of a tree's nodes, and freeing millions of them takes long.
+    /// Drop this image in the background. It is the last owner of a tree's nodes, and freeing millions of them takes
+    /// long.
     Release(TreeSnapshot),
     /// Send a message to a connection: `ConnectionCore::on_message`.
     SendToClient(ConnId, ConnectionMessage),

@@ -25,7 +25,8 @@ use quorate_zab::effects::ServerState;
 use quorate_zab::packet::{Packet, QuorateExtension};
 use quorate_zab::{GUEST_SCHEMES, Standing};
 
-/// This server's side of the rules for guests. A member tracks the sessions of its guests; a guest keeps its ensemble's policy.
+/// This server's side of the rules for guests. A member tracks the sessions of its guests; a guest keeps its ensemble's
+/// policy.
 #[derive(Debug, Default)]
 pub(super) struct Guests {
     /// The first session id of each guest's range.
@@ -68,6 +69,7 @@ impl Guests {
         let is_own = |session: SessionId| is_in_range(session) || self.resumed.get(&session) == Some(&link);
         let limited = |timeout_ms: i32| in_ms(timeouts.negotiate(timeout_ms));
 
+        // Without these checks a guest could open a session with any id, or use the sessions of other servers.
         match packet {
             Packet::Request(request) if request.op == Op::Sync.as_wire() => {}
             Packet::Request(request) if request.op == Op::CreateSession.as_wire() => {
@@ -170,6 +172,9 @@ impl ClientPolicy {
 
         // The ensemble can switch `digest` off for a guest, but not on.
         let digest = if reader.bool("digest")? { settings.digest } else { SchemeState::Disabled };
+
+        // A client needs only one of the required schemes, so joining the two lists would relax the ensemble's. The
+        // guest's own list applies only if the ensemble has none.
         let count = reader.count("required schemes", 4)?.unwrap_or(0);
         let required = (0..count).map(|_| Ok(reader.string("scheme")?.unwrap_or_default()));
         let mut required = required.collect::<Result<Vec<_>, DecodeError>>()?;

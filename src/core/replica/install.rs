@@ -72,13 +72,15 @@ impl Replica {
             unreachable!("a received snapshot is kept until it is installed")
         };
         assert_eq!(tree.zxid(), zxid, "the installed snapshot is the received one");
+
+        // A standby keeps its data if the source's tree cannot have followed from it.
         if self.is_tree_foreign(&tree) {
             self.release(Some(ReceivedSnapshot::Loaded(tree)));
             return self.zab.on_source_diverged(now);
         }
 
-        // As in ZooKeeper, `/zookeeper/config` shows this server's membership, whatever the snapshot has. On a standby it
-        // shows that of the source.
+        // As in ZooKeeper, `/zookeeper/config` shows this server's membership, whatever the snapshot has. On a standby
+        // it shows that of the source.
         if !self.zab.is_following() {
             let ensemble = self.zab.ensemble();
             let text = ensemble.to_string();
@@ -90,7 +92,8 @@ impl Replica {
         let (image, digest) = (tree.image(), tree.digest());
         let body = SnapshotBody::new(move |out| image.write_body(out));
 
-        // The snapshot does not show which of the pending writes it includes.
+        // A promoted standby cannot submit its pending writes again, since the snapshot does not show which of them it
+        // includes. Its clients are disconnected.
         self.abandon_pause();
         self.replace_tree(*tree);
         self.zab.on_installed(now, body, digest);
@@ -100,6 +103,8 @@ impl Replica {
     pub(super) fn replace_tree(&mut self, tree: Tree) {
         self.snapshots.on_replaced(tree.image_bytes());
         let old = self.service.tree.write(|current| std::mem::replace(current, tree));
+
+        // The image outlives `old`, so the nodes are freed outside of this step.
         self.effects.push(Effect::Release(old.image()));
     }
 

@@ -81,7 +81,8 @@ pub(super) enum PendingProposal {
     },
     /// A write of this server's client that cannot be decoded.
     Malformed { conn: ConnId, session: SessionId, xid: i32 },
-    /// A write from a learner, or the opening or closing of a session there. That learner may be this server before its promotion.
+    /// A write from a learner, or the opening or closing of a session there. The learner may be this server, before its
+    /// promotion.
     Forwarded(ServerId, ForwardedRequest, ReplyTo),
     /// Deletes a container or TTL node.
     DeleteExpired(String),
@@ -168,6 +169,7 @@ impl Replica {
         leading.last_tick = now.mono;
         self.close_expired(now);
 
+        // Reaping can wait, so it neither uses the last free space nor adds to the deferred proposals.
         let may_reap = self.free_space() == DiskSpace::Enough && self.zab.next_zxid().is_some();
         let (ServingRole::Leading(leading), true) = (&mut self.role, may_reap) else { return };
         for path in leading.reaper.poll(now, &self.service.tree) {
@@ -191,6 +193,7 @@ impl Replica {
             && let ServingRole::Leading(leading) = &mut self.role
             && let Some(zxid) = self.zab.next_zxid()
         {
+            // Orphans are closed like expired sessions, so that every server deletes their nodes by the same txn.
             let expired = leading.tracker.pop_expired(leading.last_tick);
             let Some(session) = expired.or_else(|| leading.orphans.pop_front()) else { return };
             leading.expiry_portion_end = zxid;
@@ -231,6 +234,8 @@ impl Replica {
     /// Proposes a change, or defers it if this server cannot propose now or others are deferred already.
     pub(super) fn submit(&mut self, now: Now, proposal: PendingProposal) {
         let ServingRole::Leading(leading) = &mut self.role else { return };
+
+        // Overtaking a deferred change would break the order of its client's writes.
         if leading.waiting.is_empty() && self.zab.next_zxid().is_some() {
             return self.propose_pending(now, proposal);
         }
@@ -271,6 +276,7 @@ impl Replica {
             PendingProposal::Forwarded(server, forwarded, origin) => {
                 self.propose_forwarded(now, server, forwarded, origin)
             }
+            // A sync gets no txn. It is queued with the proposals so that it follows its client's earlier writes.
             PendingProposal::LearnerSync(link) => self.zab.sync_learner(link),
             PendingProposal::DeleteExpired(path) => {
                 let requester = Requester { session: SessionId::NONE, server, identities: &[] };
@@ -296,13 +302,13 @@ impl Replica {
         // Every forwarded request must become a txn, even a refused one, since the learner matches txns with its writes
         // by order.
         let prep = if op == Op::SetData.as_wire() && body == MOVED_BODY {
-            // A learner also sends this for a session that it has just seen end.
+            // A learner also sends this for a session that has just ended.
             let is_alive =
                 matches!(&self.role, ServingRole::Leading(leading) if leading.tracker.is_alive(session));
             PrepRequest::Rejected(if is_alive { ErrorCode::SessionMoved } else { ErrorCode::SessionExpired })
         } else if self.free_space() != DiskSpace::Enough && !is_of_session {
-            // The learner needs a txn to complete the write, and an error txn is the smallest. For a session it would save
-            // nothing.
+            // The learner needs a txn to complete the write, and an error txn is the smallest. Txns that open or close
+            // a session are exempt.
             PrepRequest::Rejected(ErrorCode::ThrottledOp)
         } else if op == Op::CreateSession.as_wire() {
             match Reader::new(body).i32("timeOut") {
@@ -403,6 +409,8 @@ impl Replica {
         {
             warn!(session = %requester.session, limit, suppressed, "request refused by a limit; raise jute.maxbuffer");
         }
+
+        // The request still uses its zxid, as an error txn, and later requests must not see its changes.
         if is_too_long {
             let err = ErrorCode::MarshallingError.as_wire();
             txn = Txn { header, body: TxnBody::Error { err }, digest: None };
@@ -430,6 +438,7 @@ impl Replica {
             | TxnBody::Multi(_) => {}
         }
 
+        // The decoded txn is kept until its commit, which saves decoding it and looking up its node again.
         leading.proposed.push_back(PendingTxn {
             txn,
             found: decided.found,

@@ -42,7 +42,8 @@ pub(super) struct Learning {
     revalidating: VecDeque<(SessionId, ConnId)>,
     /// For each session that was presented to this server or its observers, the latest connection that did so.
     presented: BTreeMap<SessionId, PresentedTo>,
-    /// Whether the leader is that of a followed ensemble. The protocol leaves it before the replica has handled its last txns.
+    /// Whether the leader is that of a followed ensemble. The protocol leaves it before the replica has handled its
+    /// last txns.
     is_standby: bool,
     /// When this standby was promoted; `None` unless its clients wait for the leader of its own ensemble.
     paused_at: Option<Millis>,
@@ -110,16 +111,18 @@ impl Learning {
         self.received.push_back(txn);
     }
 
-    /// Finds the client that waits for a txn, which has the session and cxid of the oldest forwarded write. Txns of other
-    /// servers' clients match none.
+    /// Finds the client that waits for a txn, which has the session and cxid of the oldest forwarded write. Txns of
+    /// other servers' clients match none.
     pub fn due(&mut self, proposal: Proposal) -> PendingTxn {
-        // Earlier ones were never committed.
+        // Txns that were received before this one and are still here were never committed.
         while self.received.pop_front_if(|txn| txn.header.zxid < proposal.zxid).is_some() {}
         let due = match self.received.pop_front_if(|txn| txn.header.zxid == proposal.zxid) {
             Some(txn) => PendingTxn::new(txn, proposal.txn.len()),
             None => PendingTxn::read(proposal),
         };
 
+        // The leader commits this server's writes in the order in which they were forwarded, so only the oldest can
+        // match.
         let (session, cxid) = (due.txn.header.session, due.txn.header.cxid);
         match self.forwarded.pop_front_if(|oldest| (oldest.session, oldest.cxid) == (session, cxid)) {
             Some(write) => PendingTxn { origin: write.origin, ..due },
@@ -208,6 +211,8 @@ impl Replica {
     /// Handles the leader's reply to the validation of a session.
     pub(super) fn on_revalidated(&mut self, session: SessionId, valid: Validity) {
         let ServingRole::Learning(learning) = &mut self.role else { return };
+
+        // Replies arrive in the order of the requests, so only the oldest can match.
         let Some((_, conn)) = learning.revalidating.pop_front_if(|(revalidated, _)| *revalidated == session)
         else {
             return;
@@ -229,6 +234,9 @@ impl Replica {
     pub(super) fn forward(&mut self, request: ForwardedRequest, origin: ReplyTo) {
         let ServingRole::Learning(learning) = &mut self.role else { return };
         let (session, cxid, is_paused) = (request.session, request.cxid, learning.paused_at.is_some());
+
+        // A standby keeps the request until its txn is applied. During a promotion there is no leader to send it to,
+        // and `resume_clients` submits it later.
         let kept = learning.is_standby.then(|| Box::new(request.clone()));
         learning.forwarded.push_back(ForwardedWrite { session, cxid, origin, request: kept });
         if !is_paused {

@@ -125,13 +125,14 @@ impl LeaseRenewer {
 
     /// Records traffic, and schedules the renewal that covers it. The delay lets many sessions share one renewal.
     pub fn on_touched(&mut self, conn: ConnId, at: Millis, session: &SessionLease) {
+        // The closer the session's lease is to its end, the shorter the delay.
         let delay = (session.timeout.0 / 16).min(session.expires().since(at).0 / 4);
         self.touches.push((conn, at));
         self.due = self.due.min(at + Millis(delay));
     }
 
-    /// Returns whether a client with this session timeout can be admitted without the risk that a short stall closes its
-    /// connection.
+    /// Returns whether a client with this session timeout can be admitted without the risk that a short stall closes
+    /// its connection.
     pub fn is_recent(&self, now: Millis, timeout: Millis) -> bool {
         self.renewed.is_some_and(|(started, kind)| {
             kind == LeaseKind::Unlimited || now.since(started) <= self.recent_age(timeout)
@@ -168,10 +169,12 @@ impl LeaseRenewer {
             Some((_, LeaseKind::Unlimited)) => NEVER,
             Some((started, LeaseKind::SyncLimit | LeaseKind::Full)) => started + self.sync_limit,
         };
+
         shared.expires.store(expires.0, Relaxed);
         let started =
             if expires == NEVER { NEVER } else { renewed.map_or(Millis(0), |(started, _)| started) };
         shared.renewed.store(started.0, Release);
+
         // Released, so that a connection that sees the flag also sees the traffic that was covered before.
         shared.limits_sessions.store(matches!(renewed, Some((_, LeaseKind::Full))), Release);
     }
@@ -183,7 +186,7 @@ impl Replica {
         (self.lease.is_revoked, self.lease.due, self.lease.role_started) = (false, now.mono, now.mono);
         self.limit_lease();
 
-        // Clients survive a promotion, and the new leader has not heard of their traffic.
+        // Clients survive a promotion, so the traffic that no completed renewal covers is reported to the new leader.
         let mut touches: Vec<_> = self.lease.pending.drain(..).flat_map(|renewal| renewal.touches).collect();
         touches.append(&mut self.lease.touches);
         touches.into_iter().for_each(|(conn, at)| self.on_touched(conn, at));
@@ -209,6 +212,8 @@ impl Replica {
             return;
         }
 
+        // A renewal proves something only for the traffic that was reported before it began. Without traffic the next
+        // one follows after a quarter of `syncLimit`, so that one delay does not let the lease lapse.
         let touches = std::mem::take(&mut self.lease.touches);
         self.lease.pending.push_back(PendingRenewal { started: now.mono, touches });
         self.lease.due = now.mono + Millis((self.lease.sync_limit.0 / 4).max(1));
@@ -223,8 +228,11 @@ impl Replica {
         let Some(index) = self.lease.pending.iter().position(|renewal| renewal.started == started) else {
             return;
         };
+
+        // Earlier renewals that are still pending are covered by this one.
         for (conn, at) in self.lease.pending.drain(..=index).flat_map(|renewal| renewal.touches) {
-            // The client is gone if its session ended before the leader heard of this traffic.
+            // If the session ended before the leader received this traffic, its end is applied by now, and the client
+            // is gone.
             if let Some(session) = self.clients.client(conn).and_then(|client| client.lease.as_ref()) {
                 session.covered.fetch_max(at.0, Relaxed);
             }
@@ -242,7 +250,7 @@ impl Replica {
         self.status.current().is_serving() && !is_starting && self.service.lease.has_lapsed(now)
     }
 
-    /// Stops all answers at once, since the tree is wrong. A standalone server has no other tree, and continues.
+    /// Stops all replies at once, since the tree is wrong. A standalone server has no other tree, and continues.
     pub(super) fn revoke_lease(&mut self) {
         if !self.is_standalone() {
             self.lease.is_revoked = true;

@@ -109,6 +109,8 @@ impl Replica {
 
         // Even if the clock went back, new sessions must not reuse the ids of old ones.
         let ids = SessionIds::new(settings.zab.id, now.wall_ms.max(time_of_last(&recovered)), seed);
+
+        // A standalone server ignores `localSessionsEnabled`, as in ZooKeeper.
         let rule =
             if source == MembershipSource::Alone { SessionMode::Global } else { settings.local_sessions };
         let locals = LocalSessions::new(settings.zab.id, settings.zab.tick, rule);
@@ -212,9 +214,11 @@ impl Replica {
         self.on_event(now, event);
         self.process_zab_effects(now);
 
-        // The end of a step may end a leadership transfer, which had deferred proposals.
+        // `finish_step` may end a leadership transfer, so the proposals that the transfer has deferred come after it.
         self.zab.finish_step(now);
         self.process_zab_effects(now);
+
+        // These may propose, forward or sync, so the protocol finishes its step a second time.
         self.resume(now);
         self.start_closes(now);
         self.renew_lease_if_due(now);
@@ -227,6 +231,7 @@ impl Replica {
             self.effects.push(Effect::TransferFinished(result));
         }
 
+        // Each step may apply one portion of committed txns, so that pings and votes are handled in between.
         self.has_backlog = self.zab.renew_portion();
 
         // Last, so that each client gets all replies of this step in one message.
@@ -255,13 +260,15 @@ impl Replica {
             Event::Tick | Event::Zab(Input::Tick) => {
                 self.zab.step(now, Input::Tick);
 
-                // The other standbys may have been promoted, and then this one never serves before it is, too.
+                // The other standbys may be promoted already. Then this one cannot serve until it is promoted, too, so
+                // the check in `on_status` would never run.
                 if self.zab.standby_status().is_some_and(|standby| standby.is_connected)
                     && !self.status.current().is_serving()
                 {
                     self.promote_if_in_tree(now);
                 }
 
+                // The protocol's tick may have changed the role, on which the timers below depend.
                 self.process_zab_effects(now);
                 self.on_leading_tick(now);
                 self.expire_locals(now);
@@ -305,6 +312,8 @@ impl Replica {
             match effect {
                 effects::Effect::Write(seq, write) => self.effects.push(Effect::Write(seq, write)),
                 effects::Effect::Send(link, mut packet) => {
+                    // LEADERINFO also carries what `zab` does not know: the policy for a guest's clients, and Keeper's
+                    // flags.
                     self.guests.on_sent(link, &mut packet, &self.settings);
                     if let Packet::LeaderInfo { mark: Some(mark), .. } = &mut packet {
                         mark.keeper_flags = self.keeper_flags();
@@ -332,6 +341,8 @@ impl Replica {
             ZabEvent::Status(status) => self.on_status(now, status),
             ZabEvent::Ensemble(ensemble) => {
                 self.membership_source = MembershipSource::Stored;
+
+                // A read-only server may have two trees, and the committed one replaces the other later.
                 let (text, version) = (ensemble.to_string(), ensemble.version);
                 let set = |tree: &mut Tree| tree.set_config(&text, version, now.wall_ms);
                 self.service.tree.write(set);
@@ -339,6 +350,7 @@ impl Replica {
                     set(committed);
                 }
                 self.written.on_config(&text);
+
                 self.effects.push(Effect::Ensemble(ensemble));
                 self.limit_lease();
             }
@@ -357,6 +369,8 @@ impl Replica {
             }
             ZabEvent::LearnerSync(link) => self.submit(now, PendingProposal::LearnerSync(link)),
             ZabEvent::SessionsTouched(sessions) => self.on_learner_touched(now, &sessions),
+            // On a learner the request comes from one of its observers, and `zab` has already passed it on to the
+            // leader.
             ZabEvent::RevalidateSession(link, server, session, timeout_ms) => match self.role {
                 ServingRole::Learning(_) => self.on_presented_to_observer(link, session),
                 ServingRole::Idle | ServingRole::Leading(_) | ServingRole::ReadOnly(_) => {
@@ -388,9 +402,13 @@ impl Replica {
             | Packet::Inform(proposal)
             | Packet::InformAndActivate { proposal, .. } => {
                 let decoded = Txn::decode_as(proposal.zxid, proposal.txn.clone());
+
+                // A standby must not log a txn that contradicts its tree.
                 if decoded.as_ref().is_ok_and(|txn| self.is_txn_foreign(txn)) {
                     return self.zab.on_source_diverged(now);
                 }
+
+                // A learner keeps the decoded txn for its commit.
                 match (decoded, &mut self.role) {
                     (Ok(txn), ServingRole::Learning(learning)) => {
                         learning.on_received(txn);
@@ -399,7 +417,8 @@ impl Replica {
                     (decoded, _) => decoded.err(),
                 }
             }
-            // Any other snapshot violates the protocol, or is left over from an earlier link.
+            // Only an expected snapshot is decoded. Any other violates the protocol or is left over from an earlier
+            // link, and `zab` handles it.
             Packet::SnapPart(part) if self.zab.accepts_snapshot(link) => {
                 match self.on_snapshot_part(link, part.clone()) {
                     Ok(()) => return self.zab.step(now, Input::Progress(link)),
@@ -435,6 +454,7 @@ impl Replica {
             | Packet::Sync => None,
         };
 
+        // `zab` never sees an invalid packet, only the loss of its link.
         match invalid {
             None => self.zab.step(now, Input::Packet(link, packet)),
             Some(_) => {
@@ -451,6 +471,8 @@ fn tree_of(recovered: &mut Recovered<Tree>, source: MembershipSource) -> Result<
     let last = recovered.last_zxid();
     let mut tree = recovered.snapshot.take().map_or_else(Tree::new, |snapshot| snapshot.body);
     let zxid = tree.zxid();
+
+    // A fuzzy snapshot has parts of later txns, and is correct only once the log has replayed all of them.
     match tree.fuzzy_until().filter(|reaches| *reaches > last) {
         Some(reaches) if !recovered.txns.is_empty() => Err(RecoverError::LogTooShort { reaches, last }),
         // Clients have seen the zxids of txns that are in a snapshot without its log. A leader starts a new epoch in

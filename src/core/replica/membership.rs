@@ -40,8 +40,8 @@ pub enum MembershipSource {
     Stored,
 }
 
-/// Returns the last of these txns that changes a membership which the configuration overrides, if there is one. Once a
-/// snapshot includes it, a later start as a member does not find it in the log and apply it.
+/// Returns the last reconfig among these txns, if the configuration overrides stored memberships. Once a snapshot
+/// includes that txn, a later start as a member does not find it in the log and apply it.
 pub(super) fn last_overridden_reconfig(
     source: MembershipSource,
     settings: &Settings,

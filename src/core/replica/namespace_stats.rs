@@ -56,6 +56,8 @@ impl NamespaceTallies {
     fn add(&mut self, path: &str, bytes: usize) {
         let bytes = (path.len() + bytes) as u64;
         let one = SizeTally { count: 1, sum: bytes, min: bytes, max: bytes };
+
+        // Consecutive requests are often for the same top-level node, which then needs no lookup.
         let is_below = |name: &str| {
             let rest = path.as_bytes().get(1..).and_then(|path| path.strip_prefix(name.as_bytes()));
             matches!(rest, Some([] | [b'/', ..]))
@@ -117,7 +119,7 @@ impl Namespaces {
         }
     }
 
-    /// Counts the write of a membership's text, which is no txn.
+    /// Counts the write of a membership's text, which has no txn.
     pub(super) fn on_config(&mut self, text: &str) {
         self.add(CONFIG_PATH, Some(text.as_bytes()));
     }

@@ -165,6 +165,7 @@ impl OutstandingChanges {
     fn replace(&mut self, index: usize, change: Option<PendingChange>) -> Option<PendingChange> {
         let record = &mut self.records[index];
         let owner = |change: &Option<PendingChange>| change.as_ref()?.owner();
+
         if let Some(session) = owner(&record.written) {
             let owned = self.by_owner.get_mut(&session).expect("the record is listed under its owner");
             owned.indexes.remove(&index);
@@ -191,6 +192,7 @@ impl OutstandingChanges {
             self.records.push(ChangeRecord::default());
             self.records.len() - 1
         });
+
         let record = &mut self.records[index];
         record.path.push_str(path);
         record.hash = hash;
@@ -223,7 +225,7 @@ impl PendingView<'_> {
         self.node_seen(path, None)
     }
 
-    /// Returns the same for a node whose location in the tree is known.
+    /// Like `node`, but uses the node's location in the tree if that is known.
     pub fn node_seen(&self, path: &str, lookup: Option<NodeLocation>) -> Option<NodeState> {
         match self.in_flight.get(path) {
             Some(node) => node.cloned(),
@@ -248,7 +250,8 @@ impl PendingView<'_> {
         self.in_flight.written.len()
     }
 
-    /// Returns the nodes that outstanding changes create or change, and whose paths begin with `prefix`, by their parent.
+    /// Returns the nodes that outstanding changes create or change, and whose paths begin with `prefix`, by their
+    /// parent.
     pub fn outstanding_by_parent(&self, prefix: &str) -> BTreeMap<String, Vec<String>> {
         let mut by_parent: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (_, index) in &self.in_flight.written {
@@ -267,6 +270,7 @@ impl PendingView<'_> {
 
     /// Stores a node that the request has created or changed. A changed node is based on [`PendingView::node`].
     pub fn put(&mut self, path: &str, mut node: NodeState) {
+        // `node` still has its old part of the digest, which is replaced by the part for its new stat and data.
         let sums = node.sums.with(path, &node.stat);
         let digest = &mut self.in_flight.digest;
         *digest = digest.wrapping_sub(u64::from(node.sums.part)).wrapping_add(u64::from(sums.part));

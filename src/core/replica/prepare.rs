@@ -266,6 +266,7 @@ impl TxnPreparer<'_> {
     }
 
     fn create(&mut self, create: CreateRequest) -> Checked<TxnBody> {
+        // As in ZooKeeper, invalid flags are reported before an expired session.
         let mode = self.create_mode(&create)?;
         match mode.is_ephemeral() {
             true => self.check_global_session(create.op)?,
@@ -279,10 +280,11 @@ impl TxnPreparer<'_> {
         let is_valid = validate(Some(&path)).is_ok();
         let parent_end = if is_valid { parent_of(&path) } else { weak_parent(&path)? }.len();
 
+        // An invalid ACL is reported before a missing parent.
         let acl = self.rules.schemes.fix_up(create.acl, self.requester.identities)?;
         self.acl_entries = check_acl_count(self.acl_entries + acl.len())?;
 
-        // The order of the checks from here on is ZooKeeper's, since it decides which error a client gets.
+        // As in ZooKeeper, `NoAuth` for the parent comes before `NodeExists`.
         let mut parent = self.view.node(&path[..parent_end]).ok_or(ErrorCode::NoNode)?;
         self.check_acl(&parent.acl, perms::CREATE)?;
 
@@ -305,6 +307,7 @@ impl TxnPreparer<'_> {
         let data_bytes = byte_count(create.data.as_ref());
         self.check_quota(&path, UsageDelta { count: 1, bytes: i64::from(data_bytes) })?;
 
+        // The operation decides the kind: `createContainer` ignores an ephemeral flag, and `create` a container flag.
         let ephemeral = mode.is_ephemeral();
         let kind = match create.op {
             Op::CreateContainer => CreateKind::Container,
@@ -313,6 +316,8 @@ impl TxnPreparer<'_> {
             _ => CreateKind::Create { ephemeral },
         };
         let owner = kind.node_kind(self.requester.session);
+
+        // The txn that closes the session lists all of its ephemeral nodes, and must stay small enough to be read.
         if matches!(owner, NodeKind::Ephemeral(_)) {
             self.check_ephemeral_limit(&path)?;
         }
@@ -361,6 +366,8 @@ impl TxnPreparer<'_> {
             return Err(ErrorCode::BadArguments);
         }
 
+        // ZooKeeper's order: without the permission even a missing node gives `NoAuth`, and `BadVersion` comes before
+        // `NotEmpty`.
         let parent = self.view.node(parent_path).ok_or(ErrorCode::NoNode)?;
         self.check_acl(&parent.acl, perms::DELETE)?;
         let node = self.view.node(&path).ok_or(ErrorCode::NoNode)?;
@@ -374,16 +381,19 @@ impl TxnPreparer<'_> {
         Ok(TxnBody::Delete { path, reason: DeleteReason::Client })
     }
 
-    /// Deletes a container or TTL node, unless an outstanding write has given it a child or replaced it.
+    /// Deletes a container or TTL node, unless an outstanding write has given it a child, or replaced it by a
+    /// persistent or ephemeral node.
     fn reap(&mut self, path: &str) -> Checked<TxnBody> {
         let node = self.view.node(path).ok_or(ErrorCode::NoNode)?;
         if node.children > 0 {
             return Err(ErrorCode::NotEmpty);
         }
+
         match node.kind() {
             NodeKind::Container | NodeKind::Ttl(_) => {}
             NodeKind::Persistent | NodeKind::Ephemeral(_) => return Err(ErrorCode::BadVersion),
         }
+
         self.remove(path);
         Ok(TxnBody::Delete { path: path.to_owned(), reason: DeleteReason::Reaped })
     }
@@ -391,11 +401,12 @@ impl TxnPreparer<'_> {
     fn set_data(&mut self, path: Option<String>, data: Option<Bytes>, version: i32) -> Checked<TxnBody> {
         self.check_session()?;
 
-        // The path of a node that was found is valid.
+        // A path that the connection has found in the tree needs no validation.
         let path = if self.lookup.is_some() { path.ok_or(ErrorCode::BadArguments)? } else { valid(path)? };
         let mut node = self.view.node_seen(&path, self.lookup).ok_or(ErrorCode::NoNode)?;
         self.check_acl(&node.acl, perms::WRITE)?;
 
+        // As in ZooKeeper, `QuotaExceeded` comes before `BadVersion`.
         let data_bytes = byte_count(data.as_ref());
         let growth = i64::from(data_bytes) - i64::from(node.data_bytes);
         self.check_quota(&path, UsageDelta { count: 0, bytes: growth })?;
@@ -418,10 +429,13 @@ impl TxnPreparer<'_> {
     fn set_acl(&mut self, path: Option<String>, acl: Option<Vec<Acl>>, version: i32) -> Checked<TxnBody> {
         self.check_session()?;
         let path = valid(path)?;
+
+        // As in ZooKeeper, an invalid ACL is reported before a missing node.
         let acl = self.rules.schemes.fix_up(acl, self.requester.identities)?;
         let mut node = self.view.node(&path).ok_or(ErrorCode::NoNode)?;
         self.check_acl(&node.acl, perms::ADMIN)?;
         let version = next_version(version, node.stat.aversion)?;
+
         node.acl = self.view.tree().share_acl(&acl);
         node.stat.aversion = version;
         self.view.put(&path, node);
@@ -446,6 +460,7 @@ impl TxnPreparer<'_> {
         self.check_session()?;
         let text = text?;
 
+        // The permission comes last, as in ZooKeeper.
         let node = self.view.node(CONFIG_PATH).ok_or(ErrorCode::NoNode)?;
         self.check_acl(&node.acl, perms::WRITE)?;
         self.set_membership(text)

@@ -1,7 +1,9 @@
-//! The clients of a standby during its promotion: their connections stay open, and their writes wait for the new leader.
+//! The clients of a standby during its promotion: their connections stay open, and their writes wait for the new
+//! leader.
 //!
-//! The history of the new ensemble begins with a part of the source's. It has the promotion's txn, and perhaps later ones. So
-//! once this server is in sync, each forwarded write is either applied and has its reply, or can no longer appear.
+//! The history of the new ensemble begins with a part of the source's. It has the promotion's txn, and perhaps later
+//! ones. So once this server is in sync, each forwarded write is either applied and has its reply, or can no longer
+//! appear.
 //!
 //! Invariants:
 //! * a write takes effect at most once, and in the order of its client;
@@ -22,8 +24,8 @@ use quorate_base::{Millis, Now};
 use quorate_zab::{PROMOTION_PATH, PromotionError, PromotionStep};
 
 impl Replica {
-    /// Takes a step of this standby's promotion. The step survives a crash once the last write of the returned effects is
-    /// durable.
+    /// Takes a step of this standby's promotion. The step survives a crash once the last write of the returned effects
+    /// is durable.
     pub fn promote(&mut self, now: Now, step: PromotionStep) -> Result<Vec<Effect>, PromotionError> {
         self.zab.promote(now, step)?;
         self.process_zab_effects(now);
@@ -31,16 +33,16 @@ impl Replica {
         Ok(self.effects.drain(..).collect())
     }
 
-    /// Promotes a standby that is in sync, and has got the promotion's txn inside a snapshot. Returns whether it did. Before
-    /// it is in sync, that txn may not be committed.
+    /// Promotes a standby that has received the promotion's txn inside a snapshot. Returns whether it did. The standby
+    /// must be in sync, since until then that txn may not be committed.
     pub(super) fn promote_if_in_tree(&mut self, now: Now) -> bool {
         let is_announced = |id: &[u8]| self.zab.is_announced(id);
         let is_promoted = self.committed_tree(|tree| tree.node(PROMOTION_PATH)?.data().map(is_announced));
         is_promoted == Some(true) && self.zab.promote(now, PromotionStep::Force).is_ok()
     }
 
-    /// Closes the connection of a session that writes through another server. The source's leader would refuse its writes, but
-    /// the first leader after a promotion does not know where a session is.
+    /// Closes the connection of a session that writes through another server. The source's leader would refuse its
+    /// writes, but the first leader after a promotion does not know where a session is.
     pub(super) fn drop_client_if_moved(&mut self, origin: ReplyTo, txn: &Txn) {
         if origin == ReplyTo::Nobody
             && matches!(&self.role, ServingRole::Learning(learning) if learning.is_standby())
@@ -89,12 +91,15 @@ impl Replica {
         // These clients have no session here yet, and connect again.
         revalidating.into_iter().for_each(|conn| self.drop_client(conn, CloseMode::Immediate));
 
+        // This server is in sync now, so a write that is still pending is not in the history, and can safely be
+        // repeated.
         for (request, origin) in writes {
             // The client of a closed connection may have written through another one since.
             if origin.conn().is_some_and(|conn| self.clients.client(conn).is_none()) {
                 self.clients.closes.on_dropped(request.session, request.cxid);
                 continue;
             }
+
             match self.role {
                 ServingRole::Learning(_) => self.forward(request, origin),
                 ServingRole::Leading(_) | ServingRole::Idle | ServingRole::ReadOnly(_) => {

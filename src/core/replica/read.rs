@@ -58,8 +58,8 @@ pub enum LocalRequest {
 }
 
 impl LocalRequest {
-    /// Splits the first watches off a long `setWatches`, as a request that needs no reply. Each watch is compared with the
-    /// tree by itself, so txns may come between the portions.
+    /// Splits the first watches off a long `setWatches`, as a request that needs no reply. Each watch is compared with
+    /// the tree by itself, so txns may come between the portions.
     pub fn take_portion(&mut self) -> Option<LocalRequest> {
         let LocalRequest::Read(Request::SetWatches(set) | Request::SetWatches2(set)) = self else {
             return None;
@@ -72,6 +72,7 @@ impl LocalRequest {
             return None;
         }
 
+        // The lists are drained in the order in which `set_watches` handles them.
         let (mut lists, mut room) = (lists.into_iter(), WATCHES_PER_HOLD);
         let [data, exist, child, persistent, recursive] = std::array::from_fn(|_| {
             let taken: Vec<String> = lists.next().map(|list| list.drain(..room.min(list.len())).collect())?;
@@ -136,12 +137,15 @@ pub fn execute(
     };
 
     match local {
+        // Clients recognize the reply to a ping by its fixed xid, whatever the request had.
         LocalRequest::Read(Request::Ping) => from_tree(ReplyHeader::PING_XID, Ok(Response::Empty)),
+        // As in ZooKeeper, a SASL reply has the zxid 0, which clients do not store.
         LocalRequest::Sasl { err, token, then } => Reply {
             header: ReplyHeader { xid, zxid: Zxid::ZERO, err: *err },
             response: Response::Sasl(token.clone()),
             then: *then,
         },
+        // Not `from_tree`, since a multiRead that fails may still have a body.
         LocalRequest::Read(Request::MultiRead(reads)) => {
             let (err, response) = multi_read(tree, context, reads);
             Reply { header: ReplyHeader { xid, zxid, err }, response, then: AfterReply::KeepOpen }
@@ -282,7 +286,7 @@ pub(super) fn read(
             let root_count = u64::from(path.as_deref() == Some(""));
             Ok(Response::Count(i32::try_from(node.descendant_count() + root_count).unwrap_or(i32::MAX)))
         }
-        // By now the sync itself is complete.
+        // A sync gets here only once it is complete, and its reply repeats the path.
         Request::Sync { path } => Ok(Response::Path(path.clone())),
         Request::WhoAmI => Ok(Response::WhoAmI(acl::client_infos(context.identities))),
         Request::Ping
@@ -338,9 +342,12 @@ fn exists(
     hint: Option<Hint<'_>>,
 ) -> Result<Response, ErrorCode> {
     let path = read.path.as_deref().ok_or(ErrorCode::MarshallingError)?;
+    // ZooKeeper's only validation of a read's path.
     if path.contains('\0') {
         return Err(ErrorCode::BadArguments);
     }
+
+    // Without the permission no watch is registered.
     let node = tree.node_by(path, hint);
     if node.as_ref().is_some_and(|node| !context.has_permission(node, perms::READ)) {
         return Err(ErrorCode::NoAuth);
@@ -385,6 +392,7 @@ fn multi_read(tree: &Tree, context: &ReadContext<'_>, reads: &[ReadOp]) -> (i32,
         // The error of one read is only its result, but a marshalling error fails the whole request.
         match outcome {
             Ok((more, result)) => {
+                // A small request can name one large node many times, so the size of the reply is limited.
                 bytes += more;
                 if bytes > limit {
                     if let Some(suppressed) = context.service.rejections.record(context.now) {

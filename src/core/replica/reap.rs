@@ -39,10 +39,14 @@ impl Reaper {
     /// Returns the nodes to delete now, within the limit per minute.
     pub fn poll(&mut self, now: Now, tree: &SharedTree) -> Vec<String> {
         let reaping = self.reaping;
+
+        // A round begins only once the previous one has scanned the tree and handled all of its nodes.
         if self.cursor.is_none() && self.due.is_empty() && now.mono >= self.round_at {
             self.round_at = now.mono + reaping.every;
             self.cursor = Some(NodeIndex::FIRST);
         }
+
+        // One portion of the scan for each tick, so that a large tree does not stall the event loop.
         if let Some(start) = self.cursor {
             if self.due.is_empty() {
                 self.next_reap = self.next_reap.max(now.mono); // time without a due node saves up no deletions
@@ -55,6 +59,7 @@ impl Reaper {
             });
         }
 
+        // As in ZooKeeper, the deletions are spread evenly over the minute.
         let interval = Millis(60_000 / u64::from(reaping.per_minute_max.max(1)));
         let mut paths = Vec::new();
         while now.mono >= self.next_reap

@@ -47,6 +47,8 @@ impl Replica {
         let next = self.zab.next_zxid().ok_or(RestoreError::ZxidsExhausted)?;
         let zxid = next.max(last);
         let tree = Tree::from_body(zxid, body.clone(), None)?;
+
+        // A fuzzy snapshot of Apache ZooKeeper may lack ACLs, and there is no log to replay here.
         if tree.acl_pending_count() > 0 {
             return Err(RestoreError::MissingAcls(tree.acl_pending_count()));
         }
@@ -55,7 +57,9 @@ impl Replica {
         self.clients.close_all(CloseMode::Immediate, &mut self.effects);
         self.role = ServingRole::Idle;
 
+        // The snapshot may have sessions whose ids this server would assign next.
         self.ids.skip_past(tree.sessions().keys().copied());
+
         let digest = tree.digest();
         self.replace_tree(tree);
 

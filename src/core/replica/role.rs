@@ -39,7 +39,7 @@ pub(super) enum ServingRole {
     ReadOnly(Option<Box<Tree>>),
 }
 
-/// The status of the protocol as far as the replica has handled it, and what earlier ones mean for the read-only role.
+/// The last status of the protocol that the replica has handled, and the history that the read-only role depends on.
 #[derive(Debug)]
 pub(super) struct StatusTracker {
     current: ServerState,
@@ -85,6 +85,7 @@ impl Replica {
             return;
         }
 
+        // Clients lose their connections with the role: the next leader's history may lack their pending writes.
         let goes_on = self.is_role_of(status);
         if !goes_on && !is_paused {
             // A leader replies only to committed writes, which every later leader has. So its clients get these replies
@@ -120,6 +121,7 @@ impl Replica {
             }
         }
 
+        // New clients are admitted only under a recent lease, so its renewal begins at once.
         self.start_lease(now);
 
         // Only a paused standby still has its role here. Any other has stopped serving above.
@@ -147,6 +149,7 @@ impl Replica {
         let is_cut_off = self.status.leaderless_since.is_some_and(|since| now.mono >= since + wait);
         let is_damaged = self.has_wrong_tree() || self.zab.disk_condition() == DiskCondition::Damaged;
         let may_serve = self.settings.read_only == Switch::On && !is_damaged;
+
         // A server with a backlog leads or is standalone, and serves as soon as it has applied it.
         if may_serve && is_cut_off && !self.has_backlog() && matches!(self.role, ServingRole::Idle) {
             self.role = ServingRole::ReadOnly(self.apply_logged_txns().map(Box::new));
@@ -158,8 +161,10 @@ impl Replica {
     /// there are none.
     fn apply_logged_txns(&mut self) -> Option<Tree> {
         let mut undelivered = self.zab.undelivered().peekable();
+
         // A server that has served since its start has applied every txn that is known to be committed.
         undelivered.peek().filter(|_| !self.status.has_served)?;
+
         self.service.tree.write(|tree| {
             let committed = tree.clone(); // cheap, since clones share unchanged nodes
             for proposal in undelivered {

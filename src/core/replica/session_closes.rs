@@ -5,8 +5,8 @@
 //! * a close starts even if its client has disconnected meanwhile;
 //! * a started close is applied or reported as dropped, or else it would hold up all later ones.
 //!
-//! One close may delete many nodes, and applications that stop send thousands at once. A leader must keep the order of a
-//! learner's requests, so they wait here, where other clients can still overtake them.
+//! One close may delete many nodes, and applications that stop send thousands at once. A leader must keep the order of
+//! a learner's requests, so they wait here, where other clients can still overtake them.
 //!
 //! See also: the portions of expiry (`lead`).
 
@@ -16,7 +16,8 @@ use super::clients::RunnableRequest;
 use crate::tree::{Tree, TxnHeader};
 use quorate_base::{ConnId, SessionId};
 
-/// Number of sessions and ephemeral nodes at which a portion of closes or of expiry ends: about 2 ms of work on each server.
+/// Number of sessions and ephemeral nodes at which a portion of closes or of expiry ends: about 2 ms of work on each
+/// server.
 pub(super) const CLOSE_PORTION: usize = 1024;
 
 #[derive(Debug, Default)]

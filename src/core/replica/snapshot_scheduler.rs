@@ -76,7 +76,8 @@ impl SnapshotScheduler {
         self.required_after = Some(zxid);
     }
 
-    /// Starts the required snapshot if the tree has its txn now, and no other one is being written. Returns whether it did.
+    /// Starts the required snapshot if the tree has its txn now, and no other one is being written. Returns whether it
+    /// did.
     pub fn begin_required(&mut self, applied: Zxid) -> bool {
         let begins = self.required_after.is_some_and(|zxid| applied >= zxid) && self.begin();
         if begins {
@@ -85,20 +86,21 @@ impl SnapshotScheduler {
         begins
     }
 
-    /// Counts an applied txn of `bytes` bytes. Returns whether a snapshot is due, given the size that it would have. If so,
-    /// it counts as started.
+    /// Counts an applied txn of `bytes` bytes. Returns whether a snapshot is due, given the size that it would have. If
+    /// so, it counts as started.
     pub fn is_due_after_txn(&mut self, bytes: usize, snapshot_bytes: u64) -> bool {
         self.txns += 1;
         self.bytes += bytes as u64;
 
-        // A large tree is only written once the log is as large as the last snapshot. A tree that grows with each txn would
-        // stay ahead of its log.
+        // A large tree is written only once the log is as large as the last snapshot. The current size would not do: a
+        // tree that grows with each txn stays ahead of its log.
         let is_log_large = snapshot_bytes.min(self.snapshot_bytes) <= SMALL_BYTES.max(self.bytes);
         let is_due = self.txns >= self.due_after && is_log_large
             || self.due_bytes.is_some_and(|due| self.bytes >= due);
         if self.is_writing || !is_due {
             return false;
         }
+
         self.is_writing = true;
         self.on_replaced(snapshot_bytes);
         self.randomize_threshold();

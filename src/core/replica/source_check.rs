@@ -1,4 +1,4 @@
-//! The checks of a standby that its source continues its tree, before a txn or a snapshot of the source is stored.
+//! Checks that the source continues a standby's tree, before a txn or a snapshot of the source is stored.
 //!
 //! Invariants:
 //! * a check changes neither the tree nor the disk.
@@ -15,6 +15,8 @@ impl Replica {
         if txn.digest.is_none() || !self.zab.is_following() {
             return false;
         }
+
+        // Only one txn of each synchronization is checked, on a copy of the tree.
         let Some(earlier) = self.zab.take_txns_to_verify(txn.header.zxid) else { return false };
         let earlier: Vec<Proposal> = earlier.cloned().collect();
         self.tree_with(&earlier).apply(txn).mismatch.is_some()

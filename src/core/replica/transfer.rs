@@ -32,6 +32,8 @@ impl Transfer {
     /// Returns the result of the transfer once it has ended, given this server's status after it.
     pub fn take_result(&mut self, zab: &Zab, status: ServerState) -> Option<Result<ServerId, String>> {
         let target = self.target.take_if(|_| zab.transferring().is_none())?;
+
+        // A server that still leads after the transfer has given up waiting for the target.
         Some(match status {
             ServerState::Leading(_) => Err(format!("server {target} did not catch up in time")),
             ServerState::Looking

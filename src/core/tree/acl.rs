@@ -127,8 +127,10 @@ impl Schemes {
         address: IpAddr,
     ) -> Result<Vec<Id>, ErrorCode> {
         match (scheme, credential) {
+            // As in ZooKeeper, this only adds the address again, whatever the credential is.
             (Some("ip"), _) => Ok(vec![ip_id(address)]),
             (Some("digest"), Some(credential)) if self.digest == SchemeState::Enabled => {
+                // Any password is accepted: a wrong one gives an identity that no ACL names.
                 let id = hashed_id(self.digest_algorithm, &decode_string(credential));
                 let is_super = self.super_digest.as_ref().is_some_and(|digest| digest.current() == id);
                 let extra = is_super.then(|| Id::new("super", ""));
@@ -178,6 +180,8 @@ impl Schemes {
             }
             match acl.id.scheme.as_ref() {
                 "auth" => {
+                    // One entry for each authenticated identity. As in ZooKeeper, it is an error if there is none, and
+                    // duplicates that result are kept.
                     let start = fixed.len();
                     let proven = identities.iter().filter(|id| is_proof(&id.scheme));
                     fixed.extend(proven.map(|id| Acl { perms: acl.perms, id: id.clone() }));
@@ -331,6 +335,7 @@ fn is_principal(id: &str) -> bool {
 
 /// Returns whether an id has the form `KEYWORD=value,…` of a certificate's subject.
 fn is_distinguished_name(id: &str) -> bool {
+    // A separator after a backslash is part of a value.
     let mut is_escaped = false;
     let splits = |c: char| {
         let splits = !is_escaped && matches!(c, ',' | '+');
@@ -366,6 +371,8 @@ impl Network {
             (IpAddr::V6(network), IpAddr::V6(address)) => (network.to_bits() ^ address.to_bits(), 128),
             (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => return false,
         };
+
+        // Only the bits of the prefix must be equal. For `::/0` the shift is by all 128 bits, which overflows.
         difference.checked_shr(address_bits - self.bits).unwrap_or(0) == 0
     }
 }
@@ -381,6 +388,8 @@ fn parse_address(text: &str) -> Option<IpAddr> {
         let is_plain = text.chars().all(|c| c == ':' || c.is_ascii_hexdigit());
         return text.parse::<Ipv6Addr>().ok().filter(|_| is_plain).map(IpAddr::V6);
     }
+
+    // Not `Ipv4Addr`'s parser, which rejects the signs and leading zeros that Java accepts.
     let mut bytes = [0; 4];
     let mut groups = text.split('.');
     for byte in &mut bytes {

@@ -128,6 +128,7 @@ impl AclTable {
     pub fn forget_unused(&mut self, numbers: impl Iterator<Item = u32>) {
         for number in numbers {
             if self.uses[number as usize] == 0 {
+                // `release` removes a list when it takes away the last use.
                 self.uses[number as usize] = 1;
                 self.release(number);
             }

@@ -78,14 +78,15 @@ impl Tree {
         outcomes
     }
 
-    /// Closes every session and deletes its ephemeral nodes, as if the txn `last` had done that. For a tree that is restored.
+    /// Closes every session of a restored tree and deletes their ephemeral nodes, as if the txn `last` had done that.
     pub fn end_sessions(&mut self, last: Zxid) {
         for session in Vec::from_iter(self.sessions.keys().copied()) {
             self.apply_close(&TxnHeader { session, cxid: 0, zxid: last, time: 0 }, &[], &mut |_| {});
         }
     }
 
-    /// Returns the time of the last applied txn, in milliseconds since 1970; `None` if there was none after the snapshot.
+    /// Returns the time of the last applied txn, in milliseconds since 1970; `None` if there was none after the
+    /// snapshot.
     pub fn last_txn_ms(&self) -> Option<i64> {
         self.last_txn_ms
     }
@@ -99,6 +100,8 @@ impl Tree {
         if !ops.iter().any(|op| matches!(op, TxnBody::Error { .. })) {
             return ops.iter().map(|op| self.apply_body(None, header, op, listener)).collect();
         }
+
+        // A failed multi may still have the operations before the failure. None is applied, and they report 0.
         let code = |op: &TxnBody| if let TxnBody::Error { err } = op { *err } else { 0 };
         ops.iter().map(|op| Outcome::Failed(code(op))).collect()
     }
@@ -151,8 +154,8 @@ impl Tree {
             (cversion > before.cversion).then(|| (before.pzxid.max(header.zxid), cversion))
         });
 
-        // The node exists already only if the txn is replayed on a fuzzy snapshot. The parent is updated above in either
-        // case.
+        // The node exists already only if the txn is replayed on a fuzzy snapshot. The parent is updated above in
+        // either case.
         if let Some(number) = self.find_child(parent, name) {
             // Such a snapshot may contain the node without its ACL.
             let aversion = self.at(number).stat().aversion;
@@ -287,6 +290,8 @@ impl Tree {
             self.mismatch_count -= 1;
         }
 
+        // A known error of an Apache ZooKeeper leader is not a mismatch. It is remembered, since the digests of the
+        // next txns may have it, too.
         let found = self.digest;
         let mismatch = expected
             .filter(|expected| *expected != found && !self.has_known_digest_error(&txn.body, *expected));
@@ -311,10 +316,13 @@ impl Tree {
         let bodies = if let TxnBody::Multi(bodies) = body { bodies } else { std::slice::from_ref(body) };
         let known_errors: Vec<u64> =
             bodies.iter().filter_map(|body| self.known_error(body)).take(QUIRKS_MAX).collect();
+
+        // The txn does not show which creates had the flags, so every subset is tried. `chosen` has a bit for each.
         let is_sum = |chosen: u32| {
             let chosen = (0..).zip(&known_errors).filter(|(index, _)| chosen & (1 << index) != 0);
             chosen.fold(0, |sum: u64, (_, error)| sum.wrapping_add(*error)) == difference
         };
+
         // Either the error of the previous txn persists, or any of this txn's creates have caused the difference.
         difference == self.apply_state.digest_off
             || (1..1_u32 << known_errors.len()).any(is_sum)
@@ -345,9 +353,12 @@ impl Tree {
     /// Returns the possible digest error of a plain create.
     fn known_error(&self, body: &TxnBody) -> Option<u64> {
         let TxnBody::Create(create) = body else { return None };
+        // Any session will do: it matters only for an ephemeral node.
         if create.kind.node_kind(SessionId(1)) != NodeKind::Persistent {
             return None;
         }
+
+        // The difference between the node's part of the digest as a container, and as it is.
         let node = self.node(&create.path)?;
         let sums = node.sums(&create.path);
         let container =

@@ -54,6 +54,7 @@ impl ChildLists {
         if next != NONE {
             self.of[next as usize].previous = previous;
         }
+
         if previous == NONE {
             self.of[parent as usize].first_child = next;
         } else {

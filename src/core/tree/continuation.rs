@@ -1,7 +1,8 @@
-//! Checks of a tree against a history: that it matches the digests in its txns, and that a later tree can follow from it.
+//! Checks a tree against a history: that it matches the digests in the txns, and that a later tree can follow from it.
 //!
 //! Invariants:
-//! * a tree of the same history never fails a check, so a failure is a proof. Passing is none.
+//! * a tree of the same history never fails a check. So a failure proves that the histories differ, while a pass proves
+//!   nothing.
 //!
 //! See also: the digest (`digest`), the consequences (`quorate-storage`, `replica::source_check`).
 
@@ -18,10 +19,12 @@ impl Tree {
         tree: Option<&Tree>,
         txns: &mut dyn Iterator<Item = (Zxid, Bytes)>,
     ) -> Result<(), String> {
+        // Without txns the copy is not needed.
         let mut txns = txns.peekable();
         if txns.peek().is_none() {
             return Ok(());
         }
+
         let mut copy = tree.cloned().unwrap_or_default();
         for (zxid, txn) in txns {
             let txn =
@@ -36,10 +39,11 @@ impl Tree {
         Ok(())
     }
 
-    /// Returns whether later txns can have made this tree out of `earlier`.
+    /// Returns whether later txns can have turned `earlier` into this tree.
     ///
-    /// Ephemeral nodes and `pzxid` are not compared: by faults of Apache ZooKeeper they differ between its own servers.
+    /// Ephemeral nodes and `pzxid` are not compared: bugs in Apache ZooKeeper let them differ between its own servers.
     pub fn may_continue(&self, earlier: &Tree) -> bool {
+        // Walks both trees together. Each pair is the number of a node here and in `earlier`.
         let mut pairs = vec![(ROOT, ROOT)];
         while let Some((number, previous)) = pairs.pop() {
             let mut created = 0;
@@ -49,6 +53,7 @@ impl Tree {
                     created += 1;
                     continue;
                 }
+
                 // Servers write below `/zookeeper` without txns.
                 let is_ephemeral = matches!(NodeKind::of_owner(stat.ephemeral_owner), NodeKind::Ephemeral(_));
                 if is_ephemeral || number == ROOT && name == "zookeeper" {

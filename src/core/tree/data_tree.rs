@@ -356,6 +356,7 @@ impl Tree {
         self.links.add(parent, number);
         self.name_cache.on_created(parent, number);
 
+        // These indexes let a closing session and the reaper find their nodes without a scan of the tree.
         match NodeKind::of_owner(stat.ephemeral_owner) {
             NodeKind::Persistent => {}
             NodeKind::Ephemeral(session) => {
@@ -386,6 +387,7 @@ impl Tree {
             self.remove(&child_path, child);
         }
 
+        // The clone is only a pointer. It keeps the node's fields readable while the tree is changed.
         let node = self.at(number).clone();
         let (parts, stat) = node.unpack();
         self.digest = self.digest.wrapping_sub(u64::from(parts.checksums(path, &stat).part));
@@ -421,6 +423,8 @@ impl Tree {
         let (parts, stat) = self.at(number).unpack();
         let acl = parts.acl;
         let Some((pzxid, cversion)) = change(&stat) else { return acl };
+
+        // Both fields count for the digest.
         let old_sums = parts.checksums(path, &stat);
         let new = old_sums.with(path, &StatPersisted { pzxid, cversion, ..stat });
         self.recount(old_sums, new);
@@ -461,6 +465,8 @@ impl Tree {
     pub(super) fn replace_acl(&mut self, path: &str, number: u32, acl: &[Acl], aversion: i32) {
         // Before the old ACL is released, since the new one may be equal.
         let acl = self.acls.acquire(acl);
+
+        // The ACL itself does not count for the digest, but its version does.
         let (parts, stat) = self.at(number).unpack();
         let old_sums = parts.checksums(path, &stat);
         let new_stat = StatPersisted { aversion, ..stat };

@@ -25,6 +25,7 @@ const HISTORY_COUNT_MAX: usize = 1_024;
 /// Returns the checksum of path and data, which stays the same when only the stat changes.
 pub fn prefix(path: &str, data: Option<&[u8]>) -> u32 {
     let mut hasher = Hasher::new();
+    // ZooKeeper stores the root under the empty path.
     hasher.update(if path == "/" { b"" } else { path.as_bytes() });
     hasher.update(data.unwrap_or_default());
     hasher.finalize()
@@ -35,6 +36,9 @@ fn part(path: &str, prefix: u32, stat: &StatPersisted) -> u32 {
     if path.starts_with("/zookeeper/") {
         return 0;
     }
+
+    // The order of the fields is that of ZooKeeper's digest, not that of a stored stat. The CRC continues from
+    // `prefix`.
     let mut record = FixedRecord::<60>::default();
     record.i64(stat.czxid.0).i64(stat.mzxid.0).i64(stat.pzxid.0).i64(stat.ctime).i64(stat.mtime);
     record.i32(stat.version).i32(stat.cversion).i32(stat.aversion).i64(stat.ephemeral_owner);

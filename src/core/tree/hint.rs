@@ -59,6 +59,8 @@ impl<'a> Hints<'a> {
             *key = found.map(|found| (found.parent, tree.names.fetch(found)));
         }
 
+        // Only hashes are compared here, since the names are in nodes that are not loaded yet. `check` compares them
+        // later.
         for (hint, key) in of.iter_mut().zip(&keys[..count]) {
             let Some((parent, hash)) = *key else { continue };
             *hint = (parent, tree.names.find_by_hash(hash).unwrap_or(ROOT));

@@ -1,4 +1,4 @@
-//! The encoded lists of children, kept for the next reader, and brought up to date by the first one after a change.
+//! Caches the encoded lists of children. The first reader after a change updates a list.
 //!
 //! Invariants:
 //! * a reader gets exactly the children of the node, in the order of `children`, whatever is cached;
@@ -17,8 +17,8 @@ use super::data_tree::Tree;
 use super::node::Node;
 use crate::proto::response::Names;
 
-/// Number of children from which their list is cached. As many changes without a reader drop it, so that it never outlives
-/// its parent.
+/// Number of children from which their list is cached. The same number of changes without a reader evicts the list, so
+/// that it never outlives its parent.
 const CACHED_MIN: usize = 64;
 /// Maximum number of names that are encoded while the tree is locked: less than a millisecond of work.
 const LOCKED_MAX: usize = 8 << 10;
@@ -44,7 +44,7 @@ struct ChildChanges {
 /// A list that the first of its readers encodes.
 #[derive(Debug)]
 struct LazyList {
-    /// The previous list and the changes since, until then.
+    /// The previous list and the changes since, until this list is encoded.
     source: Mutex<(EncodedList, ChildChanges)>,
     encoded: OnceLock<EncodedList>,
 }
@@ -71,6 +71,7 @@ impl NameCache {
 
     #[inline]
     pub(super) fn on_deleted(&mut self, parent: u32, child: u32) {
+        // A child that was created since the last read is not in the list, so its two changes cancel out.
         self.record(parent, |changes| match changes.created.iter().position(|created| *created == child) {
             Some(index) => drop(changes.created.remove(index)),
             None => changes.deleted.push(child),
@@ -94,6 +95,8 @@ impl NameCache {
             return Arc::clone(&entry.list);
         }
 
+        // Only a previous list that is encoded can be updated. Without one, all children count as created, oldest
+        // first.
         let previous = entries
             .remove(&parent)
             .and_then(|entry| Some((entry.list.encoded.get()?.clone(), entry.changes)));
@@ -134,7 +137,8 @@ impl EncodedList {
         children.extend(changes.created.iter().rev());
         let mut bytes = Names::encode(count, children.iter().map(|child| node(*child).name_bytes()));
 
-        // The names between two deleted ones are copied in one piece. Each follows its length, as all follow their count.
+        // The names between two deleted ones are copied in one piece. The list begins with a count of 4 bytes, and each
+        // name with a length of 4 bytes.
         let names = self.bytes.get(4..).unwrap_or_default();
         let (mut start, mut end) = (0, 0);
         for child in self.children.iter() {
@@ -167,8 +171,8 @@ impl Tree {
             return Names::Encoded(list.encode(|child| self.at(child)));
         }
 
-        // The names are read later, from a view that no txn changes. Each reply has its own view, since one in the cache would
-        // keep replaced nodes alive.
+        // The names are read later, from a view that no txn changes. Each reply has its own view, since one in the
+        // cache would keep replaced nodes alive.
         let nodes = self.nodes.freeze();
         Names::Deferred(Arc::new(move || {
             list.encode(|child| nodes.at(child).expect("the view has the children"))

@@ -5,8 +5,8 @@
 //!   entries of at most one shard;
 //! * no result depends on the order of the entries.
 //!
-//! See also: the names themselves, which are in the nodes. An entry is a node number and a hash, 4 bytes each. With the
-//! stored hash a table can grow without accessing the nodes, which would take a seventh of the time of a create.
+//! The names themselves are in the nodes. An entry is a node number and a hash, 4 bytes each. With the stored hash a
+//! table can grow without accessing the nodes, which would take a seventh of the time of a create.
 
 use std::hash::Hasher;
 
@@ -137,6 +137,7 @@ impl NameIndex {
         if count as usize == slot_count(level as usize) {
             self.grow(shard);
         }
+
         let Shard { level, count } = &mut self.shards[shard];
         *count += 1;
         let level = *level as usize;
@@ -162,7 +163,8 @@ impl NameIndex {
             at = (at + 1) & mask;
         }
 
-        // Moves the following entries up, unless that would be before their home slot.
+        // A search ends at an empty slot, so the gap is closed: the following entries move up, unless that would put
+        // them before their home slot.
         let mut next = at;
         loop {
             next = (next + 1) & mask;
@@ -193,6 +195,7 @@ impl NameIndex {
             above[0] = ShardTables::new(next, 0); // no shard has this size yet, or all have grown beyond it
         }
 
+        // The stored hashes give the new slots, so no node is accessed.
         let larger = above[0].table_mut(shard, next);
         for entry in below[level].table(shard, level) {
             let entry = Entry::from_bytes(*entry);

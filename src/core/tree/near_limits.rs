@@ -42,6 +42,8 @@ impl TreeSnapshot {
     /// Returns the nodes that are closest to each limit. `frame_bytes_max` is `jute.maxbuffer`.
     pub fn near_limits(&self, frame_bytes_max: u32) -> Vec<NearLimit> {
         let nodes = &self.view.nodes;
+
+        // A view has no lists of children, so their sizes are summed up from each node's parent.
         let mut list_bytes = vec![0u32; nodes.end() as usize];
         for (_, node) in nodes.iter().filter(|(number, _)| *number != ROOT) {
             let sum = &mut list_bytes[node.parent() as usize];

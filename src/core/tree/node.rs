@@ -129,6 +129,7 @@ impl Node {
         let can_replace = flags & CHANGED != 0 && old_len == data.map(<[u8]>::len);
         let (true, Some(bytes)) = (can_replace, Arc::get_mut(&mut self.0)) else { return false };
 
+        // The fields of `CHANGED` follow the 12 bytes of `CHILDREN`, if the node has those.
         let mut changed = &mut bytes[FIXED_BYTES + if flags & CHILDREN != 0 { 12 } else { 0 }..];
         changed.put_i64_le(stat.mzxid.0);
         changed.put_i64_le(stat.mtime);
@@ -244,10 +245,12 @@ impl Node {
             let mut children = &mut bytes[FIXED_BYTES..];
             children.put_i64_le(zxid.0);
             children.put_i32_le(cversion);
+            // Only the second checksum depends on the stat.
             (&mut bytes[sums_at + 4..]).put_u32_le(sums.part);
             return;
         }
 
+        // The node has no space for these fields yet, or is shared.
         let (parts, stat) = self.unpack();
         let parts = NodeFields { sums: Some(sums), ..parts };
         *self = Node::pack(&parts, &StatPersisted { pzxid: zxid, cversion, ..stat }, &mut Vec::new());

@@ -80,6 +80,7 @@ impl<'a> NodeRef<'a> {
             return self.tree.node_count() as u64 - 1;
         }
 
+        // No count is stored, so the subtree is walked.
         let links = &self.tree.links;
         let mut waiting: Vec<u32> = links.children(self.number).collect();
         let mut count = 0;

@@ -128,6 +128,7 @@ impl StatsTrack {
         let is_separator = |c| c == ',' || c == ';';
         let mut amounts = StatsTrack::default();
         for pair in text.split(is_separator).filter(|pair| !pair.is_empty()) {
+            // Java's `split` keeps an empty first pair, on which ZooKeeper fails.
             if text.starts_with(is_separator) {
                 return None;
             }
@@ -245,6 +246,7 @@ impl Tree {
             return Ok(exceeded);
         }
 
+        // The first hard limit refuses the write, so nothing after it is checked.
         let Some(used) = self.amounts(quota, STATS)? else { return Ok(exceeded) };
         for measure in concerned {
             let (limit_kind, limit) = limits.limit(measure);
@@ -267,6 +269,7 @@ impl Tree {
             let Some(amounts) = data.and_then(StatsTrack::parse).filter(|_| !owner.is_empty()) else {
                 continue;
             };
+
             let namespace = all.entry(namespace(&owner).to_owned()).or_default();
             let (sum, more) = match name {
                 LIMITS => {

@@ -90,8 +90,8 @@ impl<T: Clone> Slots<T> {
         number
     }
 
-    /// Stores a value under `number` if that is in use, and otherwise like `insert`. An equal value is kept, so that it stays
-    /// shared with views and clones.
+    /// Stores a value under `number` if that is in use, and otherwise like `insert`. An equal value is kept, so that it
+    /// stays shared with views and clones.
     pub fn replace_or_insert(&mut self, number: Option<u32>, value: T) -> u32
     where
         T: PartialEq,
@@ -129,7 +129,7 @@ impl<T: Clone> Slots<T> {
     fn grow(&mut self) -> u32 {
         let number = self.end;
 
-        // The highest number is reserved: `children` uses `u32::MAX` as a marker.
+        // `end` is one above the highest number, and must not overflow.
         assert!(number < u32::MAX - 1, "memory is too small for four billion nodes");
 
         let (block, page, slot) = place(number);

@@ -116,6 +116,7 @@ impl TreeSnapshot {
         let mut done = vec![false; nodes.end() as usize];
         let mut waiting = Vec::new();
         let mut parent_path = ParentPath::default();
+
         for (number, _) in nodes.iter() {
             // A child may have a lower number than its parent, so its ancestors are written first.
             let mut number = number;
@@ -134,6 +135,8 @@ impl TreeSnapshot {
 
     fn encode_node(&self, number: u32, parent_path: &mut ParentPath, writer: &mut Writer) {
         let (parts, stat) = self.node(number).unpack();
+
+        // The root has the empty path, since `/` is the end marker.
         if number == ROOT {
             writer.string("");
         } else {
@@ -142,6 +145,7 @@ impl TreeSnapshot {
             writer.count(base.len() + 1 + parts.name.len());
             writer.raw(base.as_bytes()).u8(b'/').raw(parts.name);
         }
+
         let acl = self.view.acls.at(parts.acl).expect("a node's list is in the same view");
         writer.buffer(parts.data).i64(acl.id);
         stat.encode(writer);

@@ -13,7 +13,7 @@ use crate::proto::{Acl, Op};
 use quorate_base::wire::{DecodeError, FixedRecord, Reader, Writer};
 use quorate_base::{SessionId, Zxid};
 
-/// Size of a header including the txn's type, and of the length before a string or buffer, in bytes.
+/// Size of a header including the txn's type, in bytes.
 const HEADER_BYTES: usize = 32;
 /// Offset of the time in the header, after session, cxid and zxid.
 const TIME_AT: usize = 20;
@@ -40,7 +40,7 @@ pub struct Txn {
 pub struct TxnHeader {
     /// The session of the request; `SessionId::NONE` for the server itself.
     pub session: SessionId,
-    /// The client's xid; 0 for session operations and the server itself.
+    /// The client's xid; 0 for the opening of a session, and for the server's own txns.
     pub cxid: i32,
     pub zxid: Zxid,
     /// The leader's wall clock in ms since 1970, which determines the times of nodes.
@@ -229,6 +229,7 @@ impl Txn {
     /// Restores data of this length from the encoded txn.
     pub fn reattach_data(&mut self, mut bytes: Bytes, data_bytes: Option<usize>) {
         if let (Some((path, data)), Some(data_bytes)) = (self.body.data_mut(), data_bytes) {
+            // Both a create and a set begin with the path and the data.
             bytes.advance(HEADER_BYTES + LENGTH_BYTES + path.len() + LENGTH_BYTES);
             bytes.truncate(data_bytes);
             *data = Some(bytes);
@@ -337,6 +338,8 @@ impl TxnBody {
             }
             TxnBody::Multi(ops) => {
                 writer.count(ops.len());
+
+                // Unlike in a request, each operation is its type and a buffer with its body.
                 for op in ops {
                     writer.i32(op.op().as_wire());
                     let mut body = Writer::new();

@@ -43,6 +43,7 @@ impl Watches {
     /// Returns the paths on which a connection has data watches, sorted, at most `limit` of them.
     pub fn data_paths(&self, conn: ConnId, limit: usize) -> Vec<Arc<str>> {
         let Some(watcher) = self.watcher(conn) else { return Vec::new() };
+        // The ids are copied, since a shard must not be locked while the connection's state is.
         let ids: Vec<EntryId> = watcher.lock().registered.iter().copied().collect();
 
         let mut paths = BTreeSet::new();
@@ -50,6 +51,7 @@ impl Watches {
             if paths.len() == limit {
                 break;
             }
+
             // The watch may have fired since, and its number may be that of another path.
             let shard = lock(&self.shards[id.shard()]);
             let entry = shard

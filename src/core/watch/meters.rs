@@ -31,7 +31,7 @@ impl Meters {
         self.bytes.reset();
     }
 
-    /// Returns the statistics of a kind of event. Events for the end of a watch or a session count as deletions.
+    /// Returns the statistics of a kind of event.
     pub(super) fn of(&self, kind: EventKind) -> &Summary {
         match kind {
             EventKind::Created => &self.created,

@@ -88,6 +88,7 @@ impl Shard {
 
     /// Adds a watch that the connection does not have, and returns the number of its entry.
     pub(super) fn insert(&mut self, key: HashedPath<'_>, kind: WatchKind, watcher: &Arc<Watcher>) -> u32 {
+        // As in ZooKeeper, several kinds of data watches of one connection on one path count once.
         self.data_watches += usize::from(kind.is_data() && !self.watches_data(key, watcher));
         let number = self.find(key, kind).map(|(number, _)| number);
         let number = number.unwrap_or_else(|| self.add_entry(key, kind));
@@ -137,6 +138,7 @@ impl Shard {
             .remove();
         self.free.push(number);
 
+        // The path and its connections still count if they have another kind of data watch.
         if kind.is_data() {
             self.data_paths -= usize::from(!self.has_data_watch(key));
             self.data_watches -= watchers.iter().filter(|watcher| !self.watches_data(key, watcher)).count();

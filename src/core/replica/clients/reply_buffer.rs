@@ -50,6 +50,7 @@ impl ReplyBuffer {
             self.frames = ReplyBytes::with_capacity(expected * REPLY_BYTES);
         }
 
+        // A large reply is left for the connection to encode, so that the event loop copies no data.
         let start = self.frames.len();
         let large = answer.response.is_large().then(|| Box::new(answer.clone()));
         if large.is_none() {
@@ -57,6 +58,7 @@ impl ReplyBuffer {
         }
         let bytes = self.frames.len() - start;
 
+        // The connection sends a large reply after the frames of its run, so such a reply ends the run.
         match self.runs.last_mut() {
             Some(run) if run.state == state && run.large.is_none() => {
                 (run.count, run.bytes, run.large) = (run.count + 1, run.bytes + bytes, large);

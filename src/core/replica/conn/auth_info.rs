@@ -1,7 +1,7 @@
 //! The identities of a client: its address, and the ids of its credentials.
 //!
 //! Invariants:
-//! * the list that a request has never changes;
+//! * a request keeps the identities with which it was read;
 //! * the order is that of Apache ZooKeeper, which is visible where `auth` is expanded;
 //! * credentials that arrive together cost one copy of the list, not one each.
 //!
@@ -71,6 +71,7 @@ impl AuthInfo {
             return Err(TooManyIds);
         }
 
+        // Copies the list only if a request or the watcher still refers to it.
         let list = Arc::make_mut(&mut self.list);
         list.insert(at, id);
 
@@ -87,6 +88,7 @@ impl AuthInfo {
 
 /// Returns how many buckets a Java hash table has for this many entries.
 fn bucket_count(entries: usize) -> usize {
+    // Java's tables start with 16 buckets, and double at a load of three quarters.
     let mut buckets = 16;
     while entries * 4 >= buckets * 3 {
         buckets *= 2;
@@ -96,6 +98,7 @@ fn bucket_count(entries: usize) -> usize {
 
 /// Returns the bucket of an identity.
 fn bucket_of(id: &Id, buckets: usize) -> usize {
+    // The `hashCode` of ZooKeeper's generated `Id`, with the high bits folded in as Java's hash tables do.
     let hash = 17_i32.wrapping_mul(37).wrapping_add(java_hash(&id.scheme));
     let hash = hash.wrapping_mul(37).wrapping_add(java_hash(&id.id)).cast_unsigned();
     (hash ^ hash >> 16) as usize % buckets

@@ -47,9 +47,9 @@ pub struct ClientSettings {
 }
 
 impl ClientSettings {
-    /// The limit for what a client may have the server hold for it beyond its pending requests, in bytes: the reply to
-    /// a multiRead, which may name one node many times, and the events that it has not read. ZooKeeper has no limit, but
-    /// its clients accept replies of 1 MiB, unless configured otherwise.
+    /// Returns the limit, in bytes, for the reply to a multiRead, which may name one node many times, and for a
+    /// client's unread events. ZooKeeper has no limit, but its clients accept replies of 1 MiB, unless configured
+    /// otherwise.
     pub fn backlog_bytes_max(&self) -> usize {
         self.pending_high_watermark.saturating_mul(2).max(16 << 20)
     }

@@ -1,4 +1,4 @@
-//! What a connection has sent without the event loop, until its task adds that to the statistics of the server.
+//! Counts the reads and events that a connection sends by itself, until its task adds them to the server's statistics.
 
 use super::ConnectionCore;
 use crate::replica::namespace_stats::NamespaceTallies;
@@ -23,7 +23,8 @@ impl SentCounts {
 }
 
 impl ConnectionCore {
-    /// Takes the number of reads answered here since the last call, by arrival time, and adds them to the server's meters.
+    /// Takes the number of reads answered here since the last call, by arrival time, and adds them to the server's
+    /// meters.
     pub fn take_read_counts(&mut self) -> impl Iterator<Item = (Millis, u64)> + '_ {
         if !self.counts.reads.is_empty() {
             self.counts.namespaces.move_to(&mut self.service.meters.reads());

@@ -3,7 +3,7 @@
 //! Invariants:
 //! * a connection changes its dialect only by reading the feature flags. A multiRead looks the same in both, but its
 //!   replies differ;
-//! * the nodes below `/keeper` are in no list, and a real node with such a path comes first.
+//! * the nodes below `/keeper` are never listed, and a real node with such a path takes precedence.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -49,6 +49,7 @@ impl ConnectionCore {
             return Some(RequestKind::Local(LocalRequest::Error(ErrorCode::BadArguments)));
         }
 
+        // Every write becomes a multi, which is the only form in which a leader accepts Keeper's operations.
         Some(match KeeperRequest::decode(code, body.clone()).transpose()? {
             Ok(KeeperRequest::Read(read)) => RequestKind::Local(LocalRequest::Keeper(Box::new(read))),
             Ok(KeeperRequest::Write(ops)) => {
@@ -67,6 +68,8 @@ impl ConnectionCore {
         let path = path?;
         let data =
             offer.setting(path).filter(|_| self.service.tree.read(|tree| tree.node(path).is_none()))?;
+
+        // ClickHouse reads the flags after each connect. Nothing else distinguishes it from a client of ZooKeeper.
         if path == FLAGS_PATH {
             self.dialect = Dialect::Keeper(offer);
         }

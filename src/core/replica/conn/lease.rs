@@ -36,6 +36,8 @@ impl ConnectionCore {
                 warn!(conn = %self.id, reason, suppressed, "closing client connection: lease lapsed");
             }
         }
+
+        // Replies that are encoded but not sent are dropped, too: they may be stale by the time they arrive.
         self.output = ReplyBytes::default();
         self.state = ConnectionPhase::Closed(CloseMode::Immediate);
     }

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * a credential counts for every request read after it, and for none before;
-//! * bytes that are no valid request end the connection, and are never forwarded.
+//! * a body that could stop an Apache ZooKeeper leader is never forwarded.
 //!
 //! See also: when a request is submitted or answered (`conn`, `waiting_reads`).
 
@@ -34,13 +34,14 @@ impl ConnectionCore {
             return Some((header.xid, kind));
         }
 
-        // A leader needs the body as received. A server that decides itself does not. If its role changes before the
-        // event loop gets the request, this connection is already closed.
+        // A learner forwards the body as received, so it keeps a reference. If the role changes before the event loop
+        // gets the request, this connection is already closed.
         let is_leading = self.service.is_leading.load(Relaxed);
         let body = if is_leading { Bytes::new() } else { frame.clone() };
         let request = Request::decode(header.op, frame);
 
-        // Authentication is no activity of a session, and `cons` does not show it as the last operation.
+        // As in ZooKeeper, authentication does not keep a session alive, and `cons` does not show it as the last
+        // operation.
         let is_of_connection =
             matches!(request, Ok(Request::Auth { .. } | Request::Sasl { .. }) | Err(RequestError::Frame(_)));
         if !is_of_connection {
@@ -54,6 +55,8 @@ impl ConnectionCore {
             self.on_session_request(now, header);
         }
 
+        // As in ZooKeeper, an invalid body only fails its request, an unknown operation gets a reply and then ends the
+        // connection, and an invalid auth or SASL packet ends it at once.
         let kind = match request {
             Ok(request) => self.on_known(now, request, body)?,
             Err(RequestError::Body { op: Op::Multi, source }) => broken_multi(&source, body),
@@ -85,7 +88,7 @@ impl ConnectionCore {
         self.last_operation.xid = if header.xid < 0 { self.last_operation.xid } else { header.xid };
     }
 
-    /// Returns `None` if the request has ended the connection.
+    /// Classifies a decoded request. Returns `None` if the request has ended the connection.
     fn on_known(&mut self, now: Millis, request: Request, body: Bytes) -> Option<RequestKind> {
         Some(match request {
             Request::Create(_)
@@ -95,6 +98,7 @@ impl ConnectionCore {
             | Request::Multi(_)
             | Request::Reconfig(_) => RequestKind::Write { op: request.op(), request, body, seen: None },
             Request::CloseSession => {
+                // As in ZooKeeper, requests that are pipelined behind the close get no reply.
                 self.start_draining();
                 RequestKind::Write { op: request.op(), request, body: Bytes::new(), seen: None }
             }
@@ -158,7 +162,7 @@ impl ConnectionCore {
         Some(accepted)
     }
 
-    /// Returns the last reply to a client that does not satisfy a required scheme.
+    /// Returns the last reply to a client whose credential is refused or missing, and stops reading its requests.
     fn refuse(&mut self, code: ErrorCode) -> LocalRequest {
         self.start_draining();
         LocalRequest::HeaderOnly { zxid: Zxid::ZERO, err: code.as_wire(), then: AfterReply::Close }

@@ -73,11 +73,13 @@ impl ConnectionCore {
             warn!(conn = %self.id, from = %address, reason, suppressed, "client failed to authenticate by SASL");
         }
 
+        // With `allowSaslFailedClients` the client gets a successful reply, and continues without the identity.
         let is_required = self.schemes().required.iter().any(|scheme| scheme == "sasl");
         if sasl.keeps_failed && !is_required {
             return answer(None);
         }
 
+        // Otherwise the connection ends. ZooKeeper has a code of its own for the case that SASL is required.
         let code = if is_required { ErrorCode::SessionClosedRequireSaslAuth } else { ErrorCode::AuthFailed };
         self.start_draining();
         LocalRequest::Sasl { err: code.as_wire(), token: None, then: AfterReply::Close }

@@ -42,7 +42,7 @@ impl ConnectionCore {
             RequestKind::Local(local) => {
                 let bytes = clamped(bytes + self.reply_bytes(&local));
                 let identities = match local {
-                    // They need no identities, and another reference would make the next credential copy the list.
+                    // These need no identities, and another reference would make the next credential copy the list.
                     LocalRequest::HeaderOnly { .. } | LocalRequest::Sasl { .. } => Arc::default(),
                     LocalRequest::Read(_)
                     | LocalRequest::Keeper(_)
@@ -53,8 +53,8 @@ impl ConnectionCore {
                 self.waiting_reads.push_back(WaitingRead { xid, local, identities, bytes, arrived: now });
             }
             RequestKind::Write { .. } | RequestKind::MalformedMulti { .. } | RequestKind::Sync(_) => {
-                // Even above the high watermark: the event loop would have to answer the rest, and all clients would
-                // wait.
+                // Reads that are ready are answered first, even above the high watermark. Otherwise the event loop
+                // would have to answer them, and all clients would wait.
                 while self.has_ready_reads() {
                     self.answer_read_batch();
                 }
@@ -142,8 +142,11 @@ impl ConnectionCore {
         let hints = (self.waiting_reads.len() > 1).then(|| {
             Hints::new(tree, PrefetchDepth::Node, self.waiting_reads.iter().map(|read| read.local.path()))
         });
+
         for at in 0..READS_PER_HOLD {
             let mut read = self.waiting_reads.pop_front()?;
+
+            // A long `setWatches` stays at the front of the queue, and the lock is released after each portion.
             if let Some(portion) = read.local.take_portion() {
                 read::execute(tree, &self.read_context(&read), read.xid, &portion, None);
                 self.waiting_reads.push_front(read);
@@ -181,6 +184,8 @@ impl ConnectionCore {
             self.begin_reply(header.zxid, read.arrived);
             let path = request.path.as_deref().unwrap_or_default();
             self.counts.namespaces.add_read(path, node.data().map_or(0, <[u8]>::len));
+
+            // Large data is shared instead of copied, and its reply is encoded after the lock is released.
             if node.data().is_some_and(|data| data.len() >= SHARED_BYTES_MIN) {
                 let response = Response::Data { data: node.data_for_reply(), stat: node.stat() };
                 return Some(Reply { header, response, then: AfterReply::KeepOpen });
@@ -194,6 +199,7 @@ impl ConnectionCore {
             return None;
         }
 
+        // A `getData` that has failed above is repeated here for its error. It has registered no watch.
         let reply = read::execute(tree, &context, read.xid, &read.local, hint);
         self.begin_reply(tree.last_processed(), read.arrived);
         read::count(tree, &read.local, &reply, &mut self.counts.namespaces);

@@ -1,12 +1,13 @@
 //! The extensions of ClickHouse Keeper: which connections get them, and their feature flags.
 //!
 //! Invariants:
-//! * they are offered only while this server and every server between it and the leader can serve them. ClickHouse reads
-//!   the flags once, and its connection ends with that leader;
+//! * they are offered only while this server and every server between it and the leader can serve them. ClickHouse
+//!   reads the flags once, and its connection ends with that leader;
 //! * a standby offers none: its connections survive the promotion, which changes their leader;
 //! * the leader turns each write into a multi of ZooKeeper's own operations, so logs and other members see nothing new.
 //!
-//! See also: the requests (`proto::keeper`), a connection's dialect (`conn::keeper`), preparing writes (`prepare::keeper`).
+//! See also: the requests (`proto::keeper`), a connection's dialect (`conn::keeper`), preparing writes
+//! (`prepare::keeper`).
 
 pub(super) mod read;
 pub(super) mod reply;
@@ -39,7 +40,8 @@ pub struct KeeperOffer {
     flags: u16,
     /// The limit of every request but a multiRead.
     pub(super) write_bytes_max: u32,
-    /// The limit that the client is told. ClickHouse reads a whole block of keys in one multiRead, which makes no txn.
+    /// The limit that is advertised to the client. ClickHouse reads a whole block of keys in one multiRead, which makes
+    /// no txn.
     pub(super) request_bytes_max: u32,
 }
 
@@ -55,10 +57,12 @@ impl KeeperOffer {
 }
 
 impl Replica {
-    /// Returns the flags that this server can offer its clients and its learners now. They are those of the leader, which
-    /// decides about the writes.
+    /// Returns the flags that this server can offer its clients and its learners now. They are those of the leader,
+    /// which decides about the writes.
     pub(super) fn keeper_flags(&self) -> Option<u16> {
         self.settings.keeper.filter(|_| !self.zab.is_following())?;
+
+        // A learner's flags count only for the epoch in which it received them: the next leader may have none.
         match self.zab.status() {
             ServerState::Discovering | ServerState::Leading(_) | ServerState::Standalone => {
                 Some(if self.settings.ttl_nodes == Switch::On { FLAGS } else { FLAGS & !CREATE_TTL })
@@ -82,6 +86,7 @@ impl KeeperCheck {
     /// Checks the stat of the node, which is `None` if there is no node.
     pub(super) fn verify(&self, found: Option<Stat>) -> Result<(), ErrorCode> {
         let has_version = found.is_some_and(|found| self.version == -1 || self.version == found.version);
+        // Without a stat this is `CheckNotExists`, which a node in another version passes, too.
         let Some(expected) = &self.stat else {
             return if has_version { Err(ErrorCode::NodeExists) } else { Ok(()) };
         };

@@ -63,6 +63,8 @@ impl<'a> Reading<'a> {
                 Ok(response)
             }
             KeeperRead::Multi(reads) => {
+                // Each read has its own result. Only a marshalling error, as for a reply that is too large, fails them
+                // all.
                 let result = |read: &KeeperRead| match self.read(read) {
                     Err(ErrorCode::MarshallingError) => Err(ErrorCode::MarshallingError),
                     result => Ok((read.code(), result.map_err(ErrorCode::as_wire))),
@@ -72,6 +74,7 @@ impl<'a> Reading<'a> {
             KeeperRead::List { read, filter, details } => self.list(read, *filter, *details),
             KeeperRead::ListRecursive { path, limit } => self.list_recursive(path, *limit as usize),
             KeeperRead::Check(check) => {
+                // A missing node is not an error yet: `CheckNotExists` expects it.
                 let stat = match readable(self.tree, self.context, Some(&check.path), None) {
                     Err(ErrorCode::NoNode) => None,
                     node => Some(node?.stat()),
@@ -99,6 +102,8 @@ impl<'a> Reading<'a> {
         } else {
             self.list_children(&parent, filter, details)?
         };
+
+        // Last, so that a list that fails registers no watch.
         self.context.register_watch(read, WatchKind::Child);
         Ok(response)
     }
@@ -112,6 +117,8 @@ impl<'a> Reading<'a> {
     ) -> Result<Response, ErrorCode> {
         let ListDetails { with_stat, with_data } = details.unwrap_or_default();
         let (parent_path, mut listed) = (parent.path(), Vec::new());
+
+        // As in Keeper, one child that the client may not read fails the whole list.
         for name in parent.children() {
             let child = readable(self.tree, self.context, Some(&child_path(&parent_path, name)), None)?;
             let data_bytes = child.data().filter(|_| with_data).map_or(0, <[u8]>::len);
@@ -127,7 +134,7 @@ impl<'a> Reading<'a> {
         body.raw(&Names::encode(listed.len(), listed.iter().map(|(name, _)| name)));
         parent.stat().encode(&mut body);
         if details.is_some() {
-            // A list that was not asked for is empty.
+            // Both lists are always present. One that was not requested is empty.
             let stats = if with_stat { &listed[..] } else { &[] };
             body.count(stats.len());
             stats.iter().for_each(|(_, child)| child.stat().encode(&mut body));
@@ -145,11 +152,14 @@ impl<'a> Reading<'a> {
     fn list_recursive(&mut self, path: &str, limit: usize) -> Result<Response, ErrorCode> {
         let top = readable(self.tree, self.context, Some(path), None)?;
         let (mut parents, mut paths) = (VecDeque::from([(top.path(), top)]), Vec::new());
+
         'search: while let Some((parent_path, parent)) = parents.pop_front() {
             for name in parent.children() {
+                // As in Keeper, the reply does not show that the list was truncated.
                 if paths.len() == limit {
                     break 'search;
                 }
+
                 let path = child_path(&parent_path, name);
                 self.spend(path.len() + DETAILS_BYTES)?;
                 if let Some(child) =
@@ -163,7 +173,8 @@ impl<'a> Reading<'a> {
         Ok(Response::Names(Names::of(&paths)))
     }
 
-    /// Counts a reply of ZooKeeper's own.
+    /// Counts the reply to a standard read against the limits. Shared data is not copied, so it counts only for the
+    /// frame.
     fn spend_on(&mut self, path: Option<&str>, response: &Response) -> Result<(), ErrorCode> {
         let bytes = read::content_bytes(self.tree, path.unwrap_or_default(), response);
         if response.is_large() {

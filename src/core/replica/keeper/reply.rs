@@ -1,15 +1,15 @@
 //! The reply to a write of ClickHouse Keeper, from the multi that it has become.
 //!
 //! Invariants:
-//! * each operation of the request is one of the txn, and a check if it changes nothing. Only a recursive removal may be
-//!   several: deletes, the last of which has its path;
-//! * a failed txn has one operation for each of the request.
+//! * each operation of the request becomes one operation of the txn: a check if it changes nothing. Only a recursive
+//!   removal may become several deletes, the last of which has its path;
+//! * a failed txn has exactly one operation for each operation of the request.
 
 use crate::proto::keeper::{KeeperOp, KeeperResult};
 use crate::proto::{MultiOp, MultiResult, Request, Response};
 use crate::tree::TxnBody;
 
-/// What the reply needs to know about the request, which the txn does not show.
+/// The details of a request that its reply needs, and that its txn does not have.
 #[derive(Debug)]
 pub(in crate::replica) struct ReplyShape {
     /// The operation and the path of each part; `None` for those of ZooKeeper.
@@ -32,6 +32,9 @@ impl ReplyShape {
     /// Converts ZooKeeper's reply to the txn, which is an error code and a body.
     pub fn convert(&self, txn: &TxnBody, reply: (i32, Response)) -> (i32, Response) {
         let (TxnBody::Multi(ops), (_, Response::Multi(results))) = (txn, &reply) else { return reply };
+
+        // In a failed multi the results before the failure are 0, so the first other code is the cause. A write that
+        // was sent alone gets a plain reply.
         match results.iter().find_map(|result| result.as_ref().err().filter(|err| **err != 0)) {
             Some(err) if self.is_alone => (*err, Response::Empty),
             Some(_) => reply,
@@ -51,6 +54,8 @@ impl ReplyShape {
             let Some((op, path)) = part else {
                 return applied.next().map(|(_, (op, response))| (op.as_wire(), Ok(response.clone())));
             };
+
+            // Skips the deletes of descendants, which a recursive removal has put before that of its own path.
             applied.find(|(body, _)| body.path() == Some(path))?;
             let has_path = *op == KeeperOp::CreateIfNotExists;
             Some((

@@ -11,6 +11,8 @@ use quorate_base::path::{self, parent_of};
 impl TxnPreparer<'_> {
     pub(super) fn check_session(&mut self) -> Checked<()> {
         let session = self.requester.session;
+
+        // A local session is not in the tracker, but may write anything except ephemeral nodes.
         match self.tracker.check(session, self.requester.server) {
             Err(SessionError::Unknown) if self.locals.may_write(session) => Ok(()),
             checked => checked.map_err(code_of),

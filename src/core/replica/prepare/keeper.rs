@@ -20,7 +20,7 @@ const DELETE_BYTES: usize = 12;
 /// Maximum number of outstanding changes that the recursive removals of one request search for children.
 const SEARCHED_MAX: usize = 1 << 20;
 
-/// What the recursive removals of one request have cost so far.
+/// The cost of the recursive removals of one request so far.
 #[derive(Debug, Default)]
 pub(super) struct RemovalCost {
     txn_bytes: usize,
@@ -28,10 +28,11 @@ pub(super) struct RemovalCost {
 }
 
 impl TxnPreparer<'_> {
-    /// Appends the operations of the txn for one of the request.
+    /// Prepares one operation of the request, and appends the operations of the txn that it becomes.
     pub(super) fn keeper(&mut self, action: KeeperAction, bodies: &mut Vec<TxnBody>) -> Checked<()> {
         self.check_session()?;
         let path = validate(action.path())?.to_owned();
+
         let change = match action {
             KeeperAction::Check(check) => {
                 let node = self.view.node(&path);
@@ -40,6 +41,7 @@ impl TxnPreparer<'_> {
                 None
             }
             KeeperAction::CreateIfNotExists(create) => {
+                // Keeper rejects a sequential node here.
                 if CreateMode::from_wire(create.flags).is_some_and(CreateMode::is_sequential) {
                     return Err(ErrorCode::BadArguments);
                 }
@@ -50,6 +52,7 @@ impl TxnPreparer<'_> {
                 unless(self.delete(Some(path), version), &tolerated)?
             }
             KeeperAction::RemoveRecursive { path, limit } => {
+                // Children go before their parents, so the last delete is that of the requested path.
                 let mut deletes = Vec::new();
                 for path in self.removable_subtree(path, limit as usize)?.into_iter().rev() {
                     deletes.push(self.delete(Some(path), -1)?);
@@ -73,6 +76,8 @@ impl TxnPreparer<'_> {
         if super::KEPT.contains(&&*top) {
             return Err(ErrorCode::BadArguments);
         }
+
+        // As in Keeper, the client needs the permission on the parent, and on every node that is removed.
         self.view
             .node(parent_of(&top))
             .iter()
@@ -82,23 +87,28 @@ impl TxnPreparer<'_> {
         let mut paths = Vec::from_iter(self.view.node(&top).map(|_| top.clone()));
         let mut outstanding = None;
 
+        // Breadth first, with `paths` as the queue.
         let mut next = 0;
         while let Some(path) = paths.get(next).cloned() {
             next += 1;
             let node = self.view.node(&path).ok_or(ErrorCode::NoNode)?;
             self.check_acl(&node.acl, perms::DELETE)?;
+
+            // The limits are checked by the number of children, before a huge list of them is built.
             self.removal_cost.txn_bytes += DELETE_BYTES + path.len();
             let count = paths.len() + node.children as usize;
             if count > limit.min(bytes_max / DELETE_BYTES) || self.removal_cost.txn_bytes > bytes_max {
                 return Err(ErrorCode::NotEmpty);
             }
 
+            // The children in the tree, without those that outstanding changes delete.
             let applied = self.view.tree().node(&path).into_iter().flat_map(|node| node.children());
             let mut children: BTreeSet<String> = applied.map(|name| child_path(&path, name)).collect();
             self.removal_cost.searched += children.len();
             children.retain(|child| self.view.node(child).is_some());
 
-            // Outstanding changes have no index by parent, which would cost every other write.
+            // The other children are outstanding creates. Those are searched only if needed, since an index by parent
+            // would slow down every other write.
             if children.len() < node.children as usize {
                 let below = outstanding.get_or_insert_with(|| {
                     self.removal_cost.searched += self.view.outstanding_count();

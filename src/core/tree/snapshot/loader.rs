@@ -83,8 +83,8 @@ impl TreeLoader {
         TreeLoader { pending: body, ..TreeLoader::with_size(0) }
     }
 
-    /// Creates a loader for a tree that will replace `old`. That must stay usable until the snapshot is complete, so the two
-    /// share the nodes that are equal. For this, each call should be passed `old` again.
+    /// Creates a loader for a tree that will replace `old`. That must stay usable until the snapshot is complete, so
+    /// the two share the nodes that are equal. For this, each call should be passed `old` again.
     pub fn replacing(old: &Tree) -> TreeLoader {
         let mut loader = TreeLoader::with_size(0);
         loader.tree.nodes = old.nodes.clone();
@@ -110,9 +110,9 @@ impl TreeLoader {
         }
     }
 
-    /// Returns the tree, after the last piece. According to its name the snapshot includes every txn up to `zxid`, and it may
-    /// partly include later ones. `digest` is its digest section: the tree's digest after the txn with that zxid. It is
-    /// compared once that txn is applied, see [`Tree::fuzzy_until`].
+    /// Returns the tree, after the last piece. According to its name the snapshot includes every txn up to `zxid`, and
+    /// it may partly include later ones. `digest` is its digest section: the tree's digest after the txn with that
+    /// zxid. It is compared once that txn is applied, see [`Tree::fuzzy_until`].
     pub fn finish(
         mut self,
         zxid: Zxid,
@@ -143,7 +143,7 @@ impl TreeLoader {
         Ok(tree)
     }
 
-    /// Returns the nodes that are loaded so far, without a tree around them.
+    /// Gives up loading. Returns an image of the nodes so far, so that the caller can free them elsewhere.
     pub fn abandon(self) -> super::TreeSnapshot {
         self.tree.image()
     }
@@ -162,7 +162,8 @@ impl TreeLoader {
         decoded
     }
 
-    /// Decodes one record, and returns the next one; `None` at the end, or while the sample is too small. An error changes nothing.
+    /// Decodes one record, and returns the next one; `None` at the end, or while the sample is too small. An error
+    /// changes nothing.
     fn decode_record(
         &mut self,
         body: &mut ByteChunks,
@@ -180,6 +181,7 @@ impl TreeLoader {
                 Record::Session { left: left - 1 }
             }
             Record::AclList { left: ..=0 } => {
+                // The table is complete. `acquire` finds the id of each node's ACL by binary search.
                 self.acls.sort_unstable();
                 Record::NodeEstimate
             }
@@ -190,6 +192,7 @@ impl TreeLoader {
                 self.acls.push((id, self.tree.acls.load(id, &list.unwrap_or_default())));
                 Record::AclList { left: left - 1 }
             }
+            // The indexes are sized once, from a sample of the nodes, so that they need not grow while they are filled.
             Record::NodeEstimate if self.remaining_bytes > 0 && body.byte_count() < SAMPLE_BYTES => {
                 return Ok(None);
             }
@@ -214,6 +217,7 @@ impl TreeLoader {
             return if is_first { Err(invalid("the end marker is misplaced")) } else { Ok(Record::End) };
         }
 
+        // The whole record is read before the tree changes: an incomplete one is decoded again with the next piece.
         let data = reader.slice("node data")?;
         let acl_id = reader.i64("node acl")?;
         let stat = StatPersisted::decode(reader)?;
@@ -228,6 +232,7 @@ impl TreeLoader {
             return Ok(Record::Node);
         }
 
+        // Parents come before their children, also in snapshots of Apache ZooKeeper.
         let (parent_path, name) = split(&path).ok_or(invalid("its name is missing"))?;
         let parent = self.find_parent(parent_path)?;
         self.prefetch_sibling(reader.clone(), parent_path, parent, old);
