@@ -7,8 +7,8 @@ use zookeeper_client::CreateMode;
 use crate::error::{Error, Result};
 use crate::session::Session;
 
-/// A gate, which is Curator's `DistributedBarrier`: it is closed while its node exists. It belongs to no session, and stays
-/// closed until any client opens it.
+/// A barrier, compatible with Curator's `DistributedBarrier`: it is closed while its node exists. It belongs to no
+/// session, and stays closed until any client opens it.
 #[derive(Clone, Debug)]
 pub struct Barrier {
     session: Session,
@@ -53,6 +53,8 @@ impl Barrier {
     /// Waits until the barrier is open, or has been open since this call.
     pub async fn wait(&self) -> Result<()> {
         let Some(round) = self.round().await? else { return Ok(()) };
+
+        // Another czxid means that the barrier was opened and closed again in between.
         while let Some((_, stat, watcher)) = self.session.watch_existing(&self.path).await?
             && stat.czxid == round
         {
@@ -63,6 +65,7 @@ impl Barrier {
 
     /// Returns the zxid that closed the barrier; `None` if it is open.
     async fn round(&self) -> Result<Option<i64>> {
+        // Without the sync, a server that lags could show the previous round.
         self.session.sync(&self.path).await?;
         let Some((data, stat)) = self.session.data(&self.path).await? else { return Ok(None) };
 

@@ -18,7 +18,8 @@ use crate::session::{Session, parent_of};
 /// Pause between two attempts of a stream to open a new session.
 const RENEW_PAUSE: Duration = Duration::from_millis(200);
 
-/// A value that clients read, change and watch. Writers need the permissions to read, write, create and delete on its node.
+/// A value that clients read, change and watch. Writers need the permissions to read, write, create and delete on its
+/// node.
 #[derive(Debug)]
 pub struct Config<T> {
     session: Session,
@@ -66,6 +67,8 @@ impl<T: Send + 'static> Config<T> {
     /// Writes a value.
     pub async fn set(&self, value: &T) -> Result<()> {
         let data = self.encoded(value)?;
+
+        // Another client may create or delete the node between the two attempts.
         while !self.update(&data, None).await? && !self.create(&data).await? {}
         Ok(())
     }
@@ -81,8 +84,9 @@ impl<T: Send + 'static> Config<T> {
         }
     }
 
-    /// Returns a stream that begins with the current value, and always arrives at the latest one. It may skip values. If the
-    /// session expires, the stream opens one of its own. A value that cannot be decoded is an error, which does not end it.
+    /// Returns a stream that begins with the current value, and always reaches the latest one. It may skip values. If
+    /// the session expires, the stream opens one of its own. A value that cannot be decoded is an error, which does not
+    /// end the stream.
     pub fn changes(&self) -> Changes<Option<Versioned<T>>> {
         let config = Config { session: self.session.clone(), path: self.path.clone(), ..*self };
         let next = |mut watch: ConfigWatch<T>| async {
@@ -115,7 +119,8 @@ impl<T: Send + 'static> Config<T> {
         }
     }
 
-    /// A node that a lock has created is a container, which would take the value with it. No stat shows that.
+    /// Refuses the node of a lock: it is a container, and the server would delete the value with it. A stat does not
+    /// show that a node is a container, so this looks for an unwritten node with sequential children.
     async fn refuse_node_of_lock(&self) -> Result<()> {
         let stat = self.session.stat(&self.path).await?;
         if stat.is_some_and(|stat| stat.mzxid == stat.czxid && stat.data_length == 0 && stat.num_children > 0)
@@ -160,6 +165,7 @@ impl<T> ConfigWatch<T> {
         loop {
             match self.read().await {
                 Ok(node) => {
+                    // A watch also fires without a change, as when the session ends, and that must not repeat a value.
                     let mzxid = node.as_ref().map(|(_, stat)| stat.mzxid);
                     if self.reported.replace(mzxid) != Some(mzxid) {
                         return Ok(node);
@@ -179,6 +185,7 @@ impl<T> ConfigWatch<T> {
             None => session.sync(path).await?,
         }
 
+        // If the node is created between the two requests, it is read again.
         loop {
             if let Some((data, stat, watcher)) = session.watch_existing(path).await? {
                 self.watcher = Some(watcher);

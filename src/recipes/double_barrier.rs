@@ -1,11 +1,11 @@
 //! A barrier at which a fixed number of members meet, again and again.
 //!
-//! Each member has an ephemeral node. The node's version is even while the member waits, and odd while it works. The member
-//! that arrives last raises all their versions in one multi, so each waiter has its release in its own node,
-//! and cannot miss it or take a finished member for a dead one. The first release also writes the team into the nodes.
+//! Each member has an ephemeral node. The node's version is even while the member waits, and odd while it works. The
+//! member that arrives last raises all their versions in one multi, so each waiter has its release in its own node, and
+//! cannot miss it or take a finished member for a dead one. The first release also writes the team into the nodes.
 //!
-//! A waiter watches its own node, and that of the member before it in a ring. A member that finds another one gone deletes
-//! its own node, which passes the news on.
+//! A waiter watches its own node, and that of the member before it in a ring. A member that finds another one gone
+//! deletes its own node, so that the next member notices, too.
 
 use std::num::NonZeroUsize;
 
@@ -20,14 +20,14 @@ const MEMBER: &str = "member-";
 
 /// A member of a team that enters and leaves each round together.
 ///
-/// The first clients that enter form a team, and later ones the next team. Until a team is complete, a member that goes is
-/// waited for like one that has not come yet. From then on it is [`Error::MemberGone`] for the others, no later than they
-/// would have passed. After that error, `enter` joins a new team.
+/// The first clients that enter form a team, and later ones the next team. Until a team is complete, the others wait
+/// for a member that is gone as for one that has not arrived. From then on they get [`Error::MemberGone`], no later
+/// than they would have passed. After that error, `enter` joins a new team.
 #[derive(Debug)]
 pub struct DoubleBarrier {
     session: Session,
     path: String,
-    /// What this member has in its node.
+    /// The data in this member's node.
     record: MemberRecord,
     node: Option<OwnedNode>,
     /// The version of the node with which this member waits next.
@@ -81,8 +81,8 @@ impl DoubleBarrier {
         }
     }
 
-    /// Waits until all members have entered this round. Returns this member's rank, from 0, which is the same in each round.
-    /// If you drop the future, the member counts as gone.
+    /// Waits until all members have entered this round. Returns this member's rank, from 0, which is the same in each
+    /// round. If you drop the future, the member counts as gone.
     pub async fn enter(&mut self) -> Result<usize> {
         self.meet().await
     }
@@ -96,10 +96,11 @@ impl DoubleBarrier {
     }
 
     async fn meet(&mut self) -> Result<usize> {
-        // Taken, so that an error or a dropped future deletes it.
+        // The node is taken out of `self`, so that an error or a dropped future deletes it.
         let node = match self.node.take() {
             Some(node) => {
-                // After a lost reply, the version is already that of a waiter, or higher.
+                // Arriving raises the version from odd to even. `BadVersion` means that an attempt whose reply was lost
+                // has done so. `wait_for_release` reports a missing node.
                 let (data, version) = (self.record.encode(), Some(self.waiting_version - 1));
                 let arrived = self
                     .session
@@ -121,6 +122,8 @@ impl DoubleBarrier {
         };
 
         self.record = self.wait_for_release(&node).await?;
+
+        // The release has added one, and the next arrival adds another.
         self.waiting_version += 2;
         self.node = Some(node);
         self.record
@@ -133,12 +136,13 @@ impl DoubleBarrier {
     /// Returns the record in this member's node after its release.
     async fn wait_for_release(&self, node: &OwnedNode) -> Result<MemberRecord> {
         loop {
-            // First, so that no death goes unnoticed.
+            // The watch comes before the reads, so that a member that disappears after them still wakes this one.
             let previous = match &self.record.place {
                 Some(place) => self.watch_deletion(&child_of(&self.path, &place.previous)).await?,
                 None => None,
             };
 
+            // The member that finds its team complete releases it.
             let names = in_order(&self.path, self.session.children(&self.path).await?)?;
             let position = names.iter().position(|name| name == node.name());
             let position = position.ok_or_else(|| Error::NodeDeleted(node.path.clone()))?;
@@ -151,7 +155,8 @@ impl DoubleBarrier {
                 self.release(&team).await?;
             }
 
-            // After the others are read: one that has passed and gone has released this member before.
+            // This member's node is read after the others: if one of them has passed and left, the release is already
+            // in this node, and must not be taken for `MemberGone`.
             let own = self.session.watch_existing(&node.path).await?;
             let (data, stat, own) = own.ok_or_else(|| Error::NodeDeleted(node.path.clone()))?;
             if stat.version > self.waiting_version {
@@ -168,7 +173,8 @@ impl DoubleBarrier {
                 _ = own.changed() => {}
                 Some(_) = async { Some(previous?.changed().await) } => {}
             }
-            // Usually this is the release, which needs no look at the others.
+
+            // Usually the release has fired the watch, and the other members need not be read again.
             if let Some((data, stat)) = self.session.data(&node.path).await?
                 && stat.version > self.waiting_version
             {
@@ -183,9 +189,10 @@ impl DoubleBarrier {
         Ok(unless(zk::Error::NoNode, listed)?.map(|(_, watcher)| watcher))
     }
 
-    /// Returns the first members without a team, among those with these names, of which this member has the last.
+    /// Returns the first members without a team. `names` ends with this member's own node.
     async fn new_team(&self, names: &[String]) -> Result<Vec<Peer>> {
-        // If there are too few, it is enough to compare the size of the team with one other member.
+        // With too few nodes no team is complete. Then only the previous member is read, to check that it expects the
+        // same size.
         let members = self.record.members;
         let skipped = if names.len() < members.get() { names.len().saturating_sub(2) } else { 0 };
         let mut team = self.read_peers(&names[skipped..]).await?;
@@ -200,9 +207,11 @@ impl DoubleBarrier {
         Ok(team)
     }
 
-    /// Returns this member's team if it was the last to arrive, or else no member. Its name is at `position`.
+    /// Returns this member's team if this member was the last to arrive; otherwise an empty list. Its own name is at
+    /// `position`.
     async fn arrived_before(&self, mut names: Vec<String>, position: usize) -> Result<Vec<Peer>> {
-        // In growing portions, since most members soon find a later one.
+        // The nodes are read in growing portions, starting with this member's own, since most members soon find one
+        // that is still working or has arrived later.
         names.rotate_left(position);
         let (mut team, mut read) = (Vec::new(), 0);
         while read < names.len() {
@@ -216,11 +225,13 @@ impl DoubleBarrier {
             }
             read = end;
         }
+
+        // The order of creation gives each member the same rank in every round.
         team.sort_by_key(|peer| peer.stat.czxid);
         Ok(team)
     }
 
-    /// Returns those of these members that have the same team as this one, or like it none.
+    /// Reads these members, and returns those of this member's team, or those without a team if it has none.
     async fn read_peers(&self, names: &[String]) -> Result<Vec<Peer>> {
         let mut peers = Vec::new();
         for (name, data, stat) in self.session.read_children(&self.path, names).await? {
@@ -235,6 +246,9 @@ impl DoubleBarrier {
     /// Tries to release a team. The versions show whether that has succeeded.
     async fn release(&self, team: &[Peer]) -> Result<()> {
         let mut multi = self.session.client.new_multi_writer();
+
+        // Each write expects the version that was read, so a team is released only once, and only if it is still
+        // complete.
         for (rank, peer) in team.iter().enumerate() {
             let previous = team[(rank + team.len() - 1) % team.len()].name.clone();
             let place = Some(Place { team: team[0].name.clone(), rank, previous });

@@ -14,7 +14,7 @@ use crate::session::{Session, child_of};
 /// The label of the candidates' nodes in Curator.
 const CANDIDATE: &str = "latch-";
 
-/// An election, which is Curator's `LeaderLatch`. The candidate that has waited longest leads.
+/// An election, compatible with Curator's `LeaderLatch`. The candidate that has waited longest leads.
 #[derive(Clone, Debug)]
 pub struct Election {
     session: Session,
@@ -42,8 +42,8 @@ impl Election {
         self.lock().contenders().await
     }
 
-    /// Returns a stream of the current leader and its successors; `None` while there is no candidate. It may skip a leader
-    /// that has resigned soon.
+    /// Returns a stream of the current leader and its successors; `None` while there is no candidate. It may skip a
+    /// leader with a short term.
     pub fn observe(&self) -> Changes<Option<Contender>> {
         let next = |(election, mut last): (Election, Option<(Option<Contender>, OneshotWatcher)>)| async move {
             loop {
@@ -56,6 +56,8 @@ impl Election {
                 };
                 let (leader, watcher) = election.watch_leader().await?;
                 last = Some((leader.clone(), watcher));
+
+                // A watch may fire although the leader is the same.
                 if known.as_ref() != Some(&leader) {
                     return Ok(Some((leader, (election, last))));
                 }
@@ -75,6 +77,7 @@ impl Election {
             let names = in_order(&self.path, names)?;
             let Some(first) = names.first() else { return Ok((None, watcher)) };
 
+            // If the first candidate has gone since the list was read, the list is read again.
             if let Some((data, stat, watcher)) =
                 self.session.watch_existing(&child_of(&self.path, first)).await?
             {

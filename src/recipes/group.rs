@@ -13,7 +13,7 @@ use crate::guard::Guard;
 use crate::owned_node::{Naming, OwnedNode};
 use crate::session::{Session, child_of};
 
-/// A group with an ephemeral node for each member, as Curator's `GroupMember` has it.
+/// A group with an ephemeral node for each member, compatible with Curator's `GroupMember`.
 #[derive(Clone, Debug)]
 pub struct Group {
     session: Session,
@@ -43,8 +43,8 @@ impl Group {
         Group { session: session.clone(), path: path.to_owned() }
     }
 
-    /// Joins the group, until the guard is released. Fails while another session has this name, even that of a process that
-    /// has died. Waits while this session has it.
+    /// Joins the group, until the guard is released. Fails while another session has this name, even that of a process
+    /// that has died. Waits while this session has it.
     pub async fn join(&self, name: &str, data: &[u8]) -> Result<Guard> {
         let path = child_of(&self.path, name);
         if name.is_empty() || name.contains('/') {
@@ -61,7 +61,7 @@ impl Group {
                 return Ok(Guard::new(node));
             }
 
-            // The node of a dropped guard is deleted in the background.
+            // If the node is this session's own, wait for its deletion: a dropped guard deletes it in the background.
             match self.session.watch_existing(&path).await? {
                 Some((_, stat, _)) if stat.ephemeral_owner != self.session.id() => {
                     return Err(Error::MemberExists(path));
@@ -77,7 +77,7 @@ impl Group {
         Ok(self.read().await?.into_iter().map(|(name, data, _)| (name, data)).collect())
     }
 
-    /// Returns a stream that begins with the current members. It may skip a member that has left soon.
+    /// Returns a stream that begins with the current members. It may skip a member that stays only briefly.
     pub fn changes(&self) -> Changes<GroupChange> {
         let watch = GroupWatch {
             group: self.clone(),
@@ -85,16 +85,19 @@ impl Group {
             due: FuturesUnordered::new(),
             pending: VecDeque::new(),
         };
+
+        // A future that is ready at once makes the stream begin by listing the members.
         watch.due.push(async { None }.boxed());
         try_unfold(watch, |mut watch| async { Ok(Some((watch.next().await?, watch))) }).boxed()
     }
 
-    /// Deletes the group with its members, whose guards are then lost. Refuses a node with data, or with other children than
-    /// ephemeral ones.
+    /// Deletes the group with its members, whose guards are then lost. Refuses a node that has data, or a child that is
+    /// not ephemeral.
     pub async fn delete(&self) -> Result<()> {
         if self.session.stat(&self.path).await?.is_some_and(|stat| stat.data_length > 0) {
             return Err(Error::unusable(&self.path, "it has data, so it is no group"));
         }
+
         loop {
             let members = self.read().await?;
             if let Some((name, ..)) = members.iter().find(|(.., stat)| stat.ephemeral_owner == 0) {
@@ -103,6 +106,7 @@ impl Group {
                     format_args!("its child {name:?} is no member of a group"),
                 ));
             }
+
             try_join_all(
                 members
                     .iter()
@@ -145,6 +149,8 @@ impl GroupWatch {
                 None => {
                     let (mut names, watcher) = self.group.session.watch_children(&self.group.path).await?;
                     self.due.push(watcher.changed().map(|_| None).boxed());
+
+                    // Known members have watches of their own, which also report that they have left.
                     names.retain(|name| !self.known.contains_key(name));
                     names.sort();
                     self.read_members(names).await?;
@@ -166,6 +172,8 @@ impl GroupWatch {
                     .extend(self.known.remove_entry(&name).map(|(name, _)| GroupChange::Left { name }));
                 continue;
             };
+
+            // A watch may fire although the node is unchanged.
             if self.known.insert(name.clone(), stat.mzxid) != Some(stat.mzxid) {
                 self.pending.push_back(GroupChange::Joined { name: name.clone(), data });
             }

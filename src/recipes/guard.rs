@@ -8,7 +8,7 @@ use zookeeper_client::SessionState;
 use crate::error::{Error, Result};
 use crate::owned_node::OwnedNode;
 
-/// Number of times in a session's timeout that [`Guard::lost`] has the leader confirm the session.
+/// Number of syncs per session timeout by which [`Guard::lost`] confirms the session.
 const CHECKS_PER_TIMEOUT: u32 = 20;
 
 /// Holds a lock, a permit, a leadership or a membership, until it is released or dropped.
@@ -41,8 +41,8 @@ impl Guard {
         self.node
     }
 
-    /// Returns the fencing token: the zxid that created the node. Each holder of an exclusive lock has a higher one than all
-    /// holders before it, so a resource is safe if it refuses a token below the highest that it has seen.
+    /// Returns the fencing token: the zxid that created the node. Each holder of an exclusive lock has a higher one
+    /// than all holders before it, so a resource is safe if it refuses a token below the highest that it has seen.
     pub fn token(&self) -> i64 {
         self.node.czxid
     }
@@ -65,13 +65,14 @@ impl Guard {
     }
 
     /// Resolves when the node is gone, or the session has not been confirmed for half of its timeout. So it outlasts an
-    /// election in the ensemble. The time counts from this call: make it right after you get the guard, and keep the future.
+    /// election in the ensemble. The time counts from this call: make it right after you get the guard, and keep the
+    /// future.
     pub async fn lost(&self) -> Loss {
         self.lost_with_deadlines(|_| {}).await
     }
 
-    /// Like [`lost`](Guard::lost), but also reports a time before which the session does not expire, whenever that moves. So
-    /// another process can stop the work if this one hangs.
+    /// Like [`lost`](Guard::lost), but also reports a time before which the session does not expire, whenever that
+    /// moves. So another process can stop the work if this one hangs.
     pub async fn lost_with_deadlines(&self, mut on_deadline: impl FnMut(Instant)) -> Loss {
         let session = &self.node.session;
         let timeout = session.client.session_timeout();
@@ -82,12 +83,15 @@ impl Guard {
 
         let reason = loop {
             on_deadline(confirmed + safe_time);
+
             // A follower that is cut off from its leader still serves reads and pings, but no sync.
             let check = async {
                 sleep(timeout / CHECKS_PER_TIMEOUT).await;
                 let sent = Instant::now();
                 session.sync(self.path()).await.map(|()| sent)
             };
+
+            // A reply shows that the session was alive when the sync was sent, not when the reply arrived.
             tokio::select! {
                 reason = &mut gone => break reason,
                 checked = timeout_at(confirmed + timeout / 2, check) => match checked {
@@ -108,6 +112,7 @@ impl Guard {
     /// Waits until the node or the session is gone.
     async fn gone(&self) -> Error {
         loop {
+            // A node with another czxid has the same name, but belongs to a later guard.
             match self.node.session.watch_existing(self.path()).await {
                 Ok(Some((_, stat, watcher))) if stat.czxid == self.token() => watcher.changed().await,
                 Ok(_) => return Error::NodeDeleted(self.node.path.clone()),

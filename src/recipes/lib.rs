@@ -3,10 +3,11 @@
 //! Every recipe begins with a [`Session`], and needs a runtime of tokio with its timer.
 //!
 //! * Requests are repeated after a lost connection. A write whose reply was lost takes effect once.
-//! * After its session has expired, a recipe returns [`Error::SessionExpired`]. Only [`Config::changes`] opens a new one.
+//! * After its session has expired, a recipe returns [`Error::SessionExpired`]. Only [`Config::changes`] opens a new
+//!   one.
 //! * You may drop any future, for example by [`tokio::time::timeout`]. Its nodes are deleted in the background.
-//! * Missing parents are created. The direct parent of ephemeral nodes is a container, which the server deletes once it is
-//!   empty.
+//! * Missing parents are created. The direct parent of ephemeral nodes is a container, which the server deletes once it
+//!   is empty.
 
 #![warn(missing_docs)]
 

@@ -1,7 +1,7 @@
 //! Locks, read-write locks and semaphores.
 //!
-//! Each contender creates a sequential node, and watches only the nearest earlier node that it conflicts with. The waiters
-//! of a semaphore queue for an inner lock, and only its holder watches the permits.
+//! Each contender creates a sequential node, and watches only the nearest earlier node that it conflicts with. The
+//! waiters of a semaphore queue for an inner lock, and only its holder watches the permits.
 
 use std::num::NonZeroUsize;
 
@@ -46,17 +46,17 @@ pub struct Contender {
     pub token: i64,
     /// Whether it is a reader.
     pub is_shared: bool,
-    /// Whether it is its turn.
+    /// Whether it holds the lock.
     pub is_holder: bool,
 }
 
 impl Lock {
-    /// Returns an exclusive lock, which is Curator's `InterProcessMutex`.
+    /// Returns an exclusive lock, compatible with Curator's `InterProcessMutex`.
     pub fn new(session: &Session, path: &str) -> Lock {
         Lock::labelled(session, path, MUTEX)
     }
 
-    /// Returns the shared side of a read-write lock, which is Curator's `InterProcessReadWriteLock`.
+    /// Returns the shared side of a read-write lock, compatible with Curator's `InterProcessReadWriteLock`.
     pub fn read(session: &Session, path: &str) -> Lock {
         Lock::labelled(session, path, READER)
     }
@@ -66,8 +66,8 @@ impl Lock {
         Lock::labelled(session, path, WRITER)
     }
 
-    /// Returns a lock for several holders, which is Curator's `InterProcessSemaphoreV2`. All contenders must give the same
-    /// number of permits.
+    /// Returns a lock for several holders, compatible with Curator's `InterProcessSemaphoreV2`. All contenders must
+    /// give the same number of permits.
     pub fn semaphore(session: &Session, path: &str, permits: NonZeroUsize) -> Lock {
         Lock { kind: LockKind::Semaphore(permits), ..Lock::new(session, path) }
     }
@@ -93,6 +93,8 @@ impl Lock {
             LockKind::Semaphore(_) => self.wait_in_line(&child_of(&self.path, WAITERS_DIR), MUTEX).await?,
         };
 
+        // Only the holder of the inner lock watches the permits, so that a release wakes one waiter and not all of
+        // them.
         let permit = self.enqueue().await?;
         let dir = self.dir();
         loop {
@@ -102,11 +104,12 @@ impl Lock {
             }
             watcher.changed().await;
         }
+
         drop(turn);
         Ok(Guard::new(permit))
     }
 
-    /// Returns the lock if that needs no waiting.
+    /// Acquires the lock if that is possible without waiting.
     pub async fn try_acquire(&self) -> Result<Option<Guard>> {
         let node = self.enqueue().await?;
         if self.is_turn_of(&node, self.session.children(&self.dir()).await?)? {
@@ -121,10 +124,11 @@ impl Lock {
         let mut contenders = self.read_dir(&self.dir()).await?;
         let holders = match self.kind {
             LockKind::Labelled(_) => {
+                // The holders are the readers at the front, or else the first contender alone.
                 contenders.iter().take_while(|contender| contender.is_shared).count().max(1)
             }
             LockKind::Semaphore(permits) => {
-                // The first waiter has a node in both places.
+                // The first waiter has a node among the permits and one among the waiters, and is listed once.
                 let (holders, listed) =
                     (permits.get().min(contenders.len()), usize::from(contenders.len() > permits.get()));
                 let waiters = self.read_dir(&child_of(&self.path, WAITERS_DIR)).await?;
@@ -211,11 +215,13 @@ fn blocker_of(node: &OwnedNode, dir: &str, names: Vec<String>) -> Result<Option<
     if names.iter().any(|name| name == PERMITS_DIR) {
         return Err(Error::unusable(dir, "it is a semaphore, not a lock"));
     }
+
     let numbered = numbered(dir, names)?;
     let own = numbered.iter().find(|(_, name)| name == node.name());
     let (own, is_shared) =
         (own.ok_or_else(|| Error::NodeDeleted(node.path.clone()))?.0, is_reader(node.name()));
 
+    // Readers do not block each other. Watching only the nearest conflict keeps a release from waking every waiter.
     let conflicting =
         numbered.into_iter().filter(|(number, name)| *number < own && !(is_shared && is_reader(name)));
     Ok(conflicting.max().map(|(_, name)| name))

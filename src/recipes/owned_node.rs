@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * a create runs to its end in a task of its own, so every node gets a handle, even if the caller has gone;
-//! * after a lost reply, the node is searched before the create is repeated.
+//! * after a lost reply, the create is repeated only if a search does not find the node.
 
 use std::hash::{BuildHasher as _, RandomState};
 
@@ -13,8 +13,8 @@ use crate::session::{Session, child_of, parent_of};
 
 /// Number of digits that the server appends to the name of a sequential node.
 const SEQUENCE_DIGITS: usize = 10;
-/// A server closes the connection of a request that is too large. Data above this size counts as that after this number of
-/// lost connections in a row, between which other requests have succeeded.
+/// A server closes the connection if a request is too large. A create with more data than this is taken to be too large
+/// after `LARGE_ATTEMPTS` lost connections, between which other requests have succeeded.
 const LARGE_BYTES: usize = 64 << 10;
 const LARGE_ATTEMPTS: usize = 5;
 
@@ -44,7 +44,7 @@ pub(crate) struct OwnedNode {
     deletion: Deletion,
 }
 
-/// What is left to do when a node is dropped.
+/// How a node is deleted when it is dropped.
 #[derive(Clone, Copy, Debug)]
 enum Deletion {
     ByName,
@@ -68,6 +68,8 @@ impl OwnedNode {
         let create =
             Create { session: session.clone(), path: child_of(parent, &name), naming, data: data.to_vec() };
 
+        // In a task, so that dropping this future cannot leave a node without a handle: the task's result is then
+        // dropped, which deletes the node.
         let task = session.runtime.spawn(async move {
             let (path, czxid) = create.run().await?;
             Ok(OwnedNode { session: create.session, path, czxid, deletion })
@@ -118,6 +120,8 @@ async fn delete(session: &Session, path: &str, czxid: i64, deletion: Deletion) -
         return session.delete(path).await;
     }
     loop {
+        // A delete cannot be made conditional on the czxid, so that is checked before each attempt. After a lost reply,
+        // the name may belong to another session's node.
         session.sync(path).await?;
         if session.stat(path).await?.is_none_or(|stat| stat.czxid != czxid) {
             return Ok(());
@@ -163,9 +167,13 @@ impl Create {
                     return self.find().await?.ok_or_else(|| Error::NodeDeleted(self.path.clone()));
                 }
                 None => {
+                    // The reply was lost. Repeating a create that has succeeded could leave a second node, which would
+                    // block a lock for as long as the session lives.
                     if let Some(found) = self.find().await? {
                         return Ok(found);
                     }
+
+                    // A request that is too large looks like a lost connection, and would be repeated forever.
                     losses += 1;
                     if losses == LARGE_ATTEMPTS && self.data_bytes() > LARGE_BYTES {
                         let reason = format!(
@@ -222,6 +230,8 @@ impl Create {
         }
         multi.add_create(&self.path, &self.data, &session.options(CreateMode::Ephemeral))?;
 
+        // Only `NoNode` for the receipt, at index 1, means that its parent is missing. That of the operation goes to
+        // the caller.
         match multi.commit().await {
             Ok(results) => match results.last() {
                 Some(zk::MultiWriteResult::Create { path, stat }) if !stat.is_invalid() => {
@@ -236,12 +246,13 @@ impl Create {
         }
     }
 
-    /// Searches the node of a create whose reply was lost.
+    /// Searches for the node of a create whose reply was lost.
     async fn find(&self) -> Result<Option<(String, i64)>> {
         // The new server may lag behind the one that took the create.
         let parent = parent_of(&self.path);
         self.session.sync(parent).await?;
 
+        // The sequence number is unknown, but the unique prefix identifies the node.
         let path = match self.naming {
             Naming::Sequential(_) => {
                 let children = self.session.children(parent).await?;
@@ -250,6 +261,8 @@ impl Create {
             Naming::Receipt(..) | Naming::Fixed(_) => Some(self.path.clone()),
         };
         let Some(path) = path else { return Ok(None) };
+
+        // A node with a fixed name may be that of another session.
         let stat = self.session.stat(&path).await?;
         Ok(stat.filter(|stat| stat.ephemeral_owner == self.session.id()).map(|stat| (path, stat.czxid)))
     }
@@ -273,10 +286,11 @@ pub(crate) fn sequence_of(name: &str) -> Option<u32> {
     name.get(name.len().checked_sub(SEQUENCE_DIGITS)?..)?.parse().ok()
 }
 
-/// Returns the sequential ones among children of `parent`, with their numbers. Others may be the paths of further recipes.
+/// Returns the sequential ones among children of `parent`, with their numbers. Others may be the paths of further
+/// recipes.
 pub(crate) fn numbered(parent: &str, names: Vec<String>) -> Result<Vec<(u32, String)>> {
     let numbered = Vec::from_iter(names.into_iter().filter_map(|name| Some((sequence_of(&name)?, name))));
-    // The server gives the last number to every further child, so those have no order.
+    // The counter stops at its maximum, so all further children get the same number and have no order.
     if numbered.iter().any(|(number, _)| *number >= i32::MAX.unsigned_abs()) {
         return Err(Error::unusable(
             parent,

@@ -1,7 +1,7 @@
 //! A queue whose elements are delivered until a consumer confirms them.
 //!
-//! The elements are persistent nodes, as in Curator's `SimpleDistributedQueue`. A consumer claims one by an ephemeral node,
-//! and confirms it by deleting both. Consumers queue for a lock, whose holder alone watches and claims.
+//! The elements are persistent nodes, as in Curator's `SimpleDistributedQueue`. A consumer claims one by an ephemeral
+//! node, and confirms it by deleting both. Consumers queue for a lock, whose holder alone watches and claims.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,8 @@ const CLAIMS_DIR: &str = "claims";
 const CONSUMERS_DIR: &str = "consumers";
 const RECEIPTS_DIR: &str = "receipts";
 
-/// A queue for any number of producers and consumers. It suits up to some thousand elements: each `take` lists them all.
+/// A queue for any number of producers and consumers. It suits up to some thousand elements: each `take` lists them
+/// all.
 #[derive(Clone, Debug)]
 pub struct Queue {
     session: Session,
@@ -54,6 +55,8 @@ impl Queue {
             {
                 return Ok(());
             }
+
+            // The queue's own node is missing. It is created as a parent of the receipts, and so is persistent.
             self.session.create_path(&receipts, CreateMode::Container).await?;
         }
     }
@@ -72,6 +75,8 @@ impl Queue {
 
     /// Like [`take`](Queue::take), but returns `None` as soon as every element is taken.
     pub async fn try_take(&self) -> Result<Option<Delivery>> {
+        // The consumer that has the turn may wait in `take` for as long as the queue is empty. So this one stops
+        // waiting for its turn as soon as no element is free.
         let emptied = async {
             self.session.sync(&self.path).await?;
             loop {
@@ -81,6 +86,7 @@ impl Queue {
                 }
             }
         };
+
         let consumers = self.consumers();
         let turn = tokio::select! {
             turn = consumers.acquire() => turn?,
@@ -99,11 +105,13 @@ impl Queue {
         Lock::new(&self.session, &child_of(&self.path, CONSUMERS_DIR))
     }
 
-    /// Returns the elements that no consumer has, in their order, and a future that resolves when they may have changed.
+    /// Returns the elements that no consumer has, in their order, and a future that resolves when they may have
+    /// changed.
     async fn watch_free(&self) -> Result<(Vec<String>, impl Future<Output = ()> + use<>)> {
         let (claims, claims_watcher) = self.session.watch_children(&child_of(&self.path, CLAIMS_DIR)).await?;
         let (mut names, names_watcher) = self.session.watch_children(&self.path).await?;
 
+        // The name of a claim ends with that of its element.
         let claimed: BTreeSet<&str> =
             claims.iter().filter_map(|claim| claim.get(claim.rfind(ELEMENT)?..)).collect();
         names.retain(|name| name.starts_with(ELEMENT) && !claimed.contains(name.as_str()));
@@ -126,6 +134,8 @@ impl Queue {
             let claim = unless(zk::Error::NoNode, claim)?
                 .ok_or_else(|| Error::NodeDeleted(turn.path().to_owned()))?;
 
+            // The element may have been confirmed since it was listed. Then the claim is dropped, and the next one is
+            // tried.
             if let Some((data, _)) = self.session.data(&element).await? {
                 return Ok(Some(Delivery { data, element, claim: Guard::new(claim) }));
             }
@@ -149,6 +159,8 @@ impl Delivery {
     pub async fn confirm(self) -> Result<()> {
         let claim = self.claim.into_node();
         let (session, element) = (&claim.session, &self.element);
+
+        // One multi, so that the element is deleted only while this consumer still has its claim.
         let send = || async {
             let mut multi = session.client.new_multi_writer();
             multi.add_delete(&claim.path, None)?;

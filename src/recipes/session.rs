@@ -13,7 +13,7 @@ use crate::error::{Error, Result, unless};
 
 /// The session timeout that [`Session::connect`] asks for.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(15);
-/// Pause before a request is repeated that a server has put off.
+/// Delay before a request is repeated that was throttled or has failed on its connection.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// How long [`Session::close`] waits for the server.
 const CLOSE_WAIT: Duration = Duration::from_secs(2);
@@ -48,13 +48,14 @@ impl Session {
         .await
     }
 
-    /// Returns a connector for [`Session::connect_with`]. It gives up a silent server early enough to try it a second time, and
-    /// then another one, before [`Guard::lost`](crate::Guard::lost) resolves.
+    /// Returns a connector for [`Session::connect_with`]. It gives up on an unresponsive server early enough to try it
+    /// a second time, and then another one, before [`Guard::lost`](crate::Guard::lost) resolves.
     pub fn connector(session_timeout: Duration) -> zk::Connector {
         Client::connector().with_session_timeout(session_timeout).with_connection_timeout(session_timeout / 8)
     }
 
-    /// Opens a session with a function that chooses its timeout, TLS and credentials. [`Session::renew`] calls it again.
+    /// Opens a session with a function that chooses its timeout, TLS and credentials. [`Session::renew`] calls it
+    /// again.
     pub async fn connect_with<F>(connect: impl Fn() -> F + Send + Sync + 'static) -> Result<Session>
     where
         F: Future<Output = Result<Client, zk::Error>> + Send + 'static,
@@ -84,8 +85,8 @@ impl Session {
         self.client.session_id().0
     }
 
-    /// Drops this clone, and waits up to 2 s until the session is closed. A program that ends without this may keep its locks
-    /// until the session expires.
+    /// Drops this clone, and waits up to 2 s until the session is closed. A program that ends without this may keep its
+    /// locks until the session expires.
     pub async fn close(self) {
         let mut states = self.client.state_watcher();
         drop(self);
@@ -97,7 +98,8 @@ impl Session {
         let _ = timeout(CLOSE_WAIT, closed).await;
     }
 
-    /// Returns `None` for the outcome of a request that may succeed if it is repeated. It may have taken effect, too.
+    /// Converts the outcome of a request. Returns `None` if the request should be repeated, although it may have taken
+    /// effect.
     pub(crate) async fn settle<T>(&self, path: &str, outcome: Result<T, zk::Error>) -> Result<Option<T>> {
         match outcome {
             // No pause: the client holds the next request back until it is connected.
@@ -175,6 +177,8 @@ impl Session {
             if let Some(listed) = unless(zk::Error::NoNode, listed)? {
                 return Ok(listed);
             }
+
+            // A missing node cannot get a child watch. If it was created meanwhile, it is listed again.
             if let Some(watcher) = self.watch_missing(path).await? {
                 return Ok((Vec::new(), watcher));
             }
@@ -186,13 +190,17 @@ impl Session {
         unless(zk::Error::NoNode, self.retry(path, || self.client.delete(path, None)).await).map(drop)
     }
 
-    /// Creates a node without data, unless it exists. Missing parents are persistent: another recipe may put a value there.
+    /// Creates a node without data, unless it exists. Missing parents are persistent: another recipe may put a value
+    /// there.
     pub(crate) async fn create_path(&self, path: &str, mode: CreateMode) -> Result<()> {
+        // From the node upwards, since the parents usually exist. `NodeExists` counts as success, also after a lost
+        // reply.
         let mut missing = vec![(path, mode)];
         while let Some(&(path, mode)) = missing.last() {
             if path == "/" {
                 return Err(Error::unusable(self.client.path(), "the chroot does not exist"));
             }
+
             let options = self.options(mode);
             match self.retry(path, || self.client.create(path, &[], &options)).await {
                 Err(error) if error.is(zk::Error::NoNode) => {
