@@ -1,4 +1,4 @@
-//! Command lines in the form of other programs: kubectl's plugin, zkServer, zkCli, and words that most programs have.
+//! Translates the command lines of kubectl's plugin, zkServer and zkCli, and aliases such as `help`.
 //!
 //! In: the arguments of the process. Out: the arguments as this program defines them.
 //!
@@ -21,7 +21,8 @@ pub fn own_form(args: Vec<OsString>) -> Vec<OsString> {
     shell::translate_zkcli_options(expand_alias(translate_script(args)))
 }
 
-/// Translates ZooKeeper's scripts, which may be the name of the program, or its first argument as in the command of a container.
+/// Translates ZooKeeper's scripts, which may be the name of the program, or its first argument as in the command of a
+/// container.
 fn translate_script(mut args: Vec<OsString>) -> Vec<OsString> {
     let script = |index: usize| Some((index, Path::new(args.get(index)?).file_name()?.to_str()?));
     let Some((index, name)) = [0, 1]

@@ -1,4 +1,5 @@
-//! `quorate purge` and `quorate init`, and what all commands on data files share: directories, the output format, checks.
+//! `quorate purge` and `quorate init`, and what all commands on data files share: directories, the output format,
+//! checks.
 //!
 //! In: a `zoo.cfg` or directories. Out: changed directories of a stopped server, an exit status.
 //!
@@ -110,7 +111,7 @@ impl DataDirArgs {
         Ok(LocalHistory { data_dir, log_dir })
     }
 
-    /// Returns the same arguments with the directories of the server below `--data-dir`, if that has no data itself.
+    /// Replaces a `--data-dir` that has no `version-2` by the directories of the only server below it.
     pub fn search(mut self) -> anyhow::Result<DataDirArgs> {
         if let Some(data) = self.data_dir.as_ref().filter(|data| !data.join("version-2").is_dir()) {
             let DataDirs { data, log } = find(data, &Terminal::Full)?;
@@ -119,11 +120,13 @@ impl DataDirArgs {
         Ok(self)
     }
 
-    /// Returns the arguments that name the configuration of the server whose `--data-dir` this is, if that is known. Refuses
-    /// a directory that is not a `dataDir`, but close to one.
+    /// Replaces `--data-dir` by `--config`, if the directory records its server's configuration file. Refuses a
+    /// directory that is only near a `dataDir`, such as its `version-2` or its parent.
     pub fn with_config(&self) -> anyhow::Result<DataDirArgs> {
         let Some(data) = &self.data_dir else { return Ok(self.clone()) };
         let named = data.display();
+
+        // Prefer the configuration, since it also has the `dataLogDir` and the peers.
         if let Some((server, file)) = StoppedServer::of_dir(data) {
             let Layout { data_dir, log_dir, .. } = &server.layout;
             ensure!(is_same_dir(data, data_dir), "{named} is a dataLogDir: use --config {}", file.display());
@@ -132,6 +135,8 @@ impl DataDirArgs {
             }
         }
 
+        // `version-2` itself is a mistake, unless a server really uses a directory of that name. The lock file is then
+        // in it, and not in its parent.
         for dir in [data].into_iter().chain(&self.data_log_dir) {
             let is_inner = dir.canonicalize().is_ok_and(|dir| dir.ends_with("version-2"));
             let is_used = dir.join(LOCK_FILE).exists() && !dir.join("../").join(LOCK_FILE).exists();
@@ -141,6 +146,7 @@ impl DataDirArgs {
                 dir.display()
             );
         }
+
         match find_below(data) {
             Some(below) => bail!("{named} has no data of a server, but {} has: name that", below.display()),
             None => Ok(self.clone()),

@@ -52,6 +52,7 @@ pub fn run(args: &HistoryArgs) -> anyhow::Result<ExitCode> {
         true => args.directories.history()?.history(&query)?,
         false => call(args.members.read()?.history(&query))?,
     };
+
     if args.json {
         say!("{}", printable_json(&serde_json::to_string(&history)?))?;
         return Ok(ExitCode::SUCCESS);
@@ -68,6 +69,8 @@ pub fn run(args: &HistoryArgs) -> anyhow::Result<ExitCode> {
     if history.omitted > 0 {
         say!("older changes left out: {}; raise --limit to see them", with_commas(history.omitted))?;
     }
+
+    // Always print how far back the history reaches: changes before that are unknown, not absent.
     say!("{}", history.reach)?;
     Ok(ExitCode::SUCCESS)
 }

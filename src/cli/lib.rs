@@ -5,7 +5,7 @@
 //! Invariants:
 //! * each subcommand has one place for its flags.
 //!
-//! See also: settings of a server (`config`).
+//! See also: the settings of a server (`server::config`).
 
 // `println!` panics if it cannot write; `output` does not.
 #![deny(clippy::print_stdout)]
@@ -157,12 +157,15 @@ Examples:
 /// Runs the program with this process's arguments.
 pub fn main() -> ExitCode {
     let words: Vec<_> = std::env::args_os().collect();
+
+    // The recipes start this program under another name, as the leader of a command's process group.
     if words == [recipes::reaper::NAME] {
         return recipes::reaper::run();
     }
     let matches =
         command_groups::with_groups(Arguments::command()).get_matches_from(command_line::own_form(words));
 
+    // The server and the recipes report their own errors, since they have their own exit statuses.
     let done = match Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command {
         Command::Server(args) => return server::run(&args),
         Command::Lock(args) => return recipes::lock::run_lock(&args),

@@ -105,6 +105,7 @@ impl Member {
 
 /// Runs an ensemble until Ctrl-C or SIGTERM.
 pub fn run(args: &LocalArgs) -> anyhow::Result<ExitCode> {
+    // Read the parent's id early: once it has ended, this process gets another parent.
     let parent = args.stop_with_parent.then(parent_id);
     let temporary = (args.json && args.data.is_none()).then(TempDir::create).transpose()?;
     let data = temporary.as_ref().map_or_else(|| data_dir(args), |dir| Ok(dir.path().to_owned()))?;
@@ -155,6 +156,7 @@ fn data_dir(args: &LocalArgs) -> anyhow::Result<PathBuf> {
 
 /// Returns the members. Ports that the kernel has chosen stay theirs as long as `reserved` lives.
 fn members(args: &LocalArgs, data: &Path, reserved: &mut Vec<FreePort>) -> anyhow::Result<Vec<Member>> {
+    // With `--json` the kernel chooses the ports by default, so that tests can run in parallel.
     let base_port = args.base_port.or((!args.json).then_some(BASE_PORT));
     if let Some(base_port) = base_port
         && (base_port == 0 || base_port.checked_add(4 * PORTS_APART + MEMBERS_MAX).is_none())

@@ -114,6 +114,8 @@ pub fn run(args: &LogArgs) -> anyhow::Result<ExitCode> {
             let directories = args.directories.with_config().unwrap_or_else(|_| args.directories.clone());
             let (layout, mut options) = directories.read()?;
             let server = directories.server(layout);
+
+            // As at a start, damage is fatal only for a server that cannot get its data from others.
             options.damage = server.repair_advice().map_or(OnDamage::Refuse, |_| OnDamage::Report);
 
             let found = preview_recovery(&FileSystem, &server.layout, &options, &Tree::contents());
@@ -145,6 +147,7 @@ fn dump(args: &DumpArgs) -> io::Result<ExitCode> {
     let mut out = BufWriter::new(io::stdout().lock());
     let mut status = ExitCode::SUCCESS;
     for path in &args.files {
+        // An unreadable file does not end the dump. The others are printed, and the exit status shows the failure.
         let content = match read_log(&FileSystem, path) {
             Ok(content) => content,
             Err(error) => {
@@ -160,6 +163,7 @@ fn dump(args: &DumpArgs) -> io::Result<ExitCode> {
         let is_asked =
             |zxid| args.from.is_none_or(|from| from <= zxid) && args.to.is_none_or(|to| zxid <= to);
         for logged in content.txns.iter().filter(|logged| is_asked(logged.zxid)) {
+            // The buffer is flushed before each error, so that the message appears beside its txn.
             let decoded = Txn::decode(logged.txn.clone());
             match (&decoded, args.form.json) {
                 (Ok(txn), false) => writeln!(out, "{}", line(logged, txn))?,
@@ -222,6 +226,7 @@ fn show_summary(path: &Path, summary: &LogSummary, form: OutputFormat) -> Result
 
 /// Prints what a start would recover, including the resulting tree.
 fn print_recovery(found: RecoveryPreview<Tree>, form: OutputFormat) -> Result<(), StdoutError> {
+    // The replay consumes the preview, so copy what is printed first.
     let (skipped_snapshots, repairs) = (found.skipped_snapshots.clone(), found.repairs.clone());
     let loaded = found.snapshot.as_ref().map(|snapshot| snapshot.zxid);
     let (count, condition) = (found.txns.len(), found.state.condition);
@@ -327,6 +332,8 @@ fn details(body: &TxnBody) -> String {
                 data(create.data.as_deref()),
                 acl(&create.acl)
             );
+
+            // The fields after the ACL depend on the kind of the create, as in the txn itself.
             match create.kind {
                 CreateKind::Create { ephemeral } | CreateKind::Create2 { ephemeral } => {
                     let _ = write!(text, "{ephemeral},{}", create.parent_cversion);
@@ -402,6 +409,7 @@ fn fields(body: &TxnBody) -> Value {
         data.as_ref().map(|data| base64::engine::general_purpose::STANDARD.encode(data))
     };
     let op = name(body);
+
     match body {
         TxnBody::CreateSession { timeout_ms } => json!({"op": op, "timeout": timeout_ms}),
         TxnBody::CloseSession { paths } => json!({"op": op, "paths": paths}),

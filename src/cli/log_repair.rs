@@ -64,12 +64,15 @@ pub struct FixArgs {
 /// Runs `quorate log cut`.
 pub fn cut(args: &CutArgs) -> anyhow::Result<ExitCode> {
     let at = args.after.map_or(TruncateAt::Damage, TruncateAt::After);
+
+    // The server's directories are derived from this path, which may be relative or a link.
     let path = args.file.canonicalize().unwrap_or_else(|_| args.file.clone());
     let cut = plan_truncation(&FileSystem, &path, at)?;
     let (server, suffix) =
         (StoppedServer::of_file(&path), format!(".chopped{:x}", cut.last.unwrap_or(Zxid::ZERO).0));
     let copy = (!args.in_place).then(|| args.output.clone().unwrap_or_else(|| with_suffix(&path, &suffix)));
 
+    // All checks precede the end of a dry run, so that it fails where the real run would.
     match &copy {
         Some(copy) => check_target(copy)?,
         None => {
@@ -97,6 +100,7 @@ pub fn cut(args: &CutArgs) -> anyhow::Result<ExitCode> {
     }
     say!("{to} ends with {last} at offset {}; {} txns removed", cut.end, cut.removed_txns)?;
 
+    // After a cut the disk may lack txns that it has acknowledged, so it no longer counts as complete.
     match (args.in_place, server.kind()) {
         (true, ServerKind::Member) => {
             say!("this member has no vote until a leader has sent it the txns that the others have")?

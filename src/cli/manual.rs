@@ -6,7 +6,7 @@
 //! * both are generated from the argument definitions, and so are always complete;
 //! * neither has internal options.
 //!
-//! See also: the arguments (`cli`).
+//! See also: the arguments (`lib.rs`).
 
 use std::fs;
 use std::path::{Path, PathBuf};

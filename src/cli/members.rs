@@ -1,6 +1,6 @@
-//! Flags of the commands that ask all members of an ensemble, and of those that read its past.
+//! Flags of the commands that query all members of an ensemble, and of those that read its past.
 //!
-//! See also: the questions (`admin::inspection`).
+//! See also: the requests to the admin ports (`admin::inspection`).
 
 use std::path::PathBuf;
 
@@ -68,7 +68,7 @@ impl MemberArgs {
     }
 }
 
-/// Warns of the members whose part of an answer is missing.
+/// Prints a warning for each member that did not reply.
 pub fn warn_of_silent(silent: &[String]) {
     silent.iter().for_each(|reason| eprintln!("quorate: a member is left out: {}", printable(reason)));
 }

@@ -28,7 +28,7 @@ impl StdoutError {
     }
 }
 
-/// The administrator has pressed Ctrl-C.
+/// The user has pressed Ctrl-C.
 #[derive(Debug, thiserror::Error)]
 #[error("interrupted")]
 pub struct Interrupted;

@@ -86,10 +86,13 @@ pub fn run(args: &PromoteArgs) -> anyhow::Result<ExitCode> {
         source_credential.as_ref().is_none_or(|credential| credential.of_client().is_some()),
         "--source-auth-file: expected digest USER:PASSWORD, since a reconfig needs a user"
     );
+
+    // The source's client ports, the standbys' client ports and the admin ports may each need other TLS settings.
     let transport = args.transport.read()?;
     let standby_transport = standby_transport(args, &transport)?;
     let of_admin = args.admin_tls_ca.as_ref().map(|trusted| Transport::of_pem(trusted, None)).transpose()?;
 
+    // `--admin` need not name every standby: the others are found through those that it names.
     let named = admin_ports(&args.admin, of_admin.as_ref().unwrap_or(&transport), credential.clone());
     let ports = call(async { Ok(with_other_standbys(named, &standby_transport, &Terminal::Full).await) })?;
     let standby = |port| RemoteStandby { port, abandons_clients: args.abandon_clients };
@@ -113,7 +116,7 @@ pub fn run(args: &PromoteArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the transport to the standbys' client ports: that to the source, with what the flags for standbys replace.
+/// Returns the transport to the standbys' client ports: the source's, overridden by the `--standby-*` flags.
 fn standby_transport(args: &PromoteArgs, source: &Transport) -> anyhow::Result<Transport> {
     let mut transport = source.clone();
     if let Some(dir) = &args.standby_tls_dir {

@@ -56,6 +56,8 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
         running.push(block_on(port.with(&transport, &Login::ByAddress).running_member())??);
     }
 
+    // Collect the peers from the configurations and from the disks. A member that a reconfig has added may be named
+    // only on a disk, and the others may have committed a membership that is only proposed there.
     let mut known = KnownPeers::default();
     args.files
         .iter()
@@ -67,6 +69,7 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
     }
     let peers = block_on(known.ask(&transport, &Terminal::Full))??;
 
+    // A recovery can lose writes, so it is refused while a source or a member can still supply the data.
     if let Some(address) = peers.serving_source() {
         bail!(
             "not recovered: this is a standby, and the followed ensemble serves at {address}. Start the standby, which gets its \
@@ -79,9 +82,13 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
              others. See `quorate status --server {address}`"
         );
     }
+
+    // Apache ZooKeeper does not lock its directories, so only a reply from its address shows that it still runs.
     if let Some((id, address)) = peers.unlocked_server() {
         bail!("not recovered: server {id} still runs at {address}; stop it first");
     }
+
+    // Add the running members that were found, unless `--admin` has named them already.
     for (_, member) in peers.running() {
         if running.iter().all(|named| named.id() != member.id()) {
             running.push(member);

@@ -1,4 +1,4 @@
-//! Runs the asynchronous work of a command on its own thread.
+//! Runs the asynchronous work of a command on the calling thread.
 
 use std::time::Duration;
 
@@ -18,7 +18,8 @@ pub fn block_on<T>(task: impl Future<Output = T>) -> anyhow::Result<T> {
     Ok(result)
 }
 
-/// Runs calls to servers or a store until they are done, or Ctrl-C is pressed. Either way their temporary files are removed.
+/// Runs calls to servers or a store until they are done, or Ctrl-C is pressed. Either way their temporary files are
+/// removed.
 pub fn call<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     block_on(async {
         tokio::select! {

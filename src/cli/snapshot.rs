@@ -1,4 +1,4 @@
-//! `quorate snapshot`: inspects snapshots of Quorate and Apache ZooKeeper.
+//! `quorate snapshot`: inspects snapshots of Quorate and Apache ZooKeeper, and saves and restores backups.
 //!
 //! In: snapshot files, compressed or not. Out: nodes and sessions as text or JSON, totals, differences.
 //!
@@ -237,6 +237,8 @@ fn dump_json(out: &mut dyn Write, loaded: &Loaded) -> io::Result<()> {
             NodeKind::Ttl(ttl_ms) => (None, Some(ttl_ms)),
             NodeKind::Persistent | NodeKind::Container => (None, None),
         };
+
+        // Unlike the one that clients see, the stored `cversion` counts only creates, so its key is `creates`.
         let value = json!({
             "path": path, "data": node.data().map(|data| STANDARD.encode(data)), "acl": acl_json(node.acl()),
             "czxid": stat.czxid.to_string(), "mzxid": stat.mzxid.to_string(), "pzxid": stat.pzxid.to_string(),
@@ -246,6 +248,7 @@ fn dump_json(out: &mut dyn Write, loaded: &Loaded) -> io::Result<()> {
         });
         writeln!(out, "{value}")?;
     }
+
     for (session, timeout_ms) in tree.sessions() {
         writeln!(out, "{}", json!({"session": format!("0x{:x}", session.0), "timeout": timeout_ms}))?;
     }
@@ -262,7 +265,10 @@ fn show_checked(path: &Path, loaded: &Loaded, form: OutputFormat) -> Result<(), 
         }
         return say!("{value}");
     }
+
     let nodes = tree.node_count();
+
+    // ZooKeeper writes a snapshot while it applies txns. Such a file is valid, but needs its log.
     let note = match (tree.fuzzy_until(), summary.digest) {
         (Some(reaches), _) => format!("fuzzy, needs the log up to {reaches}"),
         (None, Some((zxid, _))) if tree.is_digest_unverified() => {
@@ -305,6 +311,8 @@ fn stat(loaded: &Loaded, args: &StatArgs) -> anyhow::Result<ExitCode> {
     if let Some(top) = &args.below {
         return below(tree, top, args);
     }
+
+    // The first path is the root, so its sum covers the whole tree.
     let paths = paths(tree, "/");
     let data_bytes = sums(tree, &paths)[0].bytes;
     let depth = paths.iter().map(|path| level(path)).max();
@@ -312,6 +320,7 @@ fn stat(loaded: &Loaded, args: &StatArgs) -> anyhow::Result<ExitCode> {
     let (sessions, containers, ttls) =
         (tree.sessions().len(), tree.containers().count(), tree.ttls().count());
     let (nodes, digest, depth) = (tree.node_count(), tree.digest(), depth.unwrap_or(0));
+
     if args.form.json {
         let mut value = json!({
             "nodes": nodes, "dataBytes": data_bytes, "depth": depth, "sessions": sessions,
@@ -324,6 +333,7 @@ fn stat(loaded: &Loaded, args: &StatArgs) -> anyhow::Result<ExitCode> {
         say!("{value}")?;
         return Ok(ExitCode::SUCCESS);
     }
+
     let zxid = |zxid: Option<Zxid>| zxid.map_or("unknown".to_owned(), |zxid| zxid.to_string());
     say!("zxid in the name: {}", zxid(summary.zxid))?;
     say!("last zxid:        {}", zxid(summary.last_processed))?;

@@ -110,6 +110,7 @@ fn changed_fields(left: &NodeRef<'_>, right: &NodeRef<'_>) -> Vec<String> {
     if left.acl() != right.acl() {
         what.push(format!("ACL of {} and {} entries", left.acl().len(), right.acl().len()));
     }
+
     let (a, b) = (left.stat_persisted(), right.stat_persisted());
     let mut field = |name: &str, a: &dyn fmt::Display, b: &dyn fmt::Display| {
         let (a, b) = (a.to_string(), b.to_string());

@@ -1,4 +1,4 @@
-//! The signals after which a command ends in order.
+//! The signals that make a command shut down gracefully.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! What the files of a stopped server say about it: its kind, its directories and its peers.
+//! The kind, the directories and the peers of a stopped server, as its files show them.
 //!
 //! Invariants:
 //! * the configuration is read leniently, since it may be valid only with files that are lost, such as `myid`.
@@ -76,6 +76,8 @@ impl StoppedServer {
     }
 
     pub fn kind(&self) -> ServerKind {
+        // A promoted server may still have `quorate.follow`, so the record that it has left takes precedence. Otherwise
+        // the configuration decides, and the record only if there is no configuration.
         let is_standby = match source_record(&FileSystem, &self.layout) {
             Ok(Some(SourceRecord::Left(_))) => false,
             Ok(Some(SourceRecord::Following { .. } | SourceRecord::Joined { .. })) if !self.has_config() => {
@@ -83,6 +85,8 @@ impl StoppedServer {
             }
             Ok(_) | Err(_) => self.value("quorate.follow").is_some(),
         };
+
+        // The stored membership comes last, and overrides the configured one.
         let voters: Vec<ServerId> = self
             .memberships()
             .last()
@@ -90,10 +94,13 @@ impl StoppedServer {
             .flat_map(|members| members.voters())
             .map(|voter| voter.id)
             .collect();
+
         match (&voters[..], self.id()) {
             _ if is_standby => ServerKind::Standby,
             ([_, _, ..], _) => ServerKind::Member,
+            // An observer of a single voter.
             ([voter], Some(own)) if *voter != own => ServerKind::Member,
+            // A guest gets its data from the members, too.
             _ if self.value("quorate.guestOf").is_some() => ServerKind::Member,
             _ if self.has_config() => ServerKind::Alone,
             _ => ServerKind::Unknown,

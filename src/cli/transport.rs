@@ -98,7 +98,8 @@ pub fn read_credential(file: &Option<PathBuf>) -> anyhow::Result<Option<Credenti
     file.as_deref().map(Credential::in_file).transpose()
 }
 
-/// Returns these ports with a transport and a credential. Without a credential, they prompt for one if there is a terminal.
+/// Returns these ports with a transport and a credential. Without a credential, they prompt for one if there is a
+/// terminal.
 pub fn admin_ports(
     ports: &[AdminPort],
     transport: &Transport,

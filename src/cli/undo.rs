@@ -1,4 +1,4 @@
-//! `quorate undo`: makes a subtree as it was at a time in the past, by ordinary requests.
+//! `quorate undo`: returns a subtree to an earlier state, by ordinary requests.
 //!
 //! Invariants:
 //! * only the changes that were shown are written, and none of them if one of their nodes has changed since;
@@ -67,6 +67,8 @@ pub fn run(args: &UndoArgs) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     say!("this changes {}", totals(&plan.summary))?;
+
+    // Check this before the end of a dry run, so that it fails where the real run would.
     if has_risks && !args.force {
         bail!("nothing was changed; --force accepts the warnings above");
     }
@@ -77,6 +79,7 @@ pub fn run(args: &UndoArgs) -> anyhow::Result<ExitCode> {
         bail!("nothing was changed; answer yes, or pass --yes");
     }
 
+    // Risks were checked above. `apply` still refuses if a node has changed while the prompt was open.
     let (mut progress, total) = (progress("changed"), plan.summary.total());
     call(plan.apply(Risks::Accept, &mut |count| progress.update(count, Some(total))))?;
     drop(progress);
@@ -108,7 +111,8 @@ fn print_plan(plan: &mut Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Asks whether to write the changes. Ctrl-C ends the wait, although the signal is caught since the plan was read.
+/// Asks whether to write the changes. The read runs under `call`: planning has installed a handler for Ctrl-C, so the
+/// signal no longer ends the process by itself.
 fn confirm() -> anyhow::Result<bool> {
     eprint!("Write these changes? [y/N] ");
     let answer = call(async { Ok(tokio::task::spawn_blocking(|| io::stdin().lines().next()).await?) })?;

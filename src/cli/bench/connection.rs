@@ -158,6 +158,8 @@ impl Connection {
         let mut response = Reader::new(response);
         response.i32("protocolVersion")?;
         let granted_ms = response.i32("timeOut")?;
+
+        // A server reports an expired session by a timeout of 0.
         ensure!(granted_ms > 0, SessionRefused(server.to_owned()));
         connection.session.timeout = Duration::from_millis(granted_ms.unsigned_abs().into());
         connection.session.id = response.i64("sessionId")?;
@@ -177,6 +179,8 @@ impl Connection {
     /// Authenticates with SASL, if there is a user.
     async fn authenticate(&mut self, transport: &Transport) -> anyhow::Result<()> {
         let Some(mut exchange) = transport.exchange() else { return Ok(()) };
+
+        // The client begins with an empty token, and each reply has the server's next one.
         let mut token = Some(Vec::new());
         while let Some(own) = token {
             let answer = self.request(Op::Sasl, |body| body.buffer(Some(&own))).await?;
@@ -195,7 +199,8 @@ impl Connection {
         self.stream.flush().await
     }
 
-    /// Sends one request, whose body `write` adds, and waits for its reply. Returns the reply's body, or its error code.
+    /// Sends one request, whose body `write` adds, and waits for its reply. Returns the reply's body, or its error
+    /// code.
     pub async fn request(
         &mut self,
         op: Op,
@@ -226,6 +231,7 @@ impl Connection {
     /// fill the memory. Returns the size of the reply's body, or its error code.
     pub async fn discard_reply(&mut self, bytes_per_second: Option<u32>) -> anyhow::Result<Result<u64, i32>> {
         loop {
+            // Read the length and the header first: a watch event may arrive before the reply.
             while self.received.len() < 4 + REPLY_HEADER_BYTES {
                 self.receive().await?;
             }
@@ -233,6 +239,7 @@ impl Connection {
             let header = self.received.copy_to_bytes(REPLY_HEADER_BYTES);
             let frame = self.take(header)?;
 
+            // Drop the body one read at a time. A slow reader pauses for as long as these bytes take at its rate.
             let mut left = size;
             while left > self.received.len() {
                 if let Some(rate) = bytes_per_second {
@@ -268,8 +275,8 @@ impl Connection {
         self.session
     }
 
-    /// Sends one request for each number, up to `BULK_PIPELINE` at a time. All of them must succeed, or fail with an accepted
-    /// error code.
+    /// Sends one request for each number, up to `BULK_PIPELINE` at a time. All of them must succeed, or fail with an
+    /// accepted error code.
     pub async fn bulk(
         &mut self,
         template: &Template,

@@ -63,7 +63,8 @@ impl LoadArgs {
         Ok((Arc::new(targets), servers.chroot))
     }
 
-    /// Adds the probable reason to the error of a refused connection: servers that accepted others have reached a limit.
+    /// Adds the probable reason to the error of a refused connection: servers that accepted others have reached a
+    /// limit.
     fn explain_refusal(&self, error: anyhow::Error, connected: u64) -> anyhow::Error {
         if connected == 0 {
             return error;
@@ -217,6 +218,8 @@ impl Load {
             () = tokio::time::sleep(time) => return Ok(()),
             ended = self.running.join_next() => ended,
         };
+
+        // Until the load stops, only a failure ends the task of a client.
         ended.context("the load has no clients")?.context("a client task failed")??;
         anyhow::bail!("a client stopped before the end of the load")
     }
@@ -246,10 +249,12 @@ impl Load {
 
     /// Stops the load and removes its nodes. Returns the results.
     pub async fn stop(mut self) -> anyhow::Result<LoadResult> {
+        // Read the time and the gaps first, so that they include neither the wait for the clients nor the cleanup.
         let now = Instant::now();
         let time = self.begun.map_or(Duration::ZERO, |begun| now - begun);
         let longest = self.state.gaps.longest(now);
         self.state.enter(LoadPhase::Stopped);
+
         let mut counts = Counts::default();
         while let Some(ended) = self.running.join_next().await {
             counts.add(&ended.context("a client task failed")??);

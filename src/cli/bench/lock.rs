@@ -26,13 +26,16 @@ pub struct LockArgs {
     server: ServerArgs,
 }
 
-/// Lets each client release the lock as soon as it has it, and ask again.
+/// Runs `quorate bench lock`. Each client releases the lock as soon as it has it, and requests it again.
 pub async fn run(args: &LockArgs) -> anyhow::Result<ExitCode> {
     let (transport, mut sessions) = (args.server.transport.read()?, Vec::new());
+
+    // One session more than `--waiters`, for the holder.
     for _ in 0..=args.waiters {
         sessions.push(open_session(&args.server, transport.clone()).await?);
     }
 
+    // The first `--duration` is the warm-up. Only the hand-overs in the second one count.
     let (path, duration) =
         (format!("/quorate-bench-lock-{:x}", sessions[0].id()), Duration::from_secs(args.duration));
     let measured = Instant::now() + duration..Instant::now() + 2 * duration;

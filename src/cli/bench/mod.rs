@@ -94,6 +94,7 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<ExitCode> {
     } else {
         say!("{measured}")?;
     }
+
     Ok(match measured.counts.errors.is_empty() {
         _ if is_interrupted => ExitCode::from(INTERRUPTED),
         true => ExitCode::SUCCESS,

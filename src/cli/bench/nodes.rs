@@ -90,6 +90,7 @@ impl Nodes {
     pub async fn remove(&self) -> anyhow::Result<()> {
         let begun = Instant::now();
         for turn in 0.. {
+            // Each attempt begins with the next server.
             let Err(error) = self.try_remove(HostProvider::new(&self.servers, turn)).await else { break };
             if begun.elapsed() > REMOVE_WAIT {
                 return Err(error.context(self.cleanup_hint()));

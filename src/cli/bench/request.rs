@@ -4,7 +4,7 @@
 //! * a frame is a copy of a template with the xid and the numbers in its paths replaced, without an allocation per
 //!   request.
 //!
-//! See also: the choice of the next request (`connection`).
+//! See also: the choice of the next request (`worker`).
 
 use bytes::{Bytes, BytesMut};
 
@@ -53,6 +53,8 @@ impl Template {
         writer.i32(0).i32(op.as_wire());
         body(&mut writer, &paths);
         let frame = framed(&writer.finish());
+
+        // Each search continues behind the previous match, since a multi has the same path twice.
         let mut numbers_at = Vec::new();
         for path in &paths {
             let from = numbers_at.last().copied().unwrap_or(0);
@@ -83,26 +85,28 @@ impl Template {
                     body.i32(Op::SetData.as_wire()).bool(false).i32(ANY);
                     body.string(path).buffer(Some(data)).i32(ANY);
                 }
+
+                // A header whose `done` is true ends the multi.
                 body.i32(ANY).bool(true).i32(ANY);
             }),
         }
     }
 
-    /// Creates a persistent node below a parent, with an open ACL.
+    /// Returns a request that creates a persistent node below a parent, with an open ACL.
     pub fn create(parent: &str, data: &[u8]) -> Template {
         Self::new(Op::Create, &[parent], |body, paths| {
             write_create(body, &paths[0], data, 0);
         })
     }
 
-    /// Creates an empty ephemeral node below a parent, with an open ACL.
+    /// Returns a request that creates an empty ephemeral node below a parent, with an open ACL.
     pub fn create_ephemeral(parent: &str) -> Template {
         Self::new(Op::Create, &[parent], |body, paths| {
             write_create(body, &paths[0], &[], EPHEMERAL);
         })
     }
 
-    /// Adds a persistent watch on a node below a parent.
+    /// Returns a request that adds a persistent watch on a node below a parent.
     pub fn watch(parent: &str) -> Template {
         Self::new(Op::AddWatch, &[parent], |body, paths| {
             body.string(&paths[0]).i32(PERSISTENT);

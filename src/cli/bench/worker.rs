@@ -1,7 +1,7 @@
 //! One client of a load: it sends requests without a pause, and reconnects to another server when its own dies.
 //!
 //! Invariants:
-//! * a request without an answer is counted as lost, never sent again: the server may have executed it;
+//! * a request without a reply is counted as lost, never sent again: the server may have executed it;
 //! * a client disconnects from an unresponsive server after the same time as ZooKeeper's clients.
 //!
 //! See also: starting and stopping clients (`load`), one connection (`connection`).
@@ -217,6 +217,8 @@ fn count(
 ) -> anyhow::Result<()> {
     let (now, is_measured) = (Instant::now(), state.phase() == LoadPhase::Measured);
     let (mut answers, mut longest) = (0, Duration::ZERO);
+
+    // The operations that have succeeded, as a bit set.
     let mut done = 0_u32;
     let mut frame = Some(frame);
 
@@ -239,6 +241,7 @@ fn count(
         frame = connection.arrived()?;
     }
 
+    // All clients share these atomics, so they are updated once for the whole batch.
     state.count(answers, longest);
     state.gaps.on_done(done, now);
     Ok(())

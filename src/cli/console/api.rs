@@ -128,6 +128,7 @@ impl Api {
             "sizes" => subtrees::sizes(session, clients, parse(body)?).await,
             "search" => subtrees::search(clients, parse(body)?).await,
 
+            // This arm must precede those below: without `--write`, no change is even prepared.
             "edit" | "plan-delete" | "plan-undo" | "apply" if !is_writable => Err(CallError::ReadOnly),
             "edit" => session.run(async |client| nodes::edit(client, &parse(body)?).await).await,
             "plan-delete" => plan.prepare_delete(clients, &path()?).await,

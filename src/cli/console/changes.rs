@@ -71,6 +71,7 @@ impl PendingPlan {
 
     /// Keeps a plan, and returns its description. One without changes gets no number.
     fn preview(&self, mut plan: Plan, detail: &str) -> Result<Value, CallError> {
+        // The preview lists only the first changes. Its summary counts all of them.
         let steps = plan.changes()?.take(STEPS_MAX).map(|change| Ok(step_json(&change?)));
         let steps = steps.collect::<anyhow::Result<Vec<_>>>()?;
 
@@ -84,6 +85,7 @@ impl PendingPlan {
             .filter(|(count, _)| *count > 0)
             .map(|(count, text)| format!("{text}: {count}"));
 
+        // The new number invalidates every earlier preview, such as one in another tab.
         self.number.set(self.number.get().wrapping_add(1));
         let reply = json!({
             "plan": (summary.total() > 0).then(|| self.number.get()),

@@ -1,7 +1,7 @@
 //! Pages of the children of a node.
 //!
-//! The protocol lists all children at once. The browser gets only one page of them, and the names of the last large parent
-//! are kept here, so that turning pages and filtering cost the servers little.
+//! The protocol lists all children at once. The browser gets only one page of them, and the names of the last large
+//! parent are kept here, so that turning pages and filtering cost the servers little.
 //!
 //! See also: the other reads of the tree (`nodes`).
 
@@ -20,8 +20,8 @@ use crate::subtree::join;
 const PAGE_SIZE: usize = 100;
 /// Number of children from which their names are kept.
 const LARGE_PARENT: usize = 10_000;
-/// How long kept names are used although children have come or gone. Those of a busy queue would otherwise be fetched for
-/// every key that is typed into the filter.
+/// How long kept names are used although children have come or gone. Those of a busy queue would otherwise be fetched
+/// for every key that is typed into the filter.
 const STALE_MAX: Duration = Duration::from_secs(30);
 
 /// The page that the browser wants.
@@ -64,6 +64,8 @@ impl ListingCache {
             Some(around) => matching.partition_point(|name| *name < around),
             None => query.offset,
         };
+
+        // Round down to the start of a page. An offset beyond the end selects the last page.
         let offset = wanted.min(matching.len().saturating_sub(1)) / PAGE_SIZE * PAGE_SIZE;
 
         // The client sends a request when it is created, so these share one round trip.
@@ -74,6 +76,7 @@ impl ListingCache {
         for (name, request) in names.iter().zip(requests) {
             match request.await {
                 Ok(Some(stat)) => children.push(child_json(name, &stat)),
+                // The child was deleted after it was listed.
                 Ok(None) => {}
                 // Since 3.9.2, ZooKeeper gives the stat only to those who may read the node.
                 Err(Error::NoAuth) => children.push(json!({"name": name})),
@@ -93,6 +96,7 @@ impl ListingCache {
     async fn listing(&self, client: &Client, query: &PageQuery) -> Result<Rc<Listing>, Error> {
         let kept = self.0.borrow().clone().filter(|kept| kept.path == *query.path);
         if let Some(kept) = kept {
+            // The `pzxid` shows whether the children have changed, at the cost of one stat instead of a list.
             let stat = client.check_stat(&query.path).await?.ok_or(Error::NoNode)?;
             let lacks_wanted =
                 query.around.as_ref().is_some_and(|name| kept.names.binary_search(name).is_err());
@@ -110,6 +114,8 @@ impl ListingCache {
             fetched: Instant::now(),
             names,
         });
+
+        // Only a large listing is kept, so that opening a small parent does not evict it.
         if listing.names.len() >= LARGE_PARENT {
             self.0.replace(Some(Rc::clone(&listing)));
         }

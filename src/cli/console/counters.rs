@@ -15,8 +15,8 @@ use tokio::time::timeout;
 /// The default of `admin.serverPort`.
 const USUAL_ADMIN_PORT: u16 = 8080;
 
-/// Returns an object with an entry for each member that replies: the number of its reads and writes, and the sum of their
-/// latencies.
+/// Returns an object with an entry for each member that replies: the number of its reads and writes, and the sum of
+/// their latencies.
 pub async fn sample(members: &Members, overview: &EnsembleOverview) -> Value {
     let serving = || overview.rows.iter().filter(|row| row.serves());
     let addresses = match &members.admin {

@@ -1,9 +1,9 @@
-//! The calls that ask the members instead of the tree: health, sessions, watchers, history and traffic.
+//! The calls that query the members instead of the tree: health, sessions, watchers, history and traffic.
 //!
 //! Invariants:
-//! * a table is cut to what a browser can draw, and its reply says how long it was.
+//! * a table is truncated to what a browser can draw, and its reply has the full length.
 //!
-//! See also: the questions themselves (`admin::inspection`).
+//! See also: the requests to the admin ports (`admin::inspection`).
 
 use std::time::Duration;
 
@@ -45,6 +45,8 @@ pub async fn members(members: &Members) -> Value {
     for member in reply["members"].as_array_mut().into_iter().flatten() {
         member["id"] = member["id"].as_i64().map(|id| id.to_string()).into();
     }
+
+    // The remarks follow the first empty line, which ends the table.
     let text = table::text(&overview);
     reply["remarks"] =
         text.lines().skip_while(|line| !line.is_empty()).filter(|line| !line.is_empty()).collect();
@@ -108,7 +110,7 @@ pub struct TrafficQuery {
     user: Option<String>,
 }
 
-/// Has the members count for a moment, and returns the tables of `quorate top`.
+/// Samples the traffic of the members, and returns the tables of `quorate top`.
 pub async fn top(members: &Members, query: TrafficQuery) -> Result<Value, CallError> {
     let TrafficQuery { below, by, sort, client, user } = query;
     let traffic =

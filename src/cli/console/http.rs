@@ -57,6 +57,8 @@ pub async fn serve(listener: TcpListener, token: Token, api: Rc<Api>) -> Infalli
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
+
+        // Reap the tasks of closed connections, which would otherwise pile up in the set.
         while connections.try_join_next().is_some() {}
 
         let (token, api) = (Rc::clone(&token), Rc::clone(&api));

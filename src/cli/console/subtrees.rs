@@ -11,7 +11,8 @@ use super::api::{CallError, NodePath};
 use super::session::Session;
 use crate::subtree::{self, Ensemble, Filter, Size, SizeOrder, SizeQuery};
 
-/// Number of nodes up to which a subtree is measured without the user's confirmation. Opening a branch must not load the servers.
+/// Number of nodes up to which a subtree is measured without the user's confirmation. Opening a branch must not load
+/// the servers.
 const UNCONFIRMED_NODES_MAX: usize = 20_000;
 /// Number of the largest children whose sizes the page gets.
 const SIZES_MAX: usize = 1_000;

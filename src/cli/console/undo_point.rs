@@ -1,7 +1,7 @@
 //! Finds the moment to which an undo of a change in the history goes back.
 //!
-//! A subtree is deleted node by node. Just before the deletion of its top, it is already empty, so all of these count as one
-//! change.
+//! A subtree is deleted node by node. Just before the deletion of its top, it is already empty, so all of these count
+//! as one change.
 
 use anyhow::Context as _;
 use quorate_admin::inspection::{Change, HistoryQuery, Members, Moment, parse_id};

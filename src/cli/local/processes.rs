@@ -104,7 +104,7 @@ impl MemberProcesses<'_> {
         Ok(())
     }
 
-    /// Restarts the members that are down and selected by when their restart is due.
+    /// Restarts each member that is down, if `is_wanted` accepts the time at which its restart is due.
     pub fn start_again(&mut self, is_wanted: impl Fn(Option<Instant>) -> bool) -> anyhow::Result<()> {
         let members = self.members;
         for member in members {

@@ -58,6 +58,7 @@ pub fn run(args: &BarrierArgs) -> ExitCode {
         match &args.action {
             Action::Close(_) => context.wait(barrier.close()).await?,
             Action::Open(_) => context.wait(barrier.open()).await?,
+            // With `--timeout 0`, read the barrier once instead of waiting for it.
             Action::Wait(_) if common.is_immediate() => {
                 if context.wait(barrier.is_closed()).await? {
                     return Err(Stop::TimedOut(context.path.clone()).into());
@@ -81,6 +82,8 @@ pub fn run(args: &BarrierArgs) -> ExitCode {
                     input: None,
                     guard: None,
                 };
+
+                // A member whose command has failed does not leave. Its session ends, which fails the others.
                 match command.run(context).await? {
                     0 => context.wait(barrier.leave()).await?,
                     status => return Ok(status),

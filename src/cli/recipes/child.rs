@@ -42,7 +42,9 @@ impl<'a> UserCommand<'a> {
 
     /// Runs the command, and returns its exit status. No process of its group is left afterwards.
     pub async fn run(self, context: &mut Context) -> anyhow::Result<u8> {
+        // `--timeout` limits only the waiting, not the command.
         context.clear_timeout();
+
         // Ctrl-Z would stop this process, but not the command.
         let _suspend =
             signal(SignalKind::from_raw(Signal::SIGTSTP as i32)).context("cannot listen for SIGTSTP")?;
@@ -105,6 +107,7 @@ impl<'a> UserCommand<'a> {
                 Ok(code_of(status))
             }
             Err(loss) => {
+                // The command gets time to clean up, but must be gone before the session can expire.
                 group.signal(Signal::SIGTERM);
                 let _ =
                     timeout_at(loss.deadline, async { tokio::join!(child.wait(), group.emptied()) }).await;

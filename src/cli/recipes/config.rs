@@ -60,6 +60,8 @@ pub fn run(args: &ConfigArgs) -> ExitCode {
         Action::Set { common, value, if_version, if_missing } => {
             run_with_data(common, value.as_ref(), async |context, value| {
                 let config = Config::bytes(&context.session, &context.path);
+
+                // `--if-missing` is a compare-and-set that expects no version.
                 if if_version.is_none() && !if_missing {
                     context.wait(config.set(&value)).await?;
                 } else if !context.wait(config.compare_and_set(*if_version, &value)).await? {

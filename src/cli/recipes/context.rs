@@ -20,7 +20,7 @@ use crate::stop_signals::StopSignals;
 use crate::transport::TransportArgs;
 use quorate_admin::transport::Transport;
 
-/// The exit status for a question whose answer is no.
+/// The exit status if there is no such value, version, holder or leader.
 const NO: u8 = 1;
 const LOST: u8 = 123;
 const TIMED_OUT: u8 = 124;

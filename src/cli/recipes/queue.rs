@@ -70,6 +70,7 @@ pub fn run(args: &QueueArgs) -> ExitCode {
                 false => context.wait(queue.take()).await?,
             };
 
+            // Once the element is taken, `--timeout` must not cancel its confirmation.
             context.clear_timeout();
             if command.is_empty() {
                 context.print_data(delivery.data(), json!({}))?;
@@ -79,6 +80,8 @@ pub fn run(args: &QueueArgs) -> ExitCode {
                     ..UserCommand::guarded(command, delivery.guard())
                 };
                 let status = command.run(context).await?;
+
+                // Without a confirmation, the element is delivered again after this session has closed.
                 if status != 0 {
                     return Ok(status);
                 }

@@ -1,5 +1,5 @@
-//! The process that leads the process group of a command. It kills the group when `quorate` has gone or hangs, and gets it the
-//! terminal.
+//! The process that leads the process group of a command. It kills the group if `quorate` exits or hangs, and passes
+//! the terminal to the group when the command needs it.
 //!
 //! The kernel's own signal at the death of a parent would reach only the child, not the programs that it has started.
 
@@ -39,7 +39,7 @@ impl ProcessGroup {
             .stderr(Stdio::null());
         let mut group = ProcessGroup { reaper: command.spawn()? };
 
-        // From then on, signals for the command cannot end the reaper.
+        // The reaper writes a byte once it has blocked its signals. From then on, those for the command cannot end it.
         group.reaper.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?.read_exact(&mut [0])?;
         Ok(group)
     }
@@ -54,7 +54,7 @@ impl ProcessGroup {
         let _ = killpg(self.id(), signal).and_then(|()| killpg(self.id(), Signal::SIGCONT));
     }
 
-    /// Has the group killed after this time, unless there is another call before.
+    /// Orders the reaper to kill the group after `time`. The next call replaces the order.
     pub fn kill_after(&self, time: Duration) {
         if let Some(mut input) = self.reaper.stdin.as_ref() {
             let _ = input.write_all(format!("{}\n", time.as_millis()).as_bytes());
@@ -100,14 +100,18 @@ fn pass_terminal(from: Pid, to: Pid) -> nix::Result<bool> {
     tcsetpgrp(&terminal, to).map(|()| true)
 }
 
-/// Runs the reaper. Each line of its input has the milliseconds until it kills the group, as it does at the end of the input.
+/// Runs the reaper. Each line of its input has the milliseconds until it kills the group, as it does at the end of the
+/// input.
 pub fn run() -> ExitCode {
     let group = getpgrp();
+
+    // The reaper kills its own group in the end, so it must lead one: any other group has foreign processes.
     if group != getpid() || SigSet::all().thread_block().is_err() {
         return ExitCode::FAILURE;
     }
     thread::spawn(move || keep_running(group));
 
+    // Standard input has no read timeout, so another thread reads it.
     let (times, received) = sync_channel(0);
     thread::spawn(move || {
         io::stdin()
@@ -115,6 +119,8 @@ pub fn run() -> ExitCode {
             .map_while(|line| line.ok()?.parse().ok())
             .try_for_each(|millis| times.send(millis))
     });
+
+    // This byte reports to `quorate` that the signals are blocked.
     if io::stdout().write_all(b"\n").is_ok() {
         let mut time = Duration::MAX;
         while let Ok(millis) = received.recv_timeout(time) {
@@ -125,8 +131,9 @@ pub fn run() -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Continues the group whenever the terminal has stopped it, since no shell knows the group. If the command has asked for the
-/// terminal, it gets it as soon as `quorate` is in the foreground. Until then, Ctrl-C also reaches the calling script.
+/// Continues the group whenever the terminal has stopped it, since no shell knows the group. If the command has asked
+/// for the terminal, it gets it as soon as `quorate` is in the foreground. Until then, Ctrl-C also reaches the calling
+/// script.
 fn keep_running(group: Pid) -> nix::Result<()> {
     let (owner, stops) = (getpgid(Some(getppid()))?, Signal::SIGTSTP | Signal::SIGTTIN | Signal::SIGTTOU);
     loop {

@@ -104,6 +104,7 @@ impl CommandRunner<'_> {
             owners,
         };
 
+        // The visitor cannot return an error, so it stores the error and stops the search.
         let (mut listing, mut printed) = (Listing::new(&self.connection.screen), Ok(()));
         let mut visit = |path: String, _: &Stat| {
             printed = listing.push(&printable(&path), || path.as_str().into());
@@ -123,7 +124,7 @@ impl CommandRunner<'_> {
         self.command.number(option).map_err(anyhow::Error::msg)
     }
 
-    /// Returns the time that lies back by the option's age, in ms since 1970.
+    /// Returns the current time minus the age in an option, in ms since 1970.
     fn time_ago(&self, option: &str) -> anyhow::Result<Option<i64>> {
         let Some(text) = self.command.value(option) else { return Ok(None) };
         let age = humantime::parse_duration(text)

@@ -199,6 +199,7 @@ impl ParsedCommand {
         let form = COMMANDS.iter().find(|form| form.name == name);
         let form = form.filter(|form| form.verb != Verb::Help || input == Input::Terminal);
         let form = form.ok_or_else(|| ParseError::Unknown(name.to_owned()))?;
+
         let options = Options::read(form, rest)?;
         let mut command =
             ParsedCommand { form, options: options.given, words: options.words, deprecated: None };
@@ -209,12 +210,13 @@ impl ParsedCommand {
             command.words.insert(1, String::new());
         }
 
-        // zkCli ignores surplus arguments, except for two commands.
+        // zkCli ignores surplus arguments, except in two commands. `--file` and most of our own commands refuse them.
         let is_own = has_file || !form.is_zkcli_command() && !matches!(form.verb, Verb::Digest | Verb::Help);
         let minds_surplus = is_own || matches!(form.verb, Verb::AddWatch | Verb::Version);
         if command.words.len() < *form.words.start() || minds_surplus && !command.surplus().is_empty() {
             return Err(ParseError::Usage(form));
         }
+
         command.translate_old_syntax();
         if form.verb == Verb::AddWatch && command.value("m").is_some() && command.watch_mode().is_none() {
             return Err(ParseError::Usage(form));
@@ -311,6 +313,8 @@ impl ParsedCommand {
         if !self.form.takes_path() || self.words.is_empty() {
             return None;
         }
+
+        // The server appends a number to the path of a sequential node, so that path may end in a slash.
         if self.form.verb == Verb::Create && self.has("s") {
             return flaw(&format!("{}1", self.word(0)));
         }

@@ -97,6 +97,8 @@ impl<'a> CompletionInput<'a> {
             return WordKind::OneOf(COMMANDS.iter().map(|form| form.name).collect());
         };
         let Some(form) = COMMANDS.iter().find(|form| form.name == *name) else { return WordKind::FreeText };
+
+        // After an option that takes a value, the word is that value.
         let last = self.before.last().and_then(|word| word.strip_prefix('-'));
         let taking = last.and_then(|option| form.option(option)).filter(|option| option.takes_value());
         match (form.verb, taking) {
@@ -109,9 +111,12 @@ impl<'a> CompletionInput<'a> {
             (Verb::Help, None) => return WordKind::OneOf(COMMANDS.iter().map(|form| form.name).collect()),
             (_, None) => {}
         }
+
         if self.word.starts_with('-') && self.quote.is_none() {
             return WordKind::OneOf(form.options.iter().map(|option| option.dashed).collect());
         }
+
+        // Any other word is an argument. Those of the transfer commands may be nodes or local files.
         match (form.verb, self.position(form)) {
             (Verb::Copy | Verb::Diff | Verb::Export | Verb::Import, _)
                 if self.quote.is_none() && self.word.starts_with("file:") =>

@@ -124,6 +124,8 @@ impl CommandRunner<'_> {
         let command = self.command;
         let (has_container, has_ephemeral, has_sequence) =
             (command.has("c"), command.has("e"), command.has("s"));
+
+        // These checks come before any request, and have zkCli's texts.
         if has_container && (has_sequence || has_ephemeral) {
             return Err(
                 "-c cannot be combined with -s or -e. Containers cannot be ephemeral or sequential.".into()
@@ -148,10 +150,13 @@ impl CommandRunner<'_> {
             (_, false, false) => CreateMode::Persistent,
         };
 
+        // Read the data first, so that an unreadable `--file` leaves no new parents behind.
         let data = self.data()?;
         if command.has("p") {
             self.create_parents().await?;
         }
+
+        // Without an argument for the data, zkCli creates a node with null data, not with empty data.
         let made = match command.words.len() {
             1 => self.create_null(mode, ttl, &acl).await,
             _ => self.create_with(&data, mode, ttl, &acl).await,

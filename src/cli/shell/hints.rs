@@ -117,6 +117,7 @@ pub fn hint_for_error(
             "entries are world:anyone:PERMS, digest:USER:HASH:PERMS, ip:ADDRESS:PERMS or, after addauth, auth::PERMS"
         }
         Some("NoNode") => return missing_parent(command, &servers.chroot),
+        // Data with a space was probably split, so that its second word was parsed as the ACL.
         None if verb == Verb::Create
             && command.acl().is_some()
             && failure.message.contains("Acl is not valid") =>

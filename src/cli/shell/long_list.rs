@@ -31,8 +31,11 @@ impl CommandRunner<'_> {
         while let Some(child) = walk.next().await? {
             children.push(child);
         }
+
+        // The sort is stable: names without a sequence number come first, and stay in alphabetical order.
         children.sort_by_key(|child| sequence_number(child.name()));
 
+        // Owners need the admin ports and often a credential, so fetch them only if a child has one.
         let owners = match self.command.has("o") && children.iter().any(Node::is_ephemeral) {
             true => Some(self.connection.read_owners().await?),
             false => None,

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * commands, texts and exit codes are those of zkCli 3.9, so that scripts work unchanged; advice is printed only on
-//!   terminals. Commands and options that zkCli lacks are missing in the usage texts that it has;
+//!   terminals. The usage texts are zkCli's, too, so they omit our own commands and options;
 //! * data goes to standard output, confirmations and errors to standard error;
 //! * the exit code is that of the last command: 0, 1 for a failure, 127 for an unknown command.
 //!
@@ -69,7 +69,7 @@ fn one_shot(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
         && words[0] == "help"
         && screen.reader() == Audience::Human
     {
-        // Scripts get zkCli's command list and exit code.
+        // Only a user at a terminal gets this help. Scripts get zkCli's command list and exit code.
         return Ok(screen.show(&help::answer(words.get(1).map(String::as_str))));
     }
 

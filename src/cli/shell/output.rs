@@ -99,7 +99,7 @@ impl CommandOutput {
 }
 
 impl CommandError {
-    /// Returns the output as a JSON object.
+    /// Returns the error as a JSON object.
     pub fn json(&self) -> Value {
         match &self.code {
             Some(code) => json!({"error": self.message, "code": code}),

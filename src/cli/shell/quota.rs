@@ -44,6 +44,8 @@ impl CommandRunner<'_> {
 
         let (limits, stats) = (format!("{TOP}{path}/{LIMITS}"), format!("{TOP}{path}/{STATS}"));
         let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
+
+        // A new limit is merged into an existing quota. A first quota also needs the node for its usage.
         let set = match self.read_track(&limits).await? {
             Some(before) => {
                 let set = merge(before, wanted);
@@ -62,6 +64,7 @@ impl CommandRunner<'_> {
             }
         };
 
+        // The server maintains the usage, so read it back to warn of a limit that is already exceeded.
         let used = self.client.get_data(&stats).await.map_err(error_on(&stats))?;
         let used = StatsTrack::parse_leniently(&used.0);
         Ok(warn(CommandOutput::none(), &set, &used).field("quota", json(&set)))
@@ -74,6 +77,8 @@ impl CommandRunner<'_> {
         let Some(mut quota) = self.read_track(&limits).await? else {
             return Ok(CommandOutput::out(format!("Quota does not exist for {path}")));
         };
+
+        // With an option, only that limit is lifted. Without one, the whole quota is deleted.
         if let Some((_, name)) = LIMIT_OPTIONS.iter().find(|(option, _)| self.command.has(option)) {
             quota.numbers.insert((*name).to_owned(), -1);
             let done = self.client.set_data(&limits, quota.to_string().as_bytes(), None).await;

@@ -38,10 +38,13 @@ impl CommandRunner<'_> {
         let (add, remove) = (self.command.value("add"), self.command.value("remove"));
         let (file, members) = (self.command.value("file"), self.command.value("members"));
         let has_whole = file.is_some() || members.is_some();
+
+        // These checks come before any request, and have zkCli's texts.
         if !has_whole && add.is_none() && remove.is_none() {
             return Err(ParseError::Usage(self.command.form).to_string().into());
         }
 
+        // The version of a membership is a zxid, which `config` prints in hexadecimal without a prefix.
         let version = self.command.value("v").map(|text| i64::from_str_radix(text, 16));
         let version =
             version.transpose().map_err(|_| "-v must be followed by a long (configuration version)")?;

@@ -227,6 +227,8 @@ impl Screen {
 
     /// Prints a result, and returns the exit code.
     pub fn print_output(&self, answer: &CommandOutput) -> u8 {
+        // A command that stopped halfway has both a result and an error. As JSON they share one object, since scripts
+        // expect one line for each command.
         match self.is_json {
             true => {
                 let mut json = answer.json.clone();

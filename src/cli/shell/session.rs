@@ -153,7 +153,8 @@ impl Shell {
     fn perform(&mut self, command: &ParsedCommand, client: Client) -> Result<CommandOutput, CommandError> {
         let mut work = CommandRunner { command, client: client.clone(), connection: &mut self.connection };
 
-        // A script waits for as long as the session lives. So does `edit`, whose error names the file with the user's text.
+        // A script waits for as long as the session lives. So does `edit`, whose error names the file with the user's
+        // text.
         let has_time_limit = self.input == Input::Terminal && command.form.verb != Verb::Edit;
         self.runtime.block_on(async {
             tokio::select! {
@@ -262,6 +263,7 @@ impl Shell {
             None => "Command index out of range",
             Some(words) if words.first().is_some_and(|name| name == "redo") => "No redoing redos",
             Some(words) => {
+                // As in zkCli, the history gets the repeated command in place of `redo`.
                 let line = self.lines[number.unwrap_or_default()].clone();
                 self.lines[this] = line;
                 return self.run(&words);

@@ -60,6 +60,8 @@ impl CommandRunner<'_> {
         let batch = batch.map_or(DELETE_BATCH, |batch| usize::try_from(batch).unwrap_or(0).max(1));
         let mut nodes = Vec::new();
         self.walk(&mut nodes).await?;
+
+        // The root and `/zookeeper` stay. The output then reports that some nodes were not deleted.
         let found = nodes.len();
         nodes.retain(|node| is_removable(node));
         let is_partial = nodes.len() < found;
@@ -85,6 +87,8 @@ impl CommandRunner<'_> {
         self.walk(&mut nodes).await?;
 
         let mut progress = Progress::new(self.connection.screen.reader(), "changed");
+
+        // The client sends a request when it is created, so a lazy iterator limits how many are in flight.
         let mut requests = nodes.iter().map(|node| (node, self.client.set_acl(node, acl, version)));
         let mut in_flight: VecDeque<_> = requests.by_ref().take(IN_FLIGHT_MAX).collect();
         let mut count = 0;
@@ -107,6 +111,8 @@ impl CommandRunner<'_> {
     /// of each. After a failure, `found` has the nodes before the one that could not be read.
     async fn walk(&self, found: &mut Vec<String>) -> Result<(), CommandError> {
         let mut nodes = self.list_subtree().await;
+
+        // The nodes were read level by level. The stack brings them into the order of zkCli's `ls -R`.
         let mut open = vec![0];
         while let Some(parent) = open.pop() {
             let children = match std::mem::replace(&mut nodes[parent].children, Ok(0..0)) {
@@ -124,8 +130,8 @@ impl CommandRunner<'_> {
         Ok(())
     }
 
-    /// Reads the children of the command's node and of all its descendants, with many requests in flight. The children of
-    /// a node are next to each other, behind their parent.
+    /// Reads the children of the command's node and of all its descendants, with many requests in flight. The children
+    /// of a node are next to each other, behind their parent.
     async fn list_subtree(&self) -> Vec<ListedNode> {
         let mut progress = Progress::new(self.connection.screen.reader(), "listed");
         let mut nodes = vec![ListedNode { path: self.path().to_owned(), children: Ok(0..0) }];

@@ -97,8 +97,12 @@ impl<'a> Transfer<'a> {
         if let Some(target) = &target {
             self.locations.require_disjoint(from, target)?;
         }
+
+        // A backup has the whole tree, so its default subtree is the one at the target's path.
         let same_path = target.as_ref().and_then(|target| self.locations.server_path(target));
         let source = self.locations.open_first(from, same_path.as_deref()).await?;
+
+        // Without a target the path comes from the file. Under another chroot it would mean other nodes.
         ensure!(
             target.is_some() || source.chroot == self.connection.servers.chroot,
             "the file has another chroot than this shell; name the target"
@@ -114,6 +118,7 @@ impl<'a> Transfer<'a> {
                 self.write_nodes(source, &target, path).await?
             }
         };
+
         if !matches!(from, Location::File { .. }) && !self.command.has("-at") {
             self.connection.screen.print_hint(
                 "a client sees containers and TTL nodes as persistent ones; a backup as the source, or --at 0s, keeps their kind",
@@ -130,11 +135,16 @@ impl<'a> Transfer<'a> {
         };
 
         let is_dry = self.command.has("-dry-run");
+
+        // A dry run reads everything, too, so that it reports the totals and the errors of a real run.
         let summary = if is_dry {
             write(&mut io::sink()).await?
         } else if name == "-" {
+            // The JSON result would be mixed into the export, since both go to standard output.
             ensure!(!self.connection.screen.is_json(), "with --json an export needs a file");
             let written = write(&mut io::stdout()).await;
+
+            // As a `StdoutError`, a closed pipe ends the command without a message.
             written.map_err(|error| {
                 error
                     .downcast()
@@ -191,9 +201,12 @@ impl<'a> Transfer<'a> {
 
         let PlanSummary { creates, updates, deletes, kept, ref unreadable, .. } = plan.summary;
         let lines = plan.summary.risks();
+
+        // `apply` refuses risks itself, so only a dry run can meet this condition.
         if risks == Risks::Refuse && !lines.is_empty() {
             output.ended = Some("without --dry-run this is refused; --force accepts it".into());
         }
+
         let output = lines.iter().fold(with_unreadable(output, unreadable), CommandOutput::and_err);
         let prefix = if self.command.has("-dry-run") { "Would change" } else { "Changed" };
         let output = output.and_err(format!("{prefix} {}", totals(&plan.summary))).field("risks", lines);

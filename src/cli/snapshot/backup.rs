@@ -1,6 +1,7 @@
 //! `quorate snapshot save` and `quorate snapshot restore`.
 //!
-//! See also: the procedures (`admin::backup`), the server that restores a backup at its start (`server::initial_restore`).
+//! See also: the procedures (`admin::backup`), the server that restores a backup at its start
+//! (`server::initial_restore`).
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -190,7 +191,8 @@ impl RestoreArgs {
     }
 }
 
-/// Restores the new disk of a starting server, which has checked it. Returns where the backup was found, and what it holds.
+/// Restores the new disk of a starting server, which has checked it. Returns where the backup was found, and what it
+/// holds.
 fn restore_new(args: &RestoreArgs) -> anyhow::Result<String> {
     let terminal = &Terminal::WarningsOnly;
     let backup = call(Backup::fetch(&args.file, terminal))?;
@@ -208,6 +210,8 @@ fn restore_stopped(args: &RestoreArgs) -> anyhow::Result<()> {
 
     let backup = call(Backup::fetch(&args.file, terminal))?;
     let mut loaded = backup.load(terminal)?;
+
+    // Members that still serve would continue with the old data, so query them before anything is written.
     let (layout, mut peers) = (&server.layout, KnownPeers::default());
     server.add_peers(&mut peers);
     if !server.has_config() && peers.memberships.is_empty() {
@@ -222,6 +226,8 @@ fn restore_stopped(args: &RestoreArgs) -> anyhow::Result<()> {
         (peers, &args.tls.read()?),
         terminal,
     ))?;
+
+    // Check this before the end of a dry run, so that it fails where the real run would.
     for dir in [&layout.data_dir, &layout.log_dir] {
         check_writable(&dir.join("version-2"))?;
     }

@@ -54,6 +54,8 @@ pub async fn read(ensemble: &Ensemble) -> anyhow::Result<Tree> {
 
     let mut body = SnapshotBody { counters, ..SnapshotBody::default() };
     let second = visit(ensemble, left_out, Detail::All, |node| body.add(node)).await?;
+
+    // A walk reads each node at another moment. Two equal passes show that the tree was at rest.
     ensure!(first == second, "the tree has changed while it was read; stop every program that writes to it");
 
     let epoch = body.newest.max(ensemble.last_zxid().await?).epoch();
@@ -99,7 +101,8 @@ async fn visit(
     result.map(|()| hasher.finish())
 }
 
-/// Returns the number at the end of a name, if a sequential create may have appended it. One without a leading zero is more likely a hash or a time.
+/// Returns the number at the end of a name, if a sequential create may have appended it. One without a leading zero is
+/// more likely a hash or a time.
 fn sequence_number(name: &str) -> Option<u32> {
     let digits = &name[name.trim_end_matches(|char: char| char.is_ascii_digit()).len()..];
     digits.parse().ok().filter(|_| digits.len() == 10 && digits.starts_with('0'))

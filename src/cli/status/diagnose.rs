@@ -32,9 +32,11 @@ pub fn why_unreachable(servers: &ConnectString, transport: &Transport) -> String
 
 /// Returns why this server opens no session.
 async fn reason(server: &Address, transport: &Transport) -> String {
+    // Check TLS first: if the handshake fails, no request can reach the server.
     let fault = match failed_handshake(server, transport).await {
         None => {
             let reply = ask(server.clone(), AdminPortChoice::Default, transport.clone()).await;
+            // A read-only server reports a reason, too, but the advice to use `-r` below helps more.
             match reply.info.reason().filter(|_| reply.fault != Some(UnavailableReason::ReadsOnly)) {
                 Some(reason) => return format!("{reason}; see `quorate status --server {server}`"),
                 None => reply.fault,
@@ -42,6 +44,7 @@ async fn reason(server: &Address, transport: &Transport) -> String {
         }
         fault => fault,
     };
+
     match fault {
         // Four-letter words need no credentials, but a session does.
         None => match open_session(server, transport).await {

@@ -3,8 +3,8 @@
 //! Invariants:
 //! * nothing is written if a node of the plan has changed since it was compared, and each write is conditional on the
 //!   version that was compared;
-//! * an ACL that may lock this session out is set after the changes below its node. Until then the node has the same ACL
-//!   with one more entry, for this session's identity, so that an interrupted command can be repeated.
+//! * an ACL that may lock this session out is set after the changes below its node. Until then the node has the same
+//!   ACL with one more entry, for this session's identity, so that an interrupted command can be repeated.
 
 use anyhow::{Context as _, anyhow, bail};
 use quorate_base::wire::{Reader, Writer};
@@ -42,6 +42,8 @@ impl Plan {
 
         let ensemble = self.ensemble.clone();
         let mut applier = Applier::new(ensemble.open().await?, ensemble);
+
+        // All nodes are verified before the first write, so that a conflict found then changes nothing.
         let outcome = async {
             applier.verify(self.changes.read()?).await?;
             let written = applier.write(self.changes.read()?, progress).await;
@@ -49,6 +51,8 @@ impl Plan {
                 let mut text =
                     "stopped with the changes applied in part; correct the cause, and repeat the command"
                         .to_owned();
+
+                // These nodes may still have their temporary ACL, which the user must know about.
                 for FinalAcl { path, .. } in applier.ancestors.iter().chain(&applier.due) {
                     text += &format!(
                         "\nuntil then the ACL of {} may allow this user or address everything",
@@ -113,11 +117,14 @@ impl Applier {
                     Err(code) if code == ErrorCode::NoNode.as_wire() => None,
                     Err(code) => return Err(NodeError { path, code }.into()),
                 };
+
+                // The `czxid` shows a recreated node, the `mzxid` new data, and the `aversion` a new ACL.
                 let is_same =
                     |now: Stat| (now.czxid, now.mzxid, now.aversion) == (old.czxid, old.mzxid, old.aversion);
                 let is_unchanged = match action {
                     Action::Create(_) => now.is_none(),
                     Action::Update => now.is_some_and(is_same),
+                    // A node that is gone already is no conflict, but one that has gained a child is.
                     Action::Delete => now.is_none_or(|now| is_same(now) && creates(now) == creates(old)),
                 };
                 if !is_unchanged {
@@ -135,6 +142,8 @@ impl Applier {
         let (mut changes, mut count) = (changes.peekable(), 0);
         while let Some(change) = changes.next() {
             let change = change?;
+
+            // No further change is below these ancestors, so their final ACLs can follow the current batch.
             while let Some(done) = self.ancestors.pop_if(|ancestor| !is_within(&change.path, &ancestor.path))
             {
                 self.due.push(done);
@@ -162,6 +171,7 @@ impl Applier {
 
     /// Notes the final ACL of a node, and returns its temporary one.
     async fn defer_acl(&mut self, change: &Change, acl: &[Acl]) -> anyhow::Result<Vec<Acl>> {
+        // An update sets the temporary ACL first, which raises the version. A new node begins at 0.
         let aversion = if change.action == Action::Update { change.stat.aversion.wrapping_add(1) } else { 0 };
         self.ancestors.push(FinalAcl { path: change.path.clone(), acl: acl.to_vec(), aversion });
 
@@ -184,6 +194,7 @@ impl Applier {
         for _ in 0..body.count("identities", 8)?.unwrap_or(0) {
             match (body.string("scheme")?.as_deref(), body.string("user")?) {
                 (Some("ip"), user) => address = user,
+                // The server replaces `auth` by the authenticated identities of the session that sets the ACL.
                 _ => return Ok(Id::new("auth", "")),
             }
         }
@@ -193,9 +204,11 @@ impl Applier {
     fn enqueue(&mut self, change: &Change, acl: Option<&[Acl]>) {
         let Change { path, stat, .. } = change;
         let data = change.data.as_ref().map(Option::as_deref);
+
         match change.action {
             Action::Create(kind) => {
                 let (op, mode, ttl_ms) = match kind {
+                    // No plan creates an ephemeral node: the planner leaves those out.
                     NodeKind::Persistent | NodeKind::Ephemeral(_) => {
                         (Op::Create, CreateMode::Persistent, None)
                     }

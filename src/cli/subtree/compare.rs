@@ -1,4 +1,4 @@
-//! Compares two sources as streams. `diff`, `cp`, `import` and `undo` all rest on this.
+//! Compares two sources as streams, for `diff`, `cp`, `import` and `undo`.
 //!
 //! Invariants:
 //! * below a node that is unreadable on one side, the nodes of the other side are skipped, too.
@@ -80,6 +80,8 @@ impl Comparison {
     /// Returns the nodes with the next path of either side.
     pub(super) async fn next_pair(&mut self) -> anyhow::Result<Option<NodePair>> {
         loop {
+            // Both sources have the same order, so this is a merge: the side with the lower path advances, or both do
+            // if the paths are equal.
             let (path, ordering) = match (self.old.peek().await?, self.new.peek().await?) {
                 (None, None) => return Ok(None),
                 (Some(old), None) => (old.path.clone(), Ordering::Less),
@@ -91,6 +93,8 @@ impl Comparison {
             };
             let mut old = if ordering.is_le() { self.old.next().await? } else { None };
             let mut new = if ordering.is_ge() { self.new.next().await? } else { None };
+
+            // Below an unreadable node one side is unknown, so the nodes of the other side are no differences.
             if self.skipped.as_ref().is_some_and(|skipped| is_within(&path, skipped)) {
                 continue;
             }

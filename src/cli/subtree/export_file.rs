@@ -233,6 +233,7 @@ impl ExportReader {
             printable(&file_top),
             printable(&top)
         );
+
         Ok(ExportReader {
             input,
             name: name.to_owned(),
@@ -252,6 +253,7 @@ impl ExportReader {
     /// Returns the next node of the subtree; `None` only after the whole file is validated.
     pub(super) fn next_node(&mut self) -> anyhow::Result<Option<Node>> {
         while !self.has_ended {
+            // Lines count from 1, and the first one is the header.
             let number = self.nodes + 2;
             if let Some(node) = self.read_line().with_context(|| format!("{}, line {number}", self.name))? {
                 return Ok(Some(node));

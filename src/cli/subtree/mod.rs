@@ -1,6 +1,7 @@
 //! Work on whole subtrees by the client protocol: sizes, search, export, comparison, copy, delete and undo.
 //!
-//! Nothing here prints or reads a terminal, and every future is `Send`. Paths are those that a client sees, below its chroot.
+//! Nothing here prints or reads a terminal, and every future is `Send`. Paths are those that a client sees, below its
+//! chroot.
 //!
 //! ```text
 //! Ensemble { servers, transport, auths }                  or Ensemble::of(&ConnectString, &Members)

@@ -92,7 +92,8 @@ pub fn sequence_number(name: &str) -> Option<u64> {
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
 }
 
-/// Returns whether the server has replaced the hash of a digest entry, as it does for clients without the admin permission.
+/// Returns whether the server has replaced the hash of a digest entry, as it does for clients without the admin
+/// permission.
 pub fn is_masked(entry: &Acl) -> bool {
     entry.id.scheme == "digest" && entry.id.id.ends_with(":x")
 }

@@ -183,6 +183,7 @@ impl Planner {
         mut target: Source,
         progress: OnProgress<'_>,
     ) -> anyhow::Result<Plan> {
+        // If the target does not exist, the source must have a top to create there, below an existing parent.
         if target.peek().await?.is_none() {
             source.peek().await?.ok_or_else(|| NodeError::new(ErrorCode::NoNode, &self.top))?;
             require_parent(&self.plan.ensemble, &self.top).await?;
@@ -192,6 +193,8 @@ impl Planner {
         let mut comparison = Comparison::new(target, source, self.omissions);
         while let Some(pair) = comparison.next_pair().await? {
             let path = join(&self.top, &pair.path);
+
+            // In the order of a walk, the first path outside of an ancestor shows that its subtree is complete.
             while self.ancestors.last().is_some_and(|ancestor| !is_within(&path, &ancestor.counters.path)) {
                 self.finish_ancestor()?;
             }
@@ -210,11 +213,14 @@ impl Planner {
         if let Some(parent) = self.ancestors.last_mut() {
             parent.counters.has_sequential_children |= sequence_number(&path).is_some();
         }
+
+        // The content of an unreadable node is unknown, so it stays, and so must its ancestors.
         if pair.is_unreadable() {
             self.keep_ancestors();
             return Ok(());
         }
 
+        // An ephemeral node belongs to its session, so the plan treats it as missing in the source.
         let NodePair { old, mut new, .. } = pair;
         if new.take_if(|node| node.is_ephemeral()).is_some() {
             self.plan.summary.omitted_ephemerals += 1;
@@ -240,6 +246,7 @@ impl Planner {
             (Some(old), None) => delete = self.delete(&path, &old),
         }
 
+        // A delete is deferred until the descendants are done: they must go first, and one that stays cancels it.
         let counters = CounterRestart { path, source, target, has_sequential_children: false };
         self.ancestors.push(Ancestor { counters, delete, is_revived });
         Ok(())
@@ -248,6 +255,8 @@ impl Planner {
     fn create(&mut self, path: &str, new: Node) -> anyhow::Result<()> {
         let is_free = !is_system(&self.plan.ensemble.server_path(path));
         ensure!(is_free, "cannot copy a node to {}, which belongs to the servers", printable(path));
+
+        // Every create advances the parent's counter, even one that is not sequential.
         if let Some(parent) = self.ancestors.last_mut() {
             parent.counters.target = parent.counters.target.saturating_add(1);
         }

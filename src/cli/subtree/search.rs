@@ -33,8 +33,8 @@ pub enum Owners {
     Sessions(BTreeSet<i64>),
 }
 
-/// Calls `visit` with the path and the stat of each match, until it breaks. Returns the nodes that could not be searched
-/// for lack of permission.
+/// Calls `visit` with the path and the stat of each match, until it breaks. Returns the nodes that could not be
+/// searched for lack of permission.
 pub async fn find(
     ensemble: &Ensemble,
     path: &str,
@@ -51,6 +51,7 @@ pub async fn find(
         if node.is_unreadable {
             unreadable.push(path);
         } else if filter.matches(&path, &node) && visit(path, &node.stat).is_break() {
+            // Closing empties the walk, which ends the loop.
             walk.close().await;
         }
         count += 1;

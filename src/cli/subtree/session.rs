@@ -78,6 +78,7 @@ pub(super) struct Batch {
 impl Batch {
     /// Appends a request, whose body `write` adds.
     pub fn push(&mut self, op: Op, write: impl FnOnce(&mut Writer) -> &mut Writer) {
+        // The length is filled in afterwards. The xid is the position in the batch, which `receive` checks.
         let start = self.bytes();
         write(self.frames.i32(0).count(self.ends.len() + 1).i32(op.as_wire()));
 
@@ -166,8 +167,8 @@ impl Ensemble {
 }
 
 impl Session {
-    /// Like [`Session::send`], for requests that can be repeated. The session also expires if its user pauses, such as for
-    /// a pager.
+    /// Like [`Session::send`], but repeats the batch on a new session after a failure. That includes a session which
+    /// has expired while its command was blocked, for example by a pager.
     pub async fn read(&mut self, batch: &Batch) -> anyhow::Result<Vec<Reply>> {
         let mut outcome = self.send(batch).await;
         let deadline = Instant::now() + RECONNECT_WAIT;
@@ -198,7 +199,7 @@ impl Session {
                     anyhow::Ok(timeout(REPLY_WAIT, write).await.context("the server does not read")??)
                 };
 
-                // Receive the replies to the previous chunk meanwhile: a server stops reading while its replies pile up.
+                // Receive the previous chunk's replies meanwhile: a server stops reading while its replies pile up.
                 tokio::try_join!(write, receive(reader, received, &mut replies, sent))?;
                 (start, sent) = (end, sent + chunk.len());
             }

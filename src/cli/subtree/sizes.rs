@@ -71,6 +71,8 @@ pub async fn sizes(
         if node.is_unreadable {
             sizes.unreadable.push(join(path, &node.path));
         }
+
+        // Drop the smaller parts regularly, so that memory depends on the limit and not on the size of the tree.
         if sizes.largest.len() > query.limit.saturating_mul(2) {
             sizes.keep_largest(query);
         }

@@ -1,8 +1,8 @@
 //! Reads a subtree from a server, parents before children and siblings by name.
 //!
-//! Each round reads the first nodes in that order that are known and unread: first their stats, which tell the sizes, then
-//! as much data and as many lists of children as a limit allows. So a round has thousands of requests whatever the shape of
-//! the tree, and at most one round for each level of the tree waits in memory.
+//! Each round reads the first nodes in that order that are known and unread: first their stats, which tell the sizes,
+//! then as much data and as many lists of children as a limit allows. So a round has thousands of requests whatever the
+//! shape of the tree, and at most one round for each level of the tree waits in memory.
 //!
 //! Invariants:
 //! * a node that is deleted meanwhile is skipped, and one that may not be read is yielded as unreadable.
@@ -144,6 +144,7 @@ impl Walk {
         self.read_stats(&mut round).await?;
         self.read_contents(&mut round).await?;
 
+        // Push the round back in reverse, each node above its children, so that the stack keeps the walk's order.
         for mut pending in round.into_iter().rev().filter(|pending| pending.stage != ReadStage::Deleted) {
             let names = std::mem::take(&mut pending.children);
             if !names.is_empty() {
@@ -157,10 +158,13 @@ impl Walk {
     /// Takes the next incomplete nodes off the stack, with the complete ones between them.
     fn take_round(&mut self) -> Vec<PendingNode> {
         let (mut round, mut room, mut complete_bytes) = (Vec::new(), ROUND_NODES, 0);
+
         while room > 0 && complete_bytes < LOOKAHEAD_BYTES {
             match self.stack.pop() {
                 None => break,
                 Some(Slot::Node(pending)) => {
+                    // A complete node needs no request, and is taken only to keep the order. So it counts toward the
+                    // limit of memory, not toward that of nodes.
                     if pending.stage == ReadStage::Complete {
                         complete_bytes +=
                             size_of::<Slot>() + pending.node.data.as_ref().map_or(0, Bytes::len);
@@ -170,6 +174,7 @@ impl Walk {
                     round.push(pending);
                 }
                 Some(Slot::Children { parent, mut names }) => {
+                    // Names become nodes only while the round has room, so a long list stays a list of names.
                     while room > 0
                         && let Some(name) = names.pop()
                     {
@@ -187,6 +192,7 @@ impl Walk {
                 }
             }
         }
+
         round
     }
 
@@ -196,6 +202,8 @@ impl Walk {
         let mut batch = Batch::default();
         for pending in &unread {
             let path = join(&self.server_top, &pending.node.path);
+
+            // The reply to getACL has the stat, too, which saves a request.
             match self.detail {
                 Detail::All => batch.push(Op::GetAcl, |body| body.string(&path)),
                 Detail::Stat | Detail::Data => batch.push(Op::Exists, |body| body.string(&path).bool(false)),
@@ -226,6 +234,8 @@ impl Walk {
 
     /// Reads the data and the children of the first nodes of a round, up to `ROUND_BYTES`.
     async fn read_contents(&mut self, round: &mut [PendingNode]) -> anyhow::Result<()> {
+        // The stats tell the sizes in advance. The limit is checked before a node is added, so that even one above it
+        // is read.
         let (mut selected, mut bytes) = (Vec::new(), 0);
         for pending in round.iter_mut().filter(|pending| pending.stage == ReadStage::NeedsContent) {
             if bytes >= ROUND_BYTES {
@@ -244,6 +254,8 @@ impl Walk {
         if self.detail != Detail::Stat {
             self.read_data(&mut selected).await?;
         }
+
+        // List only the nodes that have children. Reading the data may have found some deleted or unreadable.
         selected.retain(|PendingNode { node, stage, .. }| {
             let is_readable = *stage == ReadStage::Complete && !node.is_unreadable;
             is_readable && node.stat.num_children > 0 && node.depth() < self.depth_max
@@ -260,6 +272,8 @@ impl Walk {
                 bytes += pending.data_bytes() + self.server_top.len() + pending.node.path.len();
                 bytes <= MULTI_BYTES
             });
+
+            // A node that exceeds the limit by itself gets a request of its own.
             let group;
             (group, rest) = rest.split_at(fitting.count().max(1));
 

@@ -83,6 +83,7 @@ pub(super) async fn run(mut meter: TrafficMeter, interval: Duration, page: Page)
 
 /// Takes a sample. If no member replies, which happens in each election, it has only the reason.
 async fn next_sample(meter: &mut TrafficMeter, below: &str, interval: Duration) -> Traffic {
+    // The sleep keeps the interval even if the sample fails at once.
     let (sample, ()) = tokio::join!(meter.sample(below, interval), tokio::time::sleep(interval));
     sample.unwrap_or_else(|error| Traffic {
         silent: format!("{error:#}").lines().map(str::to_owned).collect(),

@@ -68,6 +68,8 @@ pub fn run(args: &TopArgs) -> anyhow::Result<ExitCode> {
     let view = View { by: args.by, sort: args.sort, client: args.client.clone(), user: args.user.clone() };
     let page = Page { below: args.members.server_path(&args.path)?, view, selected: None };
     let (mut meter, interval) = (TrafficMeter::new(args.members.read()?), Duration::from_secs(args.interval));
+
+    // The live table needs a terminal for both its keys and its screen. Otherwise one table follows the other.
     if !args.once && !args.json && io::stdin().is_terminal() && io::stdout().is_terminal() {
         return call(live::run(meter, interval, page)).map(|()| ExitCode::SUCCESS);
     }

@@ -29,12 +29,14 @@ pub(super) const LEGEND: &str = "↑↓ select  → descend  ← back  by: p c u
 pub(super) fn keys(mut bytes: &[u8]) -> Vec<Key> {
     let mut keys = Vec::new();
     loop {
+        // An arrow key sends an escape sequence, which is mapped to vi's key for that direction.
         let (byte, rest) = match bytes {
             [0x1b, b'[' | b'O', arrow @ b'A'..=b'D', rest @ ..] => (b"kjlh"[usize::from(arrow - b'A')], rest),
             [byte, rest @ ..] => (*byte, rest),
             [] => return keys,
         };
         bytes = rest;
+
         keys.push(match byte {
             b'k' => Key::Up,
             b'j' => Key::Down,
@@ -69,7 +71,8 @@ impl Page {
         rows.iter().position(|row| Some(&row.name) == self.selected.as_ref()).unwrap_or(0)
     }
 
-    /// Returns the page with the details of a row: the children of a path, the paths of a client, the clients of a user.
+    /// Returns the page with the details of a row: the children of a path, the paths of a client, the clients of a
+    /// user.
     fn details(&self, name: &str) -> Option<Page> {
         let mut page = Page { selected: None, ..self.clone() };
         match self.view.by {

@@ -17,6 +17,7 @@ const TOP: f64 = 48.0;
 
 /// Draws a bar for each ratio.
 pub fn draw(ratios: &[(String, f64)]) -> String {
+    // The scale always includes the ratio 1, so that its mark is on the chart.
     let most = ratios.iter().map(|(_, ratio)| *ratio).fold(1.0, f64::max);
     let scale = BARS_WIDTH / most;
     let height = TOP + ROW_HEIGHT * (ratios.len() as f64 + 0.5);
@@ -43,6 +44,7 @@ pub fn draw(ratios: &[(String, f64)]) -> String {
         .expect("writing to a string cannot fail");
     }
 
+    // A dashed line marks the ratio 1, at which both products are equal.
     let one = BARS_AT + scale;
     writeln!(
         svg,

@@ -64,6 +64,8 @@ impl Product {
     pub async fn zookeeper(java: &Path, jars: &Path, dir: &Path) -> anyhow::Result<Product> {
         let names = fs::read_dir(jars).with_context(|| format!("cannot list {}", jars.display()))?;
         let names = names.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+
+        // The digit tells the server's jar from the others, such as `zookeeper-jute-3.9.5.jar`.
         let version = names.filter_map(|name| {
             let version = name.strip_prefix("zookeeper-")?.strip_suffix(".jar")?.to_owned();
             version.starts_with(|first: char| first.is_ascii_digit()).then_some(version)
@@ -71,10 +73,12 @@ impl Product {
         let version = version
             .max()
             .with_context(|| format!("{} has no zookeeper-VERSION.jar; {}", jars.display(), super::JARS))?;
+
         let runs = Command::new(java).arg("-version").output().await;
         let runs =
             runs.with_context(|| format!("cannot run {}; use --java to choose another", java.display()))?;
         ensure!(runs.status.success(), "{} -version: {}", java.display(), runs.status);
+
         fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let logback = dir.join("logback.xml");
         fs::write(&logback, LOGBACK).with_context(|| format!("cannot write {}", logback.display()))?;
@@ -148,7 +152,7 @@ impl Running {
         Ok(running)
     }
 
-    /// Stops every member in order, starts them again, and waits until all serve; returns the time of the start.
+    /// Stops every member, starts them again, and waits until all serve. Returns how long the start took.
     pub async fn restart(&mut self) -> anyhow::Result<Duration> {
         self.end().await?;
         let begun = Instant::now();
@@ -170,6 +174,8 @@ impl Running {
         for member in self.members.iter().filter(|member| member.process.id().is_some()) {
             kill(member.pid()?, Signal::SIGTERM).context("cannot stop a member")?;
         }
+
+        // Every member has its signal before the first wait, so they stop in parallel.
         for member in &mut self.members {
             if timeout(STOP_WAIT, member.process.wait()).await.is_err() {
                 member.process.kill().await.context("cannot kill a member")?;
@@ -340,6 +346,7 @@ fn zoo_cfg(data: &Path, client_port: u16, ports: &[[u16; 3]]) -> String {
 
 /// Finds three free ports for each member, all different.
 fn free_ports(members: u16) -> anyhow::Result<Vec<[u16; 3]>> {
+    // Every listener stays open until the end, so that the kernel does not choose a port twice.
     let mut held = Vec::new();
     let mut ports = Vec::new();
     for _ in 0..members {

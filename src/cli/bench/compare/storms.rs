@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * each storm has a fresh ensemble, so that the peak of a member's memory belongs to that storm;
-//! * the nodes of a storm go with the ensemble's data.
+//! * the nodes of a storm are not deleted: the ensemble's whole data directory is.
 //!
 //! See also: the storms (`bench::storm`).
 
@@ -120,6 +120,7 @@ async fn start(member: &mut Member, product: &Product, parents: u64) -> anyhow::
         report.lines().find_map(|line| line.strip_prefix("zk_looking_count\t")?.parse::<u64>().ok());
     let drops = searches.context("the reply to mntr has no zk_looking_count")?.saturating_sub(1);
 
+    // A fast start counts only if the member has the whole tree: the parents and their children.
     let counted = connection.request(Op::GetAllChildrenNumber, |body| body.string("/bench")).await?;
     let counted = counted.map_err(|error| anyhow!("cannot count the nodes: {}", name_of(error)))?;
     let (found, expected) = (Reader::new(counted).i32("totalNumber")?, parents * (CHILDREN + 1));

@@ -94,7 +94,8 @@ struct Table {
 }
 
 impl Table {
-    /// Writes the body of the next request. Of 99, 30 are gets, 28 lists, 19 multis, 13 exists, 6 deletes and 3 creates.
+    /// Writes the body of the next request. Of 99, 30 are gets, 28 lists, 19 multis, 13 exists, 6 deletes and 3
+    /// creates.
     fn write_request(&mut self, body: &mut Writer) -> (Op, Operation) {
         let length = self.entries.end - self.entries.start;
         match self.rng.below(99) {

@@ -59,6 +59,7 @@ impl<T: Send + 'static> Crowd<T> {
             let (nodes, script, turns) = (run.nodes.clone(), Arc::clone(&script), Arc::clone(&turns));
             let (step, arrivals) = (crowd.step.subscribe(), Arc::clone(&crowd.arrivals));
             crowd.tasks.spawn(async move {
+                // A session keeps its turn until it waits for the first step, so only a few prepare at once.
                 let turn = Some(Arc::clone(&turns).acquire_owned().await?);
                 let session = Session::open(&nodes, number, options).await.with_context(|| {
                     format!("cannot open {count} sessions; raise maxClientCnxns on the servers, or lower --sessions")

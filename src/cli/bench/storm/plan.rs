@@ -117,6 +117,8 @@ impl SizeArgs {
             ("duration", self.duration, &[Clickhouse]),
             ("time-limit", self.time_limit, Storm::value_variants()),
         ];
+
+        // Refuse a flag that none of the chosen storms uses, instead of ignoring it silently.
         for (flag, value, users) in flags {
             let is_used = users.iter().any(|user| storms.contains(user));
             let users: Vec<String> = users.iter().map(Storm::to_string).collect();
@@ -138,6 +140,7 @@ impl SizeArgs {
             Storm::Clickhouse => (sessions.unwrap_or(60), nodes.unwrap_or(1_000)),
             Storm::Restart => (0, nodes.unwrap_or(10_000_000)),
         };
+
         let seconds = |given: Option<u64>, default| Duration::from_secs(given.unwrap_or(default));
         StormPlan {
             storm,

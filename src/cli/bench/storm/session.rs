@@ -114,7 +114,7 @@ impl Session {
         }
     }
 
-    /// Sends the watches. A server that refuses them is noticed by whatever relies on them.
+    /// Sends the watches. Error codes are ignored here: the storms check afterwards that a watch exists.
     async fn set_watches(&mut self) -> anyhow::Result<()> {
         let zxid = self.connection.session().zxid;
         for first in self.watched.clone().step_by(WATCHES_PER_REQUEST as usize) {
@@ -136,6 +136,7 @@ impl Session {
     pub async fn reconnect(&mut self) -> anyhow::Result<()> {
         self.reconnections += 1;
         loop {
+            // The random pause keeps thousands of sessions from reconnecting at the same moment.
             sleep(Duration::from_millis(self.rng.below(RECONNECT_PAUSE_MS))).await;
             self.route.advance();
 
@@ -156,6 +157,7 @@ impl Session {
 
     /// Closes the session.
     pub async fn close(mut self) -> anyhow::Result<()> {
+        // If the close needs a new connection, the watches need not be restored there.
         self.watched = 0..0;
         match self.try_request(Op::CloseSession, |body| body).await {
             // A refusal means that the session has ended, and only the reply was lost.

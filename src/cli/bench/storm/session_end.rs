@@ -34,6 +34,8 @@ pub async fn measure(run: &StormRun) -> anyhow::Result<Figures> {
     let crowd = Crowd::open(run, options, move |client| own_nodes(client, plan, create.clone())).await?;
     let bystander = Bystander::start(&run.nodes).await?;
     let mut observer = Session::open(&run.nodes, 0, SessionOptions::default()).await?;
+
+    // The observer's server may not have applied all creates yet.
     observer.sync().await?;
     let nodes = count_children(&mut observer, &parent).await?;
 

@@ -50,7 +50,8 @@ pub async fn failover(
     crowd.step().await?;
     let bystander = Bystander::start(&run.nodes).await?;
 
-    // The second step is short, unless the restoration has cost another election and the first sessions must move again.
+    // The second step is short, unless restoring the watches has caused another election, so that the first
+    // sessions must reconnect again.
     let begun = Instant::now();
     kill_leader.await?;
     crowd.step().await?;
