@@ -20,6 +20,8 @@ use tokio::task::JoinSet;
 
 /// Timeout for the head of a request. Clients send it at once.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pause after a failed `accept`. An error such as the limit of open files would otherwise repeat at once.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 
 /// Accepts connections in a loop that never ends, and runs a task for each of them.
 pub async fn accept<F>(
@@ -31,12 +33,17 @@ pub async fn accept<F>(
     F: Future<Output = ()> + Send + 'static,
 {
     loop {
+        // At the limit, further clients wait in the listener's backlog until a task ends.
         let accepted = tokio::select! {
             Some(_) = connections.join_next() => continue,
             accepted = listener.accept(), if connections.len() < connections_max => accepted,
         };
-        if let Ok((stream, _)) = accepted {
-            connections.spawn(serve(stream));
+        match accepted {
+            Ok((stream, _)) => drop(connections.spawn(serve(stream))),
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a connection");
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
         }
     }
 }

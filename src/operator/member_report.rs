@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::admin::report::{MemberDocument, PortCertificate, SourceReport, parse_zxid};
-use crate::base::{EnsembleConfig, Epoch, ServerId, Zxid};
+use crate::base::{DiskCondition, EnsembleConfig, Epoch, ServerId, Zxid};
 use crate::desired_state::PeerTlsMode;
 
 /// Report of a member about itself.
@@ -69,6 +69,7 @@ pub enum DiskState {
     Complete,
     /// The disk of a voter is empty or incomplete, so the server has no vote until a leader has filled the disk.
     Incomplete {
+        condition: DiskCondition,
         /// Voters that do not answer, but whose disks may have the data. Empty if there is a leader.
         missing_voters: Vec<ServerId>,
     },
@@ -139,6 +140,7 @@ impl MemberReport {
             epoch: document.epoch,
             leader_since_seconds: document.leader_since_seconds,
             last_zxid: parse_zxid("lastZxid", &document.last_zxid)?,
+            // Servers that know the order of a recovery always report this key, even if its value is empty.
             can_recover: document.last_txn_time.is_some(),
             last_txn_time: document.last_txn_time.filter(|time| !time.is_empty()),
             restored: document.restored,
@@ -175,7 +177,9 @@ fn disk_state(document: &MemberDocument, start: StartMode, members: &EnsembleCon
         Some(ids) => ids.iter().copied().map(ServerId).collect(),
         None => members.voters().map(|voter| voter.id).filter(|voter| voter.0 != document.id).collect(),
     };
-    DiskState::Incomplete { missing_voters }
+    let condition = document.disk.condition.as_deref().and_then(DiskCondition::parse);
+    let condition = condition.filter(|condition| !condition.is_whole()).unwrap_or(DiskCondition::Incomplete);
+    DiskState::Incomplete { condition, missing_voters }
 }
 
 /// Parses the name of a variant.
@@ -224,6 +228,7 @@ pub mod tests {
             MemberReport::parse(text.as_bytes()).expect("well formed").disk
         };
         let waiting_for = |ids: &[i64]| DiskState::Incomplete {
+            condition: DiskCondition::Incomplete,
             missing_voters: ids.iter().copied().map(ServerId).collect(),
         };
         let incomplete = r#""disk": {"room": "Enough", "complete": false, "missingVoters": [3]},"#;
@@ -231,6 +236,11 @@ pub mod tests {
         assert_eq!(disk("Bootstrap", incomplete), DiskState::Complete, "a new ensemble lacks nothing");
         assert_eq!(disk("Join", r#""disk": {"room": "Enough"},"#), waiting_for(&[2, 3]));
         assert_eq!(disk("Resume", ""), DiskState::Complete);
+
+        let wrong_tree = r#""disk": {"complete": false, "condition": "WrongTree", "missingVoters": []},"#;
+        let expected =
+            DiskState::Incomplete { condition: DiskCondition::WrongTree, missing_voters: Vec::new() };
+        assert_eq!(disk("Resume", wrong_tree), expected);
     }
 
     #[test]

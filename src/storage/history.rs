@@ -102,6 +102,7 @@ pub(super) fn find_history<T>(
         }
     }
 
+    // No snapshot is usable. The log is still read, to learn how far it reaches.
     let (replay, txns) = timed(|| replay(disk, logs, None, rules));
     let replay = replay?;
     let unusable = skipped.first().map(|SkippedSnapshot { path, reason, .. }| Error::NoSnapshot {
@@ -175,6 +176,7 @@ fn try_snapshot<T>(
     // A fuzzy snapshot may contain parts of later txns, which only the log completes.
     let included = sections.last_included().filter(|zxid| zxid.counter() != 0); // else it only begins an epoch
     if let Some(included) = included.filter(|included| *included > end) {
+        // With a log, an older snapshot may still give the right tree. Without one, this may be a restored backup.
         if !replay.is_log_empty {
             let reason =
                 format!("it may contain effects of txns up to {included}, but the log ends with {end}");
@@ -215,7 +217,8 @@ fn read_snapshot<T>(
     file: &NamedFile,
     contents: &StateDecoder<T>,
 ) -> Result<Result<(RecoveredSnapshot<T>, Sections), String>, Error> {
-    // The file is read twice. Only its end has the checksum, and a damaged length could make the decoder wait for gigabytes.
+    // The file is read twice. Only its end has the checksum, and a damaged length could make the decoder wait for
+    // gigabytes.
     let sections = match snapshot::check_file(disk, file) {
         Ok(Ok(sections)) => sections,
         Ok(Err(fault)) => return Ok(Err(fault.to_string())),

@@ -65,6 +65,10 @@ fn client_certificate_gives_an_identity_on_either_port() {
     assert_eq!(alice.create_for("/private", "x509", "CN=alice"), 0);
     assert_eq!(alice.data("/private"), Ok(b"".to_vec()));
 
+    // Her connection counts beside that of the query.
+    assert!(!query(plain, "mntr").contains("zk_num_alive_connections\t1\n"));
+    assert!(query(plain, "conf").contains(&format!("secureClientPort={secure}\n")));
+
     // The session continues on the plain port, but without the identity of the certificate.
     let mut moved = Client::reconnect(plain, alice.session, &alice.password);
     assert_eq!((moved.session, moved.data("/private")), (alice.session, Err(-102)));

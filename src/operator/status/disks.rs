@@ -50,7 +50,7 @@ fn awaited_voters(view: &EnsembleView<'_>) -> BTreeSet<ServerId> {
     let reports = view.reports.values().filter(|report| report.leader.is_none());
     let awaited = reports.flat_map(|report| match &report.disk {
         DiskState::Complete => &[],
-        DiskState::Incomplete { missing_voters } => &missing_voters[..],
+        DiskState::Incomplete { missing_voters, .. } => &missing_voters[..],
     });
     awaited.copied().collect()
 }

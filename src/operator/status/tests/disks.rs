@@ -11,7 +11,7 @@ use crate::status::condition;
 fn lose_data(scene: &mut StatusFixture, pod: &str, missing_voters: &[i64]) {
     let missing_voters = missing_voters.iter().copied().map(ServerId).collect();
     let report = scene.observed.reports.get_mut(pod).expect("its server reports");
-    report.disk = DiskState::Incomplete { missing_voters };
+    report.disk = DiskState::Incomplete { condition: crate::base::DiskCondition::Incomplete, missing_voters };
 }
 
 #[test]

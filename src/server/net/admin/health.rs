@@ -1,7 +1,5 @@
 //! The health of the server: whether it is alive, has started, and makes progress.
 //!
-//! In: progress of the event loop and of the disk. Out: results for probes.
-//!
 //! Invariants:
 //! * no result depends on another server, on a quorum or on clients;
 //! * a check never waits.
@@ -41,7 +39,7 @@ pub struct Health {
     /// Bytes read and CPU time used while loading, and when that last changed.
     load: Mutex<(u64, Millis)>,
     /// How long a guest may delay the start of its application; not set for other servers.
-    guest_wait: OnceLock<Millis>,
+    guest_wait: Mutex<Option<Millis>>,
     /// How long a member may delay the start of the application in its pod.
     member_wait: OnceLock<Millis>,
     /// Set if the membership follows these pods.
@@ -62,7 +60,7 @@ impl Health {
             durable: AtomicU64::new(0),
             progress: AtomicU64::new(0),
             load: Mutex::new((0, started)),
-            guest_wait: OnceLock::new(),
+            guest_wait: Mutex::new(None),
             member_wait: OnceLock::new(),
             pods: OnceLock::new(),
             is_stopping: AtomicBool::new(false),
@@ -71,7 +69,7 @@ impl Health {
 
     /// Makes the server, a guest, count as started once it serves clients, or after this time.
     pub fn wait_as_guest(&self, wait: Millis) {
-        let _ = self.guest_wait.set(wait); // set once, before the first probe
+        *lock(&self.guest_wait) = Some(wait);
     }
 
     /// Makes the server, a member, count as started once it serves clients, or after this time.
@@ -89,7 +87,7 @@ impl Health {
         self.pods.get().is_some_and(|pods| pods.includes(ensemble)) && !ensemble.is_voter(id)
     }
 
-    /// Records a stop signal that the server does not follow at once.
+    /// Records a stop signal after which the server may keep running for a while.
     pub fn on_stop_signal(&self) {
         self.is_stopping.store(true, Relaxed);
     }
@@ -141,7 +139,8 @@ impl Health {
     /// Checks that the event loop and the disk make progress. Until the data is loaded, this is the same as
     /// `has_started`.
     pub fn is_alive(&self) -> Result<(), String> {
-        match (self.clients.get(), self.guest_wait.get()) {
+        let guest_wait = *lock(&self.guest_wait);
+        match (self.clients.get(), guest_wait.as_ref()) {
             (Some(_), _) => self.check_progress(),
             // A guest may wait for its ensemble without a limit.
             (None, Some(_)) => Ok(()),
@@ -149,14 +148,16 @@ impl Health {
         }
     }
 
-    /// Returns whether a server that seems stalled is receiving a leader's tree. That is one step of the event loop, and
-    /// then one write, whatever its size.
+    /// Returns whether a server that seems stalled is receiving a leader's tree. That is one step of the event loop,
+    /// and then one write, whatever its size.
     pub fn is_refilling(&self, before: WorkDone, now: WorkDone) -> bool {
         !self.clients.get().is_some_and(|clients| clients.is_serving())
             && self.is_stalled_part_working(before, now)
     }
 
     fn is_stalled_part_working(&self, before: WorkDone, now: WorkDone) -> bool {
+        // With no write pending the event loop is the stalled part, and must use the processor. Otherwise the disk must
+        // be writing.
         match self.is_written() {
             true => now.cpu_ticks >= before.cpu_ticks + REFILL_CPU_TICKS_MIN,
             false => now.written_bytes >= before.written_bytes + REFILL_BYTES_MIN,
@@ -185,8 +186,10 @@ impl Health {
     /// Checks that the data is loaded, or that loading makes progress. For a server in an application's pod, checks
     /// whether the application may start.
     pub fn has_started(&self) -> Result<(), String> {
+        // In an application's pod, the probe delays the application until this server is in sync, or the wait is over.
         let is_loaded = self.clients.get().is_some();
-        if let Some(wait) = self.guest_wait.get().or(self.member_wait.get().filter(|_| is_loaded)) {
+        let guest_wait = *lock(&self.guest_wait);
+        if let Some(wait) = guest_wait.as_ref().or(self.member_wait.get().filter(|_| is_loaded)) {
             let is_serving = self.clients.get().is_some_and(|clients| clients.is_serving());
             let is_over = is_serving || self.uptime() >= *wait;
             return if is_over { Ok(()) } else { Err("not in sync with the ensemble".to_owned()) };
@@ -194,6 +197,8 @@ impl Health {
         if is_loaded {
             return Ok(());
         }
+
+        // Loading may take any time, as long as the process reads or computes.
         let work = WorkDone::read();
         let (now, progress) = ((self.clock)(), work.read_bytes.wrapping_add(work.cpu_ticks));
         let mut load = lock(&self.load);
@@ -220,6 +225,8 @@ impl WorkDone {
         let number = |text: Option<&str>| text.and_then(|text| text.parse().ok()).unwrap_or(0);
         let io = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
         let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+
+        // The program's name comes first, and may contain blanks. The twelfth field after it is `utime`.
         let fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields);
         WorkDone {
             read_bytes: number(word_after(&io, "read_bytes:")),

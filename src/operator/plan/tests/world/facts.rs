@@ -112,7 +112,10 @@ impl World {
                 disk: if disk.level || !self.members.is_voter(id) {
                     DiskState::Complete
                 } else {
-                    DiskState::Incomplete { missing_voters: Vec::new() }
+                    DiskState::Incomplete {
+                        condition: crate::base::DiskCondition::Incomplete,
+                        missing_voters: Vec::new(),
+                    }
                 },
             };
             reports.insert(pod.name.clone(), report);
