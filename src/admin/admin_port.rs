@@ -306,7 +306,7 @@ async fn refusal(name: &str, reply: Reply) -> anyhow::Error {
         (Some(error), _) => anyhow!("{error}"),
         (None, StatusCode::TOO_MANY_REQUESTS) => {
             anyhow!(
-                "rate limit: the last one was less than admin.rateLimiterIntervalInMS ago (default 5 minutes)"
+                "rate limited: the previous request was less than admin.rateLimiterIntervalInMS ago (default 5 minutes)"
             )
         }
         (None, StatusCode::SERVICE_UNAVAILABLE) => anyhow!("disabled by admin.{name}.enabled=false"),
@@ -334,7 +334,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_admin_port_may_have_another_url() {
+    fn admin_port_parses_host_and_command_url() {
         let read = |text: &str| text.parse::<AdminPort>().map(|port| (port.host, port.url));
         let port = |host: &str, url: &str| Ok((host.to_owned(), url.to_owned()));
         assert_eq!(read("zk1:8080"), port("zk1:8080", "/commands"));
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn a_credential_has_a_scheme() {
+    fn credential_scheme_is_parsed_or_inferred() {
         let read = |line: &str| Credential::parse(line).map(|credential| credential.0).ok();
         assert_eq!(read("digest super:a b\n").as_deref(), Some("digest super:a b"));
         assert_eq!(read("super:a b").as_deref(), Some("digest super:a b"));

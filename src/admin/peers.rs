@@ -68,7 +68,7 @@ impl KnownPeers {
                 ),
                 Some(UnavailableReason::PortUnknown) => {
                     console.print(&format!(
-                        "{name} on {} is not asked: its client port is unknown",
+                        "cannot query {name} on {}: its client port is unknown",
                         address.host
                     ))?;
                 }

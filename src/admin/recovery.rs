@@ -155,7 +155,9 @@ pub fn possible_loss(disks: &[DiskEvidence], kept: &DiskEvidence, seen: Zxid) ->
 
     // A write needs a quorum. If the other voters cannot form one, a disk here has every write.
     if !kept.memberships().any(|members| members.is_quorum(&unread)) {
-        return format!("Server {id} has every acknowledged write: no quorum could do without these disks.");
+        return format!(
+            "Server {id} has every acknowledged write: every quorum includes one of these disks."
+        );
     }
 
     let unseen = unread.iter().filter(|id| disks.iter().all(|disk| disk.id != **id));
@@ -212,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_history_is_kept() {
+    fn recovery_chooses_the_disk_with_the_latest_history() {
         let kept = |disks: &[DiskEvidence]| choose(disks).expect("there is no quorum").id.0;
         assert_eq!(kept(&[disk(5, 1, 2, 0x2_0000_0009), disk(5, 2, 2, 0x2_0000_0008)]), 1);
         // The leader of epoch 3 has discarded 0x200000009.
@@ -222,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_chosen_if_the_ensemble_needs_no_help_or_has_no_data() {
+    fn recovery_is_refused_if_unneeded_or_without_data() {
         let follower = DiskEvidence { has_leader: true, ..disk(3, 1, 1, 5) };
         for (disks, reason) in [
             (vec![follower], "has a leader"),
@@ -260,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn an_order_is_read_as_it_is_written() {
+    fn recovery_order_round_trips_as_text() {
         let order = RecoveryOrder { ensemble_id: "e".to_owned(), kept: "d".to_owned(), epoch: Epoch(1003) };
         assert_eq!(RecoveryOrder::parse(&order.to_string()), Some(order));
         for other in ["id=3", "", "ensemble=e keep=d epoch=x", "ensemble=e keep=d epoch=4000000000"] {

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn sums_are_of_whole_subtrees() {
+    fn subtree_totals_include_all_descendants() {
         let loaded = load(&sample("standalone/version-2/snapshot.95")).expect("it is whole");
         let paths = paths(&loaded.tree, "/");
         assert_eq!(paths.len(), loaded.tree.node_count());

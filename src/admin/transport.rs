@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_request_whose_connection_is_reset_has_no_reply() {
+    async fn request_on_a_reset_connection_gets_no_reply() {
         use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_configuration_limits_the_versions_of_tls() {
+    fn client_config_limits_tls_versions() {
         let file = std::env::temp_dir().join(format!("quorate-client-{}.properties", std::process::id()));
         let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/stores");
         for (line, protocols) in [

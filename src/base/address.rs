@@ -20,7 +20,7 @@ impl Address {
                 let (host, port) =
                     rest.split_once(']').ok_or_else(|| format!("{text:?} lacks a closing bracket"))?;
                 if !port.is_empty() && !port.starts_with(':') {
-                    return Err(format!("{text:?}: after ] comes :port"));
+                    return Err(format!("{text:?}: expected :port after ]"));
                 }
                 (host, port.trim_start_matches(':'))
             }

@@ -123,7 +123,8 @@ impl EnsembleConfig {
             let ids = value.split(':').map(|id| Ok(ServerId(number(id, "the server id")?)));
             self.groups.insert(number(group, "the group")?, ids.collect::<Result<_, String>>()?);
         } else if let Some(id) = key.strip_prefix("weight.") {
-            let weight = value.trim().parse().map_err(|_| format!("{value:?} is not a weight from 0"))?;
+            let weight =
+                value.trim().parse().map_err(|_| format!("{value:?} is not a non-negative integer"))?;
             self.weights.insert(ServerId(number(id, "the server id")?), weight);
         } else if key == "version" {
             let version = i64::from_str_radix(value.trim(), 16);

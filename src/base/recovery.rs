@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn later_txns_on_any_disk_of_the_same_history_need_the_command() {
+    fn later_txns_on_any_disk_of_the_same_history_need_manual_recovery() {
         assert_eq!(verdict(&[(Whole, 5), (Empty, 0), (Damaged, 6)]), Verdict::NeedsCommand);
         assert_eq!(verdict(&[(Whole, 5), (Empty, 0), (Empty, 0), (Whole, 6)]), Verdict::NeedsCommand);
         let foreign = Foreign { leader: ServerId(1), epoch: Epoch(1) };

@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shell_takes_a_server_before_its_command() {
+    fn leading_shell_argument_becomes_the_server_flag() {
         assert_eq!(adopted("quorate shell main ls /"), ["shell", "--server", "main", "ls", "/"]);
     }
 
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn usual_words_are_aliases() {
+    fn version_restore_and_backup_are_subcommand_aliases() {
         assert_eq!(adopted("quorate version"), ["--version"]);
         assert_eq!(adopted("quorate help restore"), ["snapshot", "restore", "--help"]);
         assert_eq!(adopted("quorate backup tree.gz"), ["snapshot", "save", "tree.gz"]);
@@ -90,7 +90,7 @@ mod tests {
 
     #[cfg(feature = "operator")]
     #[test]
-    fn the_plugins_shell_takes_an_ensemble_instead() {
+    fn plugin_shell_keeps_its_leading_ensemble_argument() {
         assert_eq!(adopted("kubectl-quorate shell main ls /"), ["kubectl", "shell", "main", "ls", "/"]);
     }
 }

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chroot_begins_at_the_first_slash() {
+    fn chroot_begins_at_the_first_slash() {
         for text in ["a:1/app/of,me", "a:1/app/of,me/", "a:1, /app/of,me "] {
             let servers = ConnectString::parse(text).expect("it is a connect string");
             assert_eq!((servers.hosts(), servers.chroot.as_str()), (vec!["a:1".to_owned()], "/app/of,me"));
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_with_the_part() {
+    fn connect_string_error_names_the_invalid_part() {
         for (text, reason) in [
             ("", "no server given; expected host:port,…[/chroot]"),
             (" , ,/app", "no server given; expected host:port,…[/chroot]"),
@@ -96,7 +96,7 @@ mod tests {
             ("a:0", "\"a:0\": the port \"0\" is not a number from 1 to 65535"),
             ("::1", "\"::1\": IPv6 addresses need brackets, as in [::1]:2181"),
             ("[::1", "\"[::1\" lacks a closing bracket"),
-            ("[::1]2181", "\"[::1]2181\": after ] comes :port"),
+            ("[::1]2181", "\"[::1]2181\": expected :port after ]"),
             ("a//b", "\"//b\" is not a path: it has an empty component"),
         ] {
             assert_eq!(read(text), reason, "{text:?}");

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_name_of_the_program_may_be_that_of_the_plugin() {
+    fn plugin_program_name_inserts_the_kubectl_subcommand() {
         let adopted = |program: &str| insert_plugin_subcommand(vec![program.into(), "status".into()]);
         assert_eq!(adopted("/usr/local/bin/kubectl-quorate")[1..], ["kubectl", "status"]);
         assert_eq!(adopted("quorate")[1..], ["status"]);

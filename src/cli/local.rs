@@ -272,7 +272,7 @@ async fn supervise(
         ensemble.start(member)?;
     }
 
-    let mut is_told = false;
+    let mut is_announced = false;
     let code = loop {
         let soonest = ensemble.due.values().min().copied();
         let happened = tokio::select! {
@@ -281,7 +281,7 @@ async fn supervise(
             _ = start_all.recv() => SupervisorEvent::StartAll,
             Some(ended) = ensemble.running.join_next() => SupervisorEvent::Ended(ended.context("cannot wait for a member")?),
             () = sleep_until(soonest.unwrap_or_else(Instant::now)), if soonest.is_some() => SupervisorEvent::StartDue,
-            () = all_serve(members), if !is_told => SupervisorEvent::AllServe,
+            () = all_serve(members), if !is_announced => SupervisorEvent::AllServe,
         };
 
         match happened {
@@ -291,14 +291,14 @@ async fn supervise(
                 ensemble.start_again(|due| due.is_some_and(|due| due <= Instant::now()))?
             }
             SupervisorEvent::AllServe => {
-                is_told = true;
+                is_announced = true;
                 if args.json { print_json(members, keys) } else { print_connect_string(members, keys) }
             }
             SupervisorEvent::Ended(ended) => {
                 ensemble.report_exit(&ended);
                 if args.restart {
                     ensemble.schedule_restart(&ended);
-                } else if is_told && !ensemble.running.is_empty() {
+                } else if is_announced && !ensemble.running.is_empty() {
                     ensemble.report(format_args!("restart it with: kill -USR1 {}", std::process::id()));
                 } else {
                     // An exit before the ensemble is ready, or of the last member, ends the command.
@@ -382,7 +382,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_of_members_lie_side_by_side() {
+    fn local_members_get_consecutive_ports() {
         let args = LocalArgs { members: 3, ..LocalArgs::default() };
         let members = members(&args, Path::new("/d"), &mut Vec::new()).unwrap();
         let want = Ports { client: 2183, quorum: 2283, election: 2383, admin: 2483, metrics: 2583 };
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_reads_what_is_written_for_it() {
+    fn generated_zoo_cfg_is_valid_without_warnings() {
         let args = LocalArgs { members: 1, ..LocalArgs::default() };
         let members = members(&args, Path::new("/d"), &mut Vec::new()).unwrap();
         let text = zoo_cfg(&members[0], &members, Path::new("/d"), None);

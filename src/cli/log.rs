@@ -219,7 +219,7 @@ fn show_summary(path: &Path, summary: &LogSummary, form: OutputFormat) -> Result
     };
     say!("{}: valid, {txn_count} txns ({range}), {end} of {file_bytes} bytes used", path.display())?;
     if let Some(torn) = torn {
-        say!("{}: incomplete write at offset {end}, which a start removes: {torn}", path.display())?;
+        say!("{}: incomplete write at offset {end}, removed on the next start: {torn}", path.display())?;
     }
     Ok(())
 }
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_stays_one_line() {
+    fn control_characters_and_invalid_utf8_are_escaped() {
         assert_eq!(shown("a\n\\\u{fc}".as_bytes()), "a\\n\\\\\u{fc}");
         assert_eq!(shown(&[b'x', 0xff, 0]), "x\\xff\\u{0}");
         assert_eq!(data(None), "null");

@@ -133,7 +133,7 @@ pub fn fix(args: &FixArgs) -> anyhow::Result<ExitCode> {
     let (count, all) = (fixed.txns.len(), fixed.txn_count);
     say!("{} {has} {all} txns, {count} of them with a corrected checksum", to.display())?;
     if let Some((end, torn)) = &fixed.torn {
-        say!("{}: incomplete write at offset {end}, which a start removes: {torn}", to.display())?;
+        say!("{}: incomplete write at offset {end}, removed on the next start: {torn}", to.display())?;
     }
     Ok(ExitCode::SUCCESS)
 }

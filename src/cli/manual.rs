@@ -194,12 +194,12 @@ mod tests {
     }
 
     #[test]
-    fn the_arguments_are_consistent() {
+    fn clap_definition_is_valid() {
         Arguments::command().debug_assert();
     }
 
     #[test]
-    fn a_page_and_a_script_know_the_subcommands() {
+    fn man_pages_and_completions_include_subcommands() {
         let page = |path: &[&str]| {
             let path: Vec<String> = path.iter().map(ToString::to_string).collect();
             page(Arguments::command(), &path).map(|page| String::from_utf8(page).expect("it is text"))

@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dump_has_the_shape_of_zookeepers() {
+    fn snapshot_dump_matches_zookeeper_format() {
         let loaded = load(&sample("member/version-2/snapshot.0")).expect("it is whole");
         let mut out = Vec::new();
         let args = DumpArgs { file: PathBuf::new(), data: false, form: OutputFormat { json: false } };

@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_came_and_changed_are_told() {
+    fn diff_reports_added_removed_and_changed_nodes() {
         let found = nodes(&tree("snapshot.3c"), &tree("snapshot.95"));
         let came = found.iter().filter(|it| matches!(it, Difference::Right(_))).count();
         assert_eq!(came, tree("snapshot.95").node_count() - tree("snapshot.3c").node_count());

@@ -95,7 +95,7 @@ struct EntryId(u32);
 impl EntryId {
     fn new(shard: usize, number: u32) -> EntryId {
         let id = u32::try_from(number as usize * SHARDS + shard);
-        EntryId(id.expect("memory is too small for four billion paths"))
+        EntryId(id.expect("the watched path count fits in a u32"))
     }
 
     fn shard(self) -> usize {
@@ -466,7 +466,7 @@ impl Watcher {
 /// A connection has too many events in its queue, or watches too many long paths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "over a limit of watches: more unread events than twice quorate.clientOutstandingInKb, or {LONG_PATHS_BYTES_MAX} \
+    "watch limit exceeded: more unread events than twice quorate.clientOutstandingInKb, or {LONG_PATHS_BYTES_MAX} \
      bytes of paths that are longer than {LONG_PATH_BYTES}"
 )]
 pub struct Overflow;

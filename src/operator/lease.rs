@@ -161,8 +161,8 @@ impl OperatorLease {
         self.set_renewed(None);
         match timeout(self.times.call, self.give_back(client)).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::info!(%error, "cannot release the lease; it expires by itself"),
-            Err(_) => tracing::info!("cannot release the lease: no reply; it expires by itself"),
+            Ok(Err(error)) => tracing::info!(%error, "cannot release the lease; leaving it to expire"),
+            Err(_) => tracing::info!("cannot release the lease: no reply; leaving it to expire"),
         }
     }
 

@@ -199,7 +199,7 @@ pub mod tests {
         "connections": 118, "dataUsedPercent": 31, "version": "0.1.0", "uptimeSeconds": 77}"#;
 
     #[test]
-    fn a_document_is_read() {
+    fn member_report_parses_from_json() {
         let report = MemberReport::parse(SAMPLE.as_bytes()).expect("well formed");
         assert_eq!((report.id, report.role, report.leader), (ServerId(1), Role::Leader, Some(ServerId(1))));
         assert_eq!((report.epoch, report.last_zxid), (14, Zxid(0xe_0000_0a21)));
@@ -219,7 +219,7 @@ pub mod tests {
     }
 
     #[test]
-    fn a_disk_without_a_vote_is_told_also_by_an_older_server() {
+    fn non_voting_disk_state_is_parsed_from_older_reports_too() {
         let disk = |start: &str, more: &str| {
             let text = SAMPLE.replace("Resume", start).replace("\"leaderId\": 1", "\"leaderId\": null");
             let members = "server.1=a:2888:3888\\nserver.2=b:2888:3888\\nserver.3=c:2888:3888";
@@ -244,7 +244,7 @@ pub mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_named() {
+    fn report_parse_error_names_the_invalid_field() {
         let wrong = SAMPLE.replace("0xe00000a21", "main");
         assert_eq!(
             MemberReport::parse(wrong.as_bytes()),

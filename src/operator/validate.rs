@@ -197,7 +197,7 @@ fn check_additional_keys(spec: &EnsembleSpec) -> Result<(), ValidationError> {
         }
         // In `zoo.cfg`, a backslash at the end of a line joins it with the next one.
         if value.chars().rev().take_while(|c| *c == '\\').count() % 2 == 1 {
-            return refuse(format!("the value of {key} ends with a backslash; write two"));
+            return refuse(format!("the value of {key} ends with a backslash; escape it with a second one"));
         }
     }
     Ok(())
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_a_pod_are_added() {
+    fn pod_overrides_are_merged_into_the_template() {
         let spec = "{pod: {priorityClassName: high, env: [{name: TZ, value: UTC}], \
                     volumes: [{name: scripts, configMap: {name: scripts}}], \
                     volumeMounts: [{name: scripts, mountPath: /scripts}], \

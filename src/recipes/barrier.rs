@@ -72,7 +72,7 @@ impl Barrier {
         // Curator writes its client's address into each new node.
         let is_address = str::from_utf8(&data).is_ok_and(|text| text.parse::<IpAddr>().is_ok());
         if stat.cversion != 0 || !(data.is_empty() || is_address) {
-            return Err(Error::unusable(&self.path, "it has data or has had children, so it is no barrier"));
+            return Err(Error::unusable(&self.path, "not a barrier: the node has data or has had children"));
         }
         Ok(Some(stat.czxid))
     }

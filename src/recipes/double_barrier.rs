@@ -266,6 +266,6 @@ impl DoubleBarrier {
 
     fn decode(&self, data: &[u8]) -> Result<MemberRecord> {
         serde_json::from_slice(data)
-            .map_err(|_| Error::unusable(&self.path, "it has a child that is no member of a barrier"))
+            .map_err(|_| Error::unusable(&self.path, "it has a child that is not a barrier member"))
     }
 }

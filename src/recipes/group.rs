@@ -48,10 +48,7 @@ impl Group {
     pub async fn join(&self, name: &str, data: &[u8]) -> Result<Guard> {
         let path = child_of(&self.path, name);
         if name.is_empty() || name.contains('/') {
-            return Err(Error::unusable(
-                &self.path,
-                "the name of a member must not be empty, or have a slash",
-            ));
+            return Err(Error::unusable(&self.path, "a member name must not be empty or contain a slash"));
         }
 
         loop {
@@ -95,7 +92,7 @@ impl Group {
     /// not ephemeral.
     pub async fn delete(&self) -> Result<()> {
         if self.session.stat(&self.path).await?.is_some_and(|stat| stat.data_length > 0) {
-            return Err(Error::unusable(&self.path, "it has data, so it is no group"));
+            return Err(Error::unusable(&self.path, "not a group: the node has data"));
         }
 
         loop {
@@ -103,7 +100,7 @@ impl Group {
             if let Some((name, ..)) = members.iter().find(|(.., stat)| stat.ephemeral_owner == 0) {
                 return Err(Error::unusable(
                     &self.path,
-                    format_args!("its child {name:?} is no member of a group"),
+                    format_args!("its child {name:?} is not a group member"),
                 ));
             }
 

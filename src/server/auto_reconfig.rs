@@ -83,7 +83,7 @@ impl AutoReconfig {
         self.health.on_stop_signal();
         let had_leader = last_served.is_some_and(|at| at.elapsed() < LEADERLESS_MAX);
         if had_leader && timeout(STOP_WAIT, self.wait_until_dispensable()).await.is_err() {
-            warn!("stopping although the other voters are no quorum");
+            warn!("stopping although the remaining voters do not form a quorum");
         }
     }
 
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn voters_follow_the_pods_that_run() {
+    fn next_voters_follow_the_running_pods() {
         for (case, voters, listed, running, expected) in [
             ("the StatefulSet was refused", "123", "1", "123", "123"),
             ("scaled down", "123", "1", "1", "1"),

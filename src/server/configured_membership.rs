@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_read_only_configuration_of_a_sole_voter_is_outgrown() {
+    fn only_read_only_single_voter_config_is_outgrown() {
         let one = EnsembleConfig::parse("server.1=a:1:2\nserver.2=b:1:2:observer").unwrap();
         let two = EnsembleConfig::parse("server.1=a:1:2\nserver.2=b:1:2").unwrap();
         let configured = |members: &EnsembleConfig, file| ConfiguredMembership {

@@ -51,7 +51,7 @@ pub async fn run(clients: Arc<ClientPort>, frame_bytes_max: u32) {
 pub fn describe(NearLimit { limit, path, percent }: &NearLimit) -> String {
     match limit {
         NodeLimit::SequenceCounter => {
-            format!("{path} has used {percent} % of its sequence numbers; recreate it before they end")
+            format!("{path} has used {percent} % of its sequence numbers; recreate it before they run out")
         }
         NodeLimit::Data => {
             format!("the data of {path} is {percent} % of jute.maxbuffer; raise that on servers and clients")

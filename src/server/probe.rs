@@ -36,7 +36,7 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
             "serving".to_owned()
         }
         (None, None) => {
-            let text = "cannot ask the server: enable the admin port, or allow srvr on a plain client port";
+            let text = "cannot probe the server: enable the admin port, or allow srvr on a plain client port";
             return Err(Failure::Unexpected(text.to_owned()));
         }
     };

@@ -39,7 +39,7 @@ pub enum Error {
         what: String,
     },
     /// Txns are missing.
-    #[error("{} goes on with {found} at offset {offset}, but the txn before it is {before}: txns are missing", path.display())]
+    #[error("{} has txn {found} at offset {offset}, but the previous txn is {before}: txns are missing", path.display())]
     Gap {
         /// The log file.
         path: PathBuf,

@@ -374,7 +374,8 @@ mod tests {
         disk.remove(&path("log.1")).unwrap();
         let error =
             preview_recovery(&disk, &layout(), &Options::default(), &contents()).unwrap_err().to_string();
-        let cause = "/d/version-2/log.4 goes on with 0x4 at offset 16, but the txn before it is 0x0: txns are missing; ";
+        let cause =
+            "/d/version-2/log.4 has txn 0x4 at offset 16, but the previous txn is 0x0: txns are missing; ";
         assert!(
             error.starts_with(cause) && error.contains("on a member of an ensemble, just start"),
             "{error}"

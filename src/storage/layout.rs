@@ -186,7 +186,7 @@ mod tests {
     use crate::sim_disk::SimDisk;
 
     #[test]
-    fn only_exact_names_count() {
+    fn only_canonical_log_and_snapshot_names_are_listed() {
         let disk = SimDisk::new(1);
         for name in ["log.a", "log.0a", "log.A", "log.1.bak", "log.", "log.-1", "log.2.gz", "snapshot.9"] {
             disk.put(&Path::new("/d").join(name), b"");

@@ -197,7 +197,7 @@ mod tests {
         snapshots.disk.remove(&log_path(&snapshots.log_dir, Zxid(1))).unwrap();
         let error = |place| snapshots.read_log(place, 1).unwrap_err().to_string();
         assert!(error(place).starts_with("cannot read /d/version-2/log.1: "), "{}", error(place));
-        let gap = "goes on with 0x191 at offset 16, but the txn before it is 0x1: txns are missing";
+        let gap = "has txn 0x191 at offset 16, but the previous txn is 0x1: txns are missing";
         assert!(error(LogPosition { after: Zxid(1), at: None }).ends_with(gap));
     }
 }

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_snapshots_do_not_count() {
+    fn purge_does_not_count_corrupt_snapshots_as_retained() {
         let disk = SimDisk::new(1);
         let dir = PathBuf::from("/");
         let snapshots = Snapshots::new(Arc::new(disk.clone()), dir.clone(), dir, Compression::Gzip);

@@ -144,9 +144,7 @@ fn read_files(
             mapped_buffer::read_padded_range(disk, &log.path, rest).map_err(Error::io("read", &log.path))?;
         let (mut scan, mut damage) = log_format::scan_after(&log.path, &bytes, last.as_ref());
         if !scan.entries.is_empty() {
-            return Err(Error::io("read", &log.path)(io::Error::other(
-                "a second read has returned other txns",
-            )));
+            return Err(Error::io("read", &log.path)(io::Error::other("the file changed between two reads")));
         }
 
         // Only the newest file can have a batch that was never synced.
@@ -389,7 +387,7 @@ mod tests {
 
         log_format::encode(&txn(11, 1), &mut bytes);
         disk.put(Path::new("/log.1"), &bytes);
-        assert!(read(&disk, Some(2)).unwrap_err().contains(&format!("goes on with 0xb at offset {end},")));
+        assert!(read(&disk, Some(2)).unwrap_err().contains(&format!("has txn 0xb at offset {end},")));
     }
 
     #[test]
@@ -403,10 +401,7 @@ mod tests {
     fn gaps_are_refused() {
         let inside = disk(&[(&[1, 2, 4], b"")]);
         let error = read(&inside, Some(0)).unwrap_err();
-        assert_eq!(
-            error,
-            "/log.1 goes on with 0x4 at offset 106, but the txn before it is 0x2: txns are missing"
-        );
+        assert_eq!(error, "/log.1 has txn 0x4 at offset 106, but the previous txn is 0x2: txns are missing");
         assert_eq!(read(&inside, Some(3)).unwrap().0, [4], "a snapshot covers it");
         assert!(read(&disk(&[(&[1, 2], b""), (&[4], b"")]), Some(0)).is_err());
         assert!(read(&disk(&[(&[0x1_0000_0002], b"")]), Some(1)).is_err());

@@ -328,7 +328,7 @@ impl BodyReader {
         self.failure.take().map_or(Ok(()), Err)?;
         let checksum = u64::from(self.adler.finish()).to_be_bytes();
         let is_same = self.read(checksum.len())? == checksum[..];
-        is_same.then_some(()).ok_or_else(|| io::Error::other("a second read has returned other bytes"))
+        is_same.then_some(()).ok_or_else(|| io::Error::other("the file changed between two reads"))
     }
 }
 
@@ -405,7 +405,7 @@ pub(super) fn check(reader: &mut dyn Read) -> io::Result<Result<Sections, Snapsh
         return Ok(Err(SnapshotDamage { offset: 0, what }));
     }
     if start == 0 && size < HEADER.len() + BODY_BYTES_MIN + SEAL_BYTES {
-        return Ok(Err(SnapshotDamage { offset: size as u64, what: "the file ends too early".to_owned() }));
+        return Ok(Err(SnapshotDamage { offset: size as u64, what: "unexpected end of file".to_owned() }));
     }
 
     Ok(parse_sections(&FileTail { bytes: window, start, adler }))
@@ -684,8 +684,8 @@ mod tests {
                 let is_harmless =
                     |read: &(ByteChunks, Sections)| *read == (content.clone(), sections.clone());
                 let read = read_file(&disk, file).unwrap();
-                let is_told = read.as_ref().map_or(true, is_harmless) || is_plain_id;
-                assert!(is_told, "{compression:?} {at}");
+                let is_detected_or_harmless = read.as_ref().map_or(true, is_harmless) || is_plain_id;
+                assert!(is_detected_or_harmless, "{compression:?} {at}");
                 assert_eq!(check_file(&disk, file).unwrap().is_ok(), read.is_ok(), "{compression:?} {at}");
                 disk.put(&file.path, &whole[..at]);
                 let fault = check_file(&disk, file).unwrap().unwrap_err();

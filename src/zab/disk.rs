@@ -184,7 +184,7 @@ impl ZabContext {
     /// whose digests are always wrong must not send one tree after the other.
     pub(super) fn on_wrong_tree(&mut self) -> Millis {
         warn!(
-            "this tree differs from that of its txns: no vote and no clients until a leader has replaced it"
+            "tree digest mismatch; this server will not vote or serve clients until a leader replaces its tree"
         );
         self.give_up_vote(DiskCondition::WrongTree);
         let now = self.now.mono;

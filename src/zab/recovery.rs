@@ -188,7 +188,7 @@ impl ZabContext {
             RecoveryPhase::AwaitingVoters(ids) => {
                 let ids: Vec<String> = ids.iter().map(|id| format!("server {id}")).collect();
                 format!(
-                    "waiting for {}, which may have the data. If that is lost for good, see `quorate recover`",
+                    "waiting for {}, which may have the data. If it is permanently lost, see `quorate recover`",
                     ids.join(", ")
                 )
             }

@@ -125,11 +125,11 @@ impl ZabContext {
         match phase {
             SourcePhase::Synchronization if waited > SYNC_MAX.max(self.init_limit()) => warn!(
                 %waited,
-                "leaving the followed ensemble for a while: the synchronization takes too long. Raise initLimit for a large tree"
+                "leaving the followed ensemble for a while: synchronization is too slow. Raise initLimit for a large tree"
             ),
             SourcePhase::Broadcast if waited > LAG_MAX || probe.bytes > LAG_BYTES_MAX => warn!(
                 %waited, txns = probe.txns, bytes = probe.bytes,
-                "leaving the followed ensemble for a while: this standby is too far behind, and its queue there uses memory"
+                "leaving the followed ensemble for a while: this standby is too far behind, and its queue uses the source's memory"
             ),
             SourcePhase::Synchronization | SourcePhase::Broadcast => return None,
         }

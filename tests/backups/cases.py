@@ -91,7 +91,7 @@ def failed_read_deletes_nothing(store, program, _):
     assert len(before) == 2 and first in before, before
 
     store.fail("GET", lambda request: request.reply(200, b"other bytes"))
-    assert "has changed" in program.save(FOLDER, "--keep", "1", status=1)
+    assert "differs from the upload" in program.save(FOLDER, "--keep", "1", status=1)
     assert program.listed(FOLDER) == before
 
 

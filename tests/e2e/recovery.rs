@@ -83,7 +83,7 @@ async fn without_nodes(namespace: &str, kept: &str, report: &Report) -> anyhow::
     .await?;
     let epoch = status().await?["highestEpochSeen"].as_i64().context("the status has no epoch")?;
     let refusal = recover(namespace, "yes\n").await.err().context("recovered without the confirmation")?;
-    ensure!(refusal.to_string().contains("the confirmation is not main"), "{refusal}");
+    ensure!(refusal.to_string().contains("expected you to type main"), "{refusal}");
     let begun = Instant::now();
     let text = recover(namespace, "main\n").await?;
     report

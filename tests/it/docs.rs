@@ -412,7 +412,7 @@ fn upgrades_of_the_chart_keep_its_values() {
 }
 
 #[test]
-fn every_own_key_has_its_line() {
+fn every_quorate_config_key_is_documented() {
     let text = source("src/server/config/keys.rs");
     let keys: BTreeSet<&str> = text.split('"').filter(|word| word.starts_with("quorate.")).collect();
     assert!(keys.len() >= 12, "{keys:?}");
@@ -498,7 +498,7 @@ fn source_files_in_the_internals_exist() {
 }
 
 #[test]
-fn every_condition_has_its_line() {
+fn every_status_condition_is_documented() {
     let files = [
         "status.rs",
         "status/backup.rs",
@@ -523,7 +523,7 @@ fn every_condition_has_its_line() {
 }
 
 #[test]
-fn every_exit_code_has_its_line() {
+fn every_exit_code_is_documented() {
     let text = source("src/server/exit.rs");
     let code = text.split("#[cfg(test)]").next().unwrap();
     let numbers = code.lines().filter_map(|line| {
@@ -539,7 +539,7 @@ fn every_exit_code_has_its_line() {
 }
 
 #[test]
-fn functions_on_the_way_through_the_code_exist() {
+fn functions_named_in_the_architecture_page_exist() {
     let page = Page::read("docs/internals/architecture.md");
     let steps: Vec<&str> =
         page.rows().filter(|row| cell(row, 0).ends_with(".rs`") && !cell(row, 2).is_empty()).collect();
@@ -565,7 +565,7 @@ fn the_figures_of_the_first_page_are_the_measured_ones() {
 }
 
 #[test]
-fn each_check_sees_its_mistakes() {
+fn doc_checks_detect_broken_links_and_unknown_arguments() {
     let text = "# A page\n[a](none.md) [b](#a-page) [c](#gone) [d](wrong.md#a-page)\n```sh\nquorate lag # x\n\
                 sudo -u quorate quorate log cut --at 1 \\\n  --after 1 | quorate --none && helm install quorate --x\n```\n";
     let pages = [Page { path: "docs/wrong.md".to_owned(), text: text.to_owned() }];

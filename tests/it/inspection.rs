@@ -137,7 +137,7 @@ fn damaged_log_is_refused_instead_of_giving_an_older_tree() {
 }
 
 #[test]
-fn member_that_cannot_reach_its_leader_does_not_answer_for_the_past() {
+fn member_without_leader_contact_rejects_history_queries() {
     let mut members = spawn_members_with_admin_ports(2);
     members.iter_mut().for_each(|member| member.server.wait_until_serving());
     let report: Value = serde_json::from_str(&query(members[0].port, "memb")).unwrap();

@@ -98,7 +98,7 @@ fn recover_continues_from_one_disk_and_returning_member_keeps_its_files() {
     assert!(
         recover(&[&file, &ensemble.file(2)], "2\n").expect_failure(1).contains("these disks are a quorum")
     );
-    assert!(recover(&[&file], "yes\n").expect_failure(1).contains("the confirmation is not 1"));
+    assert!(recover(&[&file], "yes\n").expect_failure(1).contains("expected you to type 1"));
     let evidence = recover(&[&file, "--dry-run"], "1\n").expect_success();
     assert!(
         evidence.contains("complete") && evidence.contains("servers 2, 3 could acknowledge them alone"),

@@ -375,7 +375,7 @@ fn the_project_is_tidy() {
 }
 
 #[test]
-fn every_rule_sees_its_sample() {
+fn every_tidy_rule_flags_its_sample() {
     for rule in RULES {
         let (path, text) = rule.sample;
         let text = match text {

@@ -300,7 +300,7 @@ fn guest_certificate_is_valid_only_for_guests() {
     );
 
     let mut stranger = Server::spawn(&other, &config, &["member unreachable"]);
-    members[0].server.wait_for("the certificate is a guest's");
+    members[0].server.wait_for("a guest certificate cannot be used for elections");
     stranger.kill();
 
     assert!(guest.stop().success() && members.iter_mut().all(|member| member.server.stop().success()));

@@ -23,7 +23,7 @@ fn every_client_behaviour_has_a_test() {
 }
 
 #[test]
-fn only_unconditional_tests_count() {
+fn behaviour_scan_counts_only_unconditional_tests() {
     let count = |item: &str| scan(&format!("/// Behaviour 7: a sentence.\n{item}")).behaviours.len();
     assert_eq!(count("#[test]\nfn a() {}"), 1);
     assert_eq!(count("fn a() {}\n#[test]\nfn b() {}"), 0);

@@ -142,8 +142,8 @@ impl Bucket {
         sent.with_context(|| format!("cannot write {}/{name}", self.url))?;
 
         if !self.is_equal(file, name).await.context("the backup is stored, but not verified")? {
-            self.delete(name).await.context("the store has changed the backup")?;
-            bail!("the store has changed {}/{name}, so it was deleted", self.url);
+            self.delete(name).await.context("the store altered the backup")?;
+            bail!("{}/{name} differs from the upload, so it was deleted", self.url);
         }
         Ok(())
     }

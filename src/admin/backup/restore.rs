@@ -88,7 +88,7 @@ impl Backup {
 
         let pending = loaded.tree.acl_pending_count();
         if pending > 0 {
-            let what = format!("{pending} ACLs of its nodes are missing, and only the log after it has them");
+            let what = format!("it refers to {pending} ACLs that exist only in the txn log after it");
             return Err(damaged(0, what));
         }
         if loaded.is_fuzzy() {

@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn steps_have_the_directories_of_the_members_that_were_asked() {
+    fn restore_steps_use_each_members_directories() {
         let stats =
             json!({"server_stats": {"server_state": "leader", "last_processed_zxid": 0x7_0000_0005_i64}});
         let voter = |host: &str| json!({"server_addresses": [format!("{host}:2888")], "client_address": "0.0.0.0:2181"});

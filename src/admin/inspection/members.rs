@@ -163,7 +163,7 @@ fn admin_address(row: &Row, choice: AdminPortChoice) -> Result<Address, String> 
     let (address, info) = (&row.answer.address, &row.answer.info);
     let reported = info.report.as_ref().and_then(|report| report.admin_port);
     let port = match (choice, reported, &row.answer.fault) {
-        (_, _, None) if !info.is_quorate() => return Err(format!("{address}: only Quorate can answer this")),
+        (_, _, None) if !info.is_quorate() => return Err(format!("{address}: not a Quorate server")),
         (AdminPortChoice::At(port), ..) | (AdminPortChoice::Default, Some(port), _) => port,
         (.., Some(fault)) => return Err(format!("{address}: {fault}")),
         (.., None) => return Err(format!("{address}: admin port unknown; name it with --admin")),

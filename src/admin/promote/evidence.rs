@@ -184,7 +184,7 @@ impl Evidence {
         let serving = self.serving_addresses();
         ensure!(
             serving.is_empty(),
-            "the followed ensemble still serves at {}: stop it. Or add --abandon-clients, and what is written there is missing",
+            "the followed ensemble still serves at {}: stop it, or add --abandon-clients and lose the writes made there",
             serving.join(", ")
         );
         Ok(())
@@ -270,9 +270,7 @@ impl Evidence {
             true => {
                 "\nit cannot be known whether the followed ensemble still acknowledges writes, nor which sessions are alive there"
             }
-            false => {
-                "\nthe followed ensemble still serves clients, and what they write there is missing, too"
-            }
+            false => "\nthe followed ensemble still serves clients, and their writes will be lost too",
         };
         text
     }
@@ -408,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forced_promotion_needs_a_majority_with_data_and_names_the_losses() {
+    fn forced_promotion_needs_a_majority_with_data_and_reports_losses() {
         let mut lost = standbys();
         assert!(
             evidence(&lost).check_force().is_err_and(|error| error.to_string().contains("still connected"))

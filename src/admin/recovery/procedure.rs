@@ -224,7 +224,7 @@ fn accept(
 
 fn confirm(id: ServerId, console: &dyn Console) -> anyhow::Result<()> {
     let confirmation = console.read_line().context("cannot read the confirmation")?;
-    ensure!(confirmation.trim() == id.to_string(), "not recovered: the confirmation is not {id}");
+    ensure!(confirmation.trim() == id.to_string(), "not recovered: expected you to type {id}");
     Ok(())
 }
 

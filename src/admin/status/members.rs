@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ensemble_is_known_by_a_member_with_the_same_address() {
+    fn memberships_sharing_a_member_address_are_the_same_ensemble() {
         let one = read_membership("server.1=a:1:2\nserver.2=b:1:2").expect("it is a membership");
         let is_same = |text| is_same_ensemble(&one, &read_membership(text).expect("it is a membership"));
         assert!(is_same("server.2=b:1:2;2181\nserver.3=c:1:2"), "after a reconfig");

@@ -165,7 +165,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_server_is_believed_while_a_quorum_may_be_alive() {
+    fn quorum_is_assumed_while_a_majority_may_be_alive() {
         assert!(survey([Ok(1), Ok(1), Ok(1)]).has_quorum());
         assert!(survey([Ok(1), Ok(1), Err(UnavailableReason::Refused)]).has_quorum());
         assert!(
@@ -189,14 +189,14 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_port_that_is_only_supposed_proves_nothing() {
+    fn refusal_on_an_assumed_port_is_not_quorum_loss() {
         let mut survey = survey([Err(UnavailableReason::Refused), Err(UnavailableReason::Refused), Ok(1)]);
         survey.rows[0].address_is = AddressSource::Assumed;
         assert!(survey.has_quorum());
     }
 
     #[test]
-    fn the_lag_is_counted_from_the_leaders_last_txn() {
+    fn lag_is_relative_to_the_leaders_last_zxid() {
         let lags = |answers| {
             let survey = survey(answers);
             survey.rows.iter().map(|row| survey.lag(row)).collect::<Vec<_>>()

@@ -237,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_usual_admin_port_is_zookeepers_and_on_this_machine_that_of_quorate_local() {
+    fn default_admin_port_is_8080_plus_the_quorate_local_port_on_loopback() {
         let sockets = ["10.0.0.1:2181", "127.0.0.1:2182"].map(|text| text.parse().expect("it is an address"));
         let found = |admin: AdminPortChoice| {
             let found: Vec<String> = admin.sockets(&sockets).iter().map(ToString::to_string).collect();

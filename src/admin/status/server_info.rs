@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_does_not_serve_says_why() {
+    fn srvr_reply_gives_the_unavailable_reason() {
         assert_eq!(ServerInfo::of_srvr(&format!("{NOT_SERVING}\n")), Err(UnavailableReason::NoQuorum));
         assert_eq!(ServerInfo::of_srvr("HTTP/1.1 400 Bad Request\r\n"), Err(UnavailableReason::Foreign));
         let alone = ServerInfo::of_srvr(&APACHE.replace("leader", "read-only")).expect("it answers");
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn conf_tells_the_membership_and_what_is_used() {
+    fn conf_reply_gives_membership_and_disk_usage() {
         let mut info = ServerInfo::default();
         let conf = "clientPort=24100\ndataDir=/d/version-2\ndataDirSize=618\ndataLogDir=/d/version-2\ndataLogSize=618\n\
                     serverId=1\npeerType=0\nmembership: \nserver.1=a:1:2:participant\nserver.2=b:1:2:observer\nversion=0";
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn of_several_addresses_of_a_member_the_first_counts() {
+    fn multi_address_member_is_read_with_its_first_address() {
         let text =
             "server.1=a:1:2|b:3:4:observer;0.0.0.0:2181\nserver.2=c:1:2:participant;2181\nversion=100000000";
         let ensemble = read_membership(text).expect("it is a membership");
@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_is_taken_for_the_server_that_it_is_of() {
+    fn report_is_matched_by_id_or_address() {
         let info = report(2, "server.1=h:1:2;2181\nserver.2=h:3:4;2182");
         assert_eq!((info.id, info.epoch, info.disk_is_low), (Some(ServerId(2)), Some(Epoch(2)), true));
         let address = |port| Address { host: "h".to_owned(), port };

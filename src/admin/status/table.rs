@@ -295,7 +295,7 @@ mod tests {
     use crate::status::overview::tests::survey;
 
     #[test]
-    fn columns_are_as_wide_as_what_stands_in_them() {
+    fn status_table_columns_fit_their_content() {
         let mut survey = survey([Ok(0x1_0000_0002), Err(UnavailableReason::Refused), Ok(0x1_0000_0005)]);
         let info = &mut survey.rows[0].answer.info;
         info.version = Some("zookeeper 3.9.5".to_owned());
@@ -324,7 +324,7 @@ disk space unknown for a:2181: 4lw.commands.whitelist does not contain conf
     }
 
     #[test]
-    fn a_server_without_a_leader_joins_if_others_have_one() {
+    fn leaderless_server_is_shown_as_joining_if_a_quorum_exists() {
         let state = |survey: &EnsembleOverview| state(survey, &survey.rows[0]);
         assert_eq!(state(&survey([Err(UnavailableReason::NoQuorum), Ok(1), Ok(1)])), "joining the quorum");
         assert_eq!(
@@ -338,7 +338,7 @@ disk space unknown for a:2181: 4lw.commands.whitelist does not contain conf
     }
 
     #[test]
-    fn sizes_are_short() {
+    fn sizes_are_formatted_in_binary_units() {
         let sizes = [0, 1_023, 1_536, 10 << 20, 82_736_844_800, u64::MAX].map(size);
         assert_eq!(sizes, ["0 B", "1023 B", "1.5 KiB", "10 MiB", "77 GiB", "16777216 TiB"]);
     }

@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_grows_only_while_a_member_fails_at_its_start() {
+    fn restart_backoff_grows_only_on_startup_failures() {
         let mut pause = Backoff::default();
         let mut after = |ran_ms| pause.after(Duration::from_millis(ran_ms)).as_millis();
         assert_eq!([0, 300, 9_999].map(&mut after), [200, 400, 800]);

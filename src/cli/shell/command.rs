@@ -194,7 +194,7 @@ impl Options {
 impl ParsedCommand {
     /// Parses the words of one command; there must be at least one.
     pub fn parse(words: &[String], input: Input) -> Result<ParsedCommand, ParseError> {
-        let (name, rest) = words.split_first().expect("an empty line is no command");
+        let (name, rest) = words.split_first().expect("a command has at least one word");
         let name = if name == "?" && input == Input::Terminal { "help" } else { name };
         let form = COMMANDS.iter().find(|form| form.name == name);
         let form = form.filter(|form| form.verb != Verb::Help || input == Input::Terminal);

@@ -205,7 +205,7 @@ fn restore_stopped(args: &RestoreArgs) -> anyhow::Result<()> {
     let server = directories.server(directories.layout()?);
     ensure!(
         server.kind() != ServerKind::Standby,
-        "not restored: {STANDBY_RESTORE}. If this server is no standby any more, remove quorate.follow from its zoo.cfg"
+        "not restored: {STANDBY_RESTORE}. If this server is no longer a standby, remove quorate.follow from its zoo.cfg"
     );
 
     let backup = call(Backup::fetch(&args.file, terminal))?;
@@ -216,7 +216,7 @@ fn restore_stopped(args: &RestoreArgs) -> anyhow::Result<()> {
     server.add_peers(&mut peers);
     if !server.has_config() && peers.memberships.is_empty() {
         say!(
-            "no other server is asked: this directory names none. For a member of an ensemble, use --config"
+            "no other server is checked: this directory lists no members. For a member of an ensemble, use --config"
         )?;
     }
     let epoch = call(Backup::check_stopped(

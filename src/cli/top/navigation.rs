@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_descend_to_the_paths_of_a_client_and_back() {
+    fn keys_navigate_into_client_paths_and_back() {
         let mut navigation =
             Navigation::new(Page { below: "/app".to_owned(), view: View::default(), selected: None });
         let mut press = |bytes: &[u8], names: [&str; 2]| {

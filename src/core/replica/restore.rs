@@ -28,7 +28,7 @@ pub enum RestoreError {
     Busy,
     #[error("the snapshot cannot be decoded: {0}")]
     Unreadable(#[from] quorate_base::wire::DecodeError),
-    #[error("{0} ACLs of the snapshot's nodes are missing, and only the log after it has them")]
+    #[error("the snapshot refers to {0} ACLs that exist only in the txn log after it")]
     MissingAcls(usize),
 }
 

@@ -35,7 +35,7 @@ impl Transfer {
 
         // A server that still leads after the transfer has given up waiting for the target.
         Some(match status {
-            ServerState::Leading(_) => Err(format!("server {target} did not catch up in time")),
+            ServerState::Leading(_) => Err(format!("server {target} disconnected or did not sync in time")),
             ServerState::Looking
             | ServerState::Discovering
             | ServerState::Joining(_)

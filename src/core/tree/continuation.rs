@@ -30,7 +30,7 @@ impl Tree {
         let txn = Txn::decode(txn).map_err(|error| format!("the txn {zxid} cannot be decoded: {error}"))?;
         match self.apply(&txn).mismatch {
             Some(DigestMismatch { found, expected }) => Err(format!(
-                "after the txn {zxid} the tree has the digest {found:#x}, and the txn {expected:#x}"
+                "tree digest mismatch after txn {zxid}: found {found:#x}, expected {expected:#x}"
             )),
             None => Ok(()),
         }

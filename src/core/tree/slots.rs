@@ -130,7 +130,7 @@ impl<T: Clone> Slots<T> {
         let number = self.end;
 
         // `end` is one above the highest number, and must not overflow.
-        assert!(number < u32::MAX - 1, "memory is too small for four billion nodes");
+        assert!(number < u32::MAX - 1, "the node count must fit in a u32");
 
         let (block, page, slot) = place(number);
         if block == self.blocks.len() {

@@ -343,7 +343,7 @@ fn missing_txn_fails_the_verification() {
         creations(&["/a", "/b", "/c"]).iter().map(|txn| (txn.header.zxid, txn.to_bytes())).collect();
     assert_eq!(Tree::verify(None, &mut txns.iter().cloned()), Ok(()));
     txns.remove(txns.len() - 2);
-    assert!(Tree::verify(None, &mut txns.into_iter()).is_err_and(|error| error.contains("has the digest")));
+    assert!(Tree::verify(None, &mut txns.into_iter()).is_err_and(|error| error.contains("digest mismatch")));
 }
 
 proptest! {
@@ -363,7 +363,7 @@ proptest! {
     }
 
     #[test]
-    fn tree_continues_every_earlier_one(client_ops in any_client_ops(), at in any::<prop::sample::Index>()) {
+    fn tree_is_a_continuation_of_every_history_prefix(client_ops in any_client_ops(), at in any::<prop::sample::Index>()) {
         let (txns, _) = history(&client_ops);
         prop_assert!(replayed(&txns).may_continue(&replayed(&txns[..at.index(txns.len())])));
     }

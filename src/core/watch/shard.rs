@@ -100,7 +100,7 @@ impl Shard {
         self.data_paths += usize::from(kind.is_data() && !self.has_data_watch(key));
         let number = self.free.pop().unwrap_or_else(|| {
             self.entries.push(None);
-            u32::try_from(self.entries.len() - 1).expect("memory is too small for four billion paths")
+            u32::try_from(self.entries.len() - 1).expect("the watched path count fits in a u32")
         });
         self.entries[number as usize] =
             Some(Entry { path: key.path.into(), kind, watchers: WatcherSet::default() });

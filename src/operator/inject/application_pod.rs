@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_of_the_pod_are_extended() {
+    fn pull_secrets_and_volumes_are_appended_to_the_pod() {
         let mut pod = json!({
             "metadata": {"annotations": {EVICTABLE_VOLUMES: "cache"}},
             "spec": {"imagePullSecrets": [{"name": "own"}], "volumes": [{"name": "cache", "emptyDir": {}}]},

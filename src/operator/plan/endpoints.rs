@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_withdrawn_when_half_the_members_are_unreachable() {
+    fn no_endpoint_is_withdrawn_when_half_the_members_are_unreachable() {
         assert_eq!(changes(&[LOST]), [None]);
         assert_eq!(changes(&[SERVING, LOST]), [None; 2]);
         assert_eq!(changes(&[LOST, LOST, SERVING]), [None; 3]);

@@ -156,7 +156,7 @@ impl Cluster {
         let order = json!({"to": id});
         admin_client::command(AdminClient::plain(&address, &token), "/v1/transfer", order)
             .await
-            .with_context(|| format!("{leader} does not transfer leadership"))?;
+            .with_context(|| format!("cannot transfer leadership from {leader}"))?;
         Ok(format!("{name}: {leader} has transferred leadership\n"))
     }
 

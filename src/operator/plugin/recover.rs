@@ -62,7 +62,7 @@ pub(super) async fn run(cluster: &Cluster, name: &str, mode: Mode, print: &Print
     let kept = reports.iter().find(|(_, report)| report.id == best.id && report.can_recover);
     let Some(kept) = kept.and_then(|(_, report)| report.incarnation.clone()) else {
         bail!(
-            "not recovered: the server in {pod} is too old for that; restore its volume with spec.bootstrap.restore"
+            "not recovered: the server in {pod} is too old to support recovery; restore its volume with spec.bootstrap.restore"
         );
     };
 
@@ -78,7 +78,7 @@ pub(super) async fn run(cluster: &Cluster, name: &str, mode: Mode, print: &Print
     ))?;
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer).context("cannot read the confirmation")?;
-    ensure!(answer.trim() == name, "not recovered: the confirmation is not {name}");
+    ensure!(answer.trim() == name, "not recovered: expected you to type {name}");
 
     // The operator checks this epoch again, so the order is void if the members elect a leader meanwhile.
     let epoch =
@@ -95,7 +95,10 @@ pub(super) async fn run(cluster: &Cluster, name: &str, mode: Mode, print: &Print
         .unwrap_or_default();
 
     // A recovery gives the ensemble a new id, so the old one shows that the order was not applied.
-    ensure!(status.ensemble_id != order.ensemble_id, "not recovered: the quorum has returned by itself");
+    ensure!(
+        status.ensemble_id != order.ensemble_id,
+        "not recovered: the quorum was restored in the meantime"
+    );
     print(&format!(
         "{name} serves again. The other members get their votes when their disks are filled.\n\
          The condition DataLossPossible stays until you remove the annotation {RECOVER}.\n"

@@ -50,7 +50,7 @@ pub(super) fn bootstrap_warning(view: &EnsembleView<'_>) -> Option<String> {
         let field = if effective.follow.is_some() { "follow" } else { "restore" };
         return (wanted != effective).then(|| {
             format!(
-                "bootstrap.{field} was removed or replaced before its end, and stays in effect: put it back"
+                "bootstrap.{field} was removed or replaced before it finished, and stays in effect: put it back"
             )
         });
     }

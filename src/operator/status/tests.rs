@@ -274,7 +274,7 @@ fn newborn() -> StatusFixture {
 }
 
 #[test]
-fn nothing_is_down_while_the_first_members_start() {
+fn bootstrapping_ensemble_is_not_degraded() {
     let mut scene = newborn();
     scene.pod(2).condition = PodState::Unschedulable("pod has unbound PersistentVolumeClaims".to_owned());
     scene.observed.reports.remove("main-2");

@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn users_of_every_login_module_count() {
+    fn jaas_users_are_merged_from_digest_and_plain_login_modules() {
         let text = "Server {
             org.apache.zookeeper.server.auth.DigestLoginModule required user_bob=old user_eve=e;
             org.apache.kafka.common.security.plain.PlainLoginModule required username=k password=k user_bob=new;

@@ -99,9 +99,8 @@ impl Container {
     /// Refuses what is about security and has no effect, and warns of other variables that have none.
     fn check_unknown(&mut self, environment: &Environment) -> Result<(), Failure> {
         let refusal = |place: &str, name: &str| {
-            let text = format!(
-                "{name} is about security, and Quorate does not know it: remove it, or use a setting of zoo.cfg"
-            );
+            let text =
+                format!("{name} is an unknown security setting: remove it, or use a zoo.cfg setting instead");
             ConfigError::new(place, "", None, text)
         };
 

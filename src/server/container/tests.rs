@@ -97,11 +97,11 @@ fn named_keys_replace_variables_and_those_replace_java_properties() {
 #[test]
 fn unknown_variable_about_security_stops_the_start() {
     for (variables, part) in [
-        ("ZOO_ENFORCE_AUTH=yes", "ZOO_ENFORCE_AUTH is about security"),
-        ("ZOOKEEPER_SSL_OCPS=true", "ZOOKEEPER_SSL_OCPS is about security"),
-        ("KAFKA_OPTS=-Dzookeeper.requireSasl=true", "KAFKA_OPTS: requireSasl is about security"),
-        ("ZOO_CFG_EXTRA=ssl.keystore.location=/a", "ssl.keystore.location is about security"),
-        ("EXTRA_ARGS=-Dzookeeper.requireSasl=true", "EXTRA_ARGS: requireSasl is about security"),
+        ("ZOO_ENFORCE_AUTH=yes", "ZOO_ENFORCE_AUTH is an unknown security setting"),
+        ("ZOOKEEPER_SSL_OCPS=true", "ZOOKEEPER_SSL_OCPS is an unknown security setting"),
+        ("KAFKA_OPTS=-Dzookeeper.requireSasl=true", "KAFKA_OPTS: requireSasl is an unknown security setting"),
+        ("ZOO_CFG_EXTRA=ssl.keystore.location=/a", "ssl.keystore.location is an unknown security setting"),
+        ("EXTRA_ARGS=-Dzookeeper.requireSasl=true", "EXTRA_ARGS: requireSasl is an unknown security setting"),
         ("ZOO_ENABLE_AUTH=ye", "expected yes or no"),
         ("ZOO_ENABLE_AUTH=yes\nZOO_SERVER_USERS=a,b\nZOO_SERVER_PASSWORDS=x", "a password for each"),
         ("ZOO_SERVER_USERS=a\nZOO_SERVER_PASSWORDS=x", "yes or no, since ZOO_SERVER_USERS is set"),

@@ -33,7 +33,7 @@ pub async fn connect(addresses: &[Address], deadline: Duration) -> Result<TcpStr
     }
 
     // An address without an error of its own was still pending at the deadline.
-    let timeout_error = format!("no answer for {}", human_duration(deadline));
+    let timeout_error = format!("no reply for {}", human_duration(deadline));
     let reason = |address: &Address| {
         let failure = failures.iter().find(|(failed, _)| failed == address);
         format!("{address}: {}", failure.map_or(&timeout_error, |(_, reason)| reason))
@@ -136,7 +136,7 @@ pub fn reason(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
         io::ErrorKind::ConnectionReset => "connection reset".to_owned(),
-        io::ErrorKind::TimedOut => "no answer".to_owned(),
+        io::ErrorKind::TimedOut => "no reply".to_owned(),
         io::ErrorKind::HostUnreachable => "no route to the host".to_owned(),
         io::ErrorKind::NetworkUnreachable => "the network is unreachable".to_owned(),
         _ => error.to_string(),

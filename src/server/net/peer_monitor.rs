@@ -165,7 +165,7 @@ impl PeerTable {
         self.records.retain(|id, _| members.contains_key(id));
         for (id, role) in members {
             let new_record = || {
-                let outage = PortOutage { since: now, reason: "no answer yet".to_owned(), logged_at: None };
+                let outage = PortOutage { since: now, reason: "no reply yet".to_owned(), logged_at: None };
                 PeerRecord {
                     role: *role,
                     last_received: None,
@@ -201,7 +201,7 @@ impl PeerTable {
             self.record_outage(
                 id,
                 PeerPort::Election,
-                (last_received, format!("no answer for {}", human_duration(idle_time))),
+                (last_received, format!("no reply for {}", human_duration(idle_time))),
             );
         }
     }
@@ -298,7 +298,7 @@ mod tests {
         lose(&mut table, 10, "connection refused");
         assert_eq!(away(&mut table, 4_999), []);
         assert_eq!(hear(&mut table, 4_999, ONE), None, "the outage was not logged");
-        assert_eq!(away(&mut table, 5_000), [(2, 5_000, "no answer yet".to_owned())]);
+        assert_eq!(away(&mut table, 5_000), [(2, 5_000, "no reply yet".to_owned())]);
     }
 
     #[test]
@@ -328,7 +328,7 @@ mod tests {
         table.on_silent(ONE, Millis(999), Duration::from_secs(4));
         assert_eq!(away(&mut table, 5_000), []);
         table.on_silent(ONE, Millis(1_000), Duration::from_secs(4));
-        assert_eq!(away(&mut table, 5_000), [(1, 4_000, "no answer for 4 s".to_owned())]);
+        assert_eq!(away(&mut table, 5_000), [(1, 4_000, "no reply for 4 s".to_owned())]);
     }
 
     #[test]
@@ -336,7 +336,7 @@ mod tests {
         let mut table = table(0);
         [ONE, TWO].into_iter().for_each(|id| assert_eq!(hear(&mut table, 0, id), None));
         assert_eq!(away(&mut table, 64_999), []);
-        assert_eq!(away(&mut table, 65_000), [(1, 65_000, "no answer for 65 s".to_owned())]);
+        assert_eq!(away(&mut table, 65_000), [(1, 65_000, "no reply for 65 s".to_owned())]);
     }
 
     #[test]
@@ -360,7 +360,7 @@ mod tests {
         table.on_tick(Millis(9_000));
         assert_eq!(away(&mut table, 9_000), []);
         table.on_tick(Millis(11_000));
-        assert_eq!(away(&mut table, 11_000), [(1, 2_000, "no answer for 9 s".to_owned())]);
+        assert_eq!(away(&mut table, 11_000), [(1, 2_000, "no reply for 9 s".to_owned())]);
     }
 
     #[test]
@@ -368,6 +368,6 @@ mod tests {
         let mut table = table(0);
         table.watch(Millis(0), &BTreeMap::from([(TWO, MemberRole::Participant)]));
         lose(&mut table, 0, "connection refused");
-        assert_eq!(away(&mut table, 9_000), [(2, 9_000, "no answer yet".to_owned())]);
+        assert_eq!(away(&mut table, 9_000), [(2, 9_000, "no reply yet".to_owned())]);
     }
 }

@@ -91,7 +91,7 @@ impl Follower {
     /// The leader's epoch is below the one that this server accepted. The leader either steps down for a new epoch, or
     /// refuses this server.
     fn retry_later(&mut self, ctx: &mut ZabContext) -> ZabRole {
-        let reason = "its epoch is below the one accepted last";
+        let reason = "the leader's epoch is older than this server's accepted epoch";
         if self.observer_master.is_some() {
             return self.resync(ctx, reason);
         }

@@ -329,7 +329,7 @@ impl Leader {
     pub(super) fn on_transfer_tick(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
         let Transfer { target: to, deadline: until } = self.transfer?;
         if ctx.now.mono >= until || self.link_of(to).is_none() {
-            warn!(%to, "transfer of leadership aborted: the successor did not catch up in time");
+            warn!(%to, "transfer of leadership aborted: the successor disconnected or did not sync in time");
             self.transfer = None;
         }
         None

@@ -61,7 +61,7 @@ async fn semaphore_serves_waiters_in_order() {
 }
 
 #[tokio::test]
-async fn lost_connection_is_a_doubt_but_no_loss() {
+async fn disconnect_puts_a_lock_in_doubt_without_losing_it() {
     let servers = Servers::start(1);
     let proxy = Proxy::start(&servers.addresses, Some((20, Lost::Reply))).await;
     let session = connect_all(&proxy.address, 1).await.remove(0);

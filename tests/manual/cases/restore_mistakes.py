@@ -65,7 +65,7 @@ def test_recover_names_the_later_disk_and_repeats_its_steps(network):
     older.run(RECOVER, "stop server 2, and run this command on its machine", status=1, typed="2\n")
     later.run(RECOVER, status=21)
     later.stop()
-    later.run(RECOVER, "the confirmation is not 2", status=1)
+    later.run(RECOVER, "expected you to type 2", status=1)
 
     steps = later.run(RECOVER, typed="2\n")
     assert printed(later.run(RECOVER, "recovered already", status=1), "reconfig") == printed(steps, "reconfig")

@@ -28,7 +28,7 @@ pub(super) struct AuthInfo {
 
 /// The client has reached the limit of identities.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a connection has at most {COUNT_MAX} identities of {BYTES_MAX} bytes in all")]
+#[error("too many identities: the limit per connection is {COUNT_MAX}, or {BYTES_MAX} bytes in total")]
 pub struct TooManyIds;
 
 impl AuthInfo {

@@ -86,7 +86,7 @@ mod tests {
     use quorate_security::backup_token;
 
     #[test]
-    fn an_address_is_a_credential_on_loopback_outside_pods_only() {
+    fn loopback_caller_is_trusted_only_outside_pods() {
         let token = AdminToken::of("secret");
         let access = |scope, address: &str, header: Option<&str>| {
             let mut headers = HeaderMap::new();
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sidecar_serves_its_probes_and_nothing_else() {
+    fn sidecar_admin_port_serves_only_probes() {
         let served = |path| AdminScope::Sidecar.serves(path);
         assert!(["/livez", "/startupz", "/readyz"].into_iter().all(served));
         for path in

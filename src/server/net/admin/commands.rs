@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_stands_behind_the_url() {
+    fn command_name_is_parsed_from_the_url_path() {
         let commands = commands("/commands");
         for (path, name) in [
             ("/commands", Some("")),
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_aliases_stand_once() {
+    fn command_names_and_aliases_are_unique() {
         let mut all: Vec<&str> =
             NAMES.iter().flat_map(|(name, aliases)| std::iter::once(name).chain(*aliases)).copied().collect();
         let count = all.len();

@@ -178,7 +178,7 @@ impl Health {
         // The event loop may be waiting for the disk, so the longer limit applies while a write is pending.
         let loop_stall = self.loop_idle_time();
         if is_written && loop_stall > LOOP_STALL_MAX {
-            return Err(format!("server loop stalled for {loop_stall}"));
+            return Err(format!("event loop stalled for {loop_stall}"));
         }
         Ok(())
     }
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loop_that_waits_for_the_disk_is_silent_as_long_as_the_disk_may_be() {
+    fn event_loop_stall_gets_the_disk_timeout_during_a_pending_write() {
         let health = Health::new(clock);
         let after = |ms| {
             NOW.fetch_add(ms, Relaxed);
@@ -258,10 +258,10 @@ mod tests {
         assert_eq!(after(11_000), None);
         assert_eq!(after(49_001).as_deref(), Some("no disk write finished for 60001ms"));
         health.on_durable(WriteSeq(1));
-        assert_eq!(after(0).as_deref(), Some("server loop stalled for 60001ms"));
+        assert_eq!(after(0).as_deref(), Some("event loop stalled for 60001ms"));
         health.on_loop_tick();
         assert_eq!(after(10_000), None);
-        assert!(after(1).is_some_and(|reason| reason.starts_with("server loop ")));
+        assert!(after(1).is_some_and(|reason| reason.starts_with("event loop ")));
     }
 
     #[test]

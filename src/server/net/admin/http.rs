@@ -349,7 +349,7 @@ fn started(context: &AdminContext) -> Result<Arc<ClientPort>, Refusal> {
 }
 
 fn loop_stalled() -> Refusal {
-    (StatusCode::SERVICE_UNAVAILABLE, "server loop does not respond".to_owned())
+    (StatusCode::SERVICE_UNAVAILABLE, "event loop is not responding".to_owned())
 }
 
 /// Returns whether this member serves its role, and lists the unreachable members.
@@ -378,7 +378,7 @@ fn is_ready(
     clients: &ClientPort,
     report: Option<StatusReport>,
 ) -> Result<DiskSpace, String> {
-    let report = report.ok_or("server loop does not respond")?;
+    let report = report.ok_or("event loop is not responding")?;
     let no_vote = || health.lacks_vote(report.id, &report.replica.ensemble).then(|| NO_VOTE.to_owned());
     report.outage(clients).or_else(no_vote).map_or(Ok(report.replica.disk_space), Err)
 }
@@ -525,7 +525,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_probe_is_answered_at_once_however_many_others_are_slow() {
+    async fn slow_connections_do_not_block_probes() {
         let (context, address) = open(HttpTimeouts { head: LONG, body: LONG, all: LONG }).await;
         let mut slow = Vec::new();
         for _ in 0..2 * CONNECTIONS_MAX {
@@ -538,7 +538,7 @@ mod tests {
     }
 
     #[test]
-    fn a_running_transfer_outlives_any_number_of_other_connections() {
+    fn streaming_connection_is_never_evicted() {
         let new_connection = || Arc::new(HttpConnectionState::default());
         let (transfer, answered) = (new_connection(), new_connection());
         transfer.is_streaming.store(true, Relaxed);
@@ -556,7 +556,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_is_for_one_request_whose_head_and_body_must_come_in_time() {
+    async fn connection_serves_one_request_with_head_and_body_timeouts() {
         let short = Duration::from_millis(20);
         let head = "POST /v1/drain HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer secret\r\n";
         let body = format!("{head}Content-Length: 9\r\n\r\n{{");

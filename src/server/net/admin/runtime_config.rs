@@ -185,7 +185,7 @@ impl RuntimeConfig {
                 snapshots_kept: new.storage.snapshots_kept,
                 history: new.storage.history,
             });
-            let applied = applied.ok_or("server loop does not respond")?;
+            let applied = applied.ok_or("event loop is not responding")?;
             self.apply_to_components(clients, &new);
             *written = changed;
 
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_shown_is_what_would_be_written() {
+    fn runtime_settings_are_shown_in_config_file_syntax() {
         let odd = "4lw.commands.whitelist=ruok,mntr\naudit.enable=true\nautopurge.purgeInterval=90m\n\
                    autopurge.snapRetainCount=4\nconnection_throttle_decrease_ratio=0.1\n\
                    connection_throttle_drop_decrease=0.2\nconnection_throttle_drop_increase=0.3\n\
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_is_asked_for_where_it_changes_something() {
+    fn restart_is_required_only_for_effective_changes() {
         let members = "server.1=a:1:2\nserver.2=b:1:2\nclientPort=1\ntickTime=5\n";
         let changed = |old: &str, new: &str| live(old).for_restart(&read(new));
         assert_eq!(

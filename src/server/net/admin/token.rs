@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_equal_only_to_itself() {
+    fn token_comparison_requires_an_exact_match() {
         assert!(is_equal(b"abc", b"abc"));
         for other in [&b"abd"[..], b"ab", b"abcd", b""] {
             assert!(!is_equal(other, b"abc"));
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn the_token_in_the_file_counts() {
+    fn admin_token_is_reloaded_from_its_file() {
         let file = std::env::temp_dir().join(format!("quorate-token-{}", std::process::id()));
         fs::write(&file, "first\n").expect("written");
         let token = AdminToken::load(&file).expect("a token");

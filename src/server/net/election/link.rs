@@ -120,7 +120,10 @@ async fn handshake(stream: TcpStream, settings: &ElectionSettings) -> io::Result
 
         // A guest must not take part in elections.
         if accepted.certificate.as_ref().is_some_and(|certificate| is_guest(certificate)) {
-            return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the certificate is a guest's"));
+            return Err(io::Error::new(
+                io::ErrorKind::PermissionDenied,
+                "a guest certificate cannot be used for elections",
+            ));
         }
 
         let mut stream = accepted.stream;

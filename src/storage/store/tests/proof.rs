@@ -128,7 +128,7 @@ fn state_that_another_server_has_left_stale_is_ignored() {
 }
 
 #[test]
-fn refusal_of_an_earlier_release_takes_the_vote() {
+fn legacy_refusal_marker_makes_the_disk_incomplete() {
     for prepare in [std::convert::identity, without_state] {
         let disk = prepare(three_epochs());
         disk.put(&data("quorate-refusal"), b"");
@@ -159,7 +159,7 @@ fn only_a_server_without_peers_tolerates_that_its_last_synced_txn_is_torn() {
 }
 
 #[test]
-fn end_of_an_unsynced_log_proves_nothing() {
+fn truncated_log_is_not_damage_without_force_sync() {
     let disk = SimDisk::new(1);
     let (mut store, _) = open_with(&disk, Options { force_sync: false, ..member() }).unwrap();
     perform(&mut store, appends(1..=4).chain([epochs(1)])).unwrap();

@@ -218,5 +218,5 @@ async fn traffic(parameters: Parameters<'_>, clients: &ClientPort) -> Outcome<Va
     let below = parameters.optional("below")?.unwrap_or_else(|| "/".to_owned());
     let interval = Duration::from_millis(parameters.optional("ms")?.unwrap_or(SAMPLE_MS).min(SAMPLE_MS_MAX));
     let sample = clients.traffic.sample(below, (clients.context.clock)(), interval).await;
-    Ok(json!(sample.ok_or("too many others sample the traffic of this server; try again later")?))
+    Ok(json!(sample.ok_or("too many concurrent traffic samples on this server; try again later")?))
 }

@@ -48,7 +48,7 @@ pub fn standby_settings(config: &Config) -> Option<StandbyReport> {
         Some("the standbys have no reconfigEnabled=true, or no server.N lines")
     } else {
         (!has_same_security)
-            .then_some("the standbys have other TLS or SASL among themselves than the followed servers")
+            .then_some("the quorum TLS or SASL settings of the standbys differ from the source's")
     };
 
     Some(StandbyReport {
@@ -193,7 +193,7 @@ fn check_in_sync(report: &StatusReport, clients: &ClientPort) -> Result<(), Stri
 fn check_whole(report: &StatusReport) -> Result<(), String> {
     match report.replica.zab.disk.condition {
         condition if condition.is_whole() => Ok(()),
-        condition => Err(format!("the disk of this standby is not whole, but {}", condition.name())),
+        condition => Err(format!("this standby's disk is not intact (condition: {})", condition.name())),
     }
 }
 

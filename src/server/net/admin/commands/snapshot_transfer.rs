@@ -46,9 +46,9 @@ pub(super) async fn snapshot(clients: &ClientPort, query: Option<&str>) -> Resul
 
     // The reply names the snapshot's history, so that must be the same before and after the write.
     let history = async || handle.status().await.map(|report| report.replica.zab.lineage);
-    let lineage = history().await.ok_or("server loop does not respond")?;
-    let written = handle.snapshot().await.ok_or("server loop does not respond")??;
-    if history().await.ok_or("server loop does not respond")? != lineage {
+    let lineage = history().await.ok_or("event loop is not responding")?;
+    let written = handle.snapshot().await.ok_or("event loop is not responding")??;
+    if history().await.ok_or("event loop is not responding")? != lineage {
         return Err("the history was replaced while the snapshot was written; try again".to_owned());
     }
 
@@ -75,7 +75,7 @@ pub(super) async fn restore(
     read: ReadSnapshot,
 ) -> Result<Zxid, String> {
     // Refuse before the upload, which may be large.
-    let report = clients.context.loop_handle.status().await.ok_or("server loop does not respond")?;
+    let report = clients.context.loop_handle.status().await.ok_or("event loop is not responding")?;
     if report.replica.zab.standby.is_some() {
         return Err(STANDBY_RESTORE.to_owned());
     }
@@ -87,7 +87,7 @@ pub(super) async fn restore(
     let read = tokio::task::spawn_blocking(move || read(&content)).await;
     let (last, body) = read.map_err(|error| error.to_string())??;
     let zxid =
-        clients.context.loop_handle.restore(last, body).await.ok_or("server loop does not respond")??;
+        clients.context.loop_handle.restore(last, body).await.ok_or("event loop is not responding")??;
     info!(%last, %zxid, "snapshot restored by command");
     Ok(last)
 }

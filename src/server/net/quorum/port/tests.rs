@@ -216,7 +216,7 @@ async fn idle_learner_is_reported_by_id() {
     port.quorum.close(link);
     let [peer] = &port.presence.peers()[..] else { panic!("one member") };
     let reason = peer.outage.as_ref().map(|absence| absence.reason.as_str());
-    assert!(reason.is_some_and(|reason| reason.starts_with("no answer for ")), "{reason:?}");
+    assert!(reason.is_some_and(|reason| reason.starts_with("no reply for ")), "{reason:?}");
 }
 
 #[tokio::test]
