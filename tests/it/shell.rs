@@ -55,6 +55,15 @@ impl Fixture {
     }
 }
 
+#[test]
+fn full_disk_on_standard_output_fails_the_command() {
+    let fixture = Fixture::start();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.args(["shell", "--server", &format!("127.0.0.1:{}", fixture.port), "ls", "/"]);
+    let output = command.stdout(std::fs::File::create("/dev/full").unwrap()).output().unwrap();
+    assert!(ProgramOutput::new(output).expect_failure(1).contains("cannot write to standard output"));
+}
+
 /// Runs the program without any input.
 fn program(arguments: &[&str]) -> ProgramOutput {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));

@@ -18,6 +18,7 @@ use super::command_table::COMMANDS;
 use super::hints;
 use super::output::{CommandError, CommandOutput, Stream};
 use super::zkcli_format::Event;
+use crate::output::StdoutError;
 
 /// The exit code for an unknown command, as in Unix shells.
 const UNKNOWN: u8 = 127;
@@ -294,8 +295,15 @@ impl Screen {
 
 fn write_out(text: &str) {
     let mut out = io::stdout().lock();
-    // Errors are ignored: the reader may have closed the pipe.
-    let _ = writeln!(out, "{text}").and_then(|()| out.flush());
+    let written = writeln!(out, "{text}").and_then(|()| out.flush()).map_err(StdoutError);
+
+    // A reader such as `head` may leave early. But a script must not take a file on a full disk for complete.
+    if let Err(error) = written
+        && !error.is_broken_pipe()
+    {
+        write_err(&format!("{error}: {}", error.0));
+        std::process::exit(1);
+    }
 }
 
 fn write_err(text: &str) {
