@@ -14,12 +14,13 @@ const CLIENT_PORT: u16 = 2181;
 impl Address {
     /// Parses the address of one server. IPv6 addresses need brackets.
     pub fn parse(text: &str) -> Result<Address, String> {
+        // An IPv6 address has colons of its own, so its port is found by the closing bracket.
         let (host, port) = match text.strip_prefix('[') {
             Some(rest) => {
                 let (host, port) =
                     rest.split_once(']').ok_or_else(|| format!("{text:?} lacks a closing bracket"))?;
                 if !port.is_empty() && !port.starts_with(':') {
-                    return Err(format!("{text:?}: after ] comes :port"));
+                    return Err(format!("{text:?}: expected :port after ]"));
                 }
                 (host, port.trim_start_matches(':'))
             }

@@ -84,8 +84,8 @@ pub enum Write {
     Source(SourceRecord),
 }
 
-/// Sessions, ACL table and nodes up to and with the end marker, as in a snapshot file after its header. They are encoded while
-/// they are written, so that a large tree is not in memory twice.
+/// Sessions, ACL table and nodes up to and with the end marker, as in a snapshot file after its header. They are
+/// encoded while they are written, so that a large tree is not in memory twice.
 #[derive(Clone)]
 pub struct SnapshotBody(Arc<EncodeBody>);
 
@@ -175,8 +175,11 @@ pub enum DiskSpace {
 /// Checks whether a txn with this zxid can be applied.
 pub type CheckTxn = fn(Zxid, &Bytes) -> Result<(), String>;
 
+/// Applies a checked txn to a tree. An error says that the digests differ afterwards.
+pub type ApplyTxn<T> = fn(&mut T, Zxid, Bytes) -> Result<(), String>;
+
 /// Applies txns to a copy of a snapshot's tree, or to the empty tree. An error describes the first digest that differs.
-pub type VerifyDigests<T> = fn(Option<&T>, &mut dyn Iterator<Item = (Zxid, Bytes)>) -> Result<(), String>;
+pub type VerifyDigests<T> = fn(Option<&T>, &[(Zxid, Bytes)]) -> Result<(), String>;
 
 /// The body of a snapshot file, which is read piece by piece.
 pub struct BodyStream<'a> {
@@ -185,8 +188,8 @@ pub struct BodyStream<'a> {
     pub pieces: &'a mut dyn Iterator<Item = Bytes>,
 }
 
-/// Decodes snapshots and txns for `storage`, to which they are opaque. At a start, the snapshot is decoded to `T` while the
-/// log is still being read.
+/// Decodes snapshots and txns for `storage`, to which they are opaque. At a start, the snapshot is decoded to `T` while
+/// the log is still being read.
 #[derive(Clone, Debug)]
 pub struct StateDecoder<T> {
     /// Body of an empty tree's snapshot, which is written to an empty disk that may vote.
@@ -194,16 +197,19 @@ pub struct StateDecoder<T> {
     pub read: fn(RecoveredSnapshot<BodyStream<'_>>) -> Result<T, String>,
     /// Validates each txn of the log.
     pub check: CheckTxn,
+    pub apply: ApplyTxn<T>,
     pub verify: VerifyDigests<T>,
 }
 
 impl StateDecoder<ByteChunks> {
-    /// Creates a decoder that leaves snapshots as they are, and accepts every txn, for tests of the storage without a tree.
+    /// Creates a decoder that leaves snapshots as they are, and accepts every txn, for tests of the storage without a
+    /// tree.
     pub fn unread(empty: &'static [u8]) -> StateDecoder<ByteChunks> {
         StateDecoder {
             empty: Bytes::from_static(empty),
             read: |snapshot| Ok(ByteChunks::from(snapshot.body.pieces.collect::<Vec<_>>())),
             check: |_, _| Ok(()),
+            apply: |_, _, _| Ok(()),
             verify: |_, _| Ok(()),
         }
     }
@@ -227,7 +233,9 @@ pub struct Recovered<T = ByteChunks> {
     pub epochs: Epochs,
     /// The snapshot; `None` if the disk has none.
     pub snapshot: Option<RecoveredSnapshot<T>>,
-    /// Every txn after the snapshot, in order and without a gap inside an epoch. All of them can be applied.
+    /// The number of txns after the snapshot that are applied to its tree already, because the log is long.
+    pub applied_count: usize,
+    /// Every later txn, in order and without a gap inside an epoch. All of them can be applied.
     pub txns: Vec<(Zxid, Bytes)>,
     /// The stored state, or the damage that this start has found.
     pub state: DiskState,
@@ -244,6 +252,11 @@ pub struct Recovered<T = ByteChunks> {
 }
 
 impl<T> Recovered<T> {
+    /// Returns the number of txns after the snapshot file.
+    pub fn txn_count(&self) -> usize {
+        self.applied_count + self.txns.len()
+    }
+
     /// Returns the last zxid on disk: of the log, else of the snapshot, else 0, or -1 if the server may not vote.
     pub fn last_zxid(&self) -> Zxid {
         let of_snapshot = self.snapshot.as_ref().map(|snapshot| snapshot.zxid);

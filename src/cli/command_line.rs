@@ -1,4 +1,4 @@
-//! Command lines in the form of other programs: kubectl's plugin, zkServer, zkCli, and words that most programs have.
+//! Translates the command lines of kubectl's plugin, zkServer and zkCli, and aliases such as `help`.
 //!
 //! In: the arguments of the process. Out: the arguments as this program defines them.
 //!
@@ -21,7 +21,8 @@ pub fn own_form(args: Vec<OsString>) -> Vec<OsString> {
     shell::translate_zkcli_options(expand_alias(translate_script(args)))
 }
 
-/// Translates ZooKeeper's scripts, which may be the name of the program, or its first argument as in the command of a container.
+/// Translates ZooKeeper's scripts, which may be the name of the program, or its first argument as in the command of a
+/// container.
 fn translate_script(mut args: Vec<OsString>) -> Vec<OsString> {
     let script = |index: usize| Some((index, Path::new(args.get(index)?).file_name()?.to_str()?));
     let Some((index, name)) = [0, 1]
@@ -66,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shell_takes_a_server_before_its_command() {
+    fn leading_shell_argument_becomes_the_server_flag() {
         assert_eq!(adopted("quorate shell main ls /"), ["shell", "--server", "main", "ls", "/"]);
     }
 
@@ -81,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn usual_words_are_aliases() {
+    fn version_restore_and_backup_are_subcommand_aliases() {
         assert_eq!(adopted("quorate version"), ["--version"]);
         assert_eq!(adopted("quorate help restore"), ["snapshot", "restore", "--help"]);
         assert_eq!(adopted("quorate backup tree.gz"), ["snapshot", "save", "tree.gz"]);
@@ -89,7 +90,7 @@ mod tests {
 
     #[cfg(feature = "operator")]
     #[test]
-    fn the_plugins_shell_takes_an_ensemble_instead() {
+    fn plugin_shell_keeps_its_leading_ensemble_argument() {
         assert_eq!(adopted("kubectl-quorate shell main ls /"), ["kubectl", "shell", "main", "ls", "/"]);
     }
 }

@@ -105,6 +105,7 @@ impl Member {
 
 /// Runs an ensemble until Ctrl-C or SIGTERM.
 pub fn run(args: &LocalArgs) -> anyhow::Result<ExitCode> {
+    // Read the parent's id early: once it has ended, this process gets another parent.
     let parent = args.stop_with_parent.then(parent_id);
     let temporary = (args.json && args.data.is_none()).then(TempDir::create).transpose()?;
     let data = temporary.as_ref().map_or_else(|| data_dir(args), |dir| Ok(dir.path().to_owned()))?;
@@ -155,6 +156,7 @@ fn data_dir(args: &LocalArgs) -> anyhow::Result<PathBuf> {
 
 /// Returns the members. Ports that the kernel has chosen stay theirs as long as `reserved` lives.
 fn members(args: &LocalArgs, data: &Path, reserved: &mut Vec<FreePort>) -> anyhow::Result<Vec<Member>> {
+    // With `--json` the kernel chooses the ports by default, so that tests can run in parallel.
     let base_port = args.base_port.or((!args.json).then_some(BASE_PORT));
     if let Some(base_port) = base_port
         && (base_port == 0 || base_port.checked_add(4 * PORTS_APART + MEMBERS_MAX).is_none())
@@ -270,7 +272,7 @@ async fn supervise(
         ensemble.start(member)?;
     }
 
-    let mut is_told = false;
+    let mut is_announced = false;
     let code = loop {
         let soonest = ensemble.due.values().min().copied();
         let happened = tokio::select! {
@@ -279,7 +281,7 @@ async fn supervise(
             _ = start_all.recv() => SupervisorEvent::StartAll,
             Some(ended) = ensemble.running.join_next() => SupervisorEvent::Ended(ended.context("cannot wait for a member")?),
             () = sleep_until(soonest.unwrap_or_else(Instant::now)), if soonest.is_some() => SupervisorEvent::StartDue,
-            () = all_serve(members), if !is_told => SupervisorEvent::AllServe,
+            () = all_serve(members), if !is_announced => SupervisorEvent::AllServe,
         };
 
         match happened {
@@ -289,14 +291,14 @@ async fn supervise(
                 ensemble.start_again(|due| due.is_some_and(|due| due <= Instant::now()))?
             }
             SupervisorEvent::AllServe => {
-                is_told = true;
+                is_announced = true;
                 if args.json { print_json(members, keys) } else { print_connect_string(members, keys) }
             }
             SupervisorEvent::Ended(ended) => {
                 ensemble.report_exit(&ended);
                 if args.restart {
                     ensemble.schedule_restart(&ended);
-                } else if is_told && !ensemble.running.is_empty() {
+                } else if is_announced && !ensemble.running.is_empty() {
                     ensemble.report(format_args!("restart it with: kill -USR1 {}", std::process::id()));
                 } else {
                     // An exit before the ensemble is ready, or of the last member, ends the command.
@@ -380,7 +382,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_of_members_lie_side_by_side() {
+    fn local_members_get_consecutive_ports() {
         let args = LocalArgs { members: 3, ..LocalArgs::default() };
         let members = members(&args, Path::new("/d"), &mut Vec::new()).unwrap();
         let want = Ports { client: 2183, quorum: 2283, election: 2383, admin: 2483, metrics: 2583 };
@@ -398,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_reads_what_is_written_for_it() {
+    fn generated_zoo_cfg_is_valid_without_warnings() {
         let args = LocalArgs { members: 1, ..LocalArgs::default() };
         let members = members(&args, Path::new("/d"), &mut Vec::new()).unwrap();
         let text = zoo_cfg(&members[0], &members, Path::new("/d"), None);

@@ -110,6 +110,7 @@ fn changed_fields(left: &NodeRef<'_>, right: &NodeRef<'_>) -> Vec<String> {
     if left.acl() != right.acl() {
         what.push(format!("ACL of {} and {} entries", left.acl().len(), right.acl().len()));
     }
+
     let (a, b) = (left.stat_persisted(), right.stat_persisted());
     let mut field = |name: &str, a: &dyn fmt::Display, b: &dyn fmt::Display| {
         let (a, b) = (a.to_string(), b.to_string());
@@ -227,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_came_and_changed_are_told() {
+    fn diff_reports_added_removed_and_changed_nodes() {
         let found = nodes(&tree("snapshot.3c"), &tree("snapshot.95"));
         let came = found.iter().filter(|it| matches!(it, Difference::Right(_))).count();
         assert_eq!(came, tree("snapshot.95").node_count() - tree("snapshot.3c").node_count());

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::admin::report::{MemberDocument, PortCertificate, SourceReport, parse_zxid};
-use crate::base::{EnsembleConfig, Epoch, ServerId, Zxid};
+use crate::base::{DiskCondition, EnsembleConfig, Epoch, ServerId, Zxid};
 use crate::desired_state::PeerTlsMode;
 
 /// Report of a member about itself.
@@ -69,6 +69,7 @@ pub enum DiskState {
     Complete,
     /// The disk of a voter is empty or incomplete, so the server has no vote until a leader has filled the disk.
     Incomplete {
+        condition: DiskCondition,
         /// Voters that do not answer, but whose disks may have the data. Empty if there is a leader.
         missing_voters: Vec<ServerId>,
     },
@@ -139,6 +140,7 @@ impl MemberReport {
             epoch: document.epoch,
             leader_since_seconds: document.leader_since_seconds,
             last_zxid: parse_zxid("lastZxid", &document.last_zxid)?,
+            // Servers that know the order of a recovery always report this key, even if its value is empty.
             can_recover: document.last_txn_time.is_some(),
             last_txn_time: document.last_txn_time.filter(|time| !time.is_empty()),
             restored: document.restored,
@@ -175,7 +177,9 @@ fn disk_state(document: &MemberDocument, start: StartMode, members: &EnsembleCon
         Some(ids) => ids.iter().copied().map(ServerId).collect(),
         None => members.voters().map(|voter| voter.id).filter(|voter| voter.0 != document.id).collect(),
     };
-    DiskState::Incomplete { missing_voters }
+    let condition = document.disk.condition.as_deref().and_then(DiskCondition::parse);
+    let condition = condition.filter(|condition| !condition.is_whole()).unwrap_or(DiskCondition::Incomplete);
+    DiskState::Incomplete { condition, missing_voters }
 }
 
 /// Parses the name of a variant.
@@ -195,7 +199,7 @@ pub mod tests {
         "connections": 118, "dataUsedPercent": 31, "version": "0.1.0", "uptimeSeconds": 77}"#;
 
     #[test]
-    fn a_document_is_read() {
+    fn member_report_parses_from_json() {
         let report = MemberReport::parse(SAMPLE.as_bytes()).expect("well formed");
         assert_eq!((report.id, report.role, report.leader), (ServerId(1), Role::Leader, Some(ServerId(1))));
         assert_eq!((report.epoch, report.last_zxid), (14, Zxid(0xe_0000_0a21)));
@@ -215,7 +219,7 @@ pub mod tests {
     }
 
     #[test]
-    fn a_disk_without_a_vote_is_told_also_by_an_older_server() {
+    fn non_voting_disk_state_is_parsed_from_older_reports_too() {
         let disk = |start: &str, more: &str| {
             let text = SAMPLE.replace("Resume", start).replace("\"leaderId\": 1", "\"leaderId\": null");
             let members = "server.1=a:2888:3888\\nserver.2=b:2888:3888\\nserver.3=c:2888:3888";
@@ -224,6 +228,7 @@ pub mod tests {
             MemberReport::parse(text.as_bytes()).expect("well formed").disk
         };
         let waiting_for = |ids: &[i64]| DiskState::Incomplete {
+            condition: DiskCondition::Incomplete,
             missing_voters: ids.iter().copied().map(ServerId).collect(),
         };
         let incomplete = r#""disk": {"room": "Enough", "complete": false, "missingVoters": [3]},"#;
@@ -231,10 +236,15 @@ pub mod tests {
         assert_eq!(disk("Bootstrap", incomplete), DiskState::Complete, "a new ensemble lacks nothing");
         assert_eq!(disk("Join", r#""disk": {"room": "Enough"},"#), waiting_for(&[2, 3]));
         assert_eq!(disk("Resume", ""), DiskState::Complete);
+
+        let wrong_tree = r#""disk": {"complete": false, "condition": "WrongTree", "missingVoters": []},"#;
+        let expected =
+            DiskState::Incomplete { condition: DiskCondition::WrongTree, missing_voters: Vec::new() };
+        assert_eq!(disk("Resume", wrong_tree), expected);
     }
 
     #[test]
-    fn what_cannot_be_read_is_named() {
+    fn report_parse_error_names_the_invalid_field() {
         let wrong = SAMPLE.replace("0xe00000a21", "main");
         assert_eq!(
             MemberReport::parse(wrong.as_bytes()),

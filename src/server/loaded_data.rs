@@ -51,6 +51,8 @@ pub fn open(
 ) -> Result<LoadedData, Failure> {
     let (started, storage) = (Instant::now(), &config.storage);
     let mut options = Options { damage, ..options_of(config) };
+
+    // The bootstrap token overrides `db.autocreate`, which is off for every disk with an identity.
     options.db_autocreate |= start_mode == Some(StartMode::Bootstrap);
 
     // As in ZooKeeper, the file `initialize` lets an empty disk vote. Checked first, since opening the data removes it.
@@ -58,12 +60,13 @@ pub fn open(
     let empty_disk_vote = if is_intended { EmptyDiskVote::Always } else { storage.empty_disk_vote };
 
     let (store, mut recovered) = Store::open(Arc::new(FileSystem), layout, options, &Tree::contents())?;
+
     // An empty disk without the bootstrap token may replace one that had acknowledged txns.
     if start_mode == Some(StartMode::Join) && recovered.state.condition.is_whole() {
         recovered.state.condition = DiskCondition::Empty;
     }
 
-    let (last, txns, took) = (recovered.last_zxid(), recovered.txns.len(), started.elapsed());
+    let (last, txns, took) = (recovered.last_zxid(), recovered.txn_count(), started.elapsed());
     let disk = recovered.state.condition;
     info!(%last, txns, ?took, epochs = ?recovered.epochs, may_vote = disk.is_whole(), %disk, "data loaded");
     Ok(LoadedData { store, recovered, empty_disk_vote, took })
@@ -73,7 +76,7 @@ pub fn open(
 pub fn load_stats(LoadedData { store, recovered, took, .. }: &LoadedData) -> ServerStats {
     let stats = ServerStats::default();
     stats.load_time.observe(Millis::from(*took).0);
-    stats.load_txns.observe(recovered.txns.len() as u64);
+    stats.load_txns.observe(recovered.txn_count() as u64);
     stats.load_snapshot_time.observe(Millis::from(store.load_times().snapshot).0);
     stats.load_txns_time.observe(Millis::from(store.load_times().txns).0);
     stats

@@ -1,4 +1,5 @@
-//! `quorate server --status`: whether the server with this configuration serves, for health checks and `zkServer.sh status`.
+//! `quorate server --status`: whether the server with this configuration serves, for health checks and
+//! `zkServer.sh status`.
 //!
 //! See also: the state of a whole ensemble (`quorate status`).
 
@@ -35,10 +36,11 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
             "serving".to_owned()
         }
         (None, None) => {
-            let text = "cannot ask the server: enable the admin port, or allow srvr on a plain client port";
+            let text = "cannot probe the server: enable the admin port, or allow srvr on a plain client port";
             return Err(Failure::Unexpected(text.to_owned()));
         }
     };
+
     writeln!(io::stdout(), "{line}")
         .map_err(|error| Failure::Unexpected(format!("cannot write to standard output: {error}")))
 }

@@ -123,6 +123,9 @@ pub(super) fn create_dirs(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     // The last ancestor of a relative path is empty, and means the working directory.
     let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !disk.dir_exists(dir);
     let missing: Vec<&Path> = dir.ancestors().take_while(is_missing).collect();
+
+    // Parents first, and each name is synced in its parent: a crash would otherwise lose the directory with all its
+    // files.
     for dir in missing.into_iter().rev() {
         match disk.create_dir(dir) {
             Err(err) if err.kind() == io::ErrorKind::AlreadyExists => {}
@@ -183,7 +186,7 @@ mod tests {
     use crate::sim_disk::SimDisk;
 
     #[test]
-    fn only_exact_names_count() {
+    fn only_canonical_log_and_snapshot_names_are_listed() {
         let disk = SimDisk::new(1);
         for name in ["log.a", "log.0a", "log.A", "log.1.bak", "log.", "log.-1", "log.2.gz", "snapshot.9"] {
             disk.put(&Path::new("/d").join(name), b"");

@@ -5,10 +5,10 @@
 //!   damage is an error;
 //! * no input causes a panic, and no allocation trusts a length that exceeds the file.
 //!
-//! A power failure may lose earlier blocks of an unsynced batch and keep later ones. That leaves a hole: sectors of zeros
-//! before a valid entry. No acknowledged txn is missing then, but a batch that was synced, acknowledged and damaged
-//! afterwards leaves the same bytes, so the file alone cannot decide it. A hole is reported as such, and is harmless only
-//! in the newest file, after the last txn that is known to have been synced (`proof`).
+//! A power failure may lose earlier blocks of an unsynced batch and keep later ones. That leaves a hole: sectors of
+//! zeros before a valid entry. No acknowledged txn is missing then, but a batch that was synced, acknowledged and
+//! damaged afterwards leaves the same bytes, so the file alone cannot decide it. A hole is reported as such, and is
+//! harmless only in the newest file, after the last txn that is known to have been synced (`proof`).
 //!
 //! See also: which files belong together (`replay`), appending (`log`).
 
@@ -36,6 +36,12 @@ const TXN_HEADER_BYTES: usize = 32;
 const SOUGHT_BYTES_MAX: usize = 4 << 20;
 /// The type of a txn that only records an error.
 const TYPE_ERROR: i32 = -1;
+/// The type of a txn that changes the membership.
+const TYPE_RECONFIG: i32 = 16;
+
+pub(super) fn is_reconfig(txn: &[u8]) -> bool {
+    txn.get(28..TXN_HEADER_BYTES) == Some(&TYPE_RECONFIG.to_be_bytes())
+}
 
 /// A valid entry.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -24,6 +24,9 @@ use quorate_base::{CheckTxn, Zxid};
 /// Size of the pieces in which a file is read. A piece stays in memory only while one of its txns is needed.
 const PIECE_BYTES: usize = 1 << 20;
 
+/// Takes the next txns of a log.
+type TxnSink<'a> = dyn FnMut(Vec<(Zxid, Bytes)>) + 'a;
+
 /// What a log must satisfy, besides its format.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReplayRules<'a> {
@@ -37,7 +40,7 @@ pub(super) struct ReplayRules<'a> {
 /// The log after a snapshot.
 #[derive(Debug, Default)]
 pub(super) struct Replay {
-    /// Every txn after the snapshot, in order.
+    /// The txns that are not applied to the snapshot's tree, in order.
     pub txns: Vec<(Zxid, Bytes)>,
     /// Repairs needed before anything is appended, in order.
     pub repairs: Vec<LogRepair>,
@@ -84,13 +87,31 @@ pub(super) fn replay(
     base: Option<Zxid>,
     rules: ReplayRules<'_>,
 ) -> Result<Replay, Error> {
+    let mut txns = Vec::new();
+    let replay = replay_in_pieces(disk, logs, base, rules, &mut |piece| txns.extend(piece))?;
+    Ok(Replay { txns, ..replay })
+}
+
+/// Like [`replay`], but passes the txns to `sink` as they are read, and returns none.
+pub(super) fn replay_in_pieces(
+    disk: &dyn Disk,
+    logs: &[NamedFile],
+    base: Option<Zxid>,
+    rules: ReplayRules<'_>,
+    sink: &mut TxnSink<'_>,
+) -> Result<Replay, Error> {
     let needed = base.map_or(logs, |base| logs_for(logs, base));
     let mut replay = Replay::default();
     let mut walk = Walk { base, rules, last: base.unwrap_or(Zxid::ZERO), seen: None, torn: None };
-    match read_files(disk, needed, &mut walk, &mut replay) {
+
+    // Damage only ends the history: the caller still needs the txns before it.
+    match read_files(disk, needed, &mut walk, &mut replay, sink) {
         Err(error) if error.is_damage() => replay.damage = Some(error),
         read => read?,
     }
+
+    // Damage may have ended the log in the middle of a piece.
+    sink(std::mem::take(&mut replay.txns));
     replay.last_read = walk.seen;
     replay.is_torn = walk.torn.is_some();
 
@@ -104,29 +125,29 @@ pub(super) fn last_valid_txn(disk: &dyn Disk, log: &NamedFile) -> Option<Zxid> {
     log_format::last_valid_zxid(&mapped_buffer::read_padded(disk, &log.path, log.bytes).ok()?)
 }
 
-/// Adds the txns of these files to `replay`, and the repairs if there is no damage.
+/// Passes the txns of these files to `sink`, and adds the repairs to `replay` if there is no damage.
 fn read_files(
     disk: &dyn Disk,
     logs: &[NamedFile],
     walk: &mut Walk<'_>,
     replay: &mut Replay,
+    sink: &mut TxnSink<'_>,
 ) -> Result<(), Error> {
     let mut tail = None;
     let mut empty = Vec::new();
 
     for log in logs {
         // What follows the valid entries is judged as a whole: padding, a torn tail, or damage.
-        let last = read_entries(disk, log, walk, replay)?;
+        let last = read_entries(disk, log, walk, replay, sink)?;
         let rest = last.as_ref().map_or(0, |last| last.end() as u64)..log.bytes;
         let bytes =
             mapped_buffer::read_padded_range(disk, &log.path, rest).map_err(Error::io("read", &log.path))?;
         let (mut scan, mut damage) = log_format::scan_after(&log.path, &bytes, last.as_ref());
         if !scan.entries.is_empty() {
-            return Err(Error::io("read", &log.path)(io::Error::other(
-                "a second read has returned other txns",
-            )));
+            return Err(Error::io("read", &log.path)(io::Error::other("the file changed between two reads")));
         }
 
+        // Only the newest file can have a batch that was never synced.
         let allows_hole = walk.rules.allows_hole && Some(log) == logs.last();
         if let Some(hole) = damage.take_if(|damage| damage.is_hole && allows_hole) {
             scan.torn = Some("only later blocks of the last batch were written".to_owned());
@@ -134,6 +155,8 @@ fn read_files(
         }
 
         let torn = scan.torn.clone().map(|what| (log.path.clone(), scan.end, what));
+
+        // A crash may leave a file without any txn. It does not hide the torn tail of the file before it.
         if last.is_none() && damage.is_none() {
             walk.torn = walk.torn.take().or(torn);
             empty.push(log.path.clone());
@@ -163,13 +186,15 @@ fn read_files(
     Ok(())
 }
 
-/// Adds the txns of a file to `replay`, up to the first entry that is not valid. Returns the last valid one.
+/// Passes the txns of a file to `sink`, up to the first entry that is not valid. Returns the last valid one.
 fn read_entries(
     disk: &dyn Disk,
     log: &NamedFile,
     walk: &mut Walk<'_>,
     replay: &mut Replay,
+    sink: &mut TxnSink<'_>,
 ) -> Result<Option<Entry>, Error> {
+    // A file without a complete header has no entries. The caller decides whether that is damage.
     let mut header = Vec::new();
     disk.reader(&log.path, 0)
         .and_then(|reader| reader.take(HEADER.len() as u64).read_to_end(&mut header))
@@ -178,6 +203,7 @@ fn read_entries(
         return Ok(None);
     }
 
+    // The txns are slices of the pieces, so a piece whose txns the snapshot has is freed at once.
     let (mut start, mut last) = (HEADER.len(), None);
     while let Some((piece, entries)) = read_piece(disk, log, start as u64, PIECE_BYTES)? {
         for found in entries {
@@ -191,11 +217,15 @@ fn read_entries(
                 let what = format!("the txn {} cannot be applied: {flaw}", entry.zxid);
                 Error::damaged(&log.path, entry.offset, what)
             })?;
+
             replay.txns.push((entry.zxid, txn));
+
+            // The txn before a file's first one is recorded, since zxids alone do not show a gap between epochs.
             if entry.zxid == log.zxid {
                 replay.links.push(LogLink { first: entry.zxid, before });
             }
         }
+        sink(std::mem::take(&mut replay.txns));
         start += piece.len();
     }
     Ok(last)
@@ -247,6 +277,7 @@ impl Walk<'_> {
             return Err(Error::damaged(&log.path, entry.offset, what));
         }
 
+        // The first file usually begins before the snapshot. Those txns are only checked for their order.
         self.seen = Some(entry.zxid);
         if self.base.is_some_and(|base| entry.zxid <= base) {
             return Ok(false);
@@ -356,7 +387,7 @@ mod tests {
 
         log_format::encode(&txn(11, 1), &mut bytes);
         disk.put(Path::new("/log.1"), &bytes);
-        assert!(read(&disk, Some(2)).unwrap_err().contains(&format!("goes on with 0xb at offset {end},")));
+        assert!(read(&disk, Some(2)).unwrap_err().contains(&format!("has txn 0xb at offset {end},")));
     }
 
     #[test]
@@ -370,10 +401,7 @@ mod tests {
     fn gaps_are_refused() {
         let inside = disk(&[(&[1, 2, 4], b"")]);
         let error = read(&inside, Some(0)).unwrap_err();
-        assert_eq!(
-            error,
-            "/log.1 goes on with 0x4 at offset 106, but the txn before it is 0x2: txns are missing"
-        );
+        assert_eq!(error, "/log.1 has txn 0x4 at offset 106, but the previous txn is 0x2: txns are missing");
         assert_eq!(read(&inside, Some(3)).unwrap().0, [4], "a snapshot covers it");
         assert!(read(&disk(&[(&[1, 2], b""), (&[4], b"")]), Some(0)).is_err());
         assert!(read(&disk(&[(&[0x1_0000_0002], b"")]), Some(1)).is_err());

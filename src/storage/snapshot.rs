@@ -328,7 +328,7 @@ impl BodyReader {
         self.failure.take().map_or(Ok(()), Err)?;
         let checksum = u64::from(self.adler.finish()).to_be_bytes();
         let is_same = self.read(checksum.len())? == checksum[..];
-        is_same.then_some(()).ok_or_else(|| io::Error::other("a second read has returned other bytes"))
+        is_same.then_some(()).ok_or_else(|| io::Error::other("the file changed between two reads"))
     }
 }
 
@@ -387,6 +387,8 @@ pub(super) fn check(reader: &mut dyn Read) -> io::Result<Result<Sections, Snapsh
         // The end of the file is not known yet, and its last bytes have the seals. They stay in the buffer, and the
         // checksum covers only what is before them.
         let Some(checked) = size.checked_sub(WINDOW_BYTES) else { continue };
+
+        // A file with another header is not worth reading to its end.
         if start == 0 && buffer[..8] != HEADER[..8] {
             break;
         }
@@ -396,13 +398,14 @@ pub(super) fn check(reader: &mut dyn Read) -> io::Result<Result<Sections, Snapsh
         size = WINDOW_BYTES;
     }
 
+    // `start` is still 0 if the header was wrong, or the whole file fits into the window.
     let window = &buffer[..size];
     if start == 0 && (size < 8 || window[..8] != HEADER[..8]) {
         let what = "invalid snapshot header".to_owned();
         return Ok(Err(SnapshotDamage { offset: 0, what }));
     }
     if start == 0 && size < HEADER.len() + BODY_BYTES_MIN + SEAL_BYTES {
-        return Ok(Err(SnapshotDamage { offset: size as u64, what: "the file ends too early".to_owned() }));
+        return Ok(Err(SnapshotDamage { offset: size as u64, what: "unexpected end of file".to_owned() }));
     }
 
     Ok(parse_sections(&FileTail { bytes: window, start, adler }))
@@ -436,6 +439,8 @@ fn parse_sections(window: &FileTail<'_>) -> Result<Sections, SnapshotDamage> {
     let shapes = digests
         .flat_map(|digest_bytes| [true, false].map(|has_last| TrailerLayout { digest_bytes, has_last }));
 
+    // A shape fits if its body ends with the end marker and a valid seal. If a later seal fails, that error says more
+    // than the general one.
     let mut fault = None;
     for shape in shapes {
         let trailer_bytes = shape.digest_bytes + if shape.has_last { LAST_BYTES } else { 0 };
@@ -679,8 +684,8 @@ mod tests {
                 let is_harmless =
                     |read: &(ByteChunks, Sections)| *read == (content.clone(), sections.clone());
                 let read = read_file(&disk, file).unwrap();
-                let is_told = read.as_ref().map_or(true, is_harmless) || is_plain_id;
-                assert!(is_told, "{compression:?} {at}");
+                let is_detected_or_harmless = read.as_ref().map_or(true, is_harmless) || is_plain_id;
+                assert!(is_detected_or_harmless, "{compression:?} {at}");
                 assert_eq!(check_file(&disk, file).unwrap().is_ok(), read.is_ok(), "{compression:?} {at}");
                 disk.put(&file.path, &whole[..at]);
                 let fault = check_file(&disk, file).unwrap().unwrap_err();

@@ -80,6 +80,7 @@ pub async fn ask(address: Address, admin: AdminPortChoice, transport: Transport)
             return ServerReply { address, sockets, info, fault: Some(fault) };
         }
     };
+
     let target = Target { sockets: &sockets, deadline, host: &address.host, transport: &transport };
     let (mut info, fault) = match target.words().await {
         Ok(info) => (info, None),
@@ -207,6 +208,7 @@ impl Target<'_> {
                 silence = UnavailableReason::Tls(HandshakeError::from(error).to_string());
             }
 
+            // A port that demands TLS replies to plain bytes with an alert.
             match answer.first() {
                 Some(&TLS_ALERT) if silence == UnavailableReason::Closes => Err(UnavailableReason::TlsOnly),
                 None | Some(&TLS_ALERT) => Err(silence),
@@ -235,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_usual_admin_port_is_zookeepers_and_on_this_machine_that_of_quorate_local() {
+    fn default_admin_port_is_8080_plus_the_quorate_local_port_on_loopback() {
         let sockets = ["10.0.0.1:2181", "127.0.0.1:2182"].map(|text| text.parse().expect("it is an address"));
         let found = |admin: AdminPortChoice| {
             let found: Vec<String> = admin.sockets(&sockets).iter().map(ToString::to_string).collect();

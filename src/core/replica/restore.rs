@@ -28,7 +28,7 @@ pub enum RestoreError {
     Busy,
     #[error("the snapshot cannot be decoded: {0}")]
     Unreadable(#[from] quorate_base::wire::DecodeError),
-    #[error("{0} ACLs of the snapshot's nodes are missing, and only the log after it has them")]
+    #[error("the snapshot refers to {0} ACLs that exist only in the txn log after it")]
     MissingAcls(usize),
 }
 
@@ -47,6 +47,8 @@ impl Replica {
         let next = self.zab.next_zxid().ok_or(RestoreError::ZxidsExhausted)?;
         let zxid = next.max(last);
         let tree = Tree::from_body(zxid, body.clone(), None)?;
+
+        // A fuzzy snapshot of Apache ZooKeeper may lack ACLs, and there is no log to replay here.
         if tree.acl_pending_count() > 0 {
             return Err(RestoreError::MissingAcls(tree.acl_pending_count()));
         }
@@ -55,7 +57,9 @@ impl Replica {
         self.clients.close_all(CloseMode::Immediate, &mut self.effects);
         self.role = ServingRole::Idle;
 
+        // The snapshot may have sessions whose ids this server would assign next.
         self.ids.skip_past(tree.sessions().keys().copied());
+
         let digest = tree.digest();
         self.replace_tree(tree);
 

@@ -1,12 +1,14 @@
-//! Checks of a tree against a history: that it matches the digests in its txns, and that a later tree can follow from it.
+//! Checks a tree against a history: that it matches the digests in the txns, and that a later tree can follow from it.
 //!
 //! Invariants:
-//! * a tree of the same history never fails a check, so a failure is a proof. Passing is none.
+//! * a tree of the same history never fails a check. So a failure proves that the histories differ, while a pass proves
+//!   nothing.
 //!
 //! See also: the digest (`digest`), the consequences (`quorate-storage`, `replica::source_check`).
 
 use bytes::Bytes;
 
+use super::DigestMismatch;
 use super::data_tree::{ROOT, Tree};
 use super::node::NodeKind;
 use super::txn::Txn;
@@ -14,32 +16,31 @@ use quorate_base::Zxid;
 
 impl Tree {
     /// Applies txns to a copy of a tree, or to the empty one. An error describes the first digest that differs.
-    pub(super) fn verify(
-        tree: Option<&Tree>,
-        txns: &mut dyn Iterator<Item = (Zxid, Bytes)>,
-    ) -> Result<(), String> {
-        let mut txns = txns.peekable();
-        if txns.peek().is_none() {
+    pub(super) fn verify(tree: Option<&Tree>, txns: &[(Zxid, Bytes)]) -> Result<(), String> {
+        if txns.is_empty() {
             return Ok(());
         }
+
         let mut copy = tree.cloned().unwrap_or_default();
-        for (zxid, txn) in txns {
-            let txn =
-                Txn::decode(txn).map_err(|error| format!("the txn {zxid} cannot be decoded: {error}"))?;
-            if let Some(mismatch) = copy.apply(&txn).mismatch {
-                let (found, expected) = (mismatch.found, mismatch.expected);
-                return Err(format!(
-                    "after the txn {zxid} the tree has the digest {found:#x}, and the txn {expected:#x}"
-                ));
-            }
-        }
-        Ok(())
+        txns.iter().try_for_each(|(zxid, txn)| copy.apply_logged(*zxid, txn.clone()))
     }
 
-    /// Returns whether later txns can have made this tree out of `earlier`.
+    /// Applies a txn of the log. An error describes a digest that differs.
+    pub(super) fn apply_logged(&mut self, zxid: Zxid, txn: Bytes) -> Result<(), String> {
+        let txn = Txn::decode(txn).map_err(|error| format!("the txn {zxid} cannot be decoded: {error}"))?;
+        match self.apply(&txn).mismatch {
+            Some(DigestMismatch { found, expected }) => Err(format!(
+                "tree digest mismatch after txn {zxid}: found {found:#x}, expected {expected:#x}"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns whether later txns can have turned `earlier` into this tree.
     ///
-    /// Ephemeral nodes and `pzxid` are not compared: by faults of Apache ZooKeeper they differ between its own servers.
+    /// Ephemeral nodes and `pzxid` are not compared: bugs in Apache ZooKeeper let them differ between its own servers.
     pub fn may_continue(&self, earlier: &Tree) -> bool {
+        // Walks both trees together. Each pair is the number of a node here and in `earlier`.
         let mut pairs = vec![(ROOT, ROOT)];
         while let Some((number, previous)) = pairs.pop() {
             let mut created = 0;
@@ -49,6 +50,7 @@ impl Tree {
                     created += 1;
                     continue;
                 }
+
                 // Servers write below `/zookeeper` without txns.
                 let is_ephemeral = matches!(NodeKind::of_owner(stat.ephemeral_owner), NodeKind::Ephemeral(_));
                 if is_ephemeral || number == ROOT && name == "zookeeper" {

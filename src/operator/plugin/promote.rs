@@ -1,7 +1,5 @@
 //! `kubectl quorate promote`: runs `quorate promote` in a member's pod, and stops the old ensemble on request.
 //!
-//! In: an ensemble that follows another one, the StatefulSet of that one. Out: the promotion, a StatefulSet without pods.
-//!
 //! Invariants:
 //! * only a StatefulSet whose pods are in `bootstrap.follow.servers` is stopped, and only after the promotion;
 //! * stopping deletes no volume, and lasts if Helm or Argo CD restore the number of replicas;
@@ -23,7 +21,8 @@ use serde_json::{Value, json};
 use super::Print;
 use super::args::PromoteFlags;
 use super::cluster::{Cluster, exit_code};
-use crate::crd::CoordinationEnsemble;
+use crate::crd::{CoordinationEnsemble, EvenReplicas};
+use crate::desired_state::voters_of;
 use crate::inject::member::template_of;
 use crate::pod_summary;
 use crate::render::{IDENTITY_PATH, SECURE_CLIENT, TLS_PATH, has_certificates, has_sasl};
@@ -47,11 +46,15 @@ pub(super) async fn run(
     let follow = ensemble.spec.bootstrap.follow.as_ref();
     let follow = follow
         .with_context(|| format!("{name} follows no other ensemble: it has no spec.bootstrap.follow"))?;
+
+    // `--stop` is checked first, since a promotion cannot be undone.
     let source = source_set(&follow.servers, &cluster.namespace);
     let stopped = match &flags.stop {
         Some(wanted) => Some(check_stop(cluster, wanted, source.as_ref()).await?),
         None => None,
     };
+
+    // The command runs in a member's pod, which has the admin token and can reach both ensembles.
     let pods = cluster.running_members(name).await?;
     let mut arguments = vec![format!("--auth-file={IDENTITY_PATH}/adminToken")];
     arguments.push(format!("--admin={}", admin_ports(&ensemble, name, &cluster.namespace).join(",")));
@@ -111,7 +114,10 @@ fn admin_ports(ensemble: &CoordinationEnsemble, name: &str, namespace: &str) -> 
         Some(_) => format!("{name}-member-{ordinal}"),
         None => format!("{name}-{ordinal}.{name}-peers"),
     };
-    (0..ensemble.spec.replicas)
+
+    // The last of an even number of replicas has no pod until the ensemble serves by itself.
+    let even_replicas = ensemble.spec.membership.even_replicas.unwrap_or(EvenReplicas::HoldAsObserver);
+    (0..voters_of(ensemble.spec.replicas, even_replicas))
         .map(|ordinal| format!("{}.{namespace}.svc.{domain}:{port}", service(ordinal)))
         .collect()
 }
@@ -136,6 +142,7 @@ async fn access_flags(
         ),
     ];
 
+    // The pod may run an earlier release, which would refuse flags that it does not know.
     let help = cluster.exec(&pods[0], "promote").arg("--help").stdin(Stdio::null()).output().await;
     let help = help.map(|help| String::from_utf8_lossy(&help.stdout).into_owned()).unwrap_or_default();
     let usable = wanted
@@ -171,6 +178,7 @@ fn source_set(servers: &[String], own_namespace: &str) -> Option<SourceSet> {
             namespace: namespace.to_owned(),
         })
     };
+
     let mut sets = servers.iter().map(set_of).collect::<Option<BTreeSet<SourceSet>>>()?;
     sets.pop_first().filter(|_| sets.is_empty())
 }
@@ -187,12 +195,15 @@ async fn check_stop(
     let source = source.filter(|source| source.name == name);
     let source = source
         .with_context(|| format!("--stop {wanted}: spec.bootstrap.follow.servers does not name its pods"))?;
+
     let sets = Api::<StatefulSet>::namespaced(cluster.client.clone(), &source.namespace);
     let set = sets
         .get(name)
         .await
         .with_context(|| format!("cannot read {wanted} in the namespace {}", source.namespace))?;
     check_set(&set, source).with_context(|| format!("--stop {wanted}"))?;
+
+    // A dry run passes the same authorization and admission as the real patch.
     let tried = stop(cluster, source, &PatchParams::default().dry_run()).await;
     tried.with_context(|| format!("--stop {wanted}: cannot change it"))?;
     Ok(source.clone())

@@ -1,7 +1,5 @@
 //! Prints a support bundle of an ensemble as a stream of YAML documents.
 //!
-//! In: the ensemble's objects, their events and logs, and the members' reports. Out: YAML.
-//!
 //! Invariants:
 //! * Secrets are never read, and values are hidden if their names suggest a secret;
 //! * a document that cannot be read is replaced by its error, and the others follow.
@@ -109,6 +107,8 @@ pub(super) async fn events(cluster: &Cluster, name: &str) -> anyhow::Result<Vec<
         let objects = api.list_metadata(&of(name)).await.context("cannot list the ensemble's objects")?;
         names.extend(objects.items.iter().map(kube::ResourceExt::name_any));
     }
+
+    // Events do not have the labels of their objects, so they are selected by name.
     let api: Api<Event> = Api::namespaced(cluster.client.clone(), &cluster.namespace);
     let mut events = api.list(&ListParams::default()).await.context("cannot list events")?.items;
     events.retain(|event| event.involved_object.name.as_ref().is_some_and(|name| names.contains(name)));
@@ -124,6 +124,11 @@ fn document(object: &impl Serialize) -> anyhow::Result<String> {
     let mut object = serde_json::to_value(object).context("cannot write an object")?;
     if let Some(metadata) = object["metadata"].as_object_mut() {
         metadata.remove("managedFields");
+
+        // `kubectl apply` keeps a copy of the manifest here, as one string in which `hide` would not find the secrets.
+        if let Some(Value::Object(annotations)) = metadata.get_mut("annotations") {
+            annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
+        }
     }
     hide(&mut object);
     let text = serde_yaml::to_string(&object).context("cannot write an object")?;
@@ -178,5 +183,13 @@ mod tests {
         );
         let wanted = "tickTime=2000\nssl.keyStore.password=(hidden)\nquorate.superPasswordFile=/etc/super\n";
         assert_eq!(object["zoo.cfg"], wanted);
+    }
+
+    #[test]
+    fn last_applied_configuration_is_omitted() {
+        let applied = json!({"env": [{"name": "ADMIN_TOKEN", "value": "abc"}]}).to_string();
+        let annotations = json!({"kubectl.kubernetes.io/last-applied-configuration": applied, "team": "db"});
+        let text = document(&json!({"metadata": {"annotations": annotations}})).unwrap();
+        assert!(text.contains("team: db") && !text.contains("abc"), "{text}");
     }
 }

@@ -67,6 +67,7 @@ impl Container {
         container.defaults =
             jvm_flags::of_container(&mut environment, java_env.as_deref(), &mut container.warnings)?;
 
+        // The variables apply only without a mounted `zoo.cfg`, which replaces them.
         let mut sources =
             Vec::from_iter(container.file.iter().map(|file| format!("settings from {}", file.display())));
         if container.file.is_none() {
@@ -98,11 +99,11 @@ impl Container {
     /// Refuses what is about security and has no effect, and warns of other variables that have none.
     fn check_unknown(&mut self, environment: &Environment) -> Result<(), Failure> {
         let refusal = |place: &str, name: &str| {
-            let text = format!(
-                "{name} is about security, and Quorate does not know it: remove it, or use a setting of zoo.cfg"
-            );
+            let text =
+                format!("{name} is an unknown security setting: remove it, or use a zoo.cfg setting instead");
             ConfigError::new(place, "", None, text)
         };
+
         let unknown = self.settings.iter().chain(&self.defaults).filter(|setting| !is_known(&setting.key));
         let unknown = unknown.filter(|setting| is_about_security(&setting.key));
         let mut problems: Vec<ConfigError> =
@@ -141,6 +142,8 @@ impl Container {
     pub fn prepare(&self, data_dir: &Path, log_dir: &Path) -> Result<(), Failure> {
         layout::create_writable(data_dir)?;
         layout::create_writable(log_dir)?;
+
+        // An existing `myid` never changes. The default id is not written.
         let (file, (variable, id)) = (data_dir.join("myid"), &self.id);
         match fs::read_to_string(&file) {
             Ok(stored) if stored.trim() != id && variable != "default" => {

@@ -27,10 +27,13 @@ pub async fn connect(addresses: &[Address], deadline: Duration) -> Result<TcpStr
     if let Ok(Some(stream)) = outcome {
         return Ok(stream);
     }
+
     if addresses.is_empty() {
         return Err("no known address".to_owned()); // no membership has one
     }
-    let timeout_error = format!("no answer for {}", human_duration(deadline));
+
+    // An address without an error of its own was still pending at the deadline.
+    let timeout_error = format!("no reply for {}", human_duration(deadline));
     let reason = |address: &Address| {
         let failure = failures.iter().find(|(failed, _)| failed == address);
         format!("{address}: {}", failure.map_or(&timeout_error, |(_, reason)| reason))
@@ -56,6 +59,8 @@ pub async fn connect_with(
 ) -> Result<AnyStream, String> {
     let started = Instant::now();
     let stream = connect(addresses, deadline).await?;
+
+    // TLS and SASL get what is left of the same deadline.
     let secured = async {
         let mut stream = tls.dial(stream, addresses).await.map_err(|error| format!("TLS: {error}"))?;
         if let (SaslTiming::AtOnce, Some(sasl)) = (authenticate, tls.security().sasl) {
@@ -131,7 +136,7 @@ pub fn reason(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
         io::ErrorKind::ConnectionReset => "connection reset".to_owned(),
-        io::ErrorKind::TimedOut => "no answer".to_owned(),
+        io::ErrorKind::TimedOut => "no reply".to_owned(),
         io::ErrorKind::HostUnreachable => "no route to the host".to_owned(),
         io::ErrorKind::NetworkUnreachable => "the network is unreachable".to_owned(),
         _ => error.to_string(),

@@ -95,7 +95,10 @@ fn hung_member_does_not_count_towards_the_quorum() {
     assert_eq!(objection(&observed), None);
     let mut filling = observed.clone();
     let report = filling.reports.get_mut("main-1").expect("it has reported");
-    report.disk = DiskState::Incomplete { missing_voters: Vec::new() };
+    report.disk = DiskState::Incomplete {
+        condition: crate::base::DiskCondition::Incomplete,
+        missing_voters: Vec::new(),
+    };
     assert!(objection(&filling).is_some(), "a disk that is being filled has no vote");
     // The leader still counts it as in sync.
     observed.reports.remove("main-1").expect("it has reported");

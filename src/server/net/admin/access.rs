@@ -1,10 +1,9 @@
 //! Access to the admin port: what a caller may do, by the server's environment and the caller's credentials.
 //!
-//! In: the scope of the port, the caller's address and certificate, the header `Authorization`. Out: an [`Access`].
-//!
 //! Invariants:
 //! * the port of a sidecar serves only the probes;
-//! * an address counts as a credential only if it is this machine's, and outside pods: then the caller has an account here.
+//! * an address counts as a credential only if it is this machine's, and outside pods: then the caller has an account
+//!   here.
 //!
 //! See also: the token (`token`), users and the ACL of `/` (`commands::authorization`), TLS (`net::tls`).
 
@@ -87,7 +86,7 @@ mod tests {
     use quorate_security::backup_token;
 
     #[test]
-    fn an_address_is_a_credential_on_loopback_outside_pods_only() {
+    fn loopback_caller_is_trusted_only_outside_pods() {
         let token = AdminToken::of("secret");
         let access = |scope, address: &str, header: Option<&str>| {
             let mut headers = HeaderMap::new();
@@ -114,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sidecar_serves_its_probes_and_nothing_else() {
+    fn sidecar_admin_port_serves_only_probes() {
         let served = |path| AdminScope::Sidecar.serves(path);
         assert!(["/livez", "/startupz", "/readyz"].into_iter().all(served));
         for path in

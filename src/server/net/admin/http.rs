@@ -1,7 +1,5 @@
 //! The admin port and the metrics port: HTTP for probes, for the operator and for Prometheus.
 //!
-//! In: requests. Out: states, reports, metrics; requests to transfer leadership or to drain clients.
-//!
 //! Invariants:
 //! * a probe has no side effect and needs no other server;
 //! * a connection serves one request, within a timeout. If there are too many connections, the newest replaces one that
@@ -143,7 +141,11 @@ impl HttpPort {
         match self {
             HttpPort::Admin => (&ports.admin, ports.admin.security().accepts),
             HttpPort::Metrics => (&ports.metrics, AcceptedTls::Plain),
-            HttpPort::SecureMetrics => (&ports.metrics, ports.metrics.security().accepts),
+            // A reload may remove the port's settings. It stays open until a restart, and must not turn to plain text.
+            HttpPort::SecureMetrics => match ports.metrics.security().accepts {
+                AcceptedTls::Both => (&ports.metrics, AcceptedTls::Both),
+                AcceptedTls::Tls | AcceptedTls::Plain => (&ports.metrics, AcceptedTls::Tls),
+            },
         }
     }
 }
@@ -203,6 +205,8 @@ async fn serve(
     state: Arc<HttpConnectionState>,
 ) {
     let (tls, accepts) = port.tls(&context.tls);
+
+    // A caller on this machine may also connect to an address other than loopback. Its own address is then the same.
     let is_local = stream.local_addr().is_ok_and(|own| own.ip().to_canonical() == from.ip());
 
     let accepted = tokio::select! {
@@ -235,6 +239,7 @@ async fn serve(
         }
     });
 
+    // One request per connection, so that idle connections use up no places.
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
         .header_read_timeout(context.timeouts.head)
@@ -254,6 +259,8 @@ async fn serve(
         () = limit => {}
         served = connection => drop(served), // a broken request concerns only its client
     }
+
+    // Marks the connection as ended for `evict_connection`.
     state.stop.cancel();
 }
 
@@ -272,6 +279,7 @@ async fn answer(
         return refusal(StatusCode::NOT_FOUND, "a sidecar serves /livez, /startupz and /readyz only");
     }
 
+    // ZooKeeper's commands check the credentials themselves, by their own rules.
     if let (HttpPort::Admin, Some(name)) = (port, context.commands.name_in(&path)) {
         let access = Access::for_caller(caller, context.scope, request.headers(), context.token.as_deref());
         let request = CommandRequest { name, request, from: caller.address, access };
@@ -316,6 +324,8 @@ async fn change(
         let checked = AdminToken::check(context.token.as_deref(), request.headers());
         checked.map_err(|(status, reason)| (status, reason.to_owned()))?;
     }
+
+    // The body is read only for an authorized caller, and is limited in size and time.
     let body = Limited::new(request.into_body(), BODY_BYTES_MAX).collect();
     let body = timeout(context.timeouts.body, body)
         .await
@@ -325,6 +335,7 @@ async fn change(
         bytes if bytes.is_empty() => json!({}),
         bytes => serde_json::from_slice(&bytes).map_err(|_| invalid("request body is not valid JSON"))?,
     };
+
     match path {
         "/v1/drain" => drain(context, &order),
         "/v1/config" => configure(context, &order).await,
@@ -338,7 +349,7 @@ fn started(context: &AdminContext) -> Result<Arc<ClientPort>, Refusal> {
 }
 
 fn loop_stalled() -> Refusal {
-    (StatusCode::SERVICE_UNAVAILABLE, "server loop does not respond".to_owned())
+    (StatusCode::SERVICE_UNAVAILABLE, "event loop is not responding".to_owned())
 }
 
 /// Returns whether this member serves its role, and lists the unreachable members.
@@ -367,7 +378,7 @@ fn is_ready(
     clients: &ClientPort,
     report: Option<StatusReport>,
 ) -> Result<DiskSpace, String> {
-    let report = report.ok_or("server loop does not respond")?;
+    let report = report.ok_or("event loop is not responding")?;
     let no_vote = || health.lacks_vote(report.id, &report.replica.ensemble).then(|| NO_VOTE.to_owned());
     report.outage(clients).or_else(no_vote).map_or(Ok(report.replica.disk_space), Err)
 }
@@ -514,7 +525,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_probe_is_answered_at_once_however_many_others_are_slow() {
+    async fn slow_connections_do_not_block_probes() {
         let (context, address) = open(HttpTimeouts { head: LONG, body: LONG, all: LONG }).await;
         let mut slow = Vec::new();
         for _ in 0..2 * CONNECTIONS_MAX {
@@ -527,7 +538,7 @@ mod tests {
     }
 
     #[test]
-    fn a_running_transfer_outlives_any_number_of_other_connections() {
+    fn streaming_connection_is_never_evicted() {
         let new_connection = || Arc::new(HttpConnectionState::default());
         let (transfer, answered) = (new_connection(), new_connection());
         transfer.is_streaming.store(true, Relaxed);
@@ -545,7 +556,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_is_for_one_request_whose_head_and_body_must_come_in_time() {
+    async fn connection_serves_one_request_with_head_and_body_timeouts() {
         let short = Duration::from_millis(20);
         let head = "POST /v1/drain HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer secret\r\n";
         let body = format!("{head}Content-Length: 9\r\n\r\n{{");

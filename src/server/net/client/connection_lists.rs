@@ -128,6 +128,7 @@ pub fn figures(clients: &ClientPort) -> ClientPortMetrics<'_> {
     ClientPortMetrics {
         stats: &clients.context.stats,
         service: &clients.context.service,
+        connections: clients.count(),
         remote,
         local,
         drop_probability: clients.drop_probability(),

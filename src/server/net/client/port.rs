@@ -33,7 +33,7 @@ use crate::net::tls::ServerTls;
 use crate::net::workers::Workers;
 use crate::session_recorder::SessionRecorder;
 use quorate_base::{ConnId, Millis, Now, SessionId, Zxid};
-use quorate_core::replica::conn::ServerContext;
+use quorate_core::replica::ServerContext;
 use quorate_core::replica::event::{CloseMode, ConnectionMessage, Event};
 use quorate_core::tree::near_limits::NearLimit;
 
@@ -396,6 +396,7 @@ impl ClientPort {
             ("open files for clients", self.context.clients_max, self.count()),
         ];
 
+        // A limit of 0 means none.
         let is_reached = |max: u32, count: usize| max != 0 && count >= max as usize;
         if let Some((key, max, _)) = limits.into_iter().find(|(_, max, count)| is_reached(*max, *count)) {
             if *count == 0 {
@@ -439,7 +440,7 @@ impl ConnectionEntry {
             return false;
         }
 
-        // The estimates of replies, which stop the reading of requests much earlier, may be too low.
+        // A last resort. Reading stops much earlier, but by estimates of the replies, which may be too low.
         let bytes_max = context.service.settings.backlog_bytes_max().saturating_mul(4);
         match self.mailbox.push(message, bytes_max) {
             Ok(must_wake) => must_wake,

@@ -1,9 +1,4 @@
 //! The allowed four-letter words, and the texts that depend on the configuration.
-//!
-//! Invariants:
-//! * changed settings apply to the next word.
-//!
-//! See also: the replies (`four_letter`, `admin::commands`).
 
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -38,7 +33,8 @@ impl FourLetterConfig {
     pub fn allows(&self, word: &str) -> bool {
         let config = lock(&self.config);
 
-        // An anonymous client learns from `memb` little more than from /zookeeper/config, which it can read unless it is refused.
+        // `memb` shows little more than /zookeeper/config, which an anonymous client can read unless authentication is
+        // enforced.
         config.words.allow(word) || word == MEMBER_WORD && config.access.required_schemes.is_empty()
     }
 
@@ -83,11 +79,12 @@ impl FourLetterConfig {
         let config = lock(&self.config);
 
         let mut text = format!(
-            "clientPort={}\nsecureClientPort=-1\n\
+            "clientPort={}\nsecureClientPort={}\n\
              dataDir={}\ndataDirSize={data_size}\ndataLogDir={}\ndataLogSize={log_size}\n\
              tickTime={}\nmaxClientCnxns={}\nminSessionTimeout={}\nmaxSessionTimeout={}\n\
              clientPortListenBacklog={}\nserverId={}\n",
             client_port(&config),
+            config.security.secure_client.as_ref().map_or(-1, |listen| i32::from(listen.port)),
             self.dirs[0].display(),
             self.dirs[1].display(),
             config.tick.0,
