@@ -5,7 +5,7 @@
 //! Invariants:
 //! * only the settings in [`RuntimeSettings`] change while a server runs.
 
-use super::conn::ClientSettings;
+use super::ClientSettings;
 use super::keeper::KeeperSettings;
 use super::prepare::{Rules, Switch};
 use super::snapshot_scheduler::SnapshotPolicy;

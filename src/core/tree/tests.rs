@@ -341,9 +341,9 @@ fn tree_of_another_history_is_no_continuation() {
 fn missing_txn_fails_the_verification() {
     let mut txns: Vec<_> =
         creations(&["/a", "/b", "/c"]).iter().map(|txn| (txn.header.zxid, txn.to_bytes())).collect();
-    assert_eq!(Tree::verify(None, &mut txns.iter().cloned()), Ok(()));
+    assert_eq!(Tree::verify(None, &txns), Ok(()));
     txns.remove(txns.len() - 2);
-    assert!(Tree::verify(None, &mut txns.into_iter()).is_err_and(|error| error.contains("digest mismatch")));
+    assert!(Tree::verify(None, &txns).is_err_and(|error| error.contains("digest mismatch")));
 }
 
 proptest! {

@@ -117,7 +117,7 @@ fn admin_ports(ensemble: &CoordinationEnsemble, name: &str, namespace: &str) -> 
 
     // The last of an even number of replicas has no pod until the ensemble serves by itself.
     let even_replicas = ensemble.spec.membership.even_replicas.unwrap_or(EvenReplicas::HoldAsObserver);
-    (0..voters_of(ensemble.spec.replicas, even_replicas))
+    (0..voters_of(ensemble.spec.replicas.try_into().unwrap_or(0), even_replicas))
         .map(|ordinal| format!("{}.{namespace}.svc.{domain}:{port}", service(ordinal)))
         .collect()
 }
