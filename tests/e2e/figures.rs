@@ -34,7 +34,7 @@ pub async fn measure(namespace: &str) -> anyhow::Result<usize> {
     kubectl(namespace, &["scale", "ens/main", "--replicas=5"]).await?;
     wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=5", CHANGE_TIMEOUT).await?;
     settled(namespace, CHANGE_TIMEOUT).await?;
-    missed += row("growth from 3 to 5 (E-02)", GAP_LIMIT, &checker.end().await?);
+    missed += row("growth from 3 to 5", GAP_LIMIT, &checker.end().await?);
     kubectl(namespace, &["scale", "ens/main", "--replicas=3"]).await?;
     wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=3", CHANGE_TIMEOUT).await?;
     settled(namespace, CHANGE_TIMEOUT).await?;
@@ -42,7 +42,7 @@ pub async fn measure(namespace: &str) -> anyhow::Result<usize> {
     let checker = Checker::start(&address(namespace).await?).await?;
     patch(namespace, r#"{"image": {"tag": "next"}}"#).await?;
     settled(namespace, ROLLOUT_TIMEOUT).await?;
-    missed += row("rolling upgrade (E-10)", GAP_LIMIT, &checker.end().await?);
+    missed += row("rolling upgrade", GAP_LIMIT, &checker.end().await?);
 
     missed += row("SIGKILL of the leader's process", GAP_LIMIT, &kill_leader(namespace).await?);
     missed += row("power cut of the leader's node", POWER_CUT_GAP_LIMIT, &power_off_leader(namespace).await?);
