@@ -10,9 +10,18 @@ use quorate_base::prefetch::prefetch;
 const NONE: u32 = 0;
 
 /// The lists of children, by node number.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct ChildLists {
     of: Vec<Link>,
+}
+
+impl Clone for ChildLists {
+    /// Keeps the spare capacity, which takes no memory until it is used. Otherwise the next node would move all links.
+    fn clone(&self) -> ChildLists {
+        let mut of = Vec::with_capacity(self.of.capacity());
+        of.extend_from_slice(&self.of);
+        ChildLists { of }
+    }
 }
 
 /// The start of a node's list of children, and the node's position in the list of its parent.

@@ -199,7 +199,9 @@ impl TreeLoader {
             Record::NodeEstimate => {
                 let count = estimate_nodes(body, self.remaining_bytes).max(old.map_or(0, Tree::node_count));
                 self.tree.names = NameIndex::with_capacity(count);
-                self.tree.links.reserve(count + count / 8); // a single node beyond this would move all links
+
+                // The log may have as many nodes again, and a single one beyond the capacity would move all links.
+                self.tree.links.reserve(2 * count + count / 4);
                 Record::Root
             }
             Record::Root | Record::Node => body.record(|reader| self.load_node(reader, old))?,
