@@ -183,6 +183,10 @@ impl EffectExecutor {
             Effect::DialMaster(to) => self.with_quorum(|quorum| quorum.dial_master(to)),
             Effect::DropLink(link) => self.with_quorum(|quorum| quorum.close(link)),
             Effect::TakeSnapshot(image) => self.take_snapshot(image, None),
+            Effect::MarkCommitted(zxid) => {
+                let snapshots = self.snapshots.clone();
+                self.tasks.spawn_blocking(move || snapshots.mark_committed(zxid));
+            }
             Effect::Release(image) => drop(self.tasks.spawn_blocking(move || drop(image))),
             Effect::SendToClient(conn, message) => {
                 self.batch.client_messages.push(Delivery::One(conn, message))

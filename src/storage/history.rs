@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use super::disk::Disk;
 use super::error::Error;
 use super::layout::{Layout, NamedFile};
-use super::log_window::{AppliedTxns, HoldFrom, LogWindow};
+use super::log_window::{AppliedTxns, ApplyLimits, LogWindow};
 use super::replay::{Replay, ReplayRules, replay, replay_in_pieces};
 use super::snapshot::{self, Sections};
 use quorate_base::{RecoveredSnapshot, StateDecoder, Zxid};
@@ -79,14 +79,14 @@ pub(super) fn find_history<T>(
     disk: &dyn Disk,
     layout: &Layout,
     (files, logs): (&[NamedFile], &[NamedFile]),
-    (rules, hold_from): (ReplayRules<'_>, HoldFrom),
+    (rules, limits): (ReplayRules<'_>, ApplyLimits),
     contents: &StateDecoder<T>,
 ) -> Result<History<T>, Error> {
     let mut skipped = Vec::new();
 
     // The newest usable snapshot wins. An older one only needs more of the log.
     for file in files.iter().rev() {
-        match try_snapshot(disk, file, logs, (rules, hold_from), contents)? {
+        match try_snapshot(disk, file, logs, (rules, limits), contents)? {
             Ok((snapshot, applied, replay, times)) => {
                 // The log may reach beyond the damaged snapshots. If it does not, txns are lost.
                 let damage =
@@ -134,10 +134,10 @@ fn try_snapshot<T>(
     disk: &dyn Disk,
     file: &NamedFile,
     logs: &[NamedFile],
-    (rules, hold_from): (ReplayRules<'_>, HoldFrom),
+    (rules, limits): (ReplayRules<'_>, ApplyLimits),
     contents: &StateDecoder<T>,
 ) -> Result<Result<LoadedSnapshot<T>, SkippedSnapshot>, Error> {
-    let mut window = LogWindow::new(contents.apply, hold_from);
+    let mut window = LogWindow::new(contents.apply, limits);
     let read_log =
         |sink: &mut dyn FnMut(_)| timed(|| replay_in_pieces(disk, logs, Some(file.zxid), rules, sink));
 

@@ -17,6 +17,7 @@
 //! | `version-2/acceptedEpoch`, `currentEpoch` | decimal text | `epochs` |
 //! | `version-2/quorate-state`, `quorate-refusal` | `state_record` | `state_file`, `stopped`, `restore` |
 //! | `version-2/quorate-synced` | a zxid and its checksum | `synced_mark` |
+//! | `version-2/quorate-committed` | the same | `committed_mark` |
 //! | `version-2/quorate-cut` | empty | `offline` |
 //! | `quorate-sessions`, `.old` in `dataDir` | lines of JSON | `admin::inspection` |
 //! | `quorate-source` in `dataDir` | text | `source_record` |
@@ -29,6 +30,7 @@
 
 mod aligned;
 mod batch_writer;
+mod committed_mark;
 mod compress;
 pub mod copy;
 pub mod disk;

@@ -2,10 +2,8 @@
 //!
 //! Invariants:
 //! * every txn is either applied or held, and the held ones are the last of the log;
+//! * only committed txns are applied: a leader may truncate the others, and no other server may get a tree with them;
 //! * no txn is applied that could still change this server's membership: the protocol must see those.
-//!
-//! Only a leader knows which txns are committed, so the end of a log may still be truncated. A member whose leader
-//! truncates more than that asks for a snapshot.
 //!
 //! See also: reading the log (`replay`), the rules (`docs/internals/disks.md`).
 
@@ -17,40 +15,44 @@ use super::dynamic_config::StoredMembership;
 use super::log_format::is_reconfig;
 use quorate_base::{ApplyTxn, EnsembleConfig, SourceRecord, Zxid};
 
-/// Size of the txns that are held back.
-pub(super) const HELD_BYTES: usize = 32 << 20;
+/// Size of the last txns, which are held in any case. If this server leads, it sends them to its learners.
+pub(super) const HELD_BYTES: usize = 16 << 20;
 
-/// Where the txns begin that are held however many follow.
+/// The txns that a start may apply by itself. It holds the first other one, and all that follow.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum HoldFrom {
-    /// At the first txn.
-    Start,
-    /// At the first reconfig above this zxid.
-    ReconfigAbove(Zxid),
+pub(super) struct ApplyLimits {
+    last: Zxid,
+    last_reconfig: Zxid,
 }
 
-impl HoldFrom {
-    pub(super) fn new(source: Option<&SourceRecord>, membership: &StoredMembership) -> HoldFrom {
+impl ApplyLimits {
+    pub(super) fn new(
+        committed: Zxid,
+        source: Option<&SourceRecord>,
+        membership: &StoredMembership,
+    ) -> ApplyLimits {
         match source {
             // A standby's stored membership is its own, while the reconfigs are those of its source.
             Some(SourceRecord::Following { promotions }) if promotions.is_empty() => {
-                HoldFrom::ReconfigAbove(Zxid::NONE)
+                ApplyLimits { last: committed, last_reconfig: Zxid::NONE }
             }
             // Any txn may be the one that promotes this standby.
-            Some(SourceRecord::Following { .. } | SourceRecord::Joined { .. }) => HoldFrom::Start,
+            Some(SourceRecord::Following { .. } | SourceRecord::Joined { .. }) => {
+                ApplyLimits { last: Zxid::NONE, last_reconfig: Zxid::NONE }
+            }
             Some(SourceRecord::Left(_)) | None => {
                 let stored =
                     membership.current.as_ref().and_then(|(text, _)| EnsembleConfig::parse(text).ok());
-                HoldFrom::ReconfigAbove(stored.map_or(Zxid::NONE, |stored| stored.version))
+                ApplyLimits {
+                    last: committed,
+                    last_reconfig: stored.map_or(Zxid::NONE, |stored| stored.version),
+                }
             }
         }
     }
 
-    fn holds(self, zxid: Zxid, txn: &[u8]) -> bool {
-        match self {
-            HoldFrom::Start => true,
-            HoldFrom::ReconfigAbove(version) => zxid > version && is_reconfig(txn),
-        }
+    fn allow(self, zxid: Zxid, txn: &[u8]) -> bool {
+        zxid <= self.last && (zxid <= self.last_reconfig || !is_reconfig(txn))
     }
 }
 
@@ -65,15 +67,15 @@ pub(super) struct AppliedTxns {
 /// The last txns that were read.
 pub(super) struct LogWindow<T> {
     apply: ApplyTxn<T>,
-    hold_from: HoldFrom,
+    limits: ApplyLimits,
     held: VecDeque<(Zxid, Bytes)>,
     held_bytes: usize,
     applied: AppliedTxns,
 }
 
 impl<T> LogWindow<T> {
-    pub(super) fn new(apply: ApplyTxn<T>, hold_from: HoldFrom) -> LogWindow<T> {
-        LogWindow { apply, hold_from, held: VecDeque::new(), held_bytes: 0, applied: AppliedTxns::default() }
+    pub(super) fn new(apply: ApplyTxn<T>, limits: ApplyLimits) -> LogWindow<T> {
+        LogWindow { apply, limits, held: VecDeque::new(), held_bytes: 0, applied: AppliedTxns::default() }
     }
 
     /// Adds the next txns, and applies those to `tree` that they push out of the window.
@@ -82,7 +84,7 @@ impl<T> LogWindow<T> {
         self.held.extend(txns);
 
         while let Some((zxid, txn)) = self.held.pop_front_if(|(zxid, txn)| {
-            self.held_bytes - txn.len() >= HELD_BYTES && !self.hold_from.holds(*zxid, txn)
+            self.held_bytes - txn.len() >= HELD_BYTES && self.limits.allow(*zxid, txn)
         }) {
             self.held_bytes -= txn.len();
             self.applied.count += 1;

@@ -42,9 +42,7 @@ impl SyncedMark {
 
     /// Reads the mark; `None` if there is no valid one.
     pub(super) fn load(disk: &dyn Disk, dir: &Path) -> Option<Zxid> {
-        let bytes = disk.read(&mark_path(dir)).ok()?;
-        let zxid = Zxid(i64::from_be_bytes(*bytes.first_chunk()?));
-        (bytes == encode(zxid)).then_some(zxid)
+        read_mark(disk, &mark_path(dir))
     }
 
     /// Records that the log is durable up to `zxid`.
@@ -60,7 +58,13 @@ pub(super) fn mark_path(dir: &Path) -> PathBuf {
     dir.join(FILE)
 }
 
-fn encode(zxid: Zxid) -> [u8; MARK_BYTES] {
+pub(super) fn read_mark(disk: &dyn Disk, path: &Path) -> Option<Zxid> {
+    let bytes = disk.read(path).ok()?;
+    let zxid = Zxid(i64::from_be_bytes(*bytes.first_chunk()?));
+    (bytes == encode(zxid)).then_some(zxid)
+}
+
+pub(super) fn encode(zxid: Zxid) -> [u8; MARK_BYTES] {
     let (mut bytes, zxid) = ([0; MARK_BYTES], zxid.0.to_be_bytes());
     bytes[..8].copy_from_slice(&zxid);
     bytes[8..].copy_from_slice(&crc32fast::hash(&zxid).to_be_bytes());

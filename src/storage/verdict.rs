@@ -6,12 +6,13 @@
 //!
 //! See also: the records (`proof`), snapshots and log (`history`), acting on the verdict (`recover`).
 
+use super::committed_mark;
 use super::disk::Disk;
 use super::dynamic_config::{self, StoredMembership};
 use super::error::Error;
 use super::history::{History, find_history};
 use super::layout::Layout;
-use super::log_window::HoldFrom;
+use super::log_window::ApplyLimits;
 use super::proof::Evidence;
 use super::replay::{ReplayRules, last_valid_txn};
 use super::source_record::source_record;
@@ -59,9 +60,15 @@ impl<T> Verdict<T> {
         let links = evidence.record.as_ref().map_or(&[][..], |record| &record.links);
         let rules = ReplayRules { check: contents.check, links, allows_hole: evidence.record.is_some() };
         let membership = dynamic_config::load(disk, layout, evidence.membership())?;
-        let (files, hold_from) =
-            ((&evidence.snapshots[..], &evidence.logs[..]), HoldFrom::new(source.as_ref(), &membership));
-        let history = find_history(disk, layout, files, (rules, hold_from), contents)?;
+
+        // Without peers, every logged txn counts as committed.
+        let committed = match options.damage {
+            OnDamage::Refuse => Zxid(i64::MAX),
+            OnDamage::Report => committed_mark::load(disk, &layout.snapshots()),
+        };
+        let limits = ApplyLimits::new(committed, source.as_ref(), &membership);
+        let files = (&evidence.snapshots[..], &evidence.logs[..]);
+        let history = find_history(disk, layout, files, (rules, limits), contents)?;
 
         // The first damage is reported. The tree is checked only if the files are intact.
         let checked = check_files(layout, options, &evidence, &history);

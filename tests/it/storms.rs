@@ -177,6 +177,25 @@ fn restarted_and_emptied_member_has_the_whole_tree() {
 }
 
 #[test]
+fn member_applies_a_long_log_at_its_start_and_takes_a_snapshot() {
+    let mut members = spawn_members(3, "", &[]);
+    members.iter_mut().for_each(|member| member.server.wait_until_serving());
+    let mut client = Client::connect(members[0].port);
+    for number in 0..28 {
+        assert_eq!(client.create(&format!("/{number}"), &vec![number; 1_000_000]), 0);
+    }
+    client.close();
+
+    // Only a start that has applied txns takes a snapshot of so few.
+    members[0].restart("");
+    members[0].server.wait_for("snapshot written");
+    let mut client = Client::connect(members[0].port);
+    for number in [0, 27] {
+        assert!(client.data(&format!("/{number}")) == Ok(vec![number; 1_000_000]));
+    }
+}
+
+#[test]
 fn failed_or_interrupted_storm_removes_its_nodes() {
     let server = Standalone::start("tickTime=2000\n");
     let endless = "clickhouse --sessions 2 --nodes 10 --duration 600";

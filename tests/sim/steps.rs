@@ -118,6 +118,7 @@ impl World {
                 | Effect::DialMaster(_)
                 | Effect::DropLink(_)
                 | Effect::TakeSnapshot(_)
+                | Effect::MarkCommitted(_)
                 | Effect::Release(_)
                 | Effect::SendToClient(..)
                 | Effect::Notify(..)
@@ -217,7 +218,7 @@ impl World {
                 running.enter_read_only();
             }
             Effect::Ensemble(_) => self.connect_peers_soon(),
-            Effect::Release(_) | Effect::QuotaExceeded(_) => {}
+            Effect::MarkCommitted(_) | Effect::Release(_) | Effect::QuotaExceeded(_) => {}
             Effect::EphemeralsDeleted(_) | Effect::TransferFinished(_) => {}
         }
     }

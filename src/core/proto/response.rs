@@ -197,6 +197,30 @@ impl Response {
         }
     }
 
+    /// Calls `visit` with the data and the lists that this response shares with the tree.
+    pub fn visit_shared(&self, visit: &mut impl FnMut(&Bytes)) {
+        match self {
+            Response::Data { data: Some(bytes), .. }
+            | Response::Encoded(bytes)
+            | Response::Names(Names::Encoded(bytes))
+            | Response::Children { names: Names::Encoded(bytes), .. }
+                if bytes.len() >= SHARED_BYTES_MIN =>
+            {
+                visit(bytes)
+            }
+            Response::MultiRead(results) => {
+                results.iter().flatten().for_each(|(_, response)| response.visit_shared(visit));
+            }
+            Response::KeeperMulti(results) => {
+                results
+                    .iter()
+                    .flat_map(|(_, result)| result)
+                    .for_each(|response| response.visit_shared(visit));
+            }
+            _ => {}
+        }
+    }
+
     /// Returns the bytes after the reply header.
     pub fn to_body(&self) -> Bytes {
         let mut body = ReplyBytes::default();

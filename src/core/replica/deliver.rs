@@ -137,7 +137,11 @@ impl Replica {
         }
 
         // Regardless of the limits, one snapshot follows a reconfig that the configuration overrides.
-        if applied.last().is_some_and(|last| self.snapshots.begin_required(last.zxid)) {
+        let Some(last) = applied.last() else { return };
+        if self.snapshots.is_mark_due_after(batch.iter().map(|due| due.bytes).sum()) {
+            self.effects.push(Effect::MarkCommitted(last.zxid));
+        }
+        if self.snapshots.begin_required(last.zxid) {
             self.effects.push(Effect::TakeSnapshot(self.service.tree.read(Tree::image)));
         }
     }

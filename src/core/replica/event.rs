@@ -128,6 +128,8 @@ pub enum Effect {
     DropLink(LinkId),
     /// Write this tree as a snapshot file. All its txns are already durable in the log.
     TakeSnapshot(TreeSnapshot),
+    /// Record on the disk that the log is committed up to this txn. Nothing waits for that.
+    MarkCommitted(Zxid),
     /// Drop this image in the background. It is the last owner of a tree's nodes, and freeing millions of them takes
     /// long.
     Release(TreeSnapshot),

@@ -13,6 +13,8 @@ use quorate_base::rng::Rng;
 
 /// A snapshot up to this size is cheap enough to be written at any time.
 const SMALL_BYTES: u64 = 16 << 20;
+/// Size of the txns between two marks of the last committed one.
+const MARK_EVERY_BYTES: usize = 8 << 20;
 
 /// Limits for the log between two snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +44,8 @@ pub(super) struct SnapshotScheduler {
     /// A txn that is followed by a snapshot, whatever the limits are.
     required_after: Option<Zxid>,
     is_writing: bool,
+    /// The size of the txns that were applied since the last mark.
+    unmarked_bytes: usize,
 }
 
 impl SnapshotScheduler {
@@ -57,6 +61,7 @@ impl SnapshotScheduler {
             due_bytes: None,
             required_after: None,
             is_writing,
+            unmarked_bytes: 0,
         };
         snapshots.randomize_threshold();
         snapshots
@@ -105,6 +110,17 @@ impl SnapshotScheduler {
         self.on_replaced(snapshot_bytes);
         self.randomize_threshold();
         true
+    }
+
+    /// Counts applied txns. Returns whether the last one is to be marked as committed, which lets a start apply the log up
+    /// to it instead of holding it in memory.
+    pub fn is_mark_due_after(&mut self, bytes: usize) -> bool {
+        self.unmarked_bytes += bytes;
+        let is_due = self.unmarked_bytes >= MARK_EVERY_BYTES;
+        if is_due {
+            self.unmarked_bytes = 0;
+        }
+        is_due
     }
 
     /// Starts a requested snapshot. Returns `false` while another one is being written.

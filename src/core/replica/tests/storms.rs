@@ -207,8 +207,7 @@ fn connection_prepares_fewer_replies_while_the_server_is_over_its_budget() {
     server.request(id, set_data(2, "/n", &[7; SIZE], -1));
     let conn = server.conn(id);
 
-    let no_replies = ReplyBytes::default();
-    let slow_clients = service.unsent.hold(&no_replies, 32 << 20);
+    let slow_clients = service.unsent.hold(&ReplyBytes::default(), 32 << 20);
     conn.on_frames(Millis(0), &mut (1..=12).map(|xid| read(xid, Op::GetData, "/n", Watch::No)));
     assert_eq!(conn.take_bytes().len() / SIZE, 1);
     drop(slow_clients);

@@ -233,7 +233,7 @@ impl TestEnsemble {
             }
             Effect::TransferFinished(done) => self.transferred = Some(done),
             Effect::Status(status) => drop(self.reported.insert(id, status)),
-            Effect::Release(_) | Effect::ReadOnly | Effect::Ensemble(_) => {}
+            Effect::MarkCommitted(_) | Effect::Release(_) | Effect::ReadOnly | Effect::Ensemble(_) => {}
             Effect::QuotaExceeded(_) | Effect::EphemeralsDeleted(_) => {}
         }
     }

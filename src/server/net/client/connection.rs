@@ -398,7 +398,7 @@ impl Connection {
     ) -> io::Result<()> {
         // The replies to pending requests will wait, too.
         let service = &clients.context.service;
-        let _unsent = service.unsent.hold(replies, self.conn.pending_bytes());
+        let mut unsent = service.unsent.hold(replies, self.conn.pending_bytes());
         let (mut parts, mut can_read) = (&mut parts[..], true);
         let mut deadline = tokio::time::Instant::now() + WRITE_WAIT;
         let mut turn = pin!(clients.context.workers.take_turn());
@@ -410,9 +410,12 @@ impl Connection {
             let into = can_read.then_some(&mut self.input.bytes);
             let progress = tokio::select! {
                 progress = timeout_at(deadline, writable_or_read(&mut self.stream, turn.as_mut(), into)) => progress??,
-                () = &mut slow_check, if !replies.is_contiguous() => {
+                () = &mut slow_check => {
+                    // The event loop may have answered more reads meanwhile. Those replies stay queued until this write ends.
+                    self.admitted.entry.mailbox.visit_shared(|part| unsent.add_shared(part));
+
                     // Only the end of a connection frees the version that it is reading. The session survives that.
-                    if service.unsent.has_too_many_versions(service.tree.read(Tree::image_bytes)) {
+                    if unsent.is_over_budget(service.tree.read(Tree::image_bytes)) {
                         warn!(from = %self.admitted.entry.from, "closing a slow client's connection: replies keep too many outdated versions of large nodes");
                         return Err(io::ErrorKind::OutOfMemory.into());
                     }

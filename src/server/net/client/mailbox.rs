@@ -90,6 +90,19 @@ impl Mailbox {
         !batch.is_empty()
     }
 
+    /// Calls `visit` with the large data and lists of the queued replies.
+    pub(super) fn visit_shared(&self, mut visit: impl FnMut(&bytes::Bytes)) {
+        for message in &lock(&self.waiting).messages {
+            if let ConnectionMessage::Replies(replies) = message {
+                replies
+                    .runs
+                    .iter()
+                    .flat_map(|run| &run.large)
+                    .for_each(|reply| reply.response.visit_shared(&mut visit));
+            }
+        }
+    }
+
     /// Frees the memory of earlier messages.
     pub(super) fn shrink(&self) {
         lock(&self.waiting).messages.shrink_to_fit();

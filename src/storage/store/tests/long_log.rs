@@ -36,8 +36,8 @@ fn contents() -> StateDecoder<Vec<i64>> {
 }
 
 /// Returns the txns that a start applies, and checks that it holds all others.
-fn applied(disk: SimDisk) -> Vec<i64> {
-    let recovered = Store::open(Arc::new(disk), layout(), options(), &contents()).unwrap().1;
+fn applied(disk: SimDisk, options: Options) -> Vec<i64> {
+    let recovered = Store::open(Arc::new(disk), layout(), options, &contents()).unwrap().1;
     let applied = recovered.snapshot.unwrap().body;
     let held = recovered.txns.iter().map(|(zxid, _)| zxid.0);
     assert!(applied.iter().copied().chain(held).eq(1..=7));
@@ -45,30 +45,46 @@ fn applied(disk: SimDisk) -> Vec<i64> {
     applied
 }
 
+/// Returns the disk with a mark that its txns are committed up to this one.
+fn committed(disk: SimDisk, zxid: i64) -> SimDisk {
+    open(&disk).0.snapshots().mark_committed(Zxid(zxid));
+    disk
+}
+
 #[test]
-fn only_the_end_of_a_long_log_is_held() {
-    assert_eq!(applied(long_log(vec![], SET_DATA)), [1, 2, 3]);
+fn standalone_server_holds_only_the_end_of_a_long_log() {
+    assert_eq!(applied(long_log(vec![], SET_DATA), options()), [1, 2, 3]);
+}
+
+#[test]
+fn member_applies_only_txns_that_are_marked_as_committed() {
+    assert_eq!(applied(long_log(vec![], SET_DATA), member()), [0; 0]);
+    assert_eq!(applied(committed(long_log(vec![], SET_DATA), 2), member()), [1, 2]);
+    assert_eq!(applied(committed(committed(long_log(vec![], SET_DATA), 2), 7), member()), [1, 2, 3]);
 }
 
 #[test]
 fn reconfig_is_held_unless_its_membership_is_stored() {
-    assert_eq!(applied(long_log(vec![], RECONFIG)), [1]);
+    assert_eq!(applied(long_log(vec![], RECONFIG), options()), [1]);
 
     let current = "server.1=a:1:2:participant\nversion=2".to_owned();
-    assert_eq!(applied(long_log(vec![Write::Ensemble { current, proposed: None }], RECONFIG)), [1, 2, 3]);
+    let stored = vec![Write::Ensemble { current, proposed: None }];
+    assert_eq!(applied(long_log(stored, RECONFIG), options()), [1, 2, 3]);
 }
 
 #[test]
 fn standby_holds_its_whole_log_during_a_promotion() {
     let following = |promotions| vec![Write::Source(SourceRecord::Following { promotions })];
-    assert_eq!(applied(long_log(following(vec![]), SET_DATA)), [1, 2, 3]);
-    assert_eq!(applied(long_log(following(vec!["id".to_owned()]), SET_DATA)), []);
+    assert_eq!(applied(long_log(following(vec![]), SET_DATA), options()), [1, 2, 3]);
+    assert_eq!(applied(long_log(following(vec!["id".to_owned()]), SET_DATA), options()), [0; 0]);
 }
 
 #[test]
 fn digest_mismatch_among_applied_txns_makes_the_tree_wrong() {
     let contents = StateDecoder { apply: |_, _, _| Err("mismatch".to_owned()), ..contents() };
     let recovered =
-        Store::open(Arc::new(long_log(vec![], SET_DATA)), layout(), member(), &contents).unwrap().1;
+        Store::open(Arc::new(committed(long_log(vec![], SET_DATA), 7)), layout(), member(), &contents)
+            .unwrap()
+            .1;
     assert_eq!((recovered.state.condition, recovered.last_zxid()), (DiskCondition::WrongTree, Zxid(7)));
 }
