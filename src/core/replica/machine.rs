@@ -100,17 +100,10 @@ impl Replica {
             EffectiveMembership::new(&settings, &recovered)?;
         let (mut tree, snapshot_zxid) = tree_of(&mut recovered, source)?;
 
-        // The scheduler does not see the txns that are applied already. Without a snapshot of them, a server that restarts
-        // often would never take one.
         let mut snapshots = SnapshotScheduler::new(settings.snapshots, seed);
         snapshots.on_replaced(tree.image_bytes());
-        if recovered.applied_count > 0 {
-            snapshots.require_after(recovered.last_zxid());
-        }
-
-        // A snapshot keeps a later start from finding an overridden reconfig in the log.
-        if let Some(reconfig) = last_overridden_reconfig(source, &settings, &recovered.txns) {
-            snapshots.require_after(reconfig);
+        if let Some(zxid) = required_snapshot(&recovered, source, &settings) {
+            snapshots.require_after(zxid);
         }
 
         // Even if the clock went back, new sessions must not reuse the ids of old ones.
@@ -491,6 +484,21 @@ fn tree_of(recovered: &mut Recovered<Tree>, source: MembershipSource) -> Result<
         }
         Some(_) | None => Ok((tree, zxid)),
     }
+}
+
+/// Returns the txn after which a started server must take a snapshot, if there is one.
+fn required_snapshot(
+    recovered: &Recovered<Tree>,
+    source: MembershipSource,
+    settings: &Settings,
+) -> Option<Zxid> {
+    // The scheduler does not see the txns that are applied already, so a server that restarts often would never take one.
+    if recovered.applied_count > 0 {
+        return Some(recovered.last_zxid());
+    }
+
+    // A snapshot keeps a later start from finding an overridden reconfig in the log.
+    last_overridden_reconfig(source, settings, &recovered.txns)
 }
 
 /// Returns the time of the last txn in the log; 0 without one.

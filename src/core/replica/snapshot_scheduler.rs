@@ -76,9 +76,9 @@ impl SnapshotScheduler {
         }
     }
 
-    /// Requires one snapshot as soon as the txn `zxid`, and any that was required earlier, is applied.
+    /// Requires one snapshot as soon as the txn `zxid` is applied.
     pub fn require_after(&mut self, zxid: Zxid) {
-        self.required_after = self.required_after.max(Some(zxid));
+        self.required_after = Some(zxid);
     }
 
     /// Starts the required snapshot if the tree has its txn now, and no other one is being written. Returns whether it

@@ -162,7 +162,8 @@ async fn command_of_a_stopped_quorate_is_killed() {
 #[tokio::test]
 async fn child_of_a_shell_may_clean_up_after_a_signal() {
     let (_ensemble, servers) = start(1);
-    let job = r#"trap \"timeout 0.3 tail -f /dev/null; echo clean\" TERM; echo holding; cat"#;
+    // `cat` itself prints the first line: a signal that arrives while the shell starts it would not end it.
+    let job = r#"trap \"timeout 0.3 tail -f /dev/null; echo clean\" TERM; cat /proc/sys/kernel/ostype -"#;
     let holder = Script::hold(&servers, &format!(r#"lock /a -- sh -c 'sh -c "{job}"; true'"#)).await;
     signal(holder.child.id().unwrap(), Signal::SIGTERM);
     assert_eq!(holder.end().await, ("clean\n".to_owned(), Some(143)));

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::proto::ErrorCode;
-use crate::proto::reply_bytes::ReplyBytes;
 
 const EPHEMERAL: i32 = 1;
 
@@ -207,7 +206,7 @@ fn connection_prepares_fewer_replies_while_the_server_is_over_its_budget() {
     server.request(id, set_data(2, "/n", &[7; SIZE], -1));
     let conn = server.conn(id);
 
-    let slow_clients = service.unsent.hold(&ReplyBytes::default(), 32 << 20);
+    let slow_clients = service.unsent.hold(32 << 20);
     conn.on_frames(Millis(0), &mut (1..=12).map(|xid| read(xid, Op::GetData, "/n", Watch::No)));
     assert_eq!(conn.take_bytes().len() / SIZE, 1);
     drop(slow_clients);

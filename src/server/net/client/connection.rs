@@ -32,6 +32,7 @@ use super::cork::Cork;
 use super::four_letter::{self, FourLetterWord};
 use super::frames::{FrameError, FrameIter};
 use super::port::{ClientPort, ConnectionGuard};
+use super::shared_parts::HeldParts;
 use crate::net::stream::{AnyStream, Progress, read_up_to, try_write, writable_or_read};
 use crate::net::tls::HANDSHAKE;
 use quorate_base::Millis;
@@ -398,7 +399,10 @@ impl Connection {
     ) -> io::Result<()> {
         // The replies to pending requests will wait, too.
         let service = &clients.context.service;
-        let mut unsent = service.unsent.hold(replies, self.conn.pending_bytes());
+        let _unsent = service.unsent.hold(replies.own.bytes.capacity() + self.conn.pending_bytes());
+        let mut shared = HeldParts::new(&clients.shared_parts);
+        replies.shared_parts().for_each(|part| shared.add(part));
+
         let (mut parts, mut can_read) = (&mut parts[..], true);
         let mut deadline = tokio::time::Instant::now() + WRITE_WAIT;
         let mut turn = pin!(clients.context.workers.take_turn());
@@ -412,10 +416,10 @@ impl Connection {
                 progress = timeout_at(deadline, writable_or_read(&mut self.stream, turn.as_mut(), into)) => progress??,
                 () = &mut slow_check => {
                     // The event loop may have answered more reads meanwhile. Those replies stay queued until this write ends.
-                    self.admitted.entry.mailbox.visit_shared(|part| unsent.add_shared(part));
+                    self.admitted.entry.mailbox.visit_shared(|part| shared.add(part));
 
                     // Only the end of a connection frees the version that it is reading. The session survives that.
-                    if unsent.is_over_budget(service.tree.read(Tree::image_bytes)) {
+                    if shared.is_over_budget(service.tree.read(Tree::image_bytes)) {
                         warn!(from = %self.admitted.entry.from, "closing a slow client's connection: replies keep too many outdated versions of large nodes");
                         return Err(io::ErrorKind::OutOfMemory.into());
                     }

@@ -19,6 +19,7 @@ pub mod ensemble_proxy;
 mod frames;
 mod mailbox;
 mod request_throttler;
+mod shared_parts;
 
 pub mod audit;
 pub mod connection_lists;

@@ -23,6 +23,7 @@ use super::connection_stats::ConnectionStats;
 use super::four_letter::config::FourLetterConfig;
 use super::mailbox::{Mailbox, MailboxFull};
 use super::request_throttler::RequestThrottler;
+use super::shared_parts::SharedParts;
 use super::token_bucket::{SessionRequest, TokenBucket};
 use super::traffic::TrafficProbes;
 use crate::config::{ConnectionSettings, X509};
@@ -80,6 +81,7 @@ pub struct ClientPort {
     pub source: watch::Sender<SourceFindings>,
     /// The result of the last scan for nodes that approach a limit.
     pub near_limits: watch::Sender<Vec<NearLimit>>,
+    pub(super) shared_parts: SharedParts,
     pub traffic: TrafficProbes,
     pub recorder: SessionRecorder,
     is_serving: AtomicBool,
@@ -145,6 +147,7 @@ impl ClientPort {
             context,
             source: watch::Sender::default(),
             near_limits: watch::Sender::default(),
+            shared_parts: SharedParts::default(),
             traffic: TrafficProbes::default(),
             recorder: SessionRecorder::default(),
             is_serving: AtomicBool::new(false),
