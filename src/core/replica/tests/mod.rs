@@ -301,6 +301,7 @@ impl TestServer {
                     }
                     Effect::QuotaExceeded(limit) => self.exceeded_limits.push(limit),
                     Effect::Status(_) | Effect::Ensemble(_) | Effect::TransferFinished(_) => {}
+                    Effect::MarkCommitted(_) => {}
                     other => panic!("unexpected effect of a standalone server: {other:?}"),
                 }
             }
