@@ -47,12 +47,14 @@ impl Dialect {
                 KeeperWrite::TryRemove { path, expected }
             }
             // The other clients keep creating and deleting children of these containers.
-            (Dialect::Keeper, Request::MultiRead(_)) => KeeperWrite::RemoveRecursive {
-                path: format!("/c/n{}", rng.below(3)),
-                limit: 1 + rng.below(3) as usize,
-            },
-            // Its reply depends on whether the server has seen the read of the flags.
-            (_, Request::MultiRead(_)) => return Request::Sync,
+            (Dialect::Keeper, Request::MultiRead(_) | Request::Check { .. }) => {
+                KeeperWrite::RemoveRecursive {
+                    path: format!("/c/n{}", rng.below(3)),
+                    limit: 1 + rng.below(3) as usize,
+                }
+            }
+            // Their replies depend on whether the server has seen the read of the flags.
+            (_, Request::MultiRead(_) | Request::Check { .. }) => return Request::Sync,
             (_, request) => return request,
         };
         Request::Keeper(write)
