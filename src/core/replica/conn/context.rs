@@ -30,7 +30,7 @@ pub struct ServerContext {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientSettings {
     /// The interval at which a connection reports activity to the event loop: half a tick, or less for a short session
-    /// ([`NegotiatedSession::touch_every`]).
+    /// (`NegotiatedSession::touch_every`).
     pub touch_every: Millis,
     /// How long a connection may stay without a session. ZooKeeper: 10 s.
     pub session_wait: Millis,
