@@ -1,4 +1,5 @@
 """The procedures of the manual, with its commands as they are printed."""
+import datetime
 import json
 import os
 import subprocess
@@ -121,6 +122,31 @@ def test_back_up_and_restore_a_standalone_server(network):
     desk.run(command("backup", "restore tree.gz --admin zk1:8080 --auth-file super"), "its clients reconnect")
     assert_served([host], kept)
     assert not root_paths(host) & set(later)
+
+
+def test_back_up_the_tree_of_an_earlier_moment(network):
+    desk, host = network.desk, start_standalone(network)
+    kept = write(host, "kept")
+    moment = datetime.datetime.now(datetime.timezone.utc).strftime("%H:%M:%S.%f")
+    kit.pause(0.1)
+    later = write(host, "later")
+    desk.run(command("backup", "--at 03:00 --admin zk1:8080 --auth-file super").replace("03:00", moment), "before.gz holds")
+    desk.run("quorate snapshot restore before.gz --admin zk1:8080 --auth-file super")
+    assert_served([host], kept)
+    assert not root_paths(host) & set(later)
+
+
+def test_move_from_a_zookeeper_by_its_client_port(network):
+    desk, source, target = network.desk, start_standalone(network, is_apache=True), network.new[0]
+    kept = write(source, "kept")
+    desk.write("identity", "digest app:secret")
+    desk.run(command("backup", "keeper1:9181 --auth-file identity").replace("keeper1:9181", "zk1:2181"), "tree.gz holds")
+
+    target.configure(None, *BASICS, "clientPort=2181")
+    target.start()
+    serve([target])
+    desk.run("quorate snapshot restore tree.gz --admin new1:8080 --auth-file super")
+    assert_served([target], kept)
 
 
 def start_store(network):
