@@ -31,7 +31,7 @@ pub fn start(health: Arc<Health>, shutdown: CancellationToken) -> Result<(), Fai
         warn!(%error, "cannot use NOTIFY_SOCKET; systemd's watchdog will restart this server");
         None
     });
-    let mut watchdog = Watchdog { health, runtime: Handle::current(), systemd, has_lapsed: true };
+    let mut watchdog = Watchdog { health, runtime: Handle::current(), systemd, lapsed_at: None };
     let thread = std::thread::Builder::new().name("watchdog".to_owned()).spawn(move || {
         while !shutdown.is_cancelled() {
             watchdog.on_tick(clock::mono());
@@ -47,8 +47,9 @@ struct Watchdog {
     health: Arc<Health>,
     runtime: Handle,
     systemd: Option<SystemdWatchdog>,
-    /// Whether the lease had lapsed at the last tick.
-    has_lapsed: bool,
+    /// The lapse of the lease that the last tick has seen. A flag would miss a lease that began and lapsed between two
+    /// ticks of a frozen process.
+    lapsed_at: Option<Millis>,
 }
 
 impl Watchdog {
@@ -65,9 +66,8 @@ impl Watchdog {
         }
 
         // Idle connections have no timer for the lease, and their clients would wait for watch events in vain.
-        let had_lapsed =
-            std::mem::replace(&mut self.has_lapsed, clients.context.service.lease.has_lapsed(now));
-        if self.has_lapsed && !had_lapsed {
+        let before = std::mem::replace(&mut self.lapsed_at, clients.context.service.lease.lapsed_at(now));
+        if self.lapsed_at.is_some() && self.lapsed_at != before {
             clients.check_leases();
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! See also: when a lease lapses (`replica::tests::lease`).
 
+use std::io::ErrorKind;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
@@ -28,7 +29,12 @@ fn spawn_watched(dir: &Dir, variables: &[(&str, &str)]) -> Server {
 fn receive(socket: &UnixDatagram, timeout: Duration) -> Option<Vec<u8>> {
     let mut bytes = [0; 64];
     socket.set_read_timeout(Some(timeout)).unwrap();
-    socket.recv(&mut bytes).ok().map(|count| bytes[..count].to_vec())
+    loop {
+        match socket.recv(&mut bytes) {
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            received => return received.ok().map(|count| bytes[..count].to_vec()),
+        }
+    }
 }
 
 #[test]

@@ -37,6 +37,12 @@ impl ServerLease {
         now.0 >= self.expires.load(Relaxed)
     }
 
+    /// Returns when the lease has lapsed, which tells one lapse from the next; `None` while it is valid.
+    pub fn lapsed_at(&self, now: Millis) -> Option<Millis> {
+        let expires = Millis(self.expires.load(Relaxed));
+        (now >= expires).then_some(expires)
+    }
+
     /// Returns whether the tree is known to have every txn that was committed before `time`.
     pub fn is_current_at(&self, time: Millis) -> bool {
         self.renewed.load(Acquire) > time.0
