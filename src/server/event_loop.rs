@@ -25,7 +25,7 @@ use super::inbox::Inbox;
 use super::stage_timer::StageTimer;
 use super::{clock, status_report};
 use crate::net::stats::ServerStats;
-use crate::net::status_report::{LoopRequest, SettingsUpdate};
+use crate::net::status_report::{LoopRequest, SavedSnapshot, SettingsUpdate};
 use quorate_base::{DiskSpace, Millis, ServerId, WriteSeq, Zxid};
 use quorate_core::replica::Replica;
 use quorate_core::replica::event::{Effect, Event};
@@ -52,6 +52,8 @@ pub struct EventLoop {
     pub requests: mpsc::Receiver<LoopRequest>,
     /// Replies to the admin port that wait for the disk, oldest first.
     pub pending_replies: VecDeque<PendingReply>,
+    /// Requests for a snapshot that wait for the one being written, oldest first.
+    pub snapshot_requests: VecDeque<oneshot::Sender<Result<SavedSnapshot, String>>>,
     /// Interval of the purge of old files; `None` if it is switched off.
     pub purge_interval: Option<Millis>,
     /// When the next purge is due.
@@ -194,12 +196,10 @@ impl EventLoop {
                 let clients = &self.executor.clients;
                 drop(reply.send(status_report::collect(self.id, &self.replica, age, peers, clients))); // the requester may have timed out
             }
-            LoopRequest::Snapshot(reply) => match self.replica.snapshot_now() {
-                Some(image) => self.executor.take_snapshot(image, Some(reply)),
-                None => drop(reply.send(Err(
-                    "another snapshot is being written, or this tree is known to be wrong".to_owned(),
-                ))),
-            },
+            LoopRequest::Snapshot(reply) => {
+                self.snapshot_requests.push_back(reply);
+                self.start_requested_snapshot();
+            }
             LoopRequest::Restore(last, body, reply) => {
                 let restored = self.replica.restore(clock::now(), last, body).inspect(|_| {
                     info!(zxid = %self.replica.summary().zxid, "snapshot restored; clients disconnected until it is durable");
@@ -222,6 +222,22 @@ impl EventLoop {
         }
     }
 
+    /// Starts the snapshot for the oldest request, unless another snapshot is being written.
+    fn start_requested_snapshot(&mut self) {
+        self.snapshot_requests.retain(|reply| !reply.is_closed());
+        if self.replica.has_wrong_tree() {
+            for reply in self.snapshot_requests.drain(..) {
+                let reason = "this server's tree is known to be wrong; ask another member";
+                drop(reply.send(Err(reason.to_owned()))); // the requester may have timed out
+            }
+        }
+        if !self.snapshot_requests.is_empty()
+            && let Some(image) = self.replica.snapshot_now()
+        {
+            self.executor.take_snapshot(image, self.snapshot_requests.pop_front());
+        }
+    }
+
     /// Handles all queued events after a pause of the event loop, before the tick that expires sessions. Otherwise a
     /// session could expire although its client has sent something during the pause.
     fn drain_inbox(&mut self) {
@@ -240,6 +256,10 @@ impl EventLoop {
         for event in events {
             for effect in self.replica.step(now, event) {
                 self.executor.perform(effect);
+            }
+            // After each event, since the next one may start a periodic snapshot.
+            if !self.snapshot_requests.is_empty() {
+                self.start_requested_snapshot();
             }
         }
         self.stats.longest_step.raise(u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX));

@@ -326,6 +326,7 @@ impl Startup {
             disk_space,
             requests: pending_requests,
             pending_replies: VecDeque::new(),
+            snapshot_requests: VecDeque::new(),
             purge_interval: config.storage.purge_interval,
             next_purge: None,
             stats: loop_stats,

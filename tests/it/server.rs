@@ -12,7 +12,7 @@ pub mod process;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use client::{Client, query};
+use client::{Client, is_closed, query};
 use process::{Dir, Member, Server, free_port, run_until_exit, spawn_members};
 
 fn standalone(dir: &Dir, client: u16) -> String {
@@ -216,11 +216,38 @@ fn connections_over_max_client_cnxns_are_closed() {
     let mut server = Server::start(&dir, &config, &["maxClientCnxns=2 reached"]);
     let (_one, two) = (Client::connect(port), Client::connect(port));
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    assert!(matches!(stream.read(&mut [0; 4]), Ok(0) | Err(_)));
+    assert!(is_closed(&mut stream));
     server.wait_for("maxClientCnxns=2 reached");
     two.close();
     let mut three = Client::connect(port);
     assert_eq!(three.create("/a", b""), 0);
+    assert!(server.stop().success());
+}
+
+#[test]
+fn snapshot_request_waits_for_the_snapshot_being_written() {
+    let (dir, [port, admin]) = (Dir::new(), ports::<2>());
+    dir.write("token", "sesame\n");
+    let config = format!(
+        "dataDir={}\nclientPort={port}\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\n\
+         quorate.adminTokenFile={}\n",
+        dir.data(),
+        dir.path("token").display()
+    );
+    let mut server = Server::start(&dir, &config, &[]);
+    let mut client = Client::connect(port);
+    for number in 0..8 {
+        assert_eq!(client.create(&format!("/{number}"), &vec![7; 500_000]), 0);
+    }
+
+    let request =
+        || http(admin, "GET /commands/snapshot?streaming=false", "Authorization: Bearer sesame\r\n");
+    std::thread::scope(|scope| {
+        for requester in [(); 4].map(|()| scope.spawn(request)) {
+            let (status, body) = requester.join().unwrap();
+            assert_eq!(status, 200, "{body}");
+        }
+    });
     assert!(server.stop().success());
 }
 
@@ -233,7 +260,7 @@ fn server_without_quorum_closes_connections_without_a_response() {
     server.wait_for(&format!("at=127.0.0.1:{}", own[0]));
     let mut stream = TcpStream::connect(("127.0.0.1", own[0])).unwrap();
     stream.write_all(&[[0, 0, 0, 44].as_slice(), &[0; 44]].concat()).unwrap();
-    assert!(matches!(stream.read(&mut [0; 4]), Ok(0) | Err(_)), "no answer to connect");
+    assert!(is_closed(&mut stream), "no answer to connect");
     server.kill();
 }
 

@@ -6,10 +6,10 @@
 //!
 //! See also: the list of keys (`config`).
 
-use std::io::{Read as _, Write as _};
+use std::io::Write as _;
 use std::net::TcpStream;
 
-use crate::server::client::{Client, query};
+use crate::server::client::{Client, is_closed, query};
 use crate::server::process::{Dir, Server, free_port, run_with, spawn_members};
 
 #[test]
@@ -74,7 +74,7 @@ fn settings_change_by_sighup_and_by_the_admin_port() {
 
     server.reload(&dir, &config("maxClientCnxns=1\ntickTime=77\n"));
     let mut refused = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    assert!(matches!(refused.read(&mut [0; 1]), Ok(0) | Err(_)), "there is one connection already");
+    assert!(is_closed(&mut refused), "there is one connection already");
 
     let post = |token: &str, body: &str| post(admin, token, body);
     assert!(post("wrong", "{}").starts_with("HTTP/1.1 401 "));
@@ -95,7 +95,7 @@ fn settings_change_by_sighup_and_by_the_admin_port() {
     let second = Client::connect(port);
     server.wait_for("connection accepted on the client port"); // logged at level debug
     let mut refused = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    assert!(matches!(refused.read(&mut [0; 1]), Ok(0) | Err(_)), "there are two connections already");
+    assert!(is_closed(&mut refused), "there are two connections already");
     let monitor = query(admin, "GET /commands/monitor HTTP/1.1\r\nHost: here\r\nConnection: close\r\n\r\n");
     assert!(monitor.contains("\"connection_rejected\": 2"), "both connections count as rejected: {monitor}");
 
@@ -240,7 +240,7 @@ fn connection_throttle_limits_new_sessions() {
     request[16..20].copy_from_slice(&30_000_i32.to_be_bytes());
     request[28..32].copy_from_slice(&16_i32.to_be_bytes());
     second.write_all(&request).unwrap();
-    assert!(matches!(second.read(&mut [0; 1]), Ok(0) | Err(_)), "the connection is closed without a reply");
+    assert!(is_closed(&mut second), "the connection is closed without a reply");
     first.close();
     assert!(server.stop().success());
 }

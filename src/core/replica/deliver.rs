@@ -147,7 +147,7 @@ impl Replica {
     }
 
     /// Returns whether the tree is known to contradict a digest. Then it is neither served nor written.
-    pub(super) fn has_wrong_tree(&self) -> bool {
+    pub fn has_wrong_tree(&self) -> bool {
         self.zab.disk_condition() == DiskCondition::WrongTree
     }
 

@@ -5,12 +5,20 @@
 //!
 //! See also: long-lived sessions (`zookeeper-client`).
 
-use std::io::{Read as _, Write as _};
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
 /// Timeout for each reply of the server.
 const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Returns whether the server closes the connection in time, and without another byte.
+pub fn is_closed(stream: &mut TcpStream) -> bool {
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    // Unlike `read`, this continues after a signal, such as that of another test's child process.
+    let read = stream.read_exact(&mut [0; 1]);
+    read.is_err_and(|error| matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset))
+}
 
 /// Sends a four-letter word or an HTTP request, and returns everything received until the connection is closed.
 pub fn query(port: u16, text: impl AsRef<[u8]>) -> String {
@@ -188,7 +196,7 @@ impl Client {
 
     /// Returns whether the server closes the connection without another byte.
     pub fn is_closed(&mut self) -> bool {
-        matches!(self.stream.read(&mut [0; 1]), Ok(0)) || self.stream.peek(&mut [0; 1]).is_err()
+        is_closed(&mut self.stream)
     }
 
     fn request(&mut self, op: i32, body: &[u8]) -> (i32, Vec<u8>) {
