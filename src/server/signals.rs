@@ -4,7 +4,7 @@
 //! * after these functions return, none of these signals ends the process by itself. Neither does SIGXFSZ, which the
 //!   kernel sends when a file exceeds the size limit: the write fails instead, with an error that names the file.
 //!
-//! See also: stopping in order (`start`), reading the configuration (`reload`).
+//! See also: stopping in order (`stop`), reading the configuration (`reload`).
 
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};

@@ -3,19 +3,17 @@
 //! Invariants:
 //! * configuration, ports, identity and data are checked in this order, and the first error ends the start;
 //! * no file changes before the ports are bound;
-//! * tasks end before the runtime, and the disk thread ends after everything else that writes.
+//! * tasks end before the runtime.
 //!
-//! See also: the event loop (`event_loop`).
+//! See also: the event loop (`event_loop`), stopping in order (`stop`).
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use tokio::runtime::{Handle, Runtime};
 use tokio::signal::unix::Signal;
-use tokio::sync::{mpsc, watch};
-use tokio::time::{sleep, timeout};
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
@@ -25,8 +23,8 @@ use super::crash_loop_guard::CrashLoopGuard;
 use super::credential_watcher::CredentialWatcher;
 use super::credentials::Authenticator;
 use super::effect_executor::{EffectExecutor, ExecutorParts};
-use super::event_loop::{EndedLoop, EventLoop};
-use super::exit::{Failure, PortKind, WRITE_FAILED};
+use super::event_loop::EventLoop;
+use super::exit::{Failure, PortKind};
 use super::identity::{self, DiskIdentity};
 use super::inbox::Inbox;
 use super::limits::clients_max;
@@ -37,7 +35,11 @@ use super::membership::{self, disk_of, layout_of};
 use super::peer_transports::PeerTransports;
 use super::reload::Reload;
 use super::source_monitor::SourceMonitor;
-use super::{ServerArgs, clock, config_pointer, guest, initial_restore, logs, memory, settings, source_auth};
+use super::stop::{self, SHUTDOWN_TIMEOUT, TASK_ENDS};
+use super::{
+    ServerArgs, clock, config_pointer, disk_thread, guest, initial_restore, logs, memory, settings,
+    source_auth,
+};
 use crate::config::{EmptyDiskVote, ListenAddress, ServerMode};
 use crate::net::admin::health::Health;
 use crate::net::admin::runtime_config::RuntimeConfig;
@@ -52,21 +54,15 @@ use crate::net::status_report::{Admission, LoopHandle, QUESTIONS_MAX};
 use crate::net::tls::ServerTls;
 use crate::net::workers::Workers;
 use quorate_admin::inspection::SessionLog;
-use quorate_base::{DiskSpace, EnsembleConfig, Millis, Recovered, SourceRecord, WriteSeq};
+use quorate_base::{EnsembleConfig, Millis, Recovered, SourceRecord};
 use quorate_core::replica::event::Event;
 use quorate_core::replica::{Replica, Settings};
 use quorate_core::tree::Tree;
-use quorate_storage::{DiskReport, DiskWriter, Layout, Store};
+use quorate_storage::Layout;
 
 /// Capacity of each queue of the event loop's inbox. When it is full, connections or links wait, which gives
 /// backpressure.
 const INBOX_MAX: usize = 4096;
-/// Timeout for the last replies at shutdown, and again for the end of the tasks.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(300);
-/// Interval of the check whether every connection has ended.
-const END_LOOK: Duration = Duration::from_millis(2);
-/// The `expect` message for a task that is awaited: it cannot fail to return.
-const TASK_ENDS: &str = "a panic aborts the process, and the runtime ends last";
 
 /// What a server gets from the process in which it runs.
 pub struct Host {
@@ -173,12 +169,14 @@ impl Startup {
 
         // A task beside the first connections: on a separate thread every batch would cost two more wake-ups.
         let ended = self.tasks.spawn(event_loop.run()).await.expect(TASK_ENDS);
-        let EndedLoop { executor, inbox } = ended;
-
-        if executor.clients.is_audited() {
+        if ended.executor.clients.is_audited() {
             audit::log_server_event("serverStop", AuditResult::Invoked);
         }
-        self.finish(executor, inbox).await
+
+        stop::finish(ended, &self.shutdown, &self.tasks).await?;
+        self.attempts.iter().for_each(CrashLoopGuard::reset);
+        info!("stopped");
+        Ok(())
     }
 
     /// Prepares the event loop. Returns `None` if a guest should stop before it has found its ensemble.
@@ -289,7 +287,7 @@ impl Startup {
         let snapshots = store.snapshots();
         let slow_sync = Arc::new(AtomicU64::new(config.storage.sync_warning.0));
         let (writer, durable, disk_space) =
-            start_writer(store, Arc::clone(&stats), Arc::clone(health), Arc::clone(&slow_sync))?;
+            disk_thread::start(store, Arc::clone(&stats), Arc::clone(health), Arc::clone(&slow_sync))?;
 
         let loop_handle = LoopHandle::new(requests);
         let clients = self.client_port(&replica, loop_handle, slow_sync, (client_inbox, Arc::clone(&stats)));
@@ -403,40 +401,6 @@ impl Startup {
         })
     }
 
-    /// Sends the last replies and packets, and then ends connections, tasks and the disk thread, in this order.
-    async fn finish(&self, executor: EffectExecutor, inbox: Inbox) -> Result<(), Failure> {
-        let EffectExecutor { writes, clients, peers, .. } = executor;
-        // Let connections and links write what is queued, for a limited time.
-        clients.close_gracefully();
-        let quorum = peers.map(|peers| peers.quorum);
-
-        if let Some(quorum) = &quorum {
-            quorum.close_all();
-        }
-
-        let drained = async {
-            while clients.count() > 0 || quorum.as_ref().is_some_and(|quorum| quorum.writing_count() > 0) {
-                sleep(END_LOOK).await;
-            }
-        };
-        if timeout(SHUTDOWN_TIMEOUT, drained).await.is_err() {
-            info!(connections = clients.count(), "closing connections with unsent replies");
-        }
-
-        drop(inbox); // not earlier, since links close without the inbox
-        self.shutdown.cancel();
-        self.tasks.close();
-
-        // A task that does not end in time is dropped with the runtime.
-        let _ = timeout(SHUTDOWN_TIMEOUT, self.tasks.wait()).await;
-
-        // The disk thread ends last, after it has made every write durable.
-        tokio::task::spawn_blocking(move || writes.stop()).await.expect(TASK_ENDS)?;
-        self.attempts.iter().for_each(CrashLoopGuard::reset);
-        info!("stopped");
-        Ok(())
-    }
-
     /// Opens the admin and metrics ports. They come first, so that probes get a reply while the data is loaded.
     async fn open_admin(&self, health: &Arc<Health>, disk: &Arc<OnceLock<DiskInfo>>) -> Result<(), Failure> {
         let config = &self.loaded.config;
@@ -478,52 +442,6 @@ impl Startup {
         }
         Ok(())
     }
-}
-
-/// Starts the disk thread. A disk failure ends the process at once, so that nothing is acknowledged after it.
-fn start_writer(
-    store: Store,
-    stats: Arc<ServerStats>,
-    health: Arc<Health>,
-    slow_sync: Arc<AtomicU64>,
-) -> Result<(DiskWriter, watch::Receiver<WriteSeq>, watch::Receiver<DiskSpace>), Failure> {
-    let (durable, receiver) = watch::channel(WriteSeq(0));
-    let (disk_space, disk_space_receiver) = watch::channel(DiskSpace::Enough);
-    let mut synced = WriteSeq(0);
-
-    let writer = DiskWriter::start(store, move |report| match report {
-        DiskReport::Durable { seq, took } => {
-            let millis = Millis::from(took).0;
-            stats.sync_time.observe(millis);
-            stats.write_time.observe(millis);
-            stats.flush_time.observe(millis);
-            stats.batch_size.observe(seq.0 - synced.0);
-            synced = seq;
-
-            if millis >= slow_sync.load(Relaxed) {
-                stats.syncs_slow.add(1);
-                warn!(?took, "slow log sync");
-            }
-
-            // The new value of `durable` wakes the event loop, which may then acknowledge the writes.
-            health.on_durable(seq);
-            durable.send_replace(seq);
-        }
-        DiskReport::FreeSpace(report) => {
-            stats.disk_free.set(report.free_bytes);
-            stats.disk_reserve.set(report.reserve_bytes);
-            disk_space.send_if_modified(|last| std::mem::replace(last, report.room) != report.room);
-        }
-        DiskReport::Failed(failure) => {
-            error!(%failure, "disk failure; stopping the server");
-            eprintln!("quorate server: {failure}");
-            std::process::exit(i32::from(WRITE_FAILED));
-        }
-    });
-
-    let writer =
-        writer.map_err(|error| Failure::Unexpected(format!("cannot start the disk thread: {error}")))?;
-    Ok((writer, receiver, disk_space_receiver))
 }
 
 fn replica(

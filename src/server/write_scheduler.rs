@@ -8,7 +8,7 @@
 //! workers are busy, a few writes wait for more, which the workers' tasks will bring. Without this, a load of mostly
 //! reads would cause thousands of syncs per second, with a few writes each.
 //!
-//! See also: files (`storage`), handling a disk failure (`start`).
+//! See also: files (`storage`), handling a disk failure (`disk_thread`).
 
 use std::time::{Duration, Instant};
 

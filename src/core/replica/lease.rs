@@ -34,7 +34,7 @@ pub struct ServerLease {
 impl ServerLease {
     /// Returns whether the tree may be too old for any client but a read-only one.
     pub fn has_lapsed(&self, now: Millis) -> bool {
-        now.0 >= self.expires.load(Relaxed)
+        self.lapsed_at(now).is_some()
     }
 
     /// Returns when the lease has lapsed, which tells one lapse from the next; `None` while it is valid.
