@@ -298,6 +298,8 @@ impl Zab {
         match &self.role {
             ZabRole::Standalone(_) => return None,
             ZabRole::Standby(_) => return self.ctx.on_member_report(from, &notification),
+            // A single standby that has left by mistake does not end an exchange.
+            _ if self.ctx.has_left_alone(&notification) => return None,
             ZabRole::Looking(_) | ZabRole::Leading(_) | ZabRole::Following(_) => {}
         }
 

@@ -52,8 +52,6 @@ impl Zab {
         let is_news = |members: &EnsembleConfig| match &self.role {
             ZabRole::Looking(_) => true,
             ZabRole::Leading(_) => members.version > ctx.membership.last_seen().version,
-            // A single standby that has left by mistake does not end an exchange.
-            ZabRole::Following(_) if ctx.standby.is_some() && !notification.has_leader() => false,
             ZabRole::Following(follower) => {
                 follower.is_in_broadcast() && members.version.epoch() > ctx.epochs.current
             }
@@ -97,6 +95,17 @@ impl ZabContext {
             let round = if self.membership.is_voter(from) { self.vote.round } else { self.round };
             self.notify(from, state, Vote { round, ..self.vote });
         }
+    }
+
+    /// Whether this server is a standby, and the sender has left the source but has had no leader since.
+    pub(super) fn has_left_alone(&self, notification: &Notification) -> bool {
+        // The membership of an exchange continues the epochs of the source, and that of a server that has left does not.
+        let has_left = |text: &str| {
+            EnsembleConfig::parse(text).is_ok_and(|it| it.version.epoch() >= self.epoch_after_source())
+        };
+        self.standby.is_some()
+            && notification.config.as_deref().is_some_and(has_left)
+            && !self.promotion_in(notification).is_some_and(|(_, has_had_leader)| has_had_leader)
     }
 
     /// Why a peer's history has replaced the one on this whole disk; `None` if it has not.

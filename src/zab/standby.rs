@@ -471,7 +471,7 @@ impl ZabContext {
 
     /// The epoch at which the sender has left the source, and whether it has had a leader since; `None` unless it is
     /// promoted.
-    fn promotion_in(&self, notification: &Notification) -> Option<(Epoch, bool)> {
+    pub(super) fn promotion_in(&self, notification: &Notification) -> Option<(Epoch, bool)> {
         if let Some(report) = &notification.report
             && let PeerRole::Promoted(epoch) = report.role
         {

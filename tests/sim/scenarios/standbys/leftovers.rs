@@ -93,6 +93,25 @@ fn joined_standby_that_missed_the_exchange_finds_the_new_ensemble() {
 }
 
 #[test]
+fn joined_standby_without_a_leader_ignores_a_standby_that_left_alone() {
+    run_variants("left alone", VARIANTS, false, |world| {
+        let [left, joined, following] = STANDBYS;
+        world.end_writers();
+        assert_eq!(world.take_promotion_step(joined, PromotionStep::Join), Some(Ok(())));
+        world.crash_each(&SOURCE, Crash::Kill);
+        assert_eq!(world.take_promotion_step(left, PromotionStep::Force), Some(Ok(())));
+        world.run_for_ms(5_000);
+        assert!(
+            !world.is_promoted(joined) && !world.is_promoted(following),
+            "fence: one standby has promoted the others"
+        );
+
+        world.restart(&SOURCE);
+        world.await_serving(&[joined]);
+    });
+}
+
+#[test]
 fn last_standby_serves_after_a_recovery() {
     run_variants("last standby", VARIANTS, false, |world| {
         world.assert_no_loss(&STANDBYS);
