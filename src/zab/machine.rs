@@ -381,9 +381,9 @@ impl Zab {
         self.ctx.set_lineage(Some(Lineage { id, epoch: zxid.epoch(), origin: Origin::Restore }));
     }
 
-    /// Whether the whole history is durable on this server.
-    pub fn is_durable(&self) -> bool {
-        self.ctx.history.durable() >= self.ctx.history.last()
+    /// Whether the disk has all that the tree has. It does not while a restored or received snapshot is being stored.
+    pub fn is_tree_durable(&self) -> bool {
+        self.ctx.history.durable() >= self.ctx.history.delivered()
     }
 
     /// Proposes a txn. Its zxid must be `next_zxid`.

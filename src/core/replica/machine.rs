@@ -199,7 +199,9 @@ impl Replica {
     /// Returns the current tree for `Effect::TakeSnapshot`, or `None` while another snapshot is being written or the
     /// tree is wrong.
     pub fn snapshot_now(&mut self) -> Option<TreeSnapshot> {
-        (!self.has_wrong_tree() && self.snapshots.begin()).then(|| self.committed_tree(Tree::image))
+        // The snapshot of a tree that has just replaced another would end up among the files of the old history.
+        let is_ready = !self.has_wrong_tree() && self.zab.is_tree_durable();
+        (is_ready && self.snapshots.begin()).then(|| self.committed_tree(Tree::image))
     }
 
     /// Handles one event and returns the effects to perform. Never waits.

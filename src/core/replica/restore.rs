@@ -73,7 +73,7 @@ impl Replica {
     pub(super) fn end_restore(&mut self, now: Now) {
         let is_restoring =
             self.status.current() == ServerState::Standalone && matches!(self.role, ServingRole::Idle);
-        if is_restoring && self.zab.is_durable() {
+        if is_restoring && self.zab.is_tree_durable() {
             self.start_leading(now);
         }
     }

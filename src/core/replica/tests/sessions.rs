@@ -368,7 +368,9 @@ fn restored_snapshot_is_served_once_durable_and_zxids_continue() {
     let early = server.accept();
     server.frames(early, [reconnect(session)]);
     assert_eq!(server.closed.get(&early), Some(&CloseMode::Immediate));
+    assert!(server.replica.snapshot_now().is_none(), "the disk still has the old history");
     server.step(Event::Zab(Input::Synced(*written)));
+    assert_eq!(server.replica.snapshot_now().map(|image| image.zxid()), Some(*zxid));
     let back = server.accept();
     server.frames(back, [reconnect(session)]);
     assert_eq!(server.take(back).len(), 41, "the snapshot has the session");
