@@ -39,6 +39,7 @@ import kit
 
 HOST = "127.0.0.1"
 STOP_SECONDS = 15
+START_ATTEMPTS = 4
 # A member in read-only mode replies to `srvr` too, but has no quorum yet.
 SERVING = ("standalone", "leader", "follower", "observer")
 # The quick compiler and the serial collector start fast, and leave the cores to the other servers.
@@ -159,12 +160,25 @@ def stop(members, number):
             kit.until("member %d exits" % member.id, 60, lambda: not member.pid())
 
 
-def start(product, members):
-    if setting("CONF_FRESH") != "0":
+def start_fresh(product, members):
+    # On a busy machine the others may have elected one of themselves before the vote of the highest id reaches them.
+    for _ in range(START_ATTEMPTS):
         stop(members, signal.SIGKILL)
         for member in members:
             shutil.rmtree(member.dir, ignore_errors=True)
+        start(product, members)
+        wait_for_service(members)
+        if kit.srvr(members[-1].host)[0] != "follower":
+            return
+    sys.exit("the highest id did not lead after %d starts" % START_ATTEMPTS)
 
+
+def wait_for_service(members):
+    for member in members:
+        member.wait("serves", lambda: kit.srvr(member.host)[0] in SERVING)
+
+
+def start(product, members):
     # The highest id starts first, so that it wins the election even if it starts more slowly than the others.
     for member in reversed(members):
         if not member.pid():
@@ -188,7 +202,7 @@ def main(product):
     members = [Member(i + 1) for i in range(int(setting("CONF_N", "3")))]
     chosen = [members[int(i) - 1] for i in arguments] or members
     if command == "start":
-        start(product, members)
+        (start if setting("CONF_FRESH") == "0" else start_fresh)(product, members)
     if command in ("stop", "down", "restart", "kill"):
         stop(chosen, signal.SIGKILL if command == "kill" else signal.SIGTERM)
     if command in ("up", "restart"):
@@ -197,8 +211,7 @@ def main(product):
                 member.configure(members)
             member.spawn(product)
     if command in ("start", "restart", "wait"):
-        for member in chosen:
-            member.wait("serves", lambda: kit.srvr(member.host)[0] in SERVING)
+        wait_for_service(chosen)
     if command == "wipe":
         for member in chosen:
             shutil.rmtree(member.data, ignore_errors=True)

@@ -72,7 +72,6 @@ class Cluster(list):
         else:
             self.ensemble.launch(KIND, "start")
             self.is_started = True
-            audit("new ensemble", self.check_highest_leads)
         for member in self:
             member.running = True
 
@@ -87,9 +86,6 @@ class Cluster(list):
 
     def modes(self):
         return [kit.srvr(host)[0] for host in self.ensemble.hosts]
-
-    def check_highest_leads(self):
-        assert self.modes()[-1] == "leader", "the highest id does not lead: %r" % self.modes()
 
     def check_data(self):
         # Imported late, because it silences kazoo's log, which some of kazoo's other tests read.
