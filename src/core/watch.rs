@@ -188,20 +188,19 @@ impl Watches {
         let key = HashedPath::new(path);
         let index = shard_of(key);
         self.change(index, |shard| {
-            if shard.find(key, kind).is_some_and(|(_, entry)| entry.watchers.contains(watcher)) {
-                return;
-            }
-
             // A watch that is over the limit cannot be dropped silently, so the overflow closes the connection.
             let mut state = watcher.lock();
-            if state.long_paths_bytes + long_bytes(path) > LONG_PATHS_BYTES_MAX {
+            if state.long_paths_bytes + long_bytes(path) > LONG_PATHS_BYTES_MAX
+                && !shard.find(key, kind).is_some_and(|(_, entry)| entry.watchers.contains(watcher))
+            {
                 watcher.overflow(&mut state);
             }
             if state.phase != QueueState::Open {
                 return;
             }
 
-            state.registered.insert(EntryId::new(index, shard.insert(key, kind, watcher)));
+            let Some(number) = shard.insert(key, kind, watcher) else { return };
+            state.registered.insert(EntryId::new(index, number));
             state.long_paths_bytes += long_bytes(path);
             state.data_count += usize::from(kind.is_data());
             if kind == WatchKind::Recursive {

@@ -19,7 +19,7 @@ use crate::proto::keeper::KeeperRead;
 use crate::proto::request::{AddWatchMode, ReadRequest, SetWatchesRequest, WatcherRequest};
 use crate::proto::response::{NAME_BYTES, Names};
 use crate::proto::{ErrorCode, EventKind, Id, Op, ReadOp, ReplyHeader, Request, Response, perms};
-use crate::tree::{Hint, NodeRef, Tree, acl};
+use crate::tree::{HINTS_MAX, Hint, Hints, NodeRef, PrefetchDepth, Tree, acl};
 use crate::watch::{WatchKind, Watcher};
 use quorate_base::{Millis, SessionId, Zxid};
 
@@ -429,8 +429,8 @@ fn set_watches(tree: &Tree, context: &ReadContext<'_>, set: &SetWatchesRequest) 
 
     // `relative_zxid` is the last zxid that the client has seen, so a later `mzxid` or `pzxid` is a change that it
     // missed.
-    for path in require_list(&set.data)? {
-        match find(tree, path) {
+    for (path, node) in find_all(tree, require_list(&set.data)?) {
+        match node {
             None => notify(EventKind::Deleted, path),
             Some(node) if node.stat().mzxid > set.relative_zxid => notify(EventKind::DataChanged, path),
             Some(_) => register(path, WatchKind::Data),
@@ -438,15 +438,15 @@ fn set_watches(tree: &Tree, context: &ReadContext<'_>, set: &SetWatchesRequest) 
     }
 
     // The client holds an exist watch only for a node that was missing.
-    for path in require_list(&set.exist)? {
-        match find(tree, path) {
+    for (path, node) in find_all(tree, require_list(&set.exist)?) {
+        match node {
             None => register(path, WatchKind::Data),
             Some(_) => notify(EventKind::Created, path),
         }
     }
 
-    for path in require_list(&set.child)? {
-        match find(tree, path) {
+    for (path, node) in find_all(tree, require_list(&set.child)?) {
+        match node {
             None => notify(EventKind::Deleted, path),
             Some(node) if node.stat().pzxid > set.relative_zxid => notify(EventKind::ChildrenChanged, path),
             Some(_) => register(path, WatchKind::Child),
@@ -459,6 +459,14 @@ fn set_watches(tree: &Tree, context: &ReadContext<'_>, set: &SetWatchesRequest) 
         .iter()
         .for_each(|path| context.add_watch(path, AddWatchMode::PersistentRecursive));
     Ok(())
+}
+
+/// Looks up the nodes in batches, so that their cache misses overlap.
+fn find_all<'a>(tree: &'a Tree, paths: &'a [String]) -> impl Iterator<Item = (&'a str, Option<NodeRef<'a>>)> {
+    paths.chunks(HINTS_MAX).flat_map(move |batch| {
+        let hints = Hints::new(tree, PrefetchDepth::Node, batch.iter().map(|path| Some(path.as_str())));
+        batch.iter().enumerate().map(move |(at, path)| (path.as_str(), tree.node_by(path, hints.at(at))))
+    })
 }
 
 fn require_list(list: &Option<Vec<String>>) -> Result<&[String], ErrorCode> {

@@ -86,14 +86,31 @@ impl Shard {
         self.data_entries(key).any(|entry| entry.watchers.contains(watcher))
     }
 
-    /// Adds a watch that the connection does not have, and returns the number of its entry.
-    pub(super) fn insert(&mut self, key: HashedPath<'_>, kind: WatchKind, watcher: &Arc<Watcher>) -> u32 {
+    /// Adds a watch, and returns the number of its entry; `None` if the connection has that watch already.
+    pub(super) fn insert(
+        &mut self,
+        key: HashedPath<'_>,
+        kind: WatchKind,
+        watcher: &Arc<Watcher>,
+    ) -> Option<u32> {
+        // The path is searched only once: after an election, clients register millions of watches.
+        let (mut found, mut has_data_watch) = (None, false);
+        for (number, entry) in self.entries_of(key) {
+            let is_listed = entry.watchers.contains(watcher);
+            if entry.kind == kind {
+                if is_listed {
+                    return None;
+                }
+                found = Some(number);
+            }
+            has_data_watch |= is_listed && entry.kind.is_data();
+        }
+
         // As in ZooKeeper, several kinds of data watches of one connection on one path count once.
-        self.data_watches += usize::from(kind.is_data() && !self.watches_data(key, watcher));
-        let number = self.find(key, kind).map(|(number, _)| number);
-        let number = number.unwrap_or_else(|| self.add_entry(key, kind));
+        self.data_watches += usize::from(kind.is_data() && !has_data_watch);
+        let number = found.unwrap_or_else(|| self.add_entry(key, kind));
         self.entries[number as usize].as_mut().expect("the entry is used").watchers.insert(watcher);
-        number
+        Some(number)
     }
 
     fn add_entry(&mut self, key: HashedPath<'_>, kind: WatchKind) -> u32 {
