@@ -537,7 +537,7 @@ fn damaged_file_is_detected_and_restored_from_peers() {
         });
     }
     // A flipped bit may be in a file that no start reads, so a single variant may find nothing.
-    assert!(replaced.get() > 0 || !tier::is_ci(), "no start found damage");
+    assert!(replaced.get() > 0 || !tier::is_long(), "no start found damage");
 }
 
 #[test]

@@ -3,8 +3,9 @@
 //! | Variable | Effect |
 //! | --- | --- |
 //! | none | a short run for a debug build: one seed, one variant of each scenario, and some cells of the matrix |
-//! | `QUORATE_SIM=ci` | the fixed seeds with their minimum totals, every variant and every cell; for a release build |
-//! | `QUORATE_SIM_BATCH=N` | with `ci`: the `N`th batch of seeds. Batch 0 has the fixed ones |
+//! | `QUORATE_SIM=ci` | the fixed seeds with their minimum totals, the first variants, and every seventh cell; for a release build |
+//! | `QUORATE_SIM=all` | the same seeds, every variant and every cell |
+//! | `QUORATE_SIM_BATCH=N` | with `ci` or `all`: the `N`th batch of seeds. Batch 0 has the fixed ones |
 //! | `QUORATE_SIM_SEEDS=A-B` | only these seeds, variants of a scenario, or cells; also a single number |
 
 use std::ops::RangeInclusive;
@@ -13,16 +14,24 @@ use std::ops::RangeInclusive;
 const SHORT_SEED: u64 = 1;
 /// Number of seeds in a batch.
 const BATCH_SEEDS: u64 = 430;
+/// Maximum number of variants of a scenario in CI.
+const CI_VARIANTS_MAX: u64 = 40;
+/// Distance between the cells that CI runs. A prime, so that they differ in every dimension.
+const CI_STRIDE: usize = 7;
 
-/// Returns whether the full simulation is selected.
-pub fn is_ci() -> bool {
-    std::env::var("QUORATE_SIM").is_ok_and(|tier| tier == "ci")
+/// Returns whether more than a short run is selected.
+pub fn is_long() -> bool {
+    is_selected("ci") || is_selected("all")
+}
+
+fn is_selected(tier: &str) -> bool {
+    std::env::var("QUORATE_SIM").is_ok_and(|selected| selected == tier)
 }
 
 /// Returns the seeds of the runs with random faults.
 pub fn seeds() -> RangeInclusive<u64> {
     let first = u64::from(batch()) * BATCH_SEEDS + 1;
-    let default = if is_ci() { first..=first + BATCH_SEEDS - 1 } else { SHORT_SEED..=SHORT_SEED };
+    let default = if is_long() { first..=first + BATCH_SEEDS - 1 } else { SHORT_SEED..=SHORT_SEED };
     requested().unwrap_or(default)
 }
 
@@ -33,7 +42,8 @@ pub fn has_fixed_seeds() -> bool {
 
 /// Returns the variants to run of a scenario that has `count` of them.
 pub fn variants(count: u64) -> RangeInclusive<u64> {
-    let default = if is_ci() { 0..=count - 1 } else { count / 2..=count / 2 };
+    let count = if is_selected("ci") { count.min(CI_VARIANTS_MAX) } else { count };
+    let default = if is_long() { 0..=count - 1 } else { count / 2..=count / 2 };
     requested().unwrap_or(default)
 }
 
@@ -41,7 +51,8 @@ pub fn variants(count: u64) -> RangeInclusive<u64> {
 pub fn cells(count: usize, stride: usize) -> Vec<usize> {
     match requested() {
         Some(numbers) => (0..count).filter(|number| numbers.contains(&(*number as u64))).collect(),
-        None => (0..count).step_by(if is_ci() { 1 } else { stride }).collect(),
+        None if is_selected("all") => (0..count).collect(),
+        None => (0..count).step_by(if is_long() { CI_STRIDE } else { stride }).collect(),
     }
 }
 
