@@ -233,6 +233,9 @@ pub struct SourceReport {
 pub struct StandbyReport {
     pub id: i64,
     pub phase: StandbyPhase,
+    /// Whether it has left its source without an exchange of members.
+    #[serde(default)]
+    pub has_left: bool,
     /// Whether it is in sync with its source.
     pub is_connected: bool,
     pub is_serving: bool,

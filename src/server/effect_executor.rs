@@ -488,9 +488,9 @@ fn memberships(write: &Write, configured: &EnsembleConfig) -> Option<Vec<Ensembl
             let texts = [Some(current), proposed.as_ref()].into_iter().flatten();
             Some(texts.filter_map(|text| EnsembleConfig::parse(text).ok()).collect())
         }
-        Write::Source(SourceRecord::Joined { current, proposed }) => Some(
-            [Some(current), proposed.as_ref(), Some(configured)].into_iter().flatten().cloned().collect(),
-        ),
+        Write::Source(SourceRecord::Joined { current, proposed }) => {
+            Some(memberships_when_joined(current, proposed.as_ref(), configured))
+        }
         Write::Source(SourceRecord::Following { .. }) => Some(vec![configured.clone()]),
         Write::Source(SourceRecord::Left(_))
         | Write::Append { .. }
@@ -499,6 +499,16 @@ fn memberships(write: &Write, configured: &EnsembleConfig) -> Option<Vec<Ensembl
         | Write::Replace { .. }
         | Write::State(_) => None,
     }
+}
+
+/// Returns the memberships of a joined standby. Its own gets the source's version, since older ones are not watched.
+pub fn memberships_when_joined(
+    current: &EnsembleConfig,
+    proposed: Option<&EnsembleConfig>,
+    own: &EnsembleConfig,
+) -> Vec<EnsembleConfig> {
+    let own = EnsembleConfig { version: current.version, ..own.clone() };
+    [Some(current), proposed, Some(&own)].into_iter().flatten().cloned().collect()
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use super::auto_reconfig::AutoReconfig;
 use super::crash_loop_guard::CrashLoopGuard;
 use super::credential_watcher::CredentialWatcher;
 use super::credentials::Authenticator;
-use super::effect_executor::{EffectExecutor, ExecutorParts};
+use super::effect_executor::{EffectExecutor, ExecutorParts, memberships_when_joined};
 use super::event_loop::EventLoop;
 use super::exit::{Failure, PortKind};
 use super::identity::{self, DiskIdentity};
@@ -273,9 +273,11 @@ impl Startup {
         // `recovered`.
         let proposed =
             recovered.ensemble_proposed.as_deref().and_then(|text| EnsembleConfig::parse(text).ok());
-        let joined = match recovered.source.clone() {
-            Some(SourceRecord::Joined { current, proposed }) => [Some(current), proposed],
-            None | Some(SourceRecord::Following { .. } | SourceRecord::Left(_)) => [None, None],
+        let joined = match &recovered.source {
+            Some(SourceRecord::Joined { current, proposed }) => {
+                memberships_when_joined(current, proposed.as_ref(), &ensemble)
+            }
+            None | Some(SourceRecord::Following { .. } | SourceRecord::Left(_)) => Vec::new(),
         };
         let replica = replica(settings.clone(), recovered, identity.as_ref(), empty_disk_vote)?;
 
@@ -297,7 +299,7 @@ impl Startup {
             ServerMode::Standalone => None,
             ServerMode::Ensemble(mode) => {
                 let own = [Some(ensemble.clone()), proposed, Some(mode.members.clone())];
-                let memberships = joined.into_iter().chain(own).flatten().collect();
+                let memberships = joined.into_iter().chain(own.into_iter().flatten()).collect();
                 let (tls, stop) = (&self.tls, &self.shutdown);
                 Some(PeerTransports::start((config, mode), memberships, tls, &inbox, (&self.tasks, stop)))
             }

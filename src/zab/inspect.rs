@@ -60,6 +60,8 @@ pub struct ZabStatus {
     pub standby: Option<StandbyStatus>,
     /// Whether it has been one.
     pub is_promoted: bool,
+    /// Whether it was promoted without an exchange, and has had no reconfig since.
+    pub has_left_source: bool,
     /// Whether an observer master port is configured.
     pub has_observer_port: bool,
     /// The learners of a leader, or the observers of an observer master.
@@ -115,6 +117,7 @@ impl ZabStatus {
             source: None,
             standby: None,
             is_promoted: ctx.epoch_min > Epoch(0),
+            has_left_source: ctx.epoch_min > Epoch(0) && ctx.membership.current().version.counter() == 0,
             has_observer_port: ctx.has_observer_masters(),
             peers: Vec::new(),
             outstanding: 0,

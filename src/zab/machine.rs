@@ -210,6 +210,7 @@ impl Zab {
             ZabRole::Standalone(_) | ZabRole::Leading(_) => PendingLinkTimeout::None,
         };
         self.ctx.expire_links(undecided);
+        self.ctx.inquire();
 
         match &mut self.role {
             ZabRole::Standalone(_) => None,
@@ -298,8 +299,10 @@ impl Zab {
         match &self.role {
             ZabRole::Standalone(_) => return None,
             ZabRole::Standby(_) => return self.ctx.on_member_report(from, &notification),
-            // A single standby that has left by mistake does not end an exchange.
-            _ if self.ctx.has_left_alone(&notification) => return None,
+            // The same rule holds for a joined standby, so that one peer that has left by mistake ends no exchange.
+            _ if self.ctx.has_left_source(&notification) => {
+                return self.ctx.on_member_report(from, &notification);
+            }
             ZabRole::Looking(_) | ZabRole::Leading(_) | ZabRole::Following(_) => {}
         }
 

@@ -97,15 +97,13 @@ impl ZabContext {
         }
     }
 
-    /// Whether this server is a standby, and the sender has left the source but has had no leader since.
-    pub(super) fn has_left_alone(&self, notification: &Notification) -> bool {
-        // The membership of an exchange continues the epochs of the source, and that of a server that has left does not.
-        let has_left = |text: &str| {
+    /// Whether this server is a standby, and the sender has left the source without an exchange.
+    pub(super) fn has_left_source(&self, notification: &Notification) -> bool {
+        // Only the membership of an exchange continues the epochs of the source.
+        let has_jumped = |text: &str| {
             EnsembleConfig::parse(text).is_ok_and(|it| it.version.epoch() >= self.epoch_after_source())
         };
-        self.standby.is_some()
-            && notification.config.as_deref().is_some_and(has_left)
-            && !self.promotion_in(notification).is_some_and(|(_, has_had_leader)| has_had_leader)
+        self.standby.is_some() && notification.config.as_deref().is_some_and(has_jumped)
     }
 
     /// Why a peer's history has replaced the one on this whole disk; `None` if it has not.

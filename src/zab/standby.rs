@@ -183,12 +183,7 @@ impl Zab {
             PromotionStep::Force if ctx.disk.condition() == DiskCondition::WrongTree => {
                 return Err(PromotionError::WrongTree);
             }
-            PromotionStep::Force => {
-                if !is_following {
-                    ctx.write_following(); // the source's members are no peers any more
-                }
-                ctx.leave_source(ctx.epoch_after_source());
-            }
+            PromotionStep::Force => ctx.leave_source(ctx.epoch_after_source()),
         }
 
         // The step has changed the membership, so the current role and its links no longer apply.
@@ -310,6 +305,9 @@ impl ZabContext {
     /// Becomes a member of its own ensemble, which continues above `epoch`. The caller starts an election, which waits
     /// for these writes.
     fn leave_source(&mut self, epoch: Epoch) {
+        if !self.is_following() {
+            self.write_following(); // the source's members are no peers any more
+        }
         let Some(standby) = self.standby.take() else { return };
         info!(%epoch, "promoted: not following another ensemble any more");
 
@@ -415,7 +413,10 @@ impl ZabContext {
     /// Asks the voters of its own ensemble for their state. Only those that are promoted reply.
     pub(super) fn inquire(&mut self) {
         let (now, own_id, is_serving) = (self.now.mono, self.id(), self.status().is_serving());
-        let Some(standby) = &mut self.standby else { return };
+        // Once a reconfig gives it a vote, its votes get the replies, and an inquiry might replace one of them.
+        let Some(standby) = self.standby.as_mut().filter(|_| !self.membership.is_voter(own_id)) else {
+            return;
+        };
 
         // It has been part of a quorum of standbys, which no longer exists after a promotion.
         standby.is_new &= !is_serving;
@@ -471,7 +472,7 @@ impl ZabContext {
 
     /// The epoch at which the sender has left the source, and whether it has had a leader since; `None` unless it is
     /// promoted.
-    pub(super) fn promotion_in(&self, notification: &Notification) -> Option<(Epoch, bool)> {
+    fn promotion_in(&self, notification: &Notification) -> Option<(Epoch, bool)> {
         if let Some(report) = &notification.report
             && let PeerRole::Promoted(epoch) = report.role
         {

@@ -64,7 +64,6 @@ impl StandbyRole {
     }
 
     pub(super) fn on_tick(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
-        ctx.inquire();
         match self {
             StandbyRole::Connected(follower) => follower.on_tick(ctx),
             StandbyRole::Searching(_) | StandbyRole::Stopped => self.search(ctx),

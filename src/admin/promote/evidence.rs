@@ -74,7 +74,8 @@ impl Evidence {
         let may_miss_reconfig =
             self.standbys.iter().any(|standby| standby.phase == StandbyPhase::Joined && !standby.is_serving);
         let is_majority = self.promoted().count() > self.standbys[0].future_voters.len() / 2;
-        is_majority || self.promoted().any(|standby| may_miss_reconfig || standby.is_serving)
+        is_majority
+            || self.promoted().any(|standby| may_miss_reconfig && !standby.has_left || standby.is_serving)
     }
 
     /// Returns the last txn that any standby, or any server of the source, has.
@@ -390,6 +391,12 @@ mod tests {
         split.iter_mut().for_each(|standby| standby.sessions_elsewhere.retain(|session| *session != 100));
         assert!(!evidence(&split).is_decided());
         assert_eq!(refusal(&split), None, "the others can be promoted");
+
+        // A joined standby may have missed the reconfig of an exchange, but only if there was one.
+        (split[1].phase, split[1].is_serving) = (StandbyPhase::Joined, false);
+        assert!(evidence(&split).is_decided());
+        split[0].has_left = true;
+        assert!(!evidence(&split).is_decided());
 
         split[1].phase = StandbyPhase::Promoted;
         assert!(evidence(&split).is_decided());

@@ -251,6 +251,21 @@ def test_standby_that_left_during_an_interrupted_exchange_decides_nothing(networ
     assert_served(standbys, paths)
 
 
+def test_source_that_is_lost_during_an_exchange_can_be_left_by_force(network):
+    old = start_ensemble(network, "reconfigEnabled=true")
+    left, *joined = standbys = start_standbys(network)
+    paths = write(left, "node")
+    for host in joined:
+        assert post(host, "promote?join=true")[0] == 200
+    for host in old:
+        host.kill()
+    leave_alone(left)
+
+    network.desk.run_until(promote("--dry-run"), "has left the followed ensemble alone", "use --force", status=1)
+    network.desk.run_until(promote("--force"), "the new ensemble serves")
+    assert_served(standbys, paths)
+
+
 def test_old_host_names_may_be_given_to_the_promoted_servers(network):
     desk, source, standbys = network.desk, start_ensemble(network), start_standbys(network)
     write(standbys[0], "node")

@@ -106,6 +106,7 @@ impl World {
                 Some(_) => StandbyPhase::Following,
                 None => StandbyPhase::Promoted,
             },
+            has_left: zab.has_left_source,
             is_connected: standby.is_some_and(|standby| standby.is_connected),
             is_serving: zab.status.is_serving(),
             last_zxid: zab.last_logged.0,

@@ -112,6 +112,30 @@ fn joined_standby_without_a_leader_ignores_a_standby_that_left_alone() {
 }
 
 #[test]
+fn joined_standby_that_missed_a_forced_promotion_joins_the_others() {
+    run_variants("joined and missed", VARIANTS, false, |world| {
+        let joined = world.some_standby();
+        let others = standbys_without(joined);
+        assert_eq!(world.take_promotion_step(joined, PromotionStep::Join), Some(Ok(())));
+        world.await_serving(&[joined]);
+        world.crash_each(&SOURCE, Crash::Kill);
+        if world.rng.below(2) == 0 {
+            world.separate(&[joined], &others);
+        }
+
+        for slot in &others {
+            assert_eq!(world.take_promotion_step(*slot, PromotionStep::Force), Some(Ok(())));
+        }
+        world.await_serving(&others);
+        world.open_all();
+        world.wait_until("it has joined the others", |world| {
+            world.is_promoted(joined) && world.is_serving(joined)
+        });
+        world.check_standbys();
+    });
+}
+
+#[test]
 fn last_standby_serves_after_a_recovery() {
     run_variants("last standby", VARIANTS, false, |world| {
         world.assert_no_loss(&STANDBYS);

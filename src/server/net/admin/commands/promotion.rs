@@ -83,6 +83,7 @@ pub(super) fn standby(
             Some(_) => StandbyPhase::Following,
             None => StandbyPhase::Promoted,
         },
+        has_left: zab.has_left_source,
         is_connected: standby.is_some_and(|standby| standby.is_connected),
         is_serving: report.is_serving(),
         reason: report.outage(clients),
