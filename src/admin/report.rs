@@ -413,7 +413,7 @@ mod tests {
             "id": 100, "phase": "joined", "is_connected": true, "is_serving": false, "last_zxid": 5, "last_proposed": 6,
             "age_ms": null, "future_members": ["server.100=a:2888:3888"], "future_voters": [100], "client_port": 2181,
             "secure_client_port": null, "source_clients": ["b:2181"], "skips_acls": false, "no_exchange": null,
-            "requires_digest": false, "reason": null,
+            "requires_digest": false, "reason": null, "has_left": false,
             "differences": [], "is_whole": true, "sessions_here": [-1, 7], "sessions_elsewhere": [],
         }));
     }
