@@ -196,8 +196,8 @@ impl Replica {
         self.snapshots.set_policy(settings.snapshots);
     }
 
-    /// Returns the current tree for `Effect::TakeSnapshot`, or `None` while another snapshot is being written or the
-    /// tree is wrong.
+    /// Returns the current tree for `Effect::TakeSnapshot`, or `None` while another snapshot is being written, or
+    /// the tree is wrong or not yet durable.
     pub fn snapshot_now(&mut self) -> Option<TreeSnapshot> {
         // The snapshot of a tree that has just replaced another would end up among the files of the old history.
         let is_ready = !self.has_wrong_tree() && self.zab.is_tree_durable();
