@@ -19,10 +19,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 pub mod list;
+mod mailbox;
 pub mod meters;
 mod shard;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use rustc_hash::FxHashSet;
 
 use self::meters::Meters;
@@ -389,30 +390,6 @@ impl Watcher {
         self.lock().identities = identities;
     }
 
-    /// Queues an event for a change that a client missed while it was disconnected. The event has no zxid. It is
-    /// ordered after the events of txns up to `zxid`, and no ACL hides it.
-    pub fn queue_missed_event(&self, zxid: Zxid, kind: EventKind, path: &str) {
-        self.deliver(zxid, &encode(kind, path, Zxid::NONE));
-    }
-
-    /// Moves the events of txns up to `zxid` from the mailbox to the end of `output`, and returns their number. Returns
-    /// an error if events or a watch were dropped because of a limit: then the connection must be closed.
-    pub fn drain(&self, zxid: Zxid, output: &mut BytesMut) -> Result<u64, Overflow> {
-        if self.waiting.load(Ordering::Acquire) == 0 {
-            return Ok(0);
-        }
-
-        // Later events stay queued: they must follow the replies that do not show their changes yet.
-        let (mut state, mut count) = (self.lock(), 0);
-        while let Some((_, frame)) = state.mailbox.pop_front_if(|(of_event, _)| *of_event <= zxid) {
-            state.mailbox_bytes -= frame.len();
-            self.waiting.fetch_sub(1, Ordering::Relaxed);
-            output.extend_from_slice(&frame);
-            count += 1;
-        }
-        if state.phase == QueueState::Overflowed { Err(Overflow) } else { Ok(count) }
-    }
-
     /// Removes a registration from the connection. Returns `false` if there was none.
     fn forget(&self, id: EntryId, path: &str, kind: WatchKind) -> bool {
         let mut state = self.lock();
@@ -424,37 +401,8 @@ impl Watcher {
         was_registered
     }
 
-    /// Records that a limit was exceeded.
-    fn overflow(&self, state: &mut WatcherState) {
-        if state.phase == QueueState::Open {
-            state.phase = QueueState::Overflowed;
-            // Without this `drain` would return early, and not report the overflow.
-            self.waiting.fetch_add(1, Ordering::Release);
-        }
-    }
-
     fn may_read(&self, check: AclCheck, acl: &[Acl]) -> bool {
         acl::allows(check, acl, perms::READ, &self.lock().identities)
-    }
-
-    /// Queues an event. Returns whether the connection must be notified, which also applies to an overflow: its task
-    /// then closes it.
-    fn deliver(&self, zxid: Zxid, frame: &Bytes) -> bool {
-        let mut state = self.lock();
-        if state.phase != QueueState::Open {
-            return false;
-        }
-
-        // The event loop cannot wait for a slow client, and a client that misses an event must not stay connected.
-        if state.mailbox_bytes + frame.len() > self.mailbox_bytes_max {
-            self.overflow(&mut state);
-            return true;
-        }
-
-        state.mailbox_bytes += frame.len();
-        state.mailbox.push_back((zxid, frame.clone()));
-        self.waiting.fetch_add(1, Ordering::Release);
-        true
     }
 
     fn lock(&self) -> MutexGuard<'_, WatcherState> {

@@ -6,19 +6,18 @@
 //!
 //! See also: decisions (`replica`), sockets (`net`), files (`storage`).
 
+mod files;
 mod packets;
 
-use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::TaskTracker;
-use tracing::{debug, error, info, warn};
+use tracing::{debug, info, warn};
 
 use super::clock;
 use super::configured_membership::ConfiguredMembership;
-use super::exit::SNAPSHOT_FAILED;
 use super::identity::DiskIdentity;
 use super::listeners::Listeners;
 use super::peer_transports::PeerTransports;
@@ -30,24 +29,12 @@ use crate::net::client::audit::log_deleted_ephemerals;
 use crate::net::client::port::{ClientPort, Delivery};
 use crate::net::quorum::Outbox;
 use crate::net::stats::ServerStats;
-use crate::net::status_report::SavedSnapshot;
-use quorate_base::{
-    DiskSpace, EnsembleConfig, LinkId, LogPosition, LogThrottle, Millis, ServerId, SourceRecord, Write,
-    WriteSeq,
-};
+use quorate_base::{EnsembleConfig, LogThrottle, Millis, ServerId, SourceRecord, Write, WriteSeq};
 use quorate_core::replica::event::{Effect, Event};
-use quorate_core::tree::{ExceededLimit, TreeSnapshot};
-use quorate_storage::{DiskWriter, Error, Retention, Snapshots};
-use quorate_zab::Input;
+use quorate_core::tree::ExceededLimit;
+use quorate_storage::{DiskWriter, Snapshots};
 use quorate_zab::effects::ServerState;
 
-/// Minimum duration of a slow write of a snapshot: it has occupied the disk, or a processor that compresses it.
-const SLOW_WRITE_MIN: Duration = Duration::from_millis(1);
-/// Maximum pause after a slow write. Without a maximum, a disk that stalls would delay the snapshot for twice as long.
-const PAUSE_MAX: Duration = Duration::from_millis(100);
-/// Size of the parts in which the log is read and sent to a learner. Large enough for a small overhead, and small
-/// enough to cross a slow link within a fraction of a tick.
-const LOG_PART_BYTES: usize = 1 << 20;
 /// Minimum interval of log lines about exceeded quotas, as in Apache ZooKeeper. Suppressed lines are counted.
 const QUOTA_LOG_INTERVAL: Millis = Millis(100);
 
@@ -390,93 +377,6 @@ impl EffectExecutor {
         if !self.is_outsider {
             self.configured.warn_if_outgrown(ensemble);
         }
-    }
-
-    /// Reads a part of the log in a background thread, and reports it to the event loop.
-    fn read_log(&self, link: LinkId, position: LogPosition) {
-        let (snapshots, inbox) = (self.snapshots.clone(), self.inbox.clone());
-        self.tasks.spawn_blocking(move || {
-            let part = snapshots.read_log(position, LOG_PART_BYTES).map_err(|error| error.to_string());
-            let _ = inbox.blocking_send(Event::Zab(Input::LogRead(link, part))); // the event loop may have ended
-        });
-    }
-
-    /// Writes a snapshot in a background thread. A failure is reported to the requester. Without a requester it stops
-    /// the server, unless only the disk space is missing.
-    pub fn take_snapshot(
-        &mut self,
-        image: TreeSnapshot,
-        requester: Option<oneshot::Sender<Result<SavedSnapshot, String>>>,
-    ) {
-        // Later txns go to a new log file, so that a purge can delete the older ones.
-        self.writes.roll();
-
-        let (snapshots, stats, inbox) = (self.snapshots.clone(), Arc::clone(&self.stats), self.inbox.clone());
-        self.tasks.spawn_blocking(move || {
-            let (zxid, started) = (image.zxid(), Instant::now());
-            let written =
-                snapshots.write(zxid, image.digest(), |out| image.write_body(&mut PacedWriter(out)));
-            let took = started.elapsed();
-            stats.snapshot_time.observe(Millis::from(took).0);
-
-            // The log still has every txn, so a missing snapshot loses nothing.
-            match &written {
-                Ok(()) => info!(%zxid, ?took, "snapshot written"),
-                Err(Error::HistoryReplaced { .. }) => {
-                    info!(%zxid, "snapshot dropped: history replaced")
-                }
-                Err(error) if requester.is_some() => warn!(%zxid, %error, "snapshot failed"),
-                Err(error) if error.is_full() => {
-                    error!(%zxid, %error, "no disk space for a snapshot; the log continues without it")
-                }
-                Err(error) => {
-                    error!(%zxid, %error, "snapshot failed; stopping the server");
-                    std::process::exit(i32::from(SNAPSHOT_FAILED));
-                }
-            }
-
-            // The event loop is notified of a failure, too: it starts no other snapshot before this one has ended.
-            let outcome = written.map_err(|error| error.to_string());
-            if let Some(requester) = requester {
-                let written = outcome.clone().map(|()| SavedSnapshot { zxid, path: snapshots.path(zxid) });
-                drop(requester.send(written)); // the requester may have timed out
-            }
-            drop(inbox.blocking_send(Event::SnapshotTaken(zxid, outcome))); // the event loop may have ended
-        });
-    }
-
-    /// Removes old snapshots and logs in a background thread. If space is short, writes matter more than the history.
-    pub fn purge(&self, space: DiskSpace) {
-        let (snapshots, count) = (self.snapshots.clone(), self.snapshots_kept as usize);
-        let history = self.history.time.filter(|_| space == DiskSpace::Enough).map(|time| Retention {
-            since_ms: clock::now().wall_ms.saturating_sub_unsigned(time.0),
-            bytes_max: self.history.bytes_max,
-        });
-        self.tasks.spawn_blocking(move || match snapshots.purge_retaining(count, history) {
-            Ok(removed) if removed.is_empty() => {}
-            Ok(removed) => info!(files = removed.len(), "old snapshots and logs purged"),
-            Err(error) => warn!(%error, "purge of old snapshots and logs failed"),
-        });
-    }
-}
-
-/// A writer that pauses after each slow write for as long as it took, since the log and the clients need the disk and
-/// the processors, too.
-struct PacedWriter<'a>(&'a mut dyn io::Write);
-
-impl io::Write for PacedWriter<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let started = Instant::now();
-        let size = self.0.write(bytes)?;
-        let took = started.elapsed();
-        if took >= SLOW_WRITE_MIN {
-            std::thread::sleep(took.min(PAUSE_MAX));
-        }
-        Ok(size)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
     }
 }
 

@@ -8,7 +8,7 @@
 //! | promotion | an announced txn in the source's history. All standbys deliver txns up to it, and no later one | jumps |
 //! | exchange | the standbys join the source without a vote, and a reconfig gives them the votes | continues |
 //! | force | an administrator, since the source is lost | jumps |
-//! | missed promotion | reports of its own ensemble | that of the others |
+//! | missed promotion | reports of its own ensemble (`missed_promotion`) | that of the others |
 //!
 //! Invariants:
 //! * the source never counts a standby: it introduces itself as an observer, under an id that no member can have, and
@@ -25,9 +25,11 @@
 //! See also: its role while it follows (`standby_role`), the search (`follower::sync_source`), the lag (`source_lag`),
 //! the quorum among standbys (`standby_quorum`), clients during a promotion (`replica::promotion`).
 
+mod missed_promotion;
+
 use std::collections::BTreeSet;
 
-use tracing::{error, info, warn};
+use tracing::{error, info};
 
 use super::context::ZabContext;
 use super::effects::ZabEvent;
@@ -37,9 +39,8 @@ use super::machine::{Zab, ZabRole};
 use super::membership::{Membership, Reconfig, txn_body};
 use super::packet::Proposal;
 use super::source_lag::SourceLag;
-use super::standby_quorum::{NO_VOTE, StandbyQuorum};
+use super::standby_quorum::StandbyQuorum;
 use super::standby_role::SourceCheck;
-use super::vote::{Notification, PeerRole, PeerState, raw_epoch};
 use quorate_base::{DiskCondition, EnsembleConfig, Epoch, Millis, Now, ServerId, SourceRecord, Write, Zxid};
 
 /// The node that promotes standbys. Its data is the id of the promotion.
@@ -56,9 +57,7 @@ pub(super) const SEARCH_PAUSE: Millis = Millis(100);
 const ID_OFFSET: i64 = 1 << 32;
 /// Ticks before a standby with the id of a member tries again.
 const WRONG_ID_PAUSE_TICKS: u64 = 5;
-/// Interval at which a standby asks the other members of its own ensemble whether they have a leader.
-const INQUIRY_INTERVAL: Millis = Millis(2_000);
-/// How long a standby waits for their replies after its start, before it connects to the source.
+/// How long a standby waits for the replies to its first inquiry, before it connects to the source.
 const INQUIRY_WAIT: Millis = Millis(500);
 
 /// A step in the promotion of a standby.
@@ -408,89 +407,6 @@ impl ZabContext {
         self.effects.emit(ZabEvent::Promoted);
         self.leave_source(self.epoch_after_source());
         Some(ZabRole::Looking(Looking::start(self)))
-    }
-
-    /// Asks the voters of its own ensemble for their state. Only those that are promoted reply.
-    pub(super) fn inquire(&mut self) {
-        let (now, own_id, is_serving) = (self.now.mono, self.id(), self.status().is_serving());
-        // Once a reconfig gives it a vote, its votes get the replies, and an inquiry might replace one of them.
-        let Some(standby) = self.standby.as_mut().filter(|_| !self.membership.is_voter(own_id)) else {
-            return;
-        };
-
-        // It has been part of a quorum of standbys, which no longer exists after a promotion.
-        standby.is_new &= !is_serving;
-        if now >= standby.next_inquiry {
-            standby.next_inquiry = now + INQUIRY_INTERVAL;
-            let voters: Vec<ServerId> =
-                standby.own.voters().map(|voter| voter.id).filter(|id| *id != own_id).collect();
-            voters.into_iter().for_each(|voter| self.send_inquiry(voter));
-        }
-    }
-
-    /// Asks one peer for its state. To earlier releases this is a notification without a vote and without a disk.
-    pub(super) fn send_inquiry(&mut self, peer: ServerId) {
-        let report = Some(self.own_report(PeerRole::Standby));
-        let Some(standby) = self.standby.as_mut().filter(|standby| standby.own.members.contains_key(&peer))
-        else {
-            return;
-        };
-
-        standby.quorum.defer_report(self.now.mono);
-        let (state, config) = (PeerState::Looking, Some(standby.own.to_string()));
-        self.effects
-            .vote(peer, Notification { state, vote: NO_VOTE, version: 2, config, history: None, report });
-    }
-
-    /// Leaves the source if a member's notification shows that the other standbys were promoted.
-    pub(super) fn on_member_report(
-        &mut self,
-        from: ServerId,
-        notification: &Notification,
-    ) -> Option<ZabRole> {
-        let (epoch, has_had_leader) = self.promotion_in(notification)?;
-        let is_serving = self.status().is_serving();
-        let standby = self.standby.as_mut().filter(|standby| standby.own.is_voter(from))?;
-        standby.promoted_peers.insert(from);
-
-        // A single peer may have left by mistake. And the txn of an announced promotion is on its way, with which the
-        // clients keep their connections.
-        let expects_txn = is_serving && !standby.promotions.is_empty();
-        if !has_had_leader && (expects_txn || !standby.own.is_quorum(&standby.promoted_peers)) {
-            return None;
-        }
-
-        // This disk may be a new one of a server that has acknowledged txns there, or have txns that only the source
-        // has.
-        warn!(peer = %from, "the other standbys were promoted without this one: joining them");
-        if has_had_leader || standby.is_new {
-            self.give_up_vote(DiskCondition::Incomplete);
-        }
-        self.leave_source(epoch);
-        Some(ZabRole::Looking(Looking::start(self)))
-    }
-
-    /// The epoch at which the sender has left the source, and whether it has had a leader since; `None` unless it is
-    /// promoted.
-    fn promotion_in(&self, notification: &Notification) -> Option<(Epoch, bool)> {
-        if let Some(report) = &notification.report
-            && let PeerRole::Promoted(epoch) = report.role
-        {
-            return Some((epoch, report.disk.epoch >= epoch));
-        }
-
-        // An earlier release shows it only by its leader: with the epoch of a promotion, or the membership of an
-        // exchange.
-        let members =
-            EnsembleConfig::parse(notification.config.as_deref().filter(|_| notification.has_leader())?)
-                .ok()?;
-        match self.epoch_after_source() {
-            epoch if notification.vote.epoch > raw_epoch(epoch) => Some((epoch, true)),
-            _ if members.version.counter() > 0 && members.members.contains_key(&self.id()) => {
-                Some((members.version.epoch(), true))
-            }
-            _ => None,
-        }
     }
 }
 

@@ -10,35 +10,31 @@
 //!
 //! See also: replication (`zab`), the meaning of a request (`prepare`), applying it (`deliver`), reads (`read`).
 
+mod start;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use super::ServerContext;
 use super::clients::Clients;
-use super::conn::unsent::UnsentBytes;
 use super::event::{Effect, Event};
 use super::guests::Guests;
 use super::install::ReceivedSnapshot;
 use super::lead::PendingProposal;
 use super::learn::Validity;
-use super::lease::{LeaseRenewer, ServerLease};
-use super::membership::{EffectiveMembership, MembershipSource, last_overridden_reconfig};
-use super::meters::Meters;
+use super::lease::LeaseRenewer;
+use super::membership::MembershipSource;
 use super::namespace_stats::Namespaces;
 use super::role::{ServingRole, StatusTracker};
-use super::settings::{RecoverError, RuntimeSettings, Settings};
+use super::settings::{RuntimeSettings, Settings};
 use super::snapshot_scheduler::SnapshotScheduler;
 use super::transfer::Transfer;
-use crate::session::{LocalSessions, SessionIds, SessionMode};
-use crate::tree::{SharedTree, Tree, TreeSnapshot, Txn};
-use crate::watch::Watches;
-use quorate_base::{
-    ConnId, DiskCondition, DiskSpace, Epoch, LinkId, LogThrottle, Millis, Now, Recovered, ServerId, Zxid,
-};
+use crate::session::{LocalSessions, SessionIds};
+use crate::tree::{Tree, TreeSnapshot, Txn};
+use quorate_base::{ConnId, DiskSpace, Epoch, LinkId, Millis, Now, ServerId};
 use quorate_zab::effects::{self, ZabEvent};
 use quorate_zab::packet::Packet;
-use quorate_zab::{Input, Reconfig, Zab, ZabRecovered};
+use quorate_zab::{Input, Zab};
 
 /// One server: replication, sessions, clients, and the tree, which it shares with the connections' tasks.
 #[derive(Debug)]
@@ -89,91 +85,6 @@ impl ReplyTo {
 }
 
 impl Replica {
-    /// Creates a server from the recovered data of its disk.
-    pub fn new(
-        now: Now,
-        settings: Settings,
-        mut recovered: Recovered<Tree>,
-        seed: u64,
-    ) -> Result<Replica, RecoverError> {
-        let EffectiveMembership { ensemble: current, proposed, source } =
-            EffectiveMembership::new(&settings, &recovered)?;
-        let (mut tree, snapshot_zxid) = tree_of(&mut recovered, source)?;
-
-        let mut snapshots = SnapshotScheduler::new(settings.snapshots, seed);
-        snapshots.on_replaced(tree.image_bytes());
-        if let Some(zxid) = required_snapshot(&recovered, source, &settings) {
-            snapshots.require_after(zxid);
-        }
-
-        // Even if the clock went back, new sessions must not reuse the ids of old ones.
-        let ids = SessionIds::new(settings.zab.id, now.wall_ms.max(time_of_last(&recovered)), seed);
-
-        // A standalone server ignores `localSessionsEnabled`, as in ZooKeeper.
-        let rule =
-            if source == MembershipSource::Alone { SessionMode::Global } else { settings.local_sessions };
-        let locals = LocalSessions::new(settings.zab.id, settings.zab.tick, rule);
-
-        // With an older membership than it has acknowledged, this server would count the wrong quorum.
-        let is_dynamic = source != MembershipSource::Alone && settings.zab.reconfig == Reconfig::Enabled;
-        if is_dynamic && recovered.ensemble_lost.is_some_and(|version| version > current.version) {
-            recovered.state.condition = DiskCondition::Damaged;
-        }
-
-        let zab_recovered = ZabRecovered {
-            epochs: recovered.epochs,
-            state: recovered.state,
-            reached: recovered.reached,
-            snapshot_zxid,
-            txns: recovered.txns,
-            source: recovered.source,
-        };
-        let mut zab = Zab::new(now, settings.zab.clone(), current, proposed, zab_recovered, seed);
-
-        let mut written = Namespaces::default();
-
-        // On a standby, `/zookeeper/config` shows the membership of the source.
-        if !zab.is_following() && !zab.ensemble().members.is_empty() {
-            let text = zab.ensemble().to_string();
-            tree.set_config(&text, zab.ensemble().version, now.wall_ms);
-            written.on_config(&text);
-        }
-
-        zab.set_retained_bytes(settings.diff_bytes(tree.image_bytes()));
-        let service = Arc::new(ServerContext {
-            tree: SharedTree::new(tree),
-            watches: Watches::new(settings.clients.acl_check, settings.clients.backlog_bytes_max()),
-            settings: settings.clients.clone(),
-            lease: ServerLease::default(),
-            unsent: UnsentBytes::default(),
-            is_leading: AtomicBool::new(false),
-            is_audited: AtomicBool::new(false),
-            meters: Meters::default(),
-            rejections: LogThrottle::default(),
-        });
-
-        Ok(Replica {
-            lease: LeaseRenewer::new(Millis(settings.zab.tick.0 * settings.zab.sync_limit_ticks)),
-            settings,
-            zab,
-            service,
-            role: ServingRole::Idle,
-            status: StatusTracker::new(now.mono),
-            clients: Clients::default(),
-            ids,
-            locals,
-            guests: Guests::default(),
-            leader_keeper_flags: None,
-            written,
-            snapshots,
-            effects: Vec::new(),
-            membership_source: source,
-            received_snapshot: None,
-            transfer: Transfer::default(),
-            has_backlog: false,
-        })
-    }
-
     /// Defers the vote of a server with an empty disk until the servers that its token lists have reported their disks,
     /// or without a token all members.
     pub fn defer_bootstrap_vote(&mut self, token: Option<&BTreeSet<ServerId>>) {
@@ -466,47 +377,6 @@ impl Replica {
             }
         }
     }
-}
-
-/// Returns the tree of the snapshot, and the zxid from which the history continues.
-fn tree_of(recovered: &mut Recovered<Tree>, source: MembershipSource) -> Result<(Tree, Zxid), RecoverError> {
-    let last = recovered.last_zxid();
-    let mut tree = recovered.snapshot.take().map_or_else(Tree::new, |snapshot| snapshot.body);
-    let zxid = tree.zxid();
-
-    // A fuzzy snapshot has parts of later txns, and is correct only once the log has replayed all of them.
-    match tree.fuzzy_until().filter(|reaches| *reaches > last) {
-        Some(reaches) if !recovered.txns.is_empty() => Err(RecoverError::LogTooShort { reaches, last }),
-        // Clients have seen the zxids of txns that are in a snapshot without its log. A leader starts a new epoch in
-        // any case, and a standalone server does so here.
-        Some(reaches) if source == MembershipSource::Alone && reaches.epoch() < Epoch::MAX => {
-            let epoch = reaches.epoch().next();
-            tree.begin_epoch(epoch);
-            Ok((tree, Zxid::new(epoch, 0)))
-        }
-        Some(_) | None => Ok((tree, zxid)),
-    }
-}
-
-/// Returns the txn after which a started server must take a snapshot, if there is one.
-fn required_snapshot(
-    recovered: &Recovered<Tree>,
-    source: MembershipSource,
-    settings: &Settings,
-) -> Option<Zxid> {
-    // The scheduler does not see the txns that are applied already, so a server that restarts often would never take one.
-    if recovered.applied_count > 0 {
-        return Some(recovered.last_zxid());
-    }
-
-    // A snapshot keeps a later start from finding an overridden reconfig in the log.
-    last_overridden_reconfig(source, settings, &recovered.txns)
-}
-
-/// Returns the time of the last txn in the log; 0 without one.
-fn time_of_last<T>(recovered: &Recovered<T>) -> i64 {
-    let last = recovered.txns.last().and_then(|(_, txn)| Txn::decode(txn.clone()).ok());
-    last.map_or(0, |txn| txn.header.time)
 }
 
 /// Converts a duration to the type of requests and responses.

@@ -1,5 +1,7 @@
 //! Tests of costs, limits and many watchers of one path, which clients cannot observe.
 
+use bytes::BytesMut;
+
 use super::*;
 
 const MAILBOX_BYTES_MAX: usize = 16 << 20;
@@ -155,7 +157,9 @@ fn long_watched_paths_cost_a_connection_bounded_memory() {
         assert_eq!(fire(&watches, 1, &path(number)).len(), 1);
         assert_eq!(one.drain(Zxid(1), &mut BytesMut::new()), Ok(1));
     }
-    let refused = (0..200).find(|number| watch(&one, &path(*number)).is_err());
+    assert!((0..4).all(|number| watch(&one, &path(number)).is_ok()));
+    assert_eq!(watch(&one, &path(3)), Ok(0), "a watch that exists needs no room");
+    let refused = (4..200).find(|number| watch(&one, &path(*number)).is_err());
     assert_eq!((refused, registered(&one)), (Some(4), 4));
     assert_eq!(watch(&one, "/a"), Err(Overflow), "the connection must be closed");
     assert!((0..10_000).all(|number| watch(&other, &format!("/{number}{}", "x".repeat(900))).is_ok()));

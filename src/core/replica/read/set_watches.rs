@@ -1,0 +1,63 @@
+//! `setWatches`: restores the watches of a client that has reconnected, and sends the events that it has missed.
+
+use super::ReadContext;
+use crate::proto::request::{AddWatchMode, SetWatchesRequest};
+use crate::proto::{ErrorCode, EventKind};
+use crate::tree::{HINTS_MAX, Hints, NodeRef, PrefetchDepth, Tree};
+use crate::watch::WatchKind;
+
+/// Registers the watches. A watch whose event the client missed is triggered at once.
+/// As in ZooKeeper, a null list fails the request after the lists before it are handled.
+pub(super) fn set_watches(
+    tree: &Tree,
+    context: &ReadContext<'_>,
+    set: &SetWatchesRequest,
+) -> Result<(), ErrorCode> {
+    let notify = |kind, path: &str| context.watcher.queue_missed_event(tree.zxid(), kind, path);
+    let register = |path: &str, kind| context.service.watches.register(context.watcher, path, kind);
+
+    // `relative_zxid` is the last zxid that the client has seen, so a later `mzxid` or `pzxid` is a change that it
+    // missed.
+    for (path, node) in find_all(tree, require_list(&set.data)?) {
+        match node {
+            None => notify(EventKind::Deleted, path),
+            Some(node) if node.stat().mzxid > set.relative_zxid => notify(EventKind::DataChanged, path),
+            Some(_) => register(path, WatchKind::Data),
+        }
+    }
+
+    // The client holds an exist watch only for a node that was missing.
+    for (path, node) in find_all(tree, require_list(&set.exist)?) {
+        match node {
+            None => register(path, WatchKind::Data),
+            Some(_) => notify(EventKind::Created, path),
+        }
+    }
+
+    for (path, node) in find_all(tree, require_list(&set.child)?) {
+        match node {
+            None => notify(EventKind::Deleted, path),
+            Some(node) if node.stat().pzxid > set.relative_zxid => notify(EventKind::ChildrenChanged, path),
+            Some(_) => register(path, WatchKind::Child),
+        }
+    }
+
+    // As in ZooKeeper, persistent watches get no events for the time without a connection.
+    require_list(&set.persistent)?.iter().for_each(|path| context.add_watch(path, AddWatchMode::Persistent));
+    require_list(&set.recursive)?
+        .iter()
+        .for_each(|path| context.add_watch(path, AddWatchMode::PersistentRecursive));
+    Ok(())
+}
+
+/// Looks up the nodes in batches, so that their cache misses overlap.
+fn find_all<'a>(tree: &'a Tree, paths: &'a [String]) -> impl Iterator<Item = (&'a str, Option<NodeRef<'a>>)> {
+    paths.chunks(HINTS_MAX).flat_map(move |batch| {
+        let hints = Hints::new(tree, PrefetchDepth::Node, batch.iter().map(|path| Some(path.as_str())));
+        batch.iter().enumerate().map(move |(at, path)| (path.as_str(), tree.node_by(path, hints.at(at))))
+    })
+}
+
+fn require_list(list: &Option<Vec<String>>) -> Result<&[String], ErrorCode> {
+    list.as_deref().ok_or(ErrorCode::MarshallingError)
+}
