@@ -83,7 +83,7 @@ pub async fn taken_over(namespace: &str, report: &Report) -> anyhow::Result<()> 
     run("helm", &["rollback", "zk", "1", "-n", namespace], "").await?;
     wait_for_rollout(namespace, "zookeeper:e2e").await?;
     report.log(format!("Apache ZooKeeper on all pods after {:.0} s", started.elapsed().as_secs_f64()));
-    // The probe of the old chart does not wait until a member is in sync.
+    // Apache ZooKeeper needs some seconds for each election.
     report.check_clients(Disruption::Outage, &checker.end().await?)?;
     ensure!(self::volumes(namespace).await? == volumes, "the members have other volumes than {volumes:?}");
     // As after the remedy for OrderedReady, only the pods show that this is a takeover.

@@ -57,6 +57,10 @@ const EXAMPLES: &str = r#"
 {replicaCount: 1} - ;2181
 {replicaCount: 3, takeover: true} + initialDelaySeconds: 60
 {replicaCount: 3, takeover: true} + reconfigEnabled=false
+{replicaCount: 3, takeover: true, kubeVersion: v1.30.2-eks-1} + sleep: {seconds: 60}
+{replicaCount: 3, takeover: true, kubeVersion: 1.34.0, terminationGracePeriodSeconds: 30} + sleep: {seconds: 25}
+{replicaCount: 3, takeover: true, kubeVersion: 1.29.0} - preStop
+{replicaCount: 3, kubeVersion: 1.34.0} - preStop
 {jvmFlags: -Xmx1g -Djute.maxbuffer=4000000} + "jute.maxbuffer=4000000"
 {jvmFlags: "-javaagent:a.jar"} ! -javaagent:a.jar cannot take effect
 {extraEnvVars: [{name: JVMFLAGS, value: -Dzookeeper.snapCount=7}]} + "snapCount=7"

@@ -132,6 +132,16 @@ spec:
           {{- end }}
           {{- toYaml $probe | nindent 10 }}
         {{- end }}
+        {{- /*
+        A rollback needs the same pause, but the old chart's pods are ready before they are in sync. So this pod serves on instead.
+        */}}
+        {{- $pause := min 60 (sub .Values.terminationGracePeriodSeconds 5) }}
+        {{- $canSleep := semverCompare ">=1.30-0" (.Values.kubeVersion | default .Capabilities.KubeVersion.Version | toString) }}
+        {{- if and (include "quorate-zookeeper.isTakeover" .) $canSleep (gt $pause 0) }}
+        lifecycle:
+          preStop:
+            sleep: {seconds: {{ $pause }}}
+        {{- end }}
         resources:
           {{- include "quorate-zookeeper.resources" . | nindent 10 }}
         {{- if .Values.containerSecurityContext.enabled }}
