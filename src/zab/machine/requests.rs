@@ -81,7 +81,7 @@ impl Zab {
         }
     }
 
-    /// Sets the size up to which txns beyond [`Settings::commit_log_count`] are kept in memory for learners, at most 16
+    /// Sets the size up to which txns beyond `Settings::commit_log_count` are kept in memory for learners, at most 16
     /// MiB.
     pub fn set_retained_bytes(&mut self, bytes: u64) {
         self.ctx.history.set_retained_bytes(bytes);
