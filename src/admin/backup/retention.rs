@@ -68,6 +68,13 @@ impl<'a> Line<'a> {
 
     /// Returns the backups to delete, so that the newest `keep` remain. `oldest` is of the head's tree, which is valid.
     pub fn expired(&self, keep: u32, oldest: Option<&OldestNode>) -> Vec<&'a BackupName> {
+        // A head that lacks the record of a rollback would take the backups of the lost data for its own.
+        let mut all: Vec<_> = self.histories[0].iter().chain(&self.foreign).copied().collect();
+        all.sort_by_key(|backup| &backup.time);
+        if self.head.history.is_some() && last_rollback(self.head, all) != self.head.since {
+            return Vec::new();
+        }
+
         let mut own: Vec<_> = self.histories.iter().rev().flatten().copied().collect();
         own.truncate(own.len().saturating_sub(keep as usize));
 
@@ -106,17 +113,29 @@ pub fn link(
     oldest: Option<&OldestNode>,
     backups: &[BackupName],
 ) {
-    // A zxid that goes back shows a new start, or an older copy of the disks, which has the same history id. It is recorded,
-    // since later zxids may pass the old ones.
-    let is_previous = |other: &&BackupName| {
-        other.history == new.history && may_be_same_ensemble(new, other) && other.time <= new.time
-    };
-    new.since = match backups.iter().rfind(is_previous) {
-        Some(previous) if previous.zxid > new.zxid => Some(new.time.clone()),
-        previous => previous.and_then(|previous| previous.since.clone()),
-    };
+    // It is recorded, since later zxids may pass the old ones.
+    new.since = last_rollback(new, backups);
     if let Some(lineage) = lineage {
         new.predecessor = find_predecessor(new, lineage, oldest, backups);
+    }
+}
+
+/// Returns the time at which the zxids of a history last went back, up to the backup `head`. That shows a new start, or an older
+/// copy of the disks, which has the same history id.
+fn last_rollback<'a>(
+    head: &'a BackupName,
+    backups: impl IntoIterator<Item = &'a BackupName>,
+) -> Option<String> {
+    let is_earlier = |other: &&BackupName| {
+        other.history == head.history && may_be_same_ensemble(head, other) && other.time <= head.time
+    };
+    let history: Vec<_> = backups.into_iter().filter(is_earlier).chain([head]).collect();
+
+    // A backup that was stored while the folder could not be listed has no record, so all since the last record are compared.
+    let recorded = history.iter().rposition(|backup| backup.since.is_some()).unwrap_or(0);
+    match history[recorded..].windows(2).rfind(|pair| pair[0].zxid > pair[1].zxid) {
+        Some(pair) => Some(pair[1].time.clone()),
+        None => history[recorded].since.clone(),
     }
 }
 
@@ -189,9 +208,10 @@ fn may_be_same_ensemble(one: &BackupName, other: &BackupName) -> bool {
 
 /// Returns whether nothing in the names says that `other` is of another ensemble or history than the later backup `last`.
 fn is_same_history(last: &BackupName, other: &BackupName) -> bool {
+    let lacks_record = other.since.is_none() && last.since.as_ref().is_some_and(|since| *since <= other.time);
     may_be_same_ensemble(last, other)
         && last.history == other.history
-        && other.since == last.since
+        && (other.since == last.since || lacks_record)
         && (last.history.is_some() || other.zxid <= last.zxid)
 }
 
@@ -206,6 +226,8 @@ mod tests {
     struct Folder {
         backups: Vec<BackupName>,
         count: u64,
+        /// Whether a new backup is stored without a listing of the others.
+        is_unlisted: bool,
     }
 
     /// An ensemble whose tree changes between two backups.
@@ -265,7 +287,7 @@ mod tests {
                     predecessor: None,
                 };
                 let oldest = source.oldest.as_ref();
-                link(&mut name, source.lineage, oldest, &self.backups);
+                link(&mut name, source.lineage, oldest, if self.is_unlisted { &[] } else { &self.backups });
                 self.backups.push(name.clone());
 
                 let all = self.backups.clone();
@@ -290,6 +312,22 @@ mod tests {
             let mut copy = source.clone();
             folder.save(&mut source, 4);
             assert_eq!(folder.save(&mut copy, 9), (vec![12, 13], vec![3, 4]));
+        }
+    }
+
+    #[test]
+    fn backup_without_a_listing_does_not_hide_a_rollback() {
+        for listed in 0..6 {
+            let mut folder = Folder::default();
+            let mut source = Source::new(&folder, Some("a"), Some(1));
+            let mut copy = source.clone();
+            folder.save(&mut source, 4);
+            folder.save(&mut copy, listed);
+
+            folder.is_unlisted = true;
+            folder.save(&mut copy, 1);
+            folder.is_unlisted = false;
+            assert_eq!(folder.save(&mut copy, 8 - listed), (vec![12, 13], vec![3, 4]), "after {listed}");
         }
     }
 
