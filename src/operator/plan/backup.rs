@@ -59,9 +59,16 @@ fn job(view: &EnsembleView<'_>, schedule: &ManagedObject, uid: &str) -> Option<P
         return Some(PlanAction::Delete { object, uid: uid.clone(), reason });
     }
 
-    // A backup needs members that serve. Each template is tried once, and the schedule does the rest.
+    // A backup needs members that serve. Each template is tried once for an overdue backup, and the schedule does the rest.
     let is_true = |kind| condition(&view.observed.status, kind).map(|condition| condition.status == "True");
     let is_needed = is_true("BackupHealthy") == Some(false) && is_true("Available") == Some(true);
-    let is_tried = runs.iter().any(|run| run.is_active || run.template_hash == hash);
-    (is_needed && !is_tried).then(|| PlanAction::Create(Box::new(render::backup_job(schedule, uid))))
+    let due_ms = view.observed.status.backup.due_time.as_ref().map_or(0, |due| due.0.as_millisecond());
+    let job = is_needed.then(|| render::backup_job(schedule, uid, due_ms))?;
+
+    // An earlier run of this template does not count: a revert brings back the template of the last success.
+    let name = job.key().name;
+    let is_attempt = |run: &BackupRun| {
+        run.is_active || run.name == name || (run.template_hash == hash && run.created_ms >= due_ms)
+    };
+    (!runs.iter().any(is_attempt)).then(|| PlanAction::Create(Box::new(job)))
 }

@@ -67,10 +67,11 @@ pub fn backup_hash(schedule: &ManagedObject) -> &str {
     hash.expect("the CronJob is built with a hash")
 }
 
-/// Builds a run of the CronJob with this uid. Its name has the hash, so that each template is tried once.
-pub fn backup_job(schedule: &ManagedObject, uid: &str) -> ManagedObject {
+/// Builds a run of the CronJob with this uid. Its name is unique for the template and the time at which the backup was due.
+pub fn backup_job(schedule: &ManagedObject, uid: &str, due_ms: i64) -> ManagedObject {
     let (name, mut job) = (schedule.key().name, schedule.json["spec"]["jobTemplate"].clone());
-    job["metadata"]["name"] = json!(format!("{name}-{}", backup_hash(schedule)));
+    job["metadata"]["name"] =
+        json!(format!("{name}-{}", object::hash(&json!([backup_hash(schedule), due_ms]))));
     job["metadata"]["ownerReferences"] =
         json!([{"apiVersion": "batch/v1", "kind": "CronJob", "name": name, "uid": uid, "controller": true}]);
     ManagedObject::new::<Job>(ObjectKind::Job, job)

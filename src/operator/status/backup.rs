@@ -28,7 +28,7 @@ pub(super) fn status(view: &EnsembleView<'_>) -> BackupStatus {
     let Some(backup) = &view.desired.spec.backup else { return BackupStatus::default() };
     let key = ObjectKey { kind: ObjectKind::CronJob, name: render::backup_name(view.desired) };
     let schedule = view.observed.objects.get(&key).and_then(|json| CronJob::deserialize(json).ok());
-    let CronJob { metadata, spec, status: recorded } = schedule.unwrap_or_default();
+    let CronJob { metadata, status: recorded, .. } = schedule.unwrap_or_default();
     let recorded = recorded.unwrap_or_default();
 
     // The last status remembers what Jobs have reported that are deleted by now.
@@ -52,13 +52,13 @@ pub(super) fn status(view: &EnsembleView<'_>) -> BackupStatus {
         status.last_successful_time = status.last_successful_time.max(recorded.last_successful_time);
     }
 
-    // A CronJob records no run that it has missed, so the time comes from its schedule. `@every` has no fixed times.
+    // A CronJob records no run that it has missed, and may be gone, so the time comes from the spec. `@every` has no
+    // fixed times.
     status.last_schedule_time = recorded.last_schedule_time;
     status.due_time = match &status.last_successful_time {
         _ if view.desired.size == 0 => None,
         None => metadata.creation_timestamp,
-        Some(last) => spec
-            .and_then(|spec| next_run(&spec.schedule, last.0))
+        Some(last) => next_run(&backup.schedule, last.0)
             .or_else(|| status.last_schedule_time.clone().filter(|scheduled| scheduled > last)),
     };
     status

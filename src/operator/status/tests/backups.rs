@@ -6,6 +6,7 @@ use super::pair;
 use super::scene::{DAY_MS, StatusFixture};
 use crate::admin::report::SaveReport;
 use crate::backup_run::{BackupRun, RunState};
+use crate::object::ObjectKind;
 use crate::plan::{PlanAction, plan};
 
 const HOUR_MS: i64 = DAY_MS / 24;
@@ -117,6 +118,37 @@ fn stuck_job_is_named_and_replaced_after_a_change_of_the_spec() {
     assert_eq!(job_actions(&mut scene), ["create"]);
     succeed(&mut scene, None);
     assert_eq!(job_actions(&mut scene), [""; 0]);
+}
+
+#[test]
+fn revert_to_the_template_of_the_last_success_starts_a_job() {
+    let mut scene = scheduled("@daily");
+    let schedule = scene.observed.objects.iter().find(|(key, _)| key.kind == ObjectKind::CronJob);
+    let template = &schedule.expect("there is a schedule").1["spec"]["jobTemplate"];
+    let hash = template["metadata"]["annotations"]["quorate.dev/template-hash"].as_str();
+    let hash = hash.expect("the template has a hash").to_owned();
+    let use_current_template = |scene: &mut StatusFixture| {
+        scene.observed.backup_runs.iter_mut().flatten().for_each(|run| run.template_hash.clone_from(&hash));
+    };
+
+    // The next Job was stuck with a wrong template, and has been deleted after the revert.
+    succeed(&mut scene, None);
+    use_current_template(&mut scene);
+    scene.now_ms += DAY_MS + HOUR_MS;
+    assert_eq!(job_actions(&mut scene), ["create"]);
+
+    add_run(&mut scene, RunState::Failed("wrong key".to_owned()));
+    use_current_template(&mut scene);
+    assert_eq!(job_actions(&mut scene), [""; 0], "it is tried once");
+}
+
+#[test]
+fn backup_becomes_overdue_without_a_cron_job() {
+    let mut scene = scheduled("@daily");
+    succeed(&mut scene, None);
+    scene.observed.objects.retain(|key, _| key.kind != ObjectKind::CronJob);
+    scene.now_ms += 2 * DAY_MS;
+    assert_eq!(scene.says("BackupHealthy"), pair("False", "BackupOverdue"));
 }
 
 #[test]
