@@ -29,7 +29,11 @@ def tar(files, time=0):
 
 def compress(content):
     """Content in gzip's format."""
-    return gzip.compress(content, compresslevel=6, mtime=0)
+    # Not `gzip.compress`, whose header depends on Python's version.
+    buffer = io.BytesIO()
+    with gzip.GzipFile(fileobj=buffer, mode="wb", compresslevel=6, mtime=0) as file:
+        file.write(content)
+    return buffer.getvalue()
 
 
 def with_directories(files):
