@@ -80,8 +80,8 @@ pub enum Write {
     },
     /// Replaces the state of the disk, once all earlier txns are durable.
     State(DiskState),
-    /// Replaces the record about a followed ensemble.
-    Source(SourceRecord),
+    /// Replaces the record about a followed ensemble. Boxed, since it would more than double the size of each append.
+    Source(Box<SourceRecord>),
 }
 
 /// Sessions, ACL table and nodes up to and with the end marker, as in a snapshot file after its header. They are

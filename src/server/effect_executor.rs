@@ -227,7 +227,7 @@ impl EffectExecutor {
 
         // A standby that joins or leaves its source is no longer an outsider.
         if let Write::Source(record) = &write {
-            self.is_outsider = matches!(record, SourceRecord::Following { .. });
+            self.is_outsider = matches!(**record, SourceRecord::Following { .. });
         }
 
         self.written = seq;
@@ -388,12 +388,14 @@ fn memberships(write: &Write, configured: &EnsembleConfig) -> Option<Vec<Ensembl
             let texts = [Some(current), proposed.as_ref()].into_iter().flatten();
             Some(texts.filter_map(|text| EnsembleConfig::parse(text).ok()).collect())
         }
-        Write::Source(SourceRecord::Joined { current, proposed }) => {
-            Some(memberships_when_joined(current, proposed.as_ref(), configured))
-        }
-        Write::Source(SourceRecord::Following { .. }) => Some(vec![configured.clone()]),
-        Write::Source(SourceRecord::Left(_))
-        | Write::Append { .. }
+        Write::Source(record) => match &**record {
+            SourceRecord::Joined { current, proposed } => {
+                Some(memberships_when_joined(current, proposed.as_ref(), configured))
+            }
+            SourceRecord::Following { .. } => Some(vec![configured.clone()]),
+            SourceRecord::Left(_) => None,
+        },
+        Write::Append { .. }
         | Write::Epochs(_)
         | Write::Truncate(_)
         | Write::Replace { .. }

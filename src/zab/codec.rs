@@ -274,7 +274,8 @@ fn from_leader(record: QuorumPacket) -> Result<Option<Packet>, DecodeError> {
             }
 
             // Quorate's extension is in two places: after the version in the data, and in the packet's identities.
-            let mark = mark(&mut reader).map(|mark| with_leader_identities(mark, &record.identities));
+            let mark =
+                mark(&mut reader).map(|mark| Box::new(with_leader_identities(mark, &record.identities)));
             Packet::LeaderInfo { epoch: epoch("epoch", record.zxid.0 >> 32)?, mark }
         }
         DIFF => Packet::Diff(record.zxid, anchor(record.data)),
@@ -341,7 +342,7 @@ fn learner_info(record: QuorumPacket) -> Result<Packet, DecodeError> {
 
     let has_version = reader.remaining() >= 8;
     let config_version = if has_version { Some(Zxid(reader.i64("config version")?)) } else { None };
-    Ok(Packet::LearnerInfo { observer, accepted, id, config_version, mark: mark(&mut reader) })
+    Ok(Packet::LearnerInfo { observer, accepted, id, config_version, mark: mark(&mut reader).map(Box::new) })
 }
 
 fn epoch(field: &'static str, value: i64) -> Result<Epoch, DecodeError> {
@@ -355,8 +356,8 @@ pub fn encode(packet: &Packet, out: &mut BytesMut) {
         Packet::LearnerInfo { .. } => put_learner_info(packet, out),
         Packet::LeaderInfo { epoch, mark } => {
             data.i32(PROTOCOL_VERSION);
-            put_mark(&mut data, mark);
-            let identities = mark.iter().flat_map(leader_identities);
+            put_mark(&mut data, mark.as_deref());
+            let identities = mark.as_deref().into_iter().flat_map(leader_identities);
             put_with(out, LEADER_INFO, Zxid::new(*epoch, 0), Some(&data.bytes), identities);
         }
         Packet::AckEpoch { current, last } => {
@@ -428,7 +429,7 @@ fn put_learner_info(packet: &Packet, out: &mut BytesMut) {
         data.i64(id.0).i32(PROTOCOL_VERSION);
         if let Some(version) = config_version {
             data.i64(version.0);
-            put_mark(&mut data, mark);
+            put_mark(&mut data, mark.as_deref());
         }
     }
     put(out, kind, Zxid::new(*accepted, 0), id.is_some().then_some(&data.bytes[..]));

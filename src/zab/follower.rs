@@ -191,7 +191,7 @@ impl Follower {
             accepted: if ctx.is_following() { Epoch(0) } else { ctx.epochs.accepted },
             id: Some(ctx.learner_id()),
             config_version: Some(ctx.membership.current().version),
-            mark: Some(QuorateExtension { lineage: None, ..ctx.extension() }),
+            mark: Some(Box::new(QuorateExtension { lineage: None, ..ctx.extension() })),
         };
         ctx.effects.send(link, greeting, SendOrder::InOrder);
     }

@@ -43,14 +43,7 @@ impl Zab {
 impl Packet {
     /// Whether a guest introduces itself. Guests are observers.
     pub fn is_from_guest(&self) -> bool {
-        matches!(
-            self,
-            Packet::LearnerInfo {
-                observer: true,
-                mark: Some(QuorateExtension { sessions: Some(_), .. }),
-                ..
-            }
-        )
+        matches!(self, Packet::LearnerInfo { observer: true, mark: Some(mark), .. } if mark.sessions.is_some())
     }
 }
 

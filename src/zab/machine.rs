@@ -336,6 +336,7 @@ impl Zab {
     }
 
     /// Removes the next effect. Effects must be performed in this order.
+    #[inline]
     pub fn pop_effect(&mut self) -> Option<Effect> {
         self.ctx.effects.pop()
     }

@@ -71,7 +71,8 @@ pub struct QuorateExtension {
     pub keeper_flags: Option<u16>,
 }
 
-/// A packet on the quorum port, with its type number in Apache ZooKeeper.
+/// A packet on the quorum port, with its type number in Apache ZooKeeper. Each txn moves several packets many times, so
+/// what is large and rare is boxed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Packet {
     /// FOLLOWERINFO (11) or OBSERVERINFO (16): a learner introduces itself.
@@ -85,14 +86,14 @@ pub enum Packet {
         /// The version of its committed membership; `None` if the packet does not contain it.
         config_version: Option<Zxid>,
         /// Only from a Quorate server.
-        mark: Option<QuorateExtension>,
+        mark: Option<Box<QuorateExtension>>,
     },
     /// LEADERINFO (17): the new epoch.
     LeaderInfo {
         /// The epoch that the leader proposes.
         epoch: Epoch,
         /// Only from a Quorate server, and only to a learner that sent an extension.
-        mark: Option<QuorateExtension>,
+        mark: Option<Box<QuorateExtension>>,
     },
     /// ACKEPOCH (18): the learner accepts the epoch, and reports its history.
     AckEpoch {

@@ -311,7 +311,7 @@ impl ZabContext {
         info!(%epoch, "promoted: not following another ensemble any more");
 
         // The record is written before the epoch: with that epoch, this server must never connect to the source again.
-        self.effects.write(Write::Source(SourceRecord::Left(epoch)));
+        self.effects.write(Write::Source(Box::new(SourceRecord::Left(epoch))));
         self.membership = Membership::new(standby.own.clone(), None, self.settings.reconfig);
         self.search = MasterSearch::default();
         self.promise(epoch, standby.own);
@@ -339,7 +339,9 @@ impl ZabContext {
 
     fn write_following(&mut self) {
         let Some(standby) = &self.standby else { return };
-        self.effects.write(Write::Source(SourceRecord::Following { promotions: standby.promotions.clone() }));
+        self.effects.write(Write::Source(Box::new(SourceRecord::Following {
+            promotions: standby.promotions.clone(),
+        })));
     }
 
     /// Stores the memberships. Those of a joined source are kept apart until a reconfig has made this server a member.
@@ -347,7 +349,7 @@ impl ZabContext {
         let (current, proposed) = (self.membership.current(), self.membership.proposed());
         if self.standby.is_some() && !current.members.contains_key(&self.id()) {
             let record = SourceRecord::Joined { current: current.clone(), proposed: proposed.cloned() };
-            self.effects.write(Write::Source(record));
+            self.effects.write(Write::Source(Box::new(record)));
             return;
         }
 
@@ -356,7 +358,7 @@ impl ZabContext {
         if self.standby.take().is_some() {
             info!("promoted: a reconfig has made this server a member");
             self.epoch_min = current.version.epoch();
-            self.effects.write(Write::Source(SourceRecord::Left(self.epoch_min)));
+            self.effects.write(Write::Source(Box::new(SourceRecord::Left(self.epoch_min))));
         }
     }
 

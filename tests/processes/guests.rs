@@ -142,7 +142,7 @@ fn cpu_seconds(ensemble: &Ensemble, members: &[usize]) -> anyhow::Result<f64> {
 /// Connects as a guest, and answers the leader until UPTODATE arrives.
 async fn join(host: String, id: i64) -> anyhow::Result<TcpStream> {
     let mut stream = TcpStream::connect(&host).await.context("cannot connect to a follower")?;
-    let mark = QuorateExtension { sessions: Some(SessionId::NONE), ..QuorateExtension::default() };
+    let mark = Box::new(QuorateExtension { sessions: Some(SessionId::NONE), ..QuorateExtension::default() });
     let greeting = Packet::LearnerInfo {
         observer: true,
         accepted: Epoch(0),

@@ -70,7 +70,9 @@ impl World {
             return self.on_disk_error(process.slot, &err);
         }
         let has_more = !running.queued.is_empty();
-        let has_left = batch.iter().any(|(_, write)| matches!(write, Write::Source(SourceRecord::Left(_))));
+        let has_left = batch.iter().any(
+            |(_, write)| matches!(write, Write::Source(record) if matches!(**record, SourceRecord::Left(_))),
+        );
         self.servers[process.slot.0].is_promoted |= has_left;
         if has_more {
             self.begin_batch(process);

@@ -82,7 +82,10 @@ impl Liar {
             _ => Epoch(0),
         };
 
-        let mark = Some(QuorateExtension { sessions: Some(SessionId::NONE), ..QuorateExtension::default() });
+        let mark = Some(Box::new(QuorateExtension {
+            sessions: Some(SessionId::NONE),
+            ..QuorateExtension::default()
+        }));
         Packet::LearnerInfo { observer: true, accepted, id: Some(id), config_version: None, mark }
     }
 

@@ -13,6 +13,7 @@ use quorate_base::wire::DecodeError;
 pub const FRAME_BYTES_MAX: u32 = 0xf_ffff;
 
 /// Removes the next frame from the front of `stream`; `None` if it is not complete yet.
+#[inline]
 pub fn next_frame(stream: &mut BytesMut, frame_bytes_max: u32) -> Result<Option<Bytes>, DecodeError> {
     let Some(prefix) = stream.first_chunk::<4>() else {
         return Ok(None);
@@ -31,8 +32,9 @@ pub fn next_frame(stream: &mut BytesMut, frame_bytes_max: u32) -> Result<Option<
         return Ok(None);
     }
 
-    stream.advance(4);
-    Ok(Some(stream.split_to(size).freeze()))
+    let mut frame = stream.split_to(4 + size).freeze();
+    frame.advance(4);
+    Ok(Some(frame))
 }
 
 #[cfg(test)]

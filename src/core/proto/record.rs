@@ -203,6 +203,7 @@ impl Stat {
         })
     }
 
+    #[inline]
     pub fn encode(&self, writer: &mut Writer) {
         let mut record = FixedRecord::<68>::default();
         record.i64(self.czxid.0).i64(self.mzxid.0).i64(self.ctime).i64(self.mtime);

@@ -252,6 +252,7 @@ impl Request {
     }
 
     /// Returns the path of a read that may set a watch; `None` for other requests, and for null.
+    #[inline]
     pub fn read_path(&self) -> Option<&str> {
         let (Request::GetData(read)
         | Request::Exists(read)

@@ -153,6 +153,7 @@ impl ConnectionCore {
 
     /// Adds authenticated identities. They apply to every request that is read after this call.
     pub fn add_auth(&mut self, ids: impl IntoIterator<Item = Id>) -> Result<(), TooManyIds> {
+        self.pin_identities();
         ids.into_iter().try_for_each(|id| self.auth_info.add(id))?;
         self.is_admitted = self.is_admitted || self.schemes().has_required_scheme(self.auth_info.list());
         Ok(())
@@ -317,6 +318,7 @@ impl ConnectionCore {
 
     /// Returns whether more may be read from the socket: not while the client waits for its session, or has too many
     /// pending requests or unsent replies.
+    #[inline]
     pub fn can_read(&self) -> bool {
         match self.state {
             ConnectionPhase::Handshake | ConnectionPhase::Draining(_) => true,
@@ -330,6 +332,7 @@ impl ConnectionCore {
         }
     }
 
+    #[inline]
     fn has_output_room(&self) -> bool {
         self.output.len() < self.service.unsent.limit(OUTPUT_HIGH_WATERMARK)
     }
@@ -341,6 +344,7 @@ impl ConnectionCore {
 
     /// Takes the bytes for the client. There are more as long as the connection
     /// [`has ready reads`](ConnectionCore::has_ready_reads).
+    #[inline]
     pub fn take_bytes(&mut self) -> ReplyBytes {
         self.answer_ready_reads();
 
@@ -352,6 +356,7 @@ impl ConnectionCore {
     }
 
     /// Returns whether there are bytes for the client that can be sent together with the next reply of the event loop.
+    #[inline]
     pub fn may_delay_write(&self) -> bool {
         !self.output.is_empty() && self.in_loop > 0 && self.can_read()
     }
@@ -431,6 +436,7 @@ impl ConnectionCore {
         }
     }
 
+    #[inline]
     fn drain(&mut self, zxid: Zxid) {
         match self.watcher.drain(zxid, &mut self.output.own.bytes) {
             Ok(count) => self.counts.events += count,
@@ -444,6 +450,7 @@ impl ConnectionCore {
         }
     }
 
+    #[inline]
     fn after_reply(&mut self, after: AfterReply) {
         // A draining connection reads no more requests, so it closes after its last reply.
         let is_last = matches!(self.state, ConnectionPhase::Draining(_))

@@ -14,7 +14,9 @@ use super::event::{CloseMode, Effect};
 use super::machine::{Replica, ReplyTo};
 use super::role::ServingRole;
 use crate::proto::Op;
-use crate::tree::{ApplyResult, DigestMismatch, NodeChange, NodeLocation, Tree, Txn, TxnBody};
+use crate::tree::{
+    ApplyResult, DigestMismatch, Hints, NodeChange, NodeLocation, PrefetchDepth, Tree, Txn, TxnBody,
+};
 use quorate_base::{DiskCondition, Now};
 use quorate_zab::packet::Proposal;
 
@@ -85,6 +87,13 @@ impl Replica {
         let (applied, image_bytes) = self.service.tree.write(|tree| {
             // Prefetches the nodes of all txns, so that their memory accesses overlap.
             tree.fetch(batch.iter().filter_map(|due| Some((due.found?.place, due.txn.body.path()?))));
+
+            // A learner has not looked up its nodes yet. The hints are of no use once the tree changes, but the nodes
+            // stay in the processor's cache.
+            if batch.len() > 1 && batch[0].found.is_none() {
+                Hints::new(tree, PrefetchDepth::Node, batch.iter().map(|due| due.txn.body.path()));
+            }
+
             let mut apply = |PendingTxn { txn, found, .. }: &PendingTxn| {
                 let zxid = txn.header.zxid;
                 let is_logged = is_audited && matches!(txn.body, TxnBody::CloseSession { .. });

@@ -41,12 +41,10 @@ impl Guests {
     /// Records the sessions that a packet gives to a guest, and adds the policy for the guest's clients to LEADERINFO.
     pub fn on_sent(&mut self, link: LinkId, packet: &mut Packet, settings: &Settings) {
         match packet {
-            Packet::LeaderInfo {
-                mark: Some(QuorateExtension { sessions: Some(first), client_policy, .. }),
-                ..
-            } => {
-                self.ranges.insert(link, *first);
-                *client_policy = Some(ClientPolicy::of(settings).encode());
+            Packet::LeaderInfo { mark: Some(mark), .. } => {
+                let Some(first) = mark.sessions else { return };
+                self.ranges.insert(link, first);
+                mark.client_policy = Some(ClientPolicy::of(settings).encode());
             }
             Packet::Revalidated { session, valid: true } if self.ranges.contains_key(&link) => {
                 self.resumed.insert(*session, link);

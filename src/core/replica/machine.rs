@@ -342,7 +342,7 @@ impl Replica {
             }
             Packet::LeaderInfo { epoch, mark } => {
                 self.leader_keeper_flags = mark.as_ref().and_then(|mark| Some((*epoch, mark.keeper_flags?)));
-                self.guests.adopt_policy(mark.as_ref(), &self.settings).err().map(|error| error.to_string())
+                self.guests.adopt_policy(mark.as_deref(), &self.settings).err().map(|error| error.to_string())
             }
             Packet::LearnerInfo { .. }
             | Packet::AckEpoch { .. }

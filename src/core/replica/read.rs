@@ -13,21 +13,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tracing::warn;
 
-use self::set_watches::set_watches;
+use self::set_watches::{set_watches, take_first_watches};
 use super::ServerContext;
 use super::event::AfterReply;
 use super::keeper;
 use super::namespace_stats::NamespaceTallies;
 use crate::proto::keeper::KeeperRead;
-use crate::proto::request::{AddWatchMode, ReadRequest, SetWatchesRequest, WatcherRequest};
+use crate::proto::request::{AddWatchMode, ReadRequest, WatcherRequest};
 use crate::proto::response::{NAME_BYTES, Names};
 use crate::proto::{ErrorCode, Id, Op, ReadOp, ReplyHeader, Request, Response, perms};
 use crate::tree::{Hint, NodeRef, Tree, acl};
 use crate::watch::{WatchKind, Watcher};
 use quorate_base::{Millis, SessionId, Zxid};
-
-/// Maximum number of watches that a connection restores under one read lock of the tree.
-const WATCHES_PER_HOLD: usize = 512;
 
 /// A request that this server executes itself, in the client's order.
 #[derive(Clone, Debug, PartialEq)]
@@ -63,31 +60,16 @@ pub enum LocalRequest {
 impl LocalRequest {
     /// Splits the first watches off a long `setWatches`, as a request that needs no reply. Each watch is compared with
     /// the tree by itself, so txns may come between the portions.
+    #[inline]
     pub fn take_portion(&mut self) -> Option<LocalRequest> {
         let LocalRequest::Read(Request::SetWatches(set) | Request::SetWatches2(set)) = self else {
             return None;
         };
-
-        // Lists after a null list are not handled.
-        let lists = [&mut set.data, &mut set.exist, &mut set.child, &mut set.persistent, &mut set.recursive];
-        let lists: Vec<&mut Vec<String>> = lists.into_iter().map_while(Option::as_mut).collect();
-        if lists.iter().map(|list| list.len()).sum::<usize>() <= WATCHES_PER_HOLD {
-            return None;
-        }
-
-        // The lists are drained in the order in which `set_watches` handles them.
-        let (mut lists, mut room) = (lists.into_iter(), WATCHES_PER_HOLD);
-        let [data, exist, child, persistent, recursive] = std::array::from_fn(|_| {
-            let taken: Vec<String> = lists.next().map(|list| list.drain(..room.min(list.len())).collect())?;
-            room -= taken.len();
-            Some(taken)
-        });
-        let portion =
-            SetWatchesRequest { relative_zxid: set.relative_zxid, data, exist, child, persistent, recursive };
-        Some(LocalRequest::Read(Request::SetWatches2(Box::new(portion))))
+        Some(LocalRequest::Read(Request::SetWatches2(Box::new(take_first_watches(set)?))))
     }
 
     /// Returns the path of a read that is frequent enough to prefetch its node.
+    #[inline]
     pub fn path(&self) -> Option<&str> {
         match self {
             LocalRequest::Read(request) => request.read_path(),

@@ -81,6 +81,7 @@ impl<'a> Hints<'a> {
     }
 
     /// Returns the hint for the path with index `at`; `None` if there is none.
+    #[inline]
     pub fn at(&self, at: usize) -> Option<Hint<'a>> {
         let (parent, number) = *self.of.get(at)?;
         (number != ROOT).then_some(Hint { tree: self.tree, parent, number })
@@ -96,6 +97,7 @@ impl<'a> Hint<'a> {
     }
 
     /// Returns the node, if the hint was right. The hint must be for the same path.
+    #[inline]
     fn check(self, path: &str) -> Option<&'a Node> {
         let node = self.tree.nodes.at(self.number)?;
         let before_name = path.as_bytes().strip_suffix(node.name_bytes())?;
@@ -105,6 +107,7 @@ impl<'a> Hint<'a> {
 
 impl Tree {
     /// Returns the node at a path, with or without a hint.
+    #[inline]
     pub fn node_by<'a>(&'a self, path: &str, hint: Option<Hint<'a>>) -> Option<NodeRef<'a>> {
         match hint {
             Some(hint) if hint.check(path).is_some() => Some(self.node_at(hint.number)),

@@ -22,6 +22,7 @@ impl SharedTree {
     }
 
     /// Reads the tree, in parallel to other readers. The closure must be short, since it blocks the writer.
+    #[inline]
     pub fn read<R>(&self, look: impl FnOnce(&Tree) -> R) -> R {
         // A panic of the writer aborts the process, and a panic of a reader leaves the tree unchanged.
         look(&self.tree.read().unwrap_or_else(PoisonError::into_inner))

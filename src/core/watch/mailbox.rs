@@ -20,11 +20,13 @@ impl Watcher {
 
     /// Moves the events of txns up to `zxid` from the mailbox to the end of `output`, and returns their number. Returns
     /// an error if events or a watch were dropped because of a limit: then the connection must be closed.
+    #[inline]
     pub fn drain(&self, zxid: Zxid, output: &mut BytesMut) -> Result<u64, Overflow> {
-        if self.waiting.load(Ordering::Acquire) == 0 {
-            return Ok(0);
-        }
+        // This precedes every reply, and the mailbox is mostly empty.
+        if self.waiting.load(Ordering::Acquire) == 0 { Ok(0) } else { self.drain_under_lock(zxid, output) }
+    }
 
+    fn drain_under_lock(&self, zxid: Zxid, output: &mut BytesMut) -> Result<u64, Overflow> {
         // Later events stay queued: they must follow the replies that do not show their changes yet.
         let (mut state, mut count) = (self.lock(), 0);
         while let Some((_, frame)) = state.mailbox.pop_front_if(|(of_event, _)| *of_event <= zxid) {

@@ -38,7 +38,7 @@ pub(super) fn mark(reader: &mut Reader) -> Option<QuorateExtension> {
 }
 
 /// Appends the extension, if there is one.
-pub(super) fn put_mark(writer: &mut Writer, mark: &Option<QuorateExtension>) {
+pub(super) fn put_mark(writer: &mut Writer, mark: Option<&QuorateExtension>) {
     if let Some(mark) = mark {
         writer.raw(MARK).buffer(mark.ensemble_id.as_deref().map(str::as_bytes));
         if let Some(sessions) = mark.sessions {

@@ -191,7 +191,7 @@ fn proposal(zxid: i64, body: Vec<u8>) -> Proposal {
     Proposal { zxid: Zxid(zxid), txn: txn.finish() }
 }
 
-fn a_mark() -> impl Strategy<Value = Option<QuorateExtension>> {
+fn a_mark() -> impl Strategy<Value = Option<Box<QuorateExtension>>> {
     let ensemble_id = proptest::option::of("[a-z0-9-]{0,40}");
     let policy = proptest::collection::vec(any::<u8>(), 0..40).prop_map(Bytes::from);
     let sessions = (any::<i64>().prop_map(SessionId), proptest::option::of(policy));
@@ -211,7 +211,7 @@ fn a_mark() -> impl Strategy<Value = Option<QuorateExtension>> {
             keeper_flags,
         }
     });
-    proptest::option::of(mark)
+    proptest::option::of(mark.prop_map(Box::new))
 }
 
 fn from_learners() -> impl Strategy<Value = Packet> {
@@ -226,7 +226,11 @@ fn from_learners() -> impl Strategy<Value = Packet> {
                 accepted: Epoch(accepted),
                 id: Some(ServerId(id)),
                 config_version: Some(Zxid(version)),
-                mark: mark.map(|mark| QuorateExtension { lineage: None, keeper_flags: None, ..mark }),
+                mark: mark.map(|mark| Box::new(QuorateExtension {
+                    lineage: None,
+                    keeper_flags: None,
+                    ..*mark
+                })),
             }
         ),
         (proptest::option::of(0..=Epoch::MAX.0), any::<i64>())

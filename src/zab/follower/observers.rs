@@ -247,7 +247,7 @@ impl Follower {
             return self.drop_observer(ctx, link, "this port accepts only observers");
         };
 
-        if ctx.is_other_ensemble(mark.as_ref()) {
+        if ctx.is_other_ensemble(mark.as_deref()) {
             return self.drop_observer(ctx, link, "it belongs to another ensemble");
         }
 
@@ -274,7 +274,7 @@ impl Follower {
         let Some(observer) = self.observers.links.get_mut(&link) else { return };
         (observer.id, observer.quorate, observer.stage) = (id, mark.is_some(), ObserverStage::EpochProposed);
         observer.is_guest = is_guest;
-        let mark = mark.map(|_| if is_guest { ctx.extension_for_guest() } else { ctx.extension() });
+        let mark = mark.map(|_| Box::new(if is_guest { ctx.extension_for_guest() } else { ctx.extension() }));
         ctx.effects.send(link, Packet::LeaderInfo { epoch: self.epoch, mark }, SendOrder::InOrder);
     }
 

@@ -47,7 +47,7 @@ impl Follower {
         let Packet::LeaderInfo { epoch, mark } = packet else {
             return Some(self.resync(ctx, "expected LEADERINFO as the first packet"));
         };
-        if ctx.is_other_ensemble(mark.as_ref()) {
+        if ctx.is_other_ensemble(mark.as_deref()) {
             return Some(self.resync(ctx, "the leader belongs to another ensemble"));
         }
 

@@ -60,7 +60,7 @@ impl Leader {
             return None;
         }
 
-        if ctx.is_other_ensemble(mark.as_ref()) {
+        if ctx.is_other_ensemble(mark.as_deref()) {
             self.drop_learner(ctx, link, "it belongs to another ensemble");
             return None;
         }
@@ -219,7 +219,7 @@ impl Leader {
             true => Some(ctx.extension_for_guest()),
             false => learner.quorate.then(|| ctx.extension()),
         };
-        let mark = mark.map(|mark| QuorateExtension { lineage: self.lineage, ..mark });
+        let mark = mark.map(|mark| Box::new(QuorateExtension { lineage: self.lineage, ..mark }));
         ctx.effects.send(link, Packet::LeaderInfo { epoch: self.epoch, mark }, SendOrder::AfterSync);
     }
 

@@ -47,7 +47,7 @@ fn reconfig_that_was_proposed_on_an_earlier_link_takes_effect() {
         let initial = EnsembleConfig { version: zxid(0), ..ensemble(&[1, 2, 3], &[]) };
         let mut solo = Solo::new(ensemble(&[1, 2, 3], &[]));
         let (proposed, proposal) = reconfig(zxid(1));
-        let mark = Some(QuorateExtension::default());
+        let mark = Some(Box::default());
         solo.follow(mark.clone());
         for packet in [Packet::Diff(Zxid::ZERO, None), new_leader(&initial), Packet::UpToDate] {
             solo.hear(packet);
@@ -73,7 +73,7 @@ fn leading() -> Solo {
 }
 
 fn join(solo: &mut Solo, last: Zxid) {
-    let mark = Some(QuorateExtension::default());
+    let mark = Some(Box::default());
     solo.tell(Input::LinkUp { link: LINK, dialed: None });
     let (accepted, id, config_version) = (Epoch(1), Some(id(4)), Some(Zxid::ZERO));
     solo.hear(Packet::LearnerInfo { observer: false, accepted, id, config_version, mark });
@@ -88,7 +88,10 @@ fn guest_with_a_member_id_is_rejected() {
         let mut solo = Solo::new(ensemble(&[1], &[4]));
         solo.tell(Input::LinkUp { link: LINK, dialed: None });
         let (accepted, id, config_version) = (Epoch(0), Some(id(claimed)), Some(Zxid::ZERO));
-        let mark = Some(QuorateExtension { sessions: Some(SessionId::NONE), ..QuorateExtension::default() });
+        let mark = Some(Box::new(QuorateExtension {
+            sessions: Some(SessionId::NONE),
+            ..QuorateExtension::default()
+        }));
         solo.hear(Packet::LearnerInfo { observer: true, accepted, id, config_version, mark });
         assert_eq!(solo.dropped == [LINK], is_refused, "{claimed}");
         assert_eq!(solo.has_sent(|packet| matches!(packet, Packet::LeaderInfo { .. })), !is_refused);
@@ -239,7 +242,7 @@ fn cut_off(mut solo: Solo, runs: u64, pause: u64) -> u64 {
 
 #[test]
 fn repeated_pauses_extend_the_timeout_by_one_pause_only() {
-    let quorate = || Some(QuorateExtension::default());
+    let quorate = || Some(Box::default());
     for pause in [0, 600, 900] {
         for solo in [leading_two(), following(settings(), None), following(settings(), quorate())] {
             let took = cut_off(solo, 100, pause);
@@ -264,7 +267,7 @@ fn single_pause_of_any_length_causes_no_timeout() {
 #[test]
 fn silent_quorate_leader_has_its_own_timeout() {
     let settings = || Settings { leader_silence_max: Millis(300), ..settings() };
-    assert_eq!(cut_off(following(settings(), Some(QuorateExtension::default())), STEP, 0), 320);
+    assert_eq!(cut_off(following(settings(), Some(Box::default())), STEP, 0), 320);
     assert_eq!(cut_off(following(settings(), None), STEP, 0), 1_020);
 }
 
@@ -329,7 +332,7 @@ fn proposal_that_does_not_follow_an_apache_snapshot_closes_the_link() {
 
 /// A leader without other voters and with little memory. Txns 6 to 9 were proposed while server 4 installed the tree at
 /// txn 5.
-fn leading_one_far_behind(mark: Option<QuorateExtension>) -> Solo {
+fn leading_one_far_behind(mark: Option<Box<QuorateExtension>>) -> Solo {
     let settings = Settings { commit_log_count: 1, pinned_bytes_max: 0, ..settings() };
     let mut solo = Solo::with(settings, ensemble(&[1], &[]), Disk::default());
     propose(&mut solo, 5);
@@ -356,7 +359,7 @@ fn propose(solo: &mut Solo, count: usize) {
 /// An Apache ZooKeeper learner serves clients after UPTODATE, even if it is not in sync, so that their syncs must wait.
 #[test]
 fn learner_syncs_from_the_disk_log_beyond_the_memory_tail() {
-    for mark in [None, Some(QuorateExtension::default())] {
+    for mark in [None, Some(Box::default())] {
         let is_quorate = mark.is_some();
         let mut solo = leading_one_far_behind(mark);
         let sync = ForwardedRequest {

@@ -85,7 +85,7 @@ impl Disk {
                 (self.current, self.proposed) = (Some(current), proposed);
             }
             Write::State(state) => self.state = state,
-            Write::Source(record) => self.source = Some(record),
+            Write::Source(record) => self.source = Some(*record),
         }
     }
 

@@ -14,7 +14,8 @@ use quorate_base::SessionId;
 const GUEST: LinkId = LinkId(2);
 
 fn greeting(as_id: i64) -> Packet {
-    let mark = Some(QuorateExtension { sessions: Some(SessionId::NONE), ..QuorateExtension::default() });
+    let mark =
+        Some(Box::new(QuorateExtension { sessions: Some(SessionId::NONE), ..QuorateExtension::default() }));
     let (accepted, config_version) = (Epoch(0), None);
     Packet::LearnerInfo { observer: true, accepted, id: Some(id(as_id)), config_version, mark }
 }
@@ -40,8 +41,7 @@ impl Solo {
     /// A learner without a vote that is no guest.
     fn feeds_server(&mut self, n: i64) {
         self.tell(Input::LinkUp { link: LINK, dialed: None });
-        let (accepted, config_version, mark) =
-            (Epoch(1), Some(Zxid::ZERO), Some(QuorateExtension::default()));
+        let (accepted, config_version, mark) = (Epoch(1), Some(Zxid::ZERO), Some(Box::default()));
         let info = Packet::LearnerInfo { observer: false, accepted, id: Some(id(n)), config_version, mark };
         for packet in [info, Packet::AckEpoch { current: None, last: Zxid::ZERO }, Packet::Ack(zxid(0))] {
             self.hear(packet);
@@ -121,7 +121,7 @@ fn guest_ahead_of_the_leader_is_not_truncated_to_an_uncommitted_txn() {
 /// Four guests are synchronized at a time. One that reconnects is queued behind the others.
 #[test]
 fn queued_guest_is_not_overtaken() {
-    let mut solo = following(settings(), Some(QuorateExtension::default()));
+    let mut solo = following(settings(), Some(Box::default()));
     let greet = |solo: &mut Solo, link: u64| {
         solo.tell(Input::LinkUp { link: LinkId(link), dialed: None });
         solo.tell(Input::Packet(LinkId(link), greeting(link.cast_signed())));
@@ -161,7 +161,7 @@ fn queued_guest_replies_to_pings() {
 
 #[test]
 fn hundred_guests_that_connect_at_once_keep_their_links() {
-    let mut solo = following(settings(), Some(QuorateExtension::default()));
+    let mut solo = following(settings(), Some(Box::default()));
     (10..110).for_each(|link| solo.tell(Input::LinkUp { link: LinkId(link), dialed: None }));
     solo.tell(Input::Tick);
     (10..110).for_each(|link: u64| solo.tell(Input::Packet(LinkId(link), greeting(link.cast_signed()))));
@@ -174,7 +174,7 @@ fn hundred_guests_that_connect_at_once_keep_their_links() {
 /// Sending trees takes time that members need for other work.
 #[test]
 fn large_snapshots_to_guests_are_rate_limited() {
-    let mut solo = following(settings(), Some(QuorateExtension::default()));
+    let mut solo = following(settings(), Some(Box::default()));
     solo.tree_bytes = 100 << 20;
     let greet = |solo: &mut Solo, link: u64| {
         solo.tell(Input::LinkUp { link: LinkId(link), dialed: None });
@@ -205,7 +205,7 @@ fn proposal(counter: u32, session: SessionId) -> Proposal {
 /// A packet costs a member more than the txn in it.
 #[test]
 fn txns_to_guests_are_batched_unless_a_client_waits() {
-    let mut solo = following(settings(), Some(QuorateExtension::default()));
+    let mut solo = following(settings(), Some(Box::default()));
     let guests = 11..=14;
     for link in guests.clone() {
         solo.tell(Input::LinkUp { link: LinkId(link), dialed: None });

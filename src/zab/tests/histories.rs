@@ -42,7 +42,7 @@ fn snapshot_deletes_only_files_that_its_history_continues() {
         (DiskCondition::Damaged, same, OldFiles::Damaged),
     ] {
         let mut solo = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk_of_history_1(condition));
-        solo.follow(Some(QuorateExtension { lineage: of_leader, ..QuorateExtension::default() }));
+        solo.follow(Some(Box::new(QuorateExtension { lineage: of_leader, ..QuorateExtension::default() })));
         solo.hear(Packet::Snap { zxid: zxid(9), body: Bytes::new() });
         assert_eq!(solo.old_files, [expected], "{condition} under {of_leader:?}");
         assert_eq!(solo.state.lineage, of_leader);
@@ -78,7 +78,7 @@ fn leader_learns_of_a_recovery_from_the_promise_of_an_empty_voter() {
             solo.be_elected(&[3]);
         }
 
-        let (link, mark) = (LinkId(2), Some(QuorateExtension::default()));
+        let (link, mark) = (LinkId(2), Some(Box::default()));
         solo.tell(Input::LinkUp { link, dialed: None });
         let info =
             Packet::LearnerInfo { observer: false, accepted, id: Some(id(2)), config_version: None, mark };

@@ -51,7 +51,7 @@ fn leader_renews_its_lease_only_when_a_quorum_confirms_it() {
 
 #[test]
 fn follower_sends_its_touches_before_the_sync_of_a_renewal() {
-    let mut solo = following(settings(), Some(QuorateExtension::default()));
+    let mut solo = following(settings(), Some(Box::default()));
     solo.sent.clear();
     solo.zab.touch(SESSION, 10_000);
     solo.zab.sync(SESSION, 1, "/");
@@ -95,7 +95,7 @@ fn sole_voter_renews_without_a_sync() {
 
 #[test]
 fn follower_reports_a_full_disk_before_each_pong() {
-    let mut solo = following(settings(), Some(QuorateExtension::default()));
+    let mut solo = following(settings(), Some(Box::default()));
     let pong = Packet::Pong { zxid: zxid(0), touched: Vec::new() };
     for (space, repeated) in [(DiskSpace::Low, true), (DiskSpace::Enough, false)] {
         solo.sent.clear();

@@ -7,14 +7,14 @@
 use super::solo::{LINK, Solo, leading_two, zxid};
 use super::*;
 use crate::Vote;
-use crate::packet::{PrevTxn, QuorateExtension};
+use crate::packet::PrevTxn;
 use quorate_base::DiskCondition;
 
 #[test]
 fn divergent_log_loses_its_vote_before_the_snapshot_arrives() {
     let proposal = Proposal { zxid: zxid(1), txn: txn(zxid(1), 5, b"x") };
     let mut solo = Solo::holding(ensemble(&[1, 2, 3], &[]), proposal);
-    solo.follow(Some(QuorateExtension::default()));
+    solo.follow(Some(Box::default()));
     let anchor = Some(PrevTxn { zxid: zxid(1), checksum: 7 });
     solo.hear(Packet::Diff(zxid(1), anchor));
     assert_eq!(
@@ -46,7 +46,7 @@ fn come_back(solo: &mut Solo, n: i64) {
     let link = LinkId(10);
     solo.tell(Input::LinkUp { link, dialed: None });
     let (accepted, config_version) = (Epoch(7), Some(Zxid::ZERO));
-    let mark = Some(QuorateExtension::default());
+    let mark = Some(Box::default());
     let info = Packet::LearnerInfo { observer: false, accepted, id: Some(id(n)), config_version, mark };
     solo.tell(Input::Packet(link, info));
 }

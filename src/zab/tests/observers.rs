@@ -447,7 +447,7 @@ fn lagging_master_does_not_roll_back_an_observer() {
 #[test]
 fn observer_of_another_ensemble_is_refused() {
     let mark = |name: &str| {
-        Some(QuorateExtension { ensemble_id: Some(name.to_owned()), ..QuorateExtension::default() })
+        Some(Box::new(QuorateExtension { ensemble_id: Some(name.to_owned()), ..QuorateExtension::default() }))
     };
     for (ours, theirs, is_refused) in [("a", "b", true), ("a", "a", false)] {
         let mut world = World::new(9, &ensemble(&[1, 2, 3], &[4]));

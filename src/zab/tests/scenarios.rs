@@ -352,8 +352,10 @@ fn member_of_another_ensemble_is_refused() {
     let link = LinkId(1_000);
     for (theirs, is_refused) in [(Some("theirs"), true), (Some("ours"), false), (None, false)] {
         zab.step(now, Input::LinkUp { link, dialed: None });
-        let mark =
-            Some(QuorateExtension { ensemble_id: theirs.map(str::to_owned), ..QuorateExtension::default() });
+        let mark = Some(Box::new(QuorateExtension {
+            ensemble_id: theirs.map(str::to_owned),
+            ..QuorateExtension::default()
+        }));
         let (observer, accepted, id) = (false, Epoch(0), Some(id(9)));
         let info = Packet::LearnerInfo { observer, accepted, id, config_version: Some(Zxid::ZERO), mark };
         zab.step(now, Input::Packet(link, info));

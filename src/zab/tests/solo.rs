@@ -156,7 +156,7 @@ impl Solo {
     }
 
     /// Follows server 3 in epoch 1, up to the reply to LEADERINFO.
-    pub(super) fn follow(&mut self, mark: Option<QuorateExtension>) {
+    pub(super) fn follow(&mut self, mark: Option<Box<QuorateExtension>>) {
         self.elect();
         self.tell(Input::LinkUp { link: LINK, dialed: Some(id(3)) });
         self.hear(Packet::LeaderInfo { epoch: Epoch(1), mark });
@@ -206,7 +206,7 @@ impl Solo {
         let link = LinkId(n as u64);
         self.tell(Input::LinkUp { link, dialed: None });
         let (accepted, config_version) = (Epoch(1), Some(Zxid::ZERO));
-        let mark = Some(QuorateExtension::default());
+        let mark = Some(Box::default());
         let info = Packet::LearnerInfo { observer: false, accepted, id: Some(id(n)), config_version, mark };
         self.tell(Input::Packet(link, info));
     }
@@ -234,7 +234,7 @@ pub(super) fn leading_two() -> Solo {
 }
 
 /// Server 1 as a follower of server 3, in sync.
-pub(super) fn following(settings: Settings, mark: Option<QuorateExtension>) -> Solo {
+pub(super) fn following(settings: Settings, mark: Option<Box<QuorateExtension>>) -> Solo {
     let initial = EnsembleConfig { version: zxid(0), ..ensemble(&[1, 2, 3], &[]) };
     let mut solo = Solo::with(settings, ensemble(&[1, 2, 3], &[]), Disk::default());
     solo.follow(mark);

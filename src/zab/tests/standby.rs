@@ -95,7 +95,8 @@ fn standby_keeps_its_data_if_the_source_does_not_continue_it() {
         let mut solo = standby_on(disk_of_history_1(DiskCondition::Whole));
         let before = solo.state;
         connect(&mut solo, -3);
-        let mark = of_source.map(|_| QuorateExtension { lineage: of_source, ..QuorateExtension::default() });
+        let mark = of_source
+            .map(|_| Box::new(QuorateExtension { lineage: of_source, ..QuorateExtension::default() }));
         solo.hear(Packet::LeaderInfo { epoch: Epoch(2), mark });
         solo.hear(first);
 
@@ -121,7 +122,8 @@ fn standby_without_a_majority_names_the_remedy() {
 fn standby_keeps_replaced_files_also_under_the_same_history_id() {
     let mut solo = standby_on(disk_of_history_1(DiskCondition::Whole));
     connect(&mut solo, -3);
-    let mark = Some(QuorateExtension { lineage: solo.state.lineage, ..QuorateExtension::default() });
+    let mark =
+        Some(Box::new(QuorateExtension { lineage: solo.state.lineage, ..QuorateExtension::default() }));
     solo.hear(Packet::LeaderInfo { epoch: Epoch(2), mark });
     solo.hear(Packet::Snap { zxid: Zxid::new(Epoch(2), 9), body: Bytes::new() });
     assert_eq!(solo.old_files, [OldFiles::Superseded]);

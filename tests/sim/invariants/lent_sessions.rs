@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use quorate_base::SessionId;
-use quorate_zab::packet::{Packet, QuorateExtension};
+use quorate_zab::packet::Packet;
 
 use super::ServerEvent;
 use crate::network::Slot;
@@ -25,13 +25,10 @@ impl LentSessions {
         if let ServerEvent::Stopped = event {
             self.0.retain(|(of, _)| *of != slot);
         }
-        let ServerEvent::Sent(
-            _,
-            Packet::LeaderInfo { mark: Some(QuorateExtension { sessions: Some(first), .. }), .. },
-        ) = event
-        else {
+        let ServerEvent::Sent(_, Packet::LeaderInfo { mark: Some(mark), .. }) = event else {
             return;
         };
+        let Some(first) = &mark.sessions else { return };
 
         let after = |id: SessionId, count: i64| (slot, SessionId(id.0.saturating_add(count)));
         let near = after(*first, 1 - SessionId::GUEST_RANGE)..after(*first, SessionId::GUEST_RANGE);

@@ -14,6 +14,7 @@ pub(super) struct SentCounts {
 }
 
 impl SentCounts {
+    #[inline]
     pub(super) fn on_read(&mut self, arrived: Millis) {
         match self.reads.last_mut() {
             Some((same, count)) if *same == arrived => *count += 1,
@@ -33,6 +34,7 @@ impl ConnectionCore {
     }
 
     /// Takes the number of watch events sent since the last call.
+    #[inline]
     pub fn take_event_count(&mut self) -> u64 {
         std::mem::take(&mut self.counts.events)
     }

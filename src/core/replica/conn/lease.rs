@@ -56,6 +56,7 @@ impl ConnectionCore {
     }
 
     /// Reports the first activity after an idle interval at once, and later activity at the end of the interval.
+    #[inline]
     pub(super) fn touch(&mut self, now: Millis) {
         (self.last_traffic, self.has_unreported_touch) = (now, true);
         if now >= self.touch_due() {

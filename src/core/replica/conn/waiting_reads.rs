@@ -28,8 +28,8 @@ const REQUESTS_FEW: usize = 32;
 pub(super) struct WaitingRead {
     xid: i32,
     local: LocalRequest,
-    /// The identities for the permission to read, at the time of the request.
-    identities: Arc<Vec<Id>>,
+    /// The identities at the time of the request, if a credential has followed it. Otherwise the connection's apply.
+    identities: Option<Arc<Vec<Id>>>,
     /// Request size in bytes, plus the estimated reply.
     bytes: u32,
     arrived: Millis,
@@ -41,16 +41,9 @@ impl ConnectionCore {
         match kind {
             RequestKind::Local(local) => {
                 let bytes = clamped(bytes + self.reply_bytes(&local));
-                let identities = match local {
-                    // These need no identities, and another reference would make the next credential copy the list.
-                    LocalRequest::HeaderOnly { .. } | LocalRequest::Sasl { .. } => Arc::default(),
-                    LocalRequest::Read(_)
-                    | LocalRequest::Keeper(_)
-                    | LocalRequest::Error(_)
-                    | LocalRequest::CloseSession => Arc::clone(self.auth_info.list()),
-                };
                 self.pending_bytes += bytes as usize;
-                self.waiting_reads.push_back(WaitingRead { xid, local, identities, bytes, arrived: now });
+                let read = WaitingRead { xid, local, identities: None, bytes, arrived: now };
+                self.waiting_reads.push_back(read);
             }
             RequestKind::Write { .. } | RequestKind::MalformedMulti { .. } | RequestKind::Sync(_) => {
                 // Reads that are ready are answered first, even above the high watermark. Otherwise the event loop
@@ -63,6 +56,7 @@ impl ConnectionCore {
                 while let Some(WaitingRead { xid, local, identities, bytes, .. }) =
                     self.waiting_reads.pop_front()
                 {
+                    let identities = identities.unwrap_or_else(|| Arc::clone(self.auth_info.list()));
                     let kind = RequestKind::Local(local);
                     self.send(ClientRequest { xid, bytes, pending_bytes: bytes, kind, identities });
                 }
@@ -74,6 +68,21 @@ impl ConnectionCore {
                 let (bytes, identities) = (clamped(bytes), Arc::clone(self.auth_info.list()));
                 self.send(ClientRequest { xid, bytes, pending_bytes, kind, identities });
             }
+        }
+    }
+
+    /// Gives the waiting reads the current identities, so that the next credential does not count for them.
+    pub(super) fn pin_identities(&mut self) {
+        // Reads before the previous credential have theirs already.
+        for read in self.waiting_reads.iter_mut().rev().take_while(|read| read.identities.is_none()) {
+            read.identities = Some(match read.local {
+                // These need no identities, and another reference would make the credential copy the list.
+                LocalRequest::HeaderOnly { .. } | LocalRequest::Sasl { .. } => Arc::default(),
+                LocalRequest::Read(_)
+                | LocalRequest::Keeper(_)
+                | LocalRequest::Error(_)
+                | LocalRequest::CloseSession => Arc::clone(self.auth_info.list()),
+            });
         }
     }
 
@@ -102,12 +111,14 @@ impl ConnectionCore {
     }
 
     /// Returns whether a read can be answered as soon as there is capacity.
+    #[inline]
     pub fn has_ready_reads(&self) -> bool {
         let is_open = matches!(self.state, ConnectionPhase::Open(_) | ConnectionPhase::Draining(_));
         is_open && self.in_loop == 0 && !self.waiting_reads.is_empty()
     }
 
     /// Answers the reads that no earlier request holds up, until the output reaches its high watermark.
+    #[inline]
     pub(super) fn answer_ready_reads(&mut self) {
         while self.has_ready_reads() && self.has_output_room() {
             self.answer_read_batch();
@@ -166,7 +177,7 @@ impl ConnectionCore {
         ReadContext {
             now: read.arrived,
             session: self.granted().map_or(SessionId::NONE, |granted| granted.session),
-            identities: &read.identities,
+            identities: read.identities.as_ref().unwrap_or(self.auth_info.list()),
             service: &self.service,
             watcher: &self.watcher,
         }

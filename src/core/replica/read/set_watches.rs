@@ -6,6 +6,28 @@ use crate::proto::{ErrorCode, EventKind};
 use crate::tree::{HINTS_MAX, Hints, NodeRef, PrefetchDepth, Tree};
 use crate::watch::WatchKind;
 
+/// Maximum number of watches that a connection restores under one read lock of the tree.
+const WATCHES_PER_HOLD: usize = 512;
+
+/// Removes the watches for one hold of the lock from a request; `None` if it has no more than that.
+pub(super) fn take_first_watches(set: &mut SetWatchesRequest) -> Option<SetWatchesRequest> {
+    // Lists after a null list are not handled.
+    let lists = [&mut set.data, &mut set.exist, &mut set.child, &mut set.persistent, &mut set.recursive];
+    let lists: Vec<&mut Vec<String>> = lists.into_iter().map_while(Option::as_mut).collect();
+    if lists.iter().map(|list| list.len()).sum::<usize>() <= WATCHES_PER_HOLD {
+        return None;
+    }
+
+    // The lists are drained in the order in which `set_watches` handles them.
+    let (mut lists, mut room) = (lists.into_iter(), WATCHES_PER_HOLD);
+    let [data, exist, child, persistent, recursive] = std::array::from_fn(|_| {
+        let taken: Vec<String> = lists.next().map(|list| list.drain(..room.min(list.len())).collect())?;
+        room -= taken.len();
+        Some(taken)
+    });
+    Some(SetWatchesRequest { relative_zxid: set.relative_zxid, data, exist, child, persistent, recursive })
+}
+
 /// Registers the watches. A watch whose event the client missed is triggered at once.
 /// As in ZooKeeper, a null list fails the request after the lists before it are handled.
 pub(super) fn set_watches(

@@ -161,10 +161,11 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
     let settings = &link.state.settings;
     let mut decoder = Decoder::new(side, settings.limits);
     let mut reported_at = Instant::now();
+    let mut expected_count = 0;
 
     loop {
         // Decode everything that has arrived. The packets before an invalid one are still delivered.
-        let mut packets = Vec::new();
+        let mut packets = Vec::with_capacity(expected_count);
         let decoded = loop {
             match decoder.feed(&mut bytes) {
                 Ok(Some(packet)) => packets.push(packet),
@@ -172,6 +173,9 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
                 Err(error) => break Err(error),
             }
         };
+
+        // The next read probably brings as many, and a list that grows in steps is copied each time.
+        expected_count = packets.len();
 
         let is_complete = !packets.is_empty();
         if is_complete {

@@ -74,7 +74,7 @@ fn reconfig_is_held_unless_its_membership_is_stored() {
 
 #[test]
 fn standby_holds_its_whole_log_during_a_promotion() {
-    let following = |promotions| vec![Write::Source(SourceRecord::Following { promotions })];
+    let following = |promotions| vec![Write::Source(Box::new(SourceRecord::Following { promotions }))];
     assert_eq!(applied(long_log(following(vec![]), SET_DATA), options()), [1, 2, 3]);
     assert_eq!(applied(long_log(following(vec!["id".to_owned()]), SET_DATA), options()), [0; 0]);
 }
