@@ -15,14 +15,15 @@ use crate::zookeeper_chart::CHART;
 
 /// Values with which all others have an effect.
 const BASE: &str = r#"{
+    ignore: [existingConfigmap],
     dataLogDir: /log, commonLabels: {a: b}, podAffinityPreset: soft, nodeAffinityPreset: {type: soft, key: k, values: [v]},
     service: {type: LoadBalancer, nodePorts: {client: 30001, tls: 30002}},
     networkPolicy: {enabled: true, allowExternal: false, allowExternalEgress: false, ingressNSMatchLabels: {a: b}},
     metrics: {enabled: true, serviceMonitor: {enabled: true}, prometheusRule: {enabled: true, rules: [{alert: a}]}},
     auth: {client: {enabled: true, serverUsers: a, serverPasswords: b},
            quorum: {enabled: true, learnerUser: a, learnerPassword: b, serverUsers: a, serverPasswords: b}},
-    tls: {client: {enabled: true, existingSecret: s, keystorePassword: p, truststorePassword: p},
-          quorum: {enabled: true, existingSecret: s, keystorePassword: p, truststorePassword: p}}}"#;
+    tls: {client: {enabled: true, existingSecret: s, existingSecretKeystoreKey: k.jks, keystorePassword: p, truststorePassword: p},
+          quorum: {enabled: true, existingSecret: s, existingSecretKeystoreKey: k.jks, keystorePassword: p, truststorePassword: p}}}"#;
 /// Other contents than the automatic ones, where the schema or Kubernetes needs them.
 const CONTENTS: &str = r#"{
     configuration: "maxCnxns=5", zooServers: "a:1:2::3", logLevel: DEBUG, fourlwCommandsWhitelist: ruok,
@@ -76,6 +77,39 @@ const EXAMPLES: &str = r#"
 {securityContext: {runAsUser: 7}} + runAsUser: 7
 {volumePermissions: {enabled: true}} ! volumePermissions.enabled cannot take effect
 {volumePermissions: {enabled: false}, command: [/scripts/setup.sh], heapSize: 1, podManagementPolicy: Parallel} + StatefulSet
+{existingConfigmap: c, auth: {client: {enabled: true, serverUsers: a, serverPasswords: x}}} + sessionRequireClientSASLAuth=true
+{existingConfigmap: c, configuration: sessionRequireClientSASLAuth=false, auth: {client: {enabled: true, serverUsers: a, serverPasswords: x}}} + SASLAuth=true
+{configuration: sessionRequireClientSASLAuth=false, auth: {client: {enabled: true, serverUsers: a, serverPasswords: x}}} - SASLAuth=true
+{configuration: zookeeper.sessionRequireClientSASLAuth=false, auth: {client: {enabled: true, serverUsers: a, serverPasswords: x}}} + SASLAuth=true
+{configuration: ssl.clientAuth=need, tls: {client: {enabled: true, existingSecret: s}}} - clientAuth=none
+{configuration: zookeeper.ssl.clientAuth need, tls: {client: {enabled: true, existingSecret: s}}} - clientAuth=none
+{configuration: ssl.clientAuth=none, tls: {client: {enabled: true, existingSecret: s, auth: need}}} ! ssl.clientAuth cannot take effect
+{configuration: ssl.trustStore.location=/a.pem, tls: {client: {enabled: true, existingSecret: s}}} - client/ca.crt
+{configuration: ssl.keyStore.password=a, tls: {client: {enabled: true, existingSecret: s, existingSecretKeystoreKey: k.jks, passwordsSecretName: p}}} - keyStore.passwordPath
+{configuration: ssl.trustStore.location=/opt/bitnami/zookeeper/config/certs/client/zookeeper.truststore.jks, tls: {client: {enabled: true, existingSecret: s}}} + client/ca.crt
+{configuration: secureClientPort=1, tls: {client: {enabled: true, existingSecret: s}}} ! secureClientPort cannot take effect
+{existingConfigmap: c, tls: {client: {enabled: true, existingSecret: s}}} ! existingConfigmap cannot take effect
+{existingConfigmap: c, ignore: [existingConfigmap], tls: {client: {enabled: true, existingSecret: s, auth: need}}} + ssl.clientAuth=need
+{jvmFlags: "-Dzookeeper.DigestAuthenticationProvider.superDigest=super:a="} + superDigest=super:a=
+{jvmFlags: "-Dzookeeper.DigestAuthenticationProvider.superDigest=super:a=", auth: {superSecret: s}} ! superDigest cannot take effect
+{jvmFlags: -Dzookeeper.superUser=admin, auth: {superSecret: s, client: {enabled: true, serverUsers: a, serverPasswords: x}}} + "superUser=admin"
+{jvmFlags: -Djava.security.auth.login.config=/a, auth: {client: {enabled: true, serverUsers: a, serverPasswords: x}}} ! login.config cannot take effect
+{config: maxCnxns=1, configuration: maxCnxns=2} + maxCnxns=2
+{auth: {serverUsers: old, existingSecret: old, client: {enabled: true, serverUsers: a, serverPasswords: x}}} + "a": eA==
+{service: {port: 2000, ports: {client: 2001}}} - port: 2000
+{securityContext: {runAsUser: 7}, containerSecurityContext: {runAsUser: 0}} + runAsUser: 0
+{metrics: {enabled: true, containerPort: 9000}, containerPorts: {metrics: 9001}} + httpPort=9000
+{tls: {client: {enabled: true, existingSecret: s, passwordsSecretName: p}}} ! Set tls.client.existingSecretKeystoreKey
+{tls: {client: {enabled: true, existingSecret: s, passwordsSecretName: p, existingSecretKeystoreKey: tls.key}}} + client/ca.crt
+{tls: {client: {enabled: true, existingSecret: s, existingSecretKeystoreKey: k.jks, passwordsSecretName: p}}} + client/k.jks
+{tls: {client: {keystorePath: /a.jks}}} ! tls.client.keystorePath cannot take effect
+{extraVolumeMounts: [{name: a, mountPath: /opt/bitnami/zookeeper/conf/zoo.cfg}]} ! conf/zoo.cfg cannot take effect
+{extraVolumeMounts: [{name: a, mountPath: /opt/bitnami/zookeeper/conf/a}], jvmFlags: -Djava.security.auth.login.config=/opt/bitnami/zookeeper/conf/a} + StatefulSet
+{sidecars: [{name: a, volumeMounts: [{name: empty-dir, mountPath: /tmp}]}]} + {name: empty-dir, emptyDir: {}}
+{sidecars: [{name: a, volumeMounts: [{name: empty-dir, mountPath: /tmp}]}], extraVolumes: [{name: empty-dir}]} - emptyDir
+{initContainers: [{name: a, volumeMounts: [{name: scripts, mountPath: /a}]}]} ! mounts the volume scripts
+{extraEnvVars: [{name: JMXPORT, value: "1"}]} ! JMXPORT cannot take effect
+{startupProbe: {enabled: true, periodSeconds: 10, failureThreshold: 360}} + failureThreshold: 1800
 "#;
 
 /// Renders the chart with each of [`EXAMPLES`].

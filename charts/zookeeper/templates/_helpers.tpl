@@ -60,7 +60,7 @@ annotations:
 {{- define "quorate-zookeeper.liveContainers" -}}
 {{- range $spec := dig "spec" "template" "spec" "" .live | append .livePods | compact -}}
 {{- $server := dict -}}
-{{- range $spec.containers }}{{ if eq .name "zookeeper" }}{{ $server = pick . "args" "volumeMounts" }}{{ end }}{{ end }}
+{{- range $spec.containers }}{{ if eq .name "zookeeper" }}{{ $server = pick . "args" "env" "volumeMounts" }}{{ end }}{{ end }}
 - {{ toJson $server }}
 {{- end -}}
 {{- end }}
@@ -150,6 +150,18 @@ imagePullSecrets:
 {{- toYaml $context -}}
 {{- end }}
 
+{{- /* Not empty if Helm has access to the cluster. */}}
+{{- define "quorate-zookeeper.hasCluster" -}}
+{{- if or .live (lookup "v1" "Secret" (include "quorate-zookeeper.namespace" .) "") }}true{{ end -}}
+{{- end }}
+
+{{- /* The list of the ports with TLS: client, quorum. */}}
+{{- define "quorate-zookeeper.tlsPorts" -}}
+{{- $ports := ternary (list "client") list .Values.tls.client.enabled -}}
+{{- if ne (include "quorate-zookeeper.quorumTls" .) "none" }}{{ $ports = append $ports "quorum" }}{{ end -}}
+{{- toYaml $ports -}}
+{{- end }}
+
 {{- /* The Secret with the certificate of `port`, which is client or quorum. */}}
 {{- define "quorate-zookeeper.certificateSecret" -}}
 {{- $tls := get .context.Values.tls .port -}}
@@ -162,8 +174,15 @@ imagePullSecrets:
 {{- $prefix := ternary "ssl" "ssl.quorum" (eq .port "client") -}}
 {{- $path := printf "/etc/quorate/tls/%s" .port -}}
 {{- $secret := lookup "v1" "Secret" (include "quorate-zookeeper.namespace" $) (include "quorate-zookeeper.certificateSecret" .) -}}
-{{- $isJava := or $tls.existingSecretKeystoreKey $tls.keystorePassword $tls.passwordsSecretName -}}
-{{- with $secret.data }}{{ $isJava = not (hasKey . "tls.crt") }}{{ end -}}
+{{- $isJava := not (has ($tls.existingSecretKeystoreKey | default "tls.key") (list "tls.key" "tls.crt")) -}}
+{{- if $secret.data -}}
+{{- $isJava = not (hasKey $secret.data "tls.crt") -}}
+{{- else if and $tls.existingSecret (not $tls.existingSecretKeystoreKey) (or $tls.keystorePassword $tls.passwordsSecretName) -}}
+{{- /* A password does not tell the format: the old chart needed one for PEM, too, which it converted. */ -}}
+{{- $reason := printf "the chart cannot read the Secret %s to see its format. Set tls.%s.existingSecretKeystoreKey to zookeeper.keystore.jks for Java's stores, or to tls.key for PEM" $tls.existingSecret .port -}}
+{{- $name := printf "tls.%s.%s" .port (ternary "keystorePassword" "passwordsSecretName" (empty $tls.passwordsSecretName)) -}}
+{{- include "quorate-zookeeper.refuse" (dict "name" $name "reason" $reason "context" $) -}}
+{{- end -}}
 {{- if and $tls.existingSecret $isJava }}
 {{ $prefix }}.keyStore.location: {{ $path }}/{{ default "zookeeper.keystore.jks" $tls.existingSecretKeystoreKey }}
 {{ $prefix }}.trustStore.location: {{ $path }}/{{ default "zookeeper.truststore.jks" $tls.existingSecretTruststoreKey }}

@@ -59,9 +59,7 @@ requests: {cpu: 100m, memory: 256Mi}
     secretName: {{ $fullname }}-users
     {{- end }}
 {{- end }}
-{{- $ports := ternary (list "client") list .Values.tls.client.enabled }}
-{{- if ne (include "quorate-zookeeper.quorumTls" .) "none" }}{{ $ports = append $ports "quorum" }}{{ end }}
-{{- range $port := $ports }}
+{{- range $port := include "quorate-zookeeper.tlsPorts" . | fromYamlArray }}
 {{- $tls := get $.Values.tls $port }}
 - name: {{ $port }}-certificates
   path: /etc/quorate/tls/{{ $port }}
@@ -74,6 +72,18 @@ requests: {cpu: 100m, memory: 256Mi}
     secretName: {{ default (printf "%s-%s-tls-pass" $fullname $port) $tls.passwordsSecretName }}
 {{- end }}
 {{- end }}
+{{- end }}
+
+{{- /* The list of the volumes that the user's containers and mounts name, and that `extraVolumes` lacks. */}}
+{{- define "quorate-zookeeper.borrowedVolumes" -}}
+{{- $mounts := .Values.extraVolumeMounts | default list -}}
+{{- range concat (.Values.initContainers | default list) (.Values.sidecars | default list) -}}
+{{- $mounts = concat $mounts (.volumeMounts | default list) -}}
+{{- end -}}
+{{- $names := list -}}
+{{- range $mounts }}{{ $names = append $names .name }}{{ end -}}
+{{- range .Values.extraVolumes }}{{ $names = without $names .name }}{{ end -}}
+{{- toYaml $names -}}
 {{- end }}
 
 {{- /* A volumeClaimTemplate. `volume` has the size and the selector. */}}

@@ -52,7 +52,7 @@ ZOO_TICK_TIME: tickTime
 {{- $_ := set $settings $key $value -}}
 {{- else if and $isFlags (hasKey . "value") -}}
 {{- $flags = print $flags " " .value -}}
-{{- else if and (or $isFlags (hasPrefix "ZOO_" .name)) (not (has .name (list "ZOO_HEAP_SIZE" "ZOO_LISTEN_ALLIPS_ENABLED"))) -}}
+{{- else if and (or $isFlags (hasPrefix "ZOO_" .name) (eq .name "JMXPORT")) (not (has .name (list "ZOO_HEAP_SIZE" "ZOO_LISTEN_ALLIPS_ENABLED"))) -}}
 {{- $reason := "the server does not read this variable of `extraEnvVars`. Set the chart's value for it, or the key in `configuration`" -}}
 {{- include "quorate-zookeeper.refuse" (dict "name" .name "reason" $reason "context" $) -}}
 {{- end -}}
@@ -72,29 +72,21 @@ ZOO_TICK_TIME: tickTime
 {{- toYaml $settings -}}
 {{- end }}
 
-{{- /*
-The settings that the chart depends on. The membership cannot change during a takeover: a leader of Apache ZooKeeper refuses members
-that have changed it, or have only seen a leader that could.
-*/}}
-{{- define "quorate-zookeeper.requiredSettings" -}}
-{{- $isTakeover := include "quorate-zookeeper.isTakeover" . -}}
-reconfigEnabled: {{ empty $isTakeover }}
-standaloneEnabled: false
-quorumListenOnAllIPs: true
-quorate.myid.offset: {{ int .Values.minServerId }}
-admin.enableServer: true
-admin.serverPort: {{ .Values.containerPorts.adminServer }}
-{{- if and (include "quorate-zookeeper.ownsMembership" .) (not $isTakeover) }}
-quorate.autoReconfig: true
-{{- end }}
-{{- if .Values.metrics.enabled }}
-metricsProvider.className: org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider
-metricsProvider.httpPort: {{ .Values.containerPorts.metrics }}
-{{- end }}
+{{- /* The settings in the user's zoo.cfg as a map. */}}
+{{- define "quorate-zookeeper.fileSettings" -}}
+{{- $settings := dict -}}
+{{- range regexFindAll "(?m)^[ \t]*[^#!=:\\s]+[ \t=:].*$" (.userFile | default "") -1 -}}
+{{- $parts := regexSplit "[ \t]*[=:][ \t]*|[ \t]+" (trim .) 2 -}}
+{{- /* The server reads zookeeper.KEY as KEY, unless the line would loosen security. */ -}}
+{{- if not (regexMatch "(?i)^zookeeper\\.(\\S*super(Digest|User)|.*[=:\\s](false|none|want)$)" (trim .)) -}}
+{{- $_ := set $settings (first $parts | trimPrefix "zookeeper.") (rest $parts | join "") -}}
+{{- end -}}
+{{- end -}}
+{{- toYaml $settings -}}
 {{- end }}
 
-{{- /* The settings of the servers as a map. They are arguments of the program, so that a change of one replaces the pods. */}}
-{{- define "quorate-zookeeper.settings" -}}
+{{- /* The settings that the user's own replace. */}}
+{{- define "quorate-zookeeper.defaultSettings" -}}
 {{- $values := .Values -}}
 {{- $settings := dict
   "tickTime" $values.tickTime
@@ -112,44 +104,112 @@ metricsProvider.httpPort: {{ .Values.containerPorts.metrics }}
   "dataDir" "/bitnami/zookeeper/data"
 -}}
 {{- with $values.dataLogDir }}{{ $_ := set $settings "dataLogDir" . }}{{ end -}}
-{{- if $values.auth.client.enabled }}{{ $_ := set $settings "sessionRequireClientSASLAuth" "true" }}{{ end -}}
+{{- /* A complete zoo.cfg replaces the settings above, but not those for security. */ -}}
 {{- if $values.existingConfigmap }}{{ $settings = dict }}{{ end -}}
 
-{{- /* What the user wrote takes precedence, but not over what the chart depends on. */ -}}
-{{- $written := include "quorate-zookeeper.javaSettings" . | fromYaml -}}
-{{- range $key, $value := $written }}{{ $_ := set $settings $key $value }}{{ end -}}
-{{- range regexFindAll "(?m)^[ \t]*[^#!=:\\s]+[ \t]*[=:].*$" ($values.configuration | default "") -1 -}}
-{{- $parts := regexSplit "[=:]" . 2 -}}
-{{- $_ := set $written (first $parts | trim) (last $parts | trim) -}}
-{{- $_ := unset $settings (first $parts | trim) -}}
+{{- if $values.auth.client.enabled }}{{ $_ := set $settings "sessionRequireClientSASLAuth" "true" }}{{ end -}}
+{{- range $port := include "quorate-zookeeper.tlsPorts" . | fromYamlArray -}}
+{{- $settings = merge $settings (include "quorate-zookeeper.storeSettings" (dict "port" $port "context" $) | fromYaml) -}}
 {{- end -}}
-{{- range $key, $value := include "quorate-zookeeper.requiredSettings" . | fromYaml -}}
-{{- $isHarmless := or (has $key (list "standaloneEnabled" "quorumListenOnAllIPs")) (and (eq $key "reconfigEnabled") (not $value)) -}}
-{{- if and (hasKey $written $key) (ne (get $written $key) (toString $value)) (not $isHarmless) -}}
-{{- $reason := printf "the chart depends on %s=%v. Remove the setting; ports belong into `containerPorts`" $key $value -}}
+{{- toYaml $settings -}}
+{{- end }}
+
+{{- /*
+The settings that the chart depends on, or that its values demand. The membership cannot change during a takeover: a leader of Apache
+ZooKeeper refuses members that have changed it, or have only seen a leader that could.
+*/}}
+{{- define "quorate-zookeeper.requiredSettings" -}}
+{{- $isTakeover := include "quorate-zookeeper.isTakeover" . -}}
+{{- $auth := .Values.auth -}}
+{{- $hasSuper := include "quorate-zookeeper.superSecret" . -}}
+{{- $quorumTls := include "quorate-zookeeper.quorumTls" . -}}
+reconfigEnabled: {{ empty $isTakeover }}
+standaloneEnabled: false
+quorumListenOnAllIPs: true
+quorate.myid.offset: {{ int .Values.minServerId }}
+admin.enableServer: true
+admin.serverPort: {{ .Values.containerPorts.adminServer }}
+{{- if and (include "quorate-zookeeper.ownsMembership" .) (not $isTakeover) }}
+quorate.autoReconfig: true
+{{- end }}
+{{- if .Values.metrics.enabled }}
+metricsProvider.className: org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider
+metricsProvider.httpPort: {{ .Values.containerPorts.metrics }}
+{{- end }}
+{{- if $hasSuper }}
+quorate.superPasswordFile: /etc/quorate/super/password
+{{- end }}
+{{- if or $auth.client.enabled $auth.quorum.enabled }}
+java.security.auth.login.config: /etc/quorate/users{{ ternary "/jaas.conf" "" $auth.quorum.enabled }}
+{{- if $hasSuper }}
+{{- /* With a suffix, so that it adds to the user's superUser. */}}
+superUser.chart: super
+{{- end }}
+{{- end }}
+{{- if $auth.quorum.enabled }}
+quorum.auth.enableSasl: true
+quorum.auth.learnerRequireSasl: true
+quorum.auth.serverRequireSasl: true
+{{- end }}
+{{- if .Values.tls.client.enabled }}
+secureClientPort: {{ .Values.containerPorts.tls }}
+{{- end }}
+{{- range $port := include "quorate-zookeeper.tlsPorts" . | fromYamlArray }}
+{{- if eq (get $.Values.tls $port).auth "need" }}
+{{ ternary "ssl" "ssl.quorum" (eq $port "client") }}.clientAuth: need
+{{- end }}
+{{- end }}
+{{- if has $quorumTls (list "dial" "only") }}
+sslQuorum: true
+{{- end }}
+{{- if has $quorumTls (list "accept" "dial") }}
+portUnification: true
+{{- end }}
+{{- end }}
+
+{{- /* Settings of the chart that the server prefers to another key, by that key. */}}
+{{- define "quorate-zookeeper.preferredKeys" -}}
+DigestAuthenticationProvider.superDigest: quorate.superPasswordFile
+ssl.keyStore.password: ssl.keyStore.passwordPath
+ssl.trustStore.password: ssl.trustStore.passwordPath
+ssl.quorum.keyStore.password: ssl.quorum.keyStore.passwordPath
+ssl.quorum.trustStore.password: ssl.quorum.trustStore.passwordPath
+{{- end }}
+
+{{- /*
+The settings of the servers as a map. They are arguments of the program, so that a change of one replaces the pods. An argument
+overrides zoo.cfg: so a default gives way to what the user wrote, and a required setting that contradicts it fails the rendering.
+*/}}
+{{- define "quorate-zookeeper.settings" -}}
+{{- $defaults := include "quorate-zookeeper.defaultSettings" . | fromYaml -}}
+{{- $required := include "quorate-zookeeper.requiredSettings" . | fromYaml -}}
+{{- $preferred := include "quorate-zookeeper.preferredKeys" . | fromYaml -}}
+{{- $inFile := include "quorate-zookeeper.fileSettings" . | fromYaml -}}
+{{- $oldFile := "^/opt/bitnami/zookeeper/(conf/zoo_jaas\\.conf|config/certs/(client|quorum)/zookeeper\\.(key|trust)store\\.jks)$" -}}
+{{- $settings := dict -}}
+
+{{- range $key, $value := .written -}}
+{{- $rival := get $preferred $key | default $key -}}
+{{- if hasKey $required $rival -}}
+{{- $wanted := get $required $rival | toString -}}
+{{- $isHarmless := or (has $key (list "standaloneEnabled" "quorumListenOnAllIPs")) (and (eq $key "reconfigEnabled") (eq $wanted "false")) -}}
+{{- if not (or (eq (lower $value) (lower $wanted)) $isHarmless (regexMatch $oldFile $value)) -}}
+{{- $reason := printf "the chart sets %s=%s. Remove your setting, or change the value behind the chart's, as in `containerPorts`, `auth` or `tls`" $rival $wanted -}}
 {{- include "quorate-zookeeper.refuse" (dict "name" $key "reason" $reason "context" $) -}}
 {{- end -}}
-{{- $_ := set $settings $key $value -}}
+{{- /* The old chart made these files from the same Secrets as this chart's defaults. */ -}}
+{{- else if not (and (hasKey $defaults $key) (regexMatch $oldFile $value)) -}}
+{{- $defaults = omit $defaults $key $rival -}}
+{{- if not (hasKey $inFile $key) }}{{ $_ := set $settings $key $value }}{{ end -}}
+{{- end -}}
 {{- end -}}
 
-{{- $hasSuper := include "quorate-zookeeper.superSecret" . -}}
-{{- if $hasSuper }}{{ $_ := set $settings "quorate.superPasswordFile" "/etc/quorate/super/password" }}{{ end -}}
-{{- if or $values.auth.client.enabled $values.auth.quorum.enabled -}}
-{{- $_ := set $settings "java.security.auth.login.config" (printf "/etc/quorate/users%s" (ternary "/jaas.conf" "" $values.auth.quorum.enabled)) -}}
-{{- if $hasSuper }}{{ $_ := set $settings "superUser" "super" }}{{ end -}}
+{{- if and .Values.existingConfigmap (not .userFile) (include "quorate-zookeeper.tlsPorts" . | fromYamlArray) -}}
+{{- $reason := "the chart cannot read its zoo.cfg, so the values in `tls` would replace its ssl.* lines, also ssl.clientAuth. Create the ConfigMap first, or move its lines to `configuration`. With `ignore`, all its other lines take effect" -}}
+{{- include "quorate-zookeeper.refuse" (dict "name" "existingConfigmap" "reason" $reason "context" $) -}}
 {{- end -}}
-{{- if $values.auth.quorum.enabled -}}
-{{- range list "enableSasl" "learnerRequireSasl" "serverRequireSasl" }}{{ $_ := set $settings (print "quorum.auth." .) "true" }}{{ end -}}
-{{- end -}}
-{{- if $values.tls.client.enabled -}}
-{{- $_ := set $settings "secureClientPort" $values.containerPorts.tls -}}
-{{- $settings = merge $settings (include "quorate-zookeeper.storeSettings" (dict "port" "client" "context" $) | fromYaml) -}}
-{{- end -}}
-{{- $quorumTls := include "quorate-zookeeper.quorumTls" . -}}
-{{- if ne $quorumTls "none" -}}
-{{- $settings = merge $settings (include "quorate-zookeeper.storeSettings" (dict "port" "quorum" "context" $) | fromYaml) -}}
-{{- if ne $quorumTls "accept" }}{{ $_ := set $settings "sslQuorum" "true" }}{{ end -}}
-{{- if ne $quorumTls "only" }}{{ $_ := set $settings "portUnification" "true" }}{{ end -}}
+{{- range $layer := list $defaults $required -}}
+{{- range $key, $value := $layer }}{{ $_ := set $settings $key $value }}{{ end -}}
 {{- end -}}
 {{- toYaml $settings -}}
 {{- end }}

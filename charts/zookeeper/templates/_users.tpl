@@ -81,12 +81,14 @@ jaas.conf: |
 
 {{- /*
 The Secret with the password of the user `super`; empty if there is none. The chart generates one only with access to the cluster,
-where it finds the same one again.
+where it finds the same one again, and only if it sees that the user's settings have no password of their own.
 */}}
 {{- define "quorate-zookeeper.superSecret" -}}
+{{- $isWritten := pick .written "DigestAuthenticationProvider.superDigest" "quorate.superPasswordFile" -}}
+{{- $isUnknown := and .Values.existingConfigmap (not .userFile) -}}
 {{- if .Values.auth.superSecret -}}
 {{- .Values.auth.superSecret -}}
-{{- else if or .live (lookup "v1" "Secret" (include "quorate-zookeeper.namespace" .) "") -}}
+{{- else if and (not $isWritten) (not $isUnknown) (include "quorate-zookeeper.hasCluster" .) -}}
 {{- include "quorate-zookeeper.fullname" . }}-super
 {{- end -}}
 {{- end }}

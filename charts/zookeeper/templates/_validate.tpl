@@ -15,7 +15,10 @@
 {{- end -}}
 {{- include "quorate-zookeeper.validateLayout" . -}}
 {{- include "quorate-zookeeper.refuseUnsupported" . -}}
+{{- include "quorate-zookeeper.validateMounts" . -}}
 {{- include "quorate-zookeeper.validateSize" . -}}
+{{- include "quorate-zookeeper.validateReinstall" . -}}
+{{- include "quorate-zookeeper.validateAddresses" . -}}
 {{- if .live }}{{ include "quorate-zookeeper.validateClaims" . }}{{ end -}}
 {{- end }}
 
@@ -34,6 +37,87 @@
 {{- end -}}
 {{- if eq (dig "spec" "podManagementPolicy" "" .live) "OrderedReady" -}}
 {{- fail (printf "\n\nThe StatefulSet %s starts its pods one after the other, but one member alone never becomes ready. Delete it without its pods, and upgrade again with podManagementPolicy: Parallel:\n\n  kubectl delete statefulset %s --namespace %s --cascade=orphan" $fullname $fullname (include "quorate-zookeeper.namespace" .)) -}}
+{{- end -}}
+{{- end }}
+
+{{- /* The user's mounts must not depend on the old image, or on volumes that only the old chart has. */}}
+{{- define "quorate-zookeeper.validateMounts" -}}
+{{- $settings := printf "%s\n%s" (include "quorate-zookeeper.settings" .) (.userFile | default "") -}}
+{{- range .Values.extraVolumeMounts -}}
+{{- $path := .mountPath | default "" | clean -}}
+{{- $isNamed := regexMatch (printf "%s(/|\\s|$)" (regexQuoteMeta $path)) $settings -}}
+{{- if and (regexMatch "^/opt/bitnami/(scripts|zookeeper/(bin|conf|lib))(/|$)" $path) (not $isNamed) -}}
+{{- $reason := "the server reads nothing at this path of `extraVolumeMounts`. Use `configuration` or `existingConfigmap` for zoo.cfg, `auth` for users, `jvmFlags` for java.env and `logLevel` for the log" -}}
+{{- include "quorate-zookeeper.refuse" (dict "name" $path "reason" $reason "context" $) -}}
+{{- end -}}
+{{- end -}}
+{{- range include "quorate-zookeeper.borrowedVolumes" . | fromYamlArray -}}
+{{- if has . (list "scripts" "zookeeper-secrets" "client-shared-certs" "quorum-shared-certs") -}}
+{{- fail (printf "\n\nA container mounts the volume %s, which only the old chart has. Remove the mount, or add the volume to `extraVolumes`" .) -}}
+{{- end -}}
+{{- end -}}
+{{- end }}
+
+{{- /*
+The members store their ids and addresses, and keep them whatever zoo.cfg says. The line of the first member shows them: in this
+chart's ConfigMap, or in the variables of the old chart's container.
+*/}}
+{{- define "quorate-zookeeper.validateAddresses" -}}
+{{- $containers := include "quorate-zookeeper.liveContainers" . | fromYamlArray -}}
+{{- if and $containers (include "quorate-zookeeper.ownsMembership" .) -}}
+{{- $fullname := include "quorate-zookeeper.fullname" . -}}
+{{- $lines := lookup "v1" "ConfigMap" (include "quorate-zookeeper.namespace" .) $fullname | dig "data" "zoo.cfg" "" -}}
+{{- $variables := dict -}}
+{{- range (last $containers).env }}{{ $_ := set $variables .name .value }}{{ end -}}
+{{- with $variables.ZOO_SERVERS -}}
+{{- $lines = printf "%s\n%s" $lines (regexReplaceAll "([^\\s,;]+)::(\\d+)[\\s,;]*" . (printf "server.${2}=${1};%s\n" ($variables.ZOO_PORT_NUMBER | default ""))) -}}
+{{- end -}}
+
+{{- $pattern := printf "(?m)^server\\.(\\d+)=%s-0\\.[^.]+\\.[^.]+\\.svc\\.([^:\\s]+):(\\d+):(\\d+)(?::participant)?;?(\\d*)$" (regexQuoteMeta $fullname) -}}
+{{- with regexFind $pattern $lines -}}
+{{- $stored := regexReplaceAll $pattern . "${1} ${2} ${3} ${4} ${5}" | splitList " " -}}
+{{- $ports := $.Values.containerPorts -}}
+{{- $domain := regexSplit "\\.svc\\." (include "quorate-zookeeper.domain" $) 2 | last -}}
+{{- $wanted := list (int $.Values.minServerId) $domain $ports.follower $ports.election $ports.client -}}
+{{- range $index, $name := list "minServerId" "clusterDomain" "containerPorts.follower" "containerPorts.election" "containerPorts.client" -}}
+{{- $current := index $stored $index -}}
+{{- if and $current (ne $current (index $wanted $index | toString)) -}}
+{{- $reason := printf "the members have %s, and keep their ids and addresses. Set it to that, also in older keys such as service.followerPort. To change it, restore a backup into a new release" $current -}}
+{{- include "quorate-zookeeper.refuse" (dict "name" $name "reason" $reason "context" $) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- with .Values.service.headless.servicenameOverride -}}
+{{- $current := include "quorate-zookeeper.headless" $ -}}
+{{- if ne $current (printf "%s-%s" (include "quorate-zookeeper.fullname" $) . | trunc 63 | trimSuffix "-") -}}
+{{- $reason := printf "the members keep their addresses in the Service %s. Restore the previous value" $current -}}
+{{- include "quorate-zookeeper.refuse" (dict "name" "service.headless.servicenameOverride" "reason" $reason "context" $) -}}
+{{- end -}}
+{{- end -}}
+{{- end }}
+
+{{- /* Not empty if a new release finds the volume of a member beyond `replicaCount`. A scale-down leaves such volumes, too. */}}
+{{- define "quorate-zookeeper.hasSurplusClaim" -}}
+{{- $wanted := int .Values.replicaCount -}}
+{{- $isPersistent := and .Values.persistence.enabled (not .Values.persistence.existingClaim) -}}
+{{- if and $wanted $isPersistent (not .live) (not .livePods) (include "quorate-zookeeper.ownsMembership" .) -}}
+{{- $name := printf "data-%s-%d" (include "quorate-zookeeper.fullname" .) $wanted -}}
+{{- if lookup "v1" "PersistentVolumeClaim" (include "quorate-zookeeper.namespace" .) $name }}true{{ end -}}
+{{- end -}}
+{{- end }}
+
+{{- /* A new release on the volumes of an uninstalled one needs a majority of its members. */}}
+{{- define "quorate-zookeeper.validateReinstall" -}}
+{{- if include "quorate-zookeeper.hasSurplusClaim" . -}}
+{{- $fullname := include "quorate-zookeeper.fullname" . -}}
+{{- $record := lookup "v1" "ConfigMap" (include "quorate-zookeeper.namespace" .) (print $fullname "-uninstalled") -}}
+{{- $previous := dig "data" "members" "0" $record | int -}}
+{{- if le (mul .Values.replicaCount 2) $previous -}}
+{{- $reason := printf "the PVCs data-%s-N are of %d members, and need a majority of them. Install with replicaCount: %d, and change the number in an upgrade. Or delete all these PVCs, with their data" $fullname $previous $previous -}}
+{{- include "quorate-zookeeper.refuse" (dict "name" "replicaCount" "reason" $reason "context" $) -}}
+{{- end -}}
 {{- end -}}
 {{- end }}
 
@@ -64,7 +148,7 @@
 {{- $fullname := include "quorate-zookeeper.fullname" . -}}
 {{- $orphan := printf "`kubectl delete statefulset %s --namespace %s --cascade=orphan`" $fullname (include "quorate-zookeeper.namespace" .) -}}
 {{- $live := dict -}}
-{{- range .live.spec.volumeClaimTemplates }}{{ $_ := set $live .metadata.name .spec }}{{ end -}}
+{{- range .live.spec.volumeClaimTemplates }}{{ $_ := set $live .metadata.name . }}{{ end -}}
 {{- $claims := include "quorate-zookeeper.claims" . | fromYamlArray -}}
 {{- if ne (len $claims) (len $live) -}}
 {{- $reason := "persistence.enabled and existingClaim cannot change in a StatefulSet. Restore a backup into a new release" -}}
@@ -72,13 +156,22 @@
 {{- end -}}
 {{- range $claim := $claims -}}
 {{- with get $live $claim.metadata.name -}}
-{{- $size := .resources.requests.storage -}}
+{{- $size := .spec.resources.requests.storage -}}
 {{- if ne (include "quorate-zookeeper.bytes" $size) (include "quorate-zookeeper.bytes" $claim.spec.resources.requests.storage) -}}
 {{- $name := ternary "persistence.size" "persistence.dataLogDir.size" (eq $claim.metadata.name "data") -}}
 {{- $reason := printf "the StatefulSet has %s. Expand each PVC %s-%s-N with `kubectl edit`, run %s, and upgrade again" $size $claim.metadata.name $fullname $orphan -}}
 {{- include "quorate-zookeeper.refuse" (dict "name" $name "reason" $reason "context" $) -}}
 {{- end -}}
-{{- $spec := . -}}
+{{- $metadata := .metadata -}}
+{{- range $field := list "annotations" "labels" -}}
+{{- range $key, $value := get $claim.metadata $field | default dict -}}
+{{- if ne (toString $value) (dig $field $key "" $metadata) -}}
+{{- $reason := printf "the StatefulSet lacks %s=%v. Set it on each PVC with `kubectl edit`, run %s, and upgrade again" $key $value $orphan -}}
+{{- include "quorate-zookeeper.refuse" (dict "name" (print "persistence." $field) "reason" $reason "context" $) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- $spec := .spec -}}
 {{- range $field, $name := dict "storageClassName" "storageClass" "accessModes" "accessModes" "selector" "selector" -}}
 {{- if and (hasKey $claim.spec $field) (not (deepEqual (get $claim.spec $field) (get $spec $field))) -}}
 {{- $reason := printf "the StatefulSet has %s. To change that for new volumes, run %s, and upgrade again" (get $spec $field | toJson) $orphan -}}

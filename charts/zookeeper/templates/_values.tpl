@@ -4,6 +4,8 @@ rendered, and adds what the cluster has:
 
   .live       the StatefulSet; empty at an installation, and where Helm has no access to the cluster
   .livePods   the specs of its pods, also if the StatefulSet was deleted without them
+  .userFile   the user's zoo.cfg; empty if there is none, or if `existingConfigmap` cannot be read
+  .written    the user's settings in that file, `jvmFlags` and `extraEnvVars`
 */}}
 {{- define "quorate-zookeeper.prepare" -}}
 {{- if not (hasKey . "live") -}}
@@ -21,6 +23,13 @@ rendered, and adds what the cluster has:
 {{- $pod := lookup "v1" "Pod" $namespace (printf "%s-%d" $fullname $ordinal) -}}
 {{- if and $pod (not (dig "metadata" "deletionTimestamp" "" $pod)) }}{{ $_ := set $ "livePods" (append $.livePods $pod.spec) }}{{ end -}}
 {{- end -}}
+
+{{- $_ := set . "userFile" .Values.configuration -}}
+{{- with .Values.existingConfigmap -}}
+{{- $_ := set $ "userFile" (lookup "v1" "ConfigMap" $namespace . | dig "data" "zoo.cfg" "") -}}
+{{- end -}}
+{{- $_ := set . "written" (include "quorate-zookeeper.javaSettings" . | fromYaml) -}}
+{{- range $key, $value := include "quorate-zookeeper.fileSettings" . | fromYaml }}{{ $_ := set $.written $key $value }}{{ end -}}
 {{- end -}}
 {{- end }}
 
@@ -43,37 +52,52 @@ rendered, and adds what the cluster has:
 {{- $_ := set $parent (last $names) .value -}}
 {{- end }}
 
-{{- /* Keys of earlier versions of the old chart, which charts of applications still set, and their present names. */}}
+{{- /* Keys of earlier versions of the old chart, which charts of applications still set, and their present names with the defaults. */}}
 {{- define "quorate-zookeeper.oldKeys" -}}
-auth.clientPassword: [auth.client.clientPassword]
-auth.clientUser: [auth.client.clientUser]
-auth.existingSecret: [auth.client.existingSecret]
-auth.serverPasswords: [auth.client.serverPasswords]
-auth.serverUsers: [auth.client.serverUsers]
-config: [configuration]
-metrics.containerPort: [containerPorts.metrics]
-podDisruptionBudget.maxUnavailable: [pdb.maxUnavailable]
-podDisruptionBudget.minAvailable: [pdb.minAvailable]
-rollingUpdatePartition: [updateStrategy.rollingUpdate.partition]
-securityContext.enabled: [podSecurityContext.enabled, containerSecurityContext.enabled]
-securityContext.fsGroup: [podSecurityContext.fsGroup]
-securityContext.runAsUser: [containerSecurityContext.runAsUser]
-service.electionPort: [containerPorts.election, service.ports.election]
-service.followerPort: [containerPorts.follower, service.ports.follower]
-service.nodePorts.clientTls: [service.nodePorts.tls]
-service.port: [service.ports.client]
-service.tls.disable_base_client_port: [service.disableBaseClientPort]
-service.tlsClientPort: [service.ports.tls]
+auth.clientPassword: {auth.client.clientPassword: ""}
+auth.clientUser: {auth.client.clientUser: ""}
+auth.existingSecret: {auth.client.existingSecret: ""}
+auth.serverPasswords: {auth.client.serverPasswords: ""}
+auth.serverUsers: {auth.client.serverUsers: ""}
+config: {configuration: ""}
+podDisruptionBudget.maxUnavailable: {pdb.maxUnavailable: ""}
+podDisruptionBudget.minAvailable: {pdb.minAvailable: ""}
+rollingUpdatePartition: {updateStrategy.rollingUpdate.partition: ""}
+securityContext.enabled: {podSecurityContext.enabled: true, containerSecurityContext.enabled: true}
+securityContext.fsGroup: {podSecurityContext.fsGroup: 1001}
+securityContext.runAsUser: {containerSecurityContext.runAsUser: 1001}
+service.electionPort: {containerPorts.election: 3888, service.ports.election: 3888}
+service.followerPort: {containerPorts.follower: 2888, service.ports.follower: 2888}
+service.nodePorts.clientTls: {service.nodePorts.tls: ""}
+service.port: {service.ports.client: 2181}
+service.tls.disable_base_client_port: {service.disableBaseClientPort: false}
+service.tlsClientPort: {service.ports.tls: 3181}
 {{- end }}
 
+{{- /* An old key takes effect only where the present one has its default. */}}
 {{- define "quorate-zookeeper.renameValues" -}}
 {{- if kindIs "string" .Values.updateStrategy }}{{ $_ := set .Values "updateStrategy" (dict "type" .Values.updateStrategy) }}{{ end -}}
 {{- /* Only `true`: the old key must not switch off what the present one has switched on. */ -}}
 {{- if .Values.auth.enabled }}{{ $_ := set .Values.auth.client "enabled" true }}{{ end -}}
-{{- range $old, $paths := include "quorate-zookeeper.oldKeys" . | fromYaml -}}
-{{- with include "quorate-zookeeper.value" (dict "path" $old "context" $) | fromYaml -}}
-{{- $value := .value -}}
-{{- range $paths }}{{ include "quorate-zookeeper.setValue" (dict "path" . "value" $value "context" $) }}{{ end -}}
+{{- /* The old chart still prefers this key to the present one. */ -}}
+{{- with .Values.metrics.containerPort }}{{ $_ := set $.Values.containerPorts "metrics" . }}{{ end -}}
+
+{{- /* Keys that belong together are not mixed: an old existingSecret would replace the present passwords. */ -}}
+{{- $client := .Values.auth.client -}}
+{{- $isReplaced := dict
+  "auth" (or $client.serverUsers $client.serverPasswords $client.existingSecret)
+  "podDisruptionBudget" (or .Values.pdb.minAvailable .Values.pdb.maxUnavailable)
+-}}
+{{- range $old, $defaults := include "quorate-zookeeper.oldKeys" . | fromYaml -}}
+{{- $found := include "quorate-zookeeper.value" (dict "path" $old "context" $) | fromYaml -}}
+{{- if and $found (not (get $isReplaced (splitList "." $old | first))) -}}
+{{- range $path, $default := $defaults -}}
+{{- $present := $.Values -}}
+{{- range splitList "." $path }}{{ $present = get ($present | default dict) . }}{{ end -}}
+{{- if has (toString $present) (list (toString $default) "" "<nil>") -}}
+{{- include "quorate-zookeeper.setValue" (dict "path" $path "value" $found.value "context" $) -}}
+{{- end -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 {{- end }}
@@ -130,6 +154,13 @@ service.headless.publishNotReadyAddresses: {accepted: true, reason: "members fin
 service.publishNotReadyAddresses: {accepted: true, reason: "members find each other before they are ready. Set it to true"}
 service.tls.client_enable: {accepted: false, reason: "set `tls.client` instead"}
 service.tls.quorum_enable: {accepted: false, reason: "set `tls.quorum` instead"}
+{{- range $port := list "client" "quorum" }}
+{{- range $store := list "keystore" "truststore" }}
+tls.{{ $port }}.{{ $store }}Path:
+  accepted: /opt/bitnami/zookeeper/config/certs/{{ $port }}/zookeeper.{{ $store }}.jks
+  reason: the stores come from `existingSecret`. For another file, set the store's location in `configuration`
+{{- end }}
+{{- end }}
 volumePermissions.enabled:
   accepted: false
   reason: the image has no chown. If podSecurityContext.fsGroup does not make your volumes writable, use `initContainers`

@@ -113,7 +113,9 @@ spec:
           httpGet: {path: /startupz, port: http-admin}
           periodSeconds: 2
           timeoutSeconds: 3
-          failureThreshold: 600
+          {{- $startup := .Values.startupProbe | default dict }}
+          {{- $seconds := mul ($startup.periodSeconds | default 10) ($startup.failureThreshold | default 15) | add ($startup.initialDelaySeconds | default 0) }}
+          failureThreshold: {{ ternary (div $seconds 2) 0 (not (empty $startup.enabled)) | max 600 }}
         {{- if .Values.livenessProbe.enabled }}
         livenessProbe:
           httpGet: {path: /livez, port: http-admin}
@@ -181,6 +183,9 @@ spec:
         {{- else }}
         emptyDir: {}
         {{- end }}
+      {{- end }}
+      {{- if has "empty-dir" (include "quorate-zookeeper.borrowedVolumes" . | fromYamlArray) }}
+      - {name: empty-dir, emptyDir: {}}
       {{- end }}
       {{- with .Values.extraVolumes }}
       {{- toYaml . | nindent 6 }}
