@@ -126,7 +126,8 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "zookeeper-chart", Limited => zookeeper_chart::scaled(namespace, report);
         /// The membership of that chart matches its pods after refused and atomic upgrades, rollbacks and `kubectl scale`.
         "zookeeper-chart-rollback", Limited => zookeeper_failures::rolled_back(namespace, report);
-        /// An ensemble of that chart continues with one of three disks, as its manual says.
+        /// An ensemble of that chart continues with one of three disks, as its manual says; values that contradict its
+        /// membership are refused.
         "zookeeper-chart-recovery", Limited => zookeeper_failures::recovered(namespace);
         /// That chart refuses an unknown layout and changed volumes, and keeps the old chart's passwords and NetworkPolicy.
         "zookeeper-chart-refusals", Limited => zookeeper_failures::refused(namespace);

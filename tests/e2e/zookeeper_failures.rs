@@ -90,7 +90,23 @@ pub async fn recovered(namespace: &str) -> anyhow::Result<()> {
     restart_all(namespace).await?;
     wait_for_members(namespace, "zk-zookeeper", 3).await?;
     connect(&address).await?.get_data("/kept").await.context("cannot read the node of the recovered disk")?;
-    run("helm", &["test", "zk", "-n", namespace], "").await.map(drop)
+    run("helm", &["test", "zk", "-n", namespace], "").await?;
+    expect_membership_guards(namespace).await
+}
+
+/// Values that the stored membership of the release `zk` contradicts are refused, also after it was uninstalled.
+async fn expect_membership_guards(namespace: &str) -> anyhow::Result<()> {
+    for (key, value) in [("minServerId", "11"), ("clusterDomain", "other"), ("containerPorts.client", "2182")]
+    {
+        let reason = format!("{key} cannot take effect");
+        expect_refusal(namespace, "zk", &[&format!("--set={key}={value}")], &reason).await?;
+    }
+
+    run("helm", &["uninstall", "zk", "-n", namespace, "--wait"], "").await?;
+    let error = install(namespace, &["--set=replicaCount=1"]).await.err();
+    let error = format!("{:#}", error.context("one member was installed on the disks of three")?);
+    ensure!(error.contains("Install with replicaCount: 3"), "the error lacks the remedy: {error}");
+    Ok(())
 }
 
 /// Upgrades of releases without pods are refused if they would lose data or a value, and keep what the old chart has generated.

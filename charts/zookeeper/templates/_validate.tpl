@@ -115,7 +115,7 @@ chart's ConfigMap, or in the variables of the old chart's container.
 {{- $record := lookup "v1" "ConfigMap" (include "quorate-zookeeper.namespace" .) (print $fullname "-uninstalled") -}}
 {{- $previous := dig "data" "members" "0" $record | int -}}
 {{- if le (mul .Values.replicaCount 2) $previous -}}
-{{- $reason := printf "the PVCs data-%s-N are of %d members, and need a majority of them. Install with replicaCount: %d, and change the number in an upgrade. Or delete all these PVCs, with their data" $fullname $previous $previous -}}
+{{- $reason := printf "the PVCs data-%s-N are of %d members, and need a majority of them. Install with replicaCount: %d, and change the number in an upgrade" $fullname $previous $previous -}}
 {{- include "quorate-zookeeper.refuse" (dict "name" "replicaCount" "reason" $reason "context" $) -}}
 {{- end -}}
 {{- end -}}
