@@ -105,7 +105,7 @@ async fn follow_the_manual(namespace: &str, folder: &Path) -> anyhow::Result<()>
     let page = std::fs::read_to_string(format!("{root}/docs/kubernetes/installation.md"))?;
     let steps = page.split("## First steps").nth(1).and_then(|rest| rest.split("```sh\n").nth(1));
     let steps = steps.and_then(|rest| rest.split("```").next()).context("the manual has no first steps")?;
-    let steps = steps.replace("REGISTRY/quorate", "quorate").replace(">ca.pem", ">\"$OUT/ca.pem\"");
+    let steps = steps.replace("$REGISTRY/quorate", "quorate").replace(">ca.pem", ">\"$OUT/ca.pem\"");
     let steps = steps.replace("--tls-ca ca.pem", "--tls-ca \"$OUT/ca.pem\"");
     let steps = steps.replace(">forward.log", ">\"$OUT/forward.log\"");
     let config = folder.join("kubeconfig");
