@@ -23,6 +23,7 @@ use super::outbox::{EncodedPackets, PacketSummary};
 use super::port::PortState;
 use crate::net::stream::{ReadHalf, WriteHalf};
 use quorate_base::LinkId;
+use quorate_base::wire::DecodeError;
 use quorate_core::replica::event::Event;
 use quorate_core::tree::TreeSnapshot;
 use quorate_security::HandshakeError;
@@ -156,6 +157,18 @@ impl LinkContext {
     }
 }
 
+/// Moves all complete packets from `bytes` to `packets`, up to an invalid one.
+fn decode_all(
+    decoder: &mut Decoder,
+    bytes: &mut BytesMut,
+    packets: &mut Vec<Packet>,
+) -> Result<(), DecodeError> {
+    while let Some(packet) = decoder.feed(bytes)? {
+        packets.push(packet);
+    }
+    Ok(())
+}
+
 /// Sends every packet to the event loop until the link closes. `bytes` was already read.
 pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &LinkContext, side: Side) {
     let settings = &link.state.settings;
@@ -164,15 +177,9 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
     let mut expected_count = 0;
 
     loop {
-        // Decode everything that has arrived. The packets before an invalid one are still delivered.
+        // The packets before an invalid one are still delivered.
         let mut packets = Vec::with_capacity(expected_count);
-        let decoded = loop {
-            match decoder.feed(&mut bytes) {
-                Ok(Some(packet)) => packets.push(packet),
-                Ok(None) => break Ok(()),
-                Err(error) => break Err(error),
-            }
-        };
+        let decoded = decode_all(&mut decoder, &mut bytes, &mut packets);
 
         // The next read probably brings as many, and a list that grows in steps is copied each time.
         expected_count = packets.len();
