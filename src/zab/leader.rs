@@ -13,6 +13,7 @@ mod discovery;
 mod fitness;
 mod free_space;
 mod learner;
+mod synchronization;
 mod syncs;
 pub(super) mod transfer;
 

@@ -1,10 +1,12 @@
 //! The codec against observed bytes, truncated and damaged streams, and arbitrary packets.
 
+use bytes::BufMut;
 use proptest::prelude::*;
 
 use super::*;
 use crate::packet::QuorateExtension;
 use quorate_base::DiskSpace;
+use quorate_base::wire::Writer;
 
 fn hex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();

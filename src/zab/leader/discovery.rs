@@ -1,26 +1,22 @@
-//! The phases of a leader before the broadcast: choosing an epoch, having it accepted, synchronizing the learners.
+//! The first phases of a leader: choosing an epoch, and having it accepted.
 //!
 //! Invariants:
 //! * LEADERINFO is sent after the leader's own acceptance of the epoch is durable;
 //! * every quorum is one of the committed membership, and also of a proposed one: the leader's history may end with an
-//!   uncommitted reconfig, which is committed with the epoch;
-//! * a learner gets committed history, then NEWLEADER. Proposals made meanwhile follow after UPTODATE, so that no
-//!   learner gets a proposal or commit between the two.
+//!   uncommitted reconfig, which is committed with the epoch.
 //!
-//! See also: proposals of the new epoch (`broadcast`).
+//! See also: the next phase (`synchronization`).
 
-use tracing::{info, warn};
+use tracing::warn;
 
 use super::{Leader, LeaderPhase, LearnerHandler, LearnerStage};
 use crate::context::ZabContext;
-use crate::effects::{SendOrder, ServerState};
+use crate::effects::SendOrder;
 use crate::inspect::RefusedMember;
-use crate::learner_feed::{LearnerType, send_history, start_sync};
+use crate::learner_feed::LearnerType;
 use crate::machine::ZabRole;
 use crate::membership::Reconfig;
 use crate::packet::{Packet, QuorateExtension};
-use crate::sync_plan::{self, StateSummary, SyncPlan};
-use crate::vote::{Vote, raw_epoch};
 use quorate_base::{EnsembleConfig, Epoch, LinkId, MemberRole, ServerId, Zxid};
 
 /// How far the accepted epoch of a server without a vote may be above the voters' epochs and still raise the new one.
@@ -322,7 +318,7 @@ impl Leader {
         None
     }
 
-    fn enter(&mut self, ctx: &ZabContext, phase: LeaderPhase) {
+    pub(super) fn enter(&mut self, ctx: &ZabContext, phase: LeaderPhase) {
         self.phase = phase;
         self.since = ctx.now.mono;
     }
@@ -349,168 +345,6 @@ impl Leader {
         let adopted = ctx.effects.written();
         self.enter(ctx, LeaderPhase::Synchronization(adopted));
         self.synchronize_waiting(ctx);
-    }
-
-    /// Starts the synchronization of all learners that have accepted the epoch, and wait for it.
-    fn synchronize_waiting(&mut self, ctx: &mut ZabContext) {
-        let accepted = self
-            .learners
-            .iter()
-            .filter(|(_, learner)| matches!(learner.stage, LearnerStage::EpochAccepted { .. }));
-        let accepted: Vec<LinkId> = accepted.map(|(link, _)| *link).collect();
-        for link in accepted {
-            self.synchronize(ctx, link);
-        }
-    }
-
-    /// The last txn that a synchronization includes. Before the epoch is established this is the end of the leader's
-    /// history: all of it is committed together with the epoch, even txns that no earlier leader committed.
-    fn sync_point(&self, ctx: &ZabContext) -> Zxid {
-        if self.phase == LeaderPhase::Broadcast { ctx.history.committed() } else { self.summary.1 }
-    }
-
-    /// Starts the synchronization of a learner.
-    fn synchronize(&mut self, ctx: &mut ZabContext, link: LinkId) {
-        let sync_point = self.sync_point(ctx);
-        let Some(learner) = self.learners.get_mut(&link) else { return };
-        let LearnerStage::EpochAccepted { last, current } = learner.stage else { return };
-
-        self.refused.remove(&learner.id);
-        let summary = StateSummary { last, current, quorate: learner.quorate };
-
-        // No learner drops a txn for a tree that lacks it: the txn may be committed.
-        let sends_tree = learner.needs_snapshot && ctx.history.delivered() >= last;
-        let plan = match sends_tree {
-            true => SyncPlan::Snap,
-            false => sync_plan::plan(&ctx.history, sync_point, ctx.epochs.current, summary),
-        };
-
-        // A tree that lacks the backlog would be followed by all of its txns in one step.
-        let has_backlog = self.phase == LeaderPhase::Broadcast && !ctx.status().is_serving();
-        if has_backlog && (plan == SyncPlan::Snap || learner.needs_snapshot) {
-            return;
-        }
-        learner.needs_snapshot = false;
-
-        info!(learner = %learner.id, %last, point = %sync_point, ?plan, "synchronizing a learner");
-        if let Some(common) = start_sync(ctx, link, plan, sync_point, summary) {
-            // An Apache ZooKeeper learner has applied everything in its log, so it needs no commits for that.
-            let applied = if learner.quorate { sync_point.min(common) } else { common };
-            (learner.sent, learner.last_commit_sent) = (common, applied);
-            self.send_missing_txns(ctx, link);
-        } else {
-            learner.stage = LearnerStage::SendingSnapshot;
-
-            // Txns delivered while the tree is being sent are sent after it, so they are pinned from here on.
-            let delivered = ctx.history.delivered();
-            (learner.sent, learner.last_commit_sent) = (delivered, delivered);
-            self.pin(ctx);
-        }
-    }
-
-    /// Continues once the tree at `zxid` was sent to the learner.
-    pub(crate) fn on_snapshot_sent(&mut self, ctx: &mut ZabContext, link: LinkId, zxid: Zxid) {
-        let Some(learner) = self.learners.get_mut(&link) else { return };
-        if learner.stage == LearnerStage::SendingSnapshot {
-            (learner.sent, learner.last_commit_sent) = (zxid, zxid);
-            self.send_missing_txns(ctx, link);
-        }
-    }
-
-    /// Sends the txns that the learner lacks, then NEWLEADER.
-    fn send_missing_txns(&mut self, ctx: &mut ZabContext, link: LinkId) {
-        let sync_point = self.sync_point(ctx);
-
-        // During the broadcast, a proposed membership is uncommitted, and the learner gets it with its own proposal.
-        let ensemble = match self.phase {
-            LeaderPhase::Broadcast => ctx.membership.current(),
-            LeaderPhase::Discovery | LeaderPhase::ProposingEpoch(_) | LeaderPhase::Synchronization(_) => {
-                ctx.membership.last_seen()
-            }
-        };
-        let ensemble = ensemble.to_string();
-
-        let Some(learner) = self.learners.get_mut(&link) else { return };
-        let last = send_history(ctx, link, (learner.sent, sync_point), self.epoch, ensemble);
-
-        // The history was sent with its commits. A learner that is ahead of the sync point got none, and keeps its
-        // positions.
-        if last > learner.sent {
-            (learner.sent, learner.last_commit_sent) = (last, last);
-        }
-
-        learner.stage = LearnerStage::Syncing;
-        self.synced_learners.insert(learner.id);
-        self.pin(ctx);
-    }
-
-    /// Handles a learner's acknowledgement of NEWLEADER.
-    pub(super) fn on_new_leader_ack(&mut self, ctx: &mut ZabContext, link: LinkId) -> Option<ZabRole> {
-        let learner = self.learners.get_mut(&link)?;
-        learner.stage = LearnerStage::NewLeaderAcked;
-        let id = learner.id;
-        match self.phase {
-            LeaderPhase::Discovery | LeaderPhase::ProposingEpoch(_) => None,
-            LeaderPhase::Synchronization(_) => {
-                // The learner gets UPTODATE only once a quorum has acknowledged.
-                self.new_leader_acks.insert(id);
-                self.advance(ctx)
-            }
-            LeaderPhase::Broadcast => {
-                self.send_up_to_date(ctx, link);
-                None
-            }
-        }
-    }
-
-    /// Establishes the epoch: commits the whole history, and sends UPTODATE to the learners.
-    fn on_established(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
-        let zxid = Zxid::new(self.epoch, 0);
-        info!(epoch = %self.epoch, history = %self.summary.1, "leading");
-        self.last_proposed = zxid;
-
-        // A quorum has this leader's whole history in the new epoch, so every later leader will have it, too: it is
-        // committed.
-        ctx.history.commit(self.summary.1);
-        ctx.deliver();
-
-        // The history may end with a reconfig that the previous leader did not commit. It is committed now, too.
-        if let Some(proposed) = ctx.membership.proposed().cloned() {
-            ctx.activate(proposed);
-        }
-
-        // Servers that join later compare the votes of leader and followers, which all name the established epoch.
-        ctx.vote = Vote { leader: ctx.id(), epoch: raw_epoch(self.epoch), ..ctx.vote };
-        self.enter(ctx, LeaderPhase::Broadcast);
-
-        // These learners have waited for the quorum. Later ones get UPTODATE as soon as they acknowledge.
-        let synced =
-            self.learners.iter().filter(|(_, learner)| learner.stage == LearnerStage::NewLeaderAcked);
-        let synced: Vec<LinkId> = synced.map(|(link, _)| *link).collect();
-        for link in synced {
-            self.send_up_to_date(ctx, link);
-        }
-
-        // The reconfig that was just committed may have removed this server.
-        if !ctx.membership.current().is_voter(ctx.id()) {
-            return Some(self.step_down(ctx, "the committed membership gives this server no vote"));
-        }
-        self.serve_if_delivered(ctx)
-    }
-
-    /// Starts to serve and to propose once the tree has the initial history, against which requests are checked.
-    pub(super) fn serve_if_delivered(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
-        if ctx.status().is_serving() || !ctx.has_delivered_all() {
-            return None;
-        }
-
-        ctx.set_status(ServerState::Leading(self.epoch));
-
-        // Learners that need the tree, and requests that need checking against it, have waited for this.
-        self.synchronize_waiting(ctx);
-        std::mem::take(&mut self.deferred)
-            .into_iter()
-            .find_map(|(link, packet)| self.on_packet(ctx, link, packet))
     }
 }
 

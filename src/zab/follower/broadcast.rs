@@ -1,0 +1,154 @@
+//! The broadcast phase of a learner: logs proposals, delivers commits, and follows a change of the leader.
+//!
+//! Invariants:
+//! * clients are served only once the tree has everything that the leader had proposed when this server caught up;
+//! * a reconfig takes effect when its txn is delivered, and before any packet that follows its commit.
+//!
+//! See also: the phases before it (`sync`), the leader's side (`leader::broadcast`).
+
+use tracing::info;
+
+use super::inform::FeedTrigger;
+use super::{Follower, FollowerPhase, follow_or_lead, log};
+use crate::context::ZabContext;
+use crate::effects::ServerState;
+use crate::machine::ZabRole;
+use crate::packet::Packet;
+use crate::vote::Vote;
+use quorate_base::{EnsembleConfig, MemberRole, ServerId, Zxid};
+
+impl Follower {
+    /// Processes a packet of the broadcast phase.
+    pub(super) fn on_live_packet(&mut self, ctx: &mut ZabContext, packet: Packet) -> Option<ZabRole> {
+        match packet {
+            Packet::Proposal(proposal) => {
+                // A leader proposes only in its own epoch. After a gap, an ACK would cover txns that this log lacks.
+                if proposal.zxid.epoch() != self.epoch || !ctx.history.may_follow(proposal.zxid) {
+                    return Some(self.resync(ctx, "gap between two proposals"));
+                }
+                log(ctx, proposal);
+                None
+            }
+            Packet::Commit(zxid) => self.on_commit(ctx, zxid),
+            Packet::Inform(_) | Packet::InformAndActivate { .. } => self.on_inform(ctx, packet),
+            Packet::CommitAndActivate { zxid, leader } => {
+                self.activations.push_back((zxid, leader));
+
+                // The packets after it may be for the new membership.
+                self.on_commit(ctx, zxid).or_else(|| self.after_commit(ctx))
+            }
+            Packet::Ping(zxid) => {
+                self.reply_to_ping(ctx, zxid);
+                self.on_ping(ctx, zxid)
+            }
+            Packet::Revalidated { .. } | Packet::Sync => {
+                self.on_leader_reply(ctx, packet);
+                None
+            }
+            Packet::TransferLeadership { leader, last, round } if self.quorate => {
+                // A reconfig that is committed before this packet takes effect first, and may end this role itself.
+                self.after_commit(ctx).or_else(|| self.on_hand_over(ctx, leader, last, round))
+            }
+            _ => Some(self.resync(ctx, "unexpected packet during broadcast")),
+        }
+    }
+
+    /// The first ping with a txn's zxid means that this server has caught up once that txn is delivered.
+    fn on_ping(&mut self, ctx: &mut ZabContext, last_proposed: Zxid) -> Option<ZabRole> {
+        let FollowerPhase::Broadcast { serve_from, is_in_sync, .. } = &mut self.phase else {
+            return None;
+        };
+        if *is_in_sync || last_proposed == Zxid::NONE {
+            return None;
+        }
+        *is_in_sync = true;
+
+        // The start of an epoch is not a txn.
+        if last_proposed.counter() > 0 {
+            *serve_from = last_proposed.max(*serve_from);
+        }
+        self.after_commit(ctx)
+    }
+
+    fn on_commit(&mut self, ctx: &mut ZabContext, zxid: Zxid) -> Option<ZabRole> {
+        // Commits arrive in the order of the proposals. Apache ZooKeeper exits on a mismatch; a new synchronization
+        // repairs it.
+        if ctx.history.next_uncommitted().is_none_or(|next| next.zxid != zxid) {
+            return Some(self.resync(ctx, "commit out of order"));
+        }
+        ctx.history.commit(zxid);
+        None
+    }
+
+    /// Delivers committed txns, and applies the consequences.
+    pub(super) fn after_commit(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
+        let FollowerPhase::Broadcast { .. } = self.phase else { return None };
+
+        // Observers are fed before the delivery, after which a txn may no longer be in memory.
+        self.feed_observers(ctx, FeedTrigger::Commit);
+        ctx.report_to_standbys(self.epoch);
+
+        // A commit may arrive before this disk has the txn. Then the next durable write delivers it.
+        ctx.deliver();
+        if let Some(role) = ctx.leave_if_promoted() {
+            return Some(role);
+        }
+
+        // Serving starts only once the tree has caught up, so that clients do not read the state from before the
+        // synchronization.
+        let FollowerPhase::Broadcast { serve_from, is_in_sync, serving } = &mut self.phase else {
+            return None;
+        };
+        let delivered = ctx.history.delivered();
+        *serving |= *is_in_sync && delivered >= *serve_from && !ctx.is_ahead_of_standbys();
+        let is_serving = *serving;
+
+        // A proposed membership takes effect once its txn is delivered, whether by COMMIT or by COMMITANDACTIVATE. One
+        // with counter 0 has no txn, and is activated with the epoch.
+        let is_committed = |ensemble: &&EnsembleConfig| {
+            ensemble.version.counter() != 0 && ensemble.version <= ctx.history.delivered()
+        };
+        if let Some(ensemble) = ctx.membership.proposed().filter(is_committed).cloned() {
+            ctx.activate(ensemble);
+        }
+
+        if let Some(role) = self.follow_own_role(ctx) {
+            return Some(role);
+        }
+
+        // A reconfig may designate another leader. All servers learn that from the same commit, so no election is
+        // needed.
+        while let Some((zxid, leader)) = self.activations.pop_front_if(|(zxid, _)| *zxid <= delivered) {
+            if leader != self.leader {
+                info!(%leader, "leadership changes with a reconfig");
+                let vote = Vote { leader, zxid, round: ctx.vote.round + 1, epoch: ctx.vote.epoch };
+                return Some(follow_or_lead(ctx, vote));
+            }
+        }
+
+        if is_serving {
+            ctx.set_status(match ctx.member_role() {
+                MemberRole::Participant => ServerState::Following(self.leader, self.epoch),
+                MemberRole::Observer => ServerState::Observing(self.leader, self.epoch),
+            });
+        }
+        None
+    }
+
+    /// Follows the successor that the leader has chosen, or leads if it is this server.
+    fn on_hand_over(
+        &mut self,
+        ctx: &mut ZabContext,
+        leader: ServerId,
+        last: Zxid,
+        round: i64,
+    ) -> Option<ZabRole> {
+        // Voters with more txns than this server could not follow it.
+        if leader == ctx.id() && ctx.history.last() != last {
+            return Some(self.resync(ctx, "leadership was transferred to a server that is not in sync"));
+        }
+        info!(%leader, "the leader transfers leadership");
+        let vote = Vote { leader, zxid: last, round, epoch: ctx.vote.epoch };
+        Some(follow_or_lead(ctx, vote))
+    }
+}
