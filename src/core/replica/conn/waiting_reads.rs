@@ -73,6 +73,9 @@ impl ConnectionCore {
 
     /// Gives the waiting reads the current identities, so that the next credential does not count for them.
     pub(super) fn pin_identities(&mut self) {
+        // The credential then copies the list. The old one counts as pending until the last of these reads is answered.
+        let mut list_bytes = clamped(self.auth_info.bytes());
+
         // Reads before the previous credential have theirs already.
         for read in self.waiting_reads.iter_mut().rev().take_while(|read| read.identities.is_none()) {
             read.identities = Some(match read.local {
@@ -81,7 +84,12 @@ impl ConnectionCore {
                 LocalRequest::Read(_)
                 | LocalRequest::Keeper(_)
                 | LocalRequest::Error(_)
-                | LocalRequest::CloseSession => Arc::clone(self.auth_info.list()),
+                | LocalRequest::CloseSession => {
+                    let added = std::mem::take(&mut list_bytes).min(u32::MAX - read.bytes);
+                    read.bytes += added;
+                    self.pending_bytes += added as usize;
+                    Arc::clone(self.auth_info.list())
+                }
             });
         }
     }

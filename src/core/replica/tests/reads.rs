@@ -277,6 +277,23 @@ fn large_writes_cause_backpressure() {
     assert!(conn.can_read());
 }
 
+#[test]
+fn identities_kept_for_waiting_reads_count_as_pending_bytes() {
+    let mut server = TestServer::new();
+    let id = server.client();
+    server.frames(id, (0..1_000).map(|user| auth(&format!("{user}:x"))));
+    assert_eq!(server.replies(id).len(), 1_000);
+
+    // Each credential follows a read that waits for the write, and so makes a copy of more than 30,000 bytes.
+    let pair = |xid| [read(xid, Op::Exists, "/", Watch::No), auth(&format!("{xid}:y"))];
+    let conn = server.conns.get_mut(&id).expect("a connection");
+    conn.on_frames(Millis(0), &mut [set_data(1, "/", b"", -1)].into_iter().chain((2..12).flat_map(pair)));
+    assert!(conn.pending_bytes() > 10 * 30_000, "{}", conn.pending_bytes());
+
+    server.frames(id, []);
+    assert_eq!((server.replies(id).len(), server.conns[&id].pending_bytes()), (21, 0));
+}
+
 /// Each reply must release exactly the bytes that its request has counted. Otherwise the connection stalls after a
 /// while.
 #[test]
