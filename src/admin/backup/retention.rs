@@ -68,14 +68,15 @@ impl<'a> Line<'a> {
 
     /// Returns the backups to delete, so that the newest `keep` remain. `oldest` is of the head's tree, which is valid.
     pub fn expired(&self, keep: u32, oldest: Option<&OldestNode>) -> Vec<&'a BackupName> {
-        // A head that lacks the record of a rollback would take the backups of the lost data for its own.
-        let mut all: Vec<_> = self.histories[0].iter().chain(&self.foreign).copied().collect();
+        // A history whose last backup lacks the record of a rollback has taken the backups of the lost data for its own. It
+        // stays whole, and so do its predecessors.
+        let mut all: Vec<_> = self.histories.iter().flatten().chain(&self.foreign).copied().collect();
         all.sort_by_key(|backup| &backup.time);
-        if self.head.history.is_some() && last_rollback(self.head, all) != self.head.since {
-            return Vec::new();
-        }
+        let lasts = self.histories[1..].iter().filter_map(|history| history.last().copied());
+        let has_record = |last: &&BackupName| last_rollback(last, all.iter().copied()) == last.since;
+        let certain = std::iter::once(self.head).chain(lasts).take_while(has_record).count();
 
-        let mut own: Vec<_> = self.histories.iter().rev().flatten().copied().collect();
+        let mut own: Vec<_> = self.histories[..certain].iter().rev().flatten().copied().collect();
         own.truncate(own.len().saturating_sub(keep as usize));
 
         let is_last = |backup| self.histories[1..].iter().any(|history| history.last() == Some(&backup));
@@ -329,6 +330,33 @@ mod tests {
             folder.is_unlisted = false;
             assert_eq!(folder.save(&mut copy, 8 - listed), (vec![12, 13], vec![3, 4]), "after {listed}");
         }
+    }
+
+    /// Returns a folder with two backups of lost data, two after a rollback, and one without a listing; and their source.
+    fn rolled_back_and_unlisted(history: Option<u64>) -> (Folder, Source) {
+        let mut folder = Folder::default();
+        let mut source = Source::new(&folder, Some("a"), history);
+        let mut copy = source.clone();
+        folder.save(&mut source, 2);
+        folder.save(&mut copy, 2);
+        folder.is_unlisted = true;
+        folder.save(&mut copy, 1);
+        folder.is_unlisted = false;
+        (folder, copy)
+    }
+
+    #[test]
+    fn restore_of_a_backup_without_a_listing_keeps_the_backups_of_lost_data() {
+        let (mut folder, source) = rolled_back_and_unlisted(Some(1));
+        folder.save(&mut source.restored(Some("a"), 5), 4);
+        assert_eq!(Vec::from_iter(folder.backups.iter().map(number)), [1, 2, 3, 4, 5, 8, 9]);
+    }
+
+    #[test]
+    fn backup_without_a_listing_or_a_history_prunes_nothing_after_a_rollback() {
+        let (folder, source) = rolled_back_and_unlisted(None);
+        assert_eq!(Vec::from_iter(folder.backups.iter().map(number)), [1, 2, 3, 4, 5]);
+        assert!(Line::of(&folder.backups[4], &folder.backups).expired(1, source.oldest.as_ref()).is_empty());
     }
 
     #[test]
