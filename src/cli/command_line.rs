@@ -1,11 +1,11 @@
-//! Translates the command lines of kubectl's plugin, zkServer and zkCli, and aliases such as `help`.
+//! Translates the command lines of zkServer and zkCli, and aliases such as `help`.
 //!
 //! In: the arguments of the process. Out: the arguments as this program defines them.
 //!
 //! Invariants:
 //! * a command line in the program's own form is unchanged.
 //!
-//! See also: the plugin's name (`kubernetes`), the options of zkCli (`shell::args`).
+//! See also: the options of zkCli (`shell::args`).
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -14,10 +14,6 @@ use super::shell;
 
 /// Rewrites the arguments in the program's own form.
 pub fn own_form(args: Vec<OsString>) -> Vec<OsString> {
-    // The plugin's name comes first: the word after `kubectl-quorate shell` is an ensemble, but the word after
-    // `quorate shell` may be a server.
-    #[cfg(feature = "operator")]
-    let args = super::kubernetes::insert_plugin_subcommand(args);
     shell::translate_zkcli_options(expand_alias(translate_script(args)))
 }
 
@@ -86,11 +82,5 @@ mod tests {
         assert_eq!(adopted("quorate version"), ["--version"]);
         assert_eq!(adopted("quorate help restore"), ["snapshot", "restore", "--help"]);
         assert_eq!(adopted("quorate backup tree.gz"), ["snapshot", "save", "tree.gz"]);
-    }
-
-    #[cfg(feature = "operator")]
-    #[test]
-    fn plugin_shell_keeps_its_leading_ensemble_argument() {
-        assert_eq!(adopted("kubectl-quorate shell main ls /"), ["kubectl", "shell", "main", "ls", "/"]);
     }
 }

@@ -11,16 +11,26 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
+use clap::Parser;
+
 use super::output;
 use quorate_operator::plugin::{self, PluginArgs};
 
-/// Inserts the subcommand `kubectl` if the program was started as `kubectl-quorate`.
-pub fn insert_plugin_subcommand(mut args: Vec<OsString>) -> Vec<OsString> {
-    let name = args.first().and_then(|program| Path::new(program).file_stem());
-    if name.is_some_and(|name| name == "kubectl-quorate") {
-        args.insert(1, "kubectl".into());
-    }
-    args
+/// The name under which kubectl looks for the plugin.
+const PLUGIN_FILE: &str = "kubectl-quorate";
+
+/// The command line of the plugin.
+#[derive(Debug, Parser)]
+#[command(name = PLUGIN_FILE, bin_name = "kubectl quorate", version, about = "Manage the ensembles of a Kubernetes cluster")]
+struct Plugin {
+    #[command(flatten)]
+    args: PluginArgs,
+}
+
+/// Parses the command line if the program was started as the plugin. Exits after a usage error.
+pub fn plugin_args(words: &[OsString]) -> Option<PluginArgs> {
+    let name = Path::new(words.first()?).file_stem()?;
+    (name == PLUGIN_FILE).then(|| Plugin::parse_from(words).args)
 }
 
 /// Runs a command of the kubectl plugin.
@@ -39,9 +49,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plugin_program_name_inserts_the_kubectl_subcommand() {
-        let adopted = |program: &str| insert_plugin_subcommand(vec![program.into(), "status".into()]);
-        assert_eq!(adopted("/usr/local/bin/kubectl-quorate")[1..], ["kubectl", "status"]);
-        assert_eq!(adopted("quorate")[1..], ["status"]);
+    fn program_name_selects_the_plugin() {
+        let is_plugin =
+            |program: &str| plugin_args(&[program, "shell", "main"].map(OsString::from)).is_some();
+        assert!(is_plugin("/usr/local/bin/kubectl-quorate") && !is_plugin("quorate"));
+    }
+
+    #[test]
+    fn plugin_usage_shows_what_the_user_types() {
+        let help = Plugin::try_parse_from([PLUGIN_FILE, "promote", "--help"]).unwrap_err().to_string();
+        assert!(help.contains("Usage: kubectl quorate promote "), "{help}");
     }
 }

@@ -162,6 +162,10 @@ pub fn main() -> ExitCode {
     if words == [recipes::reaper::NAME] {
         return recipes::reaper::run();
     }
+    #[cfg(feature = "operator")]
+    if let Some(args) = kubernetes::plugin_args(&words) {
+        return kubernetes::run(args).unwrap_or_else(output::report_error);
+    }
     let matches =
         command_groups::with_groups(Arguments::command()).get_matches_from(command_line::own_form(words));
 
