@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
+use crate::backups::{BUCKET, start_store};
 use crate::chaos::{Frozen, freeze};
 use crate::checker::Checker;
 use crate::cluster::{apply, ensemble, json, kubectl, never, pods, settled, until, wait};
@@ -50,6 +51,23 @@ async fn voters(namespace: &str, count: u32) -> anyhow::Result<()> {
     wait(namespace, "ens/main", &format!("jsonpath={{.status.votingMembers}}={count}"), CHANGE_TIMEOUT)
         .await
         .map(drop)
+}
+
+/// The Job of a backup runs beside an application, also under the strictest pod security.
+pub async fn backup(namespace: &str) -> anyhow::Result<()> {
+    start_store(namespace).await?;
+    kubectl(namespace, &["label", "namespace", namespace, "pod-security.kubernetes.io/enforce=restricted"])
+        .await?;
+    let backup =
+        format!("backup: {{schedule: '@every 24h', to: {{s3: {{url: 's3://backups/main', {BUCKET}}}}}}}");
+    ensemble(namespace, &format!("{{replicas: 1, {IN_SHOP}, {DEFAULT_STORAGE}, {backup}}}")).await?;
+    apply(namespace, &shop(1, "quorate:dev").to_string()).await?;
+    wait(namespace, "ens/main", "condition=BackupHealthy", ROLLOUT_TIMEOUT).await?;
+
+    let status = json(namespace, &["ens/main"]).await?["status"]["backup"].take();
+    let is_stored = status["lastFile"].as_str().is_some_and(|file| file.starts_with("s3://backups/main/"));
+    ensure!(is_stored && status["dueTime"].is_string(), "{status}");
+    Ok(())
 }
 
 /// The application is rolled out again while a member hangs, scaled from 3 to 5 pods and back, loses a pod and a volume, gets a

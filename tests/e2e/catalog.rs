@@ -161,6 +161,8 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// The operator manages members in an application's StatefulSet through a rollout, scaling to 5, 3, 0 and 3, a deleted
         /// pod, a wiped volume and a broken release.
         "members-managed", Limited => application::members(namespace, report);
+        /// Members in an application's pods get a backup.
+        "members-backup", Limited, needs [SeaweedFs] => application::backup(namespace);
         /// The identity Secret is deleted, and recreated with the ensemble id from the volumes.
         "identity-deleted", Limited => restores::identity_deleted(namespace, report);
         /// Volumes are restored in another namespace; no member starts until the copy is confirmed and has its own identity.

@@ -9,7 +9,7 @@
 use croner::parser::CronParser;
 use k8s_openapi::api::batch::v1::CronJob;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use k8s_openapi::jiff::Timestamp;
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use serde::Deserialize as _;
 
 use super::conditions::NewCondition;
@@ -52,8 +52,8 @@ pub(super) fn status(view: &EnsembleView<'_>) -> BackupStatus {
         status.last_successful_time = status.last_successful_time.max(recorded.last_successful_time);
     }
 
-    // A CronJob records no run that it has missed, and may be gone, so the time comes from the spec. `@every` has no
-    // fixed times.
+    // A CronJob records no run that it has missed, and may be gone, so the time comes from the spec. Its status
+    // helps only with an expression that Kubernetes accepts and our parser does not.
     status.last_schedule_time = recorded.last_schedule_time;
     status.due_time = match &status.last_successful_time {
         _ if view.desired.size == 0 => None,
@@ -64,8 +64,12 @@ pub(super) fn status(view: &EnsembleView<'_>) -> BackupStatus {
     status
 }
 
-/// Returns the first time of a cron expression after `last`.
+/// Returns the first time of a schedule after `last`.
 fn next_run(schedule: &str, last: Timestamp) -> Option<Time> {
+    if let Some(interval) = schedule.strip_prefix("@every ") {
+        return last.checked_add(interval.parse::<SignedDuration>().ok()?).ok().map(Time);
+    }
+
     let cron = CronParser::builder().sloppy_ranges(true).build().parse(schedule).ok()?;
     let next =
         cron.find_next_occurrence(&chrono::DateTime::from_timestamp(last.as_second(), 0)?, false).ok()?;

@@ -93,9 +93,14 @@ fn backup_in_an_earlier_folder_does_not_count() {
 
 #[test]
 fn every_kind_of_schedule_has_a_due_time() {
-    for (schedule, hours) in
-        [("@daily", 24), ("@midnight", 24), ("0 1/6 * * ?", 1), ("0 0 * JAN MON-fri", 24)]
-    {
+    for (schedule, hours) in [
+        ("@daily", 24),
+        ("@midnight", 24),
+        ("0 1/6 * * ?", 1),
+        ("0 0 * JAN MON-fri", 24),
+        ("@every 6h", 6),
+        ("@every 1h60m", 2),
+    ] {
         let mut scene = scheduled(schedule);
         scene.now_ms += DAY_MS;
         succeed(&mut scene, None);
