@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 
 use super::action::{PlanAction, Reason};
 use super::repair::is_unschedulable;
+use super::server_list::Servers;
 use super::view::EnsembleView;
 use super::volume_migration;
 use crate::base::{EnsembleConfig, MemberRole, ServerId};
@@ -216,7 +217,8 @@ impl MembershipDiff {
 
     /// Returns a plan that executes a step of the change.
     fn act(&self, view: &EnsembleView<'_>, step: OperationStep, actions: Vec<PlanAction>) -> MembershipPlan {
-        let text = format!("{step:?} in progress");
+        let text =
+            actions.last().and_then(PlanAction::reason).map(|reason| reason.text.clone()).unwrap_or_default();
         MembershipPlan { actions, ..MembershipPlan::in_progress(self.operation(view, step), text) }
     }
 }
@@ -244,9 +246,9 @@ fn migrating_storage(view: &EnsembleView<'_>, id: ServerId) -> MembershipPlan {
 /// Returns the members of the committed config that do not belong to this resource; `None` if there are none.
 fn drift(view: &EnsembleView<'_>) -> Option<Reason> {
     let foreign = view.members.members.keys().copied().filter(|id| view.desired.locate(*id).is_none());
-    let ids = list(&foreign.collect::<Vec<_>>());
+    let ids = Vec::from_iter(foreign);
     let text =
-        format!("the config contains servers {ids}, which the operator did not add; it leaves them alone");
+        format!("the config contains {}, which the operator did not add and leaves alone", Servers(&ids));
     (!ids.is_empty()).then(|| Reason::new("ExternalDrift", text))
 }
 
@@ -290,14 +292,14 @@ fn leave(view: &EnsembleView<'_>, leader: &MemberReport, change: &MembershipDiff
     let is_reachable = |id: &ServerId| view.reports.contains_key(id);
     let reachable: Vec<ServerId> = change.leaving.iter().copied().filter(is_reachable).collect();
     if !reachable.is_empty() {
-        let text = format!("draining the clients of servers {} before their removal", list(&reachable));
+        let text = format!("draining the clients of {} before the removal", Servers(&reachable));
         actions.push(PlanAction::Drain { servers: reachable, reason: Reason::new("Draining", text) });
     }
 
     // One reconfig for all: removing members one by one would pass through an even number of voters.
     let text = match &change.leaving[..] {
-        [] => format!("demoting servers {} to observers", list(&change.demoted)),
-        leaving => format!("removing servers {} from the ensemble", list(leaving)),
+        [] => format!("taking the vote from {}", Servers(&change.demoted)),
+        leaving => format!("removing {} from the ensemble", Servers(leaving)),
     };
     let reason = Reason::new("RemovingMembers", text);
     actions.push(reconfigure(view, &change.demoted, MemberRole::Observer, &change.leaving, reason));
@@ -311,7 +313,7 @@ fn join(view: &EnsembleView<'_>, change: &MembershipDiff) -> MembershipPlan {
     }
 
     // Observers do not count for the quorum, so this is harmless even if their pods never start. The pods follow the config.
-    let text = format!("adding servers {} as observers", list(&change.new));
+    let text = format!("adding {}, at first without a vote", Servers(&change.new));
     let reason = Reason::new("AddingMembers", text);
     change.act(
         view,
@@ -334,7 +336,7 @@ fn promote(view: &EnsembleView<'_>, change: &MembershipDiff) -> MembershipPlan {
         change.candidates.iter().copied().partition(is_ready);
     let awaited: Vec<ServerId> = waiting.iter().copied().filter(|id| !is_late(id)).collect();
     if !awaited.is_empty() {
-        let text = format!("waiting for servers {} to catch up", list(&awaited));
+        let text = format!("waiting for {} to catch up", Servers(&awaited));
         // Unschedulable pods may need a rollout: pods on the old template may occupy the nodes that they need.
         let is_stranded = awaited.iter().all(|id| view.pod_of(*id).is_some_and(is_unschedulable));
         let waiting = change.wait(view, "WaitingForCatchUp", text);
@@ -348,17 +350,16 @@ fn promote(view: &EnsembleView<'_>, change: &MembershipDiff) -> MembershipPlan {
     let voters = voters_of(sum, view.desired.even_replicas);
     let chosen: Vec<ServerId> = ready.into_iter().take(voters.saturating_sub(votes) as usize).collect();
     if chosen.is_empty() && waiting.is_empty() {
-        let ids = list(&change.candidates);
-        let text = format!("servers {ids} stay observers to keep the number of voters odd");
+        let held = Servers(&change.candidates).with_verb("stays an observer", "stay observers");
+        let text = format!("{held} to keep the number of voters odd");
         return change.wait(view, "HeldForOddCount", text);
     }
     if chosen.is_empty() {
-        let ids = list(&waiting);
-        let text = format!("servers {ids} have not caught up in time; continuing without them");
+        let text = format!("continuing without {}, which did not catch up in time", Servers(&waiting));
         return change.wait(view, "CatchUpStalled", text);
     }
 
-    let text = format!("promoting servers {} to voters: they are in sync", list(&chosen));
+    let text = format!("giving a vote to {}, now in sync", Servers(&chosen));
     let reason = Reason::new("Promoting", text);
     change.act(
         view,
@@ -388,9 +389,4 @@ pub fn successor(view: &EnsembleView<'_>, among: &BTreeSet<ServerId>) -> Option<
     let leader = view.leader.map(|leader| leader.id);
     let fit = among.iter().copied().filter(|id| Some(*id) != leader && view.is_healthy(*id));
     fit.min_by_key(|id| (view.lag(*id), *id))
-}
-
-/// Formats server ids for a message.
-pub fn list(ids: &[ServerId]) -> String {
-    ids.iter().map(ServerId::to_string).collect::<Vec<_>>().join(", ")
 }

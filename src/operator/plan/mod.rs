@@ -23,6 +23,7 @@ pub mod recovery;
 mod repair;
 mod restart_gate;
 mod rollout;
+mod server_list;
 pub mod tls;
 mod upgrade_slot;
 mod version;
@@ -36,9 +37,9 @@ mod tests;
 
 pub use action::{Plan, PlanAction, PodRemoval, Progress, Reason, RolloutProgress, RolloutStage};
 pub use disruption::max_unavailable;
-pub use membership::list;
 pub use objects::{external, rests_on};
 pub use repair::failure_reason;
+pub use server_list::Servers;
 pub use upgrade_slot::{UpgradeSlot, UpgradeState, unpin_version};
 pub use version::{check_upgrade, supports_tls};
 pub use view::{EnsembleView, PoolTemplates, annotation};

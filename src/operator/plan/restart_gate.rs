@@ -9,8 +9,8 @@
 
 use std::collections::BTreeSet;
 
-use super::membership::list;
 use super::repair::is_long_unschedulable;
+use super::server_list::Servers;
 use super::view::EnsembleView;
 use crate::base::ServerId;
 use crate::observed_state::PodState;
@@ -43,7 +43,10 @@ pub fn restart_blocker(view: &EnsembleView<'_>, member: ServerId) -> Option<Stri
     let disagreeing: Vec<ServerId> =
         voters.iter().copied().filter(|id| *id != member && disagrees(id)).collect();
     if !disagreeing.is_empty() {
-        return Some(format!("servers {} report another leader or config", list(&disagreeing)));
+        return Some(format!(
+            "{} another leader or config",
+            Servers(&disagreeing).with_verb("reports", "report")
+        ));
     }
 
     // A recent election may be the first of several, and a restart could cause another.
@@ -59,7 +62,7 @@ pub fn restart_blocker(view: &EnsembleView<'_>, member: ServerId) -> Option<Stri
         // One or two voters have no quorum without one of them, so the only condition is that the other one is in sync.
         let others: Vec<ServerId> =
             voters.iter().copied().filter(|id| *id != member && !rest.contains(id)).collect();
-        return (!others.is_empty()).then(|| format!("server {} is not in sync", list(&others)));
+        return (!others.is_empty()).then(|| format!("{} is not in sync", Servers(&others)));
     }
 
     if !view.members.is_quorum(&rest) && !blocks_scheduling(view, member) {

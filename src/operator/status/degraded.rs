@@ -11,7 +11,7 @@ use super::conditions::{NewCondition, QuorumState, UNREACHABLE};
 use super::{certificates, condition, messages};
 use crate::base::ServerId;
 use crate::observed_state::{NodeReadiness, PodState, PodSummary};
-use crate::plan::{EnsembleView, Plan, Reason, RolloutStage, list};
+use crate::plan::{EnsembleView, Plan, Reason, RolloutStage, Servers};
 
 /// Time for which an unreachable node is expected to return by itself.
 const NODE_LOST_MS: i64 = 300_000;
@@ -88,7 +88,7 @@ fn unhealthy_members(view: &EnsembleView<'_>, quorum: QuorumState) -> Option<Rea
 
     let is_down = |id: &ServerId| !view.is_healthy(*id) && !is_first_start(view, *id);
     let down: Vec<ServerId> = view.members.members.keys().copied().filter(is_down).collect();
-    let text = format!("servers {} are not in sync or not ready", list(&down));
+    let text = format!("{} not in sync or not ready", Servers(&down).with_verb("is", "are"));
     (!down.is_empty()).then(|| Reason::new("MemberDown", text))
 }
 

@@ -13,7 +13,7 @@ use crate::base::{ServerId, Zxid};
 use crate::desired_state::DesiredState;
 use crate::member_report::DiskState;
 use crate::observed_state::{NodeReadiness, PodState};
-use crate::plan::{EnsembleView, bootstrap, list};
+use crate::plan::{EnsembleView, Servers, bootstrap};
 
 /// Returns the condition `DisksComplete`.
 pub(super) fn condition(view: &EnsembleView<'_>) -> NewCondition {
@@ -23,7 +23,7 @@ pub(super) fn condition(view: &EnsembleView<'_>) -> NewCondition {
     }
 
     let (code, outlook) = match view.leader {
-        Some(leader) => ("FillingDisks", format!(" until leader {} has filled their disks", leader.id)),
+        Some(leader) => ("FillingDisks", format!(" until leader {} has sent its data", leader.id)),
         None if let Some(advice) = restore_advice(view) => (ALL_DISKS_LOST, format!("; {advice}")),
         None if needs_recovery(view) => ("RecoveryNeeded", format!("; {}", recovery_advice(view))),
         None if awaited_voters(view).is_empty() => {
@@ -33,10 +33,12 @@ pub(super) fn condition(view: &EnsembleView<'_>) -> NewCondition {
         None => ("WaitingForVoters", format!("; {}", way_out(view))),
     };
 
-    let ids = list(&incomplete);
-    let text =
-        format!("the disks of servers {ids} are empty or incomplete, so these servers have no vote{outlook}");
+    let text = format!("{}, and so no vote{outlook}", with_incomplete_disks(&incomplete));
     NewCondition::no("DisksComplete", code, text)
+}
+
+fn with_incomplete_disks(ids: &[ServerId]) -> String {
+    Servers(ids).with_verb("has an empty or incomplete disk", "have empty or incomplete disks")
 }
 
 /// Returns the voters whose disks are empty or incomplete.
@@ -114,12 +116,12 @@ pub(super) fn quorum_lost_message(view: &EnsembleView<'_>) -> String {
         text = format!("{text}: {missing}");
     }
 
-    let incomplete = list(&incomplete_disks(view));
+    let incomplete = incomplete_disks(view);
     if let Some(advice) = restore_advice(view) {
         text = format!("{text}; {advice}");
     } else if !incomplete.is_empty() && !awaited_voters(view).is_empty() {
         let way_out = way_out(view);
-        text = format!("{text}; the disks of servers {incomplete} are empty or incomplete, and {way_out}");
+        text = format!("{text}; {}, and {way_out}", with_incomplete_disks(&incomplete));
     } else if needs_recovery(view) {
         text = format!("{text}; {}", recovery_advice(view));
     } else if view.observed.nodes.values().any(|node| *node != NodeReadiness::Ready) {

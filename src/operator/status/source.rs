@@ -13,7 +13,7 @@ use super::conditions::NewCondition;
 use crate::admin::report::{SourceReport, WEAKER_AUTH};
 use crate::base::Zxid;
 use crate::member_report::{MemberReport, ServingState};
-use crate::plan::EnsembleView;
+use crate::plan::{EnsembleView, Servers};
 
 /// Age up to which a member's data counts as current. Members check once a second.
 const AGE_SECONDS_MAX: u64 = 5;
@@ -42,16 +42,14 @@ fn connected(view: &EnsembleView<'_>, sources: &[&SourceReport]) -> NewCondition
     let closed = view.reports.values().filter(|report| report.service == ServingState::Closed);
     let (waiting, lost): (Vec<&MemberReport>, Vec<&MemberReport>) =
         closed.partition(|report| report.source.as_ref().is_some_and(|source| source.is_connected));
-    let ids = |reports: &[&MemberReport]| {
-        Vec::from_iter(reports.iter().map(|report| report.id.to_string())).join(", ")
-    };
+    let ids = |reports: &[&MemberReport]| Vec::from_iter(reports.iter().map(|report| report.id));
     let lag = sources.iter().map(|source| source.lag).max().unwrap_or(0);
     let age = sources.iter().filter_map(|source| source.age_seconds).max();
 
     if !lost.is_empty() {
         let mut text = format!(
-            "servers {} have no connection to the followed ensemble, and serve no clients",
-            ids(&lost)
+            "{} no clients, for lack of a connection to the followed ensemble",
+            Servers(&ids(&lost)).with_verb("serves", "serve")
         );
         if let Some(source) = sources.iter().find(|source| !source.errors.is_empty()) {
             text += &format!(" ({})", source.errors.join("; "));
@@ -64,8 +62,8 @@ fn connected(view: &EnsembleView<'_>, sources: &[&SourceReport]) -> NewCondition
         // A forced promotion needs data. If the members never got any, their settings are probably wrong.
         let name = &view.desired.name;
         text += &match view.reports.values().any(|report| report.last_zxid > Zxid::ZERO) {
-            true => format!(". If that ensemble is lost for good, promote them with `kubectl quorate promote {name} --force`"),
-            false => ". They have no data yet: check bootstrap.follow, and that membership.myidOffset gives them other ids than \
+            true => format!(". If that ensemble is lost for good, promote the members with `kubectl quorate promote {name} --force`"),
+            false => ". The members have no data yet: check bootstrap.follow, and that membership.myidOffset gives them other ids than \
                       the followed servers have"
                 .to_owned(),
         };
@@ -73,19 +71,16 @@ fn connected(view: &EnsembleView<'_>, sources: &[&SourceReport]) -> NewCondition
     }
 
     if !waiting.is_empty() {
+        let closed = Servers(&ids(&waiting)).with_verb("follows, but serves", "follow, but serve");
         let reason = waiting.iter().find_map(|report| report.source.as_ref()?.errors.first());
         if let Some(reason) = reason.filter(|reason| reason.starts_with(WEAKER_AUTH)) {
             let text = format!(
-                "servers {} follow, but serve no clients: {reason}. In the spec, set auth as in that ensemble, or \
-                 bootstrap.follow.allowWeakerAuth",
-                ids(&waiting)
+                "{closed} no clients: {reason}. In the spec, set auth as in that ensemble, or \
+                 bootstrap.follow.allowWeakerAuth"
             );
             return NewCondition::no("SourceConnected", "WeakerAuthentication", text);
         }
-        let text = format!(
-            "servers {} follow, but serve no clients until they reach a majority of members that follow, too",
-            ids(&waiting)
-        );
+        let text = format!("{closed} no clients until a majority of the members follows and is reachable");
         return NewCondition::no("SourceConnected", "TooFewMembers", text);
     }
 

@@ -387,6 +387,11 @@ fn standbys_that_lose_the_source_are_reported() {
     assert_eq!((&*lost.status, &*lost.reason), ("False", "SourceLost"));
     assert!(lost.message.contains("promote main --force"), "{}", lost.message);
 
+    // Without data there is nothing to promote.
+    scene.observed.reports.values_mut().for_each(|report| report.last_zxid = quorate_base::Zxid::ZERO);
+    let advice = scene.condition("SourceConnected").message;
+    assert!(advice.contains("no data yet") && !advice.contains("--force"), "{advice}");
+
     report(&mut scene, SourceReport { is_connected: true, ..SourceReport::default() });
     assert_eq!(scene.says("SourceConnected"), ("False".to_owned(), "TooFewMembers".to_owned()));
     assert!(condition(&StatusFixture::settled().tell(), "SourceConnected").is_none());

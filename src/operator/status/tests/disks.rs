@@ -21,7 +21,7 @@ fn syncing_disk_has_no_vote_and_blocks_eviction() {
     lose_data(&mut scene, "main-0", &[]);
     let condition = scene.condition("DisksComplete");
     assert_eq!((&condition.status[..], &condition.reason[..]), ("False", "FillingDisks"));
-    assert!(condition.message.contains("servers 1 ") && condition.message.contains("leader 3"));
+    assert!(condition.message.contains("server 1 has an empty") && condition.message.contains("leader 3"));
     let quorum = scene.tell().quorum;
     assert_eq!((&quorum.state[..], quorum.synced, quorum.can_lose), ("AtRisk", 2, 0));
     let desired = scene.desired();
