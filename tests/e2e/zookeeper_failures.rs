@@ -94,12 +94,12 @@ pub async fn recovered(namespace: &str) -> anyhow::Result<()> {
     expect_membership_guards(namespace).await
 }
 
-/// Values that the stored membership of the release `zk` contradicts are refused, also after it was uninstalled.
+/// Values that the stored membership of the release `zk` contradicts are refused despite `ignore`, also after it was uninstalled.
 async fn expect_membership_guards(namespace: &str) -> anyhow::Result<()> {
     for (key, value) in [("minServerId", "11"), ("clusterDomain", "other"), ("containerPorts.client", "2182")]
     {
         let reason = format!("{key} cannot take effect");
-        expect_refusal(namespace, "zk", &[&format!("--set={key}={value}")], &reason).await?;
+        expect_refusal(namespace, "zk", &[&format!("--set={key}={value},ignore={{{key}}}")], &reason).await?;
     }
 
     run("helm", &["uninstall", "zk", "-n", namespace, "--wait"], "").await?;

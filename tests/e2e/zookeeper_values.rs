@@ -80,6 +80,7 @@ const EXAMPLES: &str = r#"
 {existingConfigmap: c, auth: {client: {enabled: true, serverUsers: a, serverPasswords: x}}} + sessionRequireClientSASLAuth=true
 {existingConfigmap: c, configuration: sessionRequireClientSASLAuth=false, auth: {client: {enabled: true, serverUsers: a, serverPasswords: x}}} + SASLAuth=true
 {configuration: sessionRequireClientSASLAuth=false, auth: {client: {enabled: true, serverUsers: a, serverPasswords: x}}} - SASLAuth=true
+{configuration: sessionRequireClientSASLAuth=true, auth: {client: {enabled: true, serverUsers: a, serverPasswords: x}}} + - "sessionRequireClientSASLAuth=true"
 {configuration: zookeeper.sessionRequireClientSASLAuth=false, auth: {client: {enabled: true, serverUsers: a, serverPasswords: x}}} + SASLAuth=true
 {configuration: ssl.clientAuth=need, tls: {client: {enabled: true, existingSecret: s}}} - clientAuth=none
 {configuration: zookeeper.ssl.clientAuth need, tls: {client: {enabled: true, existingSecret: s}}} - clientAuth=none

@@ -195,10 +195,16 @@ overrides zoo.cfg: so a default gives way to what the user wrote, and a required
 {{- $isHarmless := or (has $key (list "standaloneEnabled" "quorumListenOnAllIPs")) (and (eq $key "reconfigEnabled") (eq $wanted "false")) -}}
 {{- if not (or (eq (lower $value) (lower $wanted)) $isHarmless (regexMatch $oldFile $value)) -}}
 {{- $reason := printf "the chart sets %s=%s. Remove your setting, or change the value behind the chart's, as in `containerPorts`, `auth` or `tls`" $rival $wanted -}}
+{{- if and $.Values.existingConfigmap (hasKey $inFile $key) -}}
+{{- $reason = printf "%s. The chart reads the ConfigMap %s from the cluster, so correct it there first" $reason $.Values.existingConfigmap -}}
+{{- end -}}
 {{- include "quorate-zookeeper.refuse" (dict "name" $key "reason" $reason "context" $) -}}
 {{- end -}}
-{{- /* The old chart made these files from the same Secrets as this chart's defaults. */ -}}
-{{- else if not (and (hasKey $defaults $key) (regexMatch $oldFile $value)) -}}
+{{- /*
+The old chart made these files from the same Secrets as this chart's defaults. A default that the user repeats stays, too: the line
+may leave an existing ConfigMap after the chart has read it.
+*/ -}}
+{{- else if not (and (hasKey $defaults $key) (or (regexMatch $oldFile $value) (eq $value (get $defaults $key | toString)))) -}}
 {{- $defaults = omit $defaults $key $rival -}}
 {{- if not (hasKey $inFile $key) }}{{ $_ := set $settings $key $value }}{{ end -}}
 {{- end -}}

@@ -83,7 +83,7 @@ chart's ConfigMap, or in the variables of the old chart's container.
 {{- $current := index $stored $index -}}
 {{- if and $current (ne $current (index $wanted $index | toString)) -}}
 {{- $reason := printf "the members have %s, and keep their ids and addresses. Set it to that, also in older keys such as service.followerPort. To change it, restore a backup into a new release" $current -}}
-{{- include "quorate-zookeeper.refuse" (dict "name" $name "reason" $reason "context" $) -}}
+{{- fail (printf "\n\n%s cannot take effect: %s" $name $reason) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
