@@ -1,4 +1,4 @@
-//! Translates the command lines of zkServer and zkCli, and aliases such as `help`.
+//! Handles the program's other names, the command lines of zkServer and zkCli, and aliases such as `help`.
 //!
 //! In: the arguments of the process. Out: the arguments as this program defines them.
 //!
@@ -9,8 +9,20 @@
 
 use std::ffi::OsString;
 use std::path::Path;
+use std::process::ExitCode;
 
-use super::shell;
+use super::{recipes, shell};
+
+/// Runs the program that the name of this process stands for; `None` if that is `quorate` itself.
+pub fn run_by_name(words: &[OsString]) -> Option<ExitCode> {
+    #[cfg(feature = "operator")]
+    if let Some(args) = super::kubernetes::plugin_args(words) {
+        return Some(super::kubernetes::run(args).unwrap_or_else(super::output::report_error));
+    }
+
+    // The recipes start this program under another name, as the leader of a command's process group.
+    (words == [recipes::reaper::NAME]).then(recipes::reaper::run)
+}
 
 /// Rewrites the arguments in the program's own form.
 pub fn own_form(args: Vec<OsString>) -> Vec<OsString> {

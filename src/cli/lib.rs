@@ -157,14 +157,8 @@ Examples:
 /// Runs the program with this process's arguments.
 pub fn main() -> ExitCode {
     let words: Vec<_> = std::env::args_os().collect();
-
-    // The recipes start this program under another name, as the leader of a command's process group.
-    if words == [recipes::reaper::NAME] {
-        return recipes::reaper::run();
-    }
-    #[cfg(feature = "operator")]
-    if let Some(args) = kubernetes::plugin_args(&words) {
-        return kubernetes::run(args).unwrap_or_else(output::report_error);
+    if let Some(status) = command_line::run_by_name(&words) {
+        return status;
     }
     let matches =
         command_groups::with_groups(Arguments::command()).get_matches_from(command_line::own_form(words));
