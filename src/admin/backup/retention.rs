@@ -337,8 +337,8 @@ mod tests {
         let mut folder = Folder::default();
         let mut source = Source::new(&folder, Some("a"), history);
         let mut copy = source.clone();
-        folder.save(&mut source, 2);
-        folder.save(&mut copy, 2);
+        folder.save(&mut source, 4);
+        folder.save(&mut copy, 4);
         folder.is_unlisted = true;
         folder.save(&mut copy, 1);
         folder.is_unlisted = false;
@@ -348,14 +348,14 @@ mod tests {
     #[test]
     fn restore_of_a_backup_without_a_listing_keeps_the_backups_of_lost_data() {
         let (mut folder, source) = rolled_back_and_unlisted(Some(1));
-        folder.save(&mut source.restored(Some("a"), 5), 4);
-        assert_eq!(Vec::from_iter(folder.backups.iter().map(number)), [1, 2, 3, 4, 5, 8, 9]);
+        folder.save(&mut source.restored(Some("a"), 9), 4);
+        assert_eq!(Vec::from_iter(folder.backups.iter().map(number)), [3, 4, 7, 8, 9, 12, 13]);
     }
 
     #[test]
     fn backup_without_a_listing_or_a_history_prunes_nothing_after_a_rollback() {
         let (folder, source) = rolled_back_and_unlisted(None);
-        assert_eq!(Vec::from_iter(folder.backups.iter().map(number)), [1, 2, 3, 4, 5]);
+        assert_eq!(Vec::from_iter(folder.backups.iter().map(number)), [3, 4, 7, 8, 9]);
         assert!(Line::of(&folder.backups[4], &folder.backups).expired(1, source.oldest.as_ref()).is_empty());
     }
 
