@@ -7,12 +7,11 @@
 //!
 //! See also: the other direction (`encoder`), the meaning of packets (`packet`), sockets (`net::quorum`).
 
-mod encoder;
+pub mod encoder;
 mod extension;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-pub use self::encoder::{encode, encode_snapshot_end, encode_snapshot_head};
 use self::extension::{SNAPSHOT_REQUEST, mark, space_of, with_leader_identities};
 use super::packet::{AuthId, ForwardedRequest, Packet, PrevTxn, Proposal};
 use super::snapshot_scanner::SnapshotScanner;

@@ -3,6 +3,7 @@
 use bytes::BufMut;
 use proptest::prelude::*;
 
+use super::encoder::encode;
 use super::*;
 use crate::packet::QuorateExtension;
 use quorate_base::DiskSpace;

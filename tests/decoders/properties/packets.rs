@@ -3,7 +3,8 @@
 
 use bytes::{Bytes, BytesMut};
 use quorate::base::wire::DecodeError;
-use quorate::zab::codec::{Decoder, Limits, Side, encode};
+use quorate::zab::codec::encoder::encode;
+use quorate::zab::codec::{Decoder, Limits, Side};
 use quorate::zab::packet::Packet;
 
 pub fn check_input(input: &[u8]) {

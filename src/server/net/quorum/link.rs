@@ -28,7 +28,8 @@ use quorate_core::replica::event::Event;
 use quorate_core::tree::TreeSnapshot;
 use quorate_security::HandshakeError;
 use quorate_zab::Input;
-use quorate_zab::codec::{Decoder, Side, encode_snapshot_end, encode_snapshot_head};
+use quorate_zab::codec::encoder::{encode_snapshot_end, encode_snapshot_head};
+use quorate_zab::codec::{Decoder, Side};
 use quorate_zab::packet::Packet;
 
 /// The encoded packets are written once they have this size.

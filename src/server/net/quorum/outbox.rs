@@ -8,7 +8,7 @@
 use bytes::{Bytes, BytesMut};
 
 use quorate_base::{LinkId, Zxid};
-use quorate_zab::codec::encode;
+use quorate_zab::codec::encoder::encode;
 use quorate_zab::packet::{Packet, Proposal};
 
 /// Packets that were not sent yet.

@@ -10,7 +10,8 @@ use crate::net::stream::tests::{Scrambled, pair};
 use crate::net::tls::TransportSecurity;
 use quorate_base::{Epoch, MemberRole, Millis, SessionId, Zxid};
 use quorate_zab::Input;
-use quorate_zab::codec::{Decoder, encode};
+use quorate_zab::codec::Decoder;
+use quorate_zab::codec::encoder::encode;
 use quorate_zab::packet::ForwardedRequest;
 use quorate_zab::packet::Packet;
 
