@@ -387,7 +387,7 @@ fn standbys_that_lose_the_source_are_reported() {
     assert_eq!((&*lost.status, &*lost.reason), ("False", "SourceLost"));
     assert!(lost.message.contains("promote main --force"), "{}", lost.message);
 
-    // Without data there is nothing to promote.
+    // A forced promotion needs data.
     scene.observed.reports.values_mut().for_each(|report| report.last_zxid = quorate_base::Zxid::ZERO);
     let advice = scene.condition("SourceConnected").message;
     assert!(advice.contains("no data yet") && !advice.contains("--force"), "{advice}");
