@@ -73,7 +73,10 @@ impl<'a> Line<'a> {
         let mut all: Vec<_> = self.histories.iter().flatten().chain(&self.foreign).copied().collect();
         all.sort_by_key(|backup| &backup.time);
         let lasts = self.histories[1..].iter().filter_map(|history| history.last().copied());
-        let has_record = |last: &&BackupName| last_rollback(last, all.iter().copied()) == last.since;
+        let has_record = |last: &&BackupName| {
+            last_rollback(last, all.iter().copied()) == last.since
+                && !all.iter().any(|other| records_missed_rollback(other, last))
+        };
         let certain = std::iter::once(self.head).chain(lasts).take_while(has_record).count();
 
         let mut own: Vec<_> = self.histories[..certain].iter().rev().flatten().copied().collect();
@@ -138,6 +141,15 @@ fn last_rollback<'a>(
         Some(pair) => Some(pair[1].time.clone()),
         None => history[recorded].since.clone(),
     }
+}
+
+/// Returns whether `other` records a rollback before `backup` that `backup` does not. Once the first backups after a rollback have
+/// expired, the zxids no longer show it.
+fn records_missed_rollback(other: &BackupName, backup: &BackupName) -> bool {
+    other.history == backup.history
+        && may_be_same_ensemble(other, backup)
+        && other.since > backup.since
+        && other.since.as_ref().is_some_and(|since| *since <= backup.time)
 }
 
 fn find_predecessor(
@@ -357,6 +369,16 @@ mod tests {
         let (folder, source) = rolled_back_and_unlisted(None);
         assert_eq!(Vec::from_iter(folder.backups.iter().map(number)), [3, 4, 7, 8, 9]);
         assert!(Line::of(&folder.backups[4], &folder.backups).expired(1, source.oldest.as_ref()).is_empty());
+    }
+
+    #[test]
+    fn rollback_that_only_a_later_backup_records_keeps_the_backups_of_lost_data() {
+        let (mut folder, mut source) = rolled_back_and_unlisted(Some(1));
+        assert_eq!(folder.save(&mut source, 1), (vec![9, 10], vec![3, 4]));
+        assert!(Line::of(&folder.backups[2], &folder.backups).expired(1, source.oldest.as_ref()).is_empty());
+
+        folder.save(&mut source.restored(None, 9), 4);
+        assert_eq!(Vec::from_iter(folder.backups.iter().map(number)), [3, 4, 9, 10, 13, 14]);
     }
 
     #[test]
