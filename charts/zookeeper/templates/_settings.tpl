@@ -190,6 +190,7 @@ overrides zoo.cfg: so a default gives way to what the user wrote, and a required
 
 {{- range $key, $value := .written -}}
 {{- $rival := get $preferred $key | default $key -}}
+{{- $isRepeated := and (has (get $defaults $key | toString) (list $value (lower $value))) (not (hasSuffix ".clientAuth" $key)) -}}
 {{- if hasKey $required $rival -}}
 {{- $wanted := get $required $rival | toString -}}
 {{- $isHarmless := or (has $key (list "standaloneEnabled" "quorumListenOnAllIPs")) (and (eq $key "reconfigEnabled") (eq $wanted "false")) -}}
@@ -202,9 +203,9 @@ overrides zoo.cfg: so a default gives way to what the user wrote, and a required
 {{- end -}}
 {{- /*
 The old chart made these files from the same Secrets as this chart's defaults. A default that the user repeats stays, too: the line
-may leave an existing ConfigMap after the chart has read it.
+may leave an existing ConfigMap after the chart has read it. Not so a lax clientAuth, which would override a stricter line.
 */ -}}
-{{- else if not (and (hasKey $defaults $key) (or (regexMatch $oldFile $value) (eq $value (get $defaults $key | toString)))) -}}
+{{- else if not (and (hasKey $defaults $key) (or (regexMatch $oldFile $value) $isRepeated)) -}}
 {{- $defaults = omit $defaults $key $rival -}}
 {{- if not (hasKey $inFile $key) }}{{ $_ := set $settings $key $value }}{{ end -}}
 {{- end -}}
