@@ -103,9 +103,17 @@ async fn expect_membership_guards(namespace: &str) -> anyhow::Result<()> {
     }
 
     run("helm", &["uninstall", "zk", "-n", namespace, "--wait"], "").await?;
-    let error = install(namespace, &["--set=replicaCount=1"]).await.err();
-    let error = format!("{:#}", error.context("one member was installed on the disks of three")?);
-    ensure!(error.contains("Install with replicaCount: 3"), "the error lacks the remedy: {error}");
+    for (value, reason) in [
+        ("replicaCount=1", "Install with replicaCount: 3"),
+        ("minServerId=11", "minServerId cannot take effect: the members have 1,"),
+        ("clusterDomain=other", "the members have cluster.local,"),
+        ("service.headless.servicenameOverride=other", "the members have headless,"),
+    ] {
+        let error = install(namespace, &[&format!("--set={value}")]).await.err();
+        let error =
+            format!("{:#}", error.with_context(|| format!("{value} was installed on the old disks"))?);
+        ensure!(error.contains(reason), "the error lacks {reason:?}: {error}");
+    }
     Ok(())
 }
 

@@ -58,31 +58,56 @@
 {{- end -}}
 {{- end }}
 
+{{- /* Not empty if a new release finds the volume of the pod with this `ordinal`. */}}
+{{- define "quorate-zookeeper.hasOldClaim" -}}
+{{- $ := .context -}}
+{{- $isPersistent := and $.Values.persistence.enabled (not $.Values.persistence.existingClaim) -}}
+{{- if and $isPersistent (not $.live) (not $.livePods) (include "quorate-zookeeper.ownsMembership" $) -}}
+{{- $name := printf "data-%s-%d" (include "quorate-zookeeper.fullname" $) .ordinal -}}
+{{- if lookup "v1" "PersistentVolumeClaim" (include "quorate-zookeeper.namespace" $) $name }}true{{ end -}}
+{{- end -}}
+{{- end }}
+
+{{- /* What an uninstalled release has recorded in its ConfigMap, as a map. */}}
+{{- define "quorate-zookeeper.uninstalled" -}}
+{{- $name := print (include "quorate-zookeeper.fullname" .) "-uninstalled" -}}
+{{- lookup "v1" "ConfigMap" (include "quorate-zookeeper.namespace" .) $name | dig "data" dict | toYaml -}}
+{{- end }}
+
 {{- /*
 The members store their ids and addresses, and keep them whatever zoo.cfg says. The line of the first member shows them: in this
-chart's ConfigMap, or in the variables of the old chart's container.
+chart's ConfigMap, in the variables of the old chart's container, or in the ConfigMap that an uninstalled release has left.
 */}}
 {{- define "quorate-zookeeper.validateAddresses" -}}
-{{- $containers := include "quorate-zookeeper.liveContainers" . | fromYamlArray -}}
-{{- if and $containers (include "quorate-zookeeper.ownsMembership" .) -}}
+{{- if include "quorate-zookeeper.ownsMembership" . -}}
 {{- $fullname := include "quorate-zookeeper.fullname" . -}}
-{{- $lines := lookup "v1" "ConfigMap" (include "quorate-zookeeper.namespace" .) $fullname | dig "data" "zoo.cfg" "" -}}
+{{- $lines := "" -}}
+{{- $remedy := "To change it, restore a backup into a new release" -}}
+{{- if include "quorate-zookeeper.hasOldClaim" (dict "ordinal" 0 "context" $) -}}
+{{- $lines = include "quorate-zookeeper.uninstalled" . | fromYaml | dig "servers" "" -}}
+{{- $remedy = printf "%s. If the PVCs are not those of the uninstalled release, delete the ConfigMap %s-uninstalled" $remedy $fullname -}}
+{{- end -}}
+{{- with include "quorate-zookeeper.liveContainers" . | fromYamlArray -}}
+{{- $lines = lookup "v1" "ConfigMap" (include "quorate-zookeeper.namespace" $) $fullname | dig "data" "zoo.cfg" "" -}}
 {{- $variables := dict -}}
-{{- range (last $containers).env }}{{ $_ := set $variables .name .value }}{{ end -}}
+{{- range (last .).env }}{{ $_ := set $variables .name .value }}{{ end -}}
 {{- with $variables.ZOO_SERVERS -}}
 {{- $lines = printf "%s\n%s" $lines (regexReplaceAll "([^\\s,;]+)::(\\d+)[\\s,;]*" . (printf "server.${2}=${1};%s\n" ($variables.ZOO_PORT_NUMBER | default ""))) -}}
 {{- end -}}
+{{- end -}}
 
-{{- $pattern := printf "(?m)^server\\.(\\d+)=%s-0\\.[^.]+\\.[^.]+\\.svc\\.([^:\\s]+):(\\d+):(\\d+)(?::participant)?;?(\\d*)$" (regexQuoteMeta $fullname) -}}
+{{- $pattern := printf "(?m)^server\\.(\\d+)=%[1]s-0\\.(?:%[1]s-)?([^.]+)\\.[^.]+\\.svc\\.([^:\\s]+):(\\d+):(\\d+)(?::participant)?;?(\\d*)$" (regexQuoteMeta $fullname) -}}
 {{- with regexFind $pattern $lines -}}
-{{- $stored := regexReplaceAll $pattern . "${1} ${2} ${3} ${4} ${5}" | splitList " " -}}
+{{- $stored := regexReplaceAll $pattern . "${1} ${2} ${3} ${4} ${5} ${6}" | splitList " " -}}
 {{- $ports := $.Values.containerPorts -}}
+{{- $service := include "quorate-zookeeper.headless" $ | trimPrefix (print $fullname "-") -}}
 {{- $domain := regexSplit "\\.svc\\." (include "quorate-zookeeper.domain" $) 2 | last -}}
-{{- $wanted := list (int $.Values.minServerId) $domain $ports.follower $ports.election $ports.client -}}
-{{- range $index, $name := list "minServerId" "clusterDomain" "containerPorts.follower" "containerPorts.election" "containerPorts.client" -}}
+{{- $wanted := list (int $.Values.minServerId) $service $domain $ports.follower $ports.election $ports.client -}}
+{{- $names := list "minServerId" "service.headless.servicenameOverride" "clusterDomain" "containerPorts.follower" "containerPorts.election" "containerPorts.client" -}}
+{{- range $index, $name := $names -}}
 {{- $current := index $stored $index -}}
 {{- if and $current (ne $current (index $wanted $index | toString)) -}}
-{{- $reason := printf "the members have %s, and keep their ids and addresses. Set it to that, also in older keys such as service.followerPort. To change it, restore a backup into a new release" $current -}}
+{{- $reason := printf "the members have %s, and keep their ids and addresses. Set it to that, also in older keys such as service.followerPort. %s" $current $remedy -}}
 {{- fail (printf "\n\n%s cannot take effect: %s" $name $reason) -}}
 {{- end -}}
 {{- end -}}
@@ -101,19 +126,14 @@ chart's ConfigMap, or in the variables of the old chart's container.
 {{- /* Not empty if a new release finds the volume of a member beyond `replicaCount`. A scale-down leaves such volumes, too. */}}
 {{- define "quorate-zookeeper.hasSurplusClaim" -}}
 {{- $wanted := int .Values.replicaCount -}}
-{{- $isPersistent := and .Values.persistence.enabled (not .Values.persistence.existingClaim) -}}
-{{- if and $wanted $isPersistent (not .live) (not .livePods) (include "quorate-zookeeper.ownsMembership" .) -}}
-{{- $name := printf "data-%s-%d" (include "quorate-zookeeper.fullname" .) $wanted -}}
-{{- if lookup "v1" "PersistentVolumeClaim" (include "quorate-zookeeper.namespace" .) $name }}true{{ end -}}
-{{- end -}}
+{{- if $wanted }}{{ include "quorate-zookeeper.hasOldClaim" (dict "ordinal" $wanted "context" $) }}{{ end -}}
 {{- end }}
 
 {{- /* A new release on the volumes of an uninstalled one needs a majority of its members. */}}
 {{- define "quorate-zookeeper.validateReinstall" -}}
 {{- if include "quorate-zookeeper.hasSurplusClaim" . -}}
 {{- $fullname := include "quorate-zookeeper.fullname" . -}}
-{{- $record := lookup "v1" "ConfigMap" (include "quorate-zookeeper.namespace" .) (print $fullname "-uninstalled") -}}
-{{- $previous := dig "data" "members" "0" $record | int -}}
+{{- $previous := include "quorate-zookeeper.uninstalled" . | fromYaml | dig "members" "0" | int -}}
 {{- if le (mul .Values.replicaCount 2) $previous -}}
 {{- $reason := printf "the PVCs data-%s-N are of %d members, and need a majority of them. Install with replicaCount: %d, and change the number in an upgrade" $fullname $previous $previous -}}
 {{- include "quorate-zookeeper.refuse" (dict "name" "replicaCount" "reason" $reason "context" $) -}}

@@ -9,4 +9,5 @@ metadata:
   {{- include "quorate-zookeeper.metadata" (dict "context" $ "suffix" "-uninstalled" "annotations" $hook) | nindent 2 }}
 data:
   members: {{ .Values.replicaCount | int | default (include "quorate-zookeeper.previousMembers" .) | quote }}
+  servers: {{ include "quorate-zookeeper.members" . | quote }}
 {{- end }}
