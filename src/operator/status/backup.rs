@@ -67,13 +67,26 @@ pub(super) fn status(view: &EnsembleView<'_>) -> BackupStatus {
 /// Returns the first time of a schedule after `last`.
 fn next_run(schedule: &str, last: Timestamp) -> Option<Time> {
     if let Some(interval) = schedule.strip_prefix("@every ") {
-        return last.checked_add(interval.parse::<SignedDuration>().ok()?).ok().map(Time);
+        return last.checked_add(go_duration(interval)?).ok().map(Time);
     }
 
     let cron = CronParser::builder().sloppy_ranges(true).build().parse(schedule).ok()?;
     let next =
         cron.find_next_occurrence(&chrono::DateTime::from_timestamp(last.as_second(), 0)?, false).ok()?;
     Timestamp::from_second(next.timestamp()).ok().map(Time)
+}
+
+/// Parses a duration as Go does, which allows any order of the units and a fraction in each: `30m.5h`.
+fn go_duration(text: &str) -> Option<SignedDuration> {
+    let (mut rest, mut total) = (text.trim_start_matches('+'), SignedDuration::ZERO);
+    while !rest.is_empty() {
+        let after =
+            rest.trim_start_matches(|c: char| !c.is_alphabetic()).trim_start_matches(char::is_alphabetic);
+        let part = rest.strip_suffix(after)?;
+        total = total.checked_add(format!("0{part}").parse().ok()?)?;
+        rest = after;
+    }
+    Some(total)
 }
 
 fn runs<'a>(view: &EnsembleView<'a>) -> &'a [BackupRun] {

@@ -100,6 +100,8 @@ fn every_kind_of_schedule_has_a_due_time() {
         ("0 0 * JAN MON-fri", 24),
         ("@every 6h", 6),
         ("@every 1h60m", 2),
+        ("@every 30m1.5h", 2),
+        ("@every .5h1800000ms", 1),
     ] {
         let mut scene = scheduled(schedule);
         scene.now_ms += DAY_MS;
