@@ -58,11 +58,11 @@
 {{- end -}}
 {{- end }}
 
-{{- /* Not empty if a new release finds the volume of the pod with this `ordinal`. */}}
-{{- define "quorate-zookeeper.hasOldClaim" -}}
+{{- /* Not empty if the pod with this `ordinal` has a volume already. */}}
+{{- define "quorate-zookeeper.hasClaim" -}}
 {{- $ := .context -}}
 {{- $isPersistent := and $.Values.persistence.enabled (not $.Values.persistence.existingClaim) -}}
-{{- if and $isPersistent (not $.live) (not $.livePods) (include "quorate-zookeeper.ownsMembership" $) -}}
+{{- if $isPersistent -}}
 {{- $name := printf "data-%s-%d" (include "quorate-zookeeper.fullname" $) .ordinal -}}
 {{- if lookup "v1" "PersistentVolumeClaim" (include "quorate-zookeeper.namespace" $) $name }}true{{ end -}}
 {{- end -}}
@@ -79,21 +79,23 @@ The members store their ids and addresses, and keep them whatever zoo.cfg says. 
 chart's ConfigMap, in the variables of the old chart's container, or in the ConfigMap that an uninstalled release has left.
 */}}
 {{- define "quorate-zookeeper.validateAddresses" -}}
-{{- if include "quorate-zookeeper.ownsMembership" . -}}
-{{- $fullname := include "quorate-zookeeper.fullname" . -}}
-{{- $lines := "" -}}
-{{- $remedy := "To change it, restore a backup into a new release" -}}
-{{- if include "quorate-zookeeper.hasOldClaim" (dict "ordinal" 0 "context" $) -}}
-{{- $lines = include "quorate-zookeeper.uninstalled" . | fromYaml | dig "servers" "" -}}
-{{- $remedy = printf "%s. If the PVCs are not those of the uninstalled release, delete the ConfigMap %s-uninstalled" $remedy $fullname -}}
+{{- $containers := include "quorate-zookeeper.liveContainers" . | fromYamlArray -}}
+{{- $hasClaims := false -}}
+{{- range $ordinal := until (int .Values.replicaCount) -}}
+{{- $hasClaims = or $hasClaims (include "quorate-zookeeper.hasClaim" (dict "ordinal" $ordinal "context" $)) -}}
 {{- end -}}
-{{- with include "quorate-zookeeper.liveContainers" . | fromYamlArray -}}
-{{- $lines = lookup "v1" "ConfigMap" (include "quorate-zookeeper.namespace" $) $fullname | dig "data" "zoo.cfg" "" -}}
+{{- if and (or $containers $hasClaims) (include "quorate-zookeeper.ownsMembership" .) -}}
+{{- $fullname := include "quorate-zookeeper.fullname" . -}}
+{{- $lines := lookup "v1" "ConfigMap" (include "quorate-zookeeper.namespace" .) $fullname | dig "data" "zoo.cfg" "" -}}
 {{- $variables := dict -}}
-{{- range (last .).env }}{{ $_ := set $variables .name .value }}{{ end -}}
+{{- range (last $containers | default dict).env }}{{ $_ := set $variables .name .value }}{{ end -}}
 {{- with $variables.ZOO_SERVERS -}}
 {{- $lines = printf "%s\n%s" $lines (regexReplaceAll "([^\\s,;]+)::(\\d+)[\\s,;]*" . (printf "server.${2}=${1};%s\n" ($variables.ZOO_PORT_NUMBER | default ""))) -}}
 {{- end -}}
+{{- $remedy := "To change it, restore a backup into a new release" -}}
+{{- if and $hasClaims (not (regexMatch "(?m)^server\\." $lines)) -}}
+{{- $lines = include "quorate-zookeeper.uninstalled" . | fromYaml | dig "servers" "" -}}
+{{- $remedy = printf "%s. If the PVCs are not those of the uninstalled release, delete the ConfigMap %s-uninstalled" $remedy $fullname -}}
 {{- end -}}
 
 {{- $pattern := printf "(?m)^server\\.(\\d+)=%[1]s-0\\.(?:%[1]s-)?([^.]+)\\.[^.]+\\.svc\\.([^:\\s]+):(\\d+):(\\d+)(?::participant)?;?(\\d*)$" (regexQuoteMeta $fullname) -}}
@@ -101,6 +103,8 @@ chart's ConfigMap, in the variables of the old chart's container, or in the Conf
 {{- $stored := regexReplaceAll $pattern . "${1} ${2} ${3} ${4} ${5} ${6}" | splitList " " -}}
 {{- $ports := $.Values.containerPorts -}}
 {{- $service := include "quorate-zookeeper.headless" $ | trimPrefix (print $fullname "-") -}}
+{{- /* A StatefulSet keeps its Service, and the old chart's variable names the default one in any case. */ -}}
+{{- if or $.live $variables.ZOO_SERVERS }}{{ $service = index $stored 1 }}{{ end -}}
 {{- $domain := regexSplit "\\.svc\\." (include "quorate-zookeeper.domain" $) 2 | last -}}
 {{- $wanted := list (int $.Values.minServerId) $service $domain $ports.follower $ports.election $ports.client -}}
 {{- $names := list "minServerId" "service.headless.servicenameOverride" "clusterDomain" "containerPorts.follower" "containerPorts.election" "containerPorts.client" -}}
@@ -126,7 +130,9 @@ chart's ConfigMap, in the variables of the old chart's container, or in the Conf
 {{- /* Not empty if a new release finds the volume of a member beyond `replicaCount`. A scale-down leaves such volumes, too. */}}
 {{- define "quorate-zookeeper.hasSurplusClaim" -}}
 {{- $wanted := int .Values.replicaCount -}}
-{{- if $wanted }}{{ include "quorate-zookeeper.hasOldClaim" (dict "ordinal" $wanted "context" $) }}{{ end -}}
+{{- if and $wanted (not .live) (not .livePods) (include "quorate-zookeeper.ownsMembership" .) -}}
+{{- include "quorate-zookeeper.hasClaim" (dict "ordinal" $wanted "context" $) -}}
+{{- end -}}
 {{- end }}
 
 {{- /* A new release on the volumes of an uninstalled one needs a majority of its members. */}}
