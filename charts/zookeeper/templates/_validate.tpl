@@ -81,8 +81,10 @@ chart's ConfigMap, in the variables of the old chart's container, or in the Conf
 {{- define "quorate-zookeeper.validateAddresses" -}}
 {{- $containers := include "quorate-zookeeper.liveContainers" . | fromYamlArray -}}
 {{- $hasClaims := false -}}
-{{- range $ordinal := until (int .Values.replicaCount) -}}
+{{- if not (dig "spec" "replicas" 0 .live) -}}
+{{- range $ordinal := max 1 .Values.replicaCount | int | until -}}
 {{- $hasClaims = or $hasClaims (include "quorate-zookeeper.hasClaim" (dict "ordinal" $ordinal "context" $)) -}}
+{{- end -}}
 {{- end -}}
 {{- if and (or $containers $hasClaims) (include "quorate-zookeeper.ownsMembership" .) -}}
 {{- $fullname := include "quorate-zookeeper.fullname" . -}}
