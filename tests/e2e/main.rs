@@ -224,6 +224,8 @@ pub async fn install() -> anyhow::Result<()> {
         "--create-namespace",
         "--set",
         "image.tag=dev",
+        // The nodes share this machine's cores. With its default request the operator waits seconds for one beside the writers.
+        "--set=resources.requests.cpu=500m,resources.requests.memory=64Mi,resources.limits.memory=256Mi",
     ];
     cluster::run("helm", &arguments, "").await?;
     let limit = Duration::from_secs(60);
