@@ -70,6 +70,8 @@ pub async fn taken_over(namespace: &str, report: &Report) -> anyhow::Result<()> 
     run("helm", &["install", "zk", APACHE_CHART, "-n", namespace, "--set", "replicaCount=3"], "").await?;
     wait_for_ready_pods(namespace, "zk-zookeeper", 3).await?;
     let address = client_address(namespace, "zk-zookeeper").await?;
+    // The client doubles its pause after each round of its addresses. With only one, an election uses up all but two attempts.
+    let address = [address.as_str(); 3].join(",");
     let volumes = volumes(namespace).await?;
     let checker = Checker::start(&address).await?;
     let started = Instant::now();

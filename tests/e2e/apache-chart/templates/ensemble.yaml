@@ -129,6 +129,8 @@ spec:
         - {name: client, containerPort: 2181}
         - {name: follower, containerPort: 2888}
         - {name: election, containerPort: 3888}
+        # Without a request, Java gets hardly any CPU beside other scenarios.
+        resources: {requests: {cpu: 100m}}
         readinessProbe:
           tcpSocket: {port: client}
           initialDelaySeconds: 5
