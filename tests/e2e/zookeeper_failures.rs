@@ -8,7 +8,7 @@ use anyhow::{Context as _, ensure};
 use tokio::time::interval;
 
 use crate::checker::{Checker, connect};
-use crate::cluster::{POLL_INTERVAL, apply, client_address, kubectl, run, wait};
+use crate::cluster::{POLL_INTERVAL, apply, client_address, kubectl, run, until, wait};
 use crate::report::{Disruption, Report};
 use crate::scenarios::CHANGE_TIMEOUT;
 use crate::zookeeper_chart::{APACHE_CHART, CHART, upgrade, voters, wait_for_members};
@@ -188,7 +188,16 @@ async fn expect_refusal(namespace: &str, release: &str, values: &[&str], reason:
 
 /// Deletes all pods of the release `zk`, and waits until the new ones are ready.
 async fn restart_all(namespace: &str) -> anyhow::Result<()> {
-    kubectl(namespace, &["delete", "pods", "-l", "app.kubernetes.io/instance=zk", "--now"]).await?;
+    let selector = "--selector=app.kubernetes.io/instance=zk";
+    let uids = async || kubectl(namespace, &["get", "pods", selector, "-o=jsonpath={..metadata.uid}"]).await;
+    let old = uids().await?;
+
+    // kubectl's own wait can miss that a pod was replaced by one of the same name, and then does not end.
+    kubectl(namespace, &["delete", "pods", selector, "--now", "--wait=false"]).await?;
+    until("the old pods are gone", CHANGE_TIMEOUT, || async {
+        Ok((!uids().await?.split_whitespace().any(|uid| old.contains(uid))).then_some(()))
+    })
+    .await?;
     for ordinal in 0..3 {
         let pod = format!("pod/zk-zookeeper-{ordinal}");
         wait(namespace, &pod, "create", CHANGE_TIMEOUT).await?;
