@@ -153,15 +153,19 @@ class Network:
         os.makedirs(self.programs)
         os.symlink(kit.BINARY, os.path.join(self.programs, "quorate"))
         for name, text in PROGRAMS.items():
-            with open(os.path.join(self.programs, name), "w") as file:
-                file.write("#!/bin/sh\n" + text + "\n")
-            os.chmod(file.name, 0o755)
+            self.add_program(name, text)
         ip("link set lo up", "link add bridge type bridge", "addr add %s/24 dev bridge" % OWN_ADDRESS, "link set bridge up")
 
         # A host without a server refuses connections at once, so all exist from the start.
         self.hosts = {name: Host(self, name) for name in NAMES}
         self.old, self.new = ([self.hosts[kind + str(number)] for number in (1, 2, 3)] for kind in ("zk", "new"))
         self.desk = self.hosts["desk"]
+
+    def add_program(self, name, script):
+        """Puts a shell script on the PATH of every host."""
+        with open(os.path.join(self.programs, name), "w") as file:
+            file.write("#!/bin/sh\n" + script + "\n")
+        os.chmod(file.name, 0o755)
 
 
 def serve(hosts):

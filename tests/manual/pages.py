@@ -24,12 +24,20 @@ def blocks(page):
     return [(language, textwrap.dedent(text)) for language, text in found]
 
 
-def commands(page):
+def steps(page):
+    """Returns each command of a page in order, with the output that the page shows: `…` in a block without outputs."""
     found = []
     for language, text in blocks(page):
-        lines = text.replace("\\\n", "").splitlines()
-        found += lines if language == "sh" else [line[2:] for line in lines if language == "console" and line.startswith("$ ")]
-    return list(dict.fromkeys(found))
+        text = text.replace("\\\n", "")
+        if language == "sh":
+            found += [(line, "…") for line in text.splitlines()]
+        elif language == "console":
+            found += re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", text, re.MULTILINE)
+    return found
+
+
+def commands(page):
+    return list(dict.fromkeys(command for command, _ in steps(page)))
 
 
 def all_commands():
