@@ -18,7 +18,6 @@ use futures_util::stream::select_all;
 use futures_util::{FutureExt, StreamExt};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
-use k8s_openapi::apimachinery::pkg::version::Info;
 use kube::core::DeserializeGuard;
 use kube::runtime::controller::{Action, Config, Controller};
 use kube::runtime::events::{Recorder, Reporter};
@@ -37,13 +36,14 @@ use super::cache::Cache;
 use super::check;
 use super::crd::{CoordinationEnsemble, PullPolicy};
 use super::crd_update;
-use super::desired_state::{FsGroup, UpgradePolicy};
+use super::desired_state::UpgradePolicy;
 use super::endpoint_guard;
-use super::health::{Health, ReadinessCheck};
+use super::health::Health;
 use super::inject::{self, Webhook};
 use super::kube_clients::{self, KubeClients};
 use super::lease::{self, Loss, OperatorLease};
 use super::plan::{self, UpgradeSlot, UpgradeState};
+use super::platform::{PLATFORM_RETRY, detect_platform};
 use super::reconcile::{self, ReconcileState};
 use super::render::{ENSEMBLE, POOL};
 use super::validate::Defaults;
@@ -54,8 +54,6 @@ const CONCURRENCY: u16 = 16;
 const DEBOUNCE: Duration = Duration::from_millis(200);
 /// Upper limit of the backoff after errors.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
-/// Interval between attempts to read the version and the API groups of an unreachable API server.
-const PLATFORM_RETRY: Duration = Duration::from_secs(2);
 /// Time for running reconciles to end after SIGTERM. Kubernetes kills the process after 30 s.
 const GRACE: Duration = Duration::from_secs(8);
 /// Exit status of an operator that lost the lease.
@@ -430,41 +428,6 @@ impl ReconcileError {
     }
 }
 
-/// Completes the defaults with the platform and the version of the cluster. Retries until the API server replies, since wrong
-/// defaults would change the pod templates and so restart every member.
-async fn detect_platform(defaults: Defaults, client: &Client, health: &Health, pause: Duration) -> Defaults {
-    loop {
-        let error = match tokio::try_join!(client.list_api_groups(), client.apiserver_version()) {
-            Ok((groups, version)) => {
-                health.set(ReadinessCheck::Platform, None);
-                // OpenShift assigns user and group ranges to each namespace, and rejects pods with other ids.
-                let is_openshift = groups.groups.iter().any(|group| group.name == "security.openshift.io");
-                let volume_group = if is_openshift { FsGroup::Platform } else { FsGroup::FromImage };
-                return Defaults {
-                    volume_group,
-                    has_traffic_distribution: has_traffic_distribution(&version),
-                    ..defaults
-                };
-            }
-            Err(error) => error,
-        };
-
-        tracing::warn!(%error, "cannot read the version and the API groups of the cluster; retrying");
-        health.set(
-            ReadinessCheck::Platform,
-            Some(format!("cannot read the version and the API groups of the cluster: {error}")),
-        );
-        tokio::time::sleep(pause).await;
-    }
-}
-
-/// Reports whether Services have the field `trafficDistribution`, which Kubernetes 1.31 introduced.
-fn has_traffic_distribution(version: &Info) -> bool {
-    // Some platforms report versions such as `30+`.
-    let minor = version.minor.trim_end_matches(|c: char| !c.is_ascii_digit()).parse::<u32>();
-    !minor.is_ok_and(|minor| minor < 31)
-}
-
 fn defaults(args: &OperatorArgs) -> anyhow::Result<Defaults> {
     let own = || format!("quorate:{}", env!("CARGO_PKG_VERSION"));
     let image = args.image.clone().or_else(|| env("QUORATE_IMAGE")).unwrap_or_else(own);
@@ -509,25 +472,6 @@ mod tests {
     use super::*;
     use crate::tests::mock::{ApiStatus, Fault, Mock};
     use crate::tests::{ensemble, operator, operator_within};
-
-    #[tokio::test]
-    async fn openshift_is_detected_after_an_api_server_outage_at_startup() {
-        let mock = Mock::start().await;
-        mock.set_groups(&["apps", "security.openshift.io"]);
-        mock.plant("get", "/apis", Fault::Refuse(ApiStatus::new(503, "ServiceUnavailable", "starting")));
-        let (client, health) = (mock.client(), Health::new());
-        let defaults = Defaults::of_image("quorate:dev").expect("it has a tag");
-        let found = detect_platform(defaults, &client, &health, Duration::from_millis(1));
-        let up = async {
-            while health.problems().is_empty() {
-                tokio::task::yield_now().await;
-            }
-            mock.heal();
-        };
-        let found = tokio::join!(found, up).0;
-        assert_eq!((found.volume_group, found.has_traffic_distribution), (FsGroup::Platform, false));
-        assert!(health.problems().is_empty());
-    }
 
     #[tokio::test]
     async fn lost_lease_stops_the_operator_mid_reconcile() {

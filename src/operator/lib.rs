@@ -37,6 +37,7 @@ pub mod observe;
 pub mod observed_state;
 pub mod ownership;
 pub mod plan;
+mod platform;
 pub mod plugin;
 pub mod pod_diagnostics;
 pub mod pod_summary;

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::admin::report::{MemberDocument, PortCertificate, SourceReport, parse_zxid};
-use crate::base::{DiskCondition, DiskSpace, EnsembleConfig, Epoch, ServerId, Zxid};
+use crate::base::{DiskCondition, DiskSpace, EnsembleConfig, Epoch, HistoryId, ServerId, Zxid};
 use crate::desired_state::PeerTlsMode;
 
 /// Report of a member about itself.
@@ -60,6 +60,8 @@ pub struct MemberReport {
     pub source: Option<SourceReport>,
     /// Whether the server has not been promoted yet.
     pub is_standby: bool,
+    /// `None` if the history on its disk has no id.
+    pub history: Option<HistoryId>,
     /// Id and epoch of its history, if that began without a quorum of whole disks.
     pub recovered_history: Option<(String, Epoch)>,
 }
@@ -130,6 +132,7 @@ impl MemberReport {
             },
             needs_recovery: document.disk.needs_recovery,
             is_standby: document.is_standby(),
+            history: document.history.as_ref().and_then(|history| HistoryId::parse(&history.id)),
             recovered_history: document
                 .history
                 .and_then(|history| Some((history.id, Epoch(history.recovery_epoch?)))),

@@ -16,6 +16,7 @@ mod messages;
 mod ready;
 mod restore;
 mod source;
+mod spec;
 #[cfg(test)]
 mod tests;
 mod version;

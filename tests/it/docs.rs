@@ -510,6 +510,7 @@ fn every_status_condition_is_documented() {
         "status/version.rs",
         "status/exposure.rs",
         "status/source.rs",
+        "status/spec.rs",
     ];
     let text: String = files.iter().map(|file| source(&format!("src/operator/{file}"))).collect();
     let types = first_arguments(

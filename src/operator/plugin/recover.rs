@@ -142,6 +142,7 @@ fn evidence(pod: &str, report: &MemberReport) -> DiskEvidence {
         is_standby: report.source.as_ref().is_some_and(|source| source.clients.is_none()),
         epoch: crate::base::Epoch(report.epoch),
         last: report.last_zxid,
+        history: report.history,
         time: report.last_txn_time.clone(),
         members: report.members.clone(),
         proposed: report.proposed.clone(),

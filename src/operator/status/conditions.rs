@@ -10,11 +10,11 @@ use std::collections::BTreeSet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use super::{
-    FOLLOWING, backup, certificates, condition, degraded, disks, messages, now, ready, restore, source,
+    FOLLOWING, backup, certificates, condition, degraded, disks, messages, now, ready, restore, source, spec,
     version,
 };
 use crate::base::ServerId;
-use crate::crd::{QuorumHealth, RolloutMode};
+use crate::crd::QuorumHealth;
 use crate::installation;
 use crate::observed_state::{ObservedState, PodState, PodSummary};
 use crate::plan::{
@@ -227,7 +227,7 @@ pub(super) fn all(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> 
         disks::condition(view),
         certificates::condition(view),
         split_brain(view),
-        spec_accepted(view),
+        spec::accepted(view),
         sole_operator(view),
         paused(view.observed),
     ];
@@ -424,61 +424,6 @@ fn split_brain(view: &EnsembleView<'_>) -> NewCondition {
         Some(Reason { code, text }) => NewCondition::yes("SplitBrainSuspected", code, text),
         None => NewCondition::no("SplitBrainSuspected", "SingleLeader", "no epoch has two leaders"),
     }
-}
-
-/// Returns what prevents the spec from being applied: the first code, and the texts of all.
-pub(super) fn spec_blocker(view: &EnsembleView<'_>) -> Option<Reason> {
-    let observed = view.observed;
-    let classes = observed.missing_classes.join(", ");
-    let class = (!classes.is_empty())
-        .then(|| format!("storage class {classes} does not exist; create it, or set another one in storage"));
-    let all = [
-        ("CopiedIdentity", messages::copied_identity(view)),
-        ("ForeignObjects", messages::foreign_objects(view)),
-        ("StorageClassMissing", class),
-        (UNFIT, messages::list(observed.application.blockers.iter().cloned())),
-        (REFUSED, messages::refusals(observed)),
-    ];
-    let found = all.into_iter().filter_map(|(code, text)| Some((code, text?)));
-    let (codes, texts): (Vec<&'static str>, Vec<String>) = found.unzip();
-    codes.first().map(|code| Reason::new(code, texts.join("; ")))
-}
-
-fn spec_accepted(view: &EnsembleView<'_>) -> NewCondition {
-    let desired = view.desired;
-    let mut warnings: Vec<String> =
-        messages::list(view.observed.application.warnings.iter().cloned()).into_iter().collect();
-    warnings.extend(restore::bootstrap_warning(view));
-    if desired.voters < desired.size {
-        let (size, voters) = (desired.size, desired.voters);
-        warnings.push(format!(
-            "{voters} of {size} replicas vote, to keep the number of voters odd; the others observe"
-        ));
-    }
-
-    let chosen = desired.disruption.and_then(|disruption| disruption.max_unavailable);
-    let spare = (desired.voters.saturating_sub(1) / 2).max(1);
-    if let Some(chosen) = chosen.filter(|chosen| *chosen > spare && desired.voters > 1) {
-        warnings.push(format!(
-            "disruption.maxUnavailable is {chosen}, but {} voters can lose only {spare}: the disruption budget allows {spare}",
-            desired.voters
-        ));
-    }
-
-    if desired.voters == 2 {
-        warnings.push("with two voters, the failure of either loses the quorum".to_owned());
-    }
-    if desired.spec.rollout.mode == Some(RolloutMode::Paused) {
-        warnings.push("rollout.mode is Paused: members keep their current template".to_owned());
-    }
-
-    // Warnings only appear in the message. The condition is False only for a blocker.
-    let (code, text) = if warnings.is_empty() {
-        ("Accepted", "the spec can be applied".to_owned())
-    } else {
-        ("Warnings", warnings.join("; "))
-    };
-    NewCondition::unless("SpecAccepted", spec_blocker(view), code, text)
 }
 
 fn sole_operator(view: &EnsembleView<'_>) -> NewCondition {

@@ -38,7 +38,7 @@
 //! See also: the other conditions (`conditions`), invalid specs (`super::invalid_status`).
 
 use super::conditions::{self, NewCondition, QuorumState, stage_reasons};
-use super::{certificates, condition, disks, restore};
+use super::{certificates, condition, disks, restore, spec};
 use crate::plan::{EnsembleView, Plan, PlanAction, Reason, RolloutProgress, RolloutStage};
 
 /// Parts of the API server's errors that no retry ends: those of its validation, of an admission policy, and of a webhook.
@@ -72,7 +72,7 @@ fn ready(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState, stalled: Opt
     // has some.
     let missing = served
         .or(stalled)
-        .or_else(|| conditions::spec_blocker(view))
+        .or_else(|| spec::blocker(view))
         .or_else(|| disks::full(view))
         .or_else(|| members(view, plan))
         .or_else(|| rollout(view, plan))
@@ -116,7 +116,7 @@ fn stalled(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> Option<
         RolloutStage::Stalled | RolloutStage::VersionSkipRefused | RolloutStage::DowngradeRefused
     );
 
-    conditions::spec_blocker(view)
+    spec::blocker(view)
         .filter(|blocker| is_refused_for_good || !may_pass.contains(&blocker.code))
         .or_else(|| conditions::storage_problem(view, plan))
         .or_else(|| restore::failure(view))
@@ -132,7 +132,7 @@ fn first_leader(view: &EnsembleView<'_>) -> Reason {
     } else {
         ("WaitingForMembers", conditions::RESUMING)
     };
-    let cause = conditions::spec_blocker(view).map_or_else(|| disks::missing_voters(view), |it| it.text);
+    let cause = spec::blocker(view).map_or_else(|| disks::missing_voters(view), |it| it.text);
     Reason::new(code, if cause.is_empty() { text.to_owned() } else { format!("{text}: {cause}") })
 }
 

@@ -216,6 +216,7 @@ impl StatusFixture {
         let report = MemberReport {
             space: DiskSpace::Enough,
             needs_recovery: false,
+            history: None,
             is_standby: false,
             recovered_history: None,
             ensemble_id: Some(view.identity.ensemble_id.clone()),

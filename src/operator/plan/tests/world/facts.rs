@@ -87,6 +87,7 @@ impl World {
             let report = MemberReport {
                 space: crate::base::DiskSpace::Enough,
                 needs_recovery: false,
+                history: None,
                 is_standby: disk.origin == DataOrigin::Source,
                 recovered_history: None,
                 ensemble_id: Some(self.ensemble_id.clone()).filter(|id| !id.is_empty()),
