@@ -1,0 +1,1 @@
+"""Servers, clients, networks and disks for all suites."""

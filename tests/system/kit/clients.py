@@ -1,0 +1,65 @@
+"""Clients of ZooKeeper's Java library that write, read or idle during faults."""
+
+import select
+import subprocess
+from collections.abc import Sequence
+from typing import Literal
+
+from system.kit.clock import LIMIT_SECONDS
+from system.kit.ensemble import Server
+from system.kit.programs import JAVA
+from system.kit.site import Site
+
+
+class Clients:
+    """One JVM with any number of clients. All their nodes are children of the root."""
+
+    def __init__(self, site: Site):
+        command = [*JAVA, "-Dlog.level=ERROR", "Clients"]
+        self._process = site.spawn("clients", command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+
+    def open(self, kind: Literal["writer", "reader", "idle"], servers: Sequence[Server], seconds: int) -> str:
+        """Starts a client with that session timeout, which tries `servers` in their order.
+
+        Returns the client's name, which is also that of its ephemeral node.
+        """
+        return self._call("open", kind, _connect_string(servers), seconds * 1000)[0]
+
+    def stop(self) -> list[float]:
+        """Ends the load once each client is served. Returns the seconds of the longest write and read."""
+        return [float(word) for word in self._call("stop")]
+
+    def acknowledged(self) -> set[str]:
+        """Returns the nodes that the writers have created."""
+        return set(self._call("acknowledged"))
+
+    def disconnected(self) -> set[str]:
+        """Returns the clients that have ever lost a connection."""
+        return set(self._call("disconnected"))
+
+    def expired(self) -> set[str]:
+        """Returns the clients that have ever lost a session."""
+        return set(self._call("expired"))
+
+    def nodes(self, server: Server) -> set[str]:
+        """Returns the nodes that a new client of `server` sees after a sync."""
+        return set(self._call("children", _connect_string([server])))
+
+    def time_write(self, server: Server) -> float:
+        """Returns the median milliseconds of a lone write."""
+        return float(self._call("time-write", _connect_string([server]))[0])
+
+    def time_syncs(self, server: Server, pairs: int) -> float:
+        """Returns the median milliseconds for `pairs` of sync and read that one client sends at once."""
+        return float(self._call("time-syncs", _connect_string([server]), pairs)[0])
+
+    def _call(self, *words) -> list[str]:
+        print(*words, file=self._process.stdin, flush=True)
+        assert select.select([self._process.stdout], [], [], LIMIT_SECONDS)[0], f"no reply to {words}"
+        reply = self._process.stdout.readline()
+        assert reply, "the clients have ended; see clients.log"
+        return reply.split()
+
+
+def _connect_string(servers: Sequence[Server]) -> str:
+    return ",".join(f"{server.host.address}:{server.settings['clientPort']}" for server in servers)

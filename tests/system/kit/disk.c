@@ -1,0 +1,38 @@
+// Slow syncs, for LD_PRELOAD. While $DISK_FAULT is a symbolic link to "SECONDS DIRECTORY", syncs in that directory take so long.
+#include <limits.h>
+#include <stdatomic.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+
+static double now(void) {
+    struct timespec time;
+    clock_gettime(CLOCK_MONOTONIC, &time);
+    return time.tv_sec + time.tv_nsec / 1e9;
+}
+
+static double delay_of(int fd) {
+    char fault[PATH_MAX] = "", path[PATH_MAX] = "", link[32], *directory;
+    if (readlink(getenv("DISK_FAULT"), fault, sizeof fault - 1) < 0) return 0;
+    double seconds = strtod(fault, &directory);
+    directory++;
+
+    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+    if (readlink(link, path, sizeof path - 1) < 0) return 0;
+    return strncmp(path, directory, strlen(directory)) == 0 ? seconds : 0;
+}
+
+static int sync_slowly(long call, int fd) {
+    static atomic_flag is_reported = ATOMIC_FLAG_INIT;
+    for (double began = now(); now() - began < delay_of(fd); usleep(10000)) {
+        if (!atomic_flag_test_and_set(&is_reported)) fputs("disk fault: delaying syncs\n", stderr);
+    }
+    return syscall(call, fd);
+}
+
+int fsync(int fd) { return sync_slowly(SYS_fsync, fd); }
+
+int fdatasync(int fd) { return sync_slowly(SYS_fdatasync, fd); }

@@ -1,0 +1,124 @@
+"""Hosts with their own addresses, and the proxy that delays or drops the packets between them.
+
+Each host is a network namespace, and the test's namespace routes between them. So servers use their usual
+ports, all have the same `server.N` lines, and TCP behaves in a partition as it does on a real network.
+"""
+
+import collections
+import contextlib
+import ctypes
+import fcntl
+import os
+import select
+import struct
+import subprocess
+import threading
+import time
+from collections.abc import Iterable
+
+SUBNET = "10.77.0"
+ROUTER = f"{SUBNET}.254"
+CLONE_NEWNET = 0x40000000
+TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x1, 0x1000
+
+
+def enter_new_namespace() -> None:
+    """Moves this thread, and all that it starts later, to a network that has only loopback."""
+    _libc("unshare", CLONE_NEWNET)
+    _ip("link set lo up")
+
+
+@contextlib.contextmanager
+def new_namespace():
+    """Enters a new namespace for the duration of the block."""
+    with open("/proc/thread-self/ns/net") as previous:
+        enter_new_namespace()
+        try:
+            yield
+        finally:
+            _libc("setns", previous.fileno(), CLONE_NEWNET)
+
+
+def enable_routing() -> None:
+    """Makes the current namespace forward packets, also those that return from the proxy."""
+    for key, value in {"ip_forward": "1", "conf/all/rp_filter": "0", "conf/default/rp_filter": "0"}.items():
+        with open(f"/proc/sys/net/ipv4/{key}", "w") as file:
+            file.write(value)
+    _ip(f"address add {ROUTER}/32 dev lo")
+
+
+class Host:
+    """A namespace with one address. A command runs there if it begins with `prefix`."""
+
+    def __init__(self, number: int):
+        self.address, self.device = f"{SUBNET}.{number}", f"host{number}"
+        with new_namespace():
+            self._namespace = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
+        path = f"/proc/{os.getpid()}/fd/{self._namespace}"
+        self.prefix = ["nsenter", f"--net={path}"]
+
+        _ip(
+            f"link add {self.device} type veth peer name eth0 netns {path}",
+            f"link set {self.device} up",
+            f"route add {self.address} dev {self.device}",
+        )
+        _ip(
+            f"address add {self.address} peer {ROUTER} dev eth0",
+            "link set eth0 up",
+            f"route add {SUBNET}.0/24 via {ROUTER}",
+            prefix=self.prefix,
+        )
+
+    def close(self) -> None:
+        os.close(self._namespace)
+
+
+@contextlib.contextmanager
+def proxy(directions: Iterable[tuple[Host, Host]], delay_seconds: float | None):
+    """Delays the packets from the first to the second host of each pair. A delay of None drops them."""
+    with open("/dev/net/tun", "r+b", buffering=0) as tunnel:
+        table = 1000 + tunnel.fileno()
+        device = f"proxy{table}"
+        fcntl.ioctl(tunnel, TUNSETIFF, struct.pack("16sH22x", device.encode(), IFF_TUN | IFF_NO_PI))
+        _ip(f"link set {device} txqueuelen 10000 up", f"route add default dev {device} table {table}")
+
+        rules = [f"iif {source.device} to {sink.address} table {table}" for source, sink in directions]
+        _ip(*(f"rule add {rule}" for rule in rules))
+        forwarder = _Forwarder(tunnel, delay_seconds)
+        forwarder.start()
+        try:
+            yield
+        finally:
+            _ip(*(f"rule delete {rule}" for rule in rules))
+            forwarder.is_closing = True
+            forwarder.join()
+        assert forwarder.packet_count, "no packet has passed the proxy"
+
+
+class _Forwarder(threading.Thread):
+    def __init__(self, tunnel, delay_seconds: float | None):
+        super().__init__(daemon=True)
+        self.tunnel, self.delay_seconds = tunnel, delay_seconds
+        self.is_closing, self.packet_count = False, 0
+
+    def run(self) -> None:
+        queue = collections.deque()
+        while queue or not self.is_closing:
+            timeout = queue[0][0] - time.monotonic() if queue else 0.1
+            if timeout <= 0:
+                self.tunnel.write(queue.popleft()[1])
+            elif select.select([self.tunnel], [], [], timeout)[0]:
+                packet = self.tunnel.read(65536)
+                # The kernel sends IPv6 packets of its own on a new device.
+                self.packet_count += packet[0] >> 4 == 4
+                if self.delay_seconds is not None:
+                    queue.append((time.monotonic() + self.delay_seconds, packet))
+
+
+def _ip(*lines: str, prefix: Iterable[str] = ()) -> None:
+    subprocess.run([*prefix, "ip", "-batch", "-"], input="\n".join(lines), text=True, check=True)
+
+
+def _libc(function: str, *arguments: int) -> None:
+    if getattr(ctypes.CDLL(None, use_errno=True), function)(*arguments):
+        raise OSError(ctypes.get_errno(), f"cannot call {function}")

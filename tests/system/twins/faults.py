@@ -1,0 +1,197 @@
+"""What happens in the stories. Each function returns when its fault is over."""
+
+import itertools
+import math
+import re
+import shutil
+import subprocess
+
+from system.kit.clock import until, wait, within
+from system.kit.ensemble import Ensemble, Server, kill, paused, slow_syncs, start
+from system.kit.network import proxy
+from system.kit.programs import JAVA, QUORATE, Product
+from system.twins.play import SELF_REPAIR_SECONDS, Play
+
+# The duration of a lasting fault: longer than syncLimit and a tick.
+LASTING_SECONDS = 14
+
+
+def stall(play: Play, who: str, seconds: float, disk: str = "dataDir") -> None:
+    with slow_syncs(play.select(who), math.inf, disk):
+        wait(seconds)
+
+
+def slow_disk(play: Play, who: str, seconds: float, disk: str = "dataDir") -> None:
+    with slow_syncs(play.select(who), seconds, disk):
+        wait(LASTING_SECONDS)
+
+
+def failover_on_slow_disks(play: Play, who: str, seconds: float) -> None:
+    with slow_syncs(play.select("followers"), seconds):
+        kill(play.select(who))
+        wait(1)
+        count = len(play.clients.acknowledged())
+        until("writes continue", lambda: len(play.clients.acknowledged()) > count + 5)
+    start(play.select(who))
+
+
+def pause(play: Play, who: str, seconds: float) -> None:
+    with paused(play.select(who)):
+        wait(seconds)
+
+
+def slow_links(play: Play, who: str, seconds: float) -> None:
+    with proxy(_links(play.select(who), play.roles), seconds / 2):
+        wait(LASTING_SECONDS)
+
+
+def partition(play: Play, who: str, seconds: float, peers: str = "all") -> None:
+    with proxy(_links(play.select(who), play.select(peers)), None):
+        wait(seconds)
+
+
+def crash(play: Play, who: str, seconds: float) -> None:
+    kill(play.select(who))
+    wait(seconds)
+    start(play.select(who))
+
+
+def rolling_restart(play: Play) -> None:
+    """Restarts the original members, the leader last."""
+    for member in reversed(play.roles):
+        member.restart()
+        play.settle()
+        wait(3)
+
+
+def restore_copy(play: Play, who: str) -> None:
+    """Copies running directories in the order of the names, as rsync does, and goes back to the copies."""
+    members, before = play.select(who), play.clients.acknowledged()
+    for member in members:
+        (member.directory / "copy").mkdir()
+        for path in sorted((member.data_dir / "version-2").iterdir()):
+            subprocess.run(["cp", path, member.directory / "copy"], check=True)
+            wait(0.3)
+
+    kill(members)
+    for member in members:
+        shutil.rmtree(member.data_dir / "version-2")
+        (member.directory / "copy").rename(member.data_dir / "version-2")
+    wait(0.5)
+    if who == "all":
+        play.discarded = play.clients.acknowledged() - before
+    start(members)
+    play.settle(lambda: _recover(play))
+
+
+def purge(play: Play) -> None:
+    """Runs the program behind zkCleanup.sh on running members. Only a restart shows what is missing."""
+    _await_files(play)
+    for member in play.roles:
+        oldest = member.files("snapshot")[0]
+        arguments = [member.log_dir, member.data_dir, "-n", "3"]
+        member.site.run([*JAVA, "org.apache.zookeeper.server.PurgeTxnLog", *arguments])
+        assert not oldest.exists()
+    crash(play, "all", 0)
+
+
+def keep_newest_files(play: Play) -> None:
+    _await_files(play)
+    _delete_old_files(play)
+
+
+def keep_newest_files_after_restarts(play: Play) -> None:
+    """Lets restarts begin the log files, as in an ensemble that writes too little to reach snapCount."""
+    for _ in range(3):
+        crash(play, "all", 0)
+        play.settle()
+        wait(4)
+    _delete_old_files(play)
+
+
+def reuse_address(play: Play, *, is_drill: bool) -> None:
+    """Runs another ensemble on the host of a dead member and two more. Then the member returns."""
+    dead = play.ensemble.members[0]
+    kill([dead])
+    # With its own client port, since clients that reach the wrong ensemble are lost to either product.
+    other = Ensemble(dead.site, dead.product, name="other", hosts=[dead.host], settings={"clientPort": 2182})
+    if is_drill:
+        _restore_backup(dead, other)
+    start(other.members[1:])
+    within(SELF_REPAIR_SECONDS, other.members[1].mode)
+    other.members[0].start()
+    wait(LASTING_SECONDS)
+    kill(other.members)
+    dead.start()
+
+
+def wrong_line(play: Play, who: str, *, is_older: bool) -> None:
+    """Runs another ensemble, in which the other two members have our address for one id."""
+    [ours] = play.select(who)
+    other = Ensemble(ours.site, ours.product, name="other")
+    if is_older:
+        # Gives it a higher epoch than ours.
+        for _ in range(2):
+            other.start()
+            kill(other.members)
+    for member in other.members:
+        if member.id != ours.id:
+            member.add_lines([ours])
+    start(other.members)
+    wait(LASTING_SECONDS)
+    kill(other.members)
+
+
+def grow(play: Play, *, new_first: bool, last_after_seconds: int = 0) -> None:
+    """Adds two members to every zoo.cfg, and starts or restarts one server after the other."""
+    new = play.ensemble.add_members([play.ensemble.site.add_host() for _ in range(2)])
+    old = play.roles[::-1]
+    for member in new + old if new_first else old + new:
+        if member in old:
+            member.stop()
+        if member is new[-1]:
+            wait(last_after_seconds)
+        member.start()
+        # Some of the steps have no quorum in either product, so the administrator goes on regardless.
+        within(4, member.mode)
+        wait(2)
+
+
+def _links(members: list[Server], peers: list[Server]) -> set:
+    pairs = {(one.host, peer.host) for one, peer in itertools.product(members, peers) if one is not peer}
+    return pairs | {pair[::-1] for pair in pairs}
+
+
+def _await_files(play: Play) -> None:
+    until("each member has five snapshots", lambda: all(len(one.files("snapshot")) > 4 for one in play.roles))
+
+
+def _delete_old_files(play: Play) -> None:
+    """Keeps three logs and three snapshots, as many cron jobs do, and restarts all members."""
+    for member in play.roles:
+        old = member.files("log")[:-3] + member.files("snapshot")[:-3]
+        assert old, f"{member.name} has no old file"
+        for path in old:
+            path.unlink()
+    crash(play, "all", 0)
+    play.settle(lambda: _recover(play))
+
+
+def _restore_backup(source: Server, ensemble: Ensemble) -> None:
+    """Fills the disks of `ensemble` from a stopped server, in the usual way of its product."""
+    for member in ensemble.members:
+        if member.product is Product.QUORATE:
+            source.site.run([QUORATE, "snapshot", "restore", source.data_dir, "--data-dir", member.data_dir])
+        else:
+            subprocess.run(["cp", "-r", source.data_dir / "version-2", member.data_dir], check=True)
+
+
+def _recover(play: Play) -> None:
+    """Runs `quorate recover` on the server that the log names."""
+    advice = [line for line in play.roles[0].output().splitlines() if "quorate recover" in line]
+    assert advice, "the members do not serve, and their log names no command"
+    myid = re.findall(r"server (\d)", advice[-1])[-1]
+    member = play.ensemble.members[int(myid) - 1]
+    member.stop()
+    member.site.run([*member.host.prefix, QUORATE, "recover", member.config], typed=f"{myid}\n")
+    member.start()

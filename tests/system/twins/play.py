@@ -1,0 +1,64 @@
+"""One story on one product: the load, and the figures at the end."""
+
+from collections.abc import Callable
+
+from system.kit.clients import Clients
+from system.kit.clock import until, wait, within
+from system.kit.ensemble import Ensemble, Server
+
+SHORT_SESSION_SECONDS, LONG_SESSION_SECONDS = 6, 30
+# The time after which an administrator acts: initLimit and syncLimit together.
+SELF_REPAIR_SECONDS = 30
+
+
+class Play:
+    """An ensemble with a writer, a reader and four idle clients on each member."""
+
+    def __init__(self, ensemble: Ensemble):
+        self.ensemble, self.clients = ensemble, Clients(ensemble.site)
+        self.roles = ensemble.by_role()
+        # The writes that the story itself discards, by restoring an earlier copy of every disk.
+        self.discarded: set[str] = set()
+        self._needs_administrator = False
+        self._names = set()
+
+        for kind in "writer", "reader", "idle", "idle", "idle", "idle":
+            seconds = SHORT_SESSION_SECONDS if kind == "idle" else LONG_SESSION_SECONDS
+            for first in range(len(self.roles)):
+                self._names.add(self.clients.open(kind, self.roles[first:] + self.roles[:first], seconds))
+            # Spreads the pings of the idle clients over their 2 s, away from the whole seconds of the faults.
+            wait(0.37)
+        assert self.clients.acknowledged(), "no write before the fault"
+
+    def select(self, who: str) -> list[Server]:
+        """Returns members by the roles that they had at the beginning."""
+        roles = self.roles
+        return {"leader": roles[:1], "follower": roles[1:2], "followers": roles[1:], "all": roles}[who]
+
+    def settle(self, remedy: Callable[[], None] | None = None) -> None:
+        """Waits until all members serve. If they do not, an administrator applies `remedy`, or a restart."""
+        if within(SELF_REPAIR_SECONDS, self.ensemble.is_serving):
+            return
+        self._needs_administrator = True
+        (remedy or self._restart)()
+        until("all members serve after the administrator's remedy", self.ensemble.is_serving)
+
+    def finish(self) -> dict[str, float]:
+        # Two ticks, in which the members act on the timeouts that the fault has exceeded.
+        wait(4)
+        self.settle()
+        write_wait, read_wait = self.clients.stop()
+
+        everywhere = set.intersection(*map(self.clients.nodes, self.ensemble.members))
+        return {
+            "lost": len(self.clients.acknowledged() - self.discarded - everywhere),
+            "expired": len(self.clients.expired() | (self._names - everywhere)),
+            "disconnected": len(self.clients.disconnected()),
+            "write_wait": round(write_wait, 1),
+            "read_wait": round(read_wait, 1),
+            "administrator": int(self._needs_administrator),
+        }
+
+    def _restart(self) -> None:
+        for member in self.ensemble.members:
+            member.restart()

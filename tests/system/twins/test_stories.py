@@ -1,0 +1,45 @@
+"""Plays each story, and fails if Quorate is worse than ZooKeeper without a stated reason."""
+
+import pytest
+
+from system.kit.programs import Product
+from system.twins import results
+from system.twins.differences import reasons
+from system.twins.stories import STORIES
+
+# Short stories whose figures are far from their limits, so that a busy machine does not change the verdict.
+IN_CI = {"stall-all-8s", "crash-leader-1s", "reuse-drill", "partition-leader-14s"}
+
+
+@pytest.mark.parametrize(
+    "story", [pytest.param(one, id=one.name, marks=[pytest.mark.ci] * (one.name in IN_CI)) for one in STORIES]
+)
+def test_story(story, products, ensemble, pytestconfig):
+    plays = {product: [] for product in products}
+    for product in products:
+        results.save(story.name, product, [])
+
+    def play():
+        for product in products:
+            with ensemble(product, **story.options) as running:
+                plays[product].append(story.run(running))
+            print(product, plays[product][-1])
+            results.save(story.name, product, plays[product])
+
+    play()
+    if Product.QUORATE not in products:
+        return
+
+    # Clients reconnect after random delays, so the median of three plays decides about a difference.
+    if _unexplained(story.name) and not pytestconfig.option.once:
+        play()
+        play()
+    worse = _unexplained(story.name)
+    assert not worse, f"Quorate is worse: {', '.join(worse)}"
+
+
+def _unexplained(story: str) -> list[str]:
+    zookeeper, quorate = (results.load(story, product) for product in Product)
+    assert zookeeper, "ZooKeeper has no figures for this story; run it without --product"
+    names = results.worse_figures(zookeeper, quorate) - reasons(story).keys()
+    return [f"{name} {quorate[name]} against {zookeeper[name]}" for name in sorted(names)]
