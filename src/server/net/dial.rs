@@ -1,17 +1,20 @@
 //! Connects to another server at any of its addresses, within one deadline.
 //!
 //! Invariants:
-//! * names are resolved at each attempt, so that a pod with a new address is found;
+//! * names are resolved at each attempt, and again while it is pending, so that a pod with a new address is found;
 //! * an address that does not respond delays the next one by at most `ATTEMPT_DELAY`.
 //!
 //! See also: retries (`quorum`, `election`), the state of members (`peer_monitor`).
 
+use std::collections::BTreeSet;
 use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
 use std::time::Duration;
 
 use tokio::net::{TcpStream, lookup_host};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::stream::AnyStream;
 use super::tls::PortTls;
@@ -19,6 +22,9 @@ use quorate_base::Address;
 
 /// How long the next address waits for the previous one: the delay of RFC 8305 ("happy eyeballs").
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+/// Pause between two lookups of a name while a connection is pending. The old address of a pod drops packets, so that
+/// an attempt there lasts until the deadline.
+const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Connects to the first address that accepts. The error has the reason for each address.
 pub async fn connect(addresses: &[Address], deadline: Duration) -> Result<TcpStream, String> {
@@ -81,7 +87,7 @@ async fn connect_any(addresses: &[Address], failures: &mut Vec<(Address, String)
         let next = remaining.next();
         let is_last = next.is_none();
         if let Some(address) = next {
-            attempts.spawn(async move { (connect_to(&address).await, address) });
+            attempts.spawn(async move { (connect_to(|| resolve(address.clone())).await, address) });
         }
         let head_start = if is_last { Duration::MAX } else { ATTEMPT_DELAY };
 
@@ -95,32 +101,57 @@ async fn connect_any(addresses: &[Address], failures: &mut Vec<(Address, String)
     }
 }
 
-/// Connects to one of the addresses of a name. The error says why none worked.
-async fn connect_to(server: &Address) -> Result<TcpStream, String> {
-    let found = lookup_host((server.host.as_str(), server.port)).await;
-    let found = found.map_err(|error| {
-        let error = error.to_string(); // the system's message is at its end
-        format!("name does not resolve ({})", error.rsplit(": ").next().unwrap_or_default())
-    })?;
-
-    // All addresses of the name are tried at once, and the first connection wins.
-    let mut attempts = JoinSet::new();
-    for address in found {
-        attempts.spawn(async move {
-            let stream = TcpStream::connect(address).await?;
-            stream.set_nodelay(true)?;
-            io::Result::Ok(stream)
-        });
-    }
-
+/// Connects to one of the addresses that `resolve` returns, now or while attempts are pending. The error says why none
+/// worked.
+async fn connect_to<F>(resolve: impl Fn() -> F) -> Result<TcpStream, String>
+where
+    F: Future<Output = Result<Vec<SocketAddr>, String>>,
+{
+    // A later lookup that fails or hangs must not affect the pending attempts.
+    let resolve_later = || async {
+        sleep(RESOLVE_INTERVAL).await;
+        resolve().await.unwrap_or_default()
+    };
+    let mut found = resolve().await?;
+    let mut lookup = pin!(resolve_later());
+    let (mut attempts, mut pending) = (JoinSet::new(), BTreeSet::new());
     let mut last = "name does not resolve (no address)".to_owned();
-    while let Some(attempt) = attempts.join_next().await {
-        match attempt.map_err(io::Error::other).and_then(|attempt| attempt) {
-            Ok(stream) => return Ok(stream),
-            Err(error) => last = reason(&error),
+
+    loop {
+        // All addresses of the name are tried at once, and the first connection wins.
+        for address in found.drain(..).filter(|address| pending.insert(*address)) {
+            attempts.spawn(async move {
+                let stream = TcpStream::connect(address).await;
+                (address, stream.and_then(|stream| stream.set_nodelay(true).map(|()| stream)))
+            });
+        }
+
+        let attempt = tokio::select! {
+            attempt = attempts.join_next() => attempt,
+            addresses = &mut lookup => {
+                found = addresses;
+                lookup.set(resolve_later());
+                continue;
+            }
+        };
+        match attempt {
+            Some(Ok((_, Ok(stream)))) => return Ok(stream),
+            Some(Ok((address, Err(error)))) => {
+                // A new pod has its address before it listens, so the next lookup may try it again.
+                pending.remove(&address);
+                last = reason(&error);
+            }
+            Some(Err(error)) => last = error.to_string(),
+            None => return Err(last),
         }
     }
-    Err(last)
+}
+
+async fn resolve(server: Address) -> Result<Vec<SocketAddr>, String> {
+    lookup_host((server.host, server.port)).await.map(Iterator::collect).map_err(|error| {
+        let error = error.to_string(); // the system's message is at its end
+        format!("name does not resolve ({})", error.rsplit(": ").next().unwrap_or_default())
+    })
 }
 
 /// Formats a duration in a convenient unit: `4 s`, `250 ms`.
@@ -150,6 +181,8 @@ pub fn is_wildcard(host: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::{Cell, OnceCell};
+
     use tokio::net::{TcpListener, TcpSocket};
 
     use super::*;
@@ -168,9 +201,8 @@ mod tests {
         (listener, at("127.0.0.1", port))
     }
 
-    #[tokio::test]
-    async fn failing_or_hanging_address_does_not_block_the_next() {
-        let (listener, good) = listener().await;
+    /// Returns an address that does not respond, and the sockets that keep it so.
+    async fn hanging_address() -> (SocketAddr, impl Sized) {
         // Nothing takes connections from its queue, which is full after the second.
         let backlog_full = TcpSocket::new_v4().unwrap();
         backlog_full.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -180,6 +212,38 @@ mod tests {
         while let Ok(stream) = connect(std::slice::from_ref(&hangs), Duration::from_millis(100)).await {
             queued.push(stream);
         }
+        (backlog_full.local_addr().unwrap(), (backlog_full, queued))
+    }
+
+    #[tokio::test]
+    async fn pending_dial_resolves_again_and_retries_the_new_address() {
+        let (old, _sockets) = hanging_address().await;
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let new = socket.local_addr().unwrap();
+
+        // As with a recreated pod: the name disappears, returns with an address that refuses, and then the server listens.
+        let (lookups, socket, listener) = (Cell::new(0), Cell::new(Some(socket)), OnceCell::new());
+        let resolve = || async {
+            match lookups.replace(lookups.get() + 1) {
+                0 => Ok(vec![old]),
+                1 => Err("name does not resolve".to_owned()),
+                2 => Ok(vec![new]),
+                _ => {
+                    listener.get_or_init(|| socket.take().unwrap().listen(1).unwrap());
+                    Ok(vec![new])
+                }
+            }
+        };
+        let stream = timeout(LONG, connect_to(resolve)).await.unwrap().unwrap();
+        assert_eq!(stream.peer_addr().unwrap(), new);
+    }
+
+    #[tokio::test]
+    async fn failing_or_hanging_address_does_not_block_the_next() {
+        let (listener, good) = listener().await;
+        let (hangs, _sockets) = hanging_address().await;
+        let hangs = at("127.0.0.1", hangs.port());
         let refuses = at("127.0.0.2", good.port);
         let addresses = [at(NAMELESS, 1), refuses, hangs, good];
         let stream = connect(&addresses, LONG).await.unwrap();
