@@ -12,13 +12,14 @@ use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
 use std::pin::{Pin, pin};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Mutex;
+use tokio::task::coop::unconstrained;
 
 use quorate_security::TlsStream;
 
@@ -62,19 +63,31 @@ pub type ReadHalf = Box<dyn AsyncRead + Send + Unpin>;
 pub enum WriteHalf {
     /// Plain TCP. Every owner of the half may write, one at a time.
     Tcp(OwnedWriteHalf),
-    /// A layer. Only the task that awaits the write may write, since an interrupted write would leave a partial record.
+    /// A layer, which may buffer bytes that it has accepted.
     Layer(Mutex<Box<dyn AsyncWrite + Send + Unpin>>),
 }
 
 impl WriteHalf {
-    /// Writes as many bytes as a plain socket takes without waiting, and leaves the rest. Over a layer it writes
-    /// nothing. There must be no other pending write.
-    pub fn try_write(&self, bytes: &mut impl Buf) {
-        let WriteHalf::Tcp(half) = self else { return };
-        while let Ok(count @ 1..) = half.try_write(bytes.chunk()) {
-            bytes.advance(count);
-            if !bytes.has_remaining() {
-                return;
+    /// Writes as many bytes as the connection takes without waiting, and leaves the rest. There must be no other pending
+    /// write.
+    ///
+    /// Returns whether everything is written and flushed. If not, `write_all` must follow, even if no bytes are left: it
+    /// flushes a layer. After an error nothing more may be written, since a layer may have accepted any part of `bytes`.
+    pub fn try_write(&self, bytes: &mut impl Buf) -> io::Result<bool> {
+        match self {
+            WriteHalf::Tcp(half) => {
+                while bytes.has_remaining()
+                    && let Ok(count @ 1..) = half.try_write(bytes.chunk())
+                {
+                    bytes.advance(count);
+                }
+                Ok(!bytes.has_remaining())
+            }
+            WriteHalf::Layer(_) => {
+                // The write can be cancelled: `bytes` advances by what the layer accepts, and the layer keeps a partly
+                // sent record. The caller cannot yield, so tokio's budget for its task must not stop the write.
+                let write = pin!(unconstrained(self.write_all(bytes)));
+                Ok(write.poll(&mut Context::from_waker(Waker::noop()))?.is_ready())
             }
         }
     }
@@ -335,13 +348,11 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn two_tasks_share_a_connection() {
+    async fn write_half_writes_directly_over_every_transport() {
         for (one, other) in pairs().await {
             let ((_, write), (mut read, _)) = (one.into_halves(), other.into_halves());
-            let mut bytes = BytesMut::from("now");
-            write.try_write(&mut bytes);
-            write.write_all(&mut bytes).await.expect("the connection is open");
-            write.write_all(&mut Bytes::from_static(b" and then")).await.expect("the connection is open");
+            write.write_all(&mut Bytes::from_static(b"now")).await.expect("the connection is open");
+            assert!(write.try_write(&mut Bytes::from_static(b" and then")).expect("the connection is open"));
             let mut read_bytes = BytesMut::new();
             while read_bytes.len() < 12 {
                 assert_ne!(read.read_buf(&mut read_bytes).await.expect("the connection is open"), 0);

@@ -120,10 +120,10 @@ impl LinkWriter {
         self.unwritten.load(Ordering::Acquire) == 0
     }
 
-    /// Writes as many bytes as the socket takes without waiting, and leaves the rest. There must be no other pending
-    /// write.
-    pub(super) fn try_write(&self, bytes: &mut impl Buf) {
-        self.half.try_write(bytes);
+    /// Writes without waiting, and returns whether that is complete. If not, the rest must be queued, even if it is
+    /// empty. There must be no other pending write.
+    pub(super) fn try_write(&self, bytes: &mut impl Buf) -> io::Result<bool> {
+        self.half.try_write(bytes)
     }
 }
 

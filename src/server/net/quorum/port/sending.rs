@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use tracing::warn;
+use tracing::{debug, warn};
 
 use super::{Handle, QuorumTransport};
 use crate::net::lock;
@@ -41,9 +41,13 @@ impl QuorumTransport {
                 let EncodedPackets { bytes: mut remaining, packets } = encoded.clone();
                 handle.traffic.on_sent(packets.count, packets.last_zxid);
                 handle.traffic.is_in_sync.fetch_or(packets.has_up_to_date, Ordering::Relaxed);
-                handle.writer.try_write(&mut remaining);
-                if !remaining.is_empty() {
-                    self.enqueue(&links, link, remaining.len(), Outgoing::rest(remaining));
+                match handle.writer.try_write(&mut remaining) {
+                    Ok(true) => {}
+                    Ok(false) => self.enqueue(&links, link, remaining.len(), Outgoing::rest(remaining)),
+                    Err(error) => {
+                        debug!(peer = %handle.traffic.peer_name(), %error, "link failed");
+                        handle.stop.cancel();
+                    }
                 }
             }
         }

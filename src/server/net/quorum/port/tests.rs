@@ -62,6 +62,18 @@ impl Port {
         (peer, link)
     }
 
+    /// Like `connect`, over a layer.
+    async fn connect_wrapped(&mut self) -> (Scrambled, LinkId) {
+        let (near, far) = pair().await;
+        near.writable().await.expect("the connection is open");
+        let (stream, state) = (Box::new(Scrambled::new(near)), Arc::clone(&self.quorum.state));
+        super::open(stream, BytesMut::new(), LinkOrigin::Learner, None, state).await;
+        let Some(Event::Zab(Input::LinkUp { link, dialed: None })) = self.events.recv().await else {
+            panic!("no link was opened")
+        };
+        (Scrambled::new(far), link)
+    }
+
     fn send_mib(&self, link: LinkId, count: usize) {
         let config = Some("x".repeat(1 << 20));
         for _ in 0..count {
@@ -252,17 +264,34 @@ async fn direct_writes_keep_their_order_with_queued_packets() {
     tokio::join!(reading, writing);
 }
 
-/// Over TLS the event loop writes nothing directly, and every write is flushed.
+/// TLS accepts a packet although the socket is full. No later packet may be needed to flush it.
+#[tokio::test]
+async fn direct_write_that_a_layer_buffers_is_flushed_by_the_task() {
+    let mut port = Port::open(SendQueueLimits::default()).await;
+    let (mut far, link) = port.connect_wrapped().await;
+    let writer = Arc::clone(&lock(&port.quorum.state.links)[&link].writer);
+    let packet = [Packet::NewLeader { zxid: Zxid(0), config: Some("x".repeat(4_000)) }];
+    let mut encoded = BytesMut::new();
+    encode(&packet[0], &mut encoded);
+
+    let mut count = 0;
+    while writer.is_idle() {
+        port.send(link, &packet);
+        count += 1;
+    }
+    assert!(count > 1, "packets are written directly until the socket is full");
+    assert_eq!(port.quorum.state.waiting_bytes.load(Ordering::Relaxed), 0, "only the flush is queued");
+
+    let mut received = vec![0; count * encoded.len()];
+    let read = tokio::time::timeout(Duration::from_secs(60), far.read_exact(&mut received)).await;
+    read.expect("the last packet is flushed").expect("the link is open");
+    assert!(received == encoded.repeat(count));
+}
+
 #[tokio::test]
 async fn packets_pass_both_ways_over_a_wrapped_stream() {
     let mut port = Port::open(SendQueueLimits::default()).await;
-    let (near, far) = pair().await;
-    let (stream, state) = (Box::new(Scrambled::new(near)), Arc::clone(&port.quorum.state));
-    super::open(stream, BytesMut::new(), LinkOrigin::Learner, None, state).await;
-    let Some(Event::Zab(Input::LinkUp { link, dialed: None })) = port.events.recv().await else {
-        panic!("no link was opened")
-    };
-    let mut far = Scrambled::new(far);
+    let (mut far, link) = port.connect_wrapped().await;
     let mut bytes = BytesMut::new();
     encode(&Packet::Ack(Zxid(1)), &mut bytes);
     far.write_all(&bytes).await.expect("the server reads");
