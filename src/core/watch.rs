@@ -15,9 +15,10 @@
 //! See also: what a txn changes (`tree`), writing events to a socket (`replica::conn`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+mod discard;
 pub mod list;
 mod mailbox;
 pub mod meters;
@@ -76,6 +77,8 @@ impl WatchKind {
 pub struct Watches {
     watchers: Mutex<BTreeMap<ConnId, Arc<Watcher>>>,
     shards: Vec<Mutex<Shard>>,
+    /// Shards that [`Watches::discard_all`] has replaced, until closing connections free them.
+    discarded: Mutex<Vec<Shard>>,
     /// Number of entries in each shard, so that a change does not lock empty shards. The tree's lock, held while
     /// registering and firing, makes updates visible.
     entry_counts: Vec<AtomicUsize>,
@@ -123,6 +126,7 @@ pub struct Watcher {
     /// Number of events in the mailbox, so that an empty one is not locked. A reader of a change has taken the tree's
     /// lock after the event loop queued the change's events, and so sees this number, too.
     waiting: AtomicUsize,
+    is_discarded: AtomicBool,
     mailbox_bytes_max: usize,
     state: Mutex<WatcherState>,
 }
@@ -157,6 +161,7 @@ impl Watches {
         Watches {
             watchers: Mutex::default(),
             shards,
+            discarded: Mutex::default(),
             entry_counts: (0..SHARDS).map(|_| AtomicUsize::new(0)).collect(),
             entry_count: AtomicUsize::new(0),
             recursive_count: AtomicUsize::new(0),
@@ -172,6 +177,7 @@ impl Watches {
         let watcher = Arc::new(Watcher {
             conn,
             waiting: AtomicUsize::new(0),
+            is_discarded: AtomicBool::new(false),
             mailbox_bytes_max: self.mailbox_bytes_max,
             state,
         });
@@ -239,7 +245,8 @@ impl Watches {
         lock(&self.watchers).remove(&watcher.conn);
         let closed = WatcherState { phase: QueueState::Closed, ..WatcherState::default() };
         let state = std::mem::replace(&mut *watcher.lock(), closed);
-        ClosedWatches { watcher: Arc::clone(watcher), entries: state.registered.into_iter() }
+        let entries = if watcher.is_discarded() { FxHashSet::default() } else { state.registered };
+        ClosedWatches { watcher: Arc::clone(watcher), entries: entries.into_iter() }
     }
 
     /// Removes some watches of a closed connection. Returns whether more are left.
@@ -248,7 +255,7 @@ impl Watches {
         for id in closed.entries.by_ref().take(REMOVAL_PORTION) {
             self.change(id.shard(), |shard| self.unlist(shard, id.number(), &closed.watcher));
         }
-        closed.entries.len() > 0
+        closed.entries.len() > 0 || (closed.watcher.is_discarded() && self.free_discarded_shard())
     }
 
     /// Queues the events of a change, in ZooKeeper's order, and adds the connections that get one to `notified`.
@@ -393,7 +400,8 @@ impl Watcher {
     /// Removes a registration from the connection. Returns `false` if there was none.
     fn forget(&self, id: EntryId, path: &str, kind: WatchKind) -> bool {
         let mut state = self.lock();
-        let was_registered = state.registered.remove(&id);
+        // The ids of discarded watches may be those of other paths by now.
+        let was_registered = !self.is_discarded() && state.registered.remove(&id);
         if was_registered {
             state.long_paths_bytes -= long_bytes(path);
             state.data_count -= usize::from(kind.is_data());

@@ -349,6 +349,11 @@ impl ConnectionCore {
         self.answer_ready_reads();
 
         let bytes = std::mem::take(&mut self.output);
+        if self.watcher.is_discarded() {
+            // The replies may show changes whose events are missing.
+            self.state = ConnectionPhase::Closed(CloseMode::Immediate);
+            return ReplyBytes::default();
+        }
         if !bytes.is_empty() {
             self.written_bytes = bytes.own.bytes.len();
         }

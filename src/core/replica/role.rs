@@ -186,6 +186,9 @@ impl Replica {
     /// Stops serving, and disconnects all clients. The tree then has only committed txns.
     pub(super) fn stop_serving(&mut self, closing: CloseMode) {
         self.clients.close_all(closing, &mut self.effects);
+        if let (ServingRole::Learning(_), CloseMode::Immediate) = (&self.role, closing) {
+            self.service.tree.write(|_| self.service.watches.discard_all());
+        }
         self.locals.clear();
         if let ServingRole::ReadOnly(Some(committed)) = std::mem::replace(&mut self.role, ServingRole::Idle) {
             self.service.tree.write(|tree| *tree = *committed);

@@ -176,3 +176,27 @@ fn closed_connection_registers_and_gets_nothing() {
     assert_eq!((watches.data_count(), one.lock().mailbox.len()), (0, 0));
     assert!(watches.watcher(ConnId(1)).is_none());
 }
+
+#[test]
+fn discarded_table_is_freed_by_its_connections_and_spares_later_watches() {
+    let watches = Watches::new(AclCheck::Enforced, MAILBOX_BYTES_MAX);
+    let [old, closing, new] = [1, 2, 3].map(|conn| watcher(&watches, conn));
+    watches.register(&old, "/a", WatchKind::Recursive);
+    watches.register(&closing, "/a", WatchKind::Recursive);
+    let mut closed = watches.close(&closing);
+
+    watches.discard_all();
+    watches.register(&old, "/b", WatchKind::Data);
+    assert_eq!(watches.summary(), list::WatchSummary::default());
+    assert!(old.is_discarded() && !new.is_discarded());
+    assert_eq!(lock(&watches.discarded).len(), SHARDS, "the event loop frees nothing");
+
+    // The new entry has the id that the other two connections still refer to.
+    watches.register(&new, "/a", WatchKind::Recursive);
+    assert!(!watches.remove(&old, "/a", WatcherKind::Any));
+    assert!(!watches.remove_portion(&mut closed));
+    close(&watches, &old);
+    assert_eq!(Arc::strong_count(&old), 1, "the old table is freed");
+    assert_eq!(fire(&watches, 1, "/a/b"), [ConnId(3)]);
+    assert_eq!(watches.recursive_count.load(Ordering::Relaxed), 1);
+}

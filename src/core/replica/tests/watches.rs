@@ -1,5 +1,6 @@
 //! Watches: which changes fire them, and when their events arrive.
 
+use super::test_ensemble::TestEnsemble;
 use super::*;
 
 const CREATED: i32 = 1;
@@ -401,4 +402,23 @@ fn multi_fires_events_in_operation_order() {
     let failing = [(Op::Create, body(&create(1, "/b", 0))), (Op::Delete, body(&delete(1, "/no", -1)))];
     server.request(other, multi(1, &failing));
     assert_eq!(new_events(&mut server, id), []);
+}
+
+#[test]
+fn learner_without_leader_discards_its_watches_and_their_connections_send_nothing() {
+    let mut ensemble = TestEnsemble::new();
+    let (server, now) = (ensemble.learners()[0], ensemble.now.mono);
+    let (at, service) = (ensemble.client(server), ensemble.replicas[&server].service());
+    ensemble.request(at, read(1, Op::Exists, "/n", Watch::Yes));
+    assert_eq!(service.watches.data_count(), 1);
+
+    // The connection's task does not run during the election, so another one takes its messages.
+    let other = ConnectionCore::new(now, ConnId(99), [127, 0, 0, 1].into(), service.clone());
+    let mut late = std::mem::replace(ensemble.conn(at), other);
+    late.on_frames(now, &mut [read(2, Op::Exists, "/n", Watch::No)].into_iter());
+    ensemble.stop(ensemble.leader());
+
+    assert_eq!(service.watches.data_count(), 0);
+    assert!(late.take_bytes().is_empty());
+    assert_eq!(late.closing(), Some(CloseMode::Immediate));
 }
