@@ -8,7 +8,7 @@
 //!
 //! See also: the server itself (`server`).
 
-mod certificates;
+pub(super) mod certificates;
 mod processes;
 
 use std::fs;

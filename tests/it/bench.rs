@@ -15,20 +15,7 @@ use crate::server::process::{Dir, Member, ProgramOutput, Server, free_port, sign
 #[test]
 fn single_writer_benchmark_runs_without_zookeeper() {
     let dir = Dir::new();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    command.args([
-        "bench",
-        "compare",
-        "--only",
-        "writer",
-        "--members",
-        "3",
-        "--rounds",
-        "1",
-        "--json",
-        "--data",
-    ]);
-    let output = command.arg(dir.path("bench")).output().unwrap();
+    let output = compare_writer(&dir, "--members 3").output().unwrap();
 
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let found: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -43,6 +30,43 @@ fn single_writer_benchmark_runs_without_zookeeper() {
     // With one request at a time, the median cannot be far above the mean time per request.
     assert!(p50_ms <= 2_000.0 / rate, "{found}");
     assert_eq!(dir.names("bench"), [""; 0], "its data is gone");
+}
+
+fn compare_writer(dir: &Dir, more: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.args("bench compare --only writer --rounds 1 --json".split(' ')).args(more.split(' '));
+    command.arg("--data").arg(dir.path("bench"));
+    command
+}
+
+#[test]
+#[cfg_attr(not(all(target_os = "linux", target_env = "gnu")), ignore = "needs LD_PRELOAD")]
+fn delayed_write_over_tls_takes_a_sync_and_a_round_trip() {
+    let dir = Dir::new();
+    let output = compare_writer(&dir, "--members 3 --tls --sync-ms 40 --round-trip-ms 20").output().unwrap();
+    let found: serde_json::Value =
+        serde_json::from_str(&ProgramOutput::new(output).expect_success()).unwrap();
+    assert_eq!(found["rows"][1]["name"], "sets, 1×1, p50");
+    assert!(found["rows"][1]["quorate"][0].as_f64().unwrap() >= 60.0, "{found}");
+    assert_eq!(dir.names("bench"), [""; 0], "its data is gone");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
+fn comparison_refuses_conditions_that_it_cannot_create() {
+    let dir = Dir::new();
+    let refuses = |command: &mut Command, reason: &str| {
+        let stderr = ProgramOutput::new(command.output().unwrap()).expect_failure(1);
+        assert!(stderr.contains(reason), "{stderr}");
+    };
+    refuses(&mut compare_writer(&dir, "--tls"), "add --members 3");
+    refuses(&mut compare_writer(&dir, "--round-trip-ms 1"), "add --members 3");
+    refuses(compare_writer(&dir, "--sync-ms 2").env("PATH", dir.path("none")), "need a C compiler");
+
+    // The loader splits the path at the space, so the server runs without the library, as a static one does.
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.args("bench compare --only writer --sync-ms 2 --data".split(' ')).arg(dir.path("a b"));
+    refuses(&mut command, "has not loaded the library");
 }
 
 /// Returns the nodes below the root, as the shell lists them.

@@ -67,12 +67,18 @@ impl LocalCertificates {
     /// Returns the settings of a member: TLS between members, and connections with or without TLS on the client and
     /// admin ports.
     pub fn settings(&self) -> Vec<String> {
-        let stores = ["ssl", "ssl.quorum"].map(|prefix| {
-            let [key, trust] = ["member.pem", "ca.pem"].map(|name| escape(&self.file(name)));
-            [format!("{prefix}.keyStore.location={key}"), format!("{prefix}.trustStore.location={trust}")]
-        });
-        let switches = ["sslQuorum=true", "client.portUnification=true", "admin.portUnification=true"];
-        stores.into_iter().flatten().chain(switches.map(str::to_owned)).collect()
+        let switches = ["client.portUnification=true", "admin.portUnification=true"].map(str::to_owned);
+        self.stores("ssl").into_iter().chain(self.quorum_settings()).chain(switches).collect()
+    }
+
+    /// Returns the settings for TLS between members.
+    pub fn quorum_settings(&self) -> Vec<String> {
+        self.stores("ssl.quorum").into_iter().chain(["sslQuorum=true".to_owned()]).collect()
+    }
+
+    fn stores(&self, prefix: &str) -> [String; 2] {
+        let [key, trust] = ["member.pem", "ca.pem"].map(|name| escape(&self.file(name)));
+        [format!("{prefix}.keyStore.location={key}"), format!("{prefix}.trustStore.location={trust}")]
     }
 
     /// Returns the flags with which Quorate's tools connect.

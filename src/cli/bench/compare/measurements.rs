@@ -25,13 +25,13 @@ use crate::bench::nodes::make;
 use crate::bench::request::{Template, digits};
 use quorate_admin::transport::Transport;
 
-/// Duration of the mixed load before the first measurement, which lets a JVM compile the hot code.
-const MIXED: Duration = Duration::from_secs(10);
+/// Duration of the load before the first measurement, which lets a JVM compile the hot code.
+const JVM_WARM_UP: Duration = Duration::from_secs(10);
 /// Duration of the load before a measurement.
 const WARM_UP: Duration = Duration::from_secs(1);
 /// Measuring time in a full comparison.
 const THOROUGH: MeasureLimits = MeasureLimits { measured: Duration::from_secs(5), tries_max: 5 };
-/// Measuring time for the single writer alone: three rounds take half a minute.
+/// Measuring time for the short groups: three rounds of the single writer take half a minute.
 const QUICK: MeasureLimits = MeasureLimits { measured: Duration::from_secs(4), tries_max: 1 };
 /// A measurement counts as disturbed if the host took more than this share of CPU time. At a share of 0.1 the p99
 /// latency doubles.
@@ -65,6 +65,7 @@ pub async fn measure(
 ) -> anyhow::Result<Vec<(Row, Value)>> {
     match group {
         Group::Load => loads(product, place).await,
+        Group::Sets => sets(product, place).await,
         Group::Writer => writer(product, place).await,
         Group::Sessions => sessions(product, place).await,
         Group::Tree => tree(product, place).await,
@@ -162,7 +163,7 @@ async fn loads(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(
     // Warm up with all kinds of operations, so that a JVM has compiled its hot code.
     let mixed = LoadArgs { server: running.hosts(), ..load("read=4,set=2,create=1,delete=1", 64, 16) };
     let mut mixed = Load::start(&mixed).await?;
-    mixed.pass(MIXED).await?;
+    mixed.pass(JVM_WARM_UP).await?;
     mixed.stop().await?;
 
     let mut found = Vec::new();
@@ -170,7 +171,7 @@ async fn loads(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(
     found.push((Row::Reads, reads.rate()));
     found.push((Row::CpuPerRead, reads.cpu_us()));
 
-    found.push((Row::Sets, cell(&running, load("set", 64, 16)).await?.rate()));
+    found.extend(many_writers(&running, THOROUGH).await?);
     found.push((Row::Creates, cell(&running, load("create", 64, 16)).await?.rate()));
     let mostly_reads = cell(&running, load("read=9,set=1", 64, 16)).await?;
     found.push((Row::MostlyReads, mostly_reads.rate()));
@@ -184,6 +185,24 @@ async fn loads(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(
 
     running.stop().await?;
     Ok(found)
+}
+
+async fn sets(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(Row, Value)>> {
+    let running = Running::start(product, place).await?;
+    if let Product::ZooKeeper { .. } = product {
+        once(&running, load("set", 64, 16), JVM_WARM_UP).await?;
+    }
+
+    let mut found = Vec::from(many_writers(&running, QUICK).await?);
+    found.extend(lone_writer(&running, QUICK).await?);
+    running.stop().await?;
+    Ok(found)
+}
+
+/// Measures 64 clients with 16 writes in flight each.
+async fn many_writers(running: &Running, pace: MeasureLimits) -> anyhow::Result<[(Row, Value); 2]> {
+    let sets = paced_cell(running, load("set", 64, 16), pace).await?;
+    Ok([(Row::Sets, sets.rate()), (Row::CpuPerSet, sets.cpu_us())])
 }
 
 /// Measures one client with one write in flight.

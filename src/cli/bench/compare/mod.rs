@@ -10,6 +10,7 @@
 
 mod chart;
 mod cpu_time;
+mod delays;
 mod measurements;
 mod product;
 mod rows;
@@ -20,6 +21,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
 
+use delays::DelayArgs;
 use product::{EnsembleSetup, Product};
 use rows::{Group, LEGEND, Rounds, Row, Value};
 
@@ -39,6 +41,7 @@ const EXAMPLES: &str = "\
 Examples:
   quorate bench compare --zookeeper apache-zookeeper-3.9.5-bin/lib
   quorate bench compare --zookeeper lib --members 3 --svg chart.svg
+  quorate bench compare --zookeeper lib --members 3 --only sets --tls --sync-ms 2 --round-trip-ms 1
   quorate bench compare --only writer --members 3    Quorate alone: one client, one write at a time
   quorate bench compare --only scale                 cost growth with the size of the tree; needs no ZooKeeper
   quorate bench compare --storm expiry,failover --members 3 --sessions 5000";
@@ -60,6 +63,11 @@ pub struct CompareArgs {
     /// Members of each ensemble: 1, 3, 5 or 7.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=7))]
     members: u16,
+    /// Use mutual TLS between members, as the operator does by default. Clients connect without TLS.
+    #[arg(long)]
+    tls: bool,
+    #[command(flatten)]
+    delays: DelayArgs,
     /// Rounds per product; the table shows medians.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=99))]
     rounds: u16,
@@ -90,6 +98,9 @@ pub async fn run(args: &CompareArgs) -> anyhow::Result<ExitCode> {
     if args.members == 1 && args.storm.contains(&Storm::Failover) {
         bail!("the storm failover kills a leader; add --members 3");
     }
+    if args.members == 1 && (args.tls || args.delays.round_trip_ms > 0) {
+        bail!("--tls and --round-trip-ms apply between members; add --members 3");
+    }
     let storms = args.sizes.plan(&args.storm)?;
 
     let dir = given_or_default(args.data.as_deref(), "bench")?;
@@ -114,7 +125,8 @@ pub async fn run(args: &CompareArgs) -> anyhow::Result<ExitCode> {
     for round in 1..=args.rounds {
         for product in &products {
             eprintln!("round {round} of {}: {}", args.rounds, product.name());
-            let place = EnsembleSetup { dir: dir.join(format!("round-{round}")), members: args.members };
+            let dir = dir.join(format!("round-{round}"));
+            let place = EnsembleSetup { dir, members: args.members, has_tls: args.tls, delays: args.delays };
             let mut record = |found: Vec<(Row, Value)>| {
                 for (row, value) in found {
                     let info = row.info();

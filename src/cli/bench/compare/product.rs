@@ -7,8 +7,8 @@
 //! See also: the measurements (`measurements`).
 
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -22,8 +22,11 @@ use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tokio::time::{interval, timeout};
 
+use super::delays::{DelayArgs, Delays};
 use crate::bench::memory::Memory;
+use crate::local::certificates::LocalCertificates;
 use crate::local::{escape, serves};
+use quorate_server::free_port::FreePort;
 
 /// Interval between checks whether a server is ready.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
@@ -51,12 +54,15 @@ pub enum Product {
     Quorate { program: PathBuf },
 }
 
-/// The directory and the size of an ensemble.
+/// The directory, the size and the conditions of an ensemble.
 #[derive(Clone, Debug)]
 pub struct EnsembleSetup {
     /// Data directory, which is created and removed.
     pub dir: PathBuf,
     pub members: u16,
+    /// Whether members use TLS between each other.
+    pub has_tls: bool,
+    pub delays: DelayArgs,
 }
 
 impl Product {
@@ -120,6 +126,7 @@ pub struct Member {
     data: PathBuf,
     log: PathBuf,
     client_port: u16,
+    environment: Vec<(String, OsString)>,
     process: Child,
 }
 
@@ -127,6 +134,7 @@ pub struct Running {
     product: Product,
     dir: PathBuf,
     members: Vec<Member>,
+    delays: Delays,
 }
 
 impl Running {
@@ -136,19 +144,43 @@ impl Running {
             fs::remove_dir_all(&place.dir)
                 .with_context(|| format!("cannot remove {}", place.dir.display()))?;
         }
-        let ports = free_ports(place.members)?;
-        let mut running = Running { product: product.clone(), dir: place.dir.clone(), members: Vec::new() };
+        fs::create_dir_all(&place.dir).with_context(|| format!("cannot create {}", place.dir.display()))?;
+
+        // The ports stay reserved during the start, so that the kernel gives none of them to a proxy.
+        let reserved: Result<Vec<_>, _> = (0..3 * place.members).map(|_| FreePort::reserve()).collect();
+        let reserved = reserved.context("cannot find a free port")?;
+        let ports = Vec::from_iter(reserved.chunks(3).map(|ports| [0, 1, 2].map(|kind| ports[kind].number)));
+        let quorum_ports = Vec::from_iter(ports.iter().map(|[_, quorum, _]| *quorum));
+        let delays = Delays::start(place.delays, &place.dir, &quorum_ports).await?;
+        let tls = match place.has_tls {
+            true => LocalCertificates::in_dir(&place.dir)?.quorum_settings().join("\n"),
+            false => String::new(),
+        };
+
+        let mut running =
+            Running { product: product.clone(), dir: place.dir.clone(), members: Vec::new(), delays };
         for (id, [client_port, ..]) in (1..).zip(&ports) {
             let data = place.dir.join(format!("member-{id}"));
             fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
             fs::write(data.join("myid"), format!("{id}\n")).context("cannot write myid")?;
             let config = place.dir.join(format!("zoo-{id}.cfg"));
-            fs::write(&config, zoo_cfg(&data, *client_port, &ports)).context("cannot write zoo.cfg")?;
+            fs::write(&config, zoo_cfg(&data, *client_port, &ports) + &tls)
+                .context("cannot write zoo.cfg")?;
             let log = place.dir.join(format!("log-{id}"));
-            let process = spawn(product, &config, &log)?;
-            running.members.push(Member { config, data, log, client_port: *client_port, process });
+            let environment = running.delays.environment.clone();
+            let process = spawn(product, &config, &log, &environment)?;
+            running.members.push(Member {
+                config,
+                data,
+                log,
+                client_port: *client_port,
+                environment,
+                process,
+            });
         }
+
         running.serve().await?;
+        running.pids().into_iter().try_for_each(|pid| running.delays.check(pid))?;
         Ok(running)
     }
 
@@ -157,7 +189,7 @@ impl Running {
         self.end().await?;
         let begun = Instant::now();
         for member in &mut self.members {
-            member.process = spawn(&self.product, &member.config, &member.log)?;
+            member.respawn(&self.product)?;
         }
         self.serve().await?;
         Ok(begun.elapsed())
@@ -302,7 +334,7 @@ impl Member {
 
     /// Starts a killed member, without waiting until it serves.
     pub fn respawn(&mut self, product: &Product) -> anyhow::Result<()> {
-        self.process = spawn(product, &self.config, &self.log)?;
+        self.process = spawn(product, &self.config, &self.log, &self.environment)?;
         Ok(())
     }
 
@@ -318,10 +350,16 @@ impl Member {
     }
 }
 
-fn spawn(product: &Product, config: &Path, log: &Path) -> anyhow::Result<Child> {
+fn spawn(
+    product: &Product,
+    config: &Path,
+    log: &Path,
+    environment: &[(String, OsString)],
+) -> anyhow::Result<Child> {
     let log = fs::File::options().create(true).append(true).open(log).context("cannot open a log")?;
     let mut command = product.command(config);
     command
+        .envs(environment.iter().cloned())
         .stdin(Stdio::null())
         .stdout(log.try_clone().context("cannot duplicate the log file handle")?)
         .stderr(log);
@@ -342,21 +380,4 @@ fn zoo_cfg(data: &Path, client_port: u16, ports: &[[u16; 3]]) -> String {
         text += &format!("server.{id}=127.0.0.1:{quorum}:{election}:participant;127.0.0.1:{client}\n");
     }
     text
-}
-
-/// Finds three free ports for each member, all different.
-fn free_ports(members: u16) -> anyhow::Result<Vec<[u16; 3]>> {
-    // Every listener stays open until the end, so that the kernel does not choose a port twice.
-    let mut held = Vec::new();
-    let mut ports = Vec::new();
-    for _ in 0..members {
-        let mut of_member = [0; 3];
-        for port in &mut of_member {
-            let listener = TcpListener::bind(("127.0.0.1", 0)).context("cannot find a free port")?;
-            *port = listener.local_addr().context("cannot find a free port")?.port();
-            held.push(listener);
-        }
-        ports.push(of_member);
-    }
-    Ok(ports)
 }

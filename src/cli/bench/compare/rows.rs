@@ -28,6 +28,8 @@ better by: how many times better Quorate is, by its rate, time or memory
 pub enum Group {
     /// Throughput, latency, CPU.
     Load,
+    /// Sets of many clients, and of one: rate, latency, CPU.
+    Sets,
     /// One client with one write at a time: rate, latency, CPU. Takes half a minute.
     Writer,
     /// Memory of idle sessions.
@@ -45,6 +47,8 @@ pub enum Row {
     Reads,
     /// Sets per second.
     Sets,
+    /// CPU time of all members together for each of those.
+    CpuPerSet,
     /// Creates per second.
     Creates,
     /// Operations per second, nine reads to a set.
@@ -106,6 +110,7 @@ impl Row {
         let (name, unit, better) = match self {
             Row::Reads => ("reads, 64×16", "/s", Better::More),
             Row::Sets => ("sets, 64×16", "/s", Better::More),
+            Row::CpuPerSet => ("CPU of all members per set, 64×16", "µs", Better::Less),
             Row::Creates => ("creates, 64×16", "/s", Better::More),
             Row::MostlyReads => ("90 % reads, 64×16", "/s", Better::More),
             Row::MostlyReadsP99 => ("90 % reads, 64×16, p99", "ms", Better::Less),
