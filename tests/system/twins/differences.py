@@ -1,33 +1,48 @@
-"""The figures in which Quorate may be worse. Each reason is a heading of docs/faults.md."""
+"""The figures in which Quorate may be worse, and how far. Each reason is a heading of docs/faults.md."""
 
-WAITS = ["write_wait", "read_wait"]
-# A client that reconnects waits for up to three seconds by itself.
-RECONNECT = ["disconnected", "read_wait"]
+from system.twins.results import Figures
+
+
+def _waits(seconds: int) -> Figures:
+    return {"write_wait": seconds, "read_wait": seconds}
+
+
+# Java's client backs off for up to a second before each server, and for another when it has tried all three.
+ALL_RECONNECT = {"disconnected": 18, **_waits(4)}
+ONE_MEMBER_RECONNECTS = {"disconnected": 6, **_waits(2)}
 
 DIFFERENCES = {
     "silent leader": {
-        "pause-leader-3s": ["disconnected"],
-        "pause-leader-8s": ["disconnected"],
-        "slow-links-leader-5s": RECONNECT,
-        "slow-links-follower-5s": ["disconnected"],
-        "partition-leader-5s": RECONNECT,
-        "partition-follower-5s": ["disconnected"],
-        "partition-all-5s": RECONNECT,
-        "cut-link-follower-5s": ["disconnected"],
+        "pause-leader-3s": ALL_RECONNECT,
+        "pause-leader-8s": ALL_RECONNECT,
+        "slow-links-leader-5s": ALL_RECONNECT,
+        "slow-links-follower-5s": ONE_MEMBER_RECONNECTS,
+        "partition-leader-5s": ALL_RECONNECT,
+        "partition-follower-5s": ONE_MEMBER_RECONNECTS,
+        "partition-all-5s": ALL_RECONNECT,
+        "cut-link-follower-5s": ONE_MEMBER_RECONNECTS,
     },
-    "hung leader": {
-        "stall-leader-14s": ["disconnected"],
-        "stall-leader-35s": ["disconnected"],
-    },
+    "lease": {"pause-all-14s": {"disconnected": 18}, "slow-links-leader-1s": {"disconnected": 4}},
+    "confirmed sync": {"time-syncs": {"median_ms": 90}},
+    "hung leader": {"stall-leader-14s": ALL_RECONNECT, "stall-leader-35s": ALL_RECONNECT},
     "state files": {
-        "slow-snapshots-all-0.5s": ["write_wait"],
-        "stall-snapshots-all-8s": ["write_wait"],
+        "slow-snapshots-all-0.5s": {"write_wait": 3},
+        "stall-snapshots-leader-20s": ALL_RECONNECT,
+        "stall-snapshots-follower-20s": ONE_MEMBER_RECONNECTS,
+        "stall-snapshots-all-8s": {"write_wait": 9},
+        "stall-snapshots-all-20s": {"disconnected": 18, "write_wait": 24, "read_wait": 14},
+        "slow-failover-leader-1s": _waits(20),
     },
-    "running copies": {"copy-all": ["administrator", *WAITS]},
-    "empty disks": {"grow-standalone-late": WAITS},
+    "running copies": {"copy-all": {"administrator": 1, **_waits(40)}},
+    "empty disks": {"grow-standalone-late": _waits(35)},
 }
 
 
-def reasons(story: str) -> dict[str, str]:
-    """Returns the reason for each figure that may be worse in `story`."""
-    return {figure: reason for reason, stories in DIFFERENCES.items() for figure in stories.get(story, [])}
+def reasons(story: str, quorate: Figures) -> dict[str, str]:
+    """Returns the reason for each of these figures that has one."""
+    return {
+        name: reason
+        for reason, stories in DIFFERENCES.items()
+        for name, limit in stories.get(story, {}).items()
+        if quorate[name] <= limit
+    }

@@ -109,7 +109,7 @@ SECTIONS = {
             faults.pause,
             leader=[1, 3, 8, 14, 35],
             follower=[1, 8, 14],
-            all=[1, 3, 8, 14],
+            all=[1, 5, 8, 14],
         ),
         *series(
             "crash",

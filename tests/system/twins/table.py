@@ -16,6 +16,7 @@ from system.twins.stories import SECTIONS, STORIES, Story
 
 PAGE = Path(__file__).parents[3] / "docs/faults.md"
 MARKER = "<!-- `UPDATE_GOLDENFILES=1 tests/system/run twins` writes the rest of this page. -->\n"
+NO_REASON = "**none**"
 HEADINGS = {
     "lost": "Lost writes",
     "expired": "Expired",
@@ -37,8 +38,8 @@ def pytest_sessionfinish(session, exitstatus):
     (OUTPUT / "twins.md").write_text(text)
 
     if os.environ.get("UPDATE_GOLDENFILES") == "1" and exitstatus == 0:
-        if played != STORIES:
-            pytest.exit("cannot update the manual: some stories have no results", 1)
+        if played != STORIES or NO_REASON in text:
+            pytest.exit("cannot update the manual: some stories have failed or have no results", 1)
         PAGE.write_text(PAGE.read_text().partition(MARKER)[0] + MARKER + text)
         lines = [f'"{one.name}": {json.dumps(results.load(one.name, Product.ZOOKEEPER))}' for one in STORIES]
         results.BASELINE.write_text("{\n" + ",\n".join(lines) + "\n}\n")
@@ -61,9 +62,9 @@ def _row(story: Story) -> dict[str, str]:
             ["no", "yes"][one[name]] if name == "administrator" else one[name] for one in (zookeeper, quorate)
         )
         row[HEADINGS[name]] = f"{theirs} / **{ours}**" if name in worse else f"{theirs} / {ours}"
-    row["Reason"] = ", ".join(sorted({_link(reasons(story.name).get(name)) for name in worse}))
+    row["Reason"] = ", ".join(sorted({_link(reasons(story.name, quorate).get(name)) for name in worse}))
     return row
 
 
 def _link(reason: str | None) -> str:
-    return f"[{reason}](#{reason.replace(' ', '-')})" if reason else "**none**"
+    return f"[{reason}](#{reason.replace(' ', '-')})" if reason else NO_REASON

@@ -7,8 +7,8 @@ from system.twins import results
 from system.twins.differences import reasons
 from system.twins.stories import STORIES
 
-# Short stories whose figures are far from their limits, so that a busy machine does not change the verdict.
-IN_CI = {"stall-all-8s", "crash-leader-1s", "reuse-drill", "partition-leader-14s"}
+# Short stories whose counts do not depend on timing.
+IN_CI = {"stall-all-8s", "crash-leader-1s", "reuse-drill", "wrong-line-new-leader"}
 
 
 @pytest.mark.parametrize(
@@ -41,5 +41,5 @@ def test_story(story, products, ensemble, pytestconfig):
 def _unexplained(story: str) -> list[str]:
     zookeeper, quorate = (results.load(story, product) for product in Product)
     assert zookeeper, "ZooKeeper has no figures for this story; run it without --product"
-    names = results.worse_figures(zookeeper, quorate) - reasons(story).keys()
+    names = results.worse_figures(zookeeper, quorate) - reasons(story, quorate).keys()
     return [f"{name} {quorate[name]} against {zookeeper[name]}" for name in sorted(names)]
