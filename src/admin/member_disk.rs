@@ -144,6 +144,7 @@ impl MemberDisk {
         let options = Options { damage: membership.on_damage, ..options.clone() };
         let (found, damage) = read_remains(&*self.disk, &self.layout, &options, &Tree::contents())?;
         let (epochs, stored, reached) = (found.epochs, found.state.condition, found.reached);
+        let history = found.state.lineage.map(|lineage| lineage.id);
         let tree = replay(found);
 
         let condition = match stored {
@@ -160,6 +161,7 @@ impl MemberDisk {
             is_standby: self.is_standby(),
             epoch: epochs.current,
             last: tree.zxid(),
+            history,
             time: tree.last_txn_ms().map(compact),
             members: membership.effective.ensemble.clone(),
             proposed: membership.effective.proposed.clone(),

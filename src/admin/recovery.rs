@@ -13,7 +13,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use quorate_base::recovery::best_remains;
-use quorate_base::{DiskCondition, DiskSummary, EnsembleConfig, Epoch, MemberRole, ServerId, Zxid};
+use quorate_base::{
+    DiskCondition, DiskSummary, EnsembleConfig, Epoch, HistoryId, MemberRole, ServerId, Zxid,
+};
 
 use crate::status::table::condition_name;
 use crate::table;
@@ -41,6 +43,8 @@ pub struct DiskEvidence {
     pub epoch: Epoch,
     /// The last txn in its log.
     pub last: Zxid,
+    /// `None` if its history has no id.
+    pub history: Option<HistoryId>,
     /// Time of the last txn; `None` if it has none after its snapshot.
     pub time: Option<String>,
     /// The last membership that it knows.
@@ -80,7 +84,7 @@ impl fmt::Display for RecoveryOrder {
 
 impl DiskEvidence {
     fn summary(&self) -> DiskSummary {
-        DiskSummary { condition: self.condition, epoch: self.epoch, last: self.last }
+        DiskSummary { condition: self.condition, epoch: self.epoch, last: self.last, history: self.history }
     }
 
     /// Returns its server, for messages.
@@ -131,6 +135,10 @@ pub fn choose(disks: &[DiskEvidence]) -> Result<&DiskEvidence, String> {
         let reason = match best.is_standby {
             true => {
                 "these disks are a majority of the standbys: start them, and run `quorate promote --force`"
+            }
+            false if disks.iter().any(|disk| disk.summary().has_other_history(&best.summary())) => {
+                "these disks are a quorum, but have different histories: if their servers elect no leader, stop those whose \
+                 data you do not want, and run this command without them"
             }
             false => {
                 "these disks are a quorum: their servers elect a leader once they run and reach each other"
@@ -207,6 +215,7 @@ mod tests {
             is_standby: false,
             epoch: Epoch(epoch),
             last: Zxid(last),
+            history: None,
             time: None,
             members: EnsembleConfig::parse(&lines).expect("valid lines"),
             proposed: None,

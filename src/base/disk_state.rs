@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use crate::{Epoch, Lineage, ServerId, Zxid};
+use crate::{Ancestors, Epoch, HistoryId, Lineage, ServerId, Zxid};
 
 /// Whether a disk has every txn that its server has acknowledged, and if not, why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -30,11 +30,12 @@ pub enum DiskCondition {
 }
 
 /// The stored state of a disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct DiskState {
     pub condition: DiskCondition,
     /// `None` if no Quorate leader has named the history.
     pub lineage: Option<Lineage>,
+    pub ancestors: Ancestors,
 }
 
 /// A disk, as other servers compare it.
@@ -45,6 +46,8 @@ pub struct DiskSummary {
     pub epoch: Epoch,
     /// The last txn that it has, or is known to have had; 0 for none.
     pub last: Zxid,
+    /// `None` if its history has no id, or that is not reported.
+    pub history: Option<HistoryId>,
 }
 
 /// What happens to the files of a history that a snapshot replaces.
@@ -103,7 +106,19 @@ impl fmt::Display for DiskCondition {
     }
 }
 
+impl DiskState {
+    /// Creates the state of a disk whose history has no recorded ancestors.
+    pub fn new(condition: DiskCondition, lineage: Option<Lineage>) -> DiskState {
+        DiskState { condition, lineage, ancestors: Ancestors::default() }
+    }
+}
+
 impl DiskSummary {
+    /// Returns whether both histories have an id, and the ids differ.
+    pub fn has_other_history(&self, other: &DiskSummary) -> bool {
+        self.history.zip(other.history).is_some_and(|(own, other)| own != other)
+    }
+
     /// Returns the order of histories, as in an election. A disk that is not whole may lack the initial history of its
     /// current epoch, so only its txns count.
     pub fn rank(&self) -> (Epoch, Zxid) {

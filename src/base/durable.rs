@@ -79,7 +79,7 @@ pub enum Write {
         proposed: Option<String>,
     },
     /// Replaces the state of the disk, once all earlier txns are durable.
-    State(DiskState),
+    State(Box<DiskState>),
     /// Replaces the record about a followed ensemble. Boxed, since it would more than double the size of each append.
     Source(Box<SourceRecord>),
 }
@@ -241,6 +241,8 @@ pub struct Recovered<T = ByteChunks> {
     pub state: DiskState,
     /// On a damaged disk, the last txn that it is known to have had; otherwise 0.
     pub reached: Zxid,
+    /// The last txn that an earlier run is known to have applied; 0 for none.
+    pub last_applied: Zxid,
     /// Text of the stored membership; `None` if there is only that of the configuration file.
     pub ensemble_current: Option<String>,
     /// Text of the stored proposed membership; `None` if there is none.

@@ -11,6 +11,10 @@ use std::fmt;
 use crate::rng::Rng;
 use crate::{Epoch, Zxid};
 
+/// Maximum number of recorded ancestors. With a temporary log, every restart of all members is a recovery, and each
+/// notification has the list.
+const ANCESTORS_MAX: usize = 1_000;
+
 /// The id of a history. It changes with a restore, a recovery and a promotion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryId(pub u64);
@@ -49,6 +53,10 @@ pub struct Lineage {
     pub epoch: Epoch,
     pub origin: Origin,
 }
+
+/// The histories that have led to another one by recoveries and promotions, newest first. Release 0.2 records none.
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub struct Ancestors(Vec<HistoryId>);
 
 /// Whether another history has every committed txn of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,9 +129,39 @@ impl Lineage {
         Some(Lineage { id: HistoryId::parse(id)?, epoch: Epoch(epoch.parse().ok()?), origin })
     }
 
+    /// Returns whether this history, which has these ancestors, descends from the one with `id`.
+    pub fn descends_from(&self, ancestors: &Ancestors, id: HistoryId) -> bool {
+        self.predecessor() == Some(id) || ancestors.0.contains(&id)
+    }
+
+    /// Returns the history that this one has left; `None` if there is none, or it had no id.
+    pub fn predecessor(&self) -> Option<HistoryId> {
+        self.branch()?.predecessor
+    }
+
     /// Returns whether a leader may have given this id to `other`, since its own disk had none.
     fn may_rename(&self, other: &Lineage) -> bool {
         self.origin == Origin::Unknown && self.epoch >= other.epoch
+    }
+}
+
+impl Ancestors {
+    /// Returns the ancestors of a history that succeeds `lineage`, whose own ancestors are these.
+    pub fn of_successor(&self, lineage: Option<Lineage>) -> Ancestors {
+        let Some(lineage) = lineage else { return Ancestors::default() };
+        let unrecorded = lineage.predecessor().filter(|id| !self.0.contains(id));
+        let ids = std::iter::once(lineage.id).chain(unrecorded).chain(self.0.iter().copied());
+        Ancestors(ids.take(ANCESTORS_MAX).collect())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Parses the text that `Display` writes.
+    pub fn parse(text: &str) -> Option<Ancestors> {
+        let ids = text.split_whitespace().take(ANCESTORS_MAX).map(HistoryId::parse);
+        ids.collect::<Option<_>>().map(Ancestors)
     }
 }
 
@@ -150,6 +188,12 @@ impl Continuity {
 impl fmt::Display for HistoryId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)
+    }
+}
+
+impl fmt::Display for Ancestors {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.iter().map(HistoryId::to_string).collect::<Vec<_>>().join(" "))
     }
 }
 
@@ -205,6 +249,14 @@ mod tests {
         assert_eq!(Continuity::of(named, Zxid(9), lineage(3, 1_000, Origin::Restore)), Continuity::Foreign);
         assert_eq!(Continuity::of(first, Zxid(9), lineage(3, 0, Origin::Empty)), Continuity::Foreign);
         assert_eq!(Continuity::of(first, Zxid::ZERO, None), Continuity::Continues);
+    }
+
+    #[test]
+    fn successor_has_all_ancestors_also_of_a_recovery_that_recorded_none() {
+        let third = Ancestors::default().of_successor(lineage(2, 1_000, Origin::Recovery(from(1))));
+        let fourth = third.of_successor(lineage(3, 2_000, Origin::Recovery(from(2))));
+        assert_eq!(fourth, Ancestors([3, 2, 1].map(HistoryId).into()));
+        assert_eq!(Ancestors::parse(&fourth.to_string()), Some(fourth));
     }
 
     #[test]

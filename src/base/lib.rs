@@ -30,6 +30,6 @@ pub use durable::{
     RecoveredSnapshot, SnapshotBody, SourceRecord, StateDecoder, TxnBatch, Write, WriteSeq,
 };
 pub use ensemble_config::{Address, EnsembleConfig, EnsembleConfigError, Member, MemberRole, PeerAddress};
-pub use history::{Branch, Continuity, Fingerprint, HistoryId, Lineage, Origin};
+pub use history::{Ancestors, Branch, Continuity, Fingerprint, HistoryId, Lineage, Origin};
 pub use id::{ConnId, Epoch, LinkId, ServerId, SessionId, Zxid};
 pub use time::{LogThrottle, Millis, Now};

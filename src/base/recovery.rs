@@ -49,7 +49,11 @@ pub fn assess(disks: &BTreeMap<ServerId, DiskSummary>, voters: &BTreeSet<ServerI
     let winner = best_voter(disks, voters);
     let is_later = |disk: &DiskSummary| match winner.map(|winner| disks[&winner]) {
         // The txns of another history are no reason to wait: its files are set aside.
-        Some(_) if matches!(disk.condition, DiskCondition::Foreign { .. }) => false,
+        Some(best)
+            if matches!(disk.condition, DiskCondition::Foreign { .. }) && disk.has_other_history(&best) =>
+        {
+            false
+        }
         // The start of an epoch is not a txn, and a later epoch has voided the uncommitted txns of earlier ones.
         Some(best) => disk.last > best.last && disk.last.counter() > 0 && disk.rank() > best.rank(),
         None => disk.last > Zxid::ZERO,
@@ -64,12 +68,18 @@ pub fn assess(disks: &BTreeMap<ServerId, DiskSummary>, voters: &BTreeSet<ServerI
 /// Returns the disk that an administrator should keep. Each summary ends with the last txn that is usable, which on a
 /// damaged disk may be far from the last one that it had.
 pub fn best_remains(disks: &BTreeMap<ServerId, DiskSummary>) -> Option<ServerId> {
-    let has_whole = disks.values().any(|disk| disk.condition.is_whole() && disk.last > Zxid::ZERO);
+    let whole = || disks.values().filter(|disk| disk.condition.is_whole() && disk.last > Zxid::ZERO);
 
     // A wrong tree or another history is the last resort: any whole disk with data is better.
     let is_candidate = |disk: &DiskSummary| match disk.condition {
-        DiskCondition::WrongTree => !has_whole,
-        DiskCondition::Foreign { .. } => !has_whole && disk.last > Zxid::ZERO,
+        DiskCondition::WrongTree => whole().next().is_none(),
+        // A whole disk of the same history is no better if it has never followed the leader that has left this one out.
+        DiskCondition::Foreign { epoch, .. } => {
+            let is_peer = |other: &DiskSummary| {
+                other.history.is_some() && other.history == disk.history && other.epoch < epoch
+            };
+            disk.last > Zxid::ZERO && whole().all(is_peer)
+        }
         DiskCondition::Damaged => true,
         DiskCondition::Whole
         | DiskCondition::Empty
@@ -85,13 +95,14 @@ pub fn best_remains(disks: &BTreeMap<ServerId, DiskSummary>) -> Option<ServerId>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::HistoryId;
     use DiskCondition::{Damaged, Empty, Foreign, Incomplete, LogLost, Whole, WrongTree};
 
     /// Assesses the disks of servers 1, 2, …, with their last txns in epoch 1. The first three are voters.
     fn verdict(disks: &[(DiskCondition, u32)]) -> Verdict {
         let summary = |(condition, counter): &(DiskCondition, u32)| {
             let last = if *counter == 0 { Zxid::ZERO } else { Zxid::new(Epoch(1), *counter) };
-            DiskSummary { condition: *condition, epoch: last.epoch(), last }
+            DiskSummary { condition: *condition, epoch: last.epoch(), last, history: None }
         };
         let disks: BTreeMap<ServerId, DiskSummary> =
             (1..).map(ServerId).zip(disks.iter().map(summary)).collect();
@@ -111,7 +122,26 @@ mod tests {
     fn later_txns_on_any_disk_of_the_same_history_need_manual_recovery() {
         assert_eq!(verdict(&[(Whole, 5), (Empty, 0), (Damaged, 6)]), Verdict::NeedsCommand);
         assert_eq!(verdict(&[(Whole, 5), (Empty, 0), (Empty, 0), (Whole, 6)]), Verdict::NeedsCommand);
-        let foreign = Foreign { leader: ServerId(1), epoch: Epoch(1) };
-        assert_eq!(verdict(&[(Whole, 5), (Empty, 0), (foreign, 6)]), Verdict::Continue(ServerId(1)));
+    }
+
+    #[test]
+    fn foreign_disk_is_passed_over_only_with_another_history_id() {
+        let disk = |condition, counter, id: Option<u64>| DiskSummary {
+            condition,
+            epoch: Epoch(1),
+            last: Zxid::new(Epoch(1), counter),
+            history: id.map(HistoryId),
+        };
+        let (one, two) = (ServerId(1), ServerId(2));
+        for (id, left_out_in, expected, kept) in [
+            (Some(8), 1_001, Verdict::Continue(one), one),
+            (Some(7), 1_001, Verdict::NeedsCommand, two),
+            (Some(7), 1, Verdict::NeedsCommand, one),
+            (None, 1_001, Verdict::NeedsCommand, one),
+        ] {
+            let foreign = Foreign { leader: one, epoch: Epoch(left_out_in) };
+            let disks = BTreeMap::from([(one, disk(Whole, 5, Some(7))), (two, disk(foreign, 6, id))]);
+            assert_eq!((assess(&disks, &[one, two].into()), best_remains(&disks)), (expected, Some(kept)));
+        }
     }
 }

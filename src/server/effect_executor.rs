@@ -170,10 +170,7 @@ impl EffectExecutor {
             Effect::DialMaster(to) => self.with_quorum(|quorum| quorum.dial_master(to)),
             Effect::DropLink(link) => self.with_quorum(|quorum| quorum.close(link)),
             Effect::TakeSnapshot(image) => self.take_snapshot(image, None),
-            Effect::MarkCommitted(zxid) => {
-                let snapshots = self.snapshots.clone();
-                self.tasks.spawn_blocking(move || snapshots.mark_committed(zxid));
-            }
+            Effect::MarkCommitted(zxid) => self.snapshots.mark_committed(zxid),
             Effect::Release(image) => drop(self.tasks.spawn_blocking(move || drop(image))),
             Effect::SendToClient(conn, message) => {
                 self.batch.client_messages.push(Delivery::One(conn, message))
@@ -256,7 +253,7 @@ impl EffectExecutor {
             self.health.on_write(self.written);
         }
 
-        // A standalone server has no packets to send.
+        // Only a standalone server may wait for its disk. A member has pings and commits to handle meanwhile.
         if self.peers.is_none() && self.writes.can_write_inline() {
             self.flush_client_messages();
             return self.writes.write_inline();
@@ -264,13 +261,8 @@ impl EffectExecutor {
 
         // Packets first, so that the peers write while this server does.
         self.flush_packets();
-        if self.follows() && self.writes.can_write_inline() {
-            self.flush_client_messages();
-            return self.writes.write_inline();
-        }
 
-        // Otherwise the disk thread writes. While every worker is busy, a small batch waits for more writes to share
-        // its sync.
+        // While every worker is busy, a small batch waits for more writes to share its sync.
         if !self.writes.should_wait() {
             self.writes.submit();
         }
@@ -283,12 +275,6 @@ impl EffectExecutor {
         if !self.batch.client_messages.is_empty() {
             self.clients.deliver(self.batch.client_messages.drain(..));
         }
-    }
-
-    /// Returns whether this server follows a leader. Only then may the event loop of an ensemble's member wait for the
-    /// disk: the learners of a leader give up on it when it sends nothing.
-    fn follows(&self) -> bool {
-        matches!(self.status.0, ServerState::Following(..) | ServerState::Observing(..))
     }
 
     /// Logs an exceeded quota, at most once per [`QUOTA_LOG_INTERVAL`].

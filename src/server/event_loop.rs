@@ -224,7 +224,9 @@ impl EventLoop {
 
     /// Starts the snapshot for the oldest request, unless another snapshot is being written.
     fn start_requested_snapshot(&mut self) {
-        self.snapshot_requests.retain(|reply| !reply.is_closed());
+        // The oldest request stays: the replica may keep a tree for it, which would be too old for a later one.
+        let mut is_oldest = true;
+        self.snapshot_requests.retain(|reply| std::mem::take(&mut is_oldest) || !reply.is_closed());
         if self.replica.has_wrong_tree() {
             for reply in self.snapshot_requests.drain(..) {
                 let reason = "this server's tree is known to be wrong; ask another member";

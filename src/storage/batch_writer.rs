@@ -102,6 +102,10 @@ impl BatchWriter {
         let now = Instant::now();
         if self.space_check.bytes == 0 || now >= self.space_check.deadline {
             self.space_check = SpaceCheck { deadline: now + SPACE_CHECK_INTERVAL, bytes: SPACE_CHECK_BYTES };
+
+            // No batch follows the last txns before a pause.
+            self.store.raise_committed_mark();
+
             match self.store.free_space() {
                 Ok(room) => {
                     // A small reserve is checked more often, so that writes cannot use much of it between two checks.

@@ -173,6 +173,13 @@ fn try_snapshot<T>(
     let replay = Replay { txns, ..replay? };
     let end = replay.end(file.zxid);
 
+    // If the log ends with the txn in the name, no later digest would show that the file is a copy of an older one.
+    let is_unchecked = replay.last_read == Some(file.zxid);
+    if let Some(last) = sections.last_processed.filter(|last| is_unchecked && *last < file.zxid) {
+        let reason = format!("its content ends with {last}, before the txn in its name");
+        return Ok(Err(SkippedSnapshot { path, reason, is_ahead_of_log: false }));
+    }
+
     // A fuzzy snapshot may contain parts of later txns, which only the log completes.
     let included = sections.last_included().filter(|zxid| zxid.counter() != 0); // else it only begins an epoch
     if let Some(included) = included.filter(|included| *included > end) {

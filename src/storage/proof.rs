@@ -65,7 +65,7 @@ impl Evidence {
         }
 
         // Without a record, or under an earlier release, only `quorate-refusal` shows that the disk is not whole.
-        evidence.state = record.as_ref().map(|record| record.state).unwrap_or_default();
+        evidence.state = record.as_ref().map(|record| record.state.clone()).unwrap_or_default();
         if evidence.state.condition.is_whole() {
             evidence.state.condition = match load_refusal(disk, &dir)? {
                 DiskCondition::Whole if is_cut => DiskCondition::Incomplete,
@@ -133,10 +133,10 @@ impl Evidence {
         match self.record.clone() {
             // After a cut, only the names say where the history ends.
             Some(record) if record.end == Zxid::NONE => {
-                Some(StateRecord { state: self.state, end, ..record })
+                Some(StateRecord { state: self.state.clone(), end, ..record })
             }
-            Some(record) => Some(StateRecord { state: self.state, ..record }),
-            None => (!is_damaged).then(|| StateRecord::new(self.state, self.epochs(end), end)),
+            Some(record) => Some(StateRecord { state: self.state.clone(), ..record }),
+            None => (!is_damaged).then(|| StateRecord::new(self.state.clone(), self.epochs(end), end)),
         }
     }
 

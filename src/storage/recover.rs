@@ -24,7 +24,7 @@ use super::state_record::StateRecord;
 use super::store::{OnDamage, Options};
 use super::synced_mark::SyncedMark;
 use super::verdict::Verdict;
-use super::{epochs, rewrite, set_aside};
+use super::{committed_mark, epochs, rewrite, set_aside};
 use quorate_base::{BodyStream, DiskCondition, DiskState, Recovered, RecoveredSnapshot, StateDecoder, Zxid};
 
 /// Creates missing directories, and refuses misplaced files.
@@ -77,7 +77,8 @@ pub(super) fn recover<T>(
             tracing::error!(
                 %cause, reached = %verdict.reached,
                 "data on this disk is damaged or missing: this member has no vote until a leader has replaced its data, and \
-                 its files are kept"
+                 its files are kept. If no leader is elected, as after a restore from copies of running servers' \
+                 directories, run `quorate recover`"
             );
             record_files(disk, layout, options, &verdict)?;
             let state = state_file(&verdict);
@@ -109,6 +110,10 @@ pub(super) fn recover<T>(
     // The file confirms an empty disk only once: it must not hide a later loss of the data.
     remove_file(disk, &layout.initialize())?;
 
+    // Without a current record, the mark may be that of files which have been replaced.
+    let mark = verdict.evidence.record.as_ref().map(|_| committed_mark::load(disk, &layout.snapshots()));
+    let last_applied = mark.unwrap_or_default().min(verdict.history.end()).max(Zxid::ZERO);
+
     let (epochs, Verdict { history, membership, source, reached, .. }) = (verdict.epochs, &mut verdict);
     let recovered = Recovered {
         epochs,
@@ -116,6 +121,7 @@ pub(super) fn recover<T>(
         applied_count: history.applied.count,
         txns: std::mem::take(&mut history.replay.txns),
         reached: *reached,
+        last_applied,
         ensemble_current: membership.current.as_ref().map(|(text, _)| text.clone()),
         ensemble_proposed: membership.proposed.clone(),
         ensemble_lost: membership.lost,
@@ -176,7 +182,7 @@ fn record_files<T>(
     // A mark that a stale record has left would count as soon as the new record is stored.
     let dir = layout.snapshots();
     SyncedMark::remove(disk, &dir)?;
-    match (StateRecord { state: evidence.state, ..verdict.to_record(options) }).store(disk, &dir) {
+    match (StateRecord { state: evidence.state.clone(), ..verdict.to_record(options) }).store(disk, &dir) {
         Err(error) if error.is_full() => Ok(()),
         stored => stored,
     }

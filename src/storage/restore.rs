@@ -102,7 +102,10 @@ pub fn restore(
     let epoch = zxid.epoch();
     let lineage = Some(Lineage { id, epoch, origin: copy.origin });
     let epochs = Epochs { accepted: epoch, current: epoch };
-    let record = StateRecord::new(DiskState { condition: DiskCondition::Whole, lineage }, epochs, zxid);
+    let succeeded = old.state.lineage.filter(|_| matches!(copy.origin, Origin::Recovery(_)));
+    let ancestors = old.state.ancestors.of_successor(succeeded);
+    let state = DiskState { condition: DiskCondition::Whole, lineage, ancestors };
+    let record = StateRecord::new(state, epochs, zxid);
     dynamic_config::remove_proposed(disk, layout)?;
     StateRecord { membership: old.membership(), ..record }.store(disk, &dir)?;
     epochs::write(disk, &dir, epochs)?;

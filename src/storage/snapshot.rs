@@ -9,6 +9,7 @@
 
 use std::io::{self, Read, Write as _};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
@@ -58,6 +59,8 @@ pub struct Snapshots {
     pub(super) compression: Compression,
     /// Free disk space, in bytes, that writing a snapshot must not use.
     reserve_bytes: u64,
+    /// The zxid for `committed_mark`.
+    pub(super) last_applied: Arc<AtomicI64>,
     shared: Arc<Shared>,
 }
 
@@ -112,7 +115,15 @@ impl Snapshots {
         log_dir: PathBuf,
         compression: Compression,
     ) -> Snapshots {
-        Snapshots { disk, dir, log_dir, compression, reserve_bytes: 0, shared: Arc::default() }
+        Snapshots {
+            disk,
+            dir,
+            log_dir,
+            compression,
+            reserve_bytes: 0,
+            last_applied: Arc::default(),
+            shared: Arc::default(),
+        }
     }
 
     /// Sets the free disk space that writing a snapshot must leave for the log, in bytes.

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use super::disk::{Disk, exists, read_file, remove_file, replace_file};
 use super::error::Error;
-use quorate_base::{DiskCondition, DiskState, Epoch, Epochs, Lineage, OldFiles, ServerId, Zxid};
+use quorate_base::{Ancestors, DiskCondition, DiskState, Epoch, Epochs, Lineage, OldFiles, ServerId, Zxid};
 
 const STATE: &str = "quorate-state";
 const REFUSAL: &str = "quorate-refusal";
@@ -110,6 +110,9 @@ impl StateRecord {
     fn text(&self) -> String {
         let mut lines = vec![format!("condition {}", self.state.condition)];
         lines.extend(self.state.lineage.map(|lineage| format!("history {lineage}")));
+        if !self.state.ancestors.is_empty() {
+            lines.push(format!("ancestors {}", self.state.ancestors));
+        }
         lines.push(format!("epochs {} {}", self.epochs.accepted, self.epochs.current));
         lines.extend(self.membership.map(|MembershipSeal { version, checksum }| match checksum {
             Some(checksum) => format!("membership {version:x} {checksum:08x}"),
@@ -147,6 +150,7 @@ impl StateRecord {
             match key {
                 "condition" => record.state.condition = DiskCondition::parse(value)?,
                 "history" => record.state.lineage = Some(Lineage::parse(value)?),
+                "ancestors" => record.state.ancestors = Ancestors::parse(value)?,
                 "epochs" => record.epochs = Epochs { accepted: epoch(first)?, current: epoch(second)? },
                 "membership" => {
                     let checksum = u32::from_str_radix(second, 16).ok();
@@ -210,13 +214,15 @@ mod tests {
     use crate::sim_disk::SimDisk;
     use quorate_base::{HistoryId, Origin};
 
-    const TEXT: &str = "condition Foreign 3 7\nhistory 00000000000000ab 2 restore\nepochs 5 4\n\
+    const TEXT: &str = "condition Foreign 3 7\nhistory 00000000000000ab 2 restore\n\
+        ancestors 0000000000000002 0000000000000001\nepochs 5 4\n\
         membership 100000000 0000002a\nend 400000009 synced\nrewriting 400000010\nold damaged\n\
         log 400000001\nlink 400000001 300000002\n";
 
     fn record() -> StateRecord {
         let condition = DiskCondition::Foreign { leader: ServerId(3), epoch: Epoch(7) };
         let lineage = Some(Lineage { id: HistoryId(0xab), epoch: Epoch(2), origin: Origin::Restore });
+        let ancestors = Ancestors::parse("2 1").unwrap();
         let epochs = Epochs { accepted: Epoch(5), current: Epoch(4) };
         StateRecord {
             membership: Some(MembershipSeal { version: 1 << 32, checksum: Some(42) }),
@@ -224,7 +230,7 @@ mod tests {
             old_files: OldFiles::Damaged,
             open_log: Some(Zxid(0x4_0000_0001)),
             links: vec![LogLink { first: Zxid(0x4_0000_0001), before: Zxid(0x3_0000_0002) }],
-            ..StateRecord::new(DiskState { condition, lineage }, epochs, Zxid(0x4_0000_0009))
+            ..StateRecord::new(DiskState { condition, lineage, ancestors }, epochs, Zxid(0x4_0000_0009))
         }
     }
 

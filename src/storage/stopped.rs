@@ -40,7 +40,7 @@ pub fn mark_condition(disk: &dyn Disk, layout: &Layout, condition: DiskCondition
         let end = evidence.named_zxids().max().unwrap_or(Zxid::NONE);
         record = StateRecord {
             membership: record.membership,
-            ..StateRecord::new(record.state, record.epochs, end)
+            ..StateRecord::new(record.state.clone(), record.epochs, end)
         };
     }
 

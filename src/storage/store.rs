@@ -11,6 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::committed_mark::CommittedMark;
 use super::disk::{Disk, DiskLock};
 use super::error::Error;
 use super::free_space::{FreeSpaceMonitor, FreeSpaceReport};
@@ -21,7 +22,7 @@ use super::recover::{RecoveryInfo, prepare_dirs, recover};
 use super::snapshot::Snapshots;
 use super::state_file::StateFile;
 use super::{dynamic_config, restore, rewrite, source_record};
-use quorate_base::{Compression, Recovered, StateDecoder, Write, WriteSeq};
+use quorate_base::{Compression, DiskState, Recovered, StateDecoder, Write, WriteSeq};
 
 /// How a start handles damage that may have hit acknowledged txns, and a wrong tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -79,6 +80,7 @@ pub struct Store {
     snapshots: Snapshots,
     log: Log,
     state: StateFile,
+    committed: CommittedMark,
     durable: WriteSeq,
     free_space: FreeSpaceMonitor,
     failure: Option<Error>,
@@ -107,6 +109,7 @@ impl Store {
         let log = Log::new(disk, layout.logs(), options, recovered.last_zxid());
         let store = Store {
             layout,
+            committed: CommittedMark::new(snapshots.clone()),
             snapshots,
             log,
             state,
@@ -131,6 +134,7 @@ impl Store {
 
             // One sync for all appends of the batch. The other writes are durable already.
             store.sync_log()?;
+            store.raise_committed_mark();
             store.durable = batch.last().map_or(store.durable, |(seq, _)| *seq);
             Ok(store.durable)
         })
@@ -139,6 +143,13 @@ impl Store {
     /// Ends the log file, so that the next append begins a new one, as before a snapshot is taken. An error is final.
     pub fn roll(&mut self) -> Result<(), Error> {
         self.unless_failed(Store::roll_log)
+    }
+
+    /// Writes what [`Snapshots::mark_committed`] has noted. Every batch does that, too.
+    pub fn raise_committed_mark(&mut self) {
+        if self.failure.is_none() {
+            self.committed.raise(self.log.last());
+        }
     }
 
     /// How long recovery took when the store was opened.
@@ -222,6 +233,7 @@ impl Store {
                 // Without txns to remove, the current file can be continued.
                 if *zxid != self.log.last() {
                     self.roll_log()?;
+                    self.committed.begin_rewrite(*zxid)?;
                     rewrite::truncate(&self.snapshots, &self.layout, &mut self.state, *zxid)?;
                     self.log.reset(*zxid);
                 }
@@ -229,6 +241,7 @@ impl Store {
             Write::Replace { zxid, body, digest, old } => {
                 // The open log file is about to be removed or renamed, so it is closed first.
                 self.roll_log()?;
+                self.committed.begin_rewrite(*zxid)?;
                 rewrite::replace(
                     &self.snapshots,
                     &self.layout,
@@ -248,7 +261,7 @@ impl Store {
             Write::State(state) => {
                 // A whole disk has a vote, which needs the complete history.
                 self.sync_log()?;
-                self.state.set_state(*state)?;
+                self.state.set_state(DiskState::clone(state))?;
             }
             Write::Source(record) => {
                 // A server that has left its source cannot get the txns before this write from there again.

@@ -84,14 +84,15 @@ impl<T> Verdict<T> {
         let reached = if damage.is_some() { reached(disk, &evidence, &history) } else { Zxid::ZERO };
         epochs.accepted = epochs.accepted.max(reached.epoch().min(Epoch::MAX));
 
-        let state = DiskState { condition: condition.unwrap_or(evidence.state.condition), ..evidence.state };
+        let state =
+            DiskState { condition: condition.unwrap_or(evidence.state.condition), ..evidence.state.clone() };
         Ok(Verdict { evidence, history, state, damage, reached, epochs, membership, source })
     }
 
     /// Returns the record with which a server continues.
     pub(super) fn to_record(&self, options: &Options) -> StateRecord {
         let (known, end) = (self.evidence.record.as_ref(), self.history.end());
-        let mut record = StateRecord::new(self.state, self.epochs, end);
+        let mut record = StateRecord::new(self.state.clone(), self.epochs, end);
         record.is_synced = options.force_sync;
         record.membership = self.membership.seal;
         record.links = known.map(|known| known.links.clone()).unwrap_or_default();

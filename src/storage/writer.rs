@@ -11,7 +11,7 @@
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Instant;
@@ -22,14 +22,11 @@ use super::group_commit::GroupCommit;
 use super::store::Store;
 use quorate_base::{Write, WriteSeq};
 
-/// Capacity of the queue. It is full only if the disk has stalled for far more than the number of proposals that a
-/// leader allows in flight. The sender then waits, since a write must not be dropped or reordered.
-const QUEUE_CAPACITY: usize = 16_384;
-
 /// The handle of the disk thread.
 #[derive(Debug)]
 pub struct DiskWriter {
-    queue: Option<SyncSender<DiskRequest>>,
+    /// Unbounded, so that the event loop never waits. The protocol limits how long a member's disk may lag.
+    queue: Option<Sender<DiskRequest>>,
     thread: Option<JoinHandle<Result<(), Error>>>,
     state: Arc<WriterState>,
 }
@@ -54,7 +51,7 @@ enum DiskRequest {
 impl DiskWriter {
     /// Starts the thread. `report` is called on the thread that performs the writes.
     pub fn start(store: Store, report: impl FnMut(DiskReport) + Send + 'static) -> io::Result<DiskWriter> {
-        let (orders, inbox) = sync_channel(QUEUE_CAPACITY);
+        let (orders, inbox) = channel();
         let batch_writer = Mutex::new(BatchWriter::new(store, report));
         let state = Arc::new(WriterState { batch_writer, queued: AtomicUsize::new(0) });
         let of_thread = Arc::clone(&state);

@@ -12,7 +12,7 @@ mod extension;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use self::extension::{SNAPSHOT_REQUEST, mark, space_of, with_leader_identities};
+use self::extension::{SNAPSHOT_REQUEST, mark, space_of, with_identities};
 use super::packet::{AuthId, ForwardedRequest, Packet, PrevTxn, Proposal};
 use super::snapshot_scanner::SnapshotScanner;
 use quorate_base::wire::{DecodeError, Reader};
@@ -45,6 +45,8 @@ const ACK_EPOCH: i32 = 18;
 const INFORM_AND_ACTIVATE: i32 = 19;
 /// "QUO1": packet type that is sent only between Quorate servers.
 const HAND_OVER: i32 = 0x5155_4f31;
+/// "QUO2", likewise.
+const RENEW: i32 = 0x5155_4f32;
 
 /// This server's end of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -233,6 +235,7 @@ fn from_learner(record: QuorumPacket) -> Result<Option<Packet>, DecodeError> {
             }
         }
         ACK => Packet::Ack(record.zxid),
+        RENEW => Packet::Renew,
         PING => {
             // A report of free space travels as an identity, which leaders that do not know it ignore in a PING.
             if let Some(space) = record.identities.iter().find_map(space_of) {
@@ -272,8 +275,7 @@ fn from_leader(record: QuorumPacket) -> Result<Option<Packet>, DecodeError> {
             }
 
             // Quorate's extension is in two places: after the version in the data, and in the packet's identities.
-            let mark =
-                mark(&mut reader).map(|mark| Box::new(with_leader_identities(mark, &record.identities)));
+            let mark = mark(&mut reader).map(|mark| Box::new(with_identities(mark, &record.identities)));
             Packet::LeaderInfo { epoch: epoch("epoch", record.zxid.0 >> 32)?, mark }
         }
         DIFF => Packet::Diff(record.zxid, anchor(record.data)),
@@ -305,6 +307,13 @@ fn from_leader(record: QuorumPacket) -> Result<Option<Packet>, DecodeError> {
             Packet::Revalidated { session: SessionId(reader.i64("session")?), valid: reader.bool("valid")? }
         }
         SYNC => Packet::Sync,
+        RENEW => {
+            let (mut reader, mut closing) = (record.reader("closing sessions")?, Vec::new());
+            while reader.remaining() > 0 {
+                closing.push(SessionId(reader.i64("session")?));
+            }
+            Packet::Renewed { closing }
+        }
         HAND_OVER => {
             let mut reader = record.reader("successor")?;
             let leader = ServerId(reader.i64("successor")?);
@@ -340,7 +349,8 @@ fn learner_info(record: QuorumPacket) -> Result<Packet, DecodeError> {
 
     let has_version = reader.remaining() >= 8;
     let config_version = if has_version { Some(Zxid(reader.i64("config version")?)) } else { None };
-    Ok(Packet::LearnerInfo { observer, accepted, id, config_version, mark: mark(&mut reader).map(Box::new) })
+    let mark = mark(&mut reader).map(|mark| Box::new(with_identities(mark, &record.identities)));
+    Ok(Packet::LearnerInfo { observer, accepted, id, config_version, mark })
 }
 
 fn epoch(field: &'static str, value: i64) -> Result<Epoch, DecodeError> {

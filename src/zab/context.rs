@@ -1,7 +1,7 @@
 //! State shared by all roles: settings, clock, epochs, history, membership, links, and the collected effects.
 //!
 //! Invariants:
-//! * a txn is delivered to the tree only once it is committed and durable on this server;
+//! * a txn is delivered to the tree only once it is committed;
 //! * the vote that is sent matches the history on disk.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -10,7 +10,6 @@ use super::disk::OwnDisk;
 use super::effects::{Effects, ServerState, ZabEvent};
 use super::follower::MasterSearch;
 use super::guests::LEND_AHEAD_MS;
-use super::lease::LocalRequester;
 use super::log_tail::LogTail;
 use super::membership::{Membership, membership_of};
 use super::packet::{Packet, QuorateExtension};
@@ -19,11 +18,12 @@ use super::portion::Portion;
 use super::recovery::Recovery;
 use super::settings::{Settings, Standing};
 use super::standby::Standby;
+use super::strangers::PeerHistories;
 use super::vote::{Vote, raw_epoch};
 use quorate_base::rng::Rng;
 use quorate_base::{
     DiskSpace, EnsembleConfig, Epoch, Epochs, LinkId, LogThrottle, MemberRole, Millis, Now, ServerId,
-    SessionId, Write, Zxid,
+    SessionId, Write, WriteSeq, Zxid,
 };
 
 /// How long an accepted link may wait until this server has a role.
@@ -84,6 +84,7 @@ pub(super) struct ZabContext {
     pub(super) standby: Option<Standby>,
     pub(super) disk: OwnDisk,
     pub(super) recovery: Recovery,
+    pub(super) peer_histories: PeerHistories,
     pub(super) history: LogTail,
     pub(super) portion: Portion,
     pub(super) membership: Membership,
@@ -103,8 +104,10 @@ pub(super) struct ZabContext {
     pub(super) next_id_range_ms: i64,
     /// When this server may bring further guests in sync.
     pub(super) next_guest_sync_at: Millis,
-    /// Pending syncs of this server. Each is complete once everything up to its zxid is delivered.
-    syncs: VecDeque<(Zxid, LocalRequester)>,
+    /// The ends of this server's syncs and renewals. Each is reported once everything up to its zxid is delivered.
+    syncs: VecDeque<(Zxid, ZabEvent)>,
+    /// A write that was not durable at this time.
+    pub(super) watched_write: Option<(WriteSeq, Millis)>,
     /// The free space of this server's disk.
     pub(super) disk_space: DiskSpace,
     /// Limits the log lines that any connection can cause.
@@ -136,6 +139,7 @@ impl ZabContext {
             standby: None,
             disk: OwnDisk::default(),
             recovery: Recovery::default(),
+            peer_histories: PeerHistories::default(),
             history,
             membership,
             round: 0,
@@ -148,6 +152,7 @@ impl ZabContext {
             next_id_range_ms: now.wall_ms + LEND_AHEAD_MS,
             next_guest_sync_at: Millis(0),
             syncs: VecDeque::new(),
+            watched_write: None,
             disk_space: DiskSpace::Enough,
             rejections: LogThrottle::default(),
             status: None,
@@ -190,6 +195,7 @@ impl ZabContext {
             ensemble_id: self.ensemble_id().cloned(),
             sessions,
             lineage: self.disk.lineage(),
+            ancestors: self.disk.ancestors().clone(),
             ..QuorateExtension::default()
         }
     }
@@ -244,11 +250,11 @@ impl ZabContext {
         self.status.unwrap_or(ServerState::Looking)
     }
 
-    /// Delivers committed and durable txns, as far as the portion of this step allows, then reports the syncs that
+    /// Delivers committed txns, as far as the disk and the portion of this step allow, then reports the syncs that
     /// waited for them.
     pub(super) fn deliver(&mut self) {
         self.commit_up_to_promotion();
-        let due = self.history.deliver(self.delivery_limit(), &mut self.portion);
+        let due = self.history.deliver(self.delivery_limit(), self.ahead_bytes_max(), &mut self.portion);
         if !due.is_empty() {
             self.effects.emit(ZabEvent::Deliver(due));
         }
@@ -257,9 +263,9 @@ impl ZabContext {
         // promoted without it, and have later writes.
         let delivered = self.history.delivered();
         while self.has_standby_quorum()
-            && let Some((_, requester)) = self.syncs.pop_front_if(|(after, _)| *after <= delivered)
+            && let Some((_, completion)) = self.syncs.pop_front_if(|(after, _)| *after <= delivered)
         {
-            self.effects.emit(requester.to_event());
+            self.effects.emit(completion);
         }
     }
 
@@ -268,9 +274,9 @@ impl ZabContext {
         self.history.delivered() >= self.history.committed()
     }
 
-    /// Reports a sync of this server as complete once everything up to `after` is delivered.
-    pub(super) fn complete_sync(&mut self, after: Zxid, requester: LocalRequester) {
-        self.syncs.push_back((after, requester));
+    /// Reports the end of a sync or a renewal of this server once everything up to `after` is delivered.
+    pub(super) fn complete_sync(&mut self, after: Zxid, completion: ZabEvent) {
+        self.syncs.push_back((after, completion));
         self.deliver();
     }
 
@@ -289,7 +295,7 @@ impl ZabContext {
         self.set_status(ServerState::Looking);
     }
 
-    pub(super) fn write_epochs(&mut self) -> quorate_base::WriteSeq {
+    pub(super) fn write_epochs(&mut self) -> WriteSeq {
         assert!(
             self.epochs.current <= self.epochs.accepted,
             "{:?}: the current epoch must have been accepted",

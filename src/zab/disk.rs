@@ -8,7 +8,7 @@
 //!
 //! See also: the conditions (`docs/internals/disks.md`), their proof (`quorate-storage`).
 
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use super::bootstrap_vote::BootstrapVote;
 use super::context::ZabContext;
@@ -16,8 +16,8 @@ use super::packet::Packet;
 use super::settings::Standing;
 use super::vote::{Vote, raw_epoch};
 use quorate_base::{
-    Branch, Continuity, DiskCondition, DiskState, DiskSummary, Epoch, HistoryId, Lineage, MemberRole, Millis,
-    OldFiles, Origin, ServerId, SnapshotBody, Write, Zxid,
+    Ancestors, Branch, Continuity, DiskCondition, DiskState, DiskSummary, Epoch, HistoryId, Lineage,
+    MemberRole, Millis, OldFiles, Origin, ServerId, SnapshotBody, Write, Zxid,
 };
 
 /// The round in the notifications of a server without a vote. Apache ZooKeeper repeats its own vote at intervals of up
@@ -30,6 +30,8 @@ pub(super) struct OwnDisk {
     state: DiskState,
     /// The last txn that a damaged disk is known to have had.
     reached: Zxid,
+    /// The last txn that an earlier run is known to have applied.
+    last_applied: Zxid,
     /// When the tree was last found to be wrong.
     wrong_at: Option<Millis>,
     /// What an empty disk waits for before it counts as that of a new ensemble.
@@ -44,8 +46,8 @@ pub struct LeaderEpoch {
 }
 
 impl OwnDisk {
-    pub(super) fn new(state: DiskState, reached: Zxid) -> OwnDisk {
-        OwnDisk { state, reached, ..OwnDisk::default() }
+    pub(super) fn new(state: DiskState, reached: Zxid, last_applied: Zxid) -> OwnDisk {
+        OwnDisk { state, reached, last_applied, ..OwnDisk::default() }
     }
 
     pub(super) fn condition(&self) -> DiskCondition {
@@ -63,6 +65,10 @@ impl OwnDisk {
 
     pub(super) fn lineage(&self) -> Option<Lineage> {
         self.state.lineage
+    }
+
+    pub(super) fn ancestors(&self) -> &Ancestors {
+        &self.state.ancestors
     }
 
     /// Lets a disk without data wait for its peers. This is not stored: every start asks them again.
@@ -83,7 +89,8 @@ impl ZabContext {
     /// This disk, as the other servers compare it.
     pub(super) fn disk_summary(&self) -> DiskSummary {
         let last = self.history.last().max(self.disk.reached);
-        DiskSummary { condition: self.disk.condition(), epoch: self.epochs.current, last }
+        let history = self.disk.lineage().map(|lineage| lineage.id);
+        DiskSummary { condition: self.disk.condition(), epoch: self.epochs.current, last, history }
     }
 
     /// Whether this server is counted in an election and in the epoch of its winner.
@@ -153,7 +160,7 @@ impl ZabContext {
     pub(super) fn give_up_vote(&mut self, condition: DiskCondition) {
         let is_foreign = matches!(self.disk.condition(), DiskCondition::Foreign { .. });
         if self.disk.is_usable() && !(is_foreign && condition == DiskCondition::Incomplete) {
-            self.store_state(DiskState { condition, ..self.disk.state });
+            self.store_state(DiskState { condition, ..self.disk.state.clone() });
         }
     }
 
@@ -166,6 +173,24 @@ impl ZabContext {
         if let Some(reason) = self.refusal_reason().filter(|_| self.disk.condition() != previous) {
             warn!("{reason}");
         }
+    }
+
+    /// Whether this voter knows that it has applied a txn after `zxid`. The start of an epoch is not a txn.
+    pub(super) fn has_applied_after(&self, zxid: Zxid) -> bool {
+        let is_later = |applied: Zxid| applied > zxid && applied.counter() > 0;
+        self.is_voter() && (is_later(self.disk.last_applied) || is_later(self.history.delivered()))
+    }
+
+    /// Records that a leader goes back to `zxid`, below an applied txn, so that its snapshot sets these files aside.
+    pub(super) fn on_applied_txns_missing(&mut self, from: LeaderEpoch, zxid: Zxid) {
+        if !matches!(self.disk.condition(), DiskCondition::Foreign { .. }) {
+            error!(
+                leader = %from.leader, %zxid, applied = %self.disk.last_applied.max(self.history.delivered()),
+                "the leader goes back below txns that this server has applied: its files will be set aside as replaced-N.*; \
+                 check them for lost writes with `quorate log dump`"
+            );
+        }
+        self.on_foreign(from.leader, from.epoch);
     }
 
     /// Why this server cannot join the ensemble, with the remedy; `None` if it can.
@@ -196,11 +221,21 @@ impl ZabContext {
     pub(super) fn replace_history(
         &mut self,
         from: LeaderEpoch,
-        lineage: Option<Lineage>,
+        (lineage, ancestors): (Option<Lineage>, Ancestors),
         zxid: Zxid,
         snapshot: (SnapshotBody, u64),
     ) {
-        let old = self.old_files(lineage);
+        // A leader that has just restarted sends an old tree, and the txns after it. Nothing is missing then, but the copy
+        // is kept all the same, since those txns may not arrive.
+        let goes_back = self.has_applied_after(zxid) && self.disk.is_usable();
+        let applied = self.disk.last_applied.max(self.history.delivered());
+        if goes_back && !self.has_reported_txn(from.leader, applied) {
+            self.on_applied_txns_missing(from, zxid);
+        }
+        let old = match self.old_files(lineage) {
+            OldFiles::Deleted if goes_back => OldFiles::Superseded,
+            old => old,
+        };
 
         // Until the txns after the tree are durable, too, this disk may lack what its server has acknowledged.
         if old == OldFiles::Replaced {
@@ -211,7 +246,7 @@ impl ZabContext {
 
         // After a crash the files may be those of either history, so they have no id meanwhile.
         if self.disk.lineage() != lineage {
-            self.set_lineage(None);
+            self.set_lineage(None, Ancestors::default());
         }
 
         // The snapshot replaces damaged or foreign files, but does not make the disk whole: `on_in_epoch` does that,
@@ -228,8 +263,8 @@ impl ZabContext {
             | DiskCondition::WrongTree
             | DiskCondition::Foreign { .. } => DiskCondition::Incomplete,
         };
-        self.disk.reached = Zxid::ZERO;
-        self.store_state(DiskState { condition, lineage });
+        (self.disk.reached, self.disk.last_applied) = (Zxid::ZERO, Zxid::ZERO);
+        self.store_state(DiskState { condition, lineage, ancestors });
     }
 
     /// What happens to this disk's files when a snapshot of another history replaces them.
@@ -257,8 +292,19 @@ impl ZabContext {
     }
 
     /// Names the history on this disk, which is a prefix of the one with this lineage.
-    pub(super) fn set_lineage(&mut self, lineage: Option<Lineage>) {
-        self.store_state(DiskState { lineage, ..self.disk.state });
+    pub(super) fn set_lineage(&mut self, lineage: Option<Lineage>, ancestors: Ancestors) {
+        self.store_state(DiskState { condition: self.disk.condition(), lineage, ancestors });
+    }
+
+    /// The ancestors of a history, as far as this disk knows them: if it is its own, or the successor of that.
+    pub(super) fn ancestors_of(&self, lineage: Option<Lineage>) -> Ancestors {
+        match lineage.zip(self.disk.lineage()) {
+            Some((other, own)) if other.id == own.id => self.disk.ancestors().clone(),
+            Some((other, own)) if other.predecessor() == Some(own.id) => {
+                self.disk.ancestors().of_successor(Some(own))
+            }
+            Some(_) | None => Ancestors::default(),
+        }
     }
 
     /// Makes the disk whole, after the writes of a leader's history and epoch.
@@ -266,7 +312,7 @@ impl ZabContext {
         if !self.disk.is_whole() {
             info!("this disk has the ensemble's history");
         }
-        self.store_state(DiskState { condition: DiskCondition::Whole, ..self.disk.state });
+        self.store_state(DiskState { condition: DiskCondition::Whole, ..self.disk.state.clone() });
         self.disk.bootstrap = BootstrapVote::Allowed;
         self.recovery = Default::default();
     }
@@ -300,8 +346,8 @@ impl ZabContext {
 
     fn store_state(&mut self, state: DiskState) {
         if self.disk.state != state {
-            self.disk.state = state;
-            self.effects.write(Write::State(state));
+            self.disk.state = state.clone();
+            self.effects.write(Write::State(Box::new(state)));
         }
     }
 }

@@ -70,7 +70,7 @@ pub enum ZabEvent {
     Status(ServerState),
     /// The committed membership changed, and with it perhaps ports and addresses.
     Ensemble(EnsembleConfig),
-    /// These txns are committed and durable on this server. Apply them. They are in order and without a gap.
+    /// These txns are committed, but perhaps not yet durable here. Apply them. They are in order and without a gap.
     Deliver(Vec<Proposal>),
     /// Apply this txn to the tree received last from an Apache ZooKeeper leader, which is not installed yet and may
     /// already contain part of the txn.
@@ -95,8 +95,9 @@ pub enum ZabEvent {
     SessionRevalidated(SessionId, bool),
     /// The oldest pending `Zab::sync` of this server is complete.
     SyncCompleted,
-    /// The `Zab::renew_lease` that began at this time is complete.
-    LeaseRenewed(Millis),
+    /// The `Zab::renew_lease` that began at this time is complete. It does not cover these sessions, in ascending order,
+    /// which the leader has begun to close.
+    LeaseRenewed(Millis, Vec<SessionId>),
     /// Standby: the txn that promotes it was delivered last. The history of its own ensemble has every txn up to that
     /// one.
     Promoted,

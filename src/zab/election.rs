@@ -269,6 +269,10 @@ impl Looking {
         let ballot = Ballot { vote: notification.vote, state: notification.state };
         match notification.state {
             PeerState::Looking if is_behind => None,
+            PeerState::Looking if ctx.is_stranger(from) || ctx.is_stranger(ballot.vote.leader) => {
+                campaign.on_strange_vote(ctx, from, ballot)
+            }
+            PeerState::Leading if ctx.is_stranger(from) && ctx.recovery.mandate().is_none() => None,
             PeerState::Looking => campaign.on_looking(ctx, from, ballot),
             PeerState::Following | PeerState::Leading => campaign.on_established(ctx, from, ballot),
             PeerState::Observing => None,
@@ -381,6 +385,16 @@ impl Campaign {
             ctx.notify(from, PeerState::Looking, self.proposal);
         }
 
+        self.received.insert(from, ballot);
+        self.count(ctx)
+    }
+
+    /// Counts a vote by or for a stranger, but never adopts it. A disk that has nothing to lose may vote for this history.
+    fn on_strange_vote(&mut self, ctx: &mut ZabContext, from: ServerId, ballot: Ballot) -> Option<ZabRole> {
+        if ballot.vote.round > ctx.round {
+            self.join_round(ctx, ballot.vote.round);
+            self.broadcast(ctx);
+        }
         self.received.insert(from, ballot);
         self.count(ctx)
     }

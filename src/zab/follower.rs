@@ -37,7 +37,9 @@ use super::membership::membership_of;
 use super::packet::{Packet, Proposal, QuorateExtension};
 use super::source_lag::SourcePhase;
 use super::vote::{Notification, PeerState, Vote};
-use quorate_base::{EnsembleConfig, Epoch, Lineage, LinkId, MemberRole, Millis, ServerId, SessionId, Zxid};
+use quorate_base::{
+    Ancestors, EnsembleConfig, Epoch, Lineage, LinkId, MemberRole, Millis, ServerId, SessionId, Zxid,
+};
 
 /// Initial pause between two attempts to connect. It doubles each time.
 const REDIAL_MS: Millis = Millis(50);
@@ -54,8 +56,11 @@ pub(super) struct Follower {
     epoch: Epoch,
     /// Whether the leader runs Quorate, according to its extension.
     quorate: bool,
+    /// Whether the lease is renewed by [`Packet::Renew`].
+    sends_renewals: bool,
     /// The leader's history; `None` if it has no id.
     lineage: Option<Lineage>,
+    ancestors: Ancestors,
     /// When the last packet from the leader arrived, or the first attempt to connect began.
     last_received: Millis,
     last_keep_alive: Millis,
@@ -126,7 +131,9 @@ impl Follower {
             link: None,
             epoch: Epoch(0),
             quorate: false,
+            sends_renewals: false,
             lineage: None,
+            ancestors: Ancestors::default(),
             last_received: now,
             last_keep_alive: now,
             phase: FollowerPhase::Connecting { attempts: 1, again_at: None },
@@ -191,7 +198,11 @@ impl Follower {
             accepted: if ctx.is_following() { Epoch(0) } else { ctx.epochs.accepted },
             id: Some(ctx.learner_id()),
             config_version: Some(ctx.membership.current().version),
-            mark: Some(Box::new(QuorateExtension { lineage: None, ..ctx.extension() })),
+            mark: Some(Box::new(QuorateExtension {
+                lineage: ctx.history_shared_with(self.leader).filter(|_| self.observer_master.is_none()),
+                ancestors: Ancestors::default(),
+                ..ctx.extension()
+            })),
         };
         ctx.effects.send(link, greeting, SendOrder::InOrder);
     }
@@ -260,6 +271,11 @@ impl Follower {
             return Some(self.leave(ctx, &format!("no message for {idle_time}")));
         }
 
+        // An observer master expects no acknowledgements, so it would fill the memory with txns for a hung disk.
+        if self.observer_master.is_some() && self.is_in_broadcast() && ctx.disk_delay() > ctx.sync_limit() {
+            return Some(self.leave(ctx, "a write to this server's disk hangs"));
+        }
+
         self.on_observers_tick(ctx);
 
         if let FollowerPhase::Connecting { attempts, again_at } = &mut self.phase {
@@ -302,7 +318,8 @@ impl Follower {
     ) -> Option<ZabRole> {
         let has_stepped_down = from == self.leader
             && notification.state == PeerState::Looking
-            && notification.vote.round > ctx.vote.round;
+            && notification.vote.round > ctx.vote.round
+            && !ctx.is_from_stranger(notification);
 
         // During the broadcast the link shows whether the leader is alive. Before it, this server could wait for all of
         // `initLimit`.
@@ -313,7 +330,7 @@ impl Follower {
         }
     }
 
-    /// Ends a step: acknowledges the txns that are durable, and delivers those that are committed, too. Packets that
+    /// Ends a step: acknowledges the txns that are durable, and delivers those that are committed. Packets that
     /// arrive together are one step.
     pub(super) fn finish_step(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
         self.acknowledge(ctx);

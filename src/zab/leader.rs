@@ -13,6 +13,8 @@ mod discovery;
 mod fitness;
 mod free_space;
 mod learner;
+mod pings;
+mod renewals;
 mod synchronization;
 mod syncs;
 pub(super) mod transfer;
@@ -21,16 +23,16 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tracing::{info, warn};
 
-use self::fitness::Fitness;
 use self::learner::{LearnerHandler, LearnerStage, OldestPending};
+use self::renewals::Renewals;
 use self::syncs::PendingSync;
 use self::transfer::Transfer;
 use super::context::{LinkKind, ZabContext};
-use super::effects::{SendOrder, ServerState, ZabEvent};
+use super::effects::{ServerState, ZabEvent};
 use super::election::Looking;
 use super::inspect::{RefusedMember, ZabStatus};
 use super::learner_feed::LearnerType;
-use super::lease::LocalRequester;
+use super::lease::Renewer;
 use super::machine::ZabRole;
 use super::packet::Packet;
 use super::vote::{Notification, PeerState};
@@ -74,15 +76,18 @@ pub(super) struct Leader {
     uncommitted: OldestPending,
     /// Requests of learners that wait until the tree has the initial history, oldest first.
     deferred: Vec<(LinkId, Packet)>,
-    /// Syncs of this server's clients and of its lease.
-    syncs: VecDeque<(PendingSync, LocalRequester)>,
-    /// The last confirmation round that a sync needs.
+    /// Syncs of this server's clients.
+    syncs: VecDeque<PendingSync>,
+    renewals: Renewals,
+    /// The last confirmation round that a sync or a renewal needs.
     requested_round: u64,
     /// Number of started confirmation rounds, and the last one that a quorum confirmed.
     confirmation_round: u64,
     confirmed_round: u64,
     transfer: Option<Transfer>,
-    fitness: Fitness,
+    /// The earliest time of the next transfer to a fitter voter. Each attempt stops proposals, so failed ones must leave
+    /// gaps.
+    next_fitness_transfer: Millis,
     pinged: Millis,
     pinged_quorate: Millis,
     checked: Millis,
@@ -133,11 +138,12 @@ impl Leader {
             uncommitted: OldestPending::default(),
             deferred: Vec::new(),
             syncs: VecDeque::new(),
+            renewals: Renewals::default(),
             requested_round: 0,
             confirmation_round: 0,
             confirmed_round: 0,
             transfer: None,
-            fitness: Fitness::default(),
+            next_fitness_transfer: now,
             pinged: now,
             pinged_quorate: now,
             checked: now,
@@ -240,13 +246,17 @@ impl Leader {
             Packet::Ack(zxid) => self.on_ack(ctx, link, zxid),
             Packet::Pong { touched, .. } if learner.has_up_to_date() => self.on_pong(ctx, link, touched),
             // A learner with a shorter log to apply serves earlier than this server.
-            Packet::Request(_) | Packet::Revalidate { .. }
+            Packet::Request(_) | Packet::Revalidate { .. } | Packet::Renew
                 if learner.has_up_to_date() && !ctx.status().is_serving() =>
             {
                 self.deferred.push((link, packet));
                 None
             }
             Packet::Request(request) if learner.has_up_to_date() => self.on_request(ctx, link, request),
+            Packet::Renew if learner.is_in_sync() => {
+                self.add_renewal(ctx, Renewer::Learner(link));
+                None
+            }
             Packet::Revalidate { session, timeout_ms } if learner.has_up_to_date() => {
                 let id = learner.id;
                 ctx.effects.emit(ZabEvent::RevalidateSession(link, id, session, timeout_ms));
@@ -343,48 +353,6 @@ impl Leader {
         !unresponsive.is_empty()
     }
 
-    fn ping_when_due(&mut self, ctx: &mut ZabContext) {
-        let (now, tick) = (ctx.now.mono, ctx.settings.tick.0);
-        // All learners get two pings per tick, as from Apache ZooKeeper, and Quorate learners four.
-        let all = now.since(self.pinged) >= Millis(tick / 2);
-        let quorate = all || now.since(self.pinged_quorate) >= Millis(tick / 4);
-
-        if all {
-            self.pinged = now;
-        }
-        if quorate {
-            self.pinged_quorate = now;
-            self.ping(ctx, if all { PingTargets::All } else { PingTargets::Quorate });
-        }
-    }
-
-    fn ping(&mut self, ctx: &mut ZabContext, targets: PingTargets) {
-        self.feed(ctx, ctx.id()); // a ping may name a txn, which the learner must have before
-        let due = self.learners.iter().filter(|(_, learner)| {
-            learner.accepts_pings() && (targets == PingTargets::All || learner.quorate)
-        });
-        for link in due.map(|(link, _)| *link).collect::<Vec<_>>() {
-            self.ping_one(ctx, link);
-        }
-    }
-
-    fn ping_one(&mut self, ctx: &mut ZabContext, link: LinkId) {
-        let Some(learner) = self.learners.get_mut(&link) else { return };
-
-        // The reply to this ping counts for the pending confirmation round, if there is one.
-        learner.on_ping(if self.confirmed_round < self.confirmation_round {
-            self.confirmation_round
-        } else {
-            0
-        });
-
-        // A Quorate learner serves clients after the first ping with a txn's zxid, so it gets none before it is in
-        // sync.
-        let is_in_sync = !learner.quorate || learner.is_in_sync();
-        let zxid = if is_in_sync { self.last_proposed } else { Zxid::NONE };
-        ctx.effects.send(link, Packet::Ping(zxid), SendOrder::InOrder);
-    }
-
     /// Gives up leadership without a successor.
     fn step_down(&mut self, ctx: &mut ZabContext, reason: &str) -> ZabRole {
         info!(epoch = %self.epoch, reason, "giving up leadership");
@@ -472,13 +440,6 @@ impl Leader {
         let refused = self.refused.values().filter(|member| current.role(member.id).is_some());
         status.refused = refused.copied().collect();
     }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum PingTargets {
-    All,
-    /// Only learners that run Quorate, which detect silence earlier.
-    Quorate,
 }
 
 #[cfg(test)]

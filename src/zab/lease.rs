@@ -1,18 +1,20 @@
-//! Renewals of the lease under which a server answers clients: syncs that the server sends for itself.
+//! Renewals of the lease under which a server answers clients.
 //!
 //! Invariants:
 //! * when a renewal completes, this server has delivered every txn that was committed when it began;
 //! * with [`LeaseKind::Full`], the leader has also received every earlier touch, and a quorum has confirmed that leader
 //!   since the renewal began.
 //!
-//! See also: confirmation rounds (`leader::syncs`), a learner's renewal (`follower::requests`), the limits that follow
+//! See also: the leader's reply (`leader::renewals`), a learner's renewal (`follower::requests`), the limits that follow
 //! from a lease (`replica`).
 
 use std::collections::BTreeSet;
 
-use super::effects::ZabEvent;
+use super::context::ZabContext;
+use super::effects::{SendOrder, ZabEvent};
 use super::machine::{Zab, ZabRole};
-use quorate_base::{LinkId, Millis, Now};
+use super::packet::Packet;
+use quorate_base::{LinkId, Millis, Now, SessionId};
 
 /// What a renewal proves in the current role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,12 +44,35 @@ pub(super) enum Requester {
     LagProbe,
 }
 
+/// The server that waits for the reply to a [`Packet::Renew`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Renewer {
+    /// This server, whose renewal began at this time.
+    Local(Millis),
+    Learner(LinkId),
+}
+
+impl Renewer {
+    /// Completes the renewal after the committed txns, which a learner must have been sent.
+    pub(super) fn complete(self, ctx: &mut ZabContext, closing: Vec<SessionId>) {
+        match self {
+            Renewer::Local(started) => {
+                ctx.complete_sync(ctx.history.committed(), ZabEvent::LeaseRenewed(started, closing));
+            }
+            Renewer::Learner(link) if ctx.is_live(link) => {
+                ctx.effects.send(link, Packet::Renewed { closing }, SendOrder::InOrder);
+            }
+            Renewer::Learner(_) => {}
+        }
+    }
+}
+
 impl LocalRequester {
     /// The event that reports its sync as complete.
     pub(super) fn to_event(self) -> ZabEvent {
         match self {
             LocalRequester::Client => ZabEvent::SyncCompleted,
-            LocalRequester::Lease(started) => ZabEvent::LeaseRenewed(started),
+            LocalRequester::Lease(started) => ZabEvent::LeaseRenewed(started, Vec::new()),
         }
     }
 }
@@ -70,15 +95,14 @@ impl Zab {
     /// Several may be pending; they are dropped when this server stops serving.
     pub fn renew_lease(&mut self, now: Now) {
         self.ctx.set_now(now);
-        let requester = LocalRequester::Lease(now.mono);
         match self.lease_kind() {
             None => {}
-            Some(LeaseKind::Unlimited) => self.ctx.effects.emit(requester.to_event()),
+            Some(LeaseKind::Unlimited) => self.ctx.effects.emit(ZabEvent::LeaseRenewed(now.mono, Vec::new())),
             Some(LeaseKind::SyncLimit | LeaseKind::Full) => {
                 if let ZabRole::Leading(leader) = &mut self.role {
-                    leader.add_own_sync(&mut self.ctx, requester);
+                    leader.add_renewal(&mut self.ctx, Renewer::Local(now.mono));
                 } else if let Some(follower) = self.role.follower_mut() {
-                    follower.renew_lease(&mut self.ctx, requester);
+                    follower.renew_lease(&mut self.ctx);
                 }
             }
         }

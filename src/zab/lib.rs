@@ -18,7 +18,7 @@
 //! Invariants:
 //! * at most one leader is established in an epoch;
 //! * a committed txn is in the history of every later leader;
-//! * a txn is delivered to the tree only once it is committed and durable on this server.
+//! * a txn is delivered to the tree only once it is committed.
 //!
 //! Quorate servers recognise each other by an extension of the packets that Apache ZooKeeper ignores. Among themselves
 //! they detect silence earlier, keep a link alive during a synchronization, transfer leadership without an election,
@@ -35,6 +35,7 @@ mod bootstrap_vote;
 pub mod codec;
 mod context;
 mod disk;
+mod disk_lag;
 pub mod effects;
 mod election;
 mod follower;
@@ -58,6 +59,7 @@ mod standalone;
 mod standby;
 mod standby_quorum;
 mod standby_role;
+mod strangers;
 mod sync_plan;
 pub mod vote;
 

@@ -3,7 +3,7 @@
 //! Invariants:
 //! * the txns in memory are the end of the log without gaps: inside an epoch the counter increases by 1, and a new
 //!   epoch begins with 1;
-//! * `delivered <= committed <= last`, and only txns that are durable on this server are delivered;
+//! * `delivered <= committed <= last`, and a txn stays in memory until it is both delivered and durable;
 //! * delivered txns are never truncated.
 //!
 //! See also: deciding which txns are committed (`leader`, `follower`), choosing a synchronization (`sync_plan`).
@@ -37,8 +37,10 @@ pub(super) struct LogTail {
     /// Number of delivered entries, which are the first ones.
     delivered_count: usize,
     durable: Zxid,
-    /// Txns that are appended but not durable yet.
-    unsynced: VecDeque<(WriteSeq, Zxid)>,
+    /// Txns that are appended but not durable yet, with their sizes.
+    unsynced: VecDeque<(WriteSeq, Zxid, usize)>,
+    /// Size of those of them that are delivered.
+    ahead_bytes: usize,
     /// Minimum number of delivered txns kept for learners; 0 if there can be none.
     keep: usize,
     /// More delivered txns are kept while the size of all txns in memory is at most this, in bytes.
@@ -80,6 +82,7 @@ impl LogTail {
             delivered_count: 0,
             durable: last,
             unsynced: VecDeque::new(),
+            ahead_bytes: 0,
             keep,
             keep_bytes: 0,
             pin: None,
@@ -115,6 +118,11 @@ impl LogTail {
         self.bytes
     }
 
+    /// Size of the txns that are delivered but not durable, in bytes.
+    pub(super) fn ahead_bytes(&self) -> usize {
+        self.ahead_bytes
+    }
+
     /// Whether this txn can be the next one.
     pub(super) fn may_follow(&self, zxid: Zxid) -> bool {
         self.last().may_precede(zxid)
@@ -125,7 +133,7 @@ impl LogTail {
         let zxid = proposal.zxid;
         assert!(zxid > self.last(), "{zxid} does not follow {}", self.last());
         let seq = fx.write(Write::Append { zxid, txn: proposal.txn.clone() });
-        self.unsynced.push_back((seq, zxid));
+        self.unsynced.push_back((seq, zxid, proposal.txn.len()));
         self.bytes += proposal.txn.len();
         if is_reconfig(&proposal) {
             self.reconfigs.insert(zxid);
@@ -149,10 +157,10 @@ impl LogTail {
             self.bytes -= entry.txn.len();
         }
         let seq = fx.write(Write::Truncate(to));
-        self.unsynced.retain(|(_, zxid)| *zxid < to);
+        self.unsynced.retain(|(_, zxid, _)| *zxid <= to);
 
         // The remaining txns are durable at the latest with the truncation.
-        self.unsynced.push_back((seq, to));
+        self.unsynced.push_back((seq, to, 0));
         self.durable = self.durable.min(to);
         self.committed = self.committed.min(to);
     }
@@ -160,16 +168,19 @@ impl LogTail {
     /// Replaces the history with the snapshot at `zxid`, whose tree is installed, and which the write `seq` stores.
     pub(super) fn replace(&mut self, zxid: Zxid, seq: WriteSeq) {
         self.entries.clear();
-        (self.bytes, self.delivered_count) = (0, 0);
+        (self.bytes, self.ahead_bytes, self.delivered_count) = (0, 0, 0);
         // The tree is installed already, but the disk still has the old history.
         (self.base, self.committed, self.delivered, self.durable) = (zxid, zxid, zxid, Zxid::ZERO);
-        self.unsynced = VecDeque::from([(seq, zxid)]);
+        self.unsynced = VecDeque::from([(seq, zxid, 0)]);
     }
 
     /// Records durable writes.
     pub(super) fn on_synced(&mut self, seq: WriteSeq) {
-        while let Some((_, zxid)) = self.unsynced.pop_front_if(|(written, _)| *written <= seq) {
+        while let Some((_, zxid, bytes)) = self.unsynced.pop_front_if(|(written, ..)| *written <= seq) {
             self.durable = zxid;
+            if zxid <= self.delivered {
+                self.ahead_bytes -= bytes;
+            }
         }
     }
 
@@ -184,22 +195,37 @@ impl LogTail {
         self.committed = self.committed.min(last).max(self.delivered);
     }
 
-    /// Returns the txns that are newly both committed and durable, at most those up to `last` that fit into `portion`,
-    /// and marks them as delivered.
-    pub(super) fn deliver(&mut self, last: Option<Zxid>, portion: &mut Portion) -> Vec<Proposal> {
-        // A quorum may commit a txn before this disk has it. The tree must not get ahead of the log, since a snapshot
-        // of it would contain txns that a crash removes from the log.
-        let limit = self.committed.min(self.durable).min(last.unwrap_or(self.committed));
-        let undelivered = self.entries.range(self.delivered_count..);
-        let count = undelivered.take_while(|entry| entry.zxid <= limit && portion.admit(entry)).count();
-        let end = self.delivered_count + count;
-        if count == 0 {
+    /// Returns the newly committed txns, at most those up to `last` that fit into `portion`, and marks them as delivered.
+    /// Txns that are not durable here are included until they exceed `ahead_bytes_max`; with `None`, never.
+    pub(super) fn deliver(
+        &mut self,
+        last: Option<Zxid>,
+        ahead_bytes_max: Option<usize>,
+        portion: &mut Portion,
+    ) -> Vec<Proposal> {
+        let limit = last.map_or(self.committed, |last| last.min(self.committed));
+        let mut end = self.delivered_count;
+        for entry in self.entries.range(end..).take_while(|entry| entry.zxid <= limit) {
+            // A reconfig takes effect when it is delivered, and a restart must not forget that.
+            let is_ahead = entry.zxid > self.durable;
+            let has_room = ahead_bytes_max.is_some_and(|max| self.ahead_bytes <= max);
+            if is_ahead && (!has_room || is_reconfig(entry)) || !portion.admit(entry) {
+                break;
+            }
+            if is_ahead {
+                self.ahead_bytes += entry.txn.len();
+            }
+            end += 1;
+        }
+        if end == self.delivered_count {
+            self.trim(); // delivered txns may have become durable
             return Vec::new();
         }
         self.delivered = self.entries[end - 1].zxid;
 
         // Without learners the txns are moved out instead of copied.
-        if self.keep == 0 && self.delivered_count == 0 && self.pin.is_none() {
+        if self.keep == 0 && self.delivered_count == 0 && self.pin.is_none() && self.delivered <= self.durable
+        {
             let due: Vec<Proposal> = self.entries.drain(..end).collect();
             self.bytes -= due.iter().map(|entry| entry.txn.len()).sum::<usize>();
             self.base = self.delivered;
@@ -238,9 +264,9 @@ impl LogTail {
     }
 
     fn trim(&mut self) {
-        // Only delivered txns go, and none after the pin. `keep` of them always stay, and more while they fit
-        // `keep_bytes`.
-        let limit = self.pin.map_or(self.delivered, |pin| pin.min(self.delivered));
+        // Only delivered txns go that can be read from the log, and none after the pin. `keep` of them always stay, and
+        // more while they fit `keep_bytes`.
+        let limit = self.pin.map_or(self.delivered, |pin| pin.min(self.delivered)).min(self.durable);
         while self.delivered_count > self.keep && (self.keep == 0 || self.bytes > self.keep_bytes) {
             let Some(entry) = self.entries.pop_front_if(|entry| entry.zxid <= limit) else { return };
             self.delivered_count -= 1;
@@ -316,7 +342,7 @@ mod tests {
             history.append(&mut fx, txn(1, counter));
             history.on_synced(WriteSeq(u64::from(counter)));
             history.commit(zxid(1, counter));
-            assert_eq!(history.deliver(None, &mut Portion::new(9)), [txn(1, counter)]);
+            assert_eq!(history.deliver(None, None, &mut Portion::new(9)), [txn(1, counter)]);
         }
     }
 
@@ -327,14 +353,29 @@ mod tests {
             history.append(&mut fx, txn(1, counter));
         }
         history.commit(zxid(1, 3));
-        assert_eq!(history.deliver(None, &mut Portion::new(9)), []);
+        assert_eq!(history.deliver(None, None, &mut Portion::new(9)), []);
         history.on_synced(WriteSeq(2));
-        assert_eq!(history.deliver(None, &mut Portion::new(9)), [txn(1, 1), txn(1, 2)]);
-        assert_eq!(history.deliver(None, &mut Portion::new(9)), []);
+        assert_eq!(history.deliver(None, None, &mut Portion::new(9)), [txn(1, 1), txn(1, 2)]);
+        assert_eq!(history.deliver(None, None, &mut Portion::new(9)), []);
         history.on_synced(WriteSeq(4));
-        assert_eq!(history.deliver(None, &mut Portion::new(9)), [txn(1, 3)]);
-        assert_eq!(history.deliver(None, &mut Portion::new(9)), []);
+        assert_eq!(history.deliver(None, None, &mut Portion::new(9)), [txn(1, 3)]);
+        assert_eq!(history.deliver(None, None, &mut Portion::new(9)), []);
         assert_eq!((history.base(), history.last()), (zxid(1, 1), zxid(1, 4)));
+    }
+
+    #[test]
+    fn txns_ahead_of_the_disk_are_bounded_and_stay_in_memory() {
+        let (mut fx, mut history) = (Effects::default(), LogTail::new(Zxid::ZERO, vec![], 0));
+        (1..=4).for_each(|counter| history.append(&mut fx, txn(1, counter)));
+        history.commit(zxid(1, 3));
+        let deliver = |history: &mut LogTail| history.deliver(None, Some(5), &mut Portion::new(9));
+
+        assert_eq!(deliver(&mut history), [txn(1, 1), txn(1, 2)]);
+        assert_eq!((history.base(), history.ahead_bytes()), (Zxid::ZERO, 6));
+        history.on_synced(WriteSeq(1));
+        assert_eq!((deliver(&mut history), history.base()), (vec![txn(1, 3)], zxid(1, 1)));
+        history.on_synced(WriteSeq(4));
+        assert_eq!((deliver(&mut history), history.base(), history.ahead_bytes()), (vec![], zxid(1, 3), 0));
     }
 
     #[test]
@@ -345,11 +386,11 @@ mod tests {
         }
         history.commit(zxid(1, 3));
         history.on_synced(WriteSeq(2));
-        assert_eq!(history.deliver(None, &mut Portion::new(9)), [txn(1, 1), txn(1, 2)]);
+        assert_eq!(history.deliver(None, None, &mut Portion::new(9)), [txn(1, 1), txn(1, 2)]);
         assert_eq!((history.base(), history.delivered()), (zxid(1, 2), zxid(1, 2)));
         assert_eq!((history.after(Zxid::ZERO).count(), history.bytes()), (1, txn(1, 3).txn.len()));
         history.on_synced(WriteSeq(3));
-        assert_eq!(history.deliver(None, &mut Portion::new(9)), [txn(1, 3)]);
+        assert_eq!(history.deliver(None, None, &mut Portion::new(9)), [txn(1, 3)]);
         assert_eq!((history.last(), history.bytes()), (zxid(1, 3), 0));
     }
 
@@ -367,7 +408,7 @@ mod tests {
         let txns = (1..=4).map(|counter| (zxid(1, counter), Bytes::new())).collect();
         let (mut fx, mut history) = (Effects::default(), LogTail::new(Zxid::ZERO, txns, 9));
         history.commit(zxid(1, 2));
-        assert_eq!(history.deliver(None, &mut Portion::new(9)).len(), 2);
+        assert_eq!(history.deliver(None, None, &mut Portion::new(9)).len(), 2);
         assert!(!history.can_truncate(zxid(1, 1)) && !history.can_truncate(zxid(1, 9)));
         history.truncate(&mut fx, zxid(1, 2));
         assert_eq!((history.last(), history.durable()), (zxid(1, 2), zxid(1, 2)));

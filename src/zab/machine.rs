@@ -114,7 +114,7 @@ impl Zab {
         let membership = Membership::new(current, proposed.filter(is_in_log), settings.reconfig);
 
         let mut ctx = ZabContext::new(settings, now, recovered.epochs, history, membership, seed);
-        ctx.disk = OwnDisk::new(recovered.state, recovered.reached);
+        ctx.disk = OwnDisk::new(recovered.state, recovered.reached, recovered.last_applied);
 
         // A standby takes the membership of its source here, so this comes before the choice of a role.
         let pause = ctx.recover_standby(recovered.source);
@@ -209,6 +209,7 @@ impl Zab {
         };
         self.ctx.expire_links(undecided);
         self.ctx.inquire();
+        self.ctx.sample_disk();
 
         match &mut self.role {
             ZabRole::Standalone(_) => None,
@@ -283,8 +284,15 @@ impl Zab {
     /// Processes a notification. A server with a leader replies to those that look for one, since they join it only
     /// with the votes of a quorum.
     fn on_vote(&mut self, from: ServerId, notification: Notification) -> Option<ZabRole> {
+        if !self.ctx.admit_notification(from, &notification) {
+            return None;
+        }
+        let is_stranger = self.ctx.is_from_stranger(&notification);
+
         // The message of a standby is not a vote. A promoted member replies to its inquiry.
-        self.ctx.on_standby_report(from, &notification);
+        if !is_stranger {
+            self.ctx.on_standby_report(from, &notification);
+        }
         if self.ctx.is_from_standby(from, &notification) {
             if notification.state == PeerState::Looking && self.ctx.standby.is_none() {
                 self.report_to(from);
@@ -296,6 +304,7 @@ impl Zab {
         // A standalone server has no peers, and a standby only looks for signs of a promotion.
         match &self.role {
             ZabRole::Standalone(_) => return None,
+            _ if is_stranger => {}
             ZabRole::Standby(_) => return self.ctx.on_member_report(from, &notification),
             // The same rule holds for a joined standby, so that one peer that has left by mistake ends no exchange.
             _ if self.ctx.has_left_source(&notification) => {
@@ -305,7 +314,7 @@ impl Zab {
         }
 
         // A newer history or membership ends the role before the vote is counted under the old one.
-        if let Some(next) = self.on_report(from, &notification) {
+        if !is_stranger && let Some(next) = self.on_report(from, &notification) {
             return Some(next);
         }
 

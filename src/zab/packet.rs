@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use quorate_base::{DiskSpace, Epoch, Lineage, ServerId, SessionId, Zxid};
+use quorate_base::{Ancestors, DiskSpace, Epoch, Lineage, ServerId, SessionId, Zxid};
 
 /// A proposed txn. The protocol decodes only its header, reconfigs, and the txn that promotes standbys.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,6 +13,18 @@ pub struct Proposal {
     pub zxid: Zxid,
     /// Header, body and digest, as in the log.
     pub txn: Bytes,
+}
+
+impl Proposal {
+    /// The session whose request led to this txn: the beginning of its header.
+    pub(super) fn session(&self) -> Option<SessionId> {
+        self.txn.first_chunk().map(|bytes| SessionId(i64::from_be_bytes(*bytes)))
+    }
+
+    /// The session that this txn closes, if any. The header ends with the type of the txn.
+    pub(super) fn closed_session(&self) -> Option<SessionId> {
+        self.session().filter(|_| self.txn.get(28..32) == Some(&CLOSE_SESSION_OP.to_be_bytes()))
+    }
 }
 
 /// A txn that leader and learner must both have at the start of a synchronization. Zxids alone do not distinguish the
@@ -27,6 +39,7 @@ pub struct PrevTxn {
 
 /// The operation code of `sync`.
 pub(super) const SYNC_OP: i32 = 9;
+const CLOSE_SESSION_OP: i32 = -11;
 /// The operations that learners forward to the leader: writes of clients, and the opening and closing of sessions.
 pub(super) const FORWARDED_OPS: [i32; 13] = [1, 2, 5, 7, 13, 14, 15, 16, 19, 20, 21, -10, -11];
 
@@ -64,11 +77,16 @@ pub struct QuorateExtension {
     pub sessions: Option<SessionId>,
     /// For a guest: the ensemble's requirements for clients, which are opaque here.
     pub client_policy: Option<Bytes>,
-    /// The history of a leader or an observer master, in LEADERINFO; `None` if it has no id.
+    /// The history of a leader or an observer master, in LEADERINFO; `None` if it has no id. In FOLLOWERINFO: the one
+    /// that the learner expects of its leader.
     pub lineage: Option<Lineage>,
+    /// In LEADERINFO: the ancestors of that history.
+    pub ancestors: Ancestors,
     /// In LEADERINFO: the leader's feature flags of ClickHouse Keeper, whose operations a forwarded multi may then
     /// have.
     pub keeper_flags: Option<u16>,
+    /// In LEADERINFO: whether the sender accepts [`Packet::Renew`], which 0.2 does not.
+    pub accepts_renewals: bool,
 }
 
 /// A packet on the quorum port, with its type number in Apache ZooKeeper. Each txn moves several packets many times, so
@@ -180,6 +198,13 @@ pub enum Packet {
     },
     /// SYNC (7): the oldest pending sync of this learner is complete.
     Sync,
+    /// A learner renews its lease. Only between Quorate servers.
+    Renew,
+    /// The oldest pending renewal of this learner is complete.
+    Renewed {
+        /// The sessions whose end is proposed but not committed, in ascending order.
+        closing: Vec<SessionId>,
+    },
     /// Transfers leadership without an election. Only between Quorate servers: the receiver becomes leader, or follows
     /// the successor.
     TransferLeadership {

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tracing::{error, warn};
 
 use super::context::ZabContext;
+use super::effects::ServerState;
 use super::settings::Standing;
 use super::vote::{Notification, PeerState, Vote, raw_epoch};
 use quorate_base::recovery::{Verdict, assess, best_remains, best_voter, next_epoch};
@@ -18,7 +19,7 @@ use quorate_base::{DiskCondition, DiskSummary, EnsembleConfig, Epoch, Millis, Se
 
 /// How long a report counts. Every Quorate server that looks for a leader notifies the voters at least every two
 /// seconds, and Apache ZooKeeper replies to each notification of a server without a vote.
-const REPORT_MS: Millis = Millis(5_000);
+pub(super) const REPORT_MS: Millis = Millis(5_000);
 /// When the reason for waiting is logged: not while an ensemble starts, and then at this interval.
 const FIRST_LOG_MS: Millis = Millis(10_000);
 const LOG_INTERVAL_MS: Millis = Millis(30_000);
@@ -43,6 +44,8 @@ enum RecoveryPhase {
     NotNeeded,
     /// These voters have not reported.
     AwaitingVoters(BTreeSet<ServerId>),
+    /// Whole disks have unrelated histories, whose zxids do not say which is better.
+    RivalHistories,
     /// A disk could continue since this time, but an observer has not reported.
     AwaitingObservers(Millis),
     /// Only an administrator may decide. The server has the best usable data; `None` if no disk has any.
@@ -177,6 +180,16 @@ impl ZabContext {
 
     /// Why the members wait instead of electing a leader, with the remedy; `None` if they do not.
     pub(super) fn recovery_reason(&self) -> Option<String> {
+        let delay = self.disk_delay();
+        if self.status() == ServerState::Looking && delay > self.sync_limit() {
+            return Some(format!(
+                "a write to this server's disk has not finished for {delay}; check its volume"
+            ));
+        }
+        if let Some(reason) = self.stranger_reason().filter(|_| self.status() == ServerState::Looking) {
+            return Some(reason);
+        }
+
         let own = match self.disk.is_whole() {
             true => "too few disks are whole for a quorum",
             false if !self.disk.is_usable() => "this disk is damaged, so it has no vote",
@@ -184,7 +197,9 @@ impl ZabContext {
         };
 
         let rest = match &self.recovery.phase {
-            RecoveryPhase::NotNeeded | RecoveryPhase::Mandate(_) => return None,
+            RecoveryPhase::NotNeeded | RecoveryPhase::RivalHistories | RecoveryPhase::Mandate(_) => {
+                return None;
+            }
             RecoveryPhase::AwaitingVoters(ids) => {
                 let ids: Vec<String> = ids.iter().map(|id| format!("server {id}")).collect();
                 format!(
@@ -235,6 +250,10 @@ impl ZabContext {
     }
 
     fn next_recovery_phase(&self, disks: &BTreeMap<ServerId, DiskSummary>) -> RecoveryPhase {
+        if self.has_rival_histories() {
+            return RecoveryPhase::RivalHistories;
+        }
+
         let voters = self.membership.voters();
         let reported = disks.keys().copied().filter(|id| voters.contains(id));
         let (whole, others): (BTreeSet<ServerId>, BTreeSet<ServerId>) =
@@ -285,7 +304,7 @@ impl ZabContext {
 
     fn log_waiting(&mut self) {
         let now = self.now.mono;
-        if matches!(self.recovery.phase, RecoveryPhase::NotNeeded)
+        if matches!(self.recovery.phase, RecoveryPhase::NotNeeded) && self.stranger_reason().is_none()
             || now < *self.recovery.next_log.get_or_insert(now + FIRST_LOG_MS)
         {
             return;

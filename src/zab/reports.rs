@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! * a report is true in every role: no server claims another disk, history or membership than it has;
-//! * a server that receives a newer membership or history does not go on as before, whatever its role and settings.
+//! * a server that receives a newer membership or history does not go on as before, whatever its role and settings,
+//!   unless the sender is a stranger (`strangers`).
 //!
 //! See also: the votes in the same notifications (`election`), the encoding (`vote`).
 
@@ -85,7 +86,14 @@ impl ZabContext {
 
     pub(super) fn own_report(&self, role: PeerRole) -> Box<PeerReport> {
         let proposed = self.membership.proposed().map(EnsembleConfig::to_string);
-        Box::new(PeerReport { role, disk: self.disk_summary(), lineage: self.disk.lineage(), proposed })
+        Box::new(PeerReport {
+            role,
+            disk: self.disk_summary(),
+            lineage: self.disk.lineage(),
+            ancestors: self.disk.ancestors().clone(),
+            ensemble_id: self.settings.ensemble_id.clone(),
+            proposed,
+        })
     }
 
     /// Outside an election, replies to the notification of a server that is looking for a leader.
@@ -116,14 +124,17 @@ impl ZabContext {
         let other =
             report.lineage.filter(|other| Some(other.id) != own_id && report.disk.epoch > other.epoch)?;
 
-        // A restored or recovered history replaces this one if it began later, and a recovered one also if it names
-        // this one as its predecessor.
+        // A recovery that is no stranger replaces this history if it descends from it, or began later. A restore may be
+        // that of any ensemble, so the election decides, in which a sole voter would always win.
+        let is_descendant = own_id.is_some_and(|id| other.descends_from(&report.ancestors, id));
         let is_later = notification.has_leader() && other.epoch > self.epochs.current;
         match other.origin {
-            Origin::Recovery(branch) if is_later || own_id.is_some() && branch.predecessor == own_id => {
+            Origin::Recovery(_) if is_later || is_descendant => {
                 Some("the ensemble was recovered from another disk")
             }
-            Origin::Restore if is_later => Some("the ensemble was restored from a backup"),
+            Origin::Restore if is_later && self.is_sole_voter() => {
+                Some("the ensemble was restored from a backup")
+            }
             Origin::Recovery(_)
             | Origin::Restore
             | Origin::Empty
@@ -146,8 +157,7 @@ impl ZabContext {
         // A server that is a quorum by itself takes part in every reconfig. If this disk does not know one, it is not
         // the disk that took part.
         if self.membership.reconfig() == Reconfig::Enabled {
-            let was_needed = self.membership.is_quorum(&[self.id()].into());
-            return was_needed.then_some(
+            return self.is_sole_voter().then_some(
                 "the membership has changed, which this server must have acknowledged on another disk",
             );
         }

@@ -42,8 +42,8 @@ pub struct Settings {
     /// If `observerMasterPort` is set, followers serve observers, and this is the maximum size of the txns queued for
     /// one observer, in bytes. `None` if it is not set.
     pub observer_bytes_max: Option<usize>,
-    /// Memory limit for txns kept for joining learners, in bytes. Older txns are read from the log. Default
-    /// [`PINNED_BYTES_MAX`].
+    /// Memory limit for txns kept for joining learners, in bytes. Older txns are read from the log. It also
+    /// limits the txns that are delivered before they are durable here. Default [`PINNED_BYTES_MAX`].
     pub pinned_bytes_max: usize,
     /// Maximum number of txns in an epoch. After them, the leader steps down, so that the ensemble continues in a new
     /// epoch. At most [`Zxid::LAST_COUNTER`], the value of every real server.
@@ -102,6 +102,8 @@ pub struct ZabRecovered {
     pub state: DiskState,
     /// The last txn that a damaged disk is known to have had.
     pub reached: Zxid,
+    /// The last txn that an earlier run is known to have applied; 0 for none.
+    pub last_applied: Zxid,
     /// The zxid of the recovered snapshot; 0 for an empty tree.
     pub snapshot_zxid: Zxid,
     /// Every txn after the snapshot.

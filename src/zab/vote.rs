@@ -8,7 +8,9 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use quorate_base::wire::{DecodeError, Reader, Writer};
-use quorate_base::{Address, DiskCondition, DiskSummary, EnsembleConfig, Epoch, Lineage, ServerId, Zxid};
+use quorate_base::{
+    Address, Ancestors, DiskCondition, DiskSummary, EnsembleConfig, Epoch, Lineage, ServerId, Zxid,
+};
 
 /// Maximum size of a frame after the initial message, in bytes.
 pub const FRAME_BYTES_MAX: usize = 524_288;
@@ -66,6 +68,9 @@ pub struct PeerReport {
     pub role: PeerRole,
     pub disk: DiskSummary,
     pub lineage: Option<Lineage>,
+    pub ancestors: Ancestors,
+    /// `None` if none is configured, and from release 0.2.
+    pub ensemble_id: Option<String>,
     /// The text of a membership that is proposed but not committed.
     pub proposed: Option<String>,
 }
@@ -247,7 +252,7 @@ impl Notification {
     pub(super) fn disk(&self) -> Option<DiskSummary> {
         let of_history = |DiskHistory { is_complete, epoch, last }| {
             let condition = if is_complete { DiskCondition::Whole } else { DiskCondition::Incomplete };
-            DiskSummary { condition, epoch, last }
+            DiskSummary { condition, epoch, last, history: None }
         };
         self.report.as_ref().map(|report| report.disk).or(self.history.map(of_history))
     }
@@ -271,7 +276,7 @@ impl Vote {
     pub(super) fn as_disk(&self) -> DiskSummary {
         let condition = if self.zxid >= Zxid::ZERO { DiskCondition::Whole } else { DiskCondition::Empty };
         let epoch = Epoch(u32::try_from(self.epoch).unwrap_or(0));
-        DiskSummary { condition, epoch, last: self.zxid.max(Zxid::ZERO) }
+        DiskSummary { condition, epoch, last: self.zxid.max(Zxid::ZERO), history: None }
     }
 }
 
@@ -289,12 +294,13 @@ impl PeerReport {
             PeerRole::Standby => (1, Epoch(0)),
             PeerRole::Promoted(epoch) => (2, epoch),
         };
-        let DiskSummary { condition, epoch, last } = self.disk;
+        let DiskSummary { condition, epoch, last, .. } = self.disk;
         let lineage = self.lineage.map(|lineage| lineage.to_string());
 
         out.raw(REPORT).i32(role).i64(raw_epoch(left_at));
         out.string(&condition.to_string()).i64(raw_epoch(epoch)).i64(last.0);
         out.buffer(lineage.as_deref().map(str::as_bytes)).buffer(self.proposed.as_deref().map(str::as_bytes));
+        out.buffer(self.ensemble_id.as_deref().map(str::as_bytes)).string(&self.ancestors.to_string());
     }
 
     fn decode(reader: &mut Reader) -> Option<PeerReport> {
@@ -305,13 +311,22 @@ impl PeerReport {
             (_, _) => return None,
         };
         let condition = DiskCondition::parse(&reader.string("condition").ok()??)?;
-        let disk = DiskSummary {
-            condition,
-            epoch: decode_epoch(reader)?,
-            last: Zxid(reader.i64("last zxid").ok()?),
-        };
+        let (epoch, last) = (decode_epoch(reader)?, Zxid(reader.i64("last zxid").ok()?));
         let lineage = reader.string("history").ok()?.and_then(|text| Lineage::parse(&text));
-        Some(PeerReport { role, disk, lineage, proposed: reader.string("proposed membership").ok()? })
+        let disk = DiskSummary { condition, epoch, last, history: lineage.map(|lineage| lineage.id) };
+        let proposed = reader.string("proposed membership").ok()?;
+
+        // The report of release 0.2 ends here.
+        let ensemble_id = reader.string("ensemble id").ok().flatten();
+        let ancestors = reader.string("ancestors").ok().flatten().and_then(|text| Ancestors::parse(&text));
+        Some(PeerReport {
+            role,
+            disk,
+            lineage,
+            ancestors: ancestors.unwrap_or_default(),
+            ensemble_id,
+            proposed,
+        })
     }
 }
 
@@ -445,14 +460,13 @@ mod tests {
         ];
         let foreign = DiskCondition::Foreign { leader: ServerId(2), epoch: Epoch(7) };
         let condition = prop_oneof![Just(DiskCondition::Whole), Just(DiskCondition::Damaged), Just(foreign)];
-        let disk = (condition, any::<u32>(), any::<i64>()).prop_map(|(condition, epoch, last)| DiskSummary {
-            condition,
-            epoch: Epoch(epoch),
-            last: Zxid(last),
-        });
-        (role, disk, proptest::option::of(a_lineage()), proptest::option::of(".{1,40}")).prop_map(
-            |(role, disk, lineage, proposed)| Box::new(PeerReport { role, disk, lineage, proposed }),
-        )
+        let (disk, text) = ((condition, any::<u32>(), any::<i64>()), || proptest::option::of(".{1,40}"));
+        let parts = (role, disk, proptest::option::of(a_lineage()), text(), text());
+        parts.prop_map(|(role, (condition, epoch, last), lineage, ensemble_id, proposed)| {
+            let (history, ancestors) = (lineage.map(|it| it.id), Ancestors::default().of_successor(lineage));
+            let disk = DiskSummary { condition, epoch: Epoch(epoch), last: Zxid(last), history };
+            Box::new(PeerReport { role, disk, lineage, ancestors, ensemble_id, proposed })
+        })
     }
 
     proptest! {

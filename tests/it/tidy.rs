@@ -115,6 +115,7 @@ const EXCEPTIONS: &[(&str, &str, &str, &str)] = &[
     ("sleep", "tests/e2e/sessions.rs", "", "the pause of ZooKeeper's client before it connects again"),
     ("sleep", "tests/it/watchdog.rs", "", "a lease must lapse while every server is paused and logs nothing"),
     ("sleep", "tests/it/tidy.rs", "", "contains the calls that it searches for"),
+    ("sleep", "tests/system/kit/clock.py", "", "polls, and times the faults of the stories"),
     ("sleep", "tests/conformance/kit.py", "", "polls, and times the outages that a scenario needs"),
 ];
 

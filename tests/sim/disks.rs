@@ -123,9 +123,18 @@ impl World {
 
     /// Begins a snapshot of a process.
     pub fn take_snapshot(&mut self, process: Process, image: TreeSnapshot) {
+        let (zxid, durable) = (image.zxid(), self.observed.server(process.slot).durable.last());
+        assert!(
+            zxid <= durable,
+            "durability: {process:?} writes snapshot {zxid}, and its log ends at {durable}"
+        );
+
         let running = self.servers[process.slot.0].running.as_mut().expect("a stepping process runs");
         assert!(running.snapshot.is_none(), "one snapshot at a time");
         running.snapshot = Some(image);
+        if self.setup.has_endless_snapshots {
+            return;
+        }
         let span = Micros(1_000 + self.rng.below(SNAPSHOT_MAX.0));
         self.queue.after(span, SimEvent::SnapshotDone(process));
     }

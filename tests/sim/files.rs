@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use quorate_base::{DiskSpace, LogPosition, Recovered, TxnBatch, Write, WriteSeq};
+use quorate_base::{DiskSpace, LogPosition, Recovered, TxnBatch, Write, WriteSeq, Zxid};
 use quorate_core::tree::{Tree, TreeSnapshot};
 use quorate_storage::{Error, Layout, OnDamage, Options, SimDisk, Snapshots, Store};
 
@@ -85,6 +85,11 @@ impl Files {
     /// Makes a batch durable.
     pub fn write(&mut self, batch: &[(WriteSeq, Write)]) -> Result<(), Error> {
         self.store.perform(batch).map(drop)
+    }
+
+    /// Notes an applied txn, which the next batch marks on the disk.
+    pub fn mark_committed(&self, zxid: Zxid) {
+        self.snapshots.mark_committed(zxid);
     }
 
     /// Returns the level of free disk space.

@@ -161,7 +161,7 @@ impl Liar {
 impl World {
     /// Returns the liar in this slot; `None` for a server.
     pub fn liar_at(&self, slot: Slot) -> Option<usize> {
-        slot.0.checked_sub(self.setup.servers + self.setup.guests)
+        slot.0.checked_sub(self.setup.servers + self.setup.guests).filter(|liar| *liar < self.setup.liars)
     }
 
     /// Connects a liar, or sends an unsolicited acknowledgement.

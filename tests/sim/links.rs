@@ -37,7 +37,7 @@ impl World {
     pub fn dial(&mut self, process: Process, to: ServerId, port: Port) {
         let is_promoted = self.servers[process.slot.0].is_promoted;
         assert!(to.0 > 0 || !is_promoted, "fence: the promoted {:?} connects to the source", process.slot);
-        let Some(slot) = self.slot_of(to) else {
+        let Some(slot) = self.resolve(process.slot, to) else {
             self.queue
                 .after(Micros(500), SimEvent::Deliver(process, Box::new(Event::Zab(Input::DialFailed(to)))));
             return;
@@ -54,7 +54,7 @@ impl World {
         if !self.is_current(process) {
             return;
         }
-        let to = self.slot_of(id).expect("only servers are dialed");
+        let to = self.resolve(process.slot, id).expect("only servers are dialed");
         let acceptor = self.process(to).filter(|_| self.can_connect(process.slot, to));
         let (Some(acceptor), true) = (acceptor, process.slot != to) else {
             self.step(process, Event::Zab(Input::DialFailed(id)));
@@ -254,17 +254,28 @@ impl World {
 
     /// Sends a notification. The newest replaces one that has not left yet.
     pub fn vote(&mut self, process: Process, to: ServerId, notification: Notification) {
-        let Some(slot) = self.slot_of(to) else { return };
+        let Some(slot) = self.resolve(process.slot, to) else { return };
         if slot == process.slot {
             let event = Event::Zab(Input::Vote(to, notification));
             self.queue.after(Micros(1), SimEvent::Deliver(process, Box::new(event)));
             return;
         }
-        let votes = self.network.votes(process.slot, slot);
+
+        // Another server with that id may have opened a connection, which carries notifications in both directions.
+        for caller in (0..self.servers.len()).map(Slot).filter(|caller| *caller != slot) {
+            if self.servers[caller.0].id == to && self.has_address_of(caller, process.slot) {
+                self.queue_vote(process.slot, caller, notification.clone());
+            }
+        }
+        self.queue_vote(process.slot, slot, notification);
+    }
+
+    fn queue_vote(&mut self, from: Slot, to: Slot, notification: Notification) {
+        let votes = self.network.votes(from, to);
         (votes.queued, votes.queued_at) = (Some(notification), self.queue.now());
         if !votes.leaving {
             votes.leaving = true;
-            self.queue.after(Micros(50), SimEvent::VoteLeaves(process.slot, slot));
+            self.queue.after(Micros(50), SimEvent::VoteLeaves(from, to));
         }
     }
 

@@ -182,6 +182,8 @@ pub struct Network {
     votes: Vec<VoteChannel>,
     /// The processes between which the election port has a connection, by their slots, the lower one first.
     pub peers: BTreeMap<(Slot, Slot), (Process, Process)>,
+    /// Addresses that have moved: by the dialer and the server that it means, the server that it reaches.
+    pub moved: BTreeMap<(Slot, Slot), Slot>,
     rng: Rng,
     /// Packets that arrived after one that was sent later by the same server to another peer.
     pub overtaken: u64,
@@ -196,6 +198,7 @@ impl Network {
             routes: vec![Route::default(); count * count],
             votes: vec![VoteChannel::default(); count * count],
             peers: BTreeMap::new(),
+            moved: BTreeMap::new(),
             rng: Rng::new(seed),
             overtaken: 0,
             last_sent: vec![Micros(0); count],

@@ -48,11 +48,26 @@ impl World {
         }
     }
 
+    /// Lets `dialers` reach `holder` at the address of `meant`, which has the same id. Open links stay.
+    pub fn move_address(&mut self, dialers: &[Slot], meant: Slot, holder: Slot) {
+        for dialer in dialers.iter().copied().filter(|dialer| *dialer != meant) {
+            self.network.moved.insert((dialer, meant), holder);
+            self.network.peers.remove(&(dialer.min(holder), dialer.max(holder)));
+        }
+        self.connect_peers_soon();
+    }
+
+    /// Returns whether a server reaches `peer` if it dials the id of `peer`.
+    pub fn has_address_of(&self, slot: Slot, peer: Slot) -> bool {
+        self.resolve(slot, self.servers[peer.0].id) == Some(peer)
+    }
+
     /// Returns whether a running server connects to another one.
     fn knows(&self, slot: Slot, peer: Slot) -> bool {
         let is_standby = |slot: Slot| self.setup.standing(self.servers[slot.0].id) == Standing::Standby;
         let has_peer = |members: &EnsembleConfig| members.members.contains_key(&self.servers[peer.0].id);
-        let status = self.replica(slot).map(|replica| replica.inspect());
+        let status =
+            self.replica(slot).filter(|_| self.has_address_of(slot, peer)).map(|replica| replica.inspect());
         is_standby(slot) && is_standby(peer)
             || status.is_some_and(|status| {
                 has_peer(&status.ensemble) || status.ensemble_proposed.iter().any(has_peer)

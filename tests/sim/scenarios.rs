@@ -14,6 +14,7 @@ mod memberships;
 mod recoveries;
 mod service;
 pub mod standbys;
+mod strangers;
 mod wrong_trees;
 
 use std::cell::Cell;

@@ -176,6 +176,8 @@ impl ServerProcess {
 /// One server, running or not.
 pub struct Server {
     pub id: ServerId,
+    /// Its ensemble: 1 for [`Setup::neighbours`], otherwise 0.
+    pub ensemble: usize,
     /// The number of its process, counted from 1.
     pub incarnation: u32,
     pub disk: SimDisk,
@@ -212,6 +214,7 @@ impl Server {
     pub fn new(id: ServerId, setup: &Setup, rng: &mut Rng) -> Server {
         Server {
             id,
+            ensemble: 0,
             incarnation: 0,
             disk: SimDisk::new(rng.next_u64()),
             clock: Clock::new(rng),
@@ -284,7 +287,12 @@ impl Server {
         self.is_promoted = matches!(recovered.source, Some(SourceRecord::Left(_)));
 
         let now = self.clock.now(at);
-        let settings = restarts::settings(setup.settings(self.id), self.incarnation);
+        let mut settings = restarts::settings(setup.settings(self.id), self.incarnation);
+        settings.zab.ensemble_id = setup.has_ensemble_ids.then(|| self.ensemble.to_string());
+        if self.ensemble > 0 {
+            let addresses = settings.ensemble.members.values_mut().flat_map(|member| &mut member.addresses);
+            addresses.for_each(|address| address.host.push_str(".second"));
+        }
         let replica = Replica::new(now, settings, recovered, seed);
         let mut replica = replica.unwrap_or_else(|err| panic!("server {} cannot start: {err}", self.id));
         if self.empty_disk == EmptyDisk::AsksPeers {

@@ -95,6 +95,12 @@ pub struct Setup {
     pub has_histories: bool,
     /// Whether leaders send no id of their history, like earlier releases.
     pub hides_history_ids: bool,
+    /// Number of servers of a second ensemble on the same network. They have the last slots, and the ids of the first servers.
+    pub neighbours: usize,
+    /// Whether each ensemble has an ensemble id.
+    pub has_ensemble_ids: bool,
+    /// Whether a snapshot takes longer than the run.
+    pub has_endless_snapshots: bool,
     /// `reconfigEnabled`.
     pub reconfig: Reconfig,
 }
@@ -183,6 +189,9 @@ impl Setup {
             has_log_dir: seed % 7 < 3,
             has_histories: false,
             hides_history_ids: false,
+            has_endless_snapshots: false,
+            neighbours: 0,
+            has_ensemble_ids: false,
             reconfig: Reconfig::Enabled,
         }
     }
@@ -218,9 +227,9 @@ impl Setup {
         (1..=self.servers as i64).map(ServerId)
     }
 
-    /// Returns the ids of all servers, then of guests, then of lying guests.
+    /// Returns the ids of all servers, then of guests, then of lying guests, then of the second ensemble.
     pub fn all_ids(&self) -> impl Iterator<Item = ServerId> + use<> {
-        (1..=(self.servers + self.guests + self.liars) as i64).map(ServerId)
+        (1..=(self.servers + self.guests + self.liars) as i64).chain(1..=self.neighbours as i64).map(ServerId)
     }
 
     /// Returns how a server belongs to the ensemble.

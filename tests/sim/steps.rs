@@ -218,7 +218,10 @@ impl World {
                 running.enter_read_only();
             }
             Effect::Ensemble(_) => self.connect_peers_soon(),
-            Effect::MarkCommitted(_) | Effect::Release(_) | Effect::QuotaExceeded(_) => {}
+            Effect::MarkCommitted(zxid) => {
+                self.servers[process.slot.0].running.iter().for_each(|it| it.files.mark_committed(zxid));
+            }
+            Effect::Release(_) | Effect::QuotaExceeded(_) => {}
             Effect::EphemeralsDeleted(_) | Effect::TransferFinished(_) => {}
         }
     }

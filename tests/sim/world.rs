@@ -204,7 +204,8 @@ impl World {
         let mut rng = Rng::new(setup.seed);
         let ids: Vec<ServerId> = setup.all_ids().collect();
         let mut queue = Queue::new();
-        let servers: Vec<Server> = ids.iter().map(|id| Server::new(*id, &setup, &mut rng)).collect();
+        let mut servers: Vec<Server> = ids.iter().map(|id| Server::new(*id, &setup, &mut rng)).collect();
+        servers.iter_mut().rev().take(setup.neighbours).for_each(|server| server.ensemble = 1);
 
         let clients: Vec<Client> = (0..setup.clients)
             .map(|index| {
@@ -315,10 +316,21 @@ impl World {
         self.process(process.slot) == Some(process)
     }
 
-    /// Returns the slot of a server. A standby knows the members of its source by negative ids.
+    /// Returns the slot of a server of the first ensemble.
     pub fn slot_of(&self, id: ServerId) -> Option<Slot> {
+        self.slot_in(0, id)
+    }
+
+    /// Returns the server that has the address under which `from` knows `id`.
+    pub fn resolve(&self, from: Slot, id: ServerId) -> Option<Slot> {
+        let meant = self.slot_in(self.servers[from.0].ensemble, id)?;
+        Some(self.network.moved.get(&(from, meant)).copied().unwrap_or(meant))
+    }
+
+    /// Returns the slot of a server. A standby knows the members of its source by negative ids.
+    fn slot_in(&self, ensemble: usize, id: ServerId) -> Option<Slot> {
         let id = if id.0 < 0 { ServerId(-1 - id.0) } else { id };
-        self.servers.iter().position(|server| server.id == id).map(Slot)
+        self.servers.iter().position(|server| (server.ensemble, server.id) == (ensemble, id)).map(Slot)
     }
 
     /// Starts a server that does not run.

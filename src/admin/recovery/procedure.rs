@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use quorate_base::recovery::next_epoch;
-use quorate_base::{DiskCondition, EnsembleConfig, Epoch, ServerId, Zxid};
+use quorate_base::{DiskCondition, EnsembleConfig, Epoch, HistoryId, ServerId, Zxid};
 use serde_json::Value;
 
 use super::{DiskEvidence, Mode, choose, describe, next_members, possible_loss};
@@ -80,6 +80,7 @@ impl RunningMember {
             is_standby: report.is_standby(),
             epoch: Epoch(report.epoch),
             last: parse_zxid("lastZxid", &report.last_zxid).ok()?,
+            history: report.history.as_ref().and_then(|history| HistoryId::parse(&history.id)),
             members: report.own_members().ok()?,
             proposed: report.proposed_members().ok()?,
             time: report.last_txn_time.clone().filter(|time| !time.is_empty()),

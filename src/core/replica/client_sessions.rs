@@ -61,8 +61,26 @@ impl Replica {
         self.clients.defer(client);
     }
 
+    /// Returns the timeout to grant. A new leader knows only the one in the tree, so a lease must not count on more.
     fn session_timeout(&self, request: &ConnectRequest) -> Millis {
-        self.guests.timeout_limits(&self.settings).negotiate(request.timeout_ms)
+        let negotiated = self.guests.timeout_limits(&self.settings).negotiate(request.timeout_ms);
+        let stored = self.stored_timeout(request.session).filter(|_| self.needs_lease());
+        stored.map_or(negotiated, |stored| stored.min(negotiated))
+    }
+
+    fn stored_timeout(&self, session: SessionId) -> Option<Millis> {
+        let timeout_ms = self.service.tree.read(|tree| tree.sessions().get(&session).copied())?;
+        u64::try_from(timeout_ms).ok().map(Millis)
+    }
+
+    /// Grants a global session that the leader has confirmed. If the tree lacked it when the client connected, its
+    /// timeout may be too long, and the client has to try again.
+    pub(super) fn grant_resumed(&mut self, conn: ConnId) {
+        let Some(client) = self.clients.client(conn) else { return };
+        if self.needs_lease() && self.stored_timeout(client.session) < Some(client.timeout) {
+            return self.drop_client(conn, CloseMode::Immediate);
+        }
+        self.grant(conn);
     }
 
     /// Returns whether new clients are answered under the lease. Read-only ones expect stale data.
@@ -133,7 +151,7 @@ impl Replica {
             ServingRole::Learning(_) => self.revalidate_session(conn, session, timeout),
             ServingRole::Leading(leading) => {
                 match leading.tracker.reopen(now.mono, session, timeout, self.settings.zab.id) {
-                    true => self.grant(conn),
+                    true => self.grant_resumed(conn),
                     false => self.refuse(conn),
                 }
             }
@@ -274,7 +292,10 @@ impl Replica {
 
         // The local session is removed first, so that this server's clock cannot expire a session that other servers
         // know.
-        let timeout = self.locals.remove(session).expect("the session is local");
+        let opened_with = self.locals.remove(session).expect("the session is local");
+
+        // The lease counts on the timeout of this connection, which a resume may have raised.
+        let timeout = self.clients.client(conn).map_or(opened_with, |client| client.timeout.max(opened_with));
         self.clients.on_upgraded(conn);
         self.replicate_session(now, ReplyTo::Nobody, session, timeout);
         ReplyTo::Request(conn)

@@ -13,6 +13,7 @@ use tracing::error;
 use super::event::{CloseMode, Effect};
 use super::machine::{Replica, ReplyTo};
 use super::role::ServingRole;
+use super::snapshot_scheduler::SnapshotTrigger;
 use crate::proto::Op;
 use crate::tree::{
     ApplyResult, DigestMismatch, Hints, NodeChange, NodeLocation, PrefetchDepth, Tree, Txn, TxnBody,
@@ -139,19 +140,16 @@ impl Replica {
             return;
         }
 
+        let Some(last) = applied.last() else { return };
+        self.effects.push(Effect::MarkCommitted(last.zxid));
         for due in batch {
             if self.snapshots.is_due_after_txn(due.bytes, image_bytes) {
-                self.effects.push(Effect::TakeSnapshot(self.service.tree.read(Tree::image)));
+                self.snapshots.defer(SnapshotTrigger::Policy, last.zxid, self.service.tree.read(Tree::image));
             }
         }
 
-        // Regardless of the limits, one snapshot follows a reconfig that the configuration overrides.
-        let Some(last) = applied.last() else { return };
-        if self.snapshots.is_mark_due_after(batch.iter().map(|due| due.bytes).sum()) {
-            self.effects.push(Effect::MarkCommitted(last.zxid));
-        }
         if self.snapshots.begin_required(last.zxid) {
-            self.effects.push(Effect::TakeSnapshot(self.service.tree.read(Tree::image)));
+            self.snapshots.defer(SnapshotTrigger::Policy, last.zxid, self.service.tree.read(Tree::image));
         }
     }
 

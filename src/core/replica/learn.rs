@@ -222,7 +222,7 @@ impl Replica {
         let is_latest = presented_to.is_none_or(|presented_to| *presented_to == PresentedTo::Client(conn));
         match valid {
             // If the client has presented the session again since, only the newer connection gets it.
-            Validity::Alive if is_latest => self.grant(conn),
+            Validity::Alive if is_latest => self.grant_resumed(conn),
             Validity::Alive if self.clients.client(conn).is_some() => {
                 self.drop_client(conn, CloseMode::Immediate);
             }

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use super::client_sessions::ADMISSION_TIMEOUT;
 use super::machine::Replica;
-use quorate_base::{ConnId, Millis, Now};
+use quorate_base::{ConnId, Millis, Now, SessionId};
 use quorate_zab::LeaseKind;
 
 const NEVER: Millis = Millis(u64::MAX);
@@ -227,7 +227,7 @@ impl Replica {
     }
 
     /// Publishes the renewal that began at `started`, and admits the clients that waited for it.
-    pub(super) fn on_lease_renewed(&mut self, now: Now, started: Millis) {
+    pub(super) fn on_lease_renewed(&mut self, now: Now, started: Millis, closing: &[SessionId]) {
         let Some(kind) = self.zab.lease_kind().filter(|_| !self.lease.is_revoked) else { return };
 
         // A second renewal of the same millisecond has later traffic, which this one does not cover.
@@ -237,9 +237,10 @@ impl Replica {
 
         // Earlier renewals that are still pending are covered by this one.
         for (conn, at) in self.lease.pending.drain(..=index).flat_map(|renewal| renewal.touches) {
-            // If the session ended before the leader received this traffic, its end is applied by now, and the client
-            // is gone.
-            if let Some(session) = self.clients.client(conn).and_then(|client| client.lease.as_ref()) {
+            // If the session ended before the leader received this traffic, it is among `closing`, or its end is
+            // applied by now and the client is gone.
+            let client = self.clients.client(conn).filter(|it| closing.binary_search(&it.session).is_err());
+            if let Some(session) = client.and_then(|client| client.lease.as_ref()) {
                 session.covered.fetch_max(at.0, Relaxed);
             }
         }

@@ -3,7 +3,7 @@
 //! In: an [`Event`] and the time. Out: the [`Effect`]s to perform, in order.
 //!
 //! Invariants:
-//! * the tree holds exactly the txns that are committed and durable here, in order;
+//! * the tree holds only committed txns, in order, and a snapshot only those that are durable here;
 //! * clients never see a received snapshot before it is complete;
 //! * a connected client gets replies from the history of one leader: when that leader is lost, its clients are
 //!   disconnected.
@@ -27,7 +27,7 @@ use super::membership::MembershipSource;
 use super::namespace_stats::Namespaces;
 use super::role::{ServingRole, StatusTracker};
 use super::settings::{RuntimeSettings, Settings};
-use super::snapshot_scheduler::SnapshotScheduler;
+use super::snapshot_scheduler::{SnapshotScheduler, SnapshotTrigger};
 use super::transfer::Transfer;
 use crate::session::{LocalSessions, SessionIds};
 use crate::tree::{Tree, TreeSnapshot, Txn};
@@ -107,12 +107,14 @@ impl Replica {
         self.snapshots.set_policy(settings.snapshots);
     }
 
-    /// Returns the current tree for `Effect::TakeSnapshot`, or `None` while another snapshot is being written, or
-    /// the tree is wrong or not yet durable.
+    /// Returns the current tree for a snapshot that was requested. `None` while another one is being written, or the
+    /// tree is wrong or not yet durable. The caller must then repeat the call after each step.
     pub fn snapshot_now(&mut self) -> Option<TreeSnapshot> {
-        // The snapshot of a tree that has just replaced another would end up among the files of the old history.
-        let is_ready = !self.has_wrong_tree() && self.zab.is_tree_durable();
-        (is_ready && self.snapshots.begin()).then(|| self.committed_tree(Tree::image))
+        if !self.has_wrong_tree() && self.snapshots.begin() {
+            let image = self.committed_tree(Tree::image);
+            self.snapshots.defer(SnapshotTrigger::Request, self.zab.delivered(), image);
+        }
+        self.snapshots.take_durable(SnapshotTrigger::Request, self.zab.durable())
     }
 
     /// Handles one event and returns the effects to perform. Never waits.
@@ -136,6 +138,9 @@ impl Replica {
         self.renew_lease_if_due(now);
         self.zab.finish_step(now);
         self.process_zab_effects(now);
+
+        let due = self.snapshots.take_durable(SnapshotTrigger::Policy, self.zab.durable());
+        self.effects.extend(due.map(Effect::TakeSnapshot));
 
         self.drop_rejected_snapshot();
         self.end_restore(now);
@@ -293,7 +298,7 @@ impl Replica {
             ZabEvent::SessionRevalidated(session, false) => self.on_revalidated(session, Validity::Gone),
             ZabEvent::Promoted => self.pause(now),
             ZabEvent::SyncCompleted => self.on_synced(now),
-            ZabEvent::LeaseRenewed(started) => self.on_lease_renewed(now, started),
+            ZabEvent::LeaseRenewed(started, closing) => self.on_lease_renewed(now, started, &closing),
             ZabEvent::SessionIdRange(first) => self.ids.assign_range(first),
         }
     }
@@ -363,6 +368,8 @@ impl Replica {
             | Packet::Revalidate { .. }
             | Packet::Revalidated { .. }
             | Packet::TransferLeadership { .. }
+            | Packet::Renew
+            | Packet::Renewed { .. }
             | Packet::Sync => None,
         };
 

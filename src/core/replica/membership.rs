@@ -7,18 +7,10 @@
 //!
 //! See also: stored memberships (`storage`), changes while a server runs (`zab`).
 
-use std::ops::Range;
-
-use bytes::Bytes;
-
 use super::settings::Settings;
-use crate::proto::Op;
 use quorate_base::ensemble_config::EnsembleConfigError;
-use quorate_base::{EnsembleConfig, Recovered, Zxid};
+use quorate_base::{EnsembleConfig, Recovered};
 use quorate_zab::Reconfig;
-
-/// The position of a txn's type: at the end of its header.
-const TXN_KIND: Range<usize> = 28..32;
 
 /// The membership that a server starts with.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,19 +30,6 @@ pub enum MembershipSource {
     Configuration,
     /// A membership that this server has stored, after a change while the ensemble was running.
     Stored,
-}
-
-/// Returns the last reconfig among these txns, if the configuration overrides stored memberships. Once a snapshot
-/// includes that txn, a later start as a member does not find it in the log and apply it.
-pub(super) fn last_overridden_reconfig(
-    source: MembershipSource,
-    settings: &Settings,
-    txns: &[(Zxid, Bytes)],
-) -> Option<Zxid> {
-    let is_overruled = source == MembershipSource::Alone || settings.zab.reconfig == Reconfig::Disabled;
-    let kind = Op::Reconfig.as_wire().to_be_bytes();
-    let mut changes = txns.iter().filter(|(_, txn)| txn.get(TXN_KIND) == Some(&kind[..]));
-    changes.next_back().filter(|_| is_overruled).map(|(zxid, _)| *zxid)
 }
 
 impl EffectiveMembership {
@@ -85,6 +64,7 @@ impl EffectiveMembership {
 mod tests {
     use super::*;
     use crate::replica::tests::settings;
+    use quorate_base::Zxid;
 
     const STORED: &str = "server.1=a:1:2\nserver.2=b:1:2\nversion=5";
     const PROPOSED: &str = "server.1=a:1:2\nversion=6";

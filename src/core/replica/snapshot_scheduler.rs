@@ -1,20 +1,19 @@
 //! Decides when a server writes a snapshot of its tree.
 //!
 //! Invariants:
-//! * one snapshot is written at a time;
+//! * one snapshot is written at a time, and only once the log is durable up to it;
 //! * the members of an ensemble do not all write at the same txn;
 //! * a large tree is not written again before the log has grown by the size of its last snapshot, so that snapshots
 //!   cost a constant share of the writes, and the log that a start reads is about as large as its snapshot at most.
 //!
 //! See also: writing snapshots (`storage`).
 
+use crate::tree::TreeSnapshot;
 use quorate_base::Zxid;
 use quorate_base::rng::Rng;
 
 /// A snapshot up to this size is cheap enough to be written at any time.
 const SMALL_BYTES: u64 = 16 << 20;
-/// Size of the txns between two marks of the last committed one.
-const MARK_EVERY_BYTES: usize = 8 << 20;
 
 /// Limits for the log between two snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +22,13 @@ pub struct SnapshotPolicy {
     pub txns: u64,
     /// `snapSizeLimitInKb`, in bytes of txns. ZooKeeper: 4 GiB; `None` for no limit.
     pub bytes: Option<u64>,
+}
+
+/// The reason for a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SnapshotTrigger {
+    Policy,
+    Request,
 }
 
 /// Counts txns until the next snapshot is due.
@@ -44,8 +50,8 @@ pub(super) struct SnapshotScheduler {
     /// A txn that is followed by a snapshot, whatever the limits are.
     required_after: Option<Zxid>,
     is_writing: bool,
-    /// The size of the txns that were applied since the last mark.
-    unmarked_bytes: usize,
+    /// The started snapshot, while it waits for the log to have its last txn.
+    deferred: Option<(SnapshotTrigger, Zxid, TreeSnapshot)>,
 }
 
 impl SnapshotScheduler {
@@ -61,7 +67,7 @@ impl SnapshotScheduler {
             due_bytes: None,
             required_after: None,
             is_writing,
-            unmarked_bytes: 0,
+            deferred: None,
         };
         snapshots.randomize_threshold();
         snapshots
@@ -112,20 +118,20 @@ impl SnapshotScheduler {
         true
     }
 
-    /// Counts applied txns. Returns whether the last one is to be marked as committed, which lets a start apply the log up
-    /// to it instead of holding it in memory.
-    pub fn is_mark_due_after(&mut self, bytes: usize) -> bool {
-        self.unmarked_bytes += bytes;
-        let is_due = self.unmarked_bytes >= MARK_EVERY_BYTES;
-        if is_due {
-            self.unmarked_bytes = 0;
-        }
-        is_due
-    }
-
     /// Starts a requested snapshot. Returns `false` while another one is being written.
     pub fn begin(&mut self) -> bool {
         !std::mem::replace(&mut self.is_writing, true)
+    }
+
+    /// Keeps the tree of a started snapshot until the txn `last` is durable. Waiting for the log to reach the current
+    /// tree would not do: under steady writes a slow disk never does.
+    pub fn defer(&mut self, trigger: SnapshotTrigger, last: Zxid, image: TreeSnapshot) {
+        self.deferred = Some((trigger, last, image));
+    }
+
+    /// Returns the deferred tree if it has this trigger, and the log has all of its txns.
+    pub fn take_durable(&mut self, trigger: SnapshotTrigger, durable: Zxid) -> Option<TreeSnapshot> {
+        self.deferred.take_if(|(of, last, _)| *of == trigger && *last <= durable).map(|(.., image)| image)
     }
 
     /// Records that the snapshot was written, or failed. In both cases the next one may start.
@@ -136,6 +142,9 @@ impl SnapshotScheduler {
     /// Records that the tree was replaced by one that is already on disk as a snapshot of this size.
     pub fn on_replaced(&mut self, snapshot_bytes: u64) {
         (self.txns, self.bytes, self.snapshot_bytes) = (0, 0, snapshot_bytes);
+        if self.deferred.take().is_some() {
+            self.is_writing = false;
+        }
     }
 
     fn randomize_threshold(&mut self) {

@@ -5,11 +5,11 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::extension::{SNAPSHOT_REQUEST, leader_identities, put_mark, space_identity};
+use super::extension::{SNAPSHOT_REQUEST, identities_of, put_mark, space_identity};
 use super::{
     ACK, ACK_EPOCH, COMMIT, COMMIT_AND_ACTIVATE, DIFF, FOLLOWER_INFO, HAND_OVER, INFORM, INFORM_AND_ACTIVATE,
-    LEADER_INFO, NEW_LEADER, OBSERVER_INFO, PING, PROPOSAL, PROTOCOL_VERSION, REQUEST, REVALIDATE, SIGNATURE,
-    SNAP, SYNC, TRUNC, UP_TO_DATE,
+    LEADER_INFO, NEW_LEADER, OBSERVER_INFO, PING, PROPOSAL, PROTOCOL_VERSION, RENEW, REQUEST, REVALIDATE,
+    SIGNATURE, SNAP, SYNC, TRUNC, UP_TO_DATE,
 };
 use crate::packet::{AuthId, ForwardedRequest, Packet, PrevTxn};
 use quorate_base::Zxid;
@@ -22,7 +22,7 @@ pub fn encode(packet: &Packet, out: &mut BytesMut) {
         Packet::LeaderInfo { epoch, mark } => {
             data.i32(PROTOCOL_VERSION);
             put_mark(&mut data, mark.as_deref());
-            let identities = mark.as_deref().into_iter().flat_map(leader_identities);
+            let identities = mark.as_deref().into_iter().flat_map(identities_of);
             put_with(out, LEADER_INFO, Zxid::new(*epoch, 0), Some(&data.bytes), identities);
         }
         Packet::AckEpoch { current, last } => {
@@ -42,7 +42,7 @@ pub fn encode(packet: &Packet, out: &mut BytesMut) {
             encode_snapshot_end(out);
         }
         Packet::NewLeader { zxid, config } => {
-            put(out, NEW_LEADER, *zxid, config.as_deref().map(str::as_bytes));
+            put(out, NEW_LEADER, *zxid, config.as_ref().map(String::as_ref))
         }
         Packet::UpToDate => put(out, UP_TO_DATE, Zxid::NONE, None),
         Packet::Proposal(proposal) => put(out, PROPOSAL, proposal.zxid, Some(&proposal.txn)),
@@ -78,6 +78,11 @@ pub fn encode(packet: &Packet, out: &mut BytesMut) {
             put(out, REVALIDATE, Zxid::NONE, Some(&data.bytes));
         }
         Packet::Sync => put(out, SYNC, Zxid::ZERO, None),
+        Packet::Renew => put(out, RENEW, Zxid::NONE, None),
+        Packet::Renewed { closing } => {
+            let sessions: Vec<u8> = closing.iter().flat_map(|session| session.0.to_be_bytes()).collect();
+            put(out, RENEW, Zxid::NONE, Some(&sessions));
+        }
         Packet::TransferLeadership { leader, last, round } => {
             data.i64(leader.0).i64(*round);
             put(out, HAND_OVER, *last, Some(&data.bytes));
@@ -97,7 +102,8 @@ fn put_learner_info(packet: &Packet, out: &mut BytesMut) {
             put_mark(&mut data, mark.as_deref());
         }
     }
-    put(out, kind, Zxid::new(*accepted, 0), id.is_some().then_some(&data.bytes[..]));
+    let identities = mark.as_deref().into_iter().flat_map(identities_of);
+    put_with(out, kind, Zxid::new(*accepted, 0), id.is_some().then_some(&data.bytes[..]), identities);
 }
 
 /// Encodes the SNAP record. It is followed by the tree's stream and by [`encode_snapshot_end`].

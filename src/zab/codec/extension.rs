@@ -5,7 +5,7 @@
 
 use crate::packet::{AuthId, QuorateExtension};
 use quorate_base::wire::{Reader, Writer};
-use quorate_base::{DiskSpace, Lineage, SessionId};
+use quorate_base::{Ancestors, DiskSpace, Lineage, SessionId};
 
 /// The start of Quorate's extension of LearnerInfo and LEADERINFO. Apache ZooKeeper ignores everything after its own
 /// fields.
@@ -20,8 +20,12 @@ const SPACE_SCHEME: &str = "quorate-disk-space";
 /// The scheme of the identity with a leader's history. Earlier releases would take further data for a guest's session
 /// ids.
 const LINEAGE_SCHEME: &str = "quorate-history";
+/// The scheme of the identity with the ancestors of that history. Release 0.2 would not parse a longer lineage.
+const ANCESTORS_SCHEME: &str = "quorate-ancestors";
 /// The scheme of the identity by which a leader offers the operations of ClickHouse Keeper.
 const KEEPER_SCHEME: &str = "quorate-keeper";
+/// The scheme of the identity by which a leader accepts renewals of leases.
+const RENEWALS_SCHEME: &str = "quorate-renewals";
 
 /// Decodes the extension after the fields of Apache ZooKeeper. Any other data is ignored, as Apache ZooKeeper does.
 pub(super) fn mark(reader: &mut Reader) -> Option<QuorateExtension> {
@@ -50,19 +54,31 @@ pub(super) fn put_mark(writer: &mut Writer, mark: Option<&QuorateExtension>) {
     }
 }
 
-/// Adds what a leader reports by the identities of LEADERINFO.
-pub(super) fn with_leader_identities(mark: QuorateExtension, identities: &[AuthId]) -> QuorateExtension {
+/// Adds what a server reports by the identities of its first packet.
+pub(super) fn with_identities(mark: QuorateExtension, identities: &[AuthId]) -> QuorateExtension {
     let find = |scheme: &str| identities.iter().find(|identity| identity.scheme == scheme);
     let lineage = find(LINEAGE_SCHEME).and_then(|identity| Lineage::parse(&identity.id));
     let keeper_flags = find(KEEPER_SCHEME).and_then(|identity| u16::from_str_radix(&identity.id, 16).ok());
-    QuorateExtension { lineage, keeper_flags, ..mark }
+    let ancestors = find(ANCESTORS_SCHEME).and_then(|identity| Ancestors::parse(&identity.id));
+    QuorateExtension {
+        lineage,
+        ancestors: ancestors.unwrap_or_default(),
+        keeper_flags,
+        accepts_renewals: find(RENEWALS_SCHEME).is_some(),
+        ..mark
+    }
 }
 
-/// The identities of LEADERINFO.
-pub(super) fn leader_identities(mark: &QuorateExtension) -> impl Iterator<Item = AuthId> {
+/// The identities of LEADERINFO or FOLLOWERINFO.
+pub(super) fn identities_of(mark: &QuorateExtension) -> impl Iterator<Item = AuthId> {
     let lineage = mark.lineage.map(|lineage| (LINEAGE_SCHEME, lineage.to_string()));
     let keeper = mark.keeper_flags.map(|flags| (KEEPER_SCHEME, format!("{flags:x}")));
-    lineage.into_iter().chain(keeper).map(|(scheme, id)| AuthId { scheme: scheme.to_owned(), id })
+    let renewals = mark.accepts_renewals.then(|| (RENEWALS_SCHEME, String::new()));
+    let ancestors = (!mark.ancestors.is_empty()).then(|| (ANCESTORS_SCHEME, mark.ancestors.to_string()));
+    [lineage, keeper, renewals, ancestors]
+        .into_iter()
+        .flatten()
+        .map(|(scheme, id)| AuthId { scheme: scheme.to_owned(), id })
 }
 
 /// The free disk space that a learner reports in a PING.

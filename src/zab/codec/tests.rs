@@ -211,7 +211,9 @@ fn a_mark() -> impl Strategy<Value = Option<Box<QuorateExtension>>> {
             sessions,
             client_policy: client_policy.flatten(),
             lineage,
+            ancestors: quorate_base::Ancestors::default().of_successor(lineage),
             keeper_flags,
+            accepts_renewals: keeper_flags.is_some(),
         }
     });
     proptest::option::of(mark.prop_map(Box::new))
@@ -229,11 +231,7 @@ fn from_learners() -> impl Strategy<Value = Packet> {
                 accepted: Epoch(accepted),
                 id: Some(ServerId(id)),
                 config_version: Some(Zxid(version)),
-                mark: mark.map(|mark| Box::new(QuorateExtension {
-                    lineage: None,
-                    keeper_flags: None,
-                    ..*mark
-                })),
+                mark,
             }
         ),
         (proptest::option::of(0..=Epoch::MAX.0), any::<i64>())
@@ -245,6 +243,7 @@ fn from_learners() -> impl Strategy<Value = Packet> {
         prop_oneof![Just(DiskSpace::Enough), Just(DiskSpace::Low), Just(DiskSpace::Scarce)]
             .prop_map(Packet::SpaceReport),
         any::<i64>().prop_map(|zxid| Packet::Ack(Zxid(zxid))),
+        Just(Packet::Renew),
         (any::<i64>(), proptest::collection::vec((any::<i64>(), any::<i32>()), 0..4)).prop_map(
             |(zxid, touched)| Packet::Pong {
                 zxid: Zxid(zxid),
@@ -273,6 +272,8 @@ fn from_leaders() -> impl Strategy<Value = Packet> {
         any::<i64>().prop_map(|zxid| Packet::Snap { zxid: Zxid(zxid), body: snapshot_body() }),
         (any::<i64>(), proptest::option::of(".{1,20}"))
             .prop_map(|(zxid, config)| Packet::NewLeader { zxid: Zxid(zxid), config }),
+        proptest::collection::vec(any::<i64>().prop_map(SessionId), 0..4)
+            .prop_map(|closing| Packet::Renewed { closing }),
         txn.clone().prop_map(Packet::Proposal),
         txn.clone().prop_map(Packet::Inform),
         (any::<i64>(), txn)

@@ -45,6 +45,10 @@ impl Follower {
                 self.on_leader_reply(ctx, packet);
                 None
             }
+            Packet::Renewed { closing } => {
+                self.on_renewed(ctx, closing);
+                None
+            }
             Packet::TransferLeadership { leader, last, round } if self.quorate => {
                 // A reconfig that is committed before this packet takes effect first, and may end this role itself.
                 self.after_commit(ctx).or_else(|| self.on_hand_over(ctx, leader, last, round))
@@ -88,7 +92,6 @@ impl Follower {
         self.feed_observers(ctx, FeedTrigger::Commit);
         ctx.report_to_standbys(self.epoch);
 
-        // A commit may arrive before this disk has the txn. Then the next durable write delivers it.
         ctx.deliver();
         if let Some(role) = ctx.leave_if_promoted() {
             return Some(role);

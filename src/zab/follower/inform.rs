@@ -16,7 +16,6 @@ use super::observers::{Observer, Observers};
 use crate::context::ZabContext;
 use crate::learner_feed::{FeedPosition, feed};
 use crate::membership::is_reconfig;
-use crate::packet::Proposal;
 use quorate_base::{LinkId, Millis, ServerId, SessionId, Zxid};
 
 /// With fewer guests, each gets a txn at once.
@@ -69,7 +68,7 @@ impl NewCommits {
         let mut commits = NewCommits::default();
         let committed = ctx.history.committed();
         for proposal in ctx.history.after(fed).take_while(|proposal| proposal.zxid <= committed) {
-            commits.sessions.extend(session_of(proposal));
+            commits.sessions.extend(proposal.session());
             commits.bytes += proposal.txn.len();
             commits.has_reconfig |= is_reconfig(proposal);
         }
@@ -171,9 +170,4 @@ impl Follower {
             self.drop_observer(ctx, link, "it is too slow to catch up");
         }
     }
-}
-
-/// The session whose request led to a txn: the beginning of its header.
-fn session_of(proposal: &Proposal) -> Option<SessionId> {
-    proposal.txn.first_chunk().map(|bytes| SessionId(i64::from_be_bytes(*bytes)))
 }

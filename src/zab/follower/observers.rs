@@ -21,7 +21,7 @@ use super::inform::{FeedTrigger, GuestBatch};
 use crate::context::ZabContext;
 use crate::effects::{SendOrder, ZabEvent};
 use crate::inspect::LearnerProgress;
-use crate::lease::{LocalRequester, Requester};
+use crate::lease::{LocalRequester, Renewer, Requester};
 use crate::packet::{FORWARDED_OPS, Packet, SYNC_OP};
 use crate::source_lag::SourceLag;
 use crate::sync_plan::StateSummary;
@@ -35,6 +35,8 @@ pub(super) struct Observers {
     pub(super) syncs: VecDeque<Requester>,
     /// Senders of pending session revalidations, oldest first.
     pub(super) revalidations: VecDeque<Requester>,
+    /// Senders of pending renewals, oldest first.
+    pub(super) renewals: VecDeque<Renewer>,
     pinged: Millis,
     /// The last committed txn that was sent to the observers in sync, or kept for them.
     pub(super) fed: Zxid,
@@ -203,6 +205,9 @@ impl Follower {
             (Packet::Pong { touched, .. }, _) => {
                 touched.into_iter().for_each(|(session, timeout)| self.touch(ctx, session, timeout));
             }
+            (Packet::Renew, _) if is_live && self.sends_renewals => {
+                self.send_renewal(ctx, Renewer::Learner(link))
+            }
             (Packet::Request(request), _) if is_live && request.op == SYNC_OP => {
                 // The sync may renew the observer's lease, which covers the traffic that it has reported.
                 self.flush_touches(ctx);
@@ -246,9 +251,12 @@ impl Follower {
                 }
             }
             (Some(Requester::Local(LocalRequester::Client)), Packet::Revalidated { session, valid }) => {
+                ctx.deliver(); // the txn that opened the session may have arrived in this step
                 ctx.effects.emit(ZabEvent::SessionRevalidated(session, valid));
             }
-            (Some(Requester::Local(requester)), _) => ctx.complete_sync(ctx.history.committed(), requester),
+            (Some(Requester::Local(requester)), _) => {
+                ctx.complete_sync(ctx.history.committed(), requester.to_event())
+            }
             (Some(Requester::LagProbe), _) => {
                 ctx.source_lag().into_iter().for_each(SourceLag::on_probe_reply)
             }

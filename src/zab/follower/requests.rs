@@ -6,11 +6,12 @@
 //!
 //! See also: requests of observers (`observers`), replies of the leader (`follower`).
 
+use super::inform::FeedTrigger;
 use super::{Follower, FollowerPhase};
 use crate::Zab;
 use crate::context::ZabContext;
 use crate::effects::SendOrder;
-use crate::lease::{LeaseKind, LocalRequester, Requester};
+use crate::lease::{LeaseKind, LocalRequester, Renewer, Requester};
 use crate::packet::{ForwardedRequest, Packet, SYNC_OP};
 use quorate_base::wire::Writer;
 use quorate_base::{DiskSpace, Millis, SessionId, Zxid};
@@ -143,9 +144,11 @@ impl Follower {
 
     /// Begins a renewal of the lease. With an Apache ZooKeeper leader it revalidates a session that does not exist: the
     /// reply follows every earlier commit, too, and a sync would prove no more.
-    pub(crate) fn renew_lease(&mut self, ctx: &mut ZabContext, requester: LocalRequester) {
-        if self.quorate {
-            // The touches go first, so that the leader has them when it replies.
+    pub(crate) fn renew_lease(&mut self, ctx: &mut ZabContext) {
+        let requester = LocalRequester::Lease(ctx.now.mono);
+        if self.sends_renewals {
+            self.send_renewal(ctx, Renewer::Local(ctx.now.mono));
+        } else if self.quorate {
             self.flush_touches(ctx);
             self.send_sync(ctx, requester, SessionId::NONE, 0, "/");
         } else {
@@ -156,6 +159,25 @@ impl Follower {
                 SendOrder::Unordered,
             );
         }
+    }
+
+    pub(super) fn send_renewal(&mut self, ctx: &mut ZabContext, renewer: Renewer) {
+        // The touches go first, so that the leader has them when it replies.
+        self.flush_touches(ctx);
+        self.observers.renewals.push_back(renewer);
+        self.send(ctx, Packet::Renew, SendOrder::Unordered);
+    }
+
+    /// Completes the oldest renewal, of this server or of an observer.
+    pub(super) fn on_renewed(&mut self, ctx: &mut ZabContext, closing: Vec<SessionId>) {
+        self.feed_observers(ctx, FeedTrigger::Commit); // the reply may deliver what they lack
+        let Some(renewer) = self.observers.renewals.pop_front() else { return };
+        if let Renewer::Learner(link) = renewer
+            && let Some(observer) = self.observers.links.get_mut(&link)
+        {
+            observer.catch_up(ctx, link, self.leader);
+        }
+        renewer.complete(ctx, closing);
     }
 
     pub(crate) fn revalidate(&mut self, ctx: &mut ZabContext, session: SessionId, timeout_ms: i32) {

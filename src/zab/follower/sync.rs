@@ -60,8 +60,22 @@ impl Follower {
         }
 
         self.quorate = mark.is_some();
-        self.lineage = mark.and_then(|mark| mark.lineage);
+        self.sends_renewals =
+            ctx.standby.is_none() && mark.as_ref().is_some_and(|mark| mark.accepts_renewals);
         self.epoch = epoch;
+
+        // A leader of release 0.2 names no ancestors.
+        self.lineage = mark.as_ref().and_then(|mark| mark.lineage);
+        let named = mark.map(|mark| mark.ancestors).filter(|it| self.lineage.is_some() && !it.is_empty());
+        self.ancestors = named.unwrap_or_else(|| ctx.ancestors_of(self.lineage));
+
+        // The server at this address may not be the one that was elected. A standby has its own checks of its source.
+        let is_stranger = self.lineage.is_some_and(|lineage| ctx.is_strange((lineage, &self.ancestors)));
+        if is_stranger && ctx.disk.is_whole() && !ctx.is_following() {
+            return Some(
+                self.retry_later(ctx, "no quorum of voters is known to follow the leader's history"),
+            );
+        }
 
         // A leader of this history cannot be in an epoch below one that a quorum has already accepted.
         if epoch < ctx.epochs.current && ctx.is_following() {
@@ -74,7 +88,9 @@ impl Follower {
         // Accepting an epoch was a promise to follow no leader of an earlier one. No leader relies on that of a
         // standby.
         if epoch < ctx.epochs.accepted && !ctx.is_following() {
-            return Some(self.retry_later(ctx));
+            // The leader either steps down for a new epoch, or refuses this server.
+            let reason = "the leader's epoch is older than this server's accepted epoch";
+            return Some(self.retry_later(ctx, reason));
         }
 
         // The reply waits for this write: from then on this server accepts no earlier leader, also after a restart.
@@ -88,10 +104,8 @@ impl Follower {
         None
     }
 
-    /// The leader's epoch is below the one that this server accepted. The leader either steps down for a new epoch, or
-    /// refuses this server.
-    fn retry_later(&mut self, ctx: &mut ZabContext) -> ZabRole {
-        let reason = "the leader's epoch is older than this server's accepted epoch";
+    /// Leaves a leader that this server cannot follow now, and looks for one again after a pause.
+    fn retry_later(&mut self, ctx: &mut ZabContext, reason: &str) -> ZabRole {
         if self.observer_master.is_some() {
             return self.resync(ctx, reason);
         }
@@ -128,6 +142,11 @@ impl Follower {
             Packet::Diff(..) | Packet::Trunc(..) if !ctx.disk.is_whole() => {
                 Some(self.resync(ctx, "expected SNAP"))
             }
+            // Applied txns were committed, and this disk may have their only copy.
+            Packet::Trunc(zxid, _) if ctx.has_applied_after(zxid) && self.observer_master.is_none() => {
+                ctx.on_applied_txns_missing(self.leader_epoch(), zxid);
+                Some(self.rejoin(ctx))
+            }
             // The same zxid may name different txns in the two logs, so no common prefix can be trusted.
             Packet::Diff(_, anchor) | Packet::Trunc(_, anchor)
                 if !ctx.history.agrees(anchor) || !self.may_keep_log(ctx) =>
@@ -158,6 +177,7 @@ impl Follower {
             }
             // Delivered txns are committed. A leader without them has another history.
             Packet::Snap { zxid, .. } if zxid < ctx.history.delivered() && ctx.disk.is_whole() => {
+                ctx.on_applied_txns_missing(self.leader_epoch(), zxid);
                 Some(self.refuse_to_join(ctx))
             }
             Packet::Snap { zxid, .. } => {
@@ -177,6 +197,10 @@ impl Follower {
         }
     }
 
+    fn leader_epoch(&self) -> LeaderEpoch {
+        LeaderEpoch { leader: self.leader, epoch: self.epoch }
+    }
+
     /// Whether the leader's history may be continued in this log. Txns that a standby has logged after its promotion
     /// were never delivered, and are truncated like uncommitted ones.
     fn may_keep_log(&self, ctx: &ZabContext) -> bool {
@@ -191,7 +215,9 @@ impl Follower {
 
     /// Receives the txns that this log lacks. It is a prefix of the leader's, so it takes that history's id first.
     fn continue_log(&mut self, ctx: &mut ZabContext, committed: Zxid) {
-        ctx.set_lineage(self.lineage.or(ctx.disk.lineage()));
+        if self.lineage.is_some() {
+            ctx.set_lineage(self.lineage, self.ancestors.clone());
+        }
         self.phase = FollowerPhase::Syncing(SyncProgress::new(ctx, committed));
     }
 
@@ -211,8 +237,8 @@ impl Follower {
         let FollowerPhase::InstallingSnapshot { zxid, queue } = &mut self.phase else { return None };
         let (zxid, queue) = (*zxid, std::mem::take(queue));
 
-        let from = LeaderEpoch { leader: self.leader, epoch: self.epoch };
-        ctx.replace_history(from, self.lineage, zxid, (body, digest));
+        let history = (self.lineage, self.ancestors.clone());
+        ctx.replace_history(self.leader_epoch(), history, zxid, (body, digest));
 
         // The queued packets continue the new history. The first one that ends this role discards the rest.
         self.phase = FollowerPhase::Syncing(SyncProgress::new(ctx, zxid));

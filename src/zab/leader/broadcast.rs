@@ -29,6 +29,7 @@ impl Leader {
     pub(crate) fn propose(&mut self, ctx: &mut ZabContext, proposal: Proposal) {
         self.last_proposed = proposal.zxid;
         self.uncommitted.add(proposal.zxid, ctx.now.mono);
+        self.renewals.on_proposed(&proposal);
         let reconfig = membership_of(&proposal);
         ctx.history.append(&mut ctx.effects, proposal);
         // Written after the txn, so that no disk has the proposed membership without its txn.
@@ -96,6 +97,7 @@ impl Leader {
         self.feed(ctx, ctx.id());
         ctx.deliver();
         self.complete_own_syncs(ctx);
+        self.complete_renewals(ctx);
 
         self.serve_if_delivered(ctx).or_else(|| self.continue_transfer(ctx))
     }

@@ -41,6 +41,10 @@ impl Leader {
             return None;
         };
 
+        if self.reject_stranger(ctx, link, mark.as_deref()) {
+            return None;
+        }
+
         // With an outdated membership this leader would count the wrong quorum.
         let version = ctx.membership.current().version;
         let reconfig = ctx.membership.reconfig();
@@ -56,11 +60,6 @@ impl Leader {
             return None;
         }
 
-        if ctx.is_other_ensemble(mark.as_deref()) {
-            self.drop_learner(ctx, link, "it belongs to another ensemble");
-            return None;
-        }
-
         // A learner that sends no id gets a negative one, which no member can have.
         let id = id.unwrap_or_else(|| {
             self.next_anonymous_id -= 1;
@@ -68,6 +67,15 @@ impl Leader {
         });
         if id == ctx.id() {
             self.drop_learner(ctx, link, "it has this server's id");
+            return None;
+        }
+
+        if self.is_impostor(ctx, id, accepted) {
+            self.drop_learner(
+                ctx,
+                link,
+                "another server with its id is in sync; check its myid and server lines",
+            );
             return None;
         }
 
@@ -109,6 +117,39 @@ impl Leader {
                 None
             }
         }
+    }
+
+    /// Returns whether a learner belongs to another ensemble. Its id, its epoch and its membership then count for nothing.
+    fn reject_stranger(
+        &mut self,
+        ctx: &mut ZabContext,
+        link: LinkId,
+        mark: Option<&QuorateExtension>,
+    ) -> bool {
+        if ctx.is_other_ensemble(mark) {
+            self.drop_learner(ctx, link, "it belongs to another ensemble");
+            return true;
+        }
+
+        // The link is left to its timeout, since the learner would open the next one at once.
+        let Some(expected) = mark.and_then(|mark| mark.lineage).filter(|it| ctx.is_misdialed(*it)) else {
+            return false;
+        };
+        if let Some(suppressed) = ctx.rejections.record(ctx.now.mono) {
+            warn!(history = %expected.id, suppressed, "ignoring a learner of another ensemble; check its server lines");
+        }
+        true
+    }
+
+    /// Whether a learner has the id of a live voter, but not its disk, which has accepted this epoch. If it took that
+    /// voter's link, the displaced voters could elect a second leader.
+    fn is_impostor(&self, ctx: &ZabContext, id: ServerId, accepted: Epoch) -> bool {
+        let is_live = |learner: &LearnerHandler| {
+            learner.id == id
+                && learner.is_in_sync()
+                && ctx.idle_time(learner.last_received) <= ctx.settings.tick
+        };
+        accepted < self.epoch && ctx.membership.is_voter(id) && self.learners.values().any(is_live)
     }
 
     /// Closes a guest's link unless the leader synchronizes the guest. Returns whether it was closed.
@@ -215,7 +256,9 @@ impl Leader {
             true => Some(ctx.extension_for_guest()),
             false => learner.quorate.then(|| ctx.extension()),
         };
-        let mark = mark.map(|mark| Box::new(QuorateExtension { lineage: self.lineage, ..mark }));
+        let (lineage, ancestors) = (self.lineage, ctx.ancestors_of(self.lineage));
+        let mark = mark
+            .map(|mark| Box::new(QuorateExtension { lineage, ancestors, accepts_renewals: true, ..mark }));
         ctx.effects.send(link, Packet::LeaderInfo { epoch: self.epoch, mark }, SendOrder::AfterSync);
     }
 
@@ -333,7 +376,7 @@ impl Leader {
         }
 
         // The id comes before the epoch, so that no disk has that epoch under the id of its predecessor.
-        ctx.set_lineage(self.lineage);
+        ctx.set_lineage(self.lineage, ctx.ancestors_of(self.lineage));
 
         // The current epoch is written only now: it tells later elections that this disk has the epoch's initial
         // history.

@@ -1,4 +1,4 @@
-//! Replies to syncs, of this server's clients, of its lease, and of learners.
+//! Replies to syncs, of this server's clients and of learners.
 //!
 //! Invariants:
 //! * a sync gets its reply only after a quorum has confirmed that it still followed this leader when the sync arrived.
@@ -11,10 +11,10 @@
 use std::collections::BTreeSet;
 
 use super::catch_up::send_committed;
-use super::{Leader, LeaderPhase, PingTargets};
+use super::pings::PingTargets;
+use super::{Leader, LeaderPhase};
 use crate::context::ZabContext;
-use crate::effects::SendOrder;
-use crate::lease::LocalRequester;
+use crate::effects::{SendOrder, ZabEvent};
 use crate::packet::Packet;
 use quorate_base::{LinkId, ServerId, Zxid};
 
@@ -36,9 +36,9 @@ impl PendingSync {
 
 impl Leader {
     /// Adds a sync of this server.
-    pub(crate) fn add_own_sync(&mut self, ctx: &mut ZabContext, requester: LocalRequester) {
+    pub(crate) fn add_own_sync(&mut self, ctx: &mut ZabContext) {
         if self.phase == LeaderPhase::Broadcast {
-            self.syncs.push_back((self.next_sync(), requester));
+            self.syncs.push_back(self.next_sync());
             self.request_confirmation(ctx);
         }
     }
@@ -52,17 +52,15 @@ impl Leader {
         }
     }
 
-    /// The number of pending syncs, without those of this server's lease.
     pub(super) fn pending_sync_count(&self) -> usize {
-        let own = self.syncs.iter().filter(|(_, requester)| *requester == LocalRequester::Client);
-        own.count() + self.learners.values().map(|learner| learner.syncs.len()).sum::<usize>()
+        self.syncs.len() + self.learners.values().map(|learner| learner.syncs.len()).sum::<usize>()
     }
 
     fn next_sync(&self) -> PendingSync {
         PendingSync { after: self.last_proposed, round: self.confirmation_round + 1 }
     }
 
-    fn request_confirmation(&mut self, ctx: &mut ZabContext) {
+    pub(super) fn request_confirmation(&mut self, ctx: &mut ZabContext) {
         // Only one round is in flight. All syncs that arrive meanwhile share the next one.
         self.requested_round = self.confirmation_round + 1;
         if self.confirmed_round == self.confirmation_round {
@@ -105,10 +103,8 @@ impl Leader {
     /// Completes the due syncs of this server.
     pub(super) fn complete_own_syncs(&mut self, ctx: &mut ZabContext) {
         let committed = self.committed_in_epoch(ctx);
-        while let Some((_, requester)) =
-            self.syncs.pop_front_if(|(sync, _)| sync.is_due(committed, self.confirmed_round))
-        {
-            ctx.complete_sync(ctx.history.committed(), requester);
+        while self.syncs.pop_front_if(|sync| sync.is_due(committed, self.confirmed_round)).is_some() {
+            ctx.complete_sync(ctx.history.committed(), ZabEvent::SyncCompleted);
         }
     }
 

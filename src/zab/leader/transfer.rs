@@ -292,12 +292,11 @@ impl Leader {
     }
 
     /// Steps down once every txn is delivered here, so that clients get their replies, and the successor has all of
-    /// them. A disk that hangs delivers nothing, so then the commit is enough.
+    /// them. A disk that hangs may stop the delivery, so then the commit is enough.
     pub(super) fn continue_transfer(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
         let Transfer { target: to, .. } = self.transfer?;
         let last = ctx.history.last();
-        let finished =
-            if self.fitness.is_disk_hanging(ctx) { ctx.history.committed() } else { ctx.history.delivered() };
+        let finished = if ctx.is_disk_hanging() { ctx.history.committed() } else { ctx.history.delivered() };
         if finished < last || self.acked_of(to) < last {
             return None;
         }

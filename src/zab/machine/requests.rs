@@ -2,14 +2,14 @@
 //! Each request goes to the current role.
 
 use super::{Zab, ZabRole};
+use crate::effects::ZabEvent;
 use crate::election::Looking;
 use crate::follower::Follower;
-use crate::lease::LocalRequester;
 use crate::packet::Proposal;
 use crate::standalone::Standalone;
 use quorate_base::{
-    DiskCondition, HistoryId, Lineage, LinkId, Millis, Now, OldFiles, Origin, SessionId, SnapshotBody, Write,
-    Zxid,
+    Ancestors, DiskCondition, HistoryId, Lineage, LinkId, Millis, Now, OldFiles, Origin, SessionId,
+    SnapshotBody, Write, Zxid,
 };
 
 impl Zab {
@@ -29,17 +29,28 @@ impl Zab {
         self.ctx.set_now(now);
 
         // After a crash the files may be those of either history, so they have no id until the snapshot is durable.
-        self.ctx.set_lineage(None);
+        self.ctx.set_lineage(None, Ancestors::default());
         let seq = self.ctx.effects.write(Write::Replace { zxid, body, digest, old: OldFiles::Replaced });
         self.ctx.history.replace(zxid, seq);
 
         let id = HistoryId::of_restore(digest, [digest, zxid.0.cast_unsigned()]);
-        self.ctx.set_lineage(Some(Lineage { id, epoch: zxid.epoch(), origin: Origin::Restore }));
+        let lineage = Lineage { id, epoch: zxid.epoch(), origin: Origin::Restore };
+        self.ctx.set_lineage(Some(lineage), Ancestors::default());
     }
 
     /// Whether the disk has all that the tree has. It does not while a restored or received snapshot is being stored.
     pub fn is_tree_durable(&self) -> bool {
         self.ctx.history.durable() >= self.ctx.history.delivered()
+    }
+
+    /// The last txn that is durable on this server.
+    pub fn durable(&self) -> Zxid {
+        self.ctx.history.durable()
+    }
+
+    /// The last txn that was delivered to the tree.
+    pub fn delivered(&self) -> Zxid {
+        self.ctx.history.delivered()
     }
 
     /// Proposes a txn. Its zxid must be `next_zxid`.
@@ -59,8 +70,10 @@ impl Zab {
     /// Dropped without a leader.
     pub fn sync(&mut self, session: SessionId, cxid: i32, path: &str) {
         match &mut self.role {
-            ZabRole::Standalone(_) => self.ctx.complete_sync(self.ctx.history.last(), LocalRequester::Client),
-            ZabRole::Leading(leader) => leader.add_own_sync(&mut self.ctx, LocalRequester::Client),
+            ZabRole::Standalone(_) => {
+                self.ctx.complete_sync(self.ctx.history.last(), ZabEvent::SyncCompleted)
+            }
+            ZabRole::Leading(leader) => leader.add_own_sync(&mut self.ctx),
             role => {
                 role.follower_mut().into_iter().for_each(|it| it.sync(&mut self.ctx, session, cxid, path))
             }

@@ -44,9 +44,26 @@ impl World {
         self.trace.push(format!("s{node} {}", shown(status)));
     }
 
+    /// Checks a txn that a server delivers before its own disk has it. Each other server is compared with the first one.
+    fn check_ahead_of_disk(&self, node: ServerId, proposal: &Proposal) {
+        let (n, zxid) = (&self.nodes[&node], proposal.zxid);
+        assert!(
+            !crate::membership::is_reconfig(proposal),
+            "s{node} delivers reconfig {zxid} before it is durable"
+        );
+        if n.tree.len() == self.canon.len() {
+            let holders =
+                self.nodes.iter().filter(|(_, it)| it.disk.holds(zxid)).map(|(id, _)| *id).collect();
+            let ensemble = n.zab.as_ref().expect("it runs").ensemble();
+            assert!(ensemble.is_quorum(&holders), "s{node} delivers {zxid}, which only {holders:?} have");
+        }
+    }
+
     pub(super) fn deliver(&mut self, node: ServerId, proposal: Proposal) {
+        if !self.nodes[&node].disk.holds(proposal.zxid) {
+            self.check_ahead_of_disk(node, &proposal);
+        }
         let n = self.nodes.get_mut(&node).expect("a node");
-        assert!(n.disk.holds(proposal.zxid), "s{node} delivers {} before it is durable", proposal.zxid);
         if matches!(n.status, ServerState::Leading(_)) {
             self.answered.insert(proposal.txn.clone());
         }

@@ -26,6 +26,8 @@ pub(super) struct Disk {
     proposed: Option<String>,
     pub(super) state: DiskState,
     pub(super) reached: Zxid,
+    /// The last txn that an earlier run has marked as applied.
+    pub(super) last_applied: Zxid,
     source: Option<quorate_base::SourceRecord>,
     /// Whether the disk is empty and has no vote.
     pub(super) is_blank: bool,
@@ -84,7 +86,7 @@ impl Disk {
             Write::Ensemble { current, proposed } => {
                 (self.current, self.proposed) = (Some(current), proposed);
             }
-            Write::State(state) => self.state = state,
+            Write::State(state) => self.state = *state,
             Write::Source(record) => self.source = Some(*record),
         }
     }
@@ -111,8 +113,9 @@ impl Disk {
         let condition = if self.last() == Zxid::NONE { DiskCondition::Empty } else { self.state.condition };
         ZabRecovered {
             epochs: self.epochs,
-            state: DiskState { condition, ..self.state },
+            state: DiskState { condition, ..self.state.clone() },
             reached: self.reached,
+            last_applied: self.last_applied,
             snapshot_zxid: self.snapshot_zxid(),
             txns: self.log.iter().cloned().collect(),
             source: self.source.clone(),

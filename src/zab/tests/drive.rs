@@ -58,10 +58,10 @@ impl World {
         result
     }
 
-    /// Writes a server's tree as a snapshot, and removes the log up to it.
+    /// Writes the durable part of a server's tree as a snapshot, and removes the log up to it.
     pub(super) fn snapshot(&mut self, node: ServerId) {
         let n = self.nodes.get_mut(&node).expect("a node");
-        let tree = n.tree.clone();
+        let tree = n.tree.iter().take_while(|(zxid, _)| n.disk.holds(*zxid)).cloned().collect();
         n.disk.take_snapshot(tree);
     }
 

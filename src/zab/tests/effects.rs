@@ -75,7 +75,7 @@ impl World {
                 self.propose_at(node, 5, &body);
             }
             ZabEvent::LearnerSync(link) => self.zab(node).sync_learner(link),
-            ZabEvent::LeaseRenewed(_) => {}
+            ZabEvent::LeaseRenewed(..) => {}
             ZabEvent::SyncCompleted => self.nodes.get_mut(&node).expect("a node").synced += 1,
             ZabEvent::RevalidateSession(link, _, session, _) => {
                 self.zab(node).revalidated(link, session, true)

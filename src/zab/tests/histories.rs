@@ -9,7 +9,7 @@ use super::*;
 use crate::Vote;
 use crate::packet::QuorateExtension;
 use crate::vote::{PeerReport, PeerRole};
-use quorate_base::{DiskCondition, DiskState, DiskSummary, OldFiles};
+use quorate_base::{Ancestors, DiskCondition, DiskState, DiskSummary, OldFiles};
 
 pub(super) fn lineage(id: u64, origin: Origin) -> Lineage {
     Lineage { id: HistoryId(id), epoch: Epoch(0), origin }
@@ -25,8 +25,46 @@ pub(super) fn disk_of_history_1(condition: DiskCondition) -> Disk {
     let mut disk = Disk::default();
     (disk.epochs.accepted, disk.epochs.current) = (Epoch(1), Epoch(1));
     disk.log.extend([1, 2].map(|counter| (zxid(counter), txn(zxid(counter), 5, b"x"))));
-    disk.state = DiskState { condition, lineage: Some(lineage(1, Origin::Empty)) };
+    disk.state = DiskState::new(condition, Some(lineage(1, Origin::Empty)));
     disk
+}
+
+/// The report of a member without txns.
+pub(super) fn report(condition: DiskCondition, epoch: Epoch, lineage: Option<Lineage>) -> PeerReport {
+    let disk = DiskSummary { condition, epoch, last: Zxid::ZERO, history: lineage.map(|it| it.id) };
+    let ancestors = Ancestors::default();
+    PeerReport { role: PeerRole::Member, disk, lineage, ancestors, ensemble_id: None, proposed: None }
+}
+
+#[test]
+fn trunc_or_snap_below_a_txn_that_was_applied_before_a_restart_sets_the_files_aside() {
+    let lineage = Some(lineage(1, Origin::Empty));
+    let mark = || Some(Box::new(QuorateExtension { lineage, ..QuorateExtension::default() }));
+    let snap = |counter| Packet::Snap { zxid: zxid(counter), body: Bytes::new() };
+    let restarted = |applied| {
+        let mut disk = disk_of_history_1(DiskCondition::Whole);
+        disk.last_applied = zxid(applied);
+        let mut solo = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk);
+        solo.follow(mark());
+        solo
+    };
+
+    for (applied, expected) in [(1, OldFiles::Deleted), (2, OldFiles::Replaced)] {
+        let mut solo = restarted(applied);
+        solo.hear(snap(1));
+        assert_eq!(solo.old_files, [expected]);
+
+        let mut solo = restarted(applied);
+        solo.hear(Packet::Trunc(zxid(1), None));
+        assert_eq!(solo.zab.inspect().last_logged, zxid(applied));
+    }
+
+    // The snapshot that follows the TRUNC may have a later zxid.
+    let mut solo = restarted(2);
+    solo.hear(Packet::Trunc(zxid(1), None));
+    solo.follow(mark());
+    solo.hear(snap(9));
+    assert_eq!(solo.old_files, [OldFiles::Replaced]);
 }
 
 #[test]
@@ -42,7 +80,10 @@ fn snapshot_deletes_only_files_that_its_history_continues() {
         (DiskCondition::Damaged, same, OldFiles::Damaged),
     ] {
         let mut solo = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk_of_history_1(condition));
-        solo.follow(Some(Box::new(QuorateExtension { lineage: of_leader, ..QuorateExtension::default() })));
+        let of_peers = report(DiskCondition::Whole, Epoch(0), of_leader);
+        solo.hear_report(2, PeerState::Following, &of_peers);
+        solo.hear_report(3, PeerState::Leading, &of_peers);
+        solo.hear_leader_info(&of_peers);
         solo.hear(Packet::Snap { zxid: zxid(9), body: Bytes::new() });
         assert_eq!(solo.old_files, [expected], "{condition} under {of_leader:?}");
         assert_eq!(solo.state.lineage, of_leader);
@@ -65,9 +106,7 @@ fn disk_that_is_not_whole_is_not_counted_and_gets_no_txns() {
 fn leader_learns_of_a_recovery_from_the_promise_of_an_empty_voter() {
     for (accepted, is_recovery) in [(Epoch(0), false), (Epoch(1_001), true)] {
         let mut solo = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk_of_history_1(DiskCondition::Whole));
-        let disk = DiskSummary { condition: DiskCondition::Incomplete, epoch: Epoch(0), last: Zxid::ZERO };
-        let report =
-            Some(Box::new(PeerReport { role: PeerRole::Member, disk, lineage: None, proposed: None }));
+        let report = Some(Box::new(report(DiskCondition::Incomplete, Epoch(0), None)));
         let vote = Vote { leader: id(1), zxid: zxid(2), round: 1, epoch: 1 };
         let state = PeerState::Looking;
         solo.tell(Input::Vote(
@@ -99,12 +138,8 @@ fn leader_that_hears_of_a_recovery_from_its_history_gives_up_its_vote() {
         let own = solo.state.lineage.expect("a leader names its history");
         let predecessor = Some(if is_successor { own.id } else { HistoryId(!own.id.0) });
         let origin = Origin::Recovery(Branch { predecessor, zxid: Zxid::ZERO });
-        let report = PeerReport {
-            role: PeerRole::Member,
-            disk: DiskSummary { condition: DiskCondition::Whole, epoch: Epoch(1_002), last: Zxid::ZERO },
-            lineage: Some(Lineage { epoch: Epoch(1_001), ..lineage(2, origin) }),
-            proposed: None,
-        };
+        let recovered = Lineage { epoch: Epoch(1_001), ..lineage(2, origin) };
+        let report = report(DiskCondition::Whole, Epoch(1_002), Some(recovered));
         let vote = Vote { leader: id(3), zxid: Zxid::ZERO, round: 1, epoch: 1_002 };
         let (state, report) = (PeerState::Looking, Some(Box::new(report)));
         solo.tell(Input::Vote(

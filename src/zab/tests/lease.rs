@@ -70,16 +70,18 @@ fn follower_sends_its_touches_before_the_sync_of_a_renewal() {
 
 #[test]
 fn renewal_behind_apache_waits_for_the_delivery_of_earlier_commits() {
-    let mut solo = following(settings(), None);
+    let mut solo = following(Settings { pinned_bytes_max: 0, ..settings() }, None);
     assert_eq!(solo.zab.lease_kind(), Some(LeaseKind::SyncLimit));
     let started = renew(&mut solo);
     assert_eq!(solo.sent.last(), Some(&Packet::Revalidate { session: SessionId::NONE, timeout_ms: 0 }));
 
     solo.is_disk_hanging = true;
-    solo.hear(Packet::Proposal(proposal(zxid(1))));
-    solo.hear(Packet::Commit(zxid(1)));
+    for counter in [1, 2] {
+        solo.hear(Packet::Proposal(proposal(zxid(counter))));
+        solo.hear(Packet::Commit(zxid(counter)));
+    }
     solo.hear(Packet::Revalidated { session: SessionId::NONE, valid: false });
-    assert_eq!(solo.renewed, []);
+    assert_eq!(solo.renewed, [], "the second txn is beyond the bound");
     solo.tell(Input::Synced(solo.zab.ctx.effects.written()));
     assert_eq!((solo.renewed, solo.revalidated), (vec![started], vec![]));
 }
@@ -143,8 +145,8 @@ fn status_after_hang(ms: u64, logging: &[u64]) -> ServerState {
 #[test]
 fn leader_with_a_hanging_disk_hands_over_only_if_the_others_commit() {
     let leading = ServerState::Leading(Epoch(2));
-    assert_eq!(status_after_hang(600, &[2, 3]), leading, "less than two thirds of syncLimit");
-    assert_eq!(status_after_hang(700, &[2, 3]), ServerState::Joining(id(3)));
+    assert_eq!(status_after_hang(950, &[2, 3]), leading, "less than syncLimit");
+    assert_eq!(status_after_hang(1_050, &[2, 3]), ServerState::Joining(id(3)));
     assert_eq!(status_after_hang(900, &[2]), leading);
     assert_eq!(status_after_hang(900, &[]), leading);
 }

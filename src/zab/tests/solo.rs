@@ -114,7 +114,7 @@ impl Solo {
                     written = Some(seq);
                     match write {
                         Write::Append { zxid, txn } => self.log.push((zxid, txn)),
-                        Write::State(state) => self.state = state,
+                        Write::State(state) => self.state = *state,
                         Write::Replace { old, .. } => self.old_files.push(old),
                         _ => {}
                     }
@@ -137,7 +137,7 @@ impl Solo {
                     self.zab.finish_step(now);
                 }
                 Effect::Event(ZabEvent::SyncCompleted) => self.synced += 1,
-                Effect::Event(ZabEvent::LeaseRenewed(started)) => self.renewed.push(started),
+                Effect::Event(ZabEvent::LeaseRenewed(started, _)) => self.renewed.push(started),
                 Effect::ReadLog(_, place) => self.log_reads.push(place.after),
                 Effect::Event(ZabEvent::SendSnapshot(link)) => {
                     let zxid = self.zab.inspect().last_delivered;

@@ -93,7 +93,7 @@ fn standby_keeps_its_data_if_the_source_does_not_continue_it() {
         (None, Packet::Trunc(zxid(1), None), "lacks txns"),
     ] {
         let mut solo = standby_on(disk_of_history_1(DiskCondition::Whole));
-        let before = solo.state;
+        let before = solo.state.clone();
         connect(&mut solo, -3);
         let mark = of_source
             .map(|_| Box::new(QuorateExtension { lineage: of_source, ..QuorateExtension::default() }));

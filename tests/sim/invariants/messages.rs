@@ -131,9 +131,11 @@ impl Sender {
                 (&[LearnerInfoSent], EpochAccepted)
             }
             Packet::Ack(_) => (&[EpochAccepted, InSync], InSync),
-            Packet::Pong { .. } | Packet::SpaceReport(_) | Packet::Request(_) | Packet::Revalidate { .. } => {
-                (&[InSync], InSync)
-            }
+            Packet::Pong { .. }
+            | Packet::SpaceReport(_)
+            | Packet::Request(_)
+            | Packet::Revalidate { .. }
+            | Packet::Renew => (&[InSync], InSync),
             Packet::LeaderInfo { .. } => (&[Fresh], LeaderInfoSent),
             Packet::Diff(..) | Packet::Trunc(..) | Packet::SnapPart(_) | Packet::Snap { .. } => {
                 (&[LeaderInfoSent], Syncing)
@@ -150,6 +152,7 @@ impl Sender {
             | Packet::Ping(_)
             | Packet::Revalidated { .. }
             | Packet::Sync
+            | Packet::Renewed { .. }
             | Packet::TransferLeadership { .. } => (&[Broadcasting], Broadcasting),
         };
 

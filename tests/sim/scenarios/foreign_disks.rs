@@ -12,6 +12,7 @@ use super::{run_scenario, setup_of};
 use crate::invariants::Invariants;
 use crate::nemesis::Crash;
 use crate::network::Slot;
+use crate::setup::Setup;
 use crate::tier::variants;
 use crate::trace::Detail;
 use crate::world::World;
@@ -24,7 +25,9 @@ const REFUSAL_STORED_MS: u64 = 2_500;
 impl World {
     /// Returns an ensemble that was started several times, so that its epoch is high, and that has ended.
     fn former_ensemble(variant: u64, starts: u32) -> World {
-        let mut former = World::new(setup_of(3, variant), Detail::Hash);
+        // Its txns stay in the log, so that the invariants catch any tree of the new ensemble that gets one.
+        let setup = Setup { has_endless_snapshots: true, ..setup_of(3, variant) };
+        let mut former = World::new(setup, Detail::Hash);
         for _ in 0..starts {
             former.await_service();
             former.crash_all(Crash::Kill);

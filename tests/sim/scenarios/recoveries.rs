@@ -306,3 +306,56 @@ fn member_that_missed_a_restore_joins_and_keeps_its_files() {
         },
     );
 }
+
+#[test]
+fn member_that_missed_two_recoveries_joins_the_sole_voter() {
+    run_variants(
+        "two recoveries",
+        VARIANTS,
+        |setup| setup,
+        |world| {
+            let (kept, lost) = world.some_voter();
+            world.assert_no_loss(&VOTERS);
+            world.end_writer(0);
+            world.crash_all(Crash::Power);
+            world.recover_from(&[kept]).expect("the first recovery succeeds");
+            world.restart(&[kept, lost[0]]);
+            world.add_voters(kept, &lost[..1]);
+
+            // The second disk knows the first history only from its leader.
+            world.check_members(&[kept, lost[0]]);
+            world.end_writers();
+            world.crash_all(Crash::Kill);
+            world.recover_from(&lost[..1]).expect("the second recovery succeeds");
+            world.restart(&lost);
+            world.check_members(&lost);
+        },
+    );
+}
+
+#[test]
+fn applied_txns_are_set_aside_after_a_rolled_back_disk_has_voted() {
+    // With fewer txns in memory, the leader would send a snapshot with a later zxid.
+    let with_long_tail = |setup| Setup { commit_log_count: 500, ..setup };
+    run_variants("rolled-back disk", VARIANTS, with_long_tail, |world| {
+        let (witness, others) = world.some_voter();
+        world.crash_each(&others, Crash::Kill);
+        let copy = world.servers[others[0].0].disk.copy(1);
+        world.start(others[0]);
+        world.await_writes(30);
+        world.assert_no_loss(&[witness, others[0]]);
+        world.end_writers();
+
+        world.crash_all(Crash::Kill);
+        world.empty_disk(others[0]);
+        world.servers[others[0].0].disk = copy;
+        world.restart(&others);
+        world.await_serving(&others);
+        world.start(witness);
+
+        let (missing, stored) = (world.settle(&VOTERS), stored_writes(world, &[witness]));
+        assert!(!missing.is_empty(), "the scenario loses no write");
+        let erased = missing.iter().find(|write| !stored.contains(write));
+        assert!(erased.is_none(), "durability: {erased:?} was applied, and is no longer in any file");
+    });
+}

@@ -9,7 +9,7 @@ use crate::replica::clients::Clients;
 use crate::replica::conn::unsent::UnsentBytes;
 use crate::replica::guests::Guests;
 use crate::replica::lease::{LeaseRenewer, ServerLease};
-use crate::replica::membership::{EffectiveMembership, MembershipSource, last_overridden_reconfig};
+use crate::replica::membership::{EffectiveMembership, MembershipSource};
 use crate::replica::meters::Meters;
 use crate::replica::namespace_stats::Namespaces;
 use crate::replica::role::{ServingRole, StatusTracker};
@@ -36,8 +36,11 @@ impl Replica {
 
         let mut snapshots = SnapshotScheduler::new(settings.snapshots, seed);
         snapshots.on_replaced(tree.image_bytes());
-        if let Some(zxid) = required_snapshot(&recovered, source, &settings) {
-            snapshots.require_after(zxid);
+
+        // Each start begins a log file, and jobs that keep the newest files of each kind count on a snapshot with it.
+        // The snapshot also keeps a later start from finding a reconfig that the configuration has overridden.
+        if recovered.applied_count > 0 || !recovered.txns.is_empty() {
+            snapshots.require_after(recovered.last_zxid());
         }
 
         // Even if the clock went back, new sessions must not reuse the ids of old ones.
@@ -58,6 +61,7 @@ impl Replica {
             epochs: recovered.epochs,
             state: recovered.state,
             reached: recovered.reached,
+            last_applied: recovered.last_applied,
             snapshot_zxid,
             txns: recovered.txns,
             source: recovered.source,
@@ -127,21 +131,6 @@ fn tree_of(recovered: &mut Recovered<Tree>, source: MembershipSource) -> Result<
         }
         Some(_) | None => Ok((tree, zxid)),
     }
-}
-
-/// Returns the txn after which a started server must take a snapshot, if there is one.
-fn required_snapshot(
-    recovered: &Recovered<Tree>,
-    source: MembershipSource,
-    settings: &Settings,
-) -> Option<Zxid> {
-    // The scheduler does not see the txns that are applied already, so a server that restarts often would never take one.
-    if recovered.applied_count > 0 {
-        return Some(recovered.last_zxid());
-    }
-
-    // A snapshot keeps a later start from finding an overridden reconfig in the log.
-    last_overridden_reconfig(source, settings, &recovered.txns)
 }
 
 /// Returns the time of the last txn in the log; 0 without one.

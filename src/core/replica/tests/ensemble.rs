@@ -301,10 +301,7 @@ fn server_with_a_lost_disk_syncs_by_snapshot() {
     ensemble.logs.remove(&server);
     ensemble.start(
         server,
-        Recovered {
-            state: DiskState { condition: DiskCondition::Empty, lineage: None },
-            ..Recovered::default()
-        },
+        Recovered { state: DiskState::new(DiskCondition::Empty, None), ..Recovered::default() },
     );
     ensemble.wait_for_service();
     let back = ensemble.client(server);

@@ -3,13 +3,13 @@
 use super::test_ensemble::{ClientConn, TestEnsemble};
 use super::*;
 
-fn client_with_timeout(ensemble: &mut TestEnsemble, server: i64, timeout_ms: i32) -> ClientConn {
+pub(super) fn client_with_timeout(ensemble: &mut TestEnsemble, server: i64, timeout_ms: i32) -> ClientConn {
     let conn = ensemble.connect(server, connect(timeout_ms, SessionId::NONE, &[]));
     assert_eq!(ensemble.take(conn).len(), 41, "the session is granted");
     conn
 }
 
-fn is_answered(ensemble: &mut TestEnsemble, conn: ClientConn) -> bool {
+pub(super) fn is_answered(ensemble: &mut TestEnsemble, conn: ClientConn) -> bool {
     !ensemble.closed.contains_key(&conn) && ensemble.request(conn, empty_request(-2, Op::Ping)).len() == 1
 }
 
@@ -160,4 +160,30 @@ fn lease_is_unlimited_only_while_a_server_is_a_quorum_by_itself() {
     assert_eq!(ensemble.err(conn, set_role("participant")), 0);
     assert!(service.lease.has_lapsed(much_later), "before the next renewal");
     assert!(is_answered(&mut ensemble, conn));
+}
+
+#[test]
+fn resume_is_granted_at_most_the_stored_timeout() {
+    let mut ensemble = TestEnsemble::new();
+    let first = client_with_timeout(&mut ensemble, 1, 6_000);
+    let session = ensemble.session(first);
+    for (server, requested, granted) in [(1, 30_000, 6_000), (2, 4_000, 4_000), (3, 30_000, 6_000)] {
+        let conn = ensemble.connect(server, connect(requested, session, &crate::session::password(session)));
+        assert_eq!(ensemble.take(conn)[8..12], i32::to_be_bytes(granted));
+    }
+}
+
+#[test]
+fn lagging_member_grants_no_resume_with_a_longer_timeout() {
+    for (requested, reply_bytes) in [(6_000, 41), (30_000, 0)] {
+        let mut ensemble = TestEnsemble::new();
+        let (leader, lagging) = (ensemble.leader(), ensemble.learners()[0]);
+        ensemble.delay_packets_to(lagging);
+        let first = client_with_timeout(&mut ensemble, leader, 6_000);
+        let session = ensemble.session(first);
+
+        let conn = ensemble.connect(lagging, connect(requested, session, &crate::session::password(session)));
+        ensemble.deliver_delayed();
+        assert_eq!(ensemble.take(conn).len(), reply_bytes);
+    }
 }

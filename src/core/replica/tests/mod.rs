@@ -19,6 +19,7 @@ mod read_only;
 mod reads;
 mod reap;
 mod sessions;
+mod slow_disks;
 mod storms;
 mod successor;
 mod test_ensemble;

@@ -30,17 +30,17 @@ fn standalone_server_serves_only_after_its_last_portion() {
 }
 
 #[test]
-fn snapshot_follows_a_start_that_has_applied_txns() {
+fn snapshot_follows_a_start_that_has_replayed_txns() {
     let mut server = TestServer::new();
     let conn = server.client();
     server.frames(conn, creates(3));
 
-    for applied_count in [0, 1] {
-        let recovered = Recovered { txns: server.txns.clone(), applied_count, ..Recovered::default() };
+    for (txns, expected) in [(Vec::new(), 0), (server.txns.clone(), 1)] {
+        let recovered = Recovered { txns, ..Recovered::default() };
         let mut replica = Replica::new(server.now, settings(), recovered, SEED).expect("it recovers");
         let snapshots =
             replica.step(server.now, Event::Tick).filter(|it| matches!(it, Effect::TakeSnapshot(_)));
-        assert_eq!(snapshots.count(), applied_count);
+        assert_eq!(snapshots.count(), expected);
     }
 }
 

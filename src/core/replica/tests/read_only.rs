@@ -253,7 +253,7 @@ fn damaged_disk_serves_no_read_only_clients() {
     for (condition, is_served) in [(DiskCondition::Whole, true), (DiskCondition::Damaged, false)] {
         let mut ensemble = read_only_ensemble();
         let (left, ..) = lose_quorum(&mut ensemble);
-        let (txns, state) = (ensemble.logs[&left].clone(), DiskState { condition, lineage: None });
+        let (txns, state) = (ensemble.logs[&left].clone(), DiskState::new(condition, None));
         ensemble.start(left, Recovered { txns, state, ..Recovered::default() });
         ensemble.wait(2_400);
         assert_eq!(ensemble.replicas[&left].inspect().is_read_only, is_served, "{condition}");

@@ -13,7 +13,7 @@ fn transfer_avoids_a_member_that_has_just_restarted() {
         ensemble.logs.remove(&learners[restarted]);
         ensemble.wait(3_000);
 
-        let state = DiskState { condition: DiskCondition::Empty, lineage: None };
+        let state = DiskState::new(DiskCondition::Empty, None);
         ensemble.start(learners[restarted], Recovered { state, ..Recovered::default() });
         ensemble.wait_for_service();
 

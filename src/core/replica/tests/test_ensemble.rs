@@ -39,6 +39,10 @@ pub(super) struct TestEnsemble {
     pub(super) trees_sent: usize,
     /// A server whose incoming packets are delayed, with those packets.
     lagging: Option<(i64, Vec<Event>)>,
+    /// The servers whose disks stall, with the reports that they owe.
+    stalled: BTreeMap<i64, Vec<Event>>,
+    /// The server and the zxid of each snapshot that was written.
+    pub(super) snapshots: Vec<(i64, Zxid)>,
     pub(super) change: fn(&mut Settings),
 }
 
@@ -76,6 +80,8 @@ impl TestEnsemble {
             reported: BTreeMap::new(),
             trees_sent: 0,
             lagging: None,
+            stalled: BTreeMap::new(),
+            snapshots: Vec::new(),
             change,
         };
         (1..=3).for_each(|id| ensemble.start(id, Recovered::default()));
@@ -192,7 +198,10 @@ impl TestEnsemble {
                     | Write::State(_)
                     | Write::Source(_) => {}
                 }
-                self.queue.push_back((id, Event::Zab(Input::Synced(seq))));
+                match self.stalled.get_mut(&id) {
+                    Some(reports) => reports.push(Event::Zab(Input::Synced(seq))),
+                    None => self.queue.push_back((id, Event::Zab(Input::Synced(seq)))),
+                }
             }
             Effect::Send(link, packet) => self.send((id, link), packet),
             Effect::SendAll(links, packets) => {
@@ -229,6 +238,7 @@ impl TestEnsemble {
                     .for_each(|conn| self.send_to_client((id, conn), ConnectionMessage::Notify(zxid)));
             }
             Effect::TakeSnapshot(image) => {
+                self.snapshots.push((id, image.zxid()));
                 self.queue.push_back((id, Event::SnapshotTaken(image.zxid(), Ok(()))));
             }
             Effect::TransferFinished(done) => self.transferred = Some(done),
@@ -270,6 +280,18 @@ impl TestEnsemble {
     pub(super) fn deliver_delayed(&mut self) {
         let (id, delayed) = self.lagging.take().expect("a server lags");
         self.queue.extend(delayed.into_iter().map(|event| (id, event)));
+        self.run();
+    }
+
+    /// Lets no write of a server become durable, until `resume_disks`.
+    pub(super) fn stall_disk(&mut self, id: i64) {
+        self.stalled.insert(id, Vec::new());
+    }
+
+    pub(super) fn resume_disks(&mut self) {
+        for (id, reports) in std::mem::take(&mut self.stalled) {
+            self.queue.extend(reports.into_iter().map(|report| (id, report)));
+        }
         self.run();
     }
 

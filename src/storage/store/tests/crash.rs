@@ -69,7 +69,7 @@ impl Model {
             Write::Ensemble { current, proposed } => {
                 self.ensemble = (Some(current.clone()), proposed.clone())
             }
-            Write::State(state) => self.state = *state,
+            Write::State(state) => self.state = DiskState::clone(state),
             Write::Source(_) => {}
         }
     }
@@ -148,7 +148,7 @@ fn steps(rng: &mut Rng) -> Vec<Step> {
     // A crash must not make the state stale, which would lose this.
     let lineage = Some(Lineage { id: HistoryId(7), epoch: Epoch(0), origin: Origin::Empty });
     let mut steps =
-        vec![Step::Batch(vec![Write::State(DiskState { condition: DiskCondition::Whole, lineage })])];
+        vec![Step::Batch(vec![Write::State(DiskState::new(DiskCondition::Whole, lineage).into())])];
     let mut version = 0;
     // After a truncation or replacement a new epoch begins, so that no zxid is used twice.
     let mut epoch = Epoch(1);
@@ -369,7 +369,7 @@ fn is_history(path: &Path) -> bool {
 /// Starts a member, and replaces its history as a leader does if the disk is damaged.
 fn refill(disk: &SimDisk, zxid: Zxid) -> Result<(), Error> {
     let (mut store, _) = open_as_member(disk)?;
-    let state = |condition| Write::State(DiskState { condition, lineage: None });
+    let state = |condition| Write::State(DiskState::new(condition, None).into());
     let replace = Write::Replace { zxid, body: body_at(zxid).into(), digest: 7, old: OldFiles::Damaged };
     let writes = [state(DiskCondition::Incomplete), replace, state(DiskCondition::Whole)];
     store.perform(&(1..).map(WriteSeq).zip(writes).collect::<Vec<_>>()).map(drop)

@@ -47,7 +47,9 @@ fn applied(disk: SimDisk, options: Options) -> Vec<i64> {
 
 /// Returns the disk with a mark that its txns are committed up to this one.
 fn committed(disk: SimDisk, zxid: i64) -> SimDisk {
-    open(&disk).0.snapshots().mark_committed(Zxid(zxid));
+    let (mut store, _) = open(&disk);
+    store.snapshots().mark_committed(Zxid(zxid));
+    store.raise_committed_mark();
     disk
 }
 

@@ -18,7 +18,7 @@ fn epochs(epoch: u32) -> Write {
 fn three_epochs() -> SimDisk {
     let disk = SimDisk::new(1);
     for epoch in 1..=3 {
-        let state = Write::State(DiskState { condition: Whole, lineage: LINEAGE });
+        let state = Write::State(DiskState::new(Whole, LINEAGE).into());
         let txns = [1, 2].map(|counter| append(Zxid::new(Epoch(epoch), counter)));
         perform(&mut open(&disk).0, [epochs(epoch), state].into_iter().chain(txns)).unwrap();
     }
@@ -49,7 +49,7 @@ fn missing_or_shorter_log_file_is_damage_until_it_is_put_back() {
             assert!(refusal(&disk).contains("`quorate recover CONFIG`"), "{name} {bytes:?}");
 
             disk.put(&log(name), &whole);
-            assert_eq!(state(&disk), DiskState { condition: Whole, lineage: LINEAGE });
+            assert_eq!(state(&disk), DiskState::new(Whole, LINEAGE));
         }
     }
 }
@@ -82,7 +82,7 @@ fn verdict_is_stored_before_the_first_write() {
     let promise = Write::Epochs(Epochs { accepted: Epoch(4), current: Epoch(3) });
     perform(&mut open_with(&disk, member()).unwrap().0, [promise]).unwrap();
     disk.put(&log("log.300000001"), &whole);
-    assert_eq!(state(&disk), DiskState { condition: Damaged, lineage: LINEAGE });
+    assert_eq!(state(&disk), DiskState::new(Damaged, LINEAGE));
     assert!(
         disk.read(&data("quorate-refusal")).is_ok() && refusal(&disk).contains("`quorate recover CONFIG`")
     );
@@ -105,7 +105,7 @@ fn epoch_files_are_rewritten_from_the_state() {
     {
         let disk = three_epochs();
         disk.put(&data(name), text.as_bytes());
-        assert_eq!(state(&disk), DiskState { condition: Whole, lineage: LINEAGE }, "{name} {text}");
+        assert_eq!(state(&disk), DiskState::new(Whole, LINEAGE), "{name} {text}");
         assert_eq!(disk.read(&data(name)).unwrap(), b"3");
     }
 }
@@ -124,7 +124,7 @@ fn state_that_another_server_has_left_stale_is_ignored() {
         |store| drop(perform(store, [replace(0x3_0000_0009, OldFiles::Deleted)])),
         |store| drop(perform(store, [append(Zxid(0x3_0000_0003))])),
     ];
-    assert_eq!(acts.map(of_other), [DiskState::default(); 3]);
+    assert_eq!(acts.map(of_other), [(); 3].map(|()| DiskState::default()));
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn cut_log_is_incomplete_and_not_damaged() {
         plan_truncation(&disk, &log("log.300000001"), TruncateAt::After(Zxid(0x3_0000_0001))).unwrap();
     truncate_in_place(&disk, &order).unwrap();
     for _ in 0..2 {
-        assert_eq!(state(&disk), DiskState { condition: Incomplete, lineage: LINEAGE });
+        assert_eq!(state(&disk), DiskState::new(Incomplete, LINEAGE));
     }
     perform(&mut open(&disk).0, [set_condition(Whole)]).unwrap();
     assert_eq!(condition(&disk), Whole);
@@ -202,10 +202,7 @@ fn offline_changes_keep_the_lineage_and_an_earlier_condition() {
     mark_condition(&disk, &layout(), Restored).unwrap();
     mark_condition(&disk, &layout(), LogLost).unwrap();
     let (_, found) = open(&disk);
-    assert_eq!(
-        (found.state, found.epochs.accepted),
-        (DiskState { condition: Restored, lineage: LINEAGE }, Epoch(9))
-    );
+    assert_eq!((found.state, found.epochs.accepted), (DiskState::new(Restored, LINEAGE), Epoch(9)));
 }
 
 #[test]
@@ -239,4 +236,34 @@ fn damaged_membership_is_read_from_its_copy_or_reported_as_lost() {
         open(&disk).0.mark_membership_unused().unwrap();
         assert_eq!(open(&disk).1.ensemble_lost, None);
     }
+}
+
+#[test]
+fn committed_mark_covers_only_durable_txns_of_the_present_history() {
+    let marked = |zxid, writes: Vec<Write>| {
+        let disk = written();
+        let (mut store, _) = open(&disk);
+        store.snapshots().mark_committed(Zxid(zxid));
+        perform(&mut store, appends(9..=9)).unwrap();
+        perform(&mut store, writes).unwrap();
+        drop(store);
+
+        // A later run logs txns that it does not apply.
+        let (mut store, found) = open(&disk);
+        perform(&mut store, appends(found.last_zxid().0 + 1..=20)).unwrap();
+        disk
+    };
+    let last_applied = |disk: SimDisk| open(&disk).1.last_applied;
+
+    assert_eq!(last_applied(marked(7, vec![])), Zxid(7));
+    assert_eq!(last_applied(marked(15, vec![])), Zxid(9));
+    assert_eq!(last_applied(marked(9, vec![replace(6, OldFiles::Replaced), append(Zxid(7))])), Zxid(6));
+    assert_eq!(last_applied(without_state(marked(7, vec![]))), Zxid::ZERO);
+}
+
+#[test]
+fn older_snapshot_under_the_name_of_the_last_txn_is_skipped() {
+    let disk = written();
+    disk.put(&data("snapshot.8"), &disk.read(&data("snapshot.4")).unwrap());
+    assert_eq!(zxids(&open(&disk).1), [5, 6, 7, 8]);
 }

@@ -14,7 +14,7 @@ use crate::effects::SendOrder;
 use crate::follower::Follower;
 use crate::learner_feed::{send_history, start_sync};
 use crate::membership::Reconfig;
-use crate::packet::Packet;
+use crate::packet::{Packet, QuorateExtension};
 use crate::sync_plan::{self, StateSummary, SyncPlan};
 use quorate_base::{LinkId, Zxid};
 
@@ -66,7 +66,9 @@ impl Follower {
         let Some(observer) = self.observers.links.get_mut(&link) else { return };
         (observer.id, observer.quorate, observer.stage) = (id, mark.is_some(), ObserverStage::EpochProposed);
         observer.is_guest = is_guest;
-        let mark = mark.map(|_| Box::new(if is_guest { ctx.extension_for_guest() } else { ctx.extension() }));
+        let mark = mark.map(|_| if is_guest { ctx.extension_for_guest() } else { ctx.extension() });
+        let mark =
+            mark.map(|mark| Box::new(QuorateExtension { accepts_renewals: self.sends_renewals, ..mark }));
         ctx.effects.send(link, Packet::LeaderInfo { epoch: self.epoch, mark }, SendOrder::InOrder);
     }
 

@@ -1,0 +1,58 @@
+//! A leader's pings: signs of life for its learners, whose replies confirm it.
+
+use super::Leader;
+use crate::context::ZabContext;
+use crate::effects::SendOrder;
+use crate::packet::Packet;
+use quorate_base::{LinkId, Millis, Zxid};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PingTargets {
+    All,
+    /// Only learners that run Quorate, which detect silence earlier.
+    Quorate,
+}
+
+impl Leader {
+    pub(super) fn ping_when_due(&mut self, ctx: &mut ZabContext) {
+        let (now, tick) = (ctx.now.mono, ctx.settings.tick.0);
+        // All learners get two pings per tick, as from Apache ZooKeeper, and Quorate learners four.
+        let all = now.since(self.pinged) >= Millis(tick / 2);
+        let quorate = all || now.since(self.pinged_quorate) >= Millis(tick / 4);
+
+        if all {
+            self.pinged = now;
+        }
+        if quorate {
+            self.pinged_quorate = now;
+            self.ping(ctx, if all { PingTargets::All } else { PingTargets::Quorate });
+        }
+    }
+
+    pub(super) fn ping(&mut self, ctx: &mut ZabContext, targets: PingTargets) {
+        self.feed(ctx, ctx.id()); // a ping may name a txn, which the learner must have before
+        let due = self.learners.iter().filter(|(_, learner)| {
+            learner.accepts_pings() && (targets == PingTargets::All || learner.quorate)
+        });
+        for link in due.map(|(link, _)| *link).collect::<Vec<_>>() {
+            self.ping_one(ctx, link);
+        }
+    }
+
+    pub(super) fn ping_one(&mut self, ctx: &mut ZabContext, link: LinkId) {
+        let Some(learner) = self.learners.get_mut(&link) else { return };
+
+        // The reply to this ping counts for the pending confirmation round, if there is one.
+        learner.on_ping(if self.confirmed_round < self.confirmation_round {
+            self.confirmation_round
+        } else {
+            0
+        });
+
+        // A Quorate learner serves clients after the first ping with a txn's zxid, so it gets none before it is in
+        // sync.
+        let is_in_sync = !learner.quorate || learner.is_in_sync();
+        let zxid = if is_in_sync { self.last_proposed } else { Zxid::NONE };
+        ctx.effects.send(link, Packet::Ping(zxid), SendOrder::InOrder);
+    }
+}

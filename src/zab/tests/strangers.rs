@@ -1,0 +1,245 @@
+//! Peers of another ensemble, or with an unrelated history.
+//!
+//! In: one server, and their notifications. Out: its vote, its membership and its stored state.
+//!
+//! See also: two whole ensembles (`tests/sim/scenarios/strangers.rs`).
+
+use super::histories::{disk_of_history_1, lineage, report};
+use super::solo::{LINK, Solo, leading_two, zxid};
+use super::*;
+use crate::Vote;
+use crate::packet::QuorateExtension;
+use crate::vote::PeerReport;
+use PeerState::{Following, Leading, Looking};
+use quorate_base::{Ancestors, DiskCondition};
+
+const EPOCH: Epoch = Epoch(1_001);
+
+fn member_of(voters: &[i64], observers: &[i64]) -> Solo {
+    let settings = Settings { ensemble_id: Some("ours".to_owned()), ..settings() };
+    Solo::with(settings, ensemble(voters, observers), disk_of_history_1(DiskCondition::Whole))
+}
+
+/// The report of a whole disk with history 9, which is better than that of the member by epoch and zxid.
+fn later(origin: Origin) -> PeerReport {
+    let lineage = Lineage { epoch: Epoch(1_000), ..lineage(9, origin) };
+    let mut report = report(DiskCondition::Whole, EPOCH, Some(lineage));
+    report.disk.last = Zxid::new(EPOCH, 1);
+    report
+}
+
+fn recovered_from(predecessor: Option<u64>) -> PeerReport {
+    later(Origin::Recovery(Branch { predecessor: predecessor.map(HistoryId), zxid: zxid(2) }))
+}
+
+/// A vote for server 3. With a report, it has a newer version of the membership.
+fn notification(state: PeerState, report: Option<PeerReport>) -> Notification {
+    let vote = Vote { leader: id(3), zxid: Zxid::new(EPOCH, 1), round: 1, epoch: EPOCH.0.into() };
+    let members = EnsembleConfig { version: vote.zxid, ..ensemble(&[1, 2, 3], &[]) };
+    let config = report.as_ref().map(|_| members.to_string());
+    Notification { state, vote, version: 2, config, history: None, report: report.map(Box::new) }
+}
+
+impl Solo {
+    pub(super) fn hear_report(&mut self, from: i64, state: PeerState, report: &PeerReport) {
+        self.tell(Input::Vote(id(from), notification(state, Some(report.clone()))));
+    }
+
+    pub(super) fn hear_leader_info(&mut self, report: &PeerReport) {
+        let (lineage, ancestors) = (report.lineage, report.ancestors.clone());
+        let mark = Some(Box::new(QuorateExtension { lineage, ancestors, ..QuorateExtension::default() }));
+        self.tell(Input::LinkUp { link: LINK, dialed: Some(id(3)) });
+        self.hear(Packet::LeaderInfo { epoch: EPOCH, mark });
+    }
+
+    fn assert_unchanged(&self) {
+        assert_eq!((self.zab.status(), self.zab.epochs().accepted), (ServerState::Looking, Epoch(1)));
+        assert_eq!(self.state, disk_of_history_1(DiskCondition::Whole).state);
+        assert!(self.version().epoch() < EPOCH);
+        assert!(self.votes.iter().all(|(_, sent)| sent.vote.leader == id(1)), "{:?}", self.votes);
+    }
+
+    fn names_recover(&self) -> bool {
+        self.zab.inspect().waiting.is_some_and(|reason| reason.contains("run `quorate recover`"))
+    }
+}
+
+#[test]
+fn stranger_changes_neither_vote_nor_membership_and_a_command_is_named() {
+    let with_other_id = PeerReport { ensemble_id: Some("theirs".to_owned()), ..recovered_from(Some(1)) };
+    let grown = later(Origin::Recovery(Branch { predecessor: None, zxid: Zxid(4) }));
+    for report in
+        [later(Origin::Empty), later(Origin::Restore), recovered_from(Some(8)), grown, with_other_id]
+    {
+        for state in [Looking, Following, Leading] {
+            let mut solo = member_of(&[1, 2, 3], &[]);
+            solo.hear_report(3, state, &report);
+            solo.assert_unchanged();
+            assert!(solo.names_recover(), "{state:?} {report:?}");
+        }
+    }
+}
+
+#[test]
+fn vote_for_a_stranger_is_not_adopted_from_a_peer_without_a_history_id() {
+    let mut solo = member_of(&[1, 2, 3], &[]);
+    solo.hear_report(3, Looking, &later(Origin::Restore));
+    solo.tell(Input::Vote(id(2), notification(Looking, None)));
+    solo.assert_unchanged();
+}
+
+#[test]
+fn stranger_at_the_address_of_the_elected_leader_gets_no_promise() {
+    let mut solo = member_of(&[1, 2, 3], &[]);
+    solo.elect();
+    solo.hear_leader_info(&later(Origin::Restore));
+    solo.assert_unchanged();
+}
+
+#[test]
+fn foreign_history_is_joined_once_a_quorum_of_own_voters_follows_it() {
+    let (mut solo, restored) = (member_of(&[1, 2, 3], &[4]), later(Origin::Restore));
+    solo.hear_report(4, Following, &restored);
+    solo.hear_report(3, Leading, &restored);
+    solo.assert_unchanged();
+
+    // The first of these ends the round, since it brings another membership.
+    for (from, state) in [(2, Following), (2, Following), (3, Leading)] {
+        solo.hear_report(from, state, &restored);
+    }
+    solo.hear_leader_info(&restored);
+    assert_eq!(solo.zab.epochs().accepted, EPOCH);
+}
+
+#[test]
+fn learner_that_has_dialed_a_stranger_does_not_displace_its_follower() {
+    let (mut disk, own) = (disk_of_history_1(DiskCondition::Whole), later(Origin::Restore));
+    disk.state.lineage = own.lineage;
+    let mut learner = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk);
+    learner.hear_report(2, Following, &own);
+    learner.hear_report(3, Leading, &own);
+    learner.tell(Input::LinkUp { link: LINK, dialed: Some(id(3)) });
+    let Some(Packet::LearnerInfo { mark, .. }) = learner.sent.pop() else { panic!("{:?}", learner.sent) };
+
+    let (mut leader, link) = (leading_two(), LinkId(10));
+    let info =
+        Packet::LearnerInfo { observer: false, accepted: EPOCH, id: Some(id(2)), config_version: None, mark };
+    leader.tell(Input::LinkUp { link, dialed: None });
+    leader.tell(Input::Packet(link, info));
+    assert_eq!((leader.zab.inspect().synced_followers(), leader.dropped), (1, vec![]));
+}
+
+#[test]
+fn quorum_of_server_ids_at_other_addresses_is_no_quorum_of_own_voters() {
+    for (own_host, peer_host, is_joined) in
+        [("far", Some("far"), false), ("0.0.0.0", Some("far"), false), ("0.0.0.0", None, true)]
+    {
+        let mut solo = member_of(&[1, 2, 3], &[]);
+        for (from, peer, state) in [(2, 3, Following), (3, 2, Leading)] {
+            let mut members = ensemble(&[1, 2, 3], &[]);
+            for (server, host) in [(from, own_host)].into_iter().chain(peer_host.map(|host| (peer, host))) {
+                members.members.get_mut(&id(server)).unwrap().addresses[0].host = host.to_owned();
+            }
+            let sent = notification(state, Some(later(Origin::Restore)));
+            solo.tell(Input::Vote(id(from), Notification { config: Some(members.to_string()), ..sent }));
+        }
+        assert_eq!(solo.zab.status() == ServerState::Joining(id(3)), is_joined, "{own_host} {peer_host:?}");
+        let reason = solo.zab.inspect().waiting.unwrap_or_default();
+        assert_eq!(reason.contains("identical server lines"), !is_joined, "{reason}");
+    }
+}
+
+#[test]
+fn serving_member_without_txns_yields_to_a_later_recovery() {
+    let mut solo = Solo::new(ensemble(&[1, 2, 3], &[4]));
+    solo.follow(Some(Box::new(QuorateExtension {
+        lineage: Some(lineage(1, Origin::Empty)),
+        ..Default::default()
+    })));
+    let new_leader = Packet::NewLeader { zxid: zxid(0), config: None };
+    for packet in [Packet::Diff(Zxid::ZERO, None), new_leader, Packet::UpToDate, Packet::Ping(Zxid::ZERO)] {
+        solo.hear(packet);
+    }
+    assert!(solo.zab.status().is_serving());
+
+    solo.hear_report(4, Leading, &recovered_from(Some(8)));
+    assert!(!solo.state.condition.is_whole());
+}
+
+#[test]
+fn sole_voter_yields_to_a_later_restore() {
+    let mut solo = member_of(&[1], &[3]);
+    let restored = notification(Leading, Some(later(Origin::Restore)));
+    solo.tell(Input::Vote(id(3), Notification { config: None, ..restored }));
+    assert!(!solo.state.condition.is_whole());
+}
+
+#[test]
+fn recovery_is_no_stranger_to_its_ancestors_or_without_a_predecessor_id() {
+    let second = PeerReport { ancestors: Ancestors::parse("8 1").unwrap(), ..recovered_from(Some(8)) };
+    for report in [second, recovered_from(None)] {
+        let mut solo = member_of(&[1, 2, 3], &[]);
+        solo.hear_report(3, Leading, &report);
+        assert!(!solo.state.condition.is_whole());
+
+        solo.elect();
+        solo.hear_leader_info(&report);
+        solo.hear(Packet::Snap { zxid: report.disk.last, body: Bytes::new() });
+        assert_eq!((solo.state.lineage, solo.state.ancestors), (report.lineage, report.ancestors));
+    }
+}
+
+#[test]
+fn automatic_recovery_does_not_choose_between_unrelated_whole_disks() {
+    let mut solo = Solo::on_disk(ensemble(&[1, 2, 3, 4], &[]), disk_of_history_1(DiskCondition::Incomplete));
+    let rival = PeerReport { lineage: Some(lineage(1, Origin::Empty)), ..later(Origin::Empty) };
+    let empty = report(DiskCondition::Empty, Epoch(0), None);
+    for (from, report) in [(2, rival), (3, later(Origin::Restore)), (4, empty)] {
+        let looking = Notification { config: None, ..notification(Looking, Some(report)) };
+        solo.tell(Input::Vote(id(from), looking));
+    }
+    assert!(!solo.zab.inspect().has_vote && solo.names_recover());
+}
+
+#[test]
+fn report_of_release_0_2_has_no_ensemble_id_and_no_ancestors() {
+    let (sent, mut frame) = (notification(Leading, Some(later(Origin::Restore))), bytes::BytesMut::new());
+    sent.encode(&mut frame);
+    let without_two_lengths = 4..frame.len() - 8;
+    assert_eq!(Notification::decode(frame.freeze().slice(without_two_lengths)), Ok(sent));
+}
+
+#[test]
+fn empty_learner_takes_the_link_of_a_voter_only_after_its_silence() {
+    let mut solo = leading_two();
+    for (link, expected) in [(LinkId(8), LinkId(2)), (LinkId(9), LinkId(9))] {
+        let (accepted, config_version, mark) = (Epoch(0), None, None);
+        let info = Packet::LearnerInfo { observer: false, accepted, id: Some(id(2)), config_version, mark };
+        solo.tell(Input::LinkUp { link, dialed: None });
+        solo.tell(Input::Packet(link, info));
+        assert_eq!(solo.zab.inspect().peers[0].link, expected);
+
+        for _ in 0..2 * TICK / STEP {
+            solo.now += STEP;
+            solo.tell(Input::Tick);
+        }
+    }
+}
+
+#[test]
+fn old_snapshot_of_a_leader_that_has_the_applied_txns_only_supersedes_the_files() {
+    let mut disk = disk_of_history_1(DiskCondition::Whole);
+    disk.last_applied = zxid(2);
+    let mut leader = report(DiskCondition::Whole, Epoch(1), disk.state.lineage);
+    leader.disk.last = zxid(2);
+    let mut solo = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk);
+    solo.elect();
+    solo.tell(Input::Vote(
+        id(3),
+        Notification { config: None, ..notification(Leading, Some(leader.clone())) },
+    ));
+
+    solo.hear_leader_info(&leader);
+    solo.hear(Packet::Snap { zxid: zxid(1), body: Bytes::new() });
+    assert_eq!(solo.old_files, [quorate_base::OldFiles::Superseded]);
+}
