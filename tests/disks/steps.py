@@ -58,6 +58,7 @@ def kill(servers):
     """Kills the servers at the same moment, so that none reacts to the end of another."""
     for server in servers:
         server.process.send_signal(signal.SIGSTOP)
+    os.waitid(os.P_PID, server.process.pid, os.WSTOPPED)  # its threads run until they notice the signal
     for server in servers:
         server.kill()
 

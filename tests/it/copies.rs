@@ -312,15 +312,17 @@ fn printed_restore_steps_restore_an_ensemble() {
         |line: &str| line.starts_with("! /zookeeper/config: mtime") || line.starts_with("+ session ");
     assert!(differs.lines().all(is_added_by_startup), "{differs}");
 
-    // A member that missed the restore does not bring its old tree back, even if only it and one restored
-    // member run.
+    // A member that missed the restore does not bring its old tree back. With only one restored member, it waits.
     assert_eq!(Client::connect(ensemble[1].port).create("/later", b""), 0);
     servers.iter_mut().for_each(Server::kill);
     for files in &ensemble[..2] {
         files.run(&format!("snapshot restore {file} --config zoo.cfg --epoch 2000")).expect_success();
     }
-    let _servers = start(&ensemble[1..]);
-    for files in &ensemble[1..] {
+    let mut servers: Vec<Server> = ensemble[1..].iter().map(ServerFiles::spawn).collect();
+    servers[1].wait_for("no quorum with one history");
+    servers.push(ensemble[0].spawn());
+    servers.iter_mut().for_each(Server::wait_until_serving);
+    for files in &ensemble {
         let mut client = Client::connect(files.port);
         client.sync("/");
         assert_eq!((client.data("/kept"), client.data("/later")), (Ok(b"old".into()), Err(-101)));

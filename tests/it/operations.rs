@@ -201,7 +201,8 @@ fn autopurge_runs_at_startup() {
     let mut server = Server::start(&dir, &config("autopurge.purgeInterval=1\n"), &[]);
     server.wait_for("old snapshots and logs purged");
     let is_snapshot = |name: &String| name.starts_with("snapshot.");
-    assert_eq!(dir.names("data/version-2").into_iter().filter(is_snapshot).count(), 3);
+    let count = dir.names("data/version-2").into_iter().filter(is_snapshot).count();
+    assert!((3..=4).contains(&count), "{count} snapshots; that of the start may follow the purge");
     assert!(server.stop().success());
 }
 

@@ -12,8 +12,8 @@ use super::{
     SIGNATURE, SNAP, SYNC, TRUNC, UP_TO_DATE,
 };
 use crate::packet::{AuthId, ForwardedRequest, Packet, PrevTxn};
-use quorate_base::Zxid;
 use quorate_base::wire::Writer;
+use quorate_base::{SessionId, Zxid};
 
 pub fn encode(packet: &Packet, out: &mut BytesMut) {
     let mut data = Writer::new();
@@ -57,14 +57,7 @@ pub fn encode(packet: &Packet, out: &mut BytesMut) {
             put(out, INFORM_AND_ACTIVATE, proposal.zxid, Some(&data.bytes));
         }
         Packet::Ping(zxid) => put(out, PING, *zxid, None),
-        Packet::Pong { zxid, touched } => {
-            for (session, timeout_ms) in touched {
-                data.i64(session.0).i32(*timeout_ms);
-            }
-
-            // The data may be empty, but never null: an Apache ZooKeeper leader fails on that.
-            put(out, PING, *zxid, Some(&data.bytes));
-        }
+        Packet::Pong { zxid, touched } => put_pong(out, *zxid, touched),
         Packet::SpaceReport(space) => {
             put_with(out, PING, Zxid::NONE, Some(&[]), Some(space_identity(*space)))
         }
@@ -88,6 +81,16 @@ pub fn encode(packet: &Packet, out: &mut BytesMut) {
             put(out, HAND_OVER, *last, Some(&data.bytes));
         }
     }
+}
+
+fn put_pong(out: &mut BytesMut, zxid: Zxid, touched: &[(SessionId, i32)]) {
+    let mut data = Writer::new();
+    for (session, timeout_ms) in touched {
+        data.i64(session.0).i32(*timeout_ms);
+    }
+
+    // The data may be empty, but never null: an Apache ZooKeeper leader fails on that.
+    put(out, PING, zxid, Some(&data.bytes));
 }
 
 fn put_learner_info(packet: &Packet, out: &mut BytesMut) {

@@ -91,7 +91,17 @@ impl Leader {
         learner.quorate = mark.is_some();
         learner.is_guest = is_guest;
         learner.stage = LearnerStage::Identified;
+        self.on_identified(ctx, link, id, accepted)
+    }
 
+    /// Counts the epoch that a learner has accepted, or sends it the one that is already chosen.
+    fn on_identified(
+        &mut self,
+        ctx: &mut ZabContext,
+        link: LinkId,
+        id: ServerId,
+        accepted: Epoch,
+    ) -> Option<ZabRole> {
         match self.phase {
             LeaderPhase::Discovery => {
                 // Only voters count towards the quorum. The epoch of another learner is respected, too, or it could not

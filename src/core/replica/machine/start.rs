@@ -34,14 +34,7 @@ impl Replica {
             EffectiveMembership::new(&settings, &recovered)?;
         let (mut tree, snapshot_zxid) = tree_of(&mut recovered, source)?;
 
-        let mut snapshots = SnapshotScheduler::new(settings.snapshots, seed);
-        snapshots.on_replaced(tree.image_bytes());
-
-        // Each start begins a log file, and jobs that keep the newest files of each kind count on a snapshot with it.
-        // The snapshot also keeps a later start from finding a reconfig that the configuration has overridden.
-        if recovered.applied_count > 0 || !recovered.txns.is_empty() {
-            snapshots.require_after(recovered.last_zxid());
-        }
+        let snapshots = schedule_snapshots(&settings, &recovered, &tree, seed);
 
         // Even if the clock went back, new sessions must not reuse the ids of old ones.
         let ids = SessionIds::new(settings.zab.id, now.wall_ms.max(time_of_last(&recovered)), seed);
@@ -131,6 +124,23 @@ fn tree_of(recovered: &mut Recovered<Tree>, source: MembershipSource) -> Result<
         }
         Some(_) | None => Ok((tree, zxid)),
     }
+}
+
+fn schedule_snapshots(
+    settings: &Settings,
+    recovered: &Recovered<Tree>,
+    tree: &Tree,
+    seed: u64,
+) -> SnapshotScheduler {
+    let mut snapshots = SnapshotScheduler::new(settings.snapshots, seed);
+    snapshots.on_replaced(tree.image_bytes());
+
+    // Each start begins a log file, and jobs that keep the newest files of each kind count on a snapshot with it.
+    // The snapshot also keeps a later start from finding a reconfig that the configuration has overridden.
+    if recovered.applied_count > 0 || !recovered.txns.is_empty() {
+        snapshots.require_after(recovered.last_zxid());
+    }
+    snapshots
 }
 
 /// Returns the time of the last txn in the log; 0 without one.
