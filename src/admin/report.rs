@@ -79,6 +79,7 @@ pub struct MemberDocument {
     pub refused: Vec<RefusedServer>,
     pub peers: Vec<PeerReport>,
     pub disk: DiskReport,
+    pub memory: MemoryReport,
     pub certificates: Vec<PortCertificate>,
     /// `None` unless the server follows another ensemble, or has followed one.
     #[serde(serialize_with = "serialize_source")]
@@ -184,6 +185,34 @@ pub struct DiskReport {
     pub set_aside_bytes: u64,
     pub free_bytes: Option<u64>,
     pub reserve_bytes: Option<u64>,
+}
+
+/// The size of a server's tree in relation to its memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct MemoryReport {
+    pub tree_bytes: u64,
+    /// The largest tree that its memory limit allows; `None` without a limit, and from an older server.
+    pub tree_limit_bytes: Option<u64>,
+    /// Whether it leads, and refuses writes that enlarge the tree.
+    pub growth_refused: bool,
+}
+
+impl MemoryReport {
+    /// The share of its limit from which a tree is reported, as in the alert `QuorateMemoryNearlyFull`.
+    const WARNING_PERCENT: u64 = 80;
+
+    /// Returns a sentence without a remedy if the tree is near its limit.
+    pub fn warning(&self) -> Option<String> {
+        if self.growth_refused {
+            return Some("memory limit reached: writes that enlarge the tree are refused".to_owned());
+        }
+        let limit = self.tree_limit_bytes?;
+        let percent = self.tree_bytes.saturating_mul(100).checked_div(limit)?;
+        (percent >= Self::WARNING_PERCENT).then(|| {
+            format!("the tree takes {percent} % of the {} MiB that the memory limit allows", limit >> 20)
+        })
+    }
 }
 
 /// The certificates on one kind of port.
@@ -392,6 +421,7 @@ mod tests {
         "source": {"isConnected": true, "lag": 2, "ageSeconds": null, "differences": [], "errors": ["no route"]},
         "waiting": null, "reason": null, "history": null, "adminPort": 8080,
         "standby": {"content": "server.100=b:2888:3888", "sourceClients": ["a:2181"]},
+        "memory": {"treeBytes": 4096, "treeLimitBytes": 84934656, "growthRefused": false},
         "nearLimits": [], "pendingSyncs": 0, "connections": 118, "version": "0.2.0", "uptimeSeconds": 77}"#;
 
     fn assert_round_trip<T: Serialize + DeserializeOwned>(json: &Value) {

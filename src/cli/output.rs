@@ -16,6 +16,9 @@ use std::process::ExitCode;
 use quorate_admin::environment::Console;
 use quorate_server::Failure;
 
+/// The causes of `ThrottledOp`, which the code does not distinguish.
+pub const THROTTLE_CAUSES: &str = "disk full, memory limit or request limit";
+
 /// A command could not write to standard output.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot write to standard output")]

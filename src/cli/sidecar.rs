@@ -3,7 +3,7 @@
 //! In: [`SidecarArgs`]. Out: the settings of a guest, and its exit code.
 //!
 //! Invariants:
-//! * the data directory holds a copy: it may be emptied while the sidecar is stopped.
+//! * the copy of the data is only in memory; the directory may be emptied while the sidecar is stopped.
 //!
 //! See also: the server (`server`).
 
@@ -28,7 +28,7 @@ pub struct SidecarArgs {
     /// Address at which the application connects to the sidecar.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:2181")]
     pub listen: String,
-    /// Directory for a copy of the data [default: $XDG_DATA_HOME/quorate/sidecar, else ~/.local/share/quorate/sidecar].
+    /// Directory for a few small files [default: $XDG_DATA_HOME/quorate/sidecar, else ~/.local/share/quorate/sidecar].
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
     /// Port of the probes /startupz, /readyz and /livez; /startupz fails until the sidecar is in sync.
@@ -64,10 +64,8 @@ pub fn run(args: &SidecarArgs) -> anyhow::Result<ExitCode> {
         ("tickTime", "2000".to_owned()),
         ("admin.serverPort", args.probe_port.to_string()),
         ("maxClientCnxns", "0".to_owned()),
-        // The ensemble has the data, so this copy need not be durable.
+        // The ensemble has the data, so no file need be durable.
         ("forceSync", "no".to_owned()),
-        ("preAllocSize", "1024".to_owned()),
-        ("autopurge.purgeInterval", "1".to_owned()),
         ("4lw.commands.whitelist", "srvr,mntr,ruok,isro".to_owned()),
     ];
 

@@ -45,6 +45,8 @@ pub struct Identity {
     pub has_tls: bool,
     /// The default of `network.external.plaintext`: true for ensembles that were created by an operator before 0.3.
     pub has_external_plaintext: bool,
+    /// The default of `config.refuseGrowth`: false for ensembles that were created by an operator before 0.3.
+    pub refuses_growth: bool,
     /// Random text that changes whenever a lost Secret is rebuilt, so that members are restarted. Servers of earlier releases
     /// read the new password of `super` only then.
     pub rebuilt: Option<String>,
@@ -124,6 +126,7 @@ impl Identity {
             super_password: fresh.super_password,
             has_tls: true,
             has_external_plaintext: false,
+            refuses_growth: true,
             rebuilt: None,
             empty_folder: None,
         }
@@ -154,6 +157,7 @@ impl Identity {
             super_password: required("superPassword")?,
             has_tls: text("tls")?.is_some(),
             has_external_plaintext: text("externalPlaintext")?.is_none(),
+            refuses_growth: text("refuseGrowth")?.is_some(),
             rebuilt: text("rebuilt")?,
             empty_folder: text("emptyFolder")?,
         })
@@ -175,6 +179,7 @@ impl Identity {
             ("bootstrap", source.map(|source| serde_json::json!(source).to_string())),
             ("tls", self.has_tls.then(|| "on by default".to_owned())),
             ("externalPlaintext", (!self.has_external_plaintext).then(|| "off by default".to_owned())),
+            ("refuseGrowth", self.refuses_growth.then(|| "on by default".to_owned())),
             ("ensemble", self.ensemble.clone()),
             ("rebuilt", self.rebuilt.clone()),
             ("emptyFolder", self.empty_folder.clone()),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::admin::report::{MemberDocument, PortCertificate, SourceReport, parse_zxid};
+use crate::admin::report::{MemberDocument, MemoryReport, PortCertificate, SourceReport, parse_zxid};
 use crate::base::{DiskCondition, DiskSpace, EnsembleConfig, Epoch, HistoryId, ServerId, Zxid};
 use crate::desired_state::PeerTlsMode;
 
@@ -54,6 +54,7 @@ pub struct MemberReport {
     pub disk: DiskState,
     /// Free space on the fullest of its volumes.
     pub space: DiskSpace,
+    pub memory: MemoryReport,
     /// Whether all voters have reported, and only a recovery lets them continue.
     pub needs_recovery: bool,
     /// `None` unless the server follows another ensemble, or has followed one.
@@ -130,6 +131,7 @@ impl MemberReport {
                 Some("Scarce") => DiskSpace::Scarce,
                 Some(_) | None => DiskSpace::Enough,
             },
+            memory: document.memory,
             needs_recovery: document.disk.needs_recovery,
             is_standby: document.is_standby(),
             history: document.history.as_ref().and_then(|history| HistoryId::parse(&history.id)),

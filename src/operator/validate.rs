@@ -147,6 +147,7 @@ pub fn validate(
         // `plan::tls` derives this from the observed state.
         tls: None,
         settings,
+        refuses_growth: false,
         spec,
     })
 }

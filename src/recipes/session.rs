@@ -29,6 +29,7 @@ pub struct Session {
     connect: Arc<Connect>,
     /// The ACL of new nodes; `None` opens them to all.
     acl: Option<Arc<[Acl]>>,
+    on_throttled: fn(&str),
 }
 
 impl std::fmt::Debug for Session {
@@ -62,12 +63,18 @@ impl Session {
     {
         let client = connect().await.map_err(Error::Connect)?;
         let connect = Arc::new(move || connect().boxed());
-        Ok(Session { client, runtime: Handle::current(), connect, acl: None })
+        Ok(Session { client, runtime: Handle::current(), connect, acl: None, on_throttled: |_| {} })
     }
 
     /// Sets the ACL of the nodes that recipes create. Without it, they are open to all.
     pub fn with_acl(self, acl: &[Acl]) -> Session {
         Session { acl: Some(acl.into()), ..self }
+    }
+
+    /// Sets a function that gets the path of each throttled request: a disk is full, or the tree is at its memory limit.
+    /// Recipes repeat such a request until it succeeds.
+    pub fn with_throttle_listener(self, on_throttled: fn(&str)) -> Session {
+        Session { on_throttled, ..self }
     }
 
     /// Opens another session with the same settings.
@@ -101,6 +108,10 @@ impl Session {
     /// Converts the outcome of a request. Returns `None` if the request should be repeated, although it may have taken
     /// effect.
     pub(crate) async fn settle<T>(&self, path: &str, outcome: Result<T, zk::Error>) -> Result<Option<T>> {
+        if matches!(outcome, Err(zk::Error::Throttled)) {
+            (self.on_throttled)(path);
+        }
+
         match outcome {
             // No pause: the client holds the next request back until it is connected.
             Err(zk::Error::ConnectionLoss) => Ok(None),

@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
 
 use super::exit::re_exec;
+use super::memory_limit::{self, UNLIMITED};
 use crate::config::GuestSettings;
 
 /// The file in the guest's directory with the number of failed attempts.
@@ -29,12 +30,6 @@ const STABLE_AFTER: Duration = Duration::from_secs(300);
 const BACKOFF: Duration = Duration::from_secs(3600);
 /// Interval of the memory check. It is short, since a snapshot arrives at some hundred MiB per second.
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// Control groups without a limit report a number beyond this one.
-const UNLIMITED: u64 = 1 << 60;
-/// Size of the pages in which the kernel counts the memory of a process.
-const PAGE_BYTES: u64 = 4096;
-/// Files with the memory limit of a container, for both versions of control groups.
-const GROUP_LIMITS: [&str; 2] = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
 
 /// Counts the attempts of a guest to load the data, across restarts.
 #[derive(Clone, Debug)]
@@ -46,11 +41,7 @@ pub struct CrashLoopGuard {
 impl CrashLoopGuard {
     /// Creates the guard of the guest whose data is in `dir`. The default limit is 90 % of the container's.
     pub fn new(guest: &GuestSettings, dir: &Path) -> CrashLoopGuard {
-        let cgroup_limit = || {
-            let limits =
-                GROUP_LIMITS.iter().filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok());
-            limits.min().map_or(u64::MAX, |limit: u64| limit / 10 * 9)
-        };
+        let cgroup_limit = || memory_limit::of_process().map_or(u64::MAX, |limit| limit / 10 * 9);
         CrashLoopGuard { file: dir.join(FILE), limit_bytes: guest.memory_bytes.unwrap_or_else(cgroup_limit) }
     }
 
@@ -127,10 +118,14 @@ impl CrashLoopGuard {
 
 /// Returns the resident memory of this process, without file pages, which the kernel can reclaim.
 fn resident_bytes() -> u64 {
-    let pages = fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let mut pages = pages.split(' ').skip(1).map(|field| field.parse().unwrap_or(0));
-    let (resident, shared): (u64, u64) = (pages.next().unwrap_or(0), pages.next().unwrap_or(0));
-    resident.saturating_sub(shared) * PAGE_BYTES
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let kib = |key: &str| {
+        let value = status.lines().find_map(|line| line.strip_prefix(key))?;
+        value.split_whitespace().next()?.parse::<u64>().ok()
+    };
+
+    // Some sandboxes report only the total.
+    kib("RssAnon:").or_else(|| kib("VmRSS:")).unwrap_or(0) * 1024
 }
 
 #[cfg(test)]

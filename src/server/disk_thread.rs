@@ -8,24 +8,28 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::sync::watch;
 use tracing::{error, warn};
 
+use super::disk_queue::DiskQueue;
 use super::exit::{Failure, WRITE_FAILED};
+use crate::config::Config;
 use crate::net::admin::health::Health;
+use crate::net::backpressure::Backpressure;
 use crate::net::stats::ServerStats;
 use quorate_base::{DiskSpace, Millis, WriteSeq};
-use quorate_storage::{DiskReport, DiskWriter, Store};
+use quorate_storage::{DiskReport, Store};
 
 /// Starts the disk thread. A disk failure ends the process at once, so that nothing is acknowledged after it.
 pub fn start(
     store: Store,
+    (config, backpressure): (&Config, &Arc<Backpressure>),
     stats: Arc<ServerStats>,
     health: Arc<Health>,
     slow_sync: Arc<AtomicU64>,
-) -> Result<(DiskWriter, watch::Receiver<WriteSeq>, watch::Receiver<DiskSpace>), Failure> {
+) -> Result<(DiskQueue, watch::Receiver<WriteSeq>, watch::Receiver<DiskSpace>), Failure> {
     let (durable, receiver) = watch::channel(WriteSeq(0));
     let (disk_space, disk_space_receiver) = watch::channel(DiskSpace::Enough);
     let mut synced = WriteSeq(0);
 
-    let writer = DiskWriter::start(store, move |report| match report {
+    let report = move |report| match report {
         DiskReport::Durable { seq, took } => {
             let millis = Millis::from(took).0;
             stats.sync_time.observe(millis);
@@ -53,8 +57,12 @@ pub fn start(
             eprintln!("quorate server: {failure}");
             std::process::exit(i32::from(WRITE_FAILED));
         }
-    });
+    };
 
+    let writer = match config.guest {
+        Some(_) => Ok(DiskQueue::discarding(store, report)),
+        None => DiskQueue::start(store, Arc::clone(backpressure), report),
+    };
     let writer =
         writer.map_err(|error| Failure::Unexpected(format!("cannot start the disk thread: {error}")))?;
     Ok((writer, receiver, disk_space_receiver))

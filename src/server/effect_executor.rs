@@ -18,12 +18,13 @@ use tracing::{debug, info, warn};
 
 use super::clock;
 use super::configured_membership::ConfiguredMembership;
+use super::disk_queue::DiskQueue;
 use super::identity::DiskIdentity;
 use super::listeners::Listeners;
 use super::peer_transports::PeerTransports;
 use super::replication_timer::LoggedTxns;
 use super::write_scheduler::WriteScheduler;
-use crate::config::{Config, HistorySettings};
+use crate::config::Config;
 use crate::net::admin::health::Health;
 use crate::net::client::audit::log_deleted_ephemerals;
 use crate::net::client::port::{ClientPort, Delivery};
@@ -32,7 +33,7 @@ use crate::net::stats::ServerStats;
 use quorate_base::{EnsembleConfig, LogThrottle, Millis, ServerId, SourceRecord, Write, WriteSeq};
 use quorate_core::replica::event::{Effect, Event};
 use quorate_core::tree::ExceededLimit;
-use quorate_storage::{DiskWriter, Snapshots};
+use quorate_storage::Snapshots;
 use quorate_zab::effects::ServerState;
 
 /// Minimum interval of log lines about exceeded quotas, as in Apache ZooKeeper. Suppressed lines are counted.
@@ -92,9 +93,6 @@ pub struct EffectExecutor {
     tasks: TaskTracker,
     /// The identity of the disk; `None` if the configuration names no identity files.
     pub identity: Option<DiskIdentity>,
-    /// Number of snapshots that a purge keeps.
-    pub snapshots_kept: u32,
-    pub history: HistorySettings,
     /// Whether clients are served while this server leads.
     leader_serves: bool,
     /// The membership in the configuration, which has the addresses of this server.
@@ -113,7 +111,7 @@ pub struct EffectExecutor {
 impl EffectExecutor {
     /// Creates the executor of a server without a leader.
     pub fn new(
-        writer: DiskWriter,
+        writer: DiskQueue,
         snapshots: Snapshots,
         parts: ExecutorParts,
         identity: Option<DiskIdentity>,
@@ -139,8 +137,6 @@ impl EffectExecutor {
             inbox,
             tasks,
             identity,
-            snapshots_kept: config.storage.snapshots_kept,
-            history: config.storage.history,
             leader_serves: config.connections.leader_serves,
             configured: ConfiguredMembership::new(config),
             is_outsider: config.guest.is_some(),

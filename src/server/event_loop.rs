@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 use std::future::ready;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
@@ -20,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::effect_executor::EffectExecutor;
+use super::housekeeper::{Housekeeper, PurgePolicy};
 use super::identity::DiskIdentity;
 use super::inbox::Inbox;
 use super::stage_timer::StageTimer;
@@ -54,10 +56,7 @@ pub struct EventLoop {
     pub pending_replies: VecDeque<PendingReply>,
     /// Requests for a snapshot that wait for the one being written, oldest first.
     pub snapshot_requests: VecDeque<oneshot::Sender<Result<SavedSnapshot, String>>>,
-    /// Interval of the purge of old files; `None` if it is switched off.
-    pub purge_interval: Option<Millis>,
-    /// When the next purge is due.
-    pub next_purge: Option<Millis>,
+    pub housekeeper: Housekeeper,
     pub stats: Arc<ServerStats>,
     /// Cancelled when the server should stop.
     pub stop: CancellationToken,
@@ -89,9 +88,6 @@ impl EventLoop {
         let mut next_tick = Instant::now();
         let mut tick = pin!(sleep_until(next_tick)); // reused: a new timer in each iteration would wake the runtime
         let mut stages = StageTimer::new(Arc::clone(&self.stats));
-
-        // The first purge is due at once, as in ZooKeeper: some servers never run for a whole interval.
-        self.next_purge = self.purge_interval.map(|_| clock::mono());
         let mut deadline: Option<Millis> = None;
 
         loop {
@@ -101,7 +97,6 @@ impl EventLoop {
                 next_tick = Instant::now() + TICK;
                 tick.as_mut().reset(next_tick);
                 self.tick();
-                self.purge_if_due();
             }
 
             // After the stop signal, the loop runs until the pending requests have their replies, or until the
@@ -132,7 +127,7 @@ impl EventLoop {
                 }
                 Ok(()) = self.disk_space.changed() => {
                     let disk_space = *self.disk_space.borrow_and_update();
-                    self.on_disk_space(disk_space);
+                    Self::log_disk_space(disk_space);
                     batch.push(Event::DiskSpace(disk_space));
                     None
                 }
@@ -182,6 +177,9 @@ impl EventLoop {
     /// Passes the time to the replica. Records on disk if peers have data that this empty disk lacks.
     fn tick(&mut self) {
         self.executor.health.on_loop_tick();
+        let space = *self.disk_space.borrow();
+        let history_needed_until = Millis(self.executor.clients.history_needed_until.load(Relaxed));
+        self.housekeeper.on_tick(clock::mono(), &mut self.replica, space, history_needed_until);
         self.step(Event::Tick);
         if self.replica.is_bootstrap_vote_revoked() {
             self.executor.identity.iter_mut().for_each(DiskIdentity::mark_data_missing);
@@ -300,32 +298,15 @@ impl EventLoop {
     fn update_settings(&mut self, change: SettingsUpdate) {
         let SettingsUpdate { replica, purge_every, snapshots_kept, history } = change;
         self.replica.set(replica);
-        (self.executor.snapshots_kept, self.executor.history) = (snapshots_kept, history);
-        if self.purge_interval != purge_every {
-            self.purge_interval = purge_every;
-            self.next_purge = purge_every.map(|interval| clock::mono() + interval);
-        }
+        self.housekeeper
+            .set_policy(clock::mono(), PurgePolicy { interval: purge_every, snapshots_kept, history });
     }
 
-    /// Purges old files if a purge is due.
-    fn purge_if_due(&mut self) {
-        if let (Some(due), Some(interval)) = (self.next_purge, self.purge_interval)
-            && clock::mono() >= due
-        {
-            self.executor.purge(*self.disk_space.borrow());
-            self.next_purge = Some(due + interval);
-        }
-    }
-
-    /// Logs a change of the free space. If space is short, purges old files at once, unless the purge is switched off.
-    fn on_disk_space(&mut self, disk_space: DiskSpace) {
+    fn log_disk_space(disk_space: DiskSpace) {
         match disk_space {
             DiskSpace::Enough => info!("disk space recovered: accepting writes"),
             DiskSpace::Low => warn!("disk nearly full: refusing client writes, serving reads"),
             DiskSpace::Scarce => warn!("disk full: refusing writes and session changes, serving reads"),
-        }
-        if disk_space != DiskSpace::Enough && self.purge_interval.is_some() {
-            self.executor.purge(disk_space);
         }
     }
 

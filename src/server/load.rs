@@ -166,6 +166,8 @@ fn load_beside(
         mode.id = ServerId(-2 - (clock::seed() >> 2).cast_signed());
     }
 
+    config.memory_limit_bytes = crate::memory_limit::of_process();
+
     // Absolute, since the server may have to create their parent directories.
     config.data_dir = absolute(&config.data_dir);
     config.data_log_dir = absolute(&config.data_log_dir);

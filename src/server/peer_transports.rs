@@ -10,6 +10,7 @@ use tokio_util::task::TaskTracker;
 
 use super::clock;
 use crate::config::{Config, MemberSettings};
+use crate::net::backpressure::Backpressure;
 use crate::net::election::{ElectionSettings, ElectionTransport};
 use crate::net::peer_monitor::PeerMonitor;
 use crate::net::quorum::{QuorumSettings, QuorumTransport, SendQueueLimits, SourcePorts};
@@ -34,7 +35,7 @@ impl PeerTransports {
         (config, mode): (&Config, &MemberSettings),
         memberships: Vec<EnsembleConfig>,
         tls: &ServerTls,
-        inbox: &mpsc::Sender<Event>,
+        (inbox, backpressure): (&mpsc::Sender<Event>, Arc<Backpressure>),
         (tasks, stop): (&TaskTracker, &CancellationToken),
     ) -> PeerTransports {
         let ticks = |count: u32| config.tick.as_duration().saturating_mul(count);
@@ -45,6 +46,7 @@ impl PeerTransports {
         // A standby must accept whatever its source has accepted.
         let buffer_bytes_min = if source.is_some() { SOURCE_BUFFER_BYTES_MAX } else { 0 };
         let buffer_bytes_max = buffer_bytes_min.max(config.storage.txn_bytes_max as usize);
+        let link_bytes_max = backpressure.shares.send_queue.max(2 * buffer_bytes_min);
         let presence = Arc::new(PeerMonitor::new(clock::mono));
 
         let settings = QuorumSettings {
@@ -53,7 +55,8 @@ impl PeerTransports {
             connect_limit: ticks(mode.connect_limit_ticks),
             tick: config.tick.as_duration(),
             limits: Limits { buffer_bytes_max },
-            waiting: SendQueueLimits::default(),
+            waiting: SendQueueLimits { link_bytes_max, ..SendQueueLimits::default() },
+            backpressure,
             source,
             observer_master: config.observer_master(),
             tls: Arc::clone(&tls.members),

@@ -5,16 +5,20 @@ use std::sync::Arc;
 use super::credentials::Authenticator;
 use super::identity::DiskIdentity;
 use super::load::LoadedConfig;
+use super::memory_limit::MemoryShares;
 use crate::config::{Config, Ratio, ServerMode};
 use crate::net::admin::runtime_config;
 use quorate_base::{EnsembleConfig, Millis, Zxid};
 use quorate_core::replica::keeper::KeeperSettings;
 use quorate_core::replica::prepare::Switch;
-use quorate_core::replica::{ClientSettings, Reaping, Sasl, Settings};
+use quorate_core::replica::{ClientSettings, MemoryPolicy, Reaping, Sasl, Settings};
 use quorate_core::session::SessionMode;
 use quorate_core::tree::acl::{SchemeState, SuperDigest};
 use quorate_core::tree::{AclCheck, Schemes};
 use quorate_zab::{self as zab, Reconfig, Standing};
+
+/// A guest has no learners, so it keeps few txns, even without a memory limit.
+const GUEST_TAIL_BYTES: usize = 1 << 20;
 
 /// Returns the settings of a replica, from the configuration, the identity of the disk and the SASL mechanism.
 pub fn of_replica(
@@ -32,6 +36,7 @@ pub fn of_replica(
             (zab::Settings::standalone(config.tick, reconfig), EnsembleConfig::default(), Ratio(0))
         }
         ServerMode::Ensemble(mode) => {
+            let shares = MemoryShares::of(config);
             let zab = zab::Settings {
                 id: mode.id,
                 tick: config.tick,
@@ -45,7 +50,8 @@ pub fn of_replica(
                 source: config.source.clone(),
                 commit_log_count: mode.commit_log_count as usize,
                 observer_bytes_max: config.observer_master().map(|master| master.bytes_max as usize),
-                pinned_bytes_max: zab::PINNED_BYTES_MAX,
+                pinned_bytes_max: shares.pinned,
+                tail_bytes_max: if config.guest.is_some() { GUEST_TAIL_BYTES } else { shares.log_tail },
                 epoch_txns_max: Zxid::LAST_COUNTER,
                 portion_txns: zab::PORTION_TXNS,
                 ensemble_id: identity.map(|identity| identity.ensemble_id.clone()),
@@ -78,6 +84,10 @@ pub fn of_replica(
         // A guest offers what its ensemble offers.
         keeper: (changes.clickhouse || config.guest.is_some())
             .then_some(KeeperSettings { request_bytes_max: config.connections.frame_bytes_max }),
+        memory: MemoryPolicy {
+            limit_bytes: config.memory_limit_bytes,
+            refuses_growth: config.refuses_growth,
+        },
         snapshots: runtime.snapshots,
         reaping: Reaping {
             every: changes.reap_every,

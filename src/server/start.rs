@@ -25,6 +25,7 @@ use super::credentials::Authenticator;
 use super::effect_executor::{EffectExecutor, ExecutorParts, memberships_when_joined};
 use super::event_loop::EventLoop;
 use super::exit::{Failure, PortKind};
+use super::housekeeper::Housekeeper;
 use super::identity::{self, DiskIdentity};
 use super::inbox::Inbox;
 use super::limits::clients_max;
@@ -32,6 +33,7 @@ use super::listeners::{self, BoundPorts, Listeners};
 use super::load::LoadedConfig;
 use super::loaded_data::{LoadedData, load_stats, open};
 use super::membership::{self, disk_of, layout_of};
+use super::memory_limit::MemoryShares;
 use super::peer_transports::PeerTransports;
 use super::reload::Reload;
 use super::source_monitor::SourceMonitor;
@@ -44,6 +46,7 @@ use crate::config::{EmptyDiskVote, ListenAddress, ServerMode};
 use crate::net::admin::health::Health;
 use crate::net::admin::runtime_config::RuntimeConfig;
 use crate::net::admin::{self, AdminContext, DiskInfo, HttpPort};
+use crate::net::backpressure::Backpressure;
 use crate::net::client::audit::{self, AuditResult};
 use crate::net::client::ensemble_proxy::EnsembleProxy;
 use crate::net::client::four_letter::config::FourLetterConfig;
@@ -147,7 +150,7 @@ impl Startup {
         let watcher = CredentialWatcher::new(self.tls.clone(), &self.loaded, self.authenticator.clone());
         self.tasks.spawn(watcher.run(self.shutdown.clone()));
         self.tasks.spawn(reload.run(reload_signal, self.shutdown.clone()));
-        self.tasks.spawn(memory::trim_periodically(self.shutdown.clone()));
+        self.tasks.spawn(memory::trim_periodically(Arc::clone(&health), self.shutdown.clone()));
 
         // A failed start is audited, too.
         let prepared = self.prepare(&health).await;
@@ -287,12 +290,25 @@ impl Startup {
         let (requests, pending_requests) = mpsc::channel(QUESTIONS_MAX);
 
         let snapshots = store.snapshots();
+        health.watch_refills(snapshots.replacement_bytes());
+        let backpressure = Arc::new(Backpressure::new(MemoryShares::of(config)));
         let slow_sync = Arc::new(AtomicU64::new(config.storage.sync_warning.0));
-        let (writer, durable, disk_space) =
-            disk_thread::start(store, Arc::clone(&stats), Arc::clone(health), Arc::clone(&slow_sync))?;
+        let (writer, durable, disk_space) = disk_thread::start(
+            store,
+            (config, &backpressure),
+            Arc::clone(&stats),
+            Arc::clone(health),
+            Arc::clone(&slow_sync),
+        )?;
 
         let loop_handle = LoopHandle::new(requests);
-        let clients = self.client_port(&replica, loop_handle, slow_sync, (client_inbox, Arc::clone(&stats)));
+        let clients = self.client_port(
+            &replica,
+            loop_handle,
+            slow_sync,
+            &backpressure,
+            (client_inbox, Arc::clone(&stats)),
+        );
         self.proxy.iter().for_each(|proxy| proxy.serve(&clients));
 
         let peers = match &config.mode {
@@ -300,8 +316,8 @@ impl Startup {
             ServerMode::Ensemble(mode) => {
                 let own = [Some(ensemble.clone()), proposed, Some(mode.members.clone())];
                 let memberships = joined.into_iter().chain(own.into_iter().flatten()).collect();
-                let (tls, stop) = (&self.tls, &self.shutdown);
-                Some(PeerTransports::start((config, mode), memberships, tls, &inbox, (&self.tasks, stop)))
+                let (tls, stop, queues) = (&self.tls, &self.shutdown, (&inbox, backpressure));
+                Some(PeerTransports::start((config, mode), memberships, tls, queues, (&self.tasks, stop)))
             }
         };
 
@@ -313,6 +329,7 @@ impl Startup {
         ports.open(&ensemble, bound).await?;
 
         let (health, tasks, loop_stats) = (Arc::clone(health), self.tasks.clone(), Arc::clone(&stats));
+        let housekeeper = Housekeeper::new(snapshots.clone(), tasks.clone(), &config.storage);
         let parts = ExecutorParts { clients, peers, ports, health, stats, inbox, tasks };
         let mut executor = EffectExecutor::new(writer, snapshots, parts, identity, config);
         executor.is_outsider |= replica.inspect().zab.standby.is_some();
@@ -327,8 +344,7 @@ impl Startup {
             requests: pending_requests,
             pending_replies: VecDeque::new(),
             snapshot_requests: VecDeque::new(),
-            purge_interval: config.storage.purge_interval,
-            next_purge: None,
+            housekeeper,
             stats: loop_stats,
             stop: self.stop.clone(),
         })
@@ -378,6 +394,7 @@ impl Startup {
         replica: &Replica,
         loop_handle: LoopHandle,
         slow_sync: Arc<AtomicU64>,
+        backpressure: &Arc<Backpressure>,
         (inbox, stats): (mpsc::Sender<Event>, Arc<ServerStats>),
     ) -> Arc<ClientPort> {
         let config = &self.loaded.config;
@@ -392,6 +409,7 @@ impl Startup {
             tls: self.tls.clone(),
             x509: config.security.x509.clone(),
             inbox,
+            backpressure: Arc::clone(backpressure),
             stats,
             four_letter: FourLetterConfig::new(config),
             loop_handle,

@@ -20,7 +20,7 @@ use tracing::warn;
 
 use super::clock;
 use super::exit::Failure;
-use crate::net::admin::health::{Health, WorkDone};
+use crate::net::admin::health::Health;
 use quorate_base::Millis;
 
 const INTERVAL: Millis = Millis(150);
@@ -54,6 +54,7 @@ struct Watchdog {
 
 impl Watchdog {
     fn on_tick(&mut self, now: Millis) {
+        self.health.poll_refill();
         if let Some(systemd) = &mut self.systemd {
             systemd.feed_if_due(now, &self.health);
         }
@@ -80,8 +81,6 @@ struct SystemdWatchdog {
     /// A quarter of the timeout, so that one lost message does no harm.
     interval: Millis,
     due: Millis,
-    /// The work of this process when the server was last checked.
-    work: WorkDone,
 }
 
 impl SystemdWatchdog {
@@ -106,7 +105,7 @@ impl SystemdWatchdog {
         let socket = UnixDatagram::unbound()?;
         socket.set_nonblocking(true)?;
         let interval = Millis::from(Duration::from_micros(micros / 4));
-        Ok(Some(SystemdWatchdog { socket, address, interval, due: Millis(0), work: WorkDone::read() }))
+        Ok(Some(SystemdWatchdog { socket, address, interval, due: Millis(0) }))
     }
 
     fn feed_if_due(&mut self, now: Millis, health: &Health) {
@@ -115,13 +114,11 @@ impl SystemdWatchdog {
         }
         self.due = now + self.interval;
 
-        // A server that receives a large tree looks stalled, and a restart would only begin the transfer again.
-        let before = std::mem::replace(&mut self.work, WorkDone::read());
         match health.is_alive() {
-            Err(reason) if !health.is_refilling(before, self.work) => {
+            Err(reason) => {
                 warn!(reason, "not feeding systemd's watchdog; it restarts this server unless that changes");
             }
-            Ok(()) | Err(_) => {
+            Ok(()) => {
                 if let Err(error) = self.socket.send_to_addr(b"WATCHDOG=1", &self.address) {
                     warn!(%error, "cannot feed systemd's watchdog");
                 }

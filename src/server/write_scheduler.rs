@@ -13,9 +13,10 @@
 use std::time::{Duration, Instant};
 
 use super::clock;
+use super::disk_queue::DiskQueue;
 use crate::net::workers::Workers;
 use quorate_base::{Millis, Write, WriteSeq};
-use quorate_storage::{DiskWriter, Error, WriterBusy};
+use quorate_storage::{Error, WriterBusy};
 
 /// Number of writes from which a batch is submitted at once, even if the workers are busy.
 const WORTH_A_SYNC: usize = 64;
@@ -34,7 +35,7 @@ const DISK_SLOW_WAIT: Millis = Millis(1_000);
 
 /// The disk thread, and the batch of writes that is not submitted to it yet.
 pub struct WriteScheduler {
-    writer: DiskWriter,
+    writer: DiskQueue,
     gathered: Vec<(WriteSeq, Write)>,
     /// When the first write was added to the batch.
     since: Instant,
@@ -47,7 +48,7 @@ pub struct WriteScheduler {
 
 impl WriteScheduler {
     /// Creates a scheduler with an empty batch.
-    pub fn new(writer: DiskWriter, workers: Workers) -> WriteScheduler {
+    pub fn new(writer: DiskQueue, workers: Workers) -> WriteScheduler {
         WriteScheduler {
             writer,
             gathered: Vec::new(),
@@ -64,6 +65,11 @@ impl WriteScheduler {
             self.since = Instant::now();
         }
         self.gathered.push((seq, write));
+    }
+
+    /// Returns whether this server stores nothing.
+    pub fn is_discarding(&self) -> bool {
+        matches!(self.writer, DiskQueue::Discarding { .. })
     }
 
     /// Returns whether the batch has writes.
@@ -152,7 +158,10 @@ mod tests {
         let (layout, options) = (Layout::in_dir(Path::new("/d"), ServerId(1)), Options::default());
         let store =
             Store::open(Arc::new(SimDisk::new(1)), layout, options, &StateDecoder::unread(&[])).unwrap().0;
-        WriteScheduler::new(DiskWriter::start(store, |_| {}).unwrap(), Workers::new(Handle::current()))
+        WriteScheduler::new(
+            DiskQueue::start(store, Arc::default(), |_| {}).unwrap(),
+            Workers::new(Handle::current()),
+        )
     }
 
     fn push(writes: &mut WriteScheduler, count: usize) {

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use super::error::Error;
 use super::free_space::FreeSpaceReport;
+use super::log_pace::LogPace;
 use super::store::Store;
 use quorate_base::{Write, WriteSeq};
 
@@ -48,6 +49,7 @@ pub(super) enum AfterBatch {
 /// The store, and the receiver of its reports.
 pub(super) struct BatchWriter {
     pub(super) store: Store,
+    pub(super) pace: LogPace,
     report: Box<dyn FnMut(DiskReport) + Send>,
     space_check: SpaceCheck,
 }
@@ -61,7 +63,7 @@ impl fmt::Debug for BatchWriter {
 impl BatchWriter {
     pub(super) fn new(store: Store, report: impl FnMut(DiskReport) + Send + 'static) -> BatchWriter {
         let space_check = SpaceCheck { deadline: Instant::now(), bytes: 0 };
-        BatchWriter { store, report: Box::new(report), space_check }
+        BatchWriter { pace: LogPace::new(store.snapshots()), store, report: Box::new(report), space_check }
     }
 
     /// Performs writes with one sync. `on_written` is called before the report, since other threads may use the
@@ -94,6 +96,7 @@ impl BatchWriter {
         }
 
         batch.iter().for_each(|(_, write)| self.space_check.count(write));
+        self.pace.on_written(txn_bytes(batch));
         Ok(())
     }
 
@@ -112,6 +115,7 @@ impl BatchWriter {
                     if room.reserve_bytes > 0 {
                         self.space_check.bytes = SPACE_CHECK_BYTES.min(room.reserve_bytes / LOOK_EVERY_PART);
                     }
+                    self.pace.on_free_space(room);
                     (self.report)(DiskReport::FreeSpace(room));
                 }
                 // Not fatal: if the disk is full, the next write fails.
@@ -120,6 +124,12 @@ impl BatchWriter {
         }
         self.space_check.deadline.saturating_duration_since(now)
     }
+}
+
+/// Returns the size of the txns among these writes.
+pub(super) fn txn_bytes(writes: &[(WriteSeq, Write)]) -> u64 {
+    let bytes = |write: &Write| if let Write::Append { txn, .. } = write { txn.len() as u64 } else { 0 };
+    writes.iter().map(|(_, write)| bytes(write)).sum()
 }
 
 /// When the next check of the free disk space is due.

@@ -10,13 +10,17 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::disk::{Disk, Space};
 use super::error::Error;
+use super::snapshot::Snapshots;
 use quorate_base::DiskSpace;
 
 /// The reserve is at most 1/8 of a file system.
 const RESERVED_PART_MAX: u64 = 8;
+/// No snapshot uses the last 1/8 of the reserve.
+const UNLENT_PART: u64 = 8;
 /// A snapshot checks the free space each time it has written this many bytes.
 const LOOK_EVERY_BYTES: u64 = 1 << 20;
 
@@ -28,6 +32,60 @@ pub struct FreeSpaceReport {
     pub free_bytes: u64,
     /// Bytes reserved for accepted writes; 0 for none.
     pub reserve_bytes: u64,
+}
+
+/// The space of one file system.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VolumeSpace {
+    pub free_bytes: u64,
+    pub total_bytes: u64,
+    pub reserve_bytes: u64,
+}
+
+impl VolumeSpace {
+    pub fn is_over_half_full(self) -> bool {
+        self.free_bytes < self.total_bytes / 2
+    }
+
+    /// The bytes that can be written before writes are refused.
+    pub fn usable_bytes(self) -> u64 {
+        self.free_bytes.saturating_sub(self.reserve_bytes)
+    }
+
+    /// The bytes that must be freed before refused writes resume.
+    pub fn missing_bytes(self) -> u64 {
+        (self.reserve_bytes + self.reserve_bytes / 4).saturating_sub(self.free_bytes)
+    }
+
+    /// The size of the largest snapshot that fits after [`Snapshots::lend_reserve`].
+    pub fn lendable_bytes(self) -> u64 {
+        self.free_bytes.saturating_sub(self.reserve_bytes / UNLENT_PART)
+    }
+}
+
+impl Snapshots {
+    /// Returns the space for snapshots, and that for the log. Both may be on one file system.
+    pub fn volumes(&self) -> Result<[VolumeSpace; 2], Error> {
+        let volume = |dir: &PathBuf| -> Result<VolumeSpace, Error> {
+            let space = self.disk.space(dir).map_err(Error::io("read the free space of", dir))?;
+            let reserve_bytes = reserve_of(space, self.reserve_bytes);
+            Ok(VolumeSpace { free_bytes: space.free_bytes, total_bytes: space.total_bytes, reserve_bytes })
+        };
+        Ok([volume(&self.dir)?, volume(&self.log_dir)?])
+    }
+
+    /// Lets the next snapshot use most of the reserve, since a purge will then free more than that.
+    pub fn lend_reserve(&self) {
+        self.shared.is_reserve_lent.store(true, Relaxed);
+    }
+
+    /// Returns the free space that a snapshot which begins now must leave.
+    pub(super) fn take_reserve(&self) -> Result<u64, Error> {
+        if !self.shared.is_reserve_lent.swap(false, Relaxed) {
+            return Ok(self.reserve_bytes);
+        }
+        Ok(self.volumes()?[0].reserve_bytes / UNLENT_PART)
+    }
 }
 
 /// Checks the file systems of a server's directories.

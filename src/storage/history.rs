@@ -22,7 +22,7 @@ use super::snapshot::{self, Sections};
 use quorate_base::{RecoveredSnapshot, StateDecoder, Zxid};
 
 /// Number of pieces of the log that are read before the tree takes them.
-const PIECES_AHEAD: usize = 8;
+const PIECES_AHEAD: usize = 2;
 
 /// How long recovery took. Snapshot and txns are read in parallel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

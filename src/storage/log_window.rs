@@ -15,8 +15,9 @@ use super::dynamic_config::StoredMembership;
 use super::log_format::is_reconfig;
 use quorate_base::{ApplyTxn, EnsembleConfig, SourceRecord, Zxid};
 
-/// Size of the last txns, which are held in any case. If this server leads, it sends them to its learners.
-pub(super) const HELD_BYTES: usize = 16 << 20;
+/// Size of the last txns, which are held in any case. If this server leads, it sends them to its learners. Checking
+/// them on a copy of the tree takes up to ten times as much memory.
+pub(super) const HELD_BYTES: usize = 1 << 20;
 
 /// The txns that a start may apply by itself. It holds the first other one, and all that follow.
 #[derive(Clone, Copy, Debug)]

@@ -6,6 +6,8 @@
 //!
 //! See also: when to purge (`server`).
 
+mod short_space;
+
 use std::path::PathBuf;
 
 use super::error::Error;
@@ -27,6 +29,23 @@ pub struct Retention {
     pub bytes_max: u64,
 }
 
+/// The result of [`Snapshots::purge_to_fit`].
+#[derive(Debug, Default)]
+pub struct Purged {
+    pub files: Vec<PathBuf>,
+    /// Whether less was kept than is configured.
+    pub is_reduced: bool,
+}
+
+/// The space that snapshots and logs take.
+#[derive(Clone, Copy, Debug)]
+pub struct FileUsage {
+    pub snapshot_bytes: u64,
+    pub log_bytes: u64,
+    /// The zxid and the size of the newest snapshot.
+    pub newest: (Zxid, u64),
+}
+
 impl Snapshots {
     /// Removes snapshots older than the newest `keep` valid ones (at least 3), and the logs that none of these needs.
     /// Returns the removed files.
@@ -40,7 +59,16 @@ impl Snapshots {
         let Some(oldest_kept) = self.oldest_kept(keep.max(KEPT_MIN))? else { return Ok(Vec::new()) };
         let oldest_kept =
             history.map_or(Ok(oldest_kept), |history| self.oldest_retained(oldest_kept, history))?;
+        self.remove_older(generation, oldest_kept, None)
+    }
 
+    /// Removes what a start from `oldest_kept` does not need, and a log that this snapshot covers.
+    fn remove_older(
+        &self,
+        generation: u64,
+        oldest_kept: Zxid,
+        covered: Option<PathBuf>,
+    ) -> Result<Vec<PathBuf>, Error> {
         // Validating snapshots takes long, and does not block truncations and replacements of the history. After one of
         // them the result no longer applies.
         let guard = self.lock_generation();
@@ -48,7 +76,8 @@ impl Snapshots {
             return Err(Error::HistoryReplaced { zxid: oldest_kept });
         }
 
-        let purged = self.older_than(oldest_kept)?;
+        let mut purged = self.older_than(oldest_kept)?;
+        purged.extend(covered);
         for path in &purged {
             self.disk.remove(path).map_err(Error::io("remove", path))?;
         }
@@ -107,20 +136,19 @@ impl Snapshots {
 
     /// The oldest of the newest `keep` valid snapshots; `None` if there are fewer.
     fn oldest_kept(&self, keep: usize) -> Result<Option<Zxid>, Error> {
-        let snapshots = list_snapshots(&*self.disk, &self.dir)?;
-        let mut complete = 0;
-        let mut last = None;
-        for file in snapshots.iter().rev() {
+        Ok(self.newest_valid(keep)?.get(keep - 1).copied())
+    }
+
+    /// Reads snapshots, the newest first, until `count` are valid. Returns those.
+    fn newest_valid(&self, count: usize) -> Result<Vec<Zxid>, Error> {
+        let mut valid = Vec::new();
+        for file in list_snapshots(&*self.disk, &self.dir)?.iter().rev() {
             // One snapshot may exist with several compressions, after the setting changed.
-            if last != Some(file.zxid) && self.is_complete(file)? {
-                complete += 1;
-                last = Some(file.zxid);
-            }
-            if complete == keep {
-                return Ok(Some(file.zxid));
+            if valid.len() < count && valid.last() != Some(&file.zxid) && self.is_complete(file)? {
+                valid.push(file.zxid);
             }
         }
-        Ok(None)
+        Ok(valid)
     }
 
     fn is_complete(&self, file: &NamedFile) -> Result<bool, Error> {

@@ -18,7 +18,7 @@ use super::log_format;
 use super::log_sync;
 use super::replay::{logs_for, truncate_file};
 use super::set_aside::{CopyKind, SetAside};
-use super::snapshot::{SnapshotMeta, Snapshots, write_file};
+use super::snapshot::{SnapshotMeta, Snapshots};
 use super::source_record;
 use super::state_file::StateFile;
 use super::state_record::StateRecord;
@@ -74,7 +74,8 @@ pub(super) fn replace(
 
     // The snapshot is written under a temporary name first. If that fails, the old history is untouched.
     let (replacement, meta) = (dir.join(REPLACEMENT), SnapshotMeta { zxid, digest, compression });
-    let prepared = write_file(disk, &replacement, meta, |out| body.write_to(out))
+    let prepared = snapshots
+        .write_replacement(&replacement, meta, |out| body.write_to(out))
         .and_then(|()| sync_dir(disk, &dir))
         .and_then(|()| state.begin_rewrite(zxid, Some(old)));
     if let Err(error) = prepared {

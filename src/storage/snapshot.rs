@@ -9,7 +9,7 @@
 
 use std::io::{self, Read, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicI64;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
@@ -46,6 +46,9 @@ const PIECE_BYTES: usize = 256 * 1024;
 /// A snapshot is synced each time this many bytes were written, to keep syncs of the txn log short: a journaling file
 /// system may have to write other files' new blocks before it can complete the log's sync.
 const SYNC_EVERY_BYTES: u64 = 1 << 20;
+/// The same for a snapshot that replaces the history. No log is written meanwhile, so this only limits dirty pages and
+/// the time without visible progress.
+const REPLACEMENT_SYNC_EVERY_BYTES: u64 = 16 << 20;
 /// Prefix of the temporary file name used by `Snapshots::write`.
 pub(super) const TMP_PREFIX: &str = "quorate-snapshot.";
 
@@ -58,17 +61,22 @@ pub struct Snapshots {
     /// Compression of new snapshots; every kind is readable.
     pub(super) compression: Compression,
     /// Free disk space, in bytes, that writing a snapshot must not use.
-    reserve_bytes: u64,
+    pub(super) reserve_bytes: u64,
     /// The zxid for `committed_mark`.
     pub(super) last_applied: Arc<AtomicI64>,
-    shared: Arc<Shared>,
+    pub(super) shared: Arc<Shared>,
 }
 
 /// State shared by the clones.
 #[derive(Debug, Default)]
-struct Shared {
+pub(super) struct Shared {
     /// Counts truncations and replacements of the history. Locked while snapshots are renamed.
     history: Mutex<u64>,
+    replacement_bytes: Arc<AtomicU64>,
+    /// See [`Snapshots::lend_reserve`].
+    pub is_reserve_lent: AtomicBool,
+    /// See [`Snapshots::slow_log`].
+    pub slowdown: AtomicU32,
 }
 
 /// The sections of a snapshot file.
@@ -143,8 +151,9 @@ impl Snapshots {
         let generation = *self.lock_generation();
         let tmp = self.dir.join(format!("{TMP_PREFIX}{:x}.tmp", zxid.0));
         let head = SnapshotMeta { zxid, digest, compression: self.compression };
+        let reserve_bytes = self.take_reserve()?;
         let write_body = |out: &mut dyn io::Write| {
-            body(&mut ReserveWriter::new(out, &*self.disk, &self.dir, self.reserve_bytes))
+            body(&mut ReserveWriter::new(out, &*self.disk, &self.dir, reserve_bytes))
         };
 
         let written = write_file(&*self.disk, &tmp, head, write_body).and_then(|()| {
@@ -166,6 +175,25 @@ impl Snapshots {
         written
     }
 
+    /// Returns a counter of the bytes written for snapshots that replace the history. Each of those is a single write
+    /// of the store, however long it takes.
+    pub fn replacement_bytes(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.shared.replacement_bytes)
+    }
+
+    /// Like [`write_file`], for a snapshot that will replace the history.
+    pub(super) fn write_replacement(
+        &self,
+        path: &Path,
+        head: SnapshotMeta,
+        body: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
+    ) -> Result<(), Error> {
+        let mut file = SyncedWriter::create(&*self.disk, path).map_err(Error::io("create", path))?;
+        file.sync_every_bytes = REPLACEMENT_SYNC_EVERY_BYTES;
+        file.written_bytes = self.replacement_bytes();
+        write_sections(file, path, head, body)
+    }
+
     /// Path of the snapshot at `zxid`, as written with this compression.
     pub fn path(&self, zxid: Zxid) -> PathBuf {
         snapshot_path(&self.dir, zxid, self.compression)
@@ -185,32 +213,55 @@ pub(super) fn write_file(
     body: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
 ) -> Result<(), Error> {
     let file = SyncedWriter::create(disk, path).map_err(Error::io("create", path))?;
-    let mut out = Sealer { out: Encoder::new(head.compression, file), adler: Adler32::new() };
+    write_sections(file, path, head, body)
+}
 
-    let write = || {
-        out.write_all(&HEADER)?;
-        body(&mut out)?;
+fn write_sections(
+    file: SyncedWriter,
+    path: &Path,
+    head: SnapshotMeta,
+    body: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
+) -> Result<(), Error> {
+    encode(file, head, body).and_then(SyncedWriter::finish).map_err(Error::io("write", path))
+}
 
-        // Both sections after the nodes, as Apache ZooKeeper writes them by default.
-        out.seal()?;
-        out.write_all(&head.zxid.0.to_be_bytes())?;
-        out.write_all(&DIGEST_VERSION.to_be_bytes())?;
-        out.write_all(&head.digest.to_be_bytes())?;
-        out.seal()?;
-        out.write_all(&head.zxid.0.to_be_bytes())?;
-        out.seal()?;
-        out.out.finish()?.finish()
-    };
-    write().map_err(Error::io("write", path))
+/// Writes the content of an uncompressed snapshot file to `out`, and returns `out`.
+pub fn encode_snapshot<W: io::Write>(
+    out: W,
+    zxid: Zxid,
+    digest: u64,
+    body: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
+) -> io::Result<W> {
+    encode(out, SnapshotMeta { zxid, digest, compression: Compression::None }, body)
+}
+
+fn encode<W: io::Write>(
+    out: W,
+    head: SnapshotMeta,
+    body: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
+) -> io::Result<W> {
+    let mut out = Sealer { out: Encoder::new(head.compression, out), adler: Adler32::new() };
+    out.write_all(&HEADER)?;
+    body(&mut out)?;
+
+    // Both sections after the nodes, as Apache ZooKeeper writes them by default.
+    out.seal()?;
+    out.write_all(&head.zxid.0.to_be_bytes())?;
+    out.write_all(&DIGEST_VERSION.to_be_bytes())?;
+    out.write_all(&head.digest.to_be_bytes())?;
+    out.seal()?;
+    out.write_all(&head.zxid.0.to_be_bytes())?;
+    out.seal()?;
+    out.out.finish()
 }
 
 /// A writer that compresses and computes the checksum of the uncompressed content.
-struct Sealer {
-    out: Encoder<SyncedWriter>,
+struct Sealer<W: io::Write> {
+    out: Encoder<W>,
     adler: Adler32,
 }
 
-impl Sealer {
+impl<W: io::Write> Sealer<W> {
     fn seal(&mut self) -> io::Result<()> {
         let checksum = u64::from(self.adler.finish());
         self.write_all(&checksum.to_be_bytes())?;
@@ -218,7 +269,7 @@ impl Sealer {
     }
 }
 
-impl io::Write for Sealer {
+impl<W: io::Write> io::Write for Sealer<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let size = self.out.write(bytes)?;
         self.adler.write(&bytes[..size]);
@@ -230,20 +281,30 @@ impl io::Write for Sealer {
     }
 }
 
-/// A buffered file writer that syncs every [`SYNC_EVERY_BYTES`].
+/// A buffered file writer that syncs regularly.
 #[derive(Debug)]
 pub(super) struct SyncedWriter {
     file: Box<dyn DiskFile>,
     offset: u64,
     /// Number of durable bytes.
     synced: u64,
+    sync_every_bytes: u64,
+    /// Shows the progress to other threads.
+    written_bytes: Arc<AtomicU64>,
     buffer: Vec<u8>,
 }
 
 impl SyncedWriter {
     /// Creates a file, or truncates an existing one.
     pub(super) fn create(disk: &dyn Disk, path: &Path) -> io::Result<SyncedWriter> {
-        Ok(SyncedWriter { file: disk.create(path)?, offset: 0, synced: 0, buffer: Vec::new() })
+        Ok(SyncedWriter {
+            file: disk.create(path)?,
+            offset: 0,
+            synced: 0,
+            sync_every_bytes: SYNC_EVERY_BYTES,
+            written_bytes: Arc::default(),
+            buffer: Vec::new(),
+        })
     }
 
     /// Makes the content durable, not the name.
@@ -265,8 +326,9 @@ impl io::Write for SyncedWriter {
     fn flush(&mut self) -> io::Result<()> {
         self.file.write_at(self.offset, &self.buffer)?;
         self.offset += self.buffer.len() as u64;
+        self.written_bytes.fetch_add(self.buffer.len() as u64, Ordering::Relaxed);
         self.buffer.clear();
-        if self.offset - self.synced >= SYNC_EVERY_BYTES {
+        if self.offset - self.synced >= self.sync_every_bytes {
             self.file.sync()?;
             self.synced = self.offset;
         }

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use super::batch_writer::{AfterBatch, BatchWriter, DiskReport};
+use super::batch_writer::{AfterBatch, BatchWriter, DiskReport, txn_bytes};
 use super::error::Error;
 use super::group_commit::GroupCommit;
 use super::store::Store;
@@ -38,7 +38,7 @@ struct WriterState {
     queued: AtomicUsize,
 }
 
-/// Writes that were not performed, since the disk thread has earlier ones in its queue.
+/// Writes that were not performed, since the disk thread has earlier ones in its queue, or the log is slowed.
 #[derive(Debug)]
 pub struct WriterBusy(pub Vec<(WriteSeq, Write)>);
 
@@ -74,6 +74,9 @@ impl DiskWriter {
             return Err(WriterBusy(writes));
         }
         let mut batch_writer = self.state.batch_writer();
+        if batch_writer.pace.is_pause_due() {
+            return Err(WriterBusy(writes));
+        }
         if batch_writer.perform(&writes, AfterBatch::Continue, || {}).is_ok() {
             batch_writer.check_free_space();
         }
@@ -138,6 +141,7 @@ impl WriterState {
 /// unless `group` expects more writes soon: on a slow disk one sync for all of them is faster than two.
 fn run(state: &WriterState, inbox: &Receiver<DiskRequest>) -> Result<(), Error> {
     let (mut batch, mut group, mut synced) = (Vec::new(), GroupCommit::default(), Instant::now());
+    let snapshots = state.batch_writer().store.snapshots();
     loop {
         // The wait ends when the next check of the free space is due, so that an idle disk is watched, too.
         let pause = state.batch_writer().check_free_space();
@@ -147,15 +151,24 @@ fn run(state: &WriterState, inbox: &Receiver<DiskRequest>) -> Result<(), Error> 
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
         };
 
+        let (pause, bytes_max) = {
+            let pace = &mut state.batch_writer().pace;
+            (pace.take_pause(), pace.batch_bytes_max())
+        };
+        snapshots.pause_log(pause);
+
         // Collect what is queued, and what `group` expects soon. A roll ends the batch, since later writes belong in
         // the next file.
         let mut count = first.len();
         let mut after = add_to_batch(first, &mut batch);
-        while after == AfterBatch::Continue && batch.len() < group.target_batch() {
+        let mut bytes = txn_bytes(&batch);
+        while after == AfterBatch::Continue && batch.len() < group.target_batch() && bytes < bytes_max {
             let wait = group.wait(batch.len(), synced.elapsed());
             let Ok(order) = inbox.recv_timeout(wait) else { break };
             count += order.len();
+            let earlier = batch.len();
             after = add_to_batch(order, &mut batch);
+            bytes += txn_bytes(&batch[earlier..]);
         }
 
         let (started, mut arrived) = (Instant::now(), 0);

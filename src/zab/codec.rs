@@ -12,7 +12,7 @@ mod extension;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use self::extension::{SNAPSHOT_REQUEST, mark, space_of, with_identities};
+use self::extension::{SNAPSHOT_REQUEST, mark, memory_limit_of, space_of, with_identities};
 use super::packet::{AuthId, ForwardedRequest, Packet, PrevTxn, Proposal};
 use super::snapshot_scanner::SnapshotScanner;
 use quorate_base::wire::{DecodeError, Reader};
@@ -121,6 +121,11 @@ impl Decoder {
                 return Ok(Some(packet));
             }
         }
+    }
+
+    /// The length of the data in the incomplete record at the start of `bytes`, if it is known and valid.
+    pub fn next_data_len(&self, bytes: &[u8]) -> Option<usize> {
+        self.buffer_len(bytes, 12, "packet data").ok().flatten().filter(|_| self.snapshot.is_none())
     }
 
     /// The length of the first record, once all its length fields have arrived; an error if one exceeds its limit.
@@ -237,9 +242,12 @@ fn from_learner(record: QuorumPacket) -> Result<Option<Packet>, DecodeError> {
         ACK => Packet::Ack(record.zxid),
         RENEW => Packet::Renew,
         PING => {
-            // A report of free space travels as an identity, which leaders that do not know it ignore in a PING.
+            // A report travels as an identity, which leaders that do not know it ignore in a PING.
             if let Some(space) = record.identities.iter().find_map(space_of) {
                 return Ok(Some(Packet::SpaceReport(space)));
+            }
+            if let Some(bytes) = record.identities.iter().find_map(memory_limit_of) {
+                return Ok(Some(Packet::MemoryLimit(bytes)));
             }
 
             // The data has no count: it is a session id and a timeout, 12 bytes, for each session.

@@ -110,6 +110,8 @@ pub(super) struct ZabContext {
     pub(super) watched_write: Option<(WriteSeq, Millis)>,
     /// The free space of this server's disk.
     pub(super) disk_space: DiskSpace,
+    /// This server's memory limit; `None` if it has none.
+    pub(super) memory_limit_bytes: Option<u64>,
     /// Limits the log lines that any connection can cause.
     pub(super) rejections: LogThrottle,
     status: Option<ServerState>,
@@ -154,6 +156,7 @@ impl ZabContext {
             syncs: VecDeque::new(),
             watched_write: None,
             disk_space: DiskSpace::Enough,
+            memory_limit_bytes: None,
             rejections: LogThrottle::default(),
             status: None,
         }

@@ -97,6 +97,10 @@ impl ZabContext {
 
     /// Limit of the txns queued for an observer or guest, in bytes.
     pub(super) fn observer_bytes_max(&self) -> usize {
-        self.settings.observer_bytes_max.unwrap_or(GUEST_BYTES_MAX)
+        // Half of it is in the log's tail, and half in the link's queue.
+        self.settings
+            .observer_bytes_max
+            .unwrap_or(GUEST_BYTES_MAX)
+            .min(self.settings.tail_bytes_max.saturating_mul(2))
     }
 }

@@ -235,6 +235,10 @@ impl Leader {
                 learner.space = space;
                 None
             }
+            Packet::MemoryLimit(bytes) if learner.is_identified() => {
+                learner.memory_limit_bytes = Some(bytes);
+                None
+            }
             Packet::LearnerInfo { .. } if !learner.is_identified() => self.on_learner_info(ctx, link, packet),
             Packet::AckEpoch { current, last } if learner.stage == LearnerStage::EpochProposed => {
                 self.on_ack_epoch(ctx, link, current, last)

@@ -45,6 +45,8 @@ pub(super) struct LogTail {
     keep: usize,
     /// More delivered txns are kept while the size of all txns in memory is at most this, in bytes.
     keep_bytes: usize,
+    /// Above this size of all txns in memory, only one delivered txn is kept for learners.
+    bytes_max: usize,
     /// Entries after this zxid are kept, since a learner still needs them.
     pin: Option<Zxid>,
 }
@@ -85,8 +87,13 @@ impl LogTail {
             ahead_bytes: 0,
             keep,
             keep_bytes: 0,
+            bytes_max: usize::MAX,
             pin: None,
         }
+    }
+
+    pub(super) fn with_bytes_max(self, bytes_max: usize) -> LogTail {
+        LogTail { bytes_max, ..self }
     }
 
     /// The end of the log, durable or not.
@@ -264,10 +271,12 @@ impl LogTail {
     }
 
     fn trim(&mut self) {
-        // Only delivered txns go that can be read from the log, and none after the pin. `keep` of them always stay, and
-        // more while they fit `keep_bytes`.
+        // Only delivered txns go that can be read from the log, and none after the pin. `keep` of them stay, and more
+        // while they fit `keep_bytes`, unless they exceed `bytes_max`.
         let limit = self.pin.map_or(self.delivered, |pin| pin.min(self.delivered)).min(self.durable);
-        while self.delivered_count > self.keep && (self.keep == 0 || self.bytes > self.keep_bytes) {
+        while self.delivered_count > self.keep && (self.keep == 0 || self.bytes > self.keep_bytes)
+            || self.delivered_count > 1 && self.bytes > self.bytes_max
+        {
             let Some(entry) = self.entries.pop_front_if(|entry| entry.zxid <= limit) else { return };
             self.delivered_count -= 1;
             self.bytes -= entry.txn.len();
@@ -432,6 +441,15 @@ mod tests {
         assert_eq!(held_after_ten(8, 7 * bytes), 8);
         assert_eq!(held_after_ten(2, u64::MAX), 10);
         assert_eq!(held_after_ten(0, u64::MAX), 0, "nobody learns");
+    }
+
+    #[test]
+    fn memory_limit_overrides_commit_log_count() {
+        for (bytes_max, kept) in [(0, 1), (4 * txn(1, 1).txn.len(), 4)] {
+            let mut history = LogTail::new(Zxid::ZERO, vec![], 500).with_bytes_max(bytes_max);
+            deliver_one_by_one(&mut history, 10);
+            assert_eq!(history.after(Zxid::ZERO).count(), kept);
+        }
     }
 
     #[test]

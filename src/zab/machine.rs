@@ -106,7 +106,8 @@ impl Zab {
         seed: u64,
     ) -> Zab {
         let txns_kept = settings.commit_log_count;
-        let history = LogTail::new(recovered.snapshot_zxid, recovered.txns, txns_kept);
+        let history = LogTail::new(recovered.snapshot_zxid, recovered.txns, txns_kept)
+            .with_bytes_max(settings.tail_bytes_max);
 
         // A proposed membership without its txn in the log was never acknowledged. One with counter 0 has no txn.
         let is_in_log =

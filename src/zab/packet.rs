@@ -182,6 +182,8 @@ pub enum Packet {
     },
     /// PING (5) from a learner that reports its free disk space, as an identity, which other leaders ignore in a PING.
     SpaceReport(DiskSpace),
+    /// PING (5) from a learner that reports its memory limit in bytes, in the same way.
+    MemoryLimit(u64),
     /// REQUEST (1): a forwarded write.
     Request(ForwardedRequest),
     /// REVALIDATE (6) from a learner: asks whether a session is alive.

@@ -45,6 +45,9 @@ pub struct Settings {
     /// Memory limit for txns kept for joining learners, in bytes. Older txns are read from the log. It also
     /// limits the txns that are delivered before they are durable here. Default [`PINNED_BYTES_MAX`].
     pub pinned_bytes_max: usize,
+    /// Size of the txns in memory above which fewer than `commit_log_count` are kept, in bytes. It also limits the txns
+    /// that a follower keeps for a joining observer.
+    pub tail_bytes_max: usize,
     /// Maximum number of txns in an epoch. After them, the leader steps down, so that the ensemble continues in a new
     /// epoch. At most [`Zxid::LAST_COUNTER`], the value of every real server.
     pub epoch_txns_max: u32,
@@ -71,6 +74,7 @@ impl Settings {
             commit_log_count: 0,
             observer_bytes_max: None,
             pinned_bytes_max: 0,
+            tail_bytes_max: usize::MAX,
             epoch_txns_max: Zxid::LAST_COUNTER,
             portion_txns: PORTION_TXNS,
             ensemble_id: None,

@@ -15,7 +15,7 @@ use quorate::base::{EnsembleConfig, Millis, Now, Recovered, ServerId, WriteSeq, 
 use quorate::proto::{Acl, Op};
 use quorate::replica::prepare::Switch;
 use quorate::replica::{
-    ClientSettings, ConnectionCore, Effect, Event, Reaping, Replica, Settings, SnapshotPolicy,
+    ClientSettings, ConnectionCore, Effect, Event, MemoryPolicy, Reaping, Replica, Settings, SnapshotPolicy,
 };
 use quorate::session::{SessionMode, TimeoutLimits};
 use quorate::tree::{AclCheck, Schemes};
@@ -170,6 +170,7 @@ fn settings() -> Settings {
             commit_log_count: 500,
             observer_bytes_max: None,
             pinned_bytes_max: 1 << 20,
+            tail_bytes_max: usize::MAX,
             epoch_txns_max: Zxid::LAST_COUNTER,
             portion_txns: usize::MAX,
             ensemble_id: None,
@@ -193,6 +194,7 @@ fn settings() -> Settings {
         reaping: Reaping { every: Millis(60_000), per_minute_max: 10_000, unused_after: None },
         txn_bytes_max: 2 << 20,
         diff_per_mille: 330,
+        memory: MemoryPolicy::default(),
         keeper: None,
     }
 }

@@ -12,6 +12,9 @@ use crate::shell::terminal::Terminal;
 
 /// Bytes of one node: about twenty fill a MiB.
 const NODE_BYTES: usize = 50_000;
+/// A start that has replayed txns tries to write a snapshot.
+const NO_SNAPSHOT: &str = "no disk space for a snapshot";
+const NO_PURGE: &str = "set autopurge.purgeInterval";
 
 /// A file system of 8 MiB, which is unmounted when its handle is dropped.
 struct SmallFileSystem(PathBuf);
@@ -71,7 +74,7 @@ fn writes_are_throttled_on_low_disk_space_and_resume_when_it_is_freed() {
     let _mounted = SmallFileSystem::mount(&dir);
     let ports = [free_port(), free_port()];
     let config = config(&dir, ports, "");
-    let expected_warnings = ["disk nearly full"];
+    let expected_warnings = ["disk nearly full", NO_SNAPSHOT, NO_PURGE];
     dir.write("data/other", &"x".repeat(3 << 20));
 
     let mut server = Server::start(&dir, &config, &expected_warnings);
@@ -114,6 +117,26 @@ fn writes_are_throttled_on_low_disk_space_and_resume_when_it_is_freed() {
 
 #[test]
 #[ignore = "needs root: tests/run full-disk"]
+fn backup_is_taken_from_a_full_disk() {
+    let dir = Dir::new();
+    let _mounted = SmallFileSystem::mount(&dir);
+    let ports = [free_port(), free_port()];
+    let expected_warnings = ["disk nearly full", "disk full", "snapshot", NO_PURGE];
+    let mut server = Server::start(&dir, &config(&dir, ports, ""), &expected_warnings);
+    let (nodes, _) = fill(&mut Client::connect(ports[0]), 0);
+
+    // The command loads the backup, and checks its digest.
+    let mut save = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    save.args(["snapshot", "save", "--admin", &format!("127.0.0.1:{}", ports[1])]).arg(dir.path("backup"));
+    let output = save.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    server.wait_for("sending it from memory");
+    assert!(std::fs::read(dir.path("backup")).unwrap().len() > nodes * NODE_BYTES);
+    assert!(server.stop().success());
+}
+
+#[test]
+#[ignore = "needs root: tests/run full-disk"]
 fn full_disk_stops_the_server_without_data_loss() {
     let dir = Dir::new();
     let _mounted = SmallFileSystem::mount(&dir);
@@ -132,7 +155,8 @@ fn full_disk_stops_the_server_without_data_loss() {
     assert_eq!(server.wait_for_exit().code(), Some(23));
 
     dir.remove("data/other");
-    let mut server = Server::start(&dir, &config, &["incomplete write at the end of the log"]);
+    let expected_warnings = ["incomplete write at the end of the log", NO_SNAPSHOT, NO_PURGE];
+    let mut server = Server::start(&dir, &config, &expected_warnings);
     let mut client = Client::connect(ports[0]);
     check(&mut client, nodes);
     assert_eq!(client.create("/small", b""), 0);

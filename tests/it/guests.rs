@@ -74,6 +74,27 @@ fn guest_serves_reads_and_forwards_writes() {
 }
 
 #[test]
+fn guest_stores_no_data_and_gets_it_again_after_a_restart() {
+    let members = ensemble();
+    let (dir, port) = (Dir::new(), free_port());
+    let config = guest(&dir, &members, port) + "snapCount=4\n";
+    let data = vec![b'x'; 100_000];
+
+    for run in 0..2 {
+        let mut server = Server::start(&dir, &config, &[]);
+        let mut near = Client::connect(port);
+        (0..10).for_each(|node| assert_eq!(near.create(&format!("/n{run}-{node}"), &data), 0));
+        assert_eq!(near.data("/n0-9"), Ok(data.clone()));
+        assert!(query(port, "srvr").contains("Mode: observer"));
+        assert!(server.stop().success());
+
+        let files = std::fs::read_dir(dir.path("data/version-2")).unwrap();
+        let bytes: u64 = files.map(|file| file.unwrap().metadata().unwrap().len()).sum();
+        assert!(bytes < 100_000, "{bytes}");
+    }
+}
+
+#[test]
 fn guest_proxies_clients_to_the_ensemble_until_it_is_in_sync() {
     let mut members = ensemble();
     let (dir, port, probe) = (Dir::new(), free_port(), free_port());

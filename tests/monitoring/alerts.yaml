@@ -85,6 +85,31 @@ tests:
         description: Its log shows the ensemble and the error.
 - interval: 1m
   input_series:
+  - {series: 'memory_tree_bytes{namespace="shop", pod="zk-0"}', values: '79x2 80x2 100'}
+  - {series: 'memory_tree_limit_bytes{namespace="shop", pod="zk-0"}', values: '100x6'}
+  - {series: 'memory_growth_refused{namespace="shop", pod="zk-0"}', values: '0x5 1'}
+  # A member without a limit.
+  - {series: 'memory_tree_bytes{namespace="shop", pod="zk-1"}', values: '100x6'}
+  - {series: 'memory_tree_limit_bytes{namespace="shop", pod="zk-1"}', values: '0x6'}
+  alert_rule_test:
+  - {eval_time: 2m, alertname: QuorateMemoryNearlyFull, exp_alerts: []}
+  - {eval_time: 5m, alertname: QuorateMemoryFull, exp_alerts: []}
+  - eval_time: 5m
+    alertname: QuorateMemoryNearlyFull
+    exp_alerts:
+    - exp_labels: {severity: warning, namespace: shop, pod: zk-0}
+      exp_annotations:
+        summary: The tree of shop/zk-0 nears the size that its memory limit allows
+        description: Beyond it the ensemble refuses growth or, without spec.config.refuseGrowth, may run out of memory. Raise the memory limit in spec.resources, or delete unused nodes.
+  - eval_time: 6m
+    alertname: QuorateMemoryFull
+    exp_alerts:
+    - exp_labels: {severity: critical, namespace: shop, pod: zk-0}
+      exp_annotations:
+        summary: The leader shop/zk-0 refuses writes that enlarge the tree
+        description: Reads and deletes are served. Raise the memory limit in spec.resources, or delete unused nodes.
+- interval: 1m
+  input_series:
   - {series: 'disk_free_bytes{namespace="shop", pod="zk-0"}', values: '300x12 50 110x8'}
   # Writes stay refused until the free space exceeds the reserve by a quarter.
   - {series: 'disk_room{namespace="shop", pod="zk-0"}', values: '0x12 1x9'}

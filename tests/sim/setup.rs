@@ -14,7 +14,7 @@ use quorate_base::rng::Rng;
 use quorate_base::{EnsembleConfig, Millis, ServerId, Zxid};
 use quorate_core::replica::keeper::KeeperSettings;
 use quorate_core::replica::prepare::Switch;
-use quorate_core::replica::{ClientSettings, Reaping, Settings, SnapshotPolicy};
+use quorate_core::replica::{ClientSettings, MemoryPolicy, Reaping, Settings, SnapshotPolicy};
 use quorate_core::session::{SessionMode, TimeoutLimits};
 use quorate_core::tree::{AclCheck, Schemes};
 use quorate_zab::{self as zab, Reconfig, Standing};
@@ -270,6 +270,7 @@ impl Setup {
             commit_log_count: self.commit_log_count,
             observer_bytes_max: self.observer_bytes_max,
             pinned_bytes_max: self.pinned_bytes_max,
+            tail_bytes_max: usize::MAX,
             epoch_txns_max: self.epoch_txns_max,
             portion_txns: self.portion_txns,
             ensemble_id: None,
@@ -304,6 +305,7 @@ impl Setup {
             reaping: self.reaping,
             txn_bytes_max: 2 << 20,
             diff_per_mille: self.diff_per_mille,
+            memory: MemoryPolicy::default(),
             keeper: self.has_keeper.then_some(KeeperSettings { request_bytes_max: 1 << 20 }),
         }
     }

@@ -103,6 +103,19 @@ groups:
     annotations:
       summary: The disk of {{ $labels.namespace }}/{{ $labels.pod }} is nearly full
       description: Writes and deletes are refused once only the reserve is left. Increase the size of the volume in spec.storage. Without a PVC, free up space on the node.
+  - alert: QuorateMemoryFull
+    expr: max_over_time(memory_growth_refused[5m]) == 1
+    labels: {severity: critical}
+    annotations:
+      summary: The leader {{ $labels.namespace }}/{{ $labels.pod }} refuses writes that enlarge the tree
+      description: Reads and deletes are served. Raise the memory limit in spec.resources, or delete unused nodes.
+  - alert: QuorateMemoryNearlyFull
+    expr: memory_tree_bytes / (memory_tree_limit_bytes > 0) >= 0.8
+    for: 1m
+    labels: {severity: warning}
+    annotations:
+      summary: The tree of {{ $labels.namespace }}/{{ $labels.pod }} nears the size that its memory limit allows
+      description: Beyond it the ensemble refuses growth or, without spec.config.refuseGrowth, may run out of memory. Raise the memory limit in spec.resources, or delete unused nodes.
   - alert: QuorateSlowDisk
     expr: rate(fsync_threshold_exceed_count[5m]) > 0.1
     for: 10m

@@ -202,9 +202,12 @@ fn remarks(survey: &EnsembleOverview) -> Vec<String> {
 
         let reason = info.reason().map(str::to_owned);
         let near_limits = info.report.iter().flat_map(|report| report.near_limits.clone());
+        let memory = info.report.as_ref().and_then(|report| report.memory.warning());
+        let memory = memory.map(|text| format!("{text}; raise the limit, or delete unused nodes"));
         for text in reason
             .into_iter()
             .chain(kept)
+            .chain(memory)
             .chain(near_limits)
             .chain(differences)
             .chain(clients)
@@ -263,6 +266,7 @@ pub fn json(survey: &EnsembleOverview) -> Value {
                 "setAsideBytes": info.set_aside_bytes.unwrap_or(0),
                 "isNearlyFull": info.disk_is_low,
             },
+            "memory": info.report.as_ref().map(|report| report.memory),
             "notAllowed": info.not_allowed,
         })
     };

@@ -405,7 +405,11 @@ async fn connect_with_small_buffers(server: &str, transport: &Transport) -> anyh
 
 /// Returns ZooKeeper's name of an error, or the number of an unknown one.
 pub fn name_of(error: i32) -> String {
-    ErrorCode::from_wire(error).map_or_else(|| error.to_string(), |code| format!("{code:?}"))
+    match ErrorCode::from_wire(error) {
+        Some(ErrorCode::ThrottledOp) => format!("ThrottledOp ({})", crate::output::THROTTLE_CAUSES),
+        Some(code) => format!("{code:?}"),
+        None => error.to_string(),
+    }
 }
 
 /// Keeps an idle session alive with pings until the load stops.

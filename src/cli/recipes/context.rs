@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::io::Read as _;
 use std::os::unix::ffi::OsStringExt as _;
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -166,7 +166,16 @@ pub async fn open_session(args: &ServerArgs, transport: Transport) -> anyhow::Re
             }
         }
     };
-    Session::connect_with(connect).await.with_context(|| servers)
+    let session = Session::connect_with(connect).await.with_context(|| servers)?;
+    Ok(session.with_throttle_listener(warn_of_throttling))
+}
+
+/// Prints once why the command makes no progress.
+fn warn_of_throttling(path: &str) {
+    static WARNING: Once = Once::new();
+    WARNING.call_once(|| {
+        eprintln!("quorate: request for {path} refused ({}); retrying", output::THROTTLE_CAUSES)
+    });
 }
 
 impl Context {

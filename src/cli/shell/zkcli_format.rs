@@ -222,7 +222,7 @@ pub fn failure(code: ErrorCode, path: &str) -> CommandError {
         ErrorCode::SessionClosedRequireSaslAuth => {
             keeper("Session closed because client failed to authenticate")
         }
-        ErrorCode::ThrottledOp => keeper("Op throttled due to high load"),
+        ErrorCode::ThrottledOp => keeper(&format!("Op throttled ({})", crate::output::THROTTLE_CAUSES)),
         ErrorCode::SystemError
         | ErrorCode::RuntimeInconsistency
         | ErrorCode::MarshallingError

@@ -80,7 +80,7 @@ async fn failed_handshake(server: &Address, transport: &Transport) -> Option<Una
         .map(|error| UnavailableReason::Tls(format!("{error:#}")))
 }
 
-/// Returns why a server throttles writes: nearly full disks, if any server reports one.
+/// Returns why a server throttles writes: nearly full disks or the memory limit, if a server reports that.
 pub fn why_throttled(servers: &ConnectString, transport: &Transport) -> String {
     let rows = block_on(survey(&servers.addresses, &Admin::OnHosts(AdminPortChoice::Skip), transport))
         .map_or(Vec::new(), |survey| survey.rows);
@@ -91,9 +91,14 @@ pub fn why_throttled(servers: &ConnectString, transport: &Transport) -> String {
             format!("the disk is nearly full: {free} on {}", row.answer.address)
         })
         .collect();
-    let why = match full.is_empty() {
-        true => "the disk is nearly full, or the server is overloaded".to_owned(),
-        false => full.join("\n"),
-    };
-    format!("{why}\nthe write was refused; reads work, and writes will again once there is free space")
+
+    let mut reports = rows.iter().filter_map(|row| row.answer.info.report.as_ref());
+    if !full.is_empty() {
+        let why = full.join("\n");
+        format!("{why}\nthe write was refused; reads work, and writes will again once there is free space")
+    } else if reports.any(|report| report.memory.growth_refused) {
+        "memory limit reached: the tree cannot grow; raise the limit, or delete unused nodes".to_owned()
+    } else {
+        "the write was not executed, and no server reports a reason now; try again".to_owned()
+    }
 }

@@ -53,7 +53,7 @@ wire_enum! {
         SessionClosedRequireSaslAuth = -124,
         /// A hard quota would be exceeded.
         QuotaExceeded = -125,
-        /// The request was not executed: a disk is nearly full, or the server is overloaded.
+        /// The request was not executed: a disk is nearly full, the tree is at its memory limit, or the server is overloaded.
         ThrottledOp = -127,
     }
 }

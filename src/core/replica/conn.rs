@@ -18,6 +18,7 @@ mod counts;
 mod keeper;
 mod lease;
 mod prefetch;
+mod refusals;
 mod requests;
 pub mod sasl;
 pub mod unsent;
@@ -34,6 +35,7 @@ use self::auth_info::{AuthInfo, TooManyIds};
 use self::context::ServerContext;
 use self::counts::SentCounts;
 use self::keeper::Dialect;
+use self::refusals::RefusalRewriter;
 use self::waiting_reads::WaitingRead;
 use super::event::{AfterReply, CloseMode, ConnectionMessage, Event, NegotiatedSession};
 use super::lease::SessionLease;
@@ -67,6 +69,7 @@ pub struct ConnectionCore {
     address: IpAddr,
     state: ConnectionPhase,
     dialect: Dialect,
+    refusals: RefusalRewriter,
     /// `None` before the session is granted, and if it needs no lease.
     lease: Option<Arc<SessionLease>>,
     accepted_at: Millis,
@@ -134,6 +137,7 @@ impl ConnectionCore {
             address: peer,
             state: ConnectionPhase::Handshake,
             dialect: Dialect::ZooKeeper,
+            refusals: RefusalRewriter::default(),
             lease: None,
             accepted_at: now,
             in_loop: 0,
@@ -249,7 +253,7 @@ impl ConnectionCore {
                     self.drain(run.state);
                     self.last_operation.zxid = run.state;
                     let (frames, rest) = remaining.split_at(run.bytes);
-                    self.output.own.raw(frames);
+                    self.refusals.copy(frames, &mut self.output.own);
                     if let Some(reply) = &run.large {
                         encode_reply(reply.header, &reply.response, &mut self.output);
                     }

@@ -4,6 +4,7 @@
 
 use super::machine::Replica;
 use super::membership::MembershipSource;
+use super::memory::{MemoryStatus, tree_bytes, tree_limit_bytes};
 use super::namespace_stats::Namespaces;
 use super::role::ServingRole;
 use crate::tree::Tree;
@@ -53,6 +54,7 @@ pub struct ReplicaStatus {
     pub outstanding_count: usize,
     /// Free space of this server's disk.
     pub disk_space: DiskSpace,
+    pub memory: MemoryStatus,
     /// Writes by top-level node since the start.
     pub written: Namespaces,
 }
@@ -87,6 +89,8 @@ impl Replica {
             ServingRole::Leading(leading) => leading.outstanding_count(),
             ServingRole::Learning(learning) => learning.outstanding_count(),
         };
+        let growth =
+            if let ServingRole::Leading(leading) = &self.role { Some(&leading.growth) } else { None };
         let watch_count = self.service.watches.data_count();
         let (zxid, digest) = self.committed_tree(|tree| (tree.zxid(), tree.digest()));
 
@@ -112,6 +116,11 @@ impl Replica {
             request_count: self.clients.pending_count(),
             outstanding_count,
             disk_space: self.disk_space(),
+            memory: MemoryStatus {
+                tree_bytes: tree_bytes(tree),
+                tree_limit_bytes: self.settings.memory.limit_bytes.map(tree_limit_bytes),
+                is_growth_refused: growth.is_some_and(|growth| growth.is_reached(tree)),
+            },
             written: self.written.clone(),
         })
     }

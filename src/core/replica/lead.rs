@@ -18,8 +18,9 @@ use super::deliver::PendingTxn;
 use super::event::Effect;
 use super::learn::MOVED_BODY;
 use super::machine::{Replica, ReplyTo, in_ms};
+use super::memory::GrowthLimit;
 use super::outstanding_changes::OutstandingChanges;
-use super::prepare::{PrepContext, PrepRequest, Requester, Rules, prepare};
+use super::prepare::{PrepContext, PrepRequest, Requester, Rules, ServerLimit, prepare};
 use super::reap::Reaper;
 use super::role::ServingRole;
 use super::session_closes::{CLOSE_PORTION, close_cost};
@@ -53,6 +54,7 @@ pub(super) struct Leading {
     orphans: VecDeque<SessionId>,
     /// The free space of a quorum of the voters.
     quorum_space: DiskSpace,
+    pub growth: GrowthLimit,
     /// The settings that requests are checked against.
     rules: Rules,
     in_flight: OutstandingChanges,
@@ -112,6 +114,7 @@ impl Leading {
             expiry_portion_end: Zxid::ZERO,
             orphans: owners.filter(|session| !tree.sessions().contains_key(session)).collect(),
             quorum_space: DiskSpace::Enough,
+            growth: GrowthLimit::default(),
             rules: settings.rules(),
             in_flight: OutstandingChanges::new(tree),
             proposed: VecDeque::new(),
@@ -136,6 +139,7 @@ impl Leading {
     pub fn on_applied(&mut self, applied: &[ApplyResult]) {
         if let Some(last) = applied.last() {
             self.in_flight.applied(last.zxid);
+            self.growth.on_applied(last.zxid);
         }
         for outcome in applied.iter().flat_map(|applied| applied.outcomes.iter()) {
             if let Outcome::SessionClosed(session) = outcome {
@@ -154,6 +158,7 @@ impl Replica {
     pub(super) fn start_leading(&mut self, now: Now) {
         let leading = self.service.tree.read(|tree| Leading::new(now.mono, &self.settings, tree));
         self.role = ServingRole::Leading(Box::new(leading));
+        self.update_growth_limit();
 
         // As in ZooKeeper, replies carry the zxid at which the epoch begins until its first txn is applied.
         if let ServerState::Leading(epoch) = self.status.current() {
@@ -165,6 +170,7 @@ impl Replica {
     /// Closes expired sessions, and deletes containers and TTL nodes that are due.
     pub(super) fn on_leading_tick(&mut self, now: Now) {
         self.update_quorum_space();
+        self.update_growth_limit();
         let ServingRole::Leading(leading) = &mut self.role else { return };
         leading.last_tick = now.mono;
         self.close_expired(now);
@@ -228,6 +234,14 @@ impl Replica {
             DiskSpace::Scarce => {
                 warn!("disks of other voters full: refusing writes and session changes, serving reads");
             }
+        }
+    }
+
+    fn update_growth_limit(&mut self) {
+        if let ServingRole::Leading(leading) = &mut self.role
+            && self.settings.memory.refuses_growth
+        {
+            leading.growth.set_memory_limit(self.zab.quorum_memory_limit());
         }
     }
 
@@ -368,8 +382,7 @@ impl Replica {
         let ProposalRequest { requester, cxid, request: prep, origin } = proposal;
 
         let zab = &self.zab;
-        let check_reconfig =
-            |request: &ReconfigRequest| -> Result<String, ErrorCode> { check_reconfig(zab, request) };
+        let check_reconfig = |request: &ReconfigRequest| check_reconfig(zab, request);
 
         // The request is checked against the tree plus the outstanding changes, so it need not wait for earlier
         // proposals.
@@ -380,6 +393,7 @@ impl Replica {
                 locals: &self.locals,
                 tree,
                 in_flight: &mut leading.in_flight,
+                growth: &leading.growth,
                 check_reconfig: &check_reconfig,
                 zxid,
                 time: now.wall_ms,
@@ -404,10 +418,11 @@ impl Replica {
 
         // A longer txn could not be read by ZooKeeper servers with the same settings.
         let is_too_long = bytes.len() > self.settings.txn_bytes_max as usize;
-        if let Some(limit) = decided.refused_by.or(is_too_long.then_some("the size of a txn"))
+        if let Some(limit) =
+            decided.refused_by.or(is_too_long.then_some(ServerLimit::Buffer("the size of a txn")))
             && let Some(suppressed) = self.service.rejections.record(now.mono)
         {
-            warn!(session = %requester.session, limit, suppressed, "request refused by a limit; raise jute.maxbuffer");
+            log_refusal(requester.session, limit, suppressed);
         }
 
         // The request still uses its zxid, as an error txn, and later requests must not see its changes.
@@ -421,6 +436,7 @@ impl Replica {
         // The encoded txn has the data, too. Dropping it here frees the request's receive buffer early.
         let data_bytes = txn.detach_data();
         leading.in_flight.commit();
+        leading.growth.on_proposed(zxid, if is_too_long { 0 } else { decided.growth_bytes });
 
         // Sessions change now and not when the txn is applied, since later requests must already see the change.
         match &txn.body {
@@ -447,6 +463,17 @@ impl Replica {
             data_bytes,
         });
         self.zab.propose(now, Proposal { zxid, txn: bytes });
+    }
+}
+
+fn log_refusal(session: SessionId, limit: ServerLimit, suppressed: u64) {
+    match limit {
+        ServerLimit::Buffer(limit) => {
+            warn!(%session, limit, suppressed, "request refused by a limit; raise jute.maxbuffer");
+        }
+        ServerLimit::Memory => {
+            warn!(%session, suppressed, "memory limit reached: refusing growth; raise the limit, or delete unused nodes");
+        }
     }
 }
 

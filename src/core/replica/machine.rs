@@ -353,6 +353,7 @@ impl Replica {
             | Packet::AckEpoch { .. }
             | Packet::AckEpochForSnapshot { .. }
             | Packet::SpaceReport(_)
+            | Packet::MemoryLimit(_)
             | Packet::Diff(..)
             | Packet::Trunc(..)
             | Packet::SnapPart(_)

@@ -23,6 +23,7 @@ mod learn;
 mod lease;
 mod machine;
 pub mod membership;
+mod memory;
 pub mod meters;
 pub mod namespace_stats;
 mod outstanding_changes;
@@ -45,9 +46,10 @@ pub use event::{CloseMode, ConnectionMessage, Effect, Event};
 pub use inspect::{ReplicaStatus, ReplicaSummary};
 pub use lease::{ServerLease, SessionLease};
 pub use machine::Replica;
+pub use memory::{MemoryPolicy, MemoryStatus};
 pub use restore::RestoreError;
 pub use settings::{Reaping, RecoverError, RuntimeSettings, Settings};
-pub use snapshot_scheduler::SnapshotPolicy;
+pub use snapshot_scheduler::{LogState, SnapshotPolicy};
 
 #[cfg(test)]
 mod tests;

@@ -278,11 +278,13 @@ impl PendingView<'_> {
         self.in_flight.write(self.zxid, path, Some(node));
     }
 
-    pub fn remove(&mut self, path: &str) {
+    /// Removes a node, and returns the size of its data.
+    pub fn remove(&mut self, path: &str) -> u32 {
         // The digest is a sum, from which the node's part is subtracted.
-        let part = self.node(path).map_or(0, |node| node.sums.part);
+        let (part, data_bytes) = self.node(path).map_or((0, 0), |node| (node.sums.part, node.data_bytes));
         self.in_flight.digest = self.in_flight.digest.wrapping_sub(u64::from(part));
         self.in_flight.write(self.zxid, path, None);
+        data_bytes
     }
 
     /// Returns the sorted paths of a session's ephemeral nodes after the outstanding changes.

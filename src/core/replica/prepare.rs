@@ -21,6 +21,7 @@ use self::checks::{
 };
 use self::keeper::RemovalCost;
 use super::keeper::KeeperSettings;
+use super::memory::{GrowthLimit, node_bytes};
 use super::outstanding_changes::{NodeState, OutstandingChanges, PendingView};
 use crate::proto::multi::MultiOp;
 use crate::proto::request::{CreateMode, CreateRequest, ReconfigRequest};
@@ -103,6 +104,7 @@ pub struct PrepContext<'a> {
     pub tree: &'a Tree,
     /// The outstanding changes, to which the request's changes are added.
     pub in_flight: &'a mut OutstandingChanges,
+    pub growth: &'a GrowthLimit,
     pub check_reconfig: CheckReconfig<'a>,
     /// The zxid of the new txn.
     pub zxid: Zxid,
@@ -119,7 +121,17 @@ pub struct PreparedTxn {
     /// Quota limits that the request exceeds, including those for which it is refused.
     pub passed: Vec<ExceededLimit>,
     /// The limit of this server that has refused the request.
-    pub refused_by: Option<&'static str>,
+    pub refused_by: Option<ServerLimit>,
+    /// By how much the txn enlarges the tree; negative if it shrinks.
+    pub growth_bytes: i64,
+}
+
+/// A limit whose refusals are logged, since the error code does not name it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServerLimit {
+    /// `jute.maxbuffer`, and what has exceeded it.
+    Buffer(&'static str),
+    Memory,
 }
 
 /// Prepares one request. Its changes become outstanding, unless it fails.
@@ -138,6 +150,7 @@ pub fn prepare(context: PrepContext<'_>, requester: Requester<'_>, request: Prep
         found: None,
         passed: Vec::new(),
         refused_by: None,
+        growth_bytes: 0,
         acl_entries: 0,
         removal_cost: RemovalCost::default(),
     };
@@ -155,14 +168,23 @@ pub fn prepare(context: PrepContext<'_>, requester: Requester<'_>, request: Prep
         }
     };
 
-    let TxnPreparer { found, passed, refused_by, .. } = decision;
-    let body = decided.unwrap_or_else(|err| TxnBody::Error { err: err.as_wire() });
+    let TxnPreparer { found, passed, mut refused_by, mut growth_bytes, .. } = decision;
+    let mut body = decided.unwrap_or_else(|err| TxnBody::Error { err: err.as_wire() });
+    let mut has_failed = matches!(body, TxnBody::Error { .. }) || is_failed_multi(&body);
+
+    // Memory comes last: a multi counts as a whole, and a client that ensures a path still gets its `NodeExists`.
+    if !has_failed && growth_bytes > 0 && !context.growth.can_grow(context.tree, &body) {
+        body = TxnBody::Error { err: ErrorCode::ThrottledOp.as_wire() };
+        refused_by = Some(ServerLimit::Memory);
+        has_failed = true;
+    }
 
     // A failed request may have changed nodes before its last check, and its txn changes none.
-    if matches!(body, TxnBody::Error { .. }) || is_failed_multi(&body) {
+    if has_failed {
         in_flight.rollback();
+        growth_bytes = 0;
     }
-    PreparedTxn { body, found, passed, refused_by }
+    PreparedTxn { body, found, passed, refused_by, growth_bytes }
 }
 
 fn is_failed_multi(body: &TxnBody) -> bool {
@@ -188,7 +210,9 @@ struct TxnPreparer<'a> {
     found: Option<NodeLocation>,
     /// Quota limits that were exceeded so far.
     passed: Vec<ExceededLimit>,
-    refused_by: Option<&'static str>,
+    refused_by: Option<ServerLimit>,
+    /// The net growth of the tree so far.
+    growth_bytes: i64,
     /// Number of ACL entries so far: in each node of a multi, `auth` may expand to thousands.
     acl_entries: usize,
     removal_cost: RemovalCost,
@@ -338,6 +362,7 @@ impl TxnPreparer<'_> {
             place: None,
         };
         self.view.put(&path, node);
+        self.growth_bytes += node_bytes(&path, data_bytes);
         Ok(TxnBody::Create(CreateTxn { path, data: create.data, acl, kind, parent_cversion }))
     }
 
@@ -421,6 +446,7 @@ impl TxnPreparer<'_> {
         node.stat.mtime = self.time;
         self.found = node.found(node.sums.prefix);
         self.view.put(&path, node);
+        self.growth_bytes += growth;
 
         let reason = SetDataReason::Client;
         Ok(TxnBody::SetData(SetDataTxn { path, data, version, reason }))
@@ -492,7 +518,7 @@ impl TxnPreparer<'_> {
 
     /// Removes a node, and updates the child count and pzxid of its parent.
     fn remove(&mut self, path: &str) {
-        self.view.remove(path);
+        self.growth_bytes -= node_bytes(path, self.view.remove(path));
         let parent_path = parent_of(path);
         if let Some(mut parent) = self.view.node(parent_path) {
             parent.remove_child(self.zxid);

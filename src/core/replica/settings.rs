@@ -7,6 +7,7 @@
 
 use super::ClientSettings;
 use super::keeper::KeeperSettings;
+use super::memory::MemoryPolicy;
 use super::prepare::{Rules, Switch};
 use super::snapshot_scheduler::SnapshotPolicy;
 use crate::session::{SessionMode, TimeoutLimits};
@@ -36,6 +37,7 @@ pub struct Settings {
     /// `None` unless this server has the extensions of ClickHouse Keeper.
     pub keeper: Option<KeeperSettings>,
     pub snapshots: SnapshotPolicy,
+    pub memory: MemoryPolicy,
     pub reaping: Reaping,
     /// `jute.maxbuffer` and `jute.maxbuffer.extrasize` together: a longer txn is refused, since no ZooKeeper with the
     /// same settings would read it. ZooKeeper: 2 MiB.

@@ -8,7 +8,8 @@
 //!
 //! See also: writing snapshots (`storage`).
 
-use crate::tree::TreeSnapshot;
+use super::machine::Replica;
+use crate::tree::{Tree, TreeSnapshot};
 use quorate_base::Zxid;
 use quorate_base::rng::Rng;
 
@@ -22,6 +23,52 @@ pub struct SnapshotPolicy {
     pub txns: u64,
     /// `snapSizeLimitInKb`, in bytes of txns. ZooKeeper: 4 GiB; `None` for no limit.
     pub bytes: Option<u64>,
+}
+
+/// What a server must know to keep its files within their volumes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogState {
+    /// The last txn in the tree.
+    pub applied: Zxid,
+    /// Whether that is the last one in the log, too.
+    pub is_log_applied: bool,
+    /// The size of the txns since the last snapshot began.
+    pub log_bytes: u64,
+    /// The size that an uncompressed snapshot would have.
+    pub tree_bytes: u64,
+    pub is_snapshot_running: bool,
+    /// The number of snapshots that have ended since the start.
+    pub snapshot_count: u64,
+    /// The txn after which a learner may need the log.
+    pub needed_after: Option<Zxid>,
+    pub is_disk_whole: bool,
+}
+
+impl Replica {
+    pub fn log_state(&self) -> LogState {
+        LogState {
+            applied: self.zab.delivered(),
+            is_log_applied: self.zab.delivered() == self.zab.last_logged(),
+            log_bytes: self.snapshots.bytes,
+            tree_bytes: self.committed_tree(Tree::image_bytes),
+            is_snapshot_running: self.snapshots.is_writing,
+            snapshot_count: self.snapshots.ended_count,
+            needed_after: self.zab.log_needed_after(),
+            is_disk_whole: self.zab.disk_condition().is_whole(),
+        }
+    }
+
+    /// Starts a snapshot before the policy asks for one, unless one is running or the disk is not whole. A later step
+    /// returns its `Effect::TakeSnapshot`. Returns whether it has started.
+    pub fn begin_snapshot(&mut self) -> bool {
+        let begins = self.zab.disk_condition().is_whole() && self.snapshots.begin();
+        if begins {
+            let (bytes, image) = self.committed_tree(|tree| (tree.image_bytes(), tree.image()));
+            self.snapshots.on_replaced(bytes);
+            self.snapshots.defer(SnapshotTrigger::Policy, self.zab.delivered(), image);
+        }
+        begins
+    }
 }
 
 /// The reason for a snapshot.
@@ -50,6 +97,7 @@ pub(super) struct SnapshotScheduler {
     /// A txn that is followed by a snapshot, whatever the limits are.
     required_after: Option<Zxid>,
     is_writing: bool,
+    ended_count: u64,
     /// The started snapshot, while it waits for the log to have its last txn.
     deferred: Option<(SnapshotTrigger, Zxid, TreeSnapshot)>,
 }
@@ -67,6 +115,7 @@ impl SnapshotScheduler {
             due_bytes: None,
             required_after: None,
             is_writing,
+            ended_count: 0,
             deferred: None,
         };
         snapshots.randomize_threshold();
@@ -136,6 +185,7 @@ impl SnapshotScheduler {
 
     /// Records that the snapshot was written, or failed. In both cases the next one may start.
     pub fn on_taken(&mut self) {
+        self.ended_count += 1;
         self.is_writing = false;
     }
 

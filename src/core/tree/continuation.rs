@@ -28,6 +28,7 @@ impl Tree {
     /// Applies a txn of the log. An error describes a digest that differs.
     pub(super) fn apply_logged(&mut self, zxid: Zxid, txn: Bytes) -> Result<(), String> {
         let txn = Txn::decode(txn).map_err(|error| format!("the txn {zxid} cannot be decoded: {error}"))?;
+        self.repack_during_replay();
         match self.apply(&txn).mismatch {
             Some(DigestMismatch { found, expected }) => Err(format!(
                 "tree digest mismatch after txn {zxid}: found {found:#x}, expected {expected:#x}"

@@ -52,6 +52,8 @@ pub struct Tree {
     pub(super) history: History,
     /// The expected digest at a zxid that is not reached yet. Until then the digests in txns are not compared.
     pub(super) digest_due: Option<(Zxid, u64)>,
+    /// Size of the nodes that were deleted or allocated again since the last repack began.
+    pub(super) freed_bytes: u64,
     pub(super) in_doubt: bool,
     pub(super) mismatch_count: u64,
     size_bytes: u64,
@@ -133,6 +135,7 @@ impl Tree {
             digest: 0,
             history: History::default(),
             digest_due: None,
+            freed_bytes: 0,
             in_doubt: false,
             mismatch_count: 0,
             size_bytes: 0,
@@ -409,6 +412,7 @@ impl Tree {
 
         self.acls.release(parts.acl);
         self.size_bytes -= byte_count(path, parts.data);
+        self.freed_bytes += node.allocated_bytes() as u64;
         self.nodes.remove(number);
     }
 
@@ -429,7 +433,11 @@ impl Tree {
         let new = old_sums.with(path, &StatPersisted { pzxid, cversion, ..stat });
         self.recount(old_sums, new);
         let node = self.nodes.at_mut(number).expect("the node was read above");
+        let address = node.address();
         node.set_children(pzxid, cversion, new);
+        if node.address() != address {
+            self.freed_bytes += node.allocated_bytes() as u64;
+        }
         acl
     }
 
@@ -454,6 +462,7 @@ impl Tree {
         if !node.set_data(data, &stat, new) {
             let (parts, _) = node.unpack();
             pack_into(&NodeFields { data, sums: Some(new), ..parts }, &stat, &mut self.node_buffer);
+            self.freed_bytes += node.allocated_bytes() as u64;
             node.replace(&self.node_buffer);
         }
 
@@ -475,6 +484,7 @@ impl Tree {
         let node = Node::pack(&NodeFields { acl, sums: Some(new), ..parts }, &new_stat, &mut Vec::new());
 
         self.recount(old_sums, new);
+        self.freed_bytes += node.allocated_bytes() as u64;
         *self.nodes.at_mut(number).expect("the node was read above") = node;
         self.acls.release(old_acl);
     }

@@ -28,6 +28,7 @@ mod apply;
 mod children;
 mod name_cache;
 mod name_index;
+mod repack;
 mod slots;
 
 pub use acl::{AclCheck, Schemes};
@@ -38,6 +39,7 @@ pub use node::NodeKind;
 pub use node_lookup::NodeLocation;
 pub use node_ref::NodeRef;
 pub use quota::{ExceededLimit, LimitKind, Measure, NamespaceQuotas, UsageDelta, namespace};
+pub use repack::{Repack, RepackProgress};
 pub use shared::SharedTree;
 pub use snapshot::TreeSnapshot;
 pub use snapshot::loader::TreeLoader;

@@ -16,7 +16,7 @@ use rustc_hash::FxHasher;
 use quorate_base::prefetch::prefetch;
 
 /// Number of shards. Each grows separately, so that no create has to wait until millions of entries are moved.
-const SHARDS: usize = 1_024;
+pub(super) const SHARDS: usize = 1_024;
 /// Initial capacity of a shard, as a power of two.
 const LEVEL_MIN: usize = 3;
 const ENTRY_BYTES: usize = size_of::<u64>();
@@ -79,10 +79,7 @@ impl NameIndex {
     /// Creates an empty table with capacity for about `count` entries, which avoids moving them repeatedly while it
     /// grows.
     pub fn with_capacity(count: usize) -> NameIndex {
-        let mut level = LEVEL_MIN;
-        while count / SHARDS > slot_count(level) {
-            level += 1;
-        }
+        let level = level_for(count / SHARDS);
         let mut levels: Vec<ShardTables> = (0..=level).map(|_| ShardTables::default()).collect();
         levels[level] = ShardTables::new(level, SHARDS);
         NameIndex { shards: vec![Shard { level: level as u32, count: 0 }; SHARDS], levels }
@@ -135,7 +132,7 @@ impl NameIndex {
         let shard = shard_of(hash);
         let Shard { level, count } = self.shards[shard];
         if count as usize == slot_count(level as usize) {
-            self.grow(shard);
+            self.resize(shard, level as usize + 1);
         }
 
         let Shard { level, count } = &mut self.shards[shard];
@@ -183,34 +180,45 @@ impl NameIndex {
         self.shards[shard].count -= 1;
     }
 
-    /// Doubles the capacity of a shard.
-    fn grow(&mut self, shard: usize) {
+    /// Shrinks a shard that is larger than an index of twice `total_count` entries needs. The total decides, so that
+    /// all shards leave their mapping together.
+    pub fn shrink(&mut self, shard: usize, total_count: usize) {
+        let Shard { level, count } = self.shards[shard];
+        let needed = level_for((2 * total_count / SHARDS).max(count as usize));
+        if needed < level as usize {
+            self.resize(shard, needed);
+        }
+    }
+
+    /// Moves a shard to a table of the level `next`.
+    fn resize(&mut self, shard: usize, next: usize) {
         let level = self.shards[shard].level as usize;
-        let next = level + 1;
         if self.levels.len() == next {
             self.levels.push(ShardTables::default());
         }
-        let (below, above) = self.levels.split_at_mut(next);
-        if above[0].memory.is_none() {
-            above[0] = ShardTables::new(next, 0); // no shard has this size yet, or all have grown beyond it
+        let [from, to] =
+            self.levels.get_disjoint_mut([level, next]).expect("the two levels exist and differ");
+        if to.memory.is_none() {
+            *to = ShardTables::new(next, 0);
         }
 
-        // The stored hashes give the new slots, so no node is accessed.
-        let larger = above[0].table_mut(shard, next);
-        for entry in below[level].table(shard, level) {
-            let entry = Entry::from_bytes(*entry);
+        // The stored hashes give the new slots, so no node is accessed. The old table is left empty, since the shard
+        // may return to it.
+        let table = to.table_mut(shard, next);
+        for entry in from.table_mut(shard, level) {
+            let entry = Entry::from_bytes(std::mem::replace(entry, EMPTY.as_bytes()));
             if entry != EMPTY {
-                put(larger, next, entry);
+                put(table, next, entry);
             }
         }
 
-        self.shards[shard].level += 1;
-        above[0].shard_count += 1;
-        below[level].shard_count -= 1;
+        self.shards[shard].level = next as u32;
+        to.shard_count += 1;
+        from.shard_count -= 1;
 
-        // The shards of one size share a mapping, which can be freed only when the last of them has grown.
-        if below[level].shard_count == 0 {
-            below[level].memory = None;
+        // The shards of one size share a mapping, which can be freed only when the last of them has left.
+        if from.shard_count == 0 {
+            from.memory = None;
         }
     }
 }
@@ -285,6 +293,15 @@ fn slot_count(level: usize) -> usize {
     (1 << level) / 4 * 3
 }
 
+/// Returns the lowest level at which a shard holds `count` entries.
+fn level_for(count: usize) -> usize {
+    let mut level = LEVEL_MIN;
+    while count > slot_count(level) {
+        level += 1;
+    }
+    level
+}
+
 fn shard_of(hash: u32) -> usize {
     (hash >> 22) as usize % SHARDS
 }
@@ -331,6 +348,19 @@ mod tests {
             assert_eq!(names.find_by(hash_of(number), |other| other == number), Some(number));
         }
         assert_eq!(names.find_by(hash_of(5_000), |_| true), None);
+    }
+
+    #[test]
+    fn shard_that_shrinks_and_grows_again_has_no_stale_entries() {
+        let mut names = NameIndex::new();
+        for _ in 0..2 {
+            (1..1_000).for_each(|number| names.add(number, number));
+            (1..997).for_each(|number| names.take_out(number, number));
+            names.shrink(0, 3);
+            assert!(names.levels[LEVEL_MIN + 1..].iter().all(|level| level.memory.is_none()));
+            assert!((1..1_000).filter_map(|hash| names.find_by_hash(hash)).eq(997..1_000));
+            (997..1_000).for_each(|number| names.take_out(number, number));
+        }
     }
 
     proptest! {

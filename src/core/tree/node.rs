@@ -144,6 +144,21 @@ impl Node {
         true
     }
 
+    /// Returns an equal node in a new allocation.
+    pub fn to_copy(&self) -> Node {
+        Node(Arc::from(&self.0[..]))
+    }
+
+    /// Returns where the node is in memory, without accessing it.
+    pub fn address(&self) -> usize {
+        self.0.as_ptr().addr()
+    }
+
+    /// Returns the size of the allocation, with its two reference counts.
+    pub fn allocated_bytes(&self) -> usize {
+        self.0.len() + 2 * size_of::<usize>()
+    }
+
     /// Prefetches the start of the node. The processor then fetches the rest by itself.
     pub fn fetch(&self) {
         self.0.chunks(LINE_BYTES).take(LINES_FETCHED).for_each(prefetch);

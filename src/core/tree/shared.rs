@@ -9,6 +9,7 @@
 use std::sync::{Arc, PoisonError, RwLock};
 
 use super::data_tree::Tree;
+use super::repack::{Repack, RepackProgress};
 
 /// A handle to the tree. Clones refer to the same tree.
 #[derive(Clone, Debug)]
@@ -26,6 +27,12 @@ impl SharedTree {
     pub fn read<R>(&self, look: impl FnOnce(&Tree) -> R) -> R {
         // A panic of the writer aborts the process, and a panic of a reader leaves the tree unchanged.
         look(&self.tree.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Continues a repack, in any thread. It never waits for the lock: a waiting writer blocks new readers, which
+    /// would deadlock a nested read of the event loop.
+    pub fn try_repack(&self, repack: &mut Repack) -> RepackProgress {
+        self.tree.try_write().map_or(RepackProgress::Pending, |mut tree| repack.step(&mut tree))
     }
 
     /// Changes the tree, with exclusive access.

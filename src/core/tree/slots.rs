@@ -10,7 +10,7 @@ use std::sync::Arc;
 use quorate_base::prefetch::prefetch;
 
 /// Number of slots in a page, which is copied by the first change after a view: 1 KiB of nodes.
-const PAGE_SLOTS: usize = 64;
+pub(super) const PAGE_SLOTS: usize = 64;
 /// Number of pages in a block, for which a view stores one pointer.
 const BLOCK_PAGES: usize = 256;
 const BLOCK_SLOTS: usize = PAGE_SLOTS * BLOCK_PAGES;
@@ -22,6 +22,10 @@ pub(super) struct Slots<T> {
     /// One above the highest number ever used.
     end: u32,
     free: Vec<u32>,
+    /// Stands in for every page that was released.
+    empty_page: Arc<Page<T>>,
+    /// Counts this table, its clones and their views.
+    owners: Arc<()>,
 }
 
 /// All values at the time of the view's creation.
@@ -29,6 +33,7 @@ pub(super) struct Slots<T> {
 pub(super) struct Frozen<T> {
     blocks: Vec<Arc<Block<T>>>,
     end: u32,
+    _owners: Arc<()>,
 }
 
 #[derive(Debug)]
@@ -50,7 +55,8 @@ impl<T> Clone for Block<T> {
 
 impl<T: Clone> Slots<T> {
     pub fn new() -> Slots<T> {
-        Slots { blocks: Vec::new(), end: 0, free: Vec::new() }
+        let empty_page = Arc::new(Page { slots: [const { None }; PAGE_SLOTS] });
+        Slots { blocks: Vec::new(), end: 0, free: Vec::new(), empty_page, owners: Arc::default() }
     }
 
     pub fn count(&self) -> usize {
@@ -115,7 +121,39 @@ impl<T: Clone> Slots<T> {
 
     /// Creates an immutable view of all values.
     pub fn freeze(&self) -> Frozen<T> {
-        Frozen { blocks: self.blocks.clone(), end: self.end }
+        Frozen { blocks: self.blocks.clone(), end: self.end, _owners: Arc::clone(&self.owners) }
+    }
+
+    /// Returns whether a view or a clone exists, which keeps replaced values in memory.
+    pub fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.owners) > 1
+    }
+
+    /// Returns the address and the size of a number's page; `None` if it has none of its own.
+    pub fn page_allocation(&self, number: u32) -> Option<(usize, usize)> {
+        let (block, page, _) = place(number);
+        let page = self.blocks.get(block)?.pages.get(page)?;
+        let bytes = size_of::<Page<T>>() + 2 * size_of::<usize>();
+        (!Arc::ptr_eq(page, &self.empty_page)).then(|| (Arc::as_ptr(page).addr(), bytes))
+    }
+
+    /// Moves the page of a number below `end` to a new allocation, and returns the old one, which is empty.
+    pub fn move_page(&mut self, number: u32) -> impl Sized + use<T> {
+        let (block, page, _) = place(number);
+        let page = &mut Arc::make_mut(&mut self.blocks[block]).pages[page];
+        let slots = std::mem::replace(&mut Arc::make_mut(page).slots, [const { None }; PAGE_SLOTS]);
+        std::mem::replace(page, Arc::new(Page { slots }))
+    }
+
+    /// Frees the page of a number below `end` if it has no value. Returns whether it has none.
+    pub fn release_if_empty(&mut self, number: u32) -> bool {
+        let (block, page, _) = place(number);
+        let page = &mut Arc::make_mut(&mut self.blocks[block]).pages[page];
+        let is_empty = page.slots.iter().all(Option::is_none);
+        if is_empty {
+            *page = Arc::clone(&self.empty_page);
+        }
+        is_empty
     }
 
     fn slot(&mut self, number: u32) -> &mut Option<T> {
@@ -137,10 +175,9 @@ impl<T: Clone> Slots<T> {
             self.blocks.push(Arc::new(Block { pages: Vec::with_capacity(BLOCK_PAGES) }));
         }
         if slot == 0 {
-            let fresh = Arc::new(Page { slots: [const { None }; PAGE_SLOTS] });
             let block = Arc::make_mut(&mut self.blocks[block]);
             assert!(page == block.pages.len(), "pages are filled in order");
-            block.pages.push(fresh);
+            block.pages.push(Arc::clone(&self.empty_page));
         }
 
         self.end += 1;
@@ -178,6 +215,17 @@ fn place(number: u32) -> (usize, usize, usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn released_pages_are_used_again_independently() {
+        let mut slots = Slots::new();
+        (0..192_u32).for_each(|value| assert_eq!(slots.insert(value), value));
+        (1..192).for_each(|number| assert_eq!(slots.remove(number), Some(number)));
+        assert_eq!([0, 64, 128].map(|number| slots.release_if_empty(number)), [false, true, true]);
+        assert_eq!(Arc::strong_count(&slots.empty_page), 3);
+        assert_eq!(slots.insert(7), 191);
+        assert_eq!(Vec::from_iter(slots.freeze().iter()), [(0, &0), (191, &7)]);
+    }
 
     #[test]
     fn frozen_view_is_unaffected_by_later_changes() {

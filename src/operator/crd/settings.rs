@@ -57,6 +57,10 @@ pub struct ConfigSpec {
     /// Give ClickHouse the extensions of ClickHouse Keeper. Default: false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clickhouse: Option<bool>,
+    /// Refuse writes that enlarge the tree once it fills its share of the memory limit. Servers before 0.3 never do.
+    /// Default: true, but false for ensembles that an operator before 0.3 created.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refuse_growth: Option<bool>,
     /// Enabled four-letter words; * for all. Default: srvr, mntr, ruok.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), inner(regex(pattern = r"^([a-z]{4}|\*)$")))]
@@ -137,6 +141,7 @@ impl Default for ConfigSpec {
             purge_interval: None,
             history: None,
             clickhouse: None,
+            refuse_growth: None,
             four_letter_words: None,
             additional: BTreeMap::new(),
         }

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::action::PlanAction;
-use super::objects::apply_if_changed;
+use super::objects::{apply_if_changed, settings_files};
 use super::rollout::RolloutPlan;
 use super::view::EnsembleView;
 use super::{bootstrap, empty_start, membership, recovery};
@@ -259,6 +259,9 @@ fn rebuilt(desired: &DesiredState, observed: &ObservedState) -> Option<Identity>
         ensemble_id,
         bootstrap: (!has_led).then(|| Bootstrap::new(token, &members)),
         retired: if has_led { left.into_iter().map(any_disk_of).collect() } else { Vec::new() },
+        refuses_growth: settings_files(desired, observed)
+            .values()
+            .any(|text| text.contains(render::REFUSE_GROWTH)),
         has_tls: has_certificates,
         has_external_plaintext: has_both_ports && desired.spec.network.external.plaintext.is_none(),
         rebuilt: Some(observed.generated.ensemble_id.chars().take(8).collect()),

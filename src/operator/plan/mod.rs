@@ -60,7 +60,7 @@ const REQUEUE_IDLE: Duration = Duration::from_secs(10);
 /// Returns the desired state for the existing volumes and certificates, and the storage requests that cannot be met.
 pub fn effective_state(desired: &DesiredState, observed: &ObservedState) -> (DesiredState, String) {
     let desired = bootstrap::effective_bootstrap(identity::with_restart(desired, observed), observed);
-    let desired = &version::effective_version(desired, observed);
+    let desired = &version::with_growth_refusal(version::effective_version(desired, observed), observed);
     if desired.application.is_some() {
         return (injected_members::effective_state(desired, observed), String::new());
     }

@@ -7,7 +7,7 @@
 //! See also: the image of a version (`validate`).
 
 use super::action::RolloutStage;
-use super::identity::has_served;
+use super::identity::{self, has_served};
 use super::view::{EnsembleView, annotation, template_hash};
 use crate::crd::PinnedStatus;
 use crate::desired_state::{ConfigReload, DesiredState, Pool};
@@ -17,6 +17,8 @@ use crate::render::MEMBER_VERSION;
 /// The first version whose servers support TLS, reload their settings, and can move their log to another volume. Earlier ones
 /// reject the keys for it.
 pub const FIRST_WITH_TLS: &str = "0.2.0";
+/// The first version whose servers accept `quorate.refuseGrowth`.
+const FIRST_WITH_GROWTH_REFUSAL: (u32, u32) = (0, 3);
 /// The oldest version that opens the files of the next one.
 const OLDEST_ROLLBACK: (u32, u32) = (0, 2);
 
@@ -38,6 +40,16 @@ pub(super) fn effective_version(mut desired: DesiredState, observed: &ObservedSt
         image: stable.image,
         ..desired
     }
+}
+
+/// Decides whether the servers refuse growth. Those that would reject the key do not get it, so that a rollback needs no other
+/// edit, even if it changes only the tag of the image.
+pub(super) fn with_growth_refusal(desired: DesiredState, observed: &ObservedState) -> DesiredState {
+    let by_default = || identity::current(&desired, observed).is_some_and(|identity| identity.refuses_growth);
+    let is_supported =
+        read(&desired.version) >= Some(FIRST_WITH_GROWTH_REFUSAL) && !desired.image.contains(":0.2.");
+    let refuses_growth = is_supported && desired.spec.config.refuse_growth.unwrap_or_else(by_default);
+    DesiredState { refuses_growth, ..desired }
 }
 
 /// Returns why the version in the spec is not rolled out; `None` if it is.

@@ -37,6 +37,8 @@ pub const IDENTITY_PATH: &str = "/etc/quorate/identity";
 pub(super) const USERS_PATH: &str = "/etc/quorate/users";
 /// Mount path of the certificates.
 pub const TLS_PATH: &str = "/etc/quorate/tls";
+/// The setting with which a leader refuses growth near the memory limit.
+pub const REFUSE_GROWTH: &str = "quorate.refuseGrowth";
 /// Settings that running servers reload from their file.
 pub const LIVE_SETTINGS: &[&str] = &[
     "4lw.commands.whitelist",
@@ -120,6 +122,9 @@ pub fn settings_text(desired: &DesiredState) -> String {
         }
     }
 
+    if desired.refuses_growth {
+        lines.push((REFUSE_GROWTH, "true".to_owned()));
+    }
     if spec.clickhouse == Some(true) {
         lines.push(("quorate.clickhouse", "true".to_owned()));
     }

@@ -28,8 +28,8 @@ pub use backup::{
 pub use bootstrap::{RESTORE_SETTING, has_restore_volume, has_source_volume, restore_location};
 pub use certificates::{certificate, certificate_spec, issuer, tls_secret};
 pub use config::{
-    IDENTITY_PATH, InjectedTemplates, LIVE_SETTINGS, TLS_PATH, config_map, has_sasl, member_template,
-    next_member_template, peer_tls_mode, settings_of, settings_text,
+    IDENTITY_PATH, InjectedTemplates, LIVE_SETTINGS, REFUSE_GROWTH, TLS_PATH, config_map, has_sasl,
+    member_template, next_member_template, peer_tls_mode, settings_of, settings_text,
 };
 pub use default_limits::DefaultLimits;
 pub use discovery::{discovery, endpoints, external_addresses};

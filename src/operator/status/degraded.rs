@@ -29,6 +29,7 @@ pub(super) fn degraded(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState
         .or_else(|| unhealthy_members(view, quorum))
         .or_else(|| oom_kills(view))
         .or_else(|| disks::full(view))
+        .or_else(|| memory_limit(view))
         .or_else(|| certificates::expiring(view).map(|text| Reason::new("CertificatesExpiring", text)))
         .or_else(|| majority_on_one_node(view));
     match problem {
@@ -98,6 +99,19 @@ fn oom_kills(view: &EnsembleView<'_>) -> Option<Reason> {
         |pod: &PodSummary| Some(format!("pod {}: {}", pod.name, pod.recent_oom_kill(view.now_ms)?));
     let kills: Vec<String> = view.observed.pods.iter().filter_map(describe).collect();
     Some(Reason::new("OOMKilled", messages::list(kills.into_iter())?))
+}
+
+/// Returns the leader's refusal of growth, or else the member whose tree is nearest to its limit.
+fn memory_limit(view: &EnsembleView<'_>) -> Option<Reason> {
+    let warnings = view.reports.values().filter_map(|report| Some((report, report.memory.warning()?)));
+    let (report, warning) =
+        warnings.min_by_key(|(report, _)| (!report.memory.growth_refused, report.memory.tree_limit_bytes))?;
+    let code = if report.memory.growth_refused { "MemoryFull" } else { "MemoryNearlyFull" };
+    let pod = &view.pod_of(report.id)?.name;
+    Some(Reason::new(
+        code,
+        format!("pod {pod}: {warning}; raise resources.limits.memory, or delete unused nodes"),
+    ))
 }
 
 /// Returns the node that runs a majority of the voters. One or two voters, or a cluster of one node, cannot do better.

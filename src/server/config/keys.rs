@@ -97,6 +97,7 @@ const USED: &[&str] = &[
     "quorate.log.format",
     "quorate.log.level",
     "quorate.myid.offset",
+    "quorate.refuseGrowth",
     "quorate.reloadOnChange",
     "quorate.restore",
     "quorate.retiredFile",

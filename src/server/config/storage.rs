@@ -46,7 +46,7 @@ impl ConfigValidator<'_> {
             reserve_bytes: self.number("quorate.diskReserveInKb", 65_536, 0..=u64::MAX / 1024) * 1024,
             force_sync,
             sync_warning: Millis(u64::from(self.count("fsync.warningthresholdms", 1000, DAY))),
-            purge_interval: self.hours("autopurge.purgeInterval"),
+            purge_interval: self.hours("autopurge.purgeInterval").filter(|_| !is_guest),
             snapshots_kept: kept.max(3),
             history: HistorySettings {
                 time: self.hours("quorate.historyTime"),

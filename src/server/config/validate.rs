@@ -99,6 +99,8 @@ pub fn check(raw: &RawConfig, found: &HostInputs) -> Result<(Config, Vec<String>
         log: checker.log(),
         reload_on_change: checker.is_on("quorate.reloadOnChange"),
         startup_wait: checker.millis("quorate.startupWaitInMs", 0),
+        memory_limit_bytes: None,
+        refuses_growth: checker.is_on("quorate.refuseGrowth"),
         pods,
         guest,
         source_clients: checker.source_clients(source.as_ref()),

@@ -1,6 +1,7 @@
-//! File operations that take too long for the event loop: reading the log, writing a snapshot, and purging. Each runs in
-//! a background thread.
+//! File operations that take too long for the event loop: reading the log, and writing a snapshot. Each runs in a
+//! background thread.
 
+use std::fs::File;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,13 +10,12 @@ use tokio::sync::oneshot;
 use tracing::{error, info, warn};
 
 use super::EffectExecutor;
-use crate::clock;
 use crate::exit::SNAPSHOT_FAILED;
-use crate::net::status_report::SavedSnapshot;
-use quorate_base::{DiskSpace, LinkId, LogPosition, Millis};
+use crate::net::status_report::{SavedSnapshot, SnapshotContent};
+use quorate_base::{LinkId, LogPosition, Millis};
 use quorate_core::replica::event::Event;
 use quorate_core::tree::TreeSnapshot;
-use quorate_storage::{Error, Retention};
+use quorate_storage::Error;
 use quorate_zab::Input;
 
 /// Minimum duration of a slow write of a snapshot: it has occupied the disk, or a processor that compresses it.
@@ -43,6 +43,13 @@ impl EffectExecutor {
         image: TreeSnapshot,
         requester: Option<oneshot::Sender<Result<SavedSnapshot, String>>>,
     ) {
+        // A guest stores nothing, and its admin port takes no requests for snapshots.
+        if self.writes.is_discarding() {
+            let (inbox, taken) = (self.inbox.clone(), Event::SnapshotTaken(image.zxid(), Ok(())));
+            self.tasks.spawn(async move { drop(inbox.send(taken).await) }); // the event loop may have ended
+            return;
+        }
+
         // Later txns go to a new log file, so that a purge can delete the older ones.
         self.writes.roll();
 
@@ -70,27 +77,22 @@ impl EffectExecutor {
                 }
             }
 
+            // The file is opened before the event loop can start another snapshot, after which a purge may remove it.
+            if let Some(requester) = requester {
+                let path = snapshots.path(zxid);
+                let content = match &written {
+                    Ok(()) => File::open(&path)
+                        .map(SnapshotContent::File)
+                        .map_err(|error| format!("open {}: {error}", path.display())),
+                    Err(error) if error.is_full() => Ok(SnapshotContent::Unwritten(image, error.to_string())),
+                    Err(error) => Err(error.to_string()),
+                };
+                drop(requester.send(content.map(|content| SavedSnapshot { zxid, content }))); // the requester may have timed out
+            }
+
             // The event loop is notified of a failure, too: it starts no other snapshot before this one has ended.
             let outcome = written.map_err(|error| error.to_string());
-            if let Some(requester) = requester {
-                let written = outcome.clone().map(|()| SavedSnapshot { zxid, path: snapshots.path(zxid) });
-                drop(requester.send(written)); // the requester may have timed out
-            }
             drop(inbox.blocking_send(Event::SnapshotTaken(zxid, outcome))); // the event loop may have ended
-        });
-    }
-
-    /// Removes old snapshots and logs in a background thread. If space is short, writes matter more than the history.
-    pub fn purge(&self, space: DiskSpace) {
-        let (snapshots, count) = (self.snapshots.clone(), self.snapshots_kept as usize);
-        let history = self.history.time.filter(|_| space == DiskSpace::Enough).map(|time| Retention {
-            since_ms: clock::now().wall_ms.saturating_sub_unsigned(time.0),
-            bytes_max: self.history.bytes_max,
-        });
-        self.tasks.spawn_blocking(move || match snapshots.purge_retaining(count, history) {
-            Ok(removed) if removed.is_empty() => {}
-            Ok(removed) => info!(files = removed.len(), "old snapshots and logs purged"),
-            Err(error) => warn!(%error, "purge of old snapshots and logs failed"),
         });
     }
 }

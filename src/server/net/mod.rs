@@ -29,6 +29,7 @@ pub mod quorum;
 pub mod metrics;
 pub mod status_report;
 
+pub mod backpressure;
 pub mod client;
 
 pub mod admin;

@@ -7,7 +7,7 @@
 //! See also: counters (`stats`), the text forms (`client::four_letter`, `metrics`).
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use super::quorum::link_stats::LinkStats;
 use quorate_base::{LinkId, Millis, ServerId, SessionId, Zxid};
 use quorate_core::replica::{ReplicaStatus, RuntimeSettings};
 use quorate_core::tree::NamespaceQuotas;
+use quorate_core::tree::TreeSnapshot;
 use quorate_core::tree::near_limits::NearLimit;
 use quorate_zab::effects::ServerState;
 use quorate_zab::{LearnerProgress, PromotionStep};
@@ -106,11 +107,19 @@ impl SourceFindings {
 /// Sessions by their expiry time on the monotonic clock.
 pub type Expiries = Vec<(Millis, Vec<SessionId>)>;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct SavedSnapshot {
     /// The last txn in it.
     pub zxid: Zxid,
-    pub path: PathBuf,
+    pub content: SnapshotContent,
+}
+
+#[derive(Debug)]
+pub enum SnapshotContent {
+    /// The open file, which stays readable if a purge removes it.
+    File(File),
+    /// The tree for which the disk had no space, and the error.
+    Unwritten(TreeSnapshot, String),
 }
 
 /// A request to the event loop.

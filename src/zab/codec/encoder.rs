@@ -5,7 +5,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::extension::{SNAPSHOT_REQUEST, identities_of, put_mark, space_identity};
+use super::extension::{SNAPSHOT_REQUEST, identities_of, memory_identity, put_mark, space_identity};
 use super::{
     ACK, ACK_EPOCH, COMMIT, COMMIT_AND_ACTIVATE, DIFF, FOLLOWER_INFO, HAND_OVER, INFORM, INFORM_AND_ACTIVATE,
     LEADER_INFO, NEW_LEADER, OBSERVER_INFO, PING, PROPOSAL, PROTOCOL_VERSION, RENEW, REQUEST, REVALIDATE,
@@ -60,6 +60,9 @@ pub fn encode(packet: &Packet, out: &mut BytesMut) {
         Packet::Pong { zxid, touched } => put_pong(out, *zxid, touched),
         Packet::SpaceReport(space) => {
             put_with(out, PING, Zxid::NONE, Some(&[]), Some(space_identity(*space)))
+        }
+        Packet::MemoryLimit(bytes) => {
+            put_with(out, PING, Zxid::NONE, Some(&[]), Some(memory_identity(*bytes)))
         }
         Packet::Request(request) => put_request(request, out),
         Packet::Revalidate { session, timeout_ms } => {

@@ -17,6 +17,8 @@ const ENSEMBLE_ID_BYTES_MAX: usize = 256;
 pub(super) const SNAPSHOT_REQUEST: &[u8; 8] = b"snapshot";
 /// The scheme of the identity by which a learner reports its free disk space.
 const SPACE_SCHEME: &str = "quorate-disk-space";
+/// The scheme of the identity by which a learner reports its memory limit.
+const MEMORY_SCHEME: &str = "quorate-memory-limit";
 /// The scheme of the identity with a leader's history. Earlier releases would take further data for a guest's session
 /// ids.
 const LINEAGE_SCHEME: &str = "quorate-history";
@@ -79,6 +81,16 @@ pub(super) fn identities_of(mark: &QuorateExtension) -> impl Iterator<Item = Aut
         .into_iter()
         .flatten()
         .map(|(scheme, id)| AuthId { scheme: scheme.to_owned(), id })
+}
+
+/// The memory limit that a learner reports in a PING, in bytes.
+pub(super) fn memory_limit_of(identity: &AuthId) -> Option<u64> {
+    identity.id.parse().ok().filter(|_| identity.scheme == MEMORY_SCHEME)
+}
+
+/// The identity by which a learner reports its memory limit.
+pub(super) fn memory_identity(limit_bytes: u64) -> AuthId {
+    AuthId { scheme: MEMORY_SCHEME.to_owned(), id: limit_bytes.to_string() }
 }
 
 /// The free disk space that a learner reports in a PING.

@@ -1,5 +1,5 @@
 //! Requests of a learner's own clients, signs of life of their sessions, renewals of its lease, and its free disk
-//! space.
+//! space and memory limit.
 //!
 //! Invariants:
 //! * requests go to the leader only while this server is in sync.
@@ -42,6 +42,11 @@ impl Zab {
         if let Some(follower) = self.role.follower_mut() {
             follower.touch(&mut self.ctx, session, timeout_ms);
         }
+    }
+
+    /// Sets this server's memory limit, which it reports to every leader that it joins from now on.
+    pub fn set_memory_limit(&mut self, limit_bytes: Option<u64>) {
+        self.ctx.memory_limit_bytes = limit_bytes;
     }
 
     /// The free space of this server's disk.
@@ -95,6 +100,17 @@ impl Follower {
         self.unsent_touches.clear();
         let touched = std::mem::take(&mut self.touched).into_iter().collect();
         self.send(ctx, Packet::Pong { zxid, touched }, SendOrder::Unordered);
+    }
+
+    /// Reports the memory limit behind ACKEPOCH, so that the leader has it before its first proposal.
+    pub(super) fn report_memory_limit(&mut self, ctx: &mut ZabContext) {
+        if let Some(bytes) = ctx.memory_limit_bytes
+            && self.quorate
+            && self.observer_master.is_none()
+            && !ctx.is_following()
+        {
+            self.send(ctx, Packet::MemoryLimit(bytes), SendOrder::AfterSync);
+        }
     }
 
     fn report_free_space(&mut self, ctx: &mut ZabContext) {

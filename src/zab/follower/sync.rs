@@ -100,6 +100,7 @@ impl Follower {
             ctx.write_epochs();
         }
         self.send(ctx, reply, SendOrder::AfterSync);
+        self.report_memory_limit(ctx);
         self.phase = FollowerPhase::AwaitingSync;
         None
     }

@@ -17,7 +17,7 @@ use crate::context::ZabContext;
 use crate::effects::SendOrder;
 use crate::learner_feed::{LearnerType, commit_packet};
 use crate::packet::{Packet, Proposal};
-use quorate_base::{LinkId, LogPosition, ServerId, TxnBatch};
+use quorate_base::{LinkId, LogPosition, ServerId, TxnBatch, Zxid};
 
 /// Size of one part, in bytes, from memory or from the log.
 const PART_BYTES: usize = 1 << 20;
@@ -148,6 +148,15 @@ impl Leader {
     /// Keeps the txns in memory that joining learners still need.
     pub(super) fn pin(&self, ctx: &mut ZabContext) {
         ctx.history.pin(self.learners.values().filter_map(LearnerHandler::pinned_after).min());
+    }
+
+    /// The txn after which a joining learner may need the log.
+    pub(crate) fn log_needed_after(&self) -> Option<Zxid> {
+        let joining = self.learners.values().filter(|learner| {
+            use LearnerStage::{CatchingUp, NewLeaderAcked, SendingSnapshot, Syncing};
+            matches!(learner.stage, SendingSnapshot | Syncing | NewLeaderAcked | CatchingUp(_))
+        });
+        joining.map(|learner| learner.last_commit_sent).min()
     }
 
     /// Drops txns kept for joining learners once they exceed the memory limit. Those learners get them from the log.

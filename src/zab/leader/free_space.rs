@@ -1,4 +1,4 @@
-//! Free disk space of the voters: a leader with space must not fill the disks of a quorum.
+//! Free disk space and memory limits of the voters: a leader with enough of both must not exhaust those of a quorum.
 //!
 //! Invariants:
 //! * a follower that has reported nothing has enough: older servers and Apache ZooKeeper never report.
@@ -24,9 +24,34 @@ impl Zab {
             }
         }
     }
+
+    /// Leader: the highest memory limit that a quorum has, in bytes; `None` if a quorum has no limit. Other servers
+    /// return their own.
+    pub fn quorum_memory_limit(&self) -> Option<u64> {
+        match &self.role {
+            ZabRole::Leading(leader) => leader.quorum_memory_limit(&self.ctx),
+            ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Following(_) | ZabRole::Standby(_) => {
+                self.ctx.memory_limit_bytes
+            }
+        }
+    }
 }
 
 impl Leader {
+    fn quorum_memory_limit(&self, ctx: &ZabContext) -> Option<u64> {
+        let reported = self.learners.values().map(|learner| (learner.memory_limit_bytes, learner.id));
+        let limits: BTreeSet<(u64, ServerId)> = reported
+            .chain([(ctx.memory_limit_bytes, ctx.id())])
+            .filter_map(|(limit, id)| Some((limit?, id)))
+            .collect();
+
+        // A growing tree kills the voters in the order of their limits. One that is down cannot replace them.
+        let mut survivors = self.in_sync_voters(ctx);
+        let fatal =
+            limits.into_iter().find(|(_, id)| survivors.remove(id) && !ctx.membership.is_quorum(&survivors));
+        fatal.map(|(limit, _)| limit)
+    }
+
     fn quorum_space(&self, ctx: &ZabContext) -> DiskSpace {
         if self.learners.values().all(|learner| learner.space == DiskSpace::Enough) {
             return DiskSpace::Enough;

@@ -89,6 +89,8 @@ pub(super) struct LearnerHandler {
     pub(super) last_received: Millis,
     /// The free space that it has reported.
     pub(super) space: DiskSpace,
+    /// The memory limit that it has reported.
+    pub(super) memory_limit_bytes: Option<u64>,
     /// The last txn that was sent to it, or that it already had.
     pub(super) sent: Zxid,
     /// The last txn whose commit was sent to it.
@@ -120,6 +122,7 @@ impl LearnerHandler {
             connected: now,
             last_received: now,
             space: DiskSpace::Enough,
+            memory_limit_bytes: None,
             sent: Zxid::ZERO,
             last_commit_sent: Zxid::ZERO,
             acked: Zxid::ZERO,

@@ -43,6 +43,11 @@ impl Zab {
         self.ctx.history.durable() >= self.ctx.history.delivered()
     }
 
+    /// The end of the log, durable or not.
+    pub fn last_logged(&self) -> Zxid {
+        self.ctx.history.last()
+    }
+
     /// The last txn that is durable on this server.
     pub fn durable(&self) -> Zxid {
         self.ctx.history.durable()
@@ -51,6 +56,11 @@ impl Zab {
     /// The last txn that was delivered to the tree.
     pub fn delivered(&self) -> Zxid {
         self.ctx.history.delivered()
+    }
+
+    /// Leader: the txn after which a joining learner may need the log; `None` without such a learner.
+    pub fn log_needed_after(&self) -> Option<Zxid> {
+        if let ZabRole::Leading(leader) = &self.role { leader.log_needed_after() } else { None }
     }
 
     /// Proposes a txn. Its zxid must be `next_zxid`.

@@ -387,6 +387,7 @@ fn counter_overflow_stops_proposals() {
         commit_log_count: 500,
         observer_bytes_max: None,
         pinned_bytes_max: 1 << 20,
+        tail_bytes_max: usize::MAX,
         epoch_txns_max: Zxid::LAST_COUNTER,
         portion_txns: usize::MAX,
         ensemble_id: None,

@@ -133,6 +133,7 @@ impl Sender {
             Packet::Ack(_) => (&[EpochAccepted, InSync], InSync),
             Packet::Pong { .. }
             | Packet::SpaceReport(_)
+            | Packet::MemoryLimit(_)
             | Packet::Request(_)
             | Packet::Revalidate { .. }
             | Packet::Renew => (&[InSync], InSync),

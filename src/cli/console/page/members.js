@@ -19,8 +19,13 @@ const COLUMNS = [
   { title: "Disk", style: "number", cell: ({ disk }) => diskSpace(disk) },
 ];
 
-function state({ error, disk }) {
-  const problem = error ?? (disk.isNearlyFull ? "disk nearly full, refuses writes" : null);
+function refusal({ disk, memory }) {
+  if (disk.isNearlyFull) return "disk nearly full, refuses writes";
+  return memory?.growthRefused ? "memory limit reached, refuses growth" : null;
+}
+
+function state(member) {
+  const problem = member.error ?? refusal(member);
   return element("span", { class: problem ? "bad" : "good" }, `● ${visible(problem ?? "serves")}`);
 }
 
@@ -31,7 +36,7 @@ function diskSpace({ freeBytes, usedBytes }) {
 
 function verdict({ healthy, quorum, members }) {
   if (!healthy) return [quorum ? "Unhealthy" : "No quorum", "bad"];
-  const isWhole = members.every((member) => member.serves && !member.disk.isNearlyFull);
+  const isWhole = members.every((member) => member.serves && !refusal(member));
   return isWhole ? ["Healthy", "good"] : ["Degraded", "warning"];
 }
 

@@ -64,12 +64,14 @@ impl ConnectionCore {
     /// Answers a `getData` of a node in which Keeper describes itself; `None` for other nodes.
     #[inline]
     pub(super) fn read_keeper_setting(&mut self, path: Option<&str>) -> Option<LocalRequest> {
+        // ClickHouse reads the flags after each connect. Nothing else distinguishes it from a client of ZooKeeper.
+        self.refusals.is_clickhouse |= path == Some(FLAGS_PATH);
+
         let (Dialect::Offered(offer) | Dialect::Keeper(offer)) = self.dialect else { return None };
         let path = path?;
         let data =
             offer.setting(path).filter(|_| self.service.tree.read(|tree| tree.node(path).is_none()))?;
 
-        // ClickHouse reads the flags after each connect. Nothing else distinguishes it from a client of ZooKeeper.
         if path == FLAGS_PATH {
             self.dialect = Dialect::Keeper(offer);
         }

@@ -9,11 +9,15 @@
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
+/// The budget of a server without a memory limit.
 const BUDGET_BYTES: usize = 32 << 20;
 
 /// The memory of connections whose sockets are full.
-#[derive(Debug, Default)]
-pub struct UnsentBytes(AtomicUsize);
+#[derive(Debug)]
+pub struct UnsentBytes {
+    total: AtomicUsize,
+    budget: AtomicUsize,
+}
 
 /// Counts against the budget until it is dropped.
 #[derive(Debug)]
@@ -22,25 +26,35 @@ pub struct UnsentGuard<'a> {
     bytes: usize,
 }
 
+impl Default for UnsentBytes {
+    fn default() -> UnsentBytes {
+        UnsentBytes { total: AtomicUsize::new(0), budget: AtomicUsize::new(BUDGET_BYTES) }
+    }
+}
+
 impl UnsentBytes {
+    pub fn set_budget(&self, bytes: usize) {
+        self.budget.store(bytes, Relaxed);
+    }
+
     pub fn hold(&self, bytes: usize) -> UnsentGuard<'_> {
-        self.0.fetch_add(bytes, Relaxed);
+        self.total.fetch_add(bytes, Relaxed);
         UnsentGuard { all: self, bytes }
     }
 
     pub fn total(&self) -> usize {
-        self.0.load(Relaxed)
+        self.total.load(Relaxed)
     }
 
     /// Returns a connection's limit: `usual`, or a sixty-fourth of it while the server is over its budget.
     #[inline]
     pub(super) fn limit(&self, usual: usize) -> usize {
-        if self.total() < BUDGET_BYTES { usual } else { usual.div_ceil(64) }
+        if self.total() < self.budget.load(Relaxed) { usual } else { usual.div_ceil(64) }
     }
 }
 
 impl Drop for UnsentGuard<'_> {
     fn drop(&mut self) {
-        self.all.0.fetch_sub(self.bytes, Relaxed);
+        self.all.total.fetch_sub(self.bytes, Relaxed);
     }
 }

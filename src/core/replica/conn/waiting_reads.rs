@@ -107,6 +107,7 @@ impl ConnectionCore {
 
     fn send(&mut self, request: ClientRequest) {
         self.in_loop += 1;
+        self.refusals.on_request(request.xid, &request.kind);
         match self.events.last_mut() {
             Some(Event::Requests(_, requests)) => {
                 if requests.len() == 1 {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Checked, Switch, TxnPreparer};
+use super::{Checked, ServerLimit, Switch, TxnPreparer};
 use crate::proto::{Acl, ErrorCode, MultiOp, Op};
 use crate::session::SessionError;
 use crate::tree::{LimitKind, UsageDelta, acl, listed_bytes};
@@ -51,7 +51,7 @@ impl TxnPreparer<'_> {
     pub(super) fn check_ephemeral_limit(&mut self, path: &str) -> Checked<()> {
         let used = self.view.ephemeral_list_bytes_max(self.requester.session);
         if used + listed_bytes(path) > self.rules.ephemeral_list_bytes_max {
-            self.refused_by = Some("the paths of a session's ephemeral nodes");
+            self.refused_by = Some(ServerLimit::Buffer("the paths of a session's ephemeral nodes"));
             return Err(ErrorCode::MarshallingError);
         }
         Ok(())

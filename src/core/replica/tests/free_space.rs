@@ -163,3 +163,22 @@ fn leadership_moves_once_if_all_disks_are_short_of_space() {
     ensemble.wait(30_000);
     assert_eq!(ensemble.status(second), status, "the same epoch");
 }
+
+#[test]
+fn throttled_multi_has_results_except_for_clickhouse() {
+    let mut server = TestServer::new();
+    let (other, clickhouse) = (server.client(), server.client());
+    server.err(clickhouse, read(1, Op::GetData, crate::replica::keeper::FLAGS_PATH, Watch::No));
+    server.step(Event::DiskSpace(DiskSpace::Low));
+    let ops = ["/a", "/b"].map(|path| (Op::Create, body(&create(1, path, 0))));
+    let requests = [create(2, "/a", 0), multi(3, &ops), create(4, "/a", 0)];
+
+    server.frames(other, requests.clone());
+    let replies = server.replies(other);
+    assert_eq!(Vec::from_iter(replies.iter().map(|reply| reply.err)), [THROTTLED; 3]);
+    assert_eq!(failures(&replies[1]), [THROTTLED; 2]);
+
+    server.frames(clickhouse, requests);
+    let replies = server.replies(clickhouse);
+    assert_eq!(Vec::from_iter(replies.iter().map(|reply| (reply.err, reply.body.len()))), [(-119, 0); 3]);
+}

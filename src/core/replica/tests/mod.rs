@@ -10,6 +10,7 @@ mod guests;
 mod keeper;
 mod lease;
 mod local;
+mod memory;
 mod order;
 mod portions;
 mod prepare;
@@ -88,6 +89,7 @@ pub(super) fn settings() -> Settings {
             commit_log_count: 500,
             observer_bytes_max: None,
             pinned_bytes_max: 1 << 20,
+            tail_bytes_max: usize::MAX,
             epoch_txns_max: Zxid::LAST_COUNTER,
             portion_txns: zab::PORTION_TXNS,
             ensemble_id: None,
@@ -114,6 +116,7 @@ pub(super) fn settings() -> Settings {
         reaping: Reaping { every: Millis(60_000), per_minute_max: 10_000, unused_after: None },
         txn_bytes_max: 2 << 20,
         diff_per_mille: 0,
+        memory: super::MemoryPolicy::default(),
         keeper: None,
     }
 }

@@ -108,3 +108,21 @@ fn unparsable_limits_fail_every_write_in_the_subtree() {
     assert_eq!(server.err(id, set_data(1, "/zookeeper/quota/a/zookeeper_limits", b"count=9", -1)), 0);
     assert_eq!(server.err(id, create_with_data("/a/b", "")), 0);
 }
+
+#[test]
+fn clickhouse_gets_not_read_only_for_a_quota_also_inside_a_multi() {
+    let (mut server, other) = server_with_quota(
+        Settings { quotas: Switch::On, ..settings() },
+        "count=-1,bytes=-1=;countHardLimit=1",
+    );
+    let clickhouse = server.client();
+    server.err(clickhouse, read(1, Op::GetData, crate::replica::keeper::FLAGS_PATH, Watch::No));
+    let creates = |paths: [&str; 2]| multi(2, &paths.map(|path| (Op::Create, body(&create(1, path, 0)))));
+
+    assert_eq!(failures(&server.request_one(other, creates(["/b", "/a/b"]))), [0, QUOTA_EXCEEDED]);
+    for request in [create(1, "/a/b", 0), creates(["/b", "/a/b"])] {
+        let reply = server.request_one(clickhouse, request);
+        assert_eq!((reply.err, reply.body.len()), (-119, 0));
+    }
+    assert_eq!(failures(&server.request_one(clickhouse, creates(["/b", "/a"]))), [0, -110], "a known code");
+}

@@ -129,6 +129,9 @@ impl TreeLoader {
             tree.nodes.remove(number);
         }
 
+        // The old tree will leave holes between the shared nodes.
+        tree.freed_bytes = old.map_or(0, Tree::image_bytes);
+
         // In a fuzzy snapshot the table is older than the nodes, which may no longer use all of its ACLs.
         tree.acls.forget_unused(acls.iter().map(|(_, number)| *number));
         tree.load_quotas();
@@ -192,16 +195,13 @@ impl TreeLoader {
                 self.acls.push((id, self.tree.acls.load(id, &list.unwrap_or_default())));
                 Record::AclList { left: left - 1 }
             }
-            // The indexes are sized once, from a sample of the nodes, so that they need not grow while they are filled.
+            // The index is sized once, from a sample of the nodes, so that it need not grow while it is filled.
             Record::NodeEstimate if self.remaining_bytes > 0 && body.byte_count() < SAMPLE_BYTES => {
                 return Ok(None);
             }
             Record::NodeEstimate => {
                 let count = estimate_nodes(body, self.remaining_bytes).max(old.map_or(0, Tree::node_count));
                 self.tree.names = NameIndex::with_capacity(count);
-
-                // The log may have as many nodes again, and a single one beyond the capacity would move all links.
-                self.tree.links.reserve(2 * count + count / 4);
                 Record::Root
             }
             Record::Root | Record::Node => body.record(|reader| self.load_node(reader, old))?,

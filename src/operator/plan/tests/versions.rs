@@ -2,8 +2,8 @@
 
 use super::world::World;
 use crate::desired_state::Pool;
-use crate::plan::annotation;
-use crate::render::MEMBER_VERSION;
+use crate::plan::{annotation, effective_state};
+use crate::render::{MEMBER_VERSION, settings_text};
 use crate::status::condition;
 
 fn after(specs: &[&str]) -> World {
@@ -108,4 +108,33 @@ fn typo_during_the_first_start_is_refused_once_the_members_serve() {
     world.spec("{version: null}");
     world.pass_time(1);
     assert_held(&world, "0.3.0", "Done");
+}
+
+fn has_growth_refusal(world: &World) -> bool {
+    settings_text(&effective_state(&world.desired, &world.observe()).0).contains("quorate.refuseGrowth=true")
+}
+
+#[test]
+fn new_ensemble_refuses_growth_unless_its_servers_lack_the_setting() {
+    let mut world = after(&["{version: 0.3.0}"]);
+    assert!(has_growth_refusal(&world));
+    world.delete_identity();
+    assert!(has_growth_refusal(&world), "after the loss of the Secret");
+
+    for spec in [
+        "{version: 0.2.0, config: {refuseGrowth: true}}",
+        "{image: {tag: 0.2.0}}",
+        "{config: {refuseGrowth: false}}",
+    ] {
+        assert!(!has_growth_refusal(&after(&["{version: 0.3.0}", spec])), "{spec}");
+    }
+}
+
+#[test]
+fn ensemble_of_an_earlier_operator_refuses_growth_only_on_request() {
+    let mut world = World::new();
+    world.inherit("{}", include_str!("../../../../tests/data/operator-4e78c043/defaults.yaml"));
+    assert!(!has_growth_refusal(&world));
+    world.spec("{config: {refuseGrowth: true}}");
+    assert!(has_growth_refusal(&world));
 }

@@ -82,3 +82,18 @@ fn two_voters_and_an_observer_may_share_a_node() {
     }
     assert_eq!(scene.says("Degraded"), pair("False", "AsExpected"));
 }
+
+#[test]
+fn tree_near_the_memory_limit_sets_degraded() {
+    let mut scene = StatusFixture::settled();
+    for (tree_bytes, expected) in [
+        (79, pair("False", "AsExpected")),
+        (80, pair("True", "MemoryNearlyFull")),
+        (100, pair("True", "MemoryFull")),
+    ] {
+        let memory = &mut scene.observed.reports.get_mut("main-2").unwrap().memory;
+        (memory.tree_bytes, memory.tree_limit_bytes) = (tree_bytes, Some(100));
+        memory.growth_refused = tree_bytes == 100;
+        assert_eq!(scene.says("Degraded"), expected);
+    }
+}

@@ -215,6 +215,7 @@ impl StatusFixture {
 
         let report = MemberReport {
             space: DiskSpace::Enough,
+            memory: crate::admin::report::MemoryReport::default(),
             needs_recovery: false,
             history: None,
             is_standby: false,

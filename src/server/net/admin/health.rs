@@ -21,8 +21,9 @@ const LOOP_STALL_MAX: Millis = Millis(10_000);
 const DISK_STALL_MAX: Millis = Millis(60_000);
 /// Loading the data counts as stalled after this time without progress.
 const LOAD_WAIT: Millis = Millis(30_000);
-/// Work between two checks that shows a refill: more than an idle server and its log lines cause.
-const REFILL_BYTES_MIN: u64 = 1 << 20;
+/// The processor time is sampled at this interval while the event loop is in a long step.
+const CPU_SAMPLE_INTERVAL: Millis = Millis(2_000);
+/// Processor time between two samples that shows work: more than an idle server and its probes cause.
 const REFILL_CPU_TICKS_MIN: u64 = 10;
 
 /// The progress of the event loop, of the disk and of loading the data.
@@ -36,7 +37,8 @@ pub struct Health {
     durable: AtomicU64,
     /// The last progress of the disk: when a write became durable, or when one was submitted while none was pending.
     progress: AtomicU64,
-    /// Bytes read and CPU time used while loading, and when that last changed.
+    refill: Mutex<RefillProgress>,
+    /// Bytes read or written and CPU time used while loading, and when that last changed.
     load: Mutex<(u64, Millis)>,
     /// How long a guest may delay the start of its application; not set for other servers.
     guest_wait: Mutex<Option<Millis>>,
@@ -45,6 +47,18 @@ pub struct Health {
     /// Set if the membership follows these pods.
     pods: OnceLock<Pods>,
     is_stopping: AtomicBool,
+}
+
+/// The progress within the long steps and the single write in which a server installs a leader's tree.
+#[derive(Default)]
+struct RefillProgress {
+    /// The store's counter, and its value at the last poll.
+    written_bytes: Arc<AtomicU64>,
+    seen_bytes: u64,
+    /// The time and the processor time of the last sample during the current step.
+    cpu_sample: Option<(Millis, u64)>,
+    /// When a long step was last seen computing.
+    computed_at: Millis,
 }
 
 impl Health {
@@ -59,6 +73,7 @@ impl Health {
             written: AtomicU64::new(0),
             durable: AtomicU64::new(0),
             progress: AtomicU64::new(0),
+            refill: Mutex::default(),
             load: Mutex::new((0, started)),
             guest_wait: Mutex::new(None),
             member_wait: OnceLock::new(),
@@ -148,19 +163,33 @@ impl Health {
         }
     }
 
-    /// Returns whether a server that seems stalled is receiving a leader's tree. That is one step of the event loop,
-    /// and then one write, whatever its size.
-    pub fn is_refilling(&self, before: WorkDone, now: WorkDone) -> bool {
-        !self.clients.get().is_some_and(|clients| clients.is_serving())
-            && self.is_stalled_part_working(before, now)
+    /// Makes each change of this counter of the store count as progress of the disk.
+    pub fn watch_refills(&self, written_bytes: Arc<AtomicU64>) {
+        lock(&self.refill).written_bytes = written_bytes;
     }
 
-    fn is_stalled_part_working(&self, before: WorkDone, now: WorkDone) -> bool {
-        // With no write pending the event loop is the stalled part, and must use the processor. Otherwise the disk must
-        // be writing.
-        match self.is_written() {
-            true => now.cpu_ticks >= before.cpu_ticks + REFILL_CPU_TICKS_MIN,
-            false => now.written_bytes >= before.written_bytes + REFILL_BYTES_MIN,
+    /// Records the progress of a refill, which a restart would only begin again. Must be called regularly.
+    pub fn poll_refill(&self) {
+        self.record_refill(|| WorkDone::read().cpu_ticks);
+    }
+
+    fn record_refill(&self, cpu_ticks: impl FnOnce() -> u64) {
+        let (now, mut refill) = ((self.clock)(), lock(&self.refill));
+        let written_bytes = refill.written_bytes.load(Relaxed);
+        if std::mem::replace(&mut refill.seen_bytes, written_bytes) != written_bytes {
+            self.progress.store(now.0, Relaxed);
+        }
+
+        // While clients are served, their reads use the processor even if the event loop hangs.
+        let is_serving = || self.clients.get().is_some_and(|clients| clients.is_serving());
+        if self.loop_idle_time() < CPU_SAMPLE_INTERVAL || is_serving() {
+            refill.cpu_sample = None;
+        } else if refill.cpu_sample.is_none_or(|(at, _)| now.since(at) >= CPU_SAMPLE_INTERVAL) {
+            let ticks = cpu_ticks();
+            let before = refill.cpu_sample.replace((now, ticks));
+            if before.is_some_and(|(_, before)| ticks >= before + REFILL_CPU_TICKS_MIN) {
+                refill.computed_at = now;
+            }
         }
     }
 
@@ -176,7 +205,7 @@ impl Health {
             return Err(format!("no disk write finished for {stall}"));
         }
         // The event loop may be waiting for the disk, so the longer limit applies while a write is pending.
-        let loop_stall = self.loop_idle_time();
+        let loop_stall = self.loop_idle_time().min(now.since(lock(&self.refill).computed_at));
         if is_written && loop_stall > LOOP_STALL_MAX {
             return Err(format!("event loop stalled for {loop_stall}"));
         }
@@ -198,9 +227,9 @@ impl Health {
             return Ok(());
         }
 
-        // Loading may take any time, as long as the process reads or computes.
+        // Loading may take any time, as long as the process reads, writes or computes.
         let work = WorkDone::read();
-        let (now, progress) = ((self.clock)(), work.read_bytes.wrapping_add(work.cpu_ticks));
+        let (now, progress) = ((self.clock)(), work.read_bytes + work.written_bytes + work.cpu_ticks);
         let mut load = lock(&self.load);
         if load.0 != progress {
             *load = (progress, now);
@@ -211,8 +240,7 @@ impl Health {
 }
 
 /// The work of this process since its start.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct WorkDone {
+struct WorkDone {
     read_bytes: u64,
     written_bytes: u64,
     /// Processor time in user mode, in hundredths of a second.
@@ -221,7 +249,7 @@ pub struct WorkDone {
 
 impl WorkDone {
     /// Reads the counters of the system; 0 where it has none.
-    pub fn read() -> WorkDone {
+    fn read() -> WorkDone {
         let number = |text: Option<&str>| text.and_then(|text| text.parse().ok()).unwrap_or(0);
         let io = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
         let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
@@ -266,12 +294,24 @@ mod tests {
 
     #[test]
     fn refill_needs_progress_of_the_part_that_seems_stalled() {
-        let (health, idle) = (Health::new(|| Millis(0)), WorkDone::default());
-        let decoding = WorkDone { cpu_ticks: 500, written_bytes: 4_096, ..idle };
-        let writing = WorkDone { cpu_ticks: 1, written_bytes: 50 << 20, ..idle };
-        let refills = || [idle, decoding, writing].map(|work| health.is_refilling(idle, work));
-        assert_eq!(refills(), [false, true, false]);
+        static TIME: AtomicU64 = AtomicU64::new(0);
+        let (health, written) = (Health::new(|| Millis(TIME.load(Relaxed))), Arc::<AtomicU64>::default());
+        health.watch_refills(Arc::clone(&written));
+
+        // Returns whether the server is alive after 100 s with this work in each second.
+        let mut cpu_ticks = 0;
+        let mut is_alive_with = |(ticks, bytes)| {
+            for _ in 0..100 {
+                TIME.fetch_add(1_000, Relaxed);
+                written.fetch_add(bytes, Relaxed);
+                cpu_ticks += ticks;
+                health.record_refill(|| cpu_ticks);
+            }
+            health.check_progress().is_ok()
+        };
+        let (decoding, writing, idle) = ((50, 0), (1, 4_096), (1, 0));
+        assert_eq!([decoding, writing, idle].map(&mut is_alive_with), [true, false, false]);
         health.on_write(WriteSeq(1));
-        assert_eq!(refills(), [false, false, true]);
+        assert_eq!([decoding, writing, idle].map(&mut is_alive_with), [false, true, false]);
     }
 }

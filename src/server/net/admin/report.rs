@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use quorate_admin::report::{
-    ConfigReport, DiskReport, HistoryReport, MemberDocument, PeerReport, PortCertificate, RefusedServer,
-    RefusingLeader, SourceReport, StandbyMembership, SyncedServer,
+    ConfigReport, DiskReport, HistoryReport, MemberDocument, MemoryReport, PeerReport, PortCertificate,
+    RefusedServer, RefusingLeader, SourceReport, StandbyMembership, SyncedServer,
 };
 
 use super::http::AdminContext;
@@ -95,6 +95,11 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
             set_aside_bytes: clients.context.stats.set_aside_bytes.value(),
             free_bytes: Some(clients.context.stats.disk_free.value()),
             reserve_bytes: Some(clients.context.stats.disk_reserve.value()),
+        },
+        memory: MemoryReport {
+            tree_bytes: replica.memory.tree_bytes,
+            tree_limit_bytes: replica.memory.tree_limit_bytes,
+            growth_refused: replica.memory.is_growth_refused,
         },
         source: source_report(report),
         near_limits: report.near_limits.iter().map(crate::limit_monitor::describe).collect(),

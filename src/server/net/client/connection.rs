@@ -32,6 +32,7 @@ use super::cork::Cork;
 use super::four_letter::{self, FourLetterWord};
 use super::frames::{FrameError, FrameIter};
 use super::port::{ClientPort, ConnectionGuard};
+use super::request_budget::Reservation;
 use super::shared_parts::HeldParts;
 use crate::net::stream::{AnyStream, Progress, read_up_to, try_write, writable_or_read};
 use crate::net::tls::HANDSHAKE;
@@ -112,6 +113,7 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
         admitted,
         input: ReadBuffer::new(bytes),
         requests: LoopRequests::default(),
+        reservation: Reservation::default(),
         cork: Cork::default(),
         tap: None,
         published_identities: 0,
@@ -124,6 +126,7 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
 
     // However the connection has ended, its watches and its share of the limits must be released.
     let now = (clients.context.clock)();
+    connection.reservation = Reservation::default();
     connection.requests.disconnect(&mut connection.conn, now, &connection.admitted).await;
 
     // Taken apart only now, since whatever is moved before an `await` makes the task of each connection larger.
@@ -197,6 +200,7 @@ struct Connection {
     admitted: ConnectionGuard,
     input: ReadBuffer,
     requests: LoopRequests,
+    reservation: Reservation,
     /// Delays replies until the next message of the event loop.
     cork: Cork,
     /// `None` unless the traffic is being sampled.
@@ -235,6 +239,8 @@ impl Connection {
                 return closing;
             }
 
+            self.update_reservation(&clients);
+
             // With work left, pick up the messages of the event loop without waiting.
             let wants_frames = self.wants_frames(&clients);
             if (self.input.may_have_frames && wants_frames) || self.conn.has_ready_reads() {
@@ -268,9 +274,10 @@ impl Connection {
                     clients.context.stats.bytes_received.add(count as u64);
                     entry.mailbox.try_recv_all(&mut batch);
                 }
+                () = self.reservation.acquire(), if self.reservation.is_queued() => self.input.enlarge(),
                 // Inside a block, so that the timer is made only when it is needed.
                 () = async { sleep(pause.unwrap_or_default()).await }, if pause.is_some() => {
-                    self.conn.on_tick((clients.context.clock)());
+                    self.on_tick((clients.context.clock)());
                 }
                 () = &mut idle_check, if !is_shrunk => {
                     idle_check.as_mut().reset(tokio::time::Instant::now() + IDLE_CHECK_INTERVAL);
@@ -286,9 +293,32 @@ impl Connection {
         }
     }
 
+    fn on_tick(&mut self, now: Millis) {
+        // The client's pings are behind a request that waits for memory, which must not cost it the session.
+        if self.reservation.is_queued() {
+            self.conn.on_activity(now);
+        }
+        self.conn.on_tick(now);
+    }
+
+    /// Returns the memory of completed requests, and queues for that of the next one.
+    fn update_reservation(&mut self, clients: &ClientPort) {
+        self.reservation.shrink_to(self.conn.pending_bytes());
+        if let Some(bytes) = self.input.large_frame_bytes()
+            && self.conn.granted().is_some()
+            && self.wants_frames(clients)
+        {
+            self.reservation.request(&clients.request_budget, bytes);
+            if self.reservation.is_queued() {
+                self.input.shrink();
+            }
+        }
+    }
+
     /// Returns whether more may be read from the socket.
     fn wants_frames(&self, clients: &ClientPort) -> bool {
         self.conn.can_read()
+            && !self.reservation.is_queued()
             && !clients.is_reading_stopped()
             && !self.requests.are_throttled()
             && !clients.gate.is_full_for(self.requests.in_flight_count())
@@ -299,9 +329,10 @@ impl Connection {
         // Rounded up to the clock's next millisecond.
         let until = |at: Millis| (at.since((clients.context.clock)()) + Millis(1)).as_duration();
         let deadline = self.conn.deadline().map(until);
-        let capacity_check = self.requests.are_throttled().then(|| clients.gate.stall());
+        let is_throttled = self.requests.are_throttled() || self.reservation.is_queued();
+        let capacity_check = is_throttled.then(|| clients.gate.stall());
         let corked = self.cork.remaining(Instant::now()).filter(|_| self.conn.may_delay_write());
-        [deadline, capacity_check, corked].into_iter().flatten().min()
+        [deadline, capacity_check, corked, self.reservation.remaining()].into_iter().flatten().min()
     }
 
     /// Decodes frames and handles their requests.
@@ -323,6 +354,8 @@ impl Connection {
         self.input.may_have_frames = end.is_none();
         end.unwrap_or(Ok(()))?;
         if count > 0 {
+            self.reservation.on_frame();
+            self.input.on_frame();
             clients.context.stats.packets_received.add(count);
             self.admitted.entry.received.fetch_add(count, Relaxed);
         }
@@ -400,6 +433,7 @@ impl Connection {
         // The replies to pending requests will wait, too.
         let service = &clients.context.service;
         let _unsent = service.unsent.hold(replies.own.bytes.capacity() + self.conn.pending_bytes());
+        let outdated_bytes = clients.context.backpressure.shares.outdated_replies as u64;
         let mut shared = HeldParts::new(&clients.shared_parts);
         replies.shared_parts().for_each(|part| shared.add(part));
 
@@ -415,11 +449,14 @@ impl Connection {
             let progress = tokio::select! {
                 progress = timeout_at(deadline, writable_or_read(&mut self.stream, turn.as_mut(), into)) => progress??,
                 () = &mut slow_check => {
+                    // Other clients must not wait for this one.
+                    self.reservation = Reservation::default();
+
                     // The event loop may have answered more reads meanwhile. Those replies stay queued until this write ends.
                     self.admitted.entry.mailbox.visit_shared(|part| shared.add(part));
 
                     // Only the end of a connection frees the version that it is reading. The session survives that.
-                    if shared.is_over_budget(service.tree.read(Tree::image_bytes)) {
+                    if shared.is_over_budget(service.tree.read(Tree::image_bytes) + outdated_bytes) {
                         warn!(from = %self.admitted.entry.from, "closing a slow client's connection: replies keep too many outdated versions of large nodes");
                         return Err(io::ErrorKind::OutOfMemory.into());
                     }

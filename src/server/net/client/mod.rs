@@ -26,5 +26,6 @@ pub mod connection_lists;
 pub mod connection_stats;
 pub mod four_letter;
 pub mod port;
+mod request_budget;
 pub mod token_bucket;
 pub mod traffic;

@@ -22,11 +22,13 @@ use tracing::{info, warn};
 use super::connection_stats::ConnectionStats;
 use super::four_letter::config::FourLetterConfig;
 use super::mailbox::{Mailbox, MailboxFull};
+use super::request_budget::RequestBudget;
 use super::request_throttler::RequestThrottler;
 use super::shared_parts::SharedParts;
 use super::token_bucket::{SessionRequest, TokenBucket};
 use super::traffic::TrafficProbes;
 use crate::config::{ConnectionSettings, X509};
+use crate::net::backpressure::Backpressure;
 use crate::net::lock;
 use crate::net::stats::ServerStats;
 use crate::net::status_report::{Admission, LoopHandle, SourceFindings, StatusReport};
@@ -58,6 +60,7 @@ pub struct ClientPortContext {
     /// How a client's certificate becomes an identity.
     pub x509: X509,
     pub inbox: mpsc::Sender<Event>,
+    pub backpressure: Arc<Backpressure>,
     pub stats: Arc<ServerStats>,
     /// The allowed four-letter words, and the texts of the configuration.
     pub four_letter: FourLetterConfig,
@@ -81,6 +84,7 @@ pub struct ClientPort {
     pub source: watch::Sender<SourceFindings>,
     /// The result of the last scan for nodes that approach a limit.
     pub near_limits: watch::Sender<Vec<NearLimit>>,
+    pub(super) request_budget: RequestBudget,
     pub(super) shared_parts: SharedParts,
     pub traffic: TrafficProbes,
     pub recorder: SessionRecorder,
@@ -102,6 +106,8 @@ pub struct ClientPort {
     queue_mark: AtomicU64,
     /// The mask of ZooKeeper's trace log. There is no such log here, but clients can read back the mask that they set.
     pub trace_mask: AtomicI64,
+    /// Until when a purge spares the files for a backup of the past, in ms of the monotonic clock.
+    pub history_needed_until: AtomicU64,
     connections: Mutex<HashMap<ConnId, Arc<ConnectionEntry>>>,
     per_address: Mutex<HashMap<IpAddr, u32>>,
 }
@@ -137,12 +143,14 @@ impl ClientPort {
     /// Creates a port without a listener.
     pub fn new(context: ClientPortContext) -> Arc<ClientPort> {
         context.service.is_audited.store(context.limits.audit, Relaxed); // also set at runtime
+        context.service.unsent.set_budget(context.backpressure.shares.replies);
         let now = (context.clock)();
 
         Arc::new(ClientPort {
             per_address_max: AtomicU32::new(context.limits.per_address_max),
             total_max: AtomicU32::new(context.limits.total_max),
             throttle: Mutex::new(TokenBucket::new(context.limits.throttle, now, now.0)),
+            request_budget: RequestBudget::new(context.backpressure.shares.requests),
             gate: RequestThrottler::new(context.limits.requests),
             context,
             source: watch::Sender::default(),
@@ -157,6 +165,7 @@ impl ClientPort {
             next: AtomicU64::new(1),
             created: Instant::now(),
             queue_mark: AtomicU64::new(0),
+            history_needed_until: AtomicU64::new(0),
             trace_mask: AtomicI64::new(TRACE_MASK),
             connections: Mutex::default(),
             per_address: Mutex::default(),

@@ -17,9 +17,6 @@ use bytes::Bytes;
 
 use crate::net::lock;
 
-/// How much more than the tree's size the parts may take.
-const OUTDATED_BYTES_MAX: u64 = 64 << 20;
-
 /// The parts of all connections.
 #[derive(Debug, Default)]
 pub struct SharedParts(Mutex<PartTable>);
@@ -75,8 +72,8 @@ impl<'a> HeldParts<'a> {
     }
 
     /// Returns whether the budget has no room for one of these parts. The most recently read parts get room first.
-    pub(super) fn is_over_budget(&self, tree_bytes: u64) -> bool {
-        let (table, budget) = (lock(&self.all.0), tree_bytes + OUTDATED_BYTES_MAX);
+    pub(super) fn is_over_budget(&self, budget: u64) -> bool {
+        let table = lock(&self.all.0);
         if table.bytes <= budget {
             return false;
         }
@@ -118,14 +115,14 @@ mod tests {
         };
 
         let (old, same) = (hold(&first), hold(&first));
-        assert!(!old.is_over_budget(0), "a part counts once");
+        assert!(!old.is_over_budget(64 << 20), "a part counts once");
         let new = hold(&second);
-        assert!(old.is_over_budget(0) && !new.is_over_budget(0));
-        assert!(!old.is_over_budget(40 << 20), "both may be in a larger tree");
+        assert!(old.is_over_budget(64 << 20) && !new.is_over_budget(64 << 20));
+        assert!(!old.is_over_budget(104 << 20), "both may be in a larger tree");
 
         let again = hold(&first);
-        assert!(!old.is_over_budget(0) && new.is_over_budget(0));
+        assert!(!old.is_over_budget(64 << 20) && new.is_over_budget(64 << 20));
         drop((old, same, again));
-        assert!(!new.is_over_budget(0));
+        assert!(!new.is_over_budget(64 << 20));
     }
 }

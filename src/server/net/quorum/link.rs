@@ -7,8 +7,8 @@
 //! See also: opening and closing links (`port`).
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -21,6 +21,7 @@ use tracing::{debug, info, warn};
 use super::link_stats::LinkStats;
 use super::outbox::{EncodedPackets, PacketSummary};
 use super::port::PortState;
+use crate::net::backpressure::{Backpressure, CHECK_INTERVAL};
 use crate::net::stream::{ReadHalf, WriteHalf};
 use quorate_base::LinkId;
 use quorate_base::wire::DecodeError;
@@ -54,22 +55,35 @@ pub(super) struct QueuedBytes {
     link: AtomicUsize,
     /// The sum of all links.
     all: Arc<AtomicUsize>,
+    /// Set if writes slow down for this link.
+    backpressure: OnceLock<Arc<Backpressure>>,
 }
 
 impl QueuedBytes {
     /// Creates an empty count, which also adds to `all`.
     pub(super) fn new(all: Arc<AtomicUsize>) -> QueuedBytes {
-        QueuedBytes { link: AtomicUsize::new(0), all }
+        QueuedBytes { link: AtomicUsize::new(0), all, backpressure: OnceLock::new() }
+    }
+
+    /// Makes writes slow down while this queue is long. Nothing must have been queued yet.
+    pub(super) fn report_to(&self, backpressure: &Arc<Backpressure>) {
+        self.backpressure.get_or_init(|| Arc::clone(backpressure));
     }
 
     pub(super) fn add(&self, bytes: usize) {
         self.link.fetch_add(bytes, Ordering::Relaxed);
         self.all.fetch_add(bytes, Ordering::Relaxed);
+        if let Some(backpressure) = self.backpressure.get() {
+            backpressure.link_bytes.fetch_add(bytes, Ordering::Relaxed);
+        }
     }
 
     fn take(&self, bytes: usize) {
         self.link.fetch_sub(bytes, Ordering::Relaxed);
         self.all.fetch_sub(bytes, Ordering::Relaxed);
+        if let Some(backpressure) = self.backpressure.get() {
+            backpressure.link_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        }
     }
 
     pub(super) fn link_bytes(&self) -> usize {
@@ -175,7 +189,7 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
     let settings = &link.state.settings;
     let mut decoder = Decoder::new(side, settings.limits);
     let mut reported_at = Instant::now();
-    let mut expected_count = 0;
+    let (mut expected_count, mut read_bytes, mut is_first) = (0, 0, true);
 
     loop {
         // The packets before an invalid one are still delivered.
@@ -197,10 +211,13 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
                 return;
             }
 
-            // Backpressure for snapshots: the next part is read only when the event loop has nearly caught up.
-            if matches!(packets.last(), Some(Packet::SnapPart(_))) {
-                wait_for_short_queue(&link.state.inbox).await;
+            // Writes slow down for a follower, but not for an observer or a guest.
+            if std::mem::take(&mut is_first)
+                && matches!(packets[0], Packet::LearnerInfo { observer: false, .. })
+            {
+                link.traffic.waiting.report_to(&settings.backpressure);
             }
+            wait_for_capacity(link, &packets, std::mem::take(&mut read_bytes)).await;
 
             // The packets of one read are one event, so that they share a step of the event loop.
             if link.state.inbox.send(Event::Packets(link.id, packets)).await.is_err() {
@@ -228,10 +245,11 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
             false => settings.init_silence,
         };
 
-        if bytes.capacity() - bytes.len() < READ_BYTES_MIN {
-            bytes.reserve(READ_BYTES);
+        if matches!(side, Side::Learner) && !wait_for_disk(link, idle_limit).await {
+            return;
         }
 
+        reserve(&mut bytes, &decoder);
         let arrived = tokio::select! {
             () = link.stop.cancelled() => return,
             arrived = timeout(idle_limit, half.read_buf(&mut bytes)) => arrived,
@@ -242,7 +260,10 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
                 link.state.on_link_error(&link.traffic, &"closed the connection");
                 return;
             }
-            Ok(Ok(_)) => link.traffic.on_bytes(),
+            Ok(Ok(count)) => {
+                read_bytes += count;
+                link.traffic.on_bytes();
+            }
             Ok(Err(error)) => {
                 debug!(peer = %link.traffic.peer_name(), %error, "link failed");
 
@@ -250,20 +271,64 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
                 link.state.on_link_error(&link.traffic, &HandshakeError::from(error));
                 return;
             }
-            Err(_) => {
-                link.on_silence(idle_limit);
-                return;
-            }
+            Err(_) => return link.on_silence(idle_limit),
         }
     }
 }
 
-/// Waits until the event loop has nearly caught up. A network is faster than the decoding of a snapshot, whose parts
-/// would fill the inbox with hundreds of MiB, and delay the votes behind them.
-async fn wait_for_short_queue(inbox: &mpsc::Sender<Event>) {
-    while inbox.max_capacity() - inbox.capacity() > QUEUED_EVENTS_MAX && !inbox.is_closed() {
+/// Makes space for the next read. A large packet gets a buffer of its size, since its txn keeps all of the buffer alive.
+fn reserve(bytes: &mut BytesMut, decoder: &Decoder) {
+    match decoder.next_data_len(bytes).filter(|length| *length > bytes.len().max(READ_BYTES / 2)) {
+        Some(length) if bytes.capacity() < length + READ_BYTES_MIN / 2 => {
+            let start = std::mem::replace(bytes, BytesMut::with_capacity(length + READ_BYTES_MIN / 2));
+            bytes.extend_from_slice(&start);
+        }
+        None if bytes.capacity() - bytes.len() < READ_BYTES_MIN => bytes.reserve(READ_BYTES),
+        Some(_) | None => {}
+    }
+}
+
+/// Waits until the event loop may get `packets`, which have about `bytes` bytes.
+async fn wait_for_capacity(link: &LinkContext, packets: &[Packet], bytes: usize) {
+    let (inbox, backpressure) = (&link.state.inbox, &link.state.settings.backpressure);
+    if backpressure.is_congested() && packets.iter().any(|packet| matches!(packet, Packet::Request(_))) {
+        backpressure.throttle(bytes).await;
+    }
+
+    // The larger the events are, the fewer may be queued. A network is also faster than the decoding of a snapshot,
+    // whose parts would delay the votes behind them.
+    let mut events_max = backpressure.shares.inbox / bytes.max(1);
+    if matches!(packets.last(), Some(Packet::SnapPart(_))) {
+        events_max = events_max.min(QUEUED_EVENTS_MAX);
+    }
+    while inbox.max_capacity() - inbox.capacity() > events_max && !inbox.is_closed() {
         sleep(Duration::from_millis(1)).await;
     }
+}
+
+/// Waits, for at most `limit`, until the disk's queue has space for more txns. Returns whether the link stays open.
+async fn wait_for_disk(link: &LinkContext, limit: Duration) -> bool {
+    let backpressure = &link.state.settings.backpressure;
+    if !backpressure.is_disk_queue_full() {
+        return true;
+    }
+
+    let (started, mut reported_at) = (Instant::now(), Instant::now());
+    while backpressure.is_disk_queue_full() && !link.stop.is_cancelled() {
+        if started.elapsed() > limit {
+            link.log_closing(&"this server's disk is too slow for the txns that arrive");
+            return false;
+        }
+
+        // The leader's pings are not read meanwhile, which must not count as its silence.
+        if reported_at.elapsed() >= PROGRESS_EVERY {
+            reported_at = Instant::now();
+            link.traffic.on_bytes();
+            drop(link.state.inbox.send(Event::Zab(Input::Progress(link.id))).await); // the event loop may have ended
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+    !link.stop.is_cancelled()
 }
 
 /// Writes queued packets until the queue or the link is closed.
@@ -318,10 +383,16 @@ async fn write_one(
     link: &LinkContext,
 ) -> io::Result<()> {
     match outgoing {
-        Outgoing::Encoded(EncodedPackets { bytes: encoded, packets }) => {
+        Outgoing::Encoded(EncodedPackets { bytes: mut encoded, packets }) => {
             link.traffic.waiting.take(encoded.len());
             link.traffic.is_in_sync.fetch_or(packets.has_up_to_date, Ordering::Relaxed);
-            bytes.extend_from_slice(&encoded);
+            if encoded.len() < BATCH_BYTES {
+                bytes.extend_from_slice(&encoded);
+            } else {
+                // Not copied, or every link would keep a buffer of this size.
+                writer.half.write_all(bytes).await?;
+                writer.half.write_all(&mut encoded).await?;
+            }
         }
         Outgoing::Snapshot(image) => {
             // The body is streamed, so the buffered packets and the head must be written first.

@@ -11,6 +11,11 @@ use quorate_base::{LinkId, Zxid};
 use quorate_zab::codec::encoder::encode;
 use quorate_zab::packet::{Packet, Proposal};
 
+/// A run ends before it exceeds this size. A buffer that grows in steps takes several times the memory that its link counts.
+const RUN_BYTES_MAX: usize = 64 << 10;
+/// Space for the other fields of a packet, and for a few commits after it.
+const SPARE_BYTES: usize = 256;
+
 /// Packets that were not sent yet.
 #[derive(Default)]
 pub struct Outbox(Vec<PacketRun>);
@@ -41,12 +46,17 @@ pub(super) struct EncodedPackets {
 impl Outbox {
     /// Adds packets that each of these links gets.
     pub fn push<'a>(&mut self, links: &[LinkId], packets: impl IntoIterator<Item = &'a Packet>) {
-        if self.0.last().is_none_or(|last| last.links != links) {
-            let (links, bytes) = (links.to_vec(), BytesMut::new());
-            self.0.push(PacketRun { links, bytes, packets: PacketSummary::default() });
-        }
-        let run = self.0.last_mut().expect("there is a run for these links");
         for packet in packets {
+            let size = payload_bytes(packet);
+            let fits = |bytes: &BytesMut| {
+                bytes.len() + size + SPARE_BYTES / 2 <= bytes.capacity().max(RUN_BYTES_MAX)
+            };
+            if self.0.last().is_none_or(|last| last.links != links || !fits(&last.bytes)) {
+                let (links, bytes) = (links.to_vec(), BytesMut::with_capacity(size + SPARE_BYTES));
+                self.0.push(PacketRun { links, bytes, packets: PacketSummary::default() });
+            }
+
+            let run = self.0.last_mut().expect("there is a run for these links");
             encode(packet, &mut run.bytes);
             run.packets.count += 1;
             run.packets.last_zxid = zxid_of(packet).or(run.packets.last_zxid);
@@ -63,6 +73,15 @@ impl Outbox {
         self.0.drain(..).map(|PacketRun { links, bytes, packets }| {
             (links, EncodedPackets { bytes: bytes.freeze(), packets })
         })
+    }
+}
+
+/// Returns the size of the txn or request in a packet.
+fn payload_bytes(packet: &Packet) -> usize {
+    match packet {
+        Packet::Proposal(proposal) | Packet::Inform(proposal) => proposal.txn.len(),
+        Packet::Request(request) => request.body.len(),
+        _ => 0,
     }
 }
 

@@ -25,6 +25,7 @@ use tracing::debug;
 use super::link::{LinkContext, LinkWriter, Outgoing, QueuedBytes, read, write};
 use super::link_stats::LinkStats;
 use crate::config::ObserverMaster;
+use crate::net::backpressure::Backpressure;
 use crate::net::dial::{self, SaslTiming};
 use crate::net::incoming::{self, Handshakes};
 use crate::net::lock;
@@ -69,6 +70,7 @@ pub struct QuorumSettings {
     pub limits: Limits,
     /// Limits of the bytes that are queued for slow links.
     pub waiting: SendQueueLimits,
+    pub backpressure: Arc<Backpressure>,
     /// The ensemble that this server follows until its promotion; `None` if it follows none.
     pub source: Option<SourcePorts>,
     /// The observer master port, and the queue limit of one observer; `None` if followers do not serve observers.
@@ -419,17 +421,22 @@ async fn open(
     let dialed = if let LinkOrigin::Dialed(peer) = origin { Some(peer) } else { None };
     let side = if dialed.is_some() { Side::Learner } else { Side::Leader };
     let (event, bytes_max) = match origin {
-        LinkOrigin::Dialed(_) | LinkOrigin::Learner | LinkOrigin::Guest => {
-            (Input::LinkUp { link: id, dialed }, limit)
+        // Forwarded requests are limited by their senders. A burst from guests must not cost a follower its leader.
+        LinkOrigin::Dialed(_) => {
+            (Input::LinkUp { link: id, dialed }, state.settings.waiting.all_bytes_max / 2)
         }
+        LinkOrigin::Learner | LinkOrigin::Guest => (Input::LinkUp { link: id, dialed }, limit),
         LinkOrigin::Observer => {
             let master = state.settings.observer_master;
-            (Input::ObserverUp(id), master.map_or(limit, |master| master.bytes_max as usize))
+            (Input::ObserverUp(id), master.map_or(limit, |master| limit.min(master.bytes_max as usize)))
         }
     };
 
     let (queue, outgoing) = mpsc::channel(PACKETS_MAX);
     let queued = QueuedBytes::new(Arc::clone(&state.waiting_bytes));
+    if dialed.is_some() {
+        queued.report_to(&state.settings.backpressure);
+    }
     let address = stream.socket().peer_addr().ok();
     let (stop, closing) = (state.stop.child_token(), CancellationToken::new());
     let link = Arc::new(LinkContext {

@@ -59,6 +59,11 @@ impl Parameters<'_> {
     }
 }
 
+/// Keeps the files until a client has read `bytes` at 1 MB/s, and has had a minute to request the next file.
+fn keep_history(clients: &ClientPort, bytes: u64) {
+    clients.history_needed_until.fetch_max(crate::clock::mono().0 + bytes / 1_000 + 60_000, Relaxed);
+}
+
 impl Inspection {
     pub fn new(id: ServerId, files: LocalHistory) -> Inspection {
         Inspection { id, files, reading: Arc::new(Semaphore::new(1)) }
@@ -113,6 +118,7 @@ impl Inspection {
                 self.read(move |files| Ok(json!(files.changes(&query, Some(applied))?))).await
             }
             "history_files" => {
+                keep_history(clients, 0);
                 let (moment, applied) = (parameters.required::<Moment>("at")?, current_zxid(clients).await?);
                 self.read(move |files| Ok(json!(files.recipe(moment, Some(applied))?))).await
             }
@@ -142,6 +148,7 @@ impl Inspection {
             files.find(&name).ok_or("no such snapshot or log; it may have been purged")?,
         )?;
         let bytes = file.metadata()?.len().min(parameters.required("bytes")?);
+        keep_history(clients, bytes);
         Ok(snapshot_transfer::stream(file, bytes, clients))
     }
 

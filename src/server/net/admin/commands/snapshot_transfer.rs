@@ -1,13 +1,13 @@
 //! Transfers of a whole tree over HTTP: sends a newly written snapshot, or restores an uploaded one.
 //!
 //! Invariants:
-//! * the sent snapshot is durable, and stays in the data directory;
+//! * the sent snapshot has only durable txns; it comes from memory if the disk has no space for it;
 //! * a transfer ends if its client reads nothing for a while, and needs the memory of two chunks until then.
 //!
 //! See also: authorization (`authorization`), writing the file (`effect_executor`).
 
 use std::fs::File;
-use std::io::{Read as _, Take};
+use std::io::{self, Read as _, Take};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -22,8 +22,11 @@ use tracing::info;
 
 use super::{HttpBody, HttpResponse, ReadSnapshot, parameter, success};
 use crate::net::client::port::ClientPort;
+use crate::net::status_report::SnapshotContent;
 use quorate_admin::report::{HISTORY_HEADER, STANDBY_RESTORE};
 use quorate_base::Zxid;
+use quorate_core::tree::TreeSnapshot;
+use quorate_storage::encode_snapshot;
 use quorate_zab::effects::ServerState;
 
 /// Size of the chunks in which a file is read and sent.
@@ -52,11 +55,17 @@ pub(super) async fn snapshot(clients: &ClientPort, query: Option<&str>) -> Resul
         return Err("the history was replaced while the snapshot was written; try again".to_owned());
     }
 
-    let open = |error: std::io::Error| format!("open {}: {error}", written.path.display());
-    let file = File::open(&written.path).map_err(open)?;
-    let bytes = file.metadata().map_err(open)?.len();
     let is_streamed = parameter(query, "streaming").is_none_or(|value| value.eq_ignore_ascii_case("true"));
-    let mut answer = if is_streamed { stream(file, bytes, clients) } else { success("snapshot", json!({})) };
+    let (mut answer, bytes) = match written.content {
+        SnapshotContent::File(file) => {
+            let bytes = file.metadata().map_err(|error| format!("read the snapshot: {error}"))?.len();
+            (if is_streamed { stream(file, bytes, clients) } else { success("snapshot", json!({})) }, bytes)
+        }
+        SnapshotContent::Unwritten(image, _) if is_streamed => {
+            stream_image(image, clients).await.map_err(|error| error.to_string())?
+        }
+        SnapshotContent::Unwritten(_, error) => return Err(error),
+    };
 
     let header = |text: String| text.parse::<HeaderValue>().expect("ASCII is a valid header value");
     answer.headers_mut().insert("last_zxid", header(written.zxid.to_string()));
@@ -109,6 +118,52 @@ async fn receive(mut body: Incoming) -> Result<Bytes, String> {
 pub(super) fn stream(file: File, bytes: u64, clients: &ClientPort) -> HttpResponse {
     let (chunks, payload) = HttpBody::streamed(bytes);
     clients.context.tasks.spawn(send(file.take(bytes), chunks));
+    binary_response(payload)
+}
+
+/// Returns a reply whose body is the snapshot of `image`, and its size. The size comes first, so the tree is encoded twice.
+async fn stream_image(image: TreeSnapshot, clients: &ClientPort) -> io::Result<(HttpResponse, u64)> {
+    let encode = move |chunks| {
+        let out = ChunkWriter { chunks, bytes: 0 };
+        encode_snapshot(out, image.zxid(), image.digest(), |out| image.write_body(out)).map(|out| out.bytes)
+    };
+    let count = encode.clone();
+    let bytes = tokio::task::spawn_blocking(move || count(None)).await??;
+    info!(bytes, "no disk space for the requested snapshot; sending it from memory");
+
+    // The thread has no timer. It ends when the task that forwards its chunks does.
+    let ((chunks, payload), (sender, mut encoded)) = (HttpBody::streamed(bytes), mpsc::channel(1));
+    tokio::task::spawn_blocking(move || encode(Some(sender)));
+    clients.context.tasks.spawn(async move {
+        while let Some(chunk) = encoded.recv().await {
+            let Ok(Ok(())) = timeout(TAKE_WAIT, chunks.send(chunk)).await else { return };
+        }
+    });
+    Ok((binary_response(payload), bytes))
+}
+
+/// Counts what is written to it, and sends it if it has a channel.
+struct ChunkWriter {
+    chunks: Option<mpsc::Sender<Bytes>>,
+    bytes: u64,
+}
+
+impl io::Write for ChunkWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let chunk = &bytes[..bytes.len().min(PIECE_BYTES)];
+        if let Some(chunks) = &self.chunks {
+            chunks.blocking_send(Bytes::copy_from_slice(chunk)).map_err(|_| io::ErrorKind::BrokenPipe)?;
+        }
+        self.bytes += chunk.len() as u64;
+        Ok(chunk.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn binary_response(payload: HttpBody) -> HttpResponse {
     let mut reply = Response::new(payload);
     reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     reply

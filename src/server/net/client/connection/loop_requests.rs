@@ -94,7 +94,17 @@ impl LoopRequests {
                     stats.sessions_brought.add(u64::from(request.session != SessionId::NONE));
                     stats.connection_requests.add(1);
                 }
-                Event::Requests(_, requests) => self.record(requests, conn.granted(), now, admitted),
+                Event::Requests(_, requests) => {
+                    self.record(requests, conn.granted(), now, admitted);
+                    let backpressure = &clients.context.backpressure;
+                    if backpressure.is_congested() {
+                        let writes = requests
+                            .iter()
+                            .filter(|request| matches!(request.kind, RequestKind::Write { .. }));
+                        let bytes = writes.map(|request| request.bytes as usize).sum();
+                        Box::pin(backpressure.throttle(bytes)).await; // boxed, so that the task stays small
+                    }
+                }
                 _ => {}
             }
 

@@ -16,6 +16,8 @@ use crate::net::stream::{AnyStream, read_small, try_read};
 /// Size of a read: small at first, and larger as long as reads fill it.
 const READ_BYTES_MIN: usize = 512;
 const READ_BYTES_MAX: usize = 16 << 10;
+/// Longer frames need a part of the budget for requests. A thousand shorter ones take little memory.
+const LARGE_FRAME_BYTES: usize = 4 << 10;
 
 pub(super) struct ReadBuffer {
     pub(super) bytes: BytesMut,
@@ -24,6 +26,8 @@ pub(super) struct ReadBuffer {
     /// Capacity that is reserved for each read.
     read_size: usize,
     idle_state: IdleState,
+    /// Whether `bytes` was allocated for one large frame.
+    is_enlarged: bool,
 }
 
 /// Whether a connection had traffic since the last idle check.
@@ -40,7 +44,42 @@ enum IdleState {
 impl ReadBuffer {
     /// Creates a buffer with the first bytes of a connection.
     pub(super) fn new(bytes: BytesMut) -> ReadBuffer {
-        ReadBuffer { bytes, may_have_frames: true, read_size: READ_BYTES_MIN, idle_state: IdleState::Active }
+        ReadBuffer {
+            bytes,
+            may_have_frames: true,
+            read_size: READ_BYTES_MIN,
+            idle_state: IdleState::Active,
+            is_enlarged: false,
+        }
+    }
+
+    /// Returns the memory that reading the next frame takes, if that is large, incomplete, and has a valid length.
+    pub(super) fn large_frame_bytes(&self) -> Option<usize> {
+        let length = u32::from_be_bytes(*self.bytes.first_chunk()?) as usize;
+        (!self.may_have_frames && length > LARGE_FRAME_BYTES).then(|| 4 + length + READ_BYTES_MAX)
+    }
+
+    /// Allocates the memory for a large frame at once. Growing in steps would take up to twice as much.
+    pub(super) fn enlarge(&mut self) {
+        if let Some(capacity) = self.large_frame_bytes().filter(|_| !self.is_enlarged) {
+            let start = std::mem::replace(&mut self.bytes, BytesMut::with_capacity(capacity));
+            self.bytes.extend_from_slice(&start);
+            self.is_enlarged = true;
+        }
+    }
+
+    /// Leaves the memory of a large frame to its request, so that it is freed with the reply.
+    pub(super) fn on_frame(&mut self) {
+        if std::mem::take(&mut self.is_enlarged) {
+            self.bytes = BytesMut::from(&self.bytes[..]);
+        }
+    }
+
+    /// Frees the space that the decoder has reserved for a frame, until the budget allows it.
+    pub(super) fn shrink(&mut self) {
+        if !self.is_enlarged && self.bytes.capacity() > 2 * READ_BYTES_MAX {
+            self.bytes = BytesMut::from(&self.bytes[..]);
+        }
     }
 
     /// Reads from the socket. Returns 0 at the end of the stream. While the buffer is freed, this needs none until

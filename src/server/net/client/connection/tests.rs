@@ -67,6 +67,7 @@ fn port_with(now: fn() -> Now) -> (Arc<ClientPort>, mpsc::Receiver<Event>) {
         tls: ServerTls::plain(),
         x509: X509::default(),
         inbox,
+        backpressure: Arc::default(),
         stats: Arc::new(ServerStats::default()),
         four_letter: FourLetterConfig::new(&config),
         loop_handle: LoopHandle::new(questions),

@@ -38,6 +38,7 @@ impl Port {
             limits: Limits { buffer_bytes_max: 4 << 20 },
             tick: Duration::ZERO,
             waiting,
+            backpressure: Arc::default(),
             source: None,
             observer_master: Some(ObserverMaster { port: 1, bytes_max: 8 << 20 }),
             tls: PortTls::new(TransportSecurity::plain()),
@@ -309,4 +310,23 @@ async fn packets_pass_both_ways_over_a_wrapped_stream() {
         };
         assert_eq!(packet, Packet::Commit(Zxid(zxid)));
     }
+}
+
+#[tokio::test]
+async fn learner_reads_nothing_while_its_disk_queue_is_full() {
+    let mut port = Port::open(SendQueueLimits::default()).await;
+    let ((near, mut leader), state) = (pair().await, Arc::clone(&port.quorum.state));
+    let mut ping = BytesMut::new();
+    encode(&Packet::Ping(Zxid(1)), &mut ping);
+    leader.write_all(&ping).await.expect("the connection is open");
+
+    let queued = &state.settings.backpressure.disk_bytes;
+    queued.store(usize::MAX, Ordering::Relaxed);
+    super::open(Box::new(near), BytesMut::new(), LinkOrigin::Dialed(ServerId(1)), None, Arc::clone(&state))
+        .await;
+    assert!(matches!(port.events.recv().await, Some(Event::Zab(Input::LinkUp { .. }))));
+    assert!(matches!(port.events.recv().await, Some(Event::Zab(Input::Progress(_)))));
+
+    queued.store(0, Ordering::Relaxed);
+    assert!(matches!(port.events.recv().await, Some(Event::Packets(..))));
 }

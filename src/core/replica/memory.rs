@@ -1,0 +1,120 @@
+//! How large a tree may become under a memory limit, and the leader's refusal of further growth.
+//!
+//! Invariants:
+//! * only the tree's own size decides, so deleting ends a refusal whatever the allocator keeps;
+//! * a request that does not enlarge the tree as a whole is never refused.
+//!
+//! See also: the limits of the other voters (`zab`), a full disk, which refuses deletes too (`client_requests`).
+
+use std::collections::VecDeque;
+
+use crate::tree::txn::CreateKind;
+use crate::tree::{Tree, TxnBody};
+use quorate_base::Zxid;
+
+/// Memory of a node besides its name and data: its stat, and its entries in the tree's indexes.
+const NODE_BYTES: u64 = 100;
+/// Memory of a server without data or load.
+const PROGRAM_BYTES: u64 = 30 << 20;
+/// Ephemeral nodes may exceed the limit by one part in this many. The client that could delete data often needs one
+/// first: a lock, or the claim of a queue's element.
+const EPHEMERAL_RESERVE_DIVISOR: u64 = 16;
+
+/// A server's memory limit, and whether it enforces the limits when it leads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MemoryPolicy {
+    /// The limit of the process; `None` if there is none, or if it is unknown.
+    pub limit_bytes: Option<u64>,
+    /// `quorate.refuseGrowth`.
+    pub refuses_growth: bool,
+}
+
+/// The size of a server's tree in relation to its memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryStatus {
+    pub tree_bytes: u64,
+    /// The largest tree that this server's memory limit allows.
+    pub tree_limit_bytes: Option<u64>,
+    /// Whether this server leads, and refuses growth.
+    pub is_growth_refused: bool,
+}
+
+/// A leader's limit for the tree, with the growth that it has proposed but not applied.
+#[derive(Debug, Default)]
+pub struct GrowthLimit {
+    tree_limit_bytes: Option<u64>,
+    /// The proposals that change the size of the tree, oldest first.
+    outstanding: VecDeque<(Zxid, i64)>,
+    outstanding_bytes: i64,
+}
+
+impl GrowthLimit {
+    pub fn set_memory_limit(&mut self, limit_bytes: Option<u64>) {
+        self.tree_limit_bytes = limit_bytes.map(tree_limit_bytes);
+    }
+
+    pub fn on_proposed(&mut self, zxid: Zxid, growth_bytes: i64) {
+        if growth_bytes != 0 && self.tree_limit_bytes.is_some() {
+            self.outstanding.push_back((zxid, growth_bytes));
+            self.outstanding_bytes += growth_bytes;
+        }
+    }
+
+    pub fn on_applied(&mut self, zxid: Zxid) {
+        while let Some((_, bytes)) = self.outstanding.pop_front_if(|(proposed, _)| *proposed <= zxid) {
+            self.outstanding_bytes -= bytes;
+        }
+    }
+
+    pub fn is_reached(&self, tree: &Tree) -> bool {
+        self.tree_limit_bytes.is_some_and(|limit| self.expected_bytes(tree) >= limit)
+    }
+
+    /// Returns whether a txn that enlarges the tree may be proposed. The one that crosses the limit may, so that small
+    /// and large writes are refused from the same moment on.
+    pub fn can_grow(&self, tree: &Tree, txn: &TxnBody) -> bool {
+        let has_reserve = |limit| self.expected_bytes(tree) < limit + limit / EPHEMERAL_RESERVE_DIVISOR;
+        !self.is_reached(tree) || (is_ephemeral_growth(txn) && self.tree_limit_bytes.is_some_and(has_reserve))
+    }
+
+    fn expected_bytes(&self, tree: &Tree) -> u64 {
+        tree_bytes(tree).saturating_add_signed(self.outstanding_bytes)
+    }
+}
+
+/// Estimates the memory of a tree. Whole paths count, although a node stores only its name.
+pub(super) fn tree_bytes(tree: &Tree) -> u64 {
+    tree.size_bytes() + tree.node_count() as u64 * NODE_BYTES
+}
+
+/// Returns one node's part of [`tree_bytes`].
+pub(super) fn node_bytes(path: &str, data_bytes: u32) -> i64 {
+    (NODE_BYTES + path.len() as u64 + u64::from(data_bytes)).cast_signed()
+}
+
+/// Returns the largest tree for a memory limit. Buffers take a quarter of the limit, and a tree that is rewritten during
+/// a snapshot or a refill exists twice. Even a tiny limit leaves some room, or no node could ever be created.
+pub(super) fn tree_limit_bytes(limit_bytes: u64) -> u64 {
+    ((limit_bytes / 4 * 3).saturating_sub(PROGRAM_BYTES) / 2).max(limit_bytes / 8)
+}
+
+/// Returns whether a txn adds nothing but ephemeral nodes, and containers, which locks need as their parents.
+fn is_ephemeral_growth(txn: &TxnBody) -> bool {
+    match txn {
+        TxnBody::Create(create) => {
+            matches!(
+                create.kind,
+                CreateKind::Create { ephemeral: true }
+                    | CreateKind::Create2 { ephemeral: true }
+                    | CreateKind::Container
+            )
+        }
+        TxnBody::Multi(ops) => ops.iter().all(is_ephemeral_growth),
+        TxnBody::Check { .. } | TxnBody::Delete { .. } => true,
+        TxnBody::SetData(_)
+        | TxnBody::SetAcl { .. }
+        | TxnBody::CreateSession { .. }
+        | TxnBody::CloseSession { .. }
+        | TxnBody::Error { .. } => false,
+    }
+}

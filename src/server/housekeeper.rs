@@ -1,0 +1,191 @@
+//! Keeps snapshots and logs within their volumes: asks for snapshots, starts purges, and slows the log meanwhile.
+//!
+//! Invariants:
+//! * the event loop touches no file: one round at a time runs in a background thread;
+//! * with purging off, nothing is deleted and no further snapshot is taken.
+//!
+//! See also: the rules (`docs/internals/space.md`).
+
+mod round;
+
+use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio_util::task::TaskTracker;
+
+use self::round::{Round, RoundOutcome};
+use crate::config::{HistorySettings, StorageSettings};
+use quorate_base::{DiskSpace, Millis, Zxid};
+use quorate_core::replica::{LogState, Replica};
+use quorate_storage::{Snapshots, VolumeSpace};
+
+/// The volumes are checked after this time, and after this many bytes of txns.
+const ROUND_INTERVAL: Millis = Millis(1_000);
+const ROUND_BYTES: u64 = 1 << 20;
+
+/// The settings of `autopurge` and of the history.
+#[derive(Clone, Copy, Debug)]
+pub struct PurgePolicy {
+    /// `None` if purging is off.
+    pub interval: Option<Millis>,
+    pub snapshots_kept: u32,
+    pub history: HistorySettings,
+}
+
+/// Schedules the rounds, and acts on their outcome.
+pub struct Housekeeper {
+    snapshots: Snapshots,
+    tasks: TaskTracker,
+    policy: PurgePolicy,
+    next_purge: Millis,
+    running: Option<oneshot::Receiver<RoundOutcome>>,
+    /// When the last round began, and the state then.
+    last_round: Option<(Millis, LogState)>,
+    outcome: RoundOutcome,
+    /// `LogState::log_bytes` at the start of the running snapshot, until the purge after it has ended.
+    paced_from: Option<u64>,
+}
+
+impl Housekeeper {
+    /// The first purge is due at once, as in ZooKeeper: some servers never run for a whole interval.
+    pub fn new(snapshots: Snapshots, tasks: TaskTracker, storage: &StorageSettings) -> Housekeeper {
+        let policy = PurgePolicy {
+            interval: storage.purge_interval,
+            snapshots_kept: storage.snapshots_kept,
+            history: storage.history,
+        };
+        let (next_purge, outcome) = (Millis(0), RoundOutcome::default());
+        Housekeeper {
+            snapshots,
+            tasks,
+            policy,
+            next_purge,
+            running: None,
+            last_round: None,
+            outcome,
+            paced_from: None,
+        }
+    }
+
+    pub fn set_policy(&mut self, now: Millis, policy: PurgePolicy) {
+        if policy.interval != self.policy.interval {
+            self.next_purge = now + policy.interval.unwrap_or_default();
+            self.outcome = RoundOutcome::default();
+        }
+        self.policy = policy;
+    }
+
+    pub fn on_tick(
+        &mut self,
+        now: Millis,
+        replica: &mut Replica,
+        space: DiskSpace,
+        history_needed_until: Millis,
+    ) {
+        match self.running.as_mut().map(oneshot::Receiver::try_recv) {
+            Some(Ok(outcome)) => {
+                (self.running, self.outcome) = (None, outcome);
+                self.on_round_done(replica);
+            }
+            Some(Err(TryRecvError::Closed)) => self.running = None,
+            Some(Err(TryRecvError::Empty)) | None => {}
+        }
+
+        let mut state = replica.log_state();
+        if now < history_needed_until {
+            state.needed_after = Some(Zxid::NONE);
+        }
+        self.pace_log(&state);
+        if self.running.is_none() {
+            self.start_round_if_due(now, state, space);
+        }
+    }
+
+    fn on_round_done(&mut self, replica: &mut Replica) {
+        // The outcome says nothing about the space after a snapshot that the round has not seen.
+        let state = replica.log_state();
+        if state.is_snapshot_running || self.has_new_snapshot(&state) {
+            return;
+        }
+        self.paced_from = None;
+
+        let Some(volumes) = self.outcome.volumes.filter(|_| self.policy.interval.is_some()) else { return };
+        let needs_reserve = self.outcome.needs_reserve && state.is_log_applied;
+        if (needs_reserve || is_snapshot_due(&state, volumes)) && replica.begin_snapshot() && needs_reserve {
+            self.snapshots.lend_reserve();
+        }
+    }
+
+    fn has_new_snapshot(&self, state: &LogState) -> bool {
+        self.last_round.is_none_or(|(_, last)| last.snapshot_count != state.snapshot_count)
+    }
+
+    /// Each sixteenth of the usable space that the log takes during a snapshot slows it sixteen times. Four such logs
+    /// and three snapshots must fit, however long a snapshot takes.
+    fn pace_log(&mut self, state: &LogState) {
+        if state.is_snapshot_running && self.policy.interval.is_some() {
+            self.paced_from = Some(self.paced_from.unwrap_or(u64::MAX).min(state.log_bytes));
+        }
+        let sixteenths = self.paced_from.zip(self.outcome.volumes).map_or(0.0, |(from, [_, log])| {
+            16.0 * state.log_bytes.saturating_sub(from) as f64 / log.usable_bytes().max(ROUND_BYTES) as f64
+        });
+        self.snapshots.slow_log(16_f64.powf(sixteenths.min(3.0)) as u32);
+    }
+
+    fn start_round_if_due(&mut self, now: Millis, state: LogState, space: DiskSpace) {
+        let due_interval = self.policy.interval.filter(|_| now >= self.next_purge);
+        let has_new_snapshot = self.has_new_snapshot(&state);
+        let is_recent = self.last_round.is_some_and(|(at, last)| {
+            now.since(at) < ROUND_INTERVAL && state.log_bytes.abs_diff(last.log_bytes) < ROUND_BYTES
+        });
+        if is_recent && !has_new_snapshot && due_interval.is_none() {
+            return;
+        }
+
+        self.next_purge = due_interval.map_or(self.next_purge, |interval| now + interval);
+        self.last_round = Some((now, state));
+        let round = Round {
+            snapshots: self.snapshots.clone(),
+            policy: self.policy,
+            state,
+            is_refusing: space != DiskSpace::Enough,
+            is_purge_due: due_interval.is_some(),
+            has_new_snapshot,
+            outcome: self.outcome,
+        };
+        let (sender, outcome) = oneshot::channel();
+        self.running = Some(outcome);
+        self.tasks.spawn_blocking(move || sender.send(round.run()));
+    }
+}
+
+/// Whether the log has outgrown a sixteenth of its usable space, and also the tree, unless there is no room for that.
+fn is_snapshot_due(state: &LogState, [snapshots, log]: [VolumeSpace; 2]) -> bool {
+    let limit = state.tree_bytes.clamp(log.usable_bytes() / 16, log.usable_bytes() / 3);
+    state.log_bytes >= limit.max(ROUND_BYTES) && state.tree_bytes < snapshots.usable_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn snapshot_is_due_by_the_log_relative_to_tree_and_volume() {
+        let volume =
+            VolumeSpace { free_bytes: 1_024 << 20, total_bytes: 2_048 << 20, reserve_bytes: 64 << 20 };
+        let due_mib = |tree_mib: u64| {
+            (1..2_000).find(|log_mib: &u64| {
+                let state = LogState {
+                    applied: Zxid(1),
+                    is_log_applied: true,
+                    log_bytes: log_mib << 20,
+                    tree_bytes: tree_mib << 20,
+                    is_snapshot_running: false,
+                    snapshot_count: 0,
+                    needed_after: None,
+                    is_disk_whole: true,
+                };
+                is_snapshot_due(&state, [volume; 2])
+            })
+        };
+        assert_eq!([1, 100, 500, 1_000].map(due_mib), [Some(60), Some(100), Some(320), None]);
+    }
+}

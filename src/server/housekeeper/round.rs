@@ -1,0 +1,205 @@
+//! One round of housekeeping: reads the free space, and purges or warns if that is due.
+
+use tracing::{error, info, warn};
+
+use super::{PurgePolicy, ROUND_BYTES};
+use crate::clock;
+use quorate_base::Millis;
+use quorate_core::replica::LogState;
+use quorate_storage::{Error, FileUsage, Purged, Retention, Snapshots, VolumeSpace};
+
+/// How often a lasting shortage is logged.
+const LOG_INTERVAL: Millis = Millis(600_000);
+/// Minimum time between two snapshots into the reserve.
+const RESERVE_INTERVAL: Millis = Millis(2_000);
+
+/// What a round has found, and what the next one must know.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct RoundOutcome {
+    /// The space for snapshots and for the log; `None` if it is unknown.
+    pub volumes: Option<[VolumeSpace; 2]>,
+    /// Whether only a snapshot into the reserve lets writes resume.
+    pub needs_reserve: bool,
+    /// The files need not be looked at again while this much is usable. `None` below half of the volume.
+    checked_down_to: Option<u64>,
+    next_warning: Millis,
+    next_remedy: Millis,
+    next_failure: Millis,
+    next_reserve: Millis,
+}
+
+pub(super) struct Round {
+    pub snapshots: Snapshots,
+    pub policy: PurgePolicy,
+    pub state: LogState,
+    /// Whether writes are refused for want of space.
+    pub is_refusing: bool,
+    /// Whether the interval of the purge is over.
+    pub is_purge_due: bool,
+    pub has_new_snapshot: bool,
+    /// That of the previous round, at first.
+    pub outcome: RoundOutcome,
+}
+
+impl Round {
+    pub(super) fn run(mut self) -> RoundOutcome {
+        self.outcome.needs_reserve = false;
+        if let Err(error) = self.check()
+            && !matches!(error, Error::HistoryReplaced { .. })
+            && self.policy.interval.is_some()
+            && is_due(&mut self.outcome.next_failure, LOG_INTERVAL)
+        {
+            warn!(%error, "purge of old snapshots and logs failed");
+        }
+        RoundOutcome { volumes: self.snapshots.volumes().ok(), ..self.outcome }
+    }
+
+    fn check(&mut self) -> Result<(), Error> {
+        let tight = self.tightest()?;
+        let has_shrunk = tight
+            .is_some_and(|it| self.outcome.checked_down_to.is_none_or(|bytes| it.usable_bytes() < bytes));
+        if self.policy.interval.is_none() {
+            return tight.filter(|_| has_shrunk).map_or(Ok(()), |volume| self.warn_without_purge(volume));
+        }
+
+        if self.is_purge_due || has_shrunk || tight.is_some() && self.has_new_snapshot {
+            self.purge()?;
+            self.outcome.checked_down_to = self.tightest()?.map(|it| it.usable_bytes().div_ceil(2));
+        }
+
+        // The files of a disk that is not whole may be all that a recovery has.
+        if self.is_refusing && self.state.is_disk_whole && !self.state.is_snapshot_running {
+            self.end_refusal()?;
+        }
+        Ok(())
+    }
+
+    /// The volume with the least usable space, of those that are over half full.
+    fn tightest(&self) -> Result<Option<VolumeSpace>, Error> {
+        let tight = self.snapshots.volumes()?.into_iter().filter(|volume| volume.is_over_half_full());
+        Ok(tight.min_by_key(|volume| volume.usable_bytes()))
+    }
+
+    fn missing_bytes(&self) -> Result<u64, Error> {
+        let [snapshots, log] = self.snapshots.volumes()?;
+        Ok(snapshots.missing_bytes().max(log.missing_bytes()))
+    }
+
+    /// Warns once the files take half of the space that others leave.
+    fn warn_without_purge(&mut self, volume: VolumeSpace) -> Result<(), Error> {
+        self.outcome.checked_down_to = Some(volume.usable_bytes() / 16 * 15);
+        let usage = self.snapshots.usage()?;
+        let used_bytes = usage.snapshot_bytes + usage.log_bytes;
+        if used_bytes > volume.free_bytes && is_due(&mut self.outcome.next_warning, LOG_INTERVAL) {
+            warn!(
+                used_mb = used_bytes >> 20,
+                free_mb = volume.free_bytes >> 20,
+                "snapshots and logs are filling the volume, and none is ever deleted; set autopurge.purgeInterval=1"
+            );
+        }
+        Ok(())
+    }
+
+    fn purge(&mut self) -> Result<(), Error> {
+        let (keep, history) = (self.policy.snapshots_kept as usize, self.policy.history);
+        let history = history.time.map(|time| Retention {
+            since_ms: clock::now().wall_ms.saturating_sub_unsigned(time.0),
+            bytes_max: history.bytes_max,
+        });
+
+        // A learner or a backup can begin again, which is better than refusing writes.
+        let is_last_chance = self
+            .tightest()?
+            .is_some_and(|it| it.usable_bytes() < 2 * self.state.tree_bytes + it.reserve_bytes);
+        let needed_after = self.state.needed_after.filter(|_| !is_last_chance);
+        let purged = match self.state.is_disk_whole {
+            true => self.snapshots.purge_to_fit(keep, history, needed_after)?,
+            false => {
+                let files = self.snapshots.purge_retaining(keep, history.filter(|_| !self.is_refusing))?;
+                Purged { files, is_reduced: false }
+            }
+        };
+
+        if purged.is_reduced && is_due(&mut self.outcome.next_warning, LOG_INTERVAL) {
+            warn!(
+                "the volume is too small for autopurge.snapRetainCount and quorate.historyTime; keeping less"
+            );
+        }
+        if !purged.files.is_empty() {
+            info!(files = purged.files.len(), "old snapshots and logs purged");
+        }
+        Ok(())
+    }
+
+    /// Reduces the files to one snapshot if that can let writes resume, and names the remedy if not.
+    fn end_refusal(&mut self) -> Result<(), Error> {
+        let (usage, tree_bytes) = (self.snapshots.usage()?, self.state.tree_bytes);
+        if self.missing_bytes()? > 0
+            && would_resume(self.snapshots.volumes()?, usage, usage.newest.1.min(tree_bytes))
+        {
+            let files = self.snapshots.purge_all_but_newest()?.len();
+            if files > 0 {
+                warn!(files, "disk nearly full: purged all but the newest snapshot and the log after it");
+            }
+        }
+
+        // Only a snapshot at the end of the log lets that go, and there may be space for just one.
+        let missing_bytes = self.missing_bytes()?;
+        if missing_bytes == 0 || !self.state.is_log_applied {
+            return Ok(());
+        }
+
+        let (usage, volumes) = (self.snapshots.usage()?, self.snapshots.volumes()?);
+        let is_possible = usage.newest.0 < self.state.applied && tree_bytes <= volumes[0].lendable_bytes();
+        if is_possible && would_resume(volumes, usage, tree_bytes) {
+            self.outcome.needs_reserve = is_due(&mut self.outcome.next_reserve, RESERVE_INTERVAL);
+        } else if !self.has_new_snapshot && is_due(&mut self.outcome.next_remedy, LOG_INTERVAL) {
+            error!(
+                needed_mb = (missing_bytes + tree_bytes).div_ceil(1 << 20),
+                "disk nearly full, and no purge can free enough; enlarge the volume, or move other files off it"
+            );
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether writes would resume if only one snapshot of `kept_bytes` were left.
+fn would_resume([snapshots, log]: [VolumeSpace; 2], usage: FileUsage, kept_bytes: u64) -> bool {
+    // Quotas and bind mounts make device numbers useless for this.
+    let is_one_volume = snapshots.total_bytes == log.total_bytes
+        && snapshots.free_bytes.abs_diff(log.free_bytes) < ROUND_BYTES;
+    if is_one_volume {
+        return usage.snapshot_bytes + usage.log_bytes >= kept_bytes + log.missing_bytes();
+    }
+    usage.snapshot_bytes.saturating_sub(kept_bytes) >= snapshots.missing_bytes()
+        && usage.log_bytes >= log.missing_bytes()
+}
+
+/// Returns whether the time `next` has come, and if so, moves it.
+fn is_due(next: &mut Millis, interval: Millis) -> bool {
+    let now = clock::mono();
+    let is_due = now >= *next;
+    if is_due {
+        *next = now + interval;
+    }
+    is_due
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_base::Zxid;
+
+    #[test]
+    fn last_resort_counts_only_what_it_frees_on_the_short_volume() {
+        let volume = |free_mib: u64| VolumeSpace {
+            free_bytes: free_mib << 20,
+            total_bytes: 1 << 30,
+            reserve_bytes: 64 << 20,
+        };
+        let usage = FileUsage { snapshot_bytes: 40 << 20, log_bytes: 10 << 20, newest: (Zxid(1), 20 << 20) };
+        let outcomes = [[50, 50], [40, 40], [900, 70], [900, 60], [60, 900]]
+            .map(|free| would_resume(free.map(volume), usage, 20 << 20));
+        assert_eq!(outcomes, [true, false, true, false, true]);
+    }
+}

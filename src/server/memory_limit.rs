@@ -1,0 +1,121 @@
+//! The memory limit of this process, and the shares of it that buffers and queues may take.
+//!
+//! Invariants:
+//! * the shares add up to about a quarter of the limit;
+//! * each share holds at least one largest txn.
+//!
+//! See also: what happens when a share is used up (`net::backpressure`).
+
+use std::fs;
+use std::path::Path;
+
+use crate::config::Config;
+use quorate_zab::PINNED_BYTES_MAX;
+
+/// Control groups of version 1 without a limit report a number beyond this one.
+pub const UNLIMITED: u64 = 1 << 60;
+
+/// The sizes of buffers and queues, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryShares {
+    /// Large requests of all clients, from their first bytes to their replies.
+    pub requests: usize,
+    /// Packets that wait for the event loop.
+    pub inbox: usize,
+    /// Copied replies that wait for slow clients.
+    pub replies: usize,
+    /// Outdated versions of large nodes that such replies keep.
+    pub outdated_replies: usize,
+    /// Packets that wait for a slow learner. Learners get the same packets, and share their memory.
+    pub send_queue: usize,
+    /// The end of the log.
+    pub log_tail: usize,
+    /// The part of `log_tail` that may wait for the disk, or for a joining learner.
+    pub pinned: usize,
+}
+
+impl MemoryShares {
+    pub fn of(config: &Config) -> MemoryShares {
+        let of_guest = config.guest.as_ref().and_then(|guest| guest.memory_bytes);
+        let limit = config.memory_limit_bytes.into_iter().chain(of_guest).min();
+        MemoryShares::new(limit, config.storage.txn_bytes_max as usize)
+    }
+
+    pub fn new(limit_bytes: Option<u64>, txn_bytes_max: usize) -> MemoryShares {
+        let limit = limit_bytes.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
+        let share = |divisor: usize, txns: usize| (limit / divisor).max(txn_bytes_max.saturating_mul(txns));
+
+        // A txn that exceeds one of the fixed maximums passes alone.
+        MemoryShares {
+            requests: share(64, 1).min(256 << 20),
+            inbox: share(128, 1),
+            replies: share(64, 1).min(32 << 20),
+            outdated_replies: share(32, 1).min(64 << 20),
+            // Larger than the log's tail, which a joining learner may get at once.
+            send_queue: share(10, 6).min(512 << 20),
+            log_tail: share(16, 3),
+            pinned: share(16, 3).min(PINNED_BYTES_MAX),
+        }
+    }
+}
+
+/// Returns the lowest limit of this process's control group and its parents; `None` if there is none, or it is unknown.
+pub fn of_process() -> Option<u64> {
+    lowest_limit(|file| fs::read_to_string(file).ok())
+}
+
+fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let mut limits = Vec::new();
+    for line in read(Path::new("/proc/self/cgroup"))?.lines() {
+        let Some((controllers, group)) = line.split_once(':').and_then(|(_, rest)| rest.split_once(':'))
+        else {
+            continue;
+        };
+        let (root, file) = match controllers {
+            "" => ("/sys/fs/cgroup", "memory.max"),
+            "memory" => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+            _ => continue,
+        };
+
+        // A container may have its own group mounted as the root. Then only the last of these directories exists.
+        for group in Path::new(group.trim_start_matches('/')).ancestors() {
+            let text = read(&Path::new(root).join(group).join(file));
+            limits.extend(text.and_then(|text| text.trim().parse::<u64>().ok()));
+        }
+    }
+    limits.into_iter().min().filter(|limit| *limit < UNLIMITED)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn limit_with(groups: &str, files: &[(&str, &str)]) -> Option<u64> {
+        lowest_limit(|path| match path.strip_prefix("/sys/fs/cgroup") {
+            Ok(path) => files.iter().find(|file| Path::new(file.0) == path).map(|file| file.1.to_owned()),
+            Err(_) => Some(groups.to_owned()),
+        })
+    }
+
+    #[test]
+    fn lowest_limit_of_a_cgroup_and_its_parents_counts() {
+        let files = [("a/b/memory.max", "max\n"), ("a/memory.max", "100\n"), ("memory.max", "200\n")];
+        assert_eq!(limit_with("0::/a/b\n", &files), Some(100));
+        assert_eq!(limit_with("0::/\n", &files), Some(200));
+        assert_eq!(limit_with("0::/a/b\n", &files[..1]), None);
+
+        let (groups, root) = ("5:cpu:/\n4:memory:/docker/a\n0::/\n", "memory/memory.limit_in_bytes");
+        assert_eq!(limit_with(groups, &[(root, "300\n")]), Some(300));
+        assert_eq!(limit_with(groups, &[(root, "9223372036854771712\n")]), None);
+    }
+
+    #[test]
+    fn shares_fit_a_quarter_of_the_limit_and_hold_a_largest_txn() {
+        let sizes = |limit| {
+            let all = MemoryShares::new(Some(limit), 2 << 20);
+            [all.requests, all.inbox, all.replies, all.outdated_replies, all.send_queue, all.log_tail]
+        };
+        assert!(sizes(256 << 20).iter().sum::<usize>() <= 64 << 20);
+        assert!(sizes(1 << 20).iter().all(|bytes| *bytes >= 2 << 20));
+    }
+}
