@@ -2,6 +2,7 @@
 import datetime
 import json
 import os
+import re
 import subprocess
 
 import kit
@@ -196,6 +197,31 @@ def test_restore_an_ensemble(network):
     desk.run_until(*printed(steps, "quorate shell"), "kept-0")
     assert_served(hosts, kept)
     assert not root_paths(hosts[0]) & set(later)
+
+
+def test_restore_copies_of_running_directories(network):
+    hosts = start_ensemble(network)
+    kept = write(hosts[0], "kept")
+    assert_served(hosts, kept)
+    for host in hosts:
+        host.run("cp -a %s/version-2 copy" % host.data_dir)
+    assert_served(hosts, write(hosts[0], "later"))
+    for host in hosts:
+        host.run("cp %s/version-2/quorate-* copy" % host.data_dir)
+
+    for host in hosts:
+        host.kill()
+    for host in hosts:
+        host.run("mv {0}/version-2 old && mv copy {0}/version-2".format(host.data_dir))
+        host.start()
+    advice = network.desk.run_until("quorate status zk1,zk2,zk3", "and run `quorate recover`", status=1)
+
+    number = re.search(r"stop server (\d)", advice)[1]
+    named = hosts[int(number) - 1]
+    named.stop()
+    named.run(command("backup", "recover " + CONFIG), typed=number + "\n")
+    named.start()
+    assert_served(hosts, kept)
 
 
 def test_recover_from_one_disk(network):
