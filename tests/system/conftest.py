@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import shutil
+import signal
 
 import pytest
 
@@ -17,6 +18,11 @@ pytest_plugins = ["system.twins.table"]
 def pytest_addoption(parser):
     parser.addoption("--product", choices=[*map(str, Product)], help="start only this product")
     parser.addoption("--once", action="store_true", help="do not replay a story that shows a difference")
+
+
+def pytest_configure():
+    # A run that is stopped still removes its cgroups.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
 @pytest.fixture(scope="session", autouse=True)

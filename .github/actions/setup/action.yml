@@ -1,10 +1,17 @@
 name: setup
-description: Installs Go and micromamba, the two programs that tests/run cannot install on Debian 12.
+description: Installs Go and micromamba, the two programs that tests/run cannot install on Debian 12, and enables memory limits.
 runs:
   using: composite
   steps:
     # The checkout belongs to another user than the container's root.
     - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      shell: bash
+    # A cgroup of version 2 can limit the memory of its children only if it has no processes itself.
+    - run: |
+        mkdir /sys/fs/cgroup/job
+        mapfile -t processes </sys/fs/cgroup/cgroup.procs
+        for process in "${processes[@]}"; do echo "$process" >/sys/fs/cgroup/job/cgroup.procs || true; done
+        echo +memory >/sys/fs/cgroup/cgroup.subtree_control
       shell: bash
     - run: rustup component add clippy rustfmt
       shell: bash

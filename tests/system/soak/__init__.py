@@ -1,0 +1,1 @@
+"""Servers with default settings live within their volumes and their memory."""
