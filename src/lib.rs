@@ -48,7 +48,7 @@ pub use quorate_server::testing;
 
 /// Runs the examples of the manual.
 #[cfg(doctest)]
-#[doc = include_str!("../docs/recipes.md")]
+#[doc = include_str!("../docs/develop/recipes.md")]
 struct RecipesPage;
 
 #[doc(hidden)]

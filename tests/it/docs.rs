@@ -6,7 +6,7 @@
 //! Invariants:
 //! * each check finds the mistakes in its own sample, so that a broken check is noticed.
 //!
-//! `docs/kubernetes/reference.md` is generated from the CRD: `UPDATE_GOLDENFILES=1` writes it.
+//! `docs/reference/crd.md` is generated from the CRD: `UPDATE_GOLDENFILES=1` writes it.
 //!
 //! See also: words and paths that no file may contain (`tidy`).
 
@@ -39,8 +39,8 @@ const REFERENCE_INTRODUCTION: &str = "\
 
 <!-- Generated from the CRD by `UPDATE_GOLDENFILES=1 cargo test`. To change a text, edit src/operator/crd. -->
 
-`kubectl explain coordinationensemble.spec` prints the same descriptions. [Change the spec](operation.md#change-the-spec) \
-shows which fields restart the members, and which cannot be changed. [Troubleshooting](troubleshooting.md#conditions) \
+`kubectl explain coordinationensemble.spec` prints the same descriptions. [Change the spec](../kubernetes/operation.md#change-the-spec) \
+shows which fields restart the members, and which cannot be changed. [Troubleshooting](../kubernetes/troubleshooting.md#conditions) \
 lists the conditions.
 ";
 
@@ -416,14 +416,14 @@ fn every_quorate_config_key_is_documented() {
     let text = source("src/server/config/keys.rs");
     let keys: BTreeSet<&str> = text.split('"').filter(|word| word.starts_with("quorate.")).collect();
     assert!(keys.len() >= 12, "{keys:?}");
-    let page = Page::read("docs/configuration.md");
+    let page = Page::read("docs/reference/configuration.md");
     let missing: Vec<_> = keys.into_iter().filter(|key| !page.has_row(key)).collect();
     assert_eq!(missing, Vec::<&str>::new());
 }
 
 #[test]
 fn reference_is_generated_from_the_crd() {
-    let (path, expected) = ("docs/kubernetes/reference.md", reference());
+    let (path, expected) = ("docs/reference/crd.md", reference());
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         fs::write(in_project(path), &expected).unwrap();
     }
@@ -449,7 +449,7 @@ fn table_of_changes_covers_every_spec_field() {
 
 #[test]
 fn tests_of_the_guarantees_exist() {
-    let page = Page::read("docs/guarantees.md");
+    let page = Page::read("docs/develop/guarantees.md");
     let names: Vec<&str> =
         page.rows().flat_map(|row| quoted(cell(row, 1))).filter(|name| name.contains('_')).collect();
     assert!(names.len() > 15, "{names:?}");
@@ -536,7 +536,7 @@ fn every_exit_code_is_documented() {
     let mut codes: BTreeSet<u8> = numbers.collect();
     assert!(codes.len() >= 11, "{codes:?}");
     codes.insert(0);
-    let page = Page::read("docs/operations.md");
+    let page = Page::read("docs/operate/monitoring.md");
     codes.retain(|code| !page.rows().any(|row| cell(row, 0) == code.to_string()));
     assert_eq!(codes, BTreeSet::new());
 }

@@ -6,7 +6,7 @@ import textwrap
 
 import kit
 
-PAGES = ("migration", "backup", "recovery")
+PAGES = ("operate/migration", "operate/backup", "operate/recovery")
 # The commands in these sections need a cluster, and belong to tests/e2e.
 ON_A_CLUSTER = re.compile("(to|[Oo]n) Kubernetes|Charts and operators")
 

@@ -1,9 +1,9 @@
-"""Reads the settings and versions in docs/systems.md, and compares them with those that a system ran with."""
+"""Reads the settings and versions in docs/develop/systems.md, and compares them with those that a system ran with."""
 import re
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-PAGE = HERE.parent.parent / "docs/systems.md"
+PAGE = HERE.parent.parent / "docs/develop/systems.md"
 # The section with the settings of the ensemble.
 SERVERS = "server settings"
 # The sections of the systems whose names are not titles.
@@ -40,7 +40,7 @@ def unused(system, directory, hosts):
     name = SECTION_OF.get(system, system)
     section = sections().get(name)
     if not section:
-        raise AssertionError("docs/systems.md has no section for " + system)
+        raise AssertionError("docs/develop/systems.md has no section for " + system)
 
     files = [path for path in (*directory.glob("*"), *directory.glob("*/*")) if path.suffix in CONFIGURATION_SUFFIXES]
     configuration = "\n".join(compact(path.read_text()) for path in files)

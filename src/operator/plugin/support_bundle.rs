@@ -4,7 +4,7 @@
 //! * Secrets are never read, and values are hidden if their names suggest a secret;
 //! * a document that cannot be read is replaced by its error, and the others follow.
 //!
-//! See also: the meaning of the fields (docs/kubernetes/reference.md).
+//! See also: the meaning of the fields (docs/reference/crd.md).
 
 use std::collections::BTreeSet;
 

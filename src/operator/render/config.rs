@@ -6,7 +6,7 @@
 //! * nor does it include the members: servers have the committed ensemble config on their disks, and use these lines only for the
 //!   first start. The same is true for the ensemble that they follow at first.
 //!
-//! See also: the meaning of a setting (`docs/configuration.md`).
+//! See also: the meaning of a setting (`docs/reference/configuration.md`).
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! Answers the questions of `docs/troubleshooting.md` by its commands, on an ensemble with a client that misbehaves.
+//! Answers the questions of `docs/operate/troubleshooting.md` by its commands, on an ensemble with a client that misbehaves.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use crate::server::client::Client;
 use crate::server::process::{Dir, Member, ProgramOutput, Server, free_port, spawn_members_with_admin_ports};
 
-const PAGE: &str = include_str!("../../../docs/troubleshooting.md");
+const PAGE: &str = include_str!("../../../docs/operate/troubleshooting.md");
 
 /// The commands of the page, and the ensembles that they are run against.
 struct Manual {

@@ -262,7 +262,7 @@ async fn config_compares_versions_below_a_chroot() {
 #[tokio::test]
 async fn cron_job_of_the_manual_runs_on_one_of_three_machines() {
     let (_ensemble, servers) = start(1);
-    let entry = include_str!("../../../docs/recipes.md")
+    let entry = include_str!("../../../docs/develop/recipes.md")
         .lines()
         .find_map(|line| line.strip_prefix("0 3 * * * "))
         .unwrap();

@@ -17,7 +17,7 @@ def test_leave_the_source_and_go_back_without_a_reconfig(network):
     application = Application(old)
     new = start_standbys(network)
     application.move(new)
-    desk.run_until(command("migration", "token --dry-run"), "ready: the standbys would leave")
+    desk.run_until(command("operate/migration", "token --dry-run"), "ready: the standbys would leave")
     stop_for_good(old, desk.run(promote(), "the new ensemble serves"))
     desk.run("quorate status new1", "3 of 3 voters up")
 
@@ -33,7 +33,7 @@ def test_leave_the_source_and_go_back_without_a_reconfig(network):
     paths = application.end()
 
     def lags():
-        return [member["lag"] for member in json.loads(desk.run(command("migration", "new1:2181,zk1:2181,zk2:2181,zk3:2181") + " --json"))["members"]]
+        return [member["lag"] for member in json.loads(desk.run(command("operate/migration", "new1:2181,zk1:2181,zk2:2181,zk3:2181") + " --json"))["members"]]
     until("no server lags", lambda: lags() == [0] * 6)
     epoch = json.loads(desk.run("quorate status new1 --json"))["members"][0]["epoch"]
     for host in new + old:
@@ -49,7 +49,7 @@ def test_exchange_the_members_and_go_back(network):
     desk, old = network.desk, start_ensemble(network, "reconfigEnabled=true", is_apache=True)
     application = Application(old)
     new = start_standbys(network, SUPER)
-    output = desk.run(command("migration", "--source-auth-file super"), "has exchanged the members")
+    output = desk.run(command("operate/migration", "--source-auth-file super"), "has exchanged the members")
     application.wait_for_writes()
     application.move(new)
     stop_for_good(old, output)
@@ -59,7 +59,7 @@ def test_exchange_the_members_and_go_back(network):
         host.configure(number, *BASICS, "dataDir=/var/lib/back", "reconfigEnabled=true", *lines)
         host.start_apache()
     serve(old)
-    desk.attempt(command("migration", "server.13=zk3:2888:3888;2181'"))
+    desk.attempt(command("operate/migration", "server.13=zk3:2888:3888;2181'"))
     until("ZooKeeper leads", lambda: any(host.mode() == "leader" for host in old))
     application.move(old)
     for host in new:
@@ -70,17 +70,17 @@ def test_exchange_the_members_and_go_back(network):
 def test_replace_zookeeper_on_the_same_machines(network):
     desk, hosts = network.desk, start_ensemble(network, is_apache=True)
     application = Application(hosts)
-    hosts[0].run(command("migration", "--check " + CONFIG), "configuration is valid")
-    hosts[0].run(command("migration", "save tree.gz --admin localhost:8080"), "tree.gz holds")
+    hosts[0].run(command("operate/migration", "--check " + CONFIG), "configuration is valid")
+    hosts[0].run(command("operate/migration", "save tree.gz --admin localhost:8080"), "tree.gz holds")
 
     # With its default words, only the admin port of ZooKeeper has the membership.
     desk.run("quorate status zk1", "3 of 3 voters up")
-    status = command("migration", "--server zk1:2181,zk2:2181,zk3:2181")
+    status = command("operate/migration", "--server zk1:2181,zk2:2181,zk3:2181")
     for host in sorted(hosts, key=lambda host: host.mode() == "leader"):
         desk.run_until(status, "3 of 3 voters up")
-        host.run(command("migration", "zkServer.sh stop"))
-        host.run(command("migration", "log check --config " + CONFIG), "result: last txn")
-        host.start(command("migration", "quorate server " + CONFIG))
+        host.run(command("operate/migration", "zkServer.sh stop"))
+        host.run(command("operate/migration", "log check --config " + CONFIG), "result: last txn")
+        host.start(command("operate/migration", "quorate server " + CONFIG))
         serve([host])
     assert "zookeeper 3" not in desk.run_until(status, "3 of 3 voters up")
     application.end()
@@ -95,9 +95,9 @@ def test_follow_a_standalone_zookeeper(network):
     desk.run(promote(), "standaloneEnabled=false and server.1=", status=1)
     desk.run(promote("--force"), "standaloneEnabled=false and server.1=", status=1)
 
-    old.edit_config(*settings("migration", "server.1=zk1"))
-    old.run(command("migration", "/myid"))
-    old.run(command("migration", "zkServer.sh restart"))
+    old.edit_config(*settings("operate/migration", "server.1=zk1"))
+    old.run(command("operate/migration", "/myid"))
+    old.run(command("operate/migration", "zkServer.sh restart"))
     application.move(network.new)
     desk.run_until(promote("--dry-run"), "ready: ")
     stop_for_good([old], desk.run(promote()))
@@ -111,16 +111,16 @@ def test_promote_by_force_after_the_source_is_lost(network):
         host.kill()
     network.desk.run_until("quorate status new1", "run `quorate promote --force`", "source: connection refused", status=1)
     network.desk.run_until(promote("--force --dry-run"))
-    network.desk.run(command("migration", "--force"), "the new ensemble serves")
+    network.desk.run(command("operate/migration", "--force"), "the new ensemble serves")
     application.end()
 
 
 def test_back_up_and_restore_a_standalone_server(network):
     desk, host = network.desk, start_standalone(network)
     kept = write(host, "kept")
-    desk.run(command("backup", "save tree.gz --admin zk1:8080 --auth-file super"), "tree.gz holds")
+    desk.run(command("operate/backup", "save tree.gz --admin zk1:8080 --auth-file super"), "tree.gz holds")
     later = write(host, "later")
-    desk.run(command("backup", "restore tree.gz --admin zk1:8080 --auth-file super"), "its clients reconnect")
+    desk.run(command("operate/backup", "restore tree.gz --admin zk1:8080 --auth-file super"), "its clients reconnect")
     assert_served([host], kept)
     assert not root_paths(host) & set(later)
 
@@ -131,7 +131,7 @@ def test_back_up_the_tree_of_an_earlier_moment(network):
     moment = datetime.datetime.now(datetime.timezone.utc).strftime("%H:%M:%S.%f")
     kit.pause(0.1)
     later = write(host, "later")
-    desk.run(command("backup", "--at 03:00 --admin zk1:8080 --auth-file super").replace("03:00", moment), "before.gz holds")
+    desk.run(command("operate/backup", "--at 03:00 --admin zk1:8080 --auth-file super").replace("03:00", moment), "before.gz holds")
     desk.run("quorate snapshot restore before.gz --admin zk1:8080 --auth-file super")
     assert_served([host], kept)
     assert not root_paths(host) & set(later)
@@ -141,7 +141,7 @@ def test_move_from_a_zookeeper_by_its_client_port(network):
     desk, source, target = network.desk, start_standalone(network, is_apache=True), network.new[0]
     kept = write(source, "kept")
     desk.write("identity", "digest app:secret")
-    desk.run(command("backup", "keeper1:9181 --auth-file identity").replace("keeper1:9181", "zk1:2181"), "tree.gz holds")
+    desk.run(command("operate/backup", "keeper1:9181 --auth-file identity").replace("keeper1:9181", "zk1:2181"), "tree.gz holds")
 
     target.configure(None, *BASICS, "clientPort=2181")
     target.start()
@@ -168,14 +168,14 @@ def test_back_up_to_s3(network):
     desk, host = network.desk, start_standalone(network)
     desk.env.update(start_store(network))
     kept = write(host, "kept")
-    url = desk.run(command("backup", "save s3://backups/zookeeper --admin zk1:8080 --auth-file super")).split(" holds ")[0]
-    desk.run(command("backup", "list s3://backups/zookeeper"), url)
+    url = desk.run(command("operate/backup", "save s3://backups/zookeeper --admin zk1:8080 --auth-file super")).split(" holds ")[0]
+    desk.run(command("operate/backup", "list s3://backups/zookeeper"), url)
     desk.run("quorate snapshot check " + url, url + ": valid")
     desk.run("quorate snapshot stat " + url, "nodes:")
 
     later = write(host, "later")
-    desk.run(command("backup", "restore s3://backups/zookeeper --admin zk1:8080 --auth-file super"))
-    desk.run(command("backup", "--keep 7 s3://backups/zookeeper"))
+    desk.run(command("operate/backup", "restore s3://backups/zookeeper --admin zk1:8080 --auth-file super"))
+    desk.run(command("operate/backup", "--keep 7 s3://backups/zookeeper"))
     assert_served([host], kept)
     assert not root_paths(host) & set(later)
 
@@ -183,10 +183,10 @@ def test_back_up_to_s3(network):
 def test_restore_an_ensemble(network):
     desk, hosts = network.desk, start_ensemble(network)
     kept = write(hosts[0], "kept")
-    desk.run(command("backup", "save tree.gz --admin zk1:8080 --auth-file super"))
+    desk.run(command("operate/backup", "save tree.gz --admin zk1:8080 --auth-file super"))
     later = write(hosts[0], "later")
 
-    steps = desk.run(command("backup", "restore tree.gz --admin zk1:8080"), status=2)
+    steps = desk.run(command("operate/backup", "restore tree.gz --admin zk1:8080"), status=2)
     for host in hosts:
         host.stop()
     for host, step in zip(hosts, printed(steps, "quorate snapshot restore"), strict=True):
@@ -219,7 +219,7 @@ def test_restore_copies_of_running_directories(network):
     number = re.search(r"stop server (\d)", advice)[1]
     named = hosts[int(number) - 1]
     named.stop()
-    named.run(command("backup", "recover " + CONFIG), typed=number + "\n")
+    named.run(command("operate/backup", "recover " + CONFIG), typed=number + "\n")
     named.start()
     assert_served(hosts, kept)
 
@@ -230,15 +230,15 @@ def test_recover_from_one_disk(network):
     for host in lost:
         host.kill()
         host.replace_disk()
-    network.desk.run_until(command("recovery", "status zk1:2181"), "no quorum: 1 of 3", "see `quorate recover`", status=1)
+    network.desk.run_until(command("operate/recovery", "status zk1:2181"), "no quorum: 1 of 3", "see `quorate recover`", status=1)
 
     kept.stop()
-    kept.run(command("recovery", "--dry-run"), "needs reconfigEnabled=true and standaloneEnabled=false", status=1)
+    kept.run(command("operate/recovery", "--dry-run"), "needs reconfigEnabled=true and standaloneEnabled=false", status=1)
     for host in hosts:
         host.write("/etc/quorate/password", PASSWORD)
-        host.edit_config(*settings("recovery", "reconfigEnabled"), without=SUPER.split("=")[0])
-    kept.run(command("recovery", "--dry-run"), "server 2 at zk2:2181 does not reply: connection refused")
-    steps = kept.run(command("recovery", "recover " + CONFIG), typed="1\n")
+        host.edit_config(*settings("operate/recovery", "reconfigEnabled"), without=SUPER.split("=")[0])
+    kept.run(command("operate/recovery", "--dry-run"), "server 2 at zk2:2181 does not reply: connection refused")
+    steps = kept.run(command("operate/recovery", "recover " + CONFIG), typed="1\n")
 
     kept.start(*printed(steps, "quorate server"))
     serve([kept])

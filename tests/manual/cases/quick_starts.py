@@ -66,7 +66,7 @@ def test_start_tutorial(network):
 def test_three_machines(network):
     network.add_program("systemctl", SYSTEMCTL)
     network.add_program("sudo", SUDO)
-    readers = [Reader(host, pages.steps("three-machines")) for host in network.old]
+    readers = [Reader(host, pages.steps("operate/three-machines")) for host in network.old]
     for number, reader in enumerate(readers, 1):
         # The page installs into /usr/bin, which must not be that of the real machine.
         host = reader.host
@@ -75,7 +75,7 @@ def test_three_machines(network):
         os.symlink(os.path.join(kit.ROOT, "manifests/artifacts/deb/quorate.service"), host.path("quorate.service"))
 
         reader.run("install", "install", "useradd", "install", "install")
-        host.write("/etc/quorate/zoo.cfg", *pages.settings("three-machines", "server.1="))
+        host.write("/etc/quorate/zoo.cfg", *pages.settings("operate/three-machines", "server.1="))
         reader.own_values["echo 1"] = "echo %d" % number
         reader.run("myid", "--check", "enable")
 

@@ -97,7 +97,7 @@ def test_commands_for_members_send_a_standby_to_the_promotion(network):
 
 
 def save(network):
-    network.desk.run(command("backup", "save tree.gz --admin zk1:8080 --auth-file super"))
+    network.desk.run(command("operate/backup", "save tree.gz --admin zk1:8080 --auth-file super"))
     return "quorate snapshot restore %s/tree.gz" % network.desk.dir
 
 

@@ -1,4 +1,4 @@
-"""The figures in which Quorate may be worse, and how far. Each reason is a heading of docs/faults.md."""
+"""The figures in which Quorate may be worse, and how far. Each reason is a heading of docs/reference/faults.md."""
 
 from system.twins.results import Figures
 

@@ -14,7 +14,7 @@ from system.twins import results
 from system.twins.differences import reasons
 from system.twins.stories import SECTIONS, STORIES, Story
 
-PAGE = Path(__file__).parents[3] / "docs/faults.md"
+PAGE = Path(__file__).parents[3] / "docs/reference/faults.md"
 MARKER = "<!-- `UPDATE_GOLDENFILES=1 tests/system/run twins` writes the rest of this page. -->\n"
 NO_REASON = "**none**"
 HEADINGS = {
