@@ -39,9 +39,9 @@ const REFERENCE_INTRODUCTION: &str = "\
 
 <!-- Generated from the CRD by `UPDATE_GOLDENFILES=1 cargo test`. To change a text, edit src/operator/crd. -->
 
-`kubectl explain coordinationensemble.spec` prints the same descriptions. [Change the spec](../kubernetes/operation.md#change-the-spec) \
-shows which fields restart the members, and which cannot be changed. [Troubleshooting](../kubernetes/troubleshooting.md#conditions) \
-lists the conditions.
+`kubectl explain coordinationensemble.spec` prints the same descriptions. \
+[Changes of the spec](operator.md#changes-of-the-spec) shows which fields restart the members, and which \
+cannot be changed. The [conditions](conditions.md#conditions) have their own page.
 ";
 
 /// A page of the manual.
@@ -432,7 +432,7 @@ fn reference_is_generated_from_the_crd() {
 
 #[test]
 fn table_of_changes_covers_every_spec_field() {
-    let page = Page::read("docs/kubernetes/operation.md");
+    let page = Page::read("docs/reference/operator.md");
     let table = page.text.lines().skip_while(|line| !line.starts_with("| A change |"));
     let names: Vec<&str> = table.take_while(|line| line.starts_with('|')).flat_map(quoted).collect();
     let spec = schema("spec");
@@ -518,7 +518,7 @@ fn every_status_condition_is_documented() {
         &["NewCondition::yes(", "NewCondition::no(", "NewCondition::unknown(", "NewCondition::unless("],
     );
     assert!(types.len() >= 14, "{types:?}");
-    let page = Page::read("docs/kubernetes/troubleshooting.md");
+    let page = Page::read("docs/reference/conditions.md");
     // Some reasons have the name of a condition, and rows in which they follow other names.
     let has_own_row = |kind: &String| page.rows().any(|row| cell(row, 0) == format!("`{kind}`"));
     let missing: Vec<_> = types.into_iter().filter(|kind| !has_own_row(kind)).collect();
@@ -536,7 +536,7 @@ fn every_exit_code_is_documented() {
     let mut codes: BTreeSet<u8> = numbers.collect();
     assert!(codes.len() >= 11, "{codes:?}");
     codes.insert(0);
-    let page = Page::read("docs/operate/monitoring.md");
+    let page = Page::read("docs/reference/status.md");
     codes.retain(|code| !page.rows().any(|row| cell(row, 0) == code.to_string()));
     assert_eq!(codes, BTreeSet::new());
 }

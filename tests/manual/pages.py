@@ -6,9 +6,7 @@ import textwrap
 
 import kit
 
-PAGES = ("operate/migration", "operate/backup", "operate/recovery")
-# The commands in these sections need a cluster, and belong to tests/e2e.
-ON_A_CLUSTER = re.compile("(to|[Oo]n) Kubernetes|Charts and operators")
+PAGES = ("operate/migration", "operate/follow", "operate/go-back", "operate/backup", "operate/restore", "operate/recovery")
 
 # The commands that this process has asked for, as `PAGE: COMMAND`.
 used = set()
@@ -16,11 +14,9 @@ used = set()
 
 @functools.cache
 def blocks(page):
-    """Returns the language and the text of each code block that needs no cluster."""
+    """Returns the language and the text of each code block."""
     with open(os.path.join(kit.ROOT, "docs", page + ".md")) as file:
-        sections = re.split(r"^(?=#+ )", file.read(), flags=re.MULTILINE)
-    sections = [section for section in sections if not ON_A_CLUSTER.search(section.split("\n")[0])]
-    found = re.findall(r"^ *```(\w+)\n(.*?)^ *```", "".join(sections), re.DOTALL | re.MULTILINE)
+        found = re.findall(r"^ *```(\w+)\n(.*?)^ *```", file.read(), re.DOTALL | re.MULTILINE)
     return [(language, textwrap.dedent(text)) for language, text in found]
 
 
@@ -41,7 +37,7 @@ def commands(page):
 
 
 def all_commands():
-    return ["%s: %s" % (page, line) for page in PAGES for line in commands(page) if not line.startswith("kubectl ")]
+    return ["%s: %s" % (page, line) for page in PAGES for line in commands(page)]
 
 
 def command(page, end):

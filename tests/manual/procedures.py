@@ -58,20 +58,20 @@ def configure_standbys(network, *lines):
     network.desk.write("token", "sesame")
     for number, host in enumerate(network.new, 100):
         host.write("/etc/quorate/token", "sesame")
-        host.configure(number, *pages.settings("operate/migration", "quorate.follow="), "preAllocSize=64", *lines)
+        host.configure(number, *pages.settings("operate/follow", "quorate.follow="), "preAllocSize=64", *lines)
     return network.new
 
 
 def start_standbys(network, *lines):
     for host in configure_standbys(network, *lines):
         host.start()
-    network.desk.run_until(pages.command("operate/migration", "status new1:2181"), "3 of 3 running, 3 serving")
+    network.desk.run_until(pages.command("operate/follow", "status new1:2181"), "3 of 3 running, 3 serving")
     return network.new
 
 
 def promote(*flags):
     """Returns the manual's command for a promotion, with more flags."""
-    return " ".join([pages.command("operate/migration", "--auth-file token"), *flags])
+    return " ".join([pages.command("operate/follow", "--auth-file token"), *flags])
 
 
 def printed(output, start):

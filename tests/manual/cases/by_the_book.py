@@ -17,7 +17,7 @@ def test_leave_the_source_and_go_back_without_a_reconfig(network):
     application = Application(old)
     new = start_standbys(network)
     application.move(new)
-    desk.run_until(command("operate/migration", "token --dry-run"), "ready: the standbys would leave")
+    desk.run_until(command("operate/follow", "token --dry-run"), "ready: the standbys would leave")
     stop_for_good(old, desk.run(promote(), "the new ensemble serves"))
     desk.run("quorate status new1", "3 of 3 voters up")
 
@@ -33,7 +33,7 @@ def test_leave_the_source_and_go_back_without_a_reconfig(network):
     paths = application.end()
 
     def lags():
-        return [member["lag"] for member in json.loads(desk.run(command("operate/migration", "new1:2181,zk1:2181,zk2:2181,zk3:2181") + " --json"))["members"]]
+        return [member["lag"] for member in json.loads(desk.run(command("operate/go-back", "new1:2181,zk1:2181,zk2:2181,zk3:2181") + " --json"))["members"]]
     until("no server lags", lambda: lags() == [0] * 6)
     epoch = json.loads(desk.run("quorate status new1 --json"))["members"][0]["epoch"]
     for host in new + old:
@@ -49,7 +49,7 @@ def test_exchange_the_members_and_go_back(network):
     desk, old = network.desk, start_ensemble(network, "reconfigEnabled=true", is_apache=True)
     application = Application(old)
     new = start_standbys(network, SUPER)
-    output = desk.run(command("operate/migration", "--source-auth-file super"), "has exchanged the members")
+    output = desk.run(command("operate/follow", "--source-auth-file super"), "has exchanged the members")
     application.wait_for_writes()
     application.move(new)
     stop_for_good(old, output)
@@ -59,7 +59,7 @@ def test_exchange_the_members_and_go_back(network):
         host.configure(number, *BASICS, "dataDir=/var/lib/back", "reconfigEnabled=true", *lines)
         host.start_apache()
     serve(old)
-    desk.attempt(command("operate/migration", "server.13=zk3:2888:3888;2181'"))
+    desk.attempt(command("operate/go-back", "server.13=zk3:2888:3888;2181'"))
     until("ZooKeeper leads", lambda: any(host.mode() == "leader" for host in old))
     application.move(old)
     for host in new:
@@ -95,9 +95,9 @@ def test_follow_a_standalone_zookeeper(network):
     desk.run(promote(), "standaloneEnabled=false and server.1=", status=1)
     desk.run(promote("--force"), "standaloneEnabled=false and server.1=", status=1)
 
-    old.edit_config(*settings("operate/migration", "server.1=zk1"))
-    old.run(command("operate/migration", "/myid"))
-    old.run(command("operate/migration", "zkServer.sh restart"))
+    old.edit_config(*settings("operate/follow", "server.1=zk1"))
+    old.run(command("operate/follow", "/myid"))
+    old.run(command("operate/follow", "zkServer.sh restart"))
     application.move(network.new)
     desk.run_until(promote("--dry-run"), "ready: ")
     stop_for_good([old], desk.run(promote()))
@@ -111,7 +111,7 @@ def test_promote_by_force_after_the_source_is_lost(network):
         host.kill()
     network.desk.run_until("quorate status new1", "run `quorate promote --force`", "source: connection refused", status=1)
     network.desk.run_until(promote("--force --dry-run"))
-    network.desk.run(command("operate/migration", "--force"), "the new ensemble serves")
+    network.desk.run(command("operate/follow", "--force"), "the new ensemble serves")
     application.end()
 
 
@@ -120,7 +120,7 @@ def test_back_up_and_restore_a_standalone_server(network):
     kept = write(host, "kept")
     desk.run(command("operate/backup", "save tree.gz --admin zk1:8080 --auth-file super"), "tree.gz holds")
     later = write(host, "later")
-    desk.run(command("operate/backup", "restore tree.gz --admin zk1:8080 --auth-file super"), "its clients reconnect")
+    desk.run(command("operate/restore", "restore tree.gz --admin zk1:8080 --auth-file super"), "its clients reconnect")
     assert_served([host], kept)
     assert not root_paths(host) & set(later)
 
@@ -186,7 +186,7 @@ def test_restore_an_ensemble(network):
     desk.run(command("operate/backup", "save tree.gz --admin zk1:8080 --auth-file super"))
     later = write(hosts[0], "later")
 
-    steps = desk.run(command("operate/backup", "restore tree.gz --admin zk1:8080"), status=2)
+    steps = desk.run(command("operate/restore", "restore tree.gz --admin zk1:8080"), status=2)
     for host in hosts:
         host.stop()
     for host, step in zip(hosts, printed(steps, "quorate snapshot restore"), strict=True):
@@ -219,7 +219,7 @@ def test_restore_copies_of_running_directories(network):
     number = re.search(r"stop server (\d)", advice)[1]
     named = hosts[int(number) - 1]
     named.stop()
-    named.run(command("operate/backup", "recover " + CONFIG), typed=number + "\n")
+    named.run(command("operate/restore", "recover " + CONFIG), typed=number + "\n")
     named.start()
     assert_served(hosts, kept)
 

@@ -4,7 +4,7 @@
 //!
 //! Invariants:
 //! * a check changes nothing;
-//! * each case that a check excuses is in `docs/kubernetes/operation.md`, under "What can cost the quorum".
+//! * each case that a check excuses is in `docs/reference/limits.md`, under "What can cost the quorum".
 //!
 //! See also: old disks (`cluster`), TLS (`tls`).
 
