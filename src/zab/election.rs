@@ -441,7 +441,13 @@ impl Campaign {
                 return Some(self.decide(ctx, vote));
             }
         }
-        self.established.insert(from, ballot);
+
+        // The followers of a new leader decide soon, and tell a server without a vote only when it asks.
+        let is_new = self.established.insert(from, ballot).is_none_or(|earlier| earlier.vote != vote);
+        if is_new && self.own_vote.zxid == Zxid::NONE {
+            self.interval = RESEND_MIN_MS;
+            self.resend_at = self.resend_at.min(ctx.now.mono + RESEND_MIN_MS);
+        }
 
         // Others may still follow this server as it was before its restart.
         if !is_me && is_established(ctx, &self.established, ballot, Compare::LeaderAndEpoch) {

@@ -402,3 +402,20 @@ fn learner_must_reconnect_if_its_txns_cannot_be_read() {
         assert_eq!(solo.dropped, [LINK]);
     }
 }
+
+#[test]
+fn server_without_a_vote_ends_its_backoff_when_it_hears_a_new_leader() {
+    let mut solo = Solo::on_disk(ensemble(&[1, 2, 3], &[]), Disk::blank());
+    for _ in 0..10 {
+        solo.now += 2_000;
+        solo.tell(Input::Tick);
+    }
+
+    let (state, vote) = (PeerState::Leading, Vote { leader: id(3), zxid: Zxid(7), round: 5, epoch: 1 });
+    let leading = Notification { state, vote, version: 2, config: None, history: None, report: None };
+    solo.tell(Input::Vote(id(3), leading));
+    solo.votes.clear();
+    solo.now += 200;
+    solo.tell(Input::Tick);
+    assert!(solo.votes.iter().any(|(to, _)| *to == id(2)));
+}
