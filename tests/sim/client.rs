@@ -411,7 +411,8 @@ impl Client {
         }
 
         let Pending { request, at, identities, .. } = &pending;
-        let sent = SentRequest { request, at: *at, floor: self.floor, identities: *identities, is_read_only };
+        let (floor, dialect) = (self.floor, self.workload.dialect);
+        let sent = SentRequest { request, at: *at, floor, identities: *identities, is_read_only, dialect };
         oracle.on_reply(id, &sent, &mut reply);
         self.register(&pending.request, &reply);
         self.workload.on_reply(&oracle.model, &pending.request, &reply);

@@ -5,6 +5,7 @@
 use quorate_base::rng::Rng;
 use quorate_base::wire::Writer;
 
+use crate::oracle::code;
 use crate::request::{Create, Request};
 use crate::wire::op;
 
@@ -30,6 +31,23 @@ pub enum Dialect {
 }
 
 impl Dialect {
+    /// Returns whether a server reports the error `cause` to this client as `err`.
+    pub fn is_code_for(self, cause: i32, err: i32) -> bool {
+        let known_to_clickhouse = match cause {
+            code::THROTTLED | code::QUOTA_EXCEEDED => code::NOT_READ_ONLY,
+            code::EPHEMERAL_ON_LOCAL | code::NEW_CONFIG_NO_QUORUM | code::RECONFIG_IN_PROGRESS => {
+                code::BAD_ARGUMENTS
+            }
+            other => other,
+        };
+        match self {
+            Dialect::ZooKeeper | Dialect::FlagsUnread => err == cause,
+            // The server may have read that request before it replies to an earlier one.
+            Dialect::FlagsRequested => err == cause || err == known_to_clickhouse,
+            Dialect::Keeper => err == known_to_clickhouse,
+        }
+    }
+
     /// Returns the request that the client sends instead.
     pub fn translate(&mut self, request: Request, rng: &mut Rng) -> Request {
         let write = match (*self, request) {

@@ -28,6 +28,7 @@ use quorate_core::session::SessionMode;
 use crate::acl::Identities;
 use crate::invariants::leases::Leases;
 use crate::invariants::{local_sessions, reaping};
+use crate::keeper::Dialect;
 use crate::model::Model;
 use crate::queue::Micros;
 use crate::request::Request;
@@ -78,6 +79,8 @@ pub struct SentRequest<'a> {
     pub identities: Identities,
     /// Whether the server is in read-only mode.
     pub is_read_only: bool,
+    /// That of the connection when the reply arrives.
+    pub dialect: Dialect,
 }
 
 /// What is known about the leader's decision on a txn.
@@ -311,13 +314,15 @@ impl Oracle {
         let request = sent.request;
         let is_change = request.is_write() && *request != Request::Close;
         let is_right = match reply.err {
-            code::NOT_READ_ONLY => sent.is_read_only && (is_change || *request == Request::Sync),
-            code::THROTTLED => {
+            code::NOT_READ_ONLY if sent.is_read_only => is_change || *request == Request::Sync,
+            code::NOT_READ_ONLY | code::THROTTLED => {
                 let key = (session, reply.xid);
                 if self.txns.get(&reply.zxid).is_some_and(|txn| (txn.session, txn.xid) == key) {
                     return false; // its leader refused it with a zxid
                 }
-                request.is_write() && self.had_full_disk
+                request.is_write()
+                    && self.had_full_disk
+                    && sent.dialect.is_code_for(code::THROTTLED, reply.err)
             }
             _ => {
                 let is_read = !is_change && *request != Request::Sync;

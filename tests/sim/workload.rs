@@ -57,7 +57,7 @@ pub struct Workload {
     /// Requests from outside, to be sent next.
     extra: Vec<Request>,
     is_super: bool,
-    dialect: Dialect,
+    pub dialect: Dialect,
     is_stopped: bool,
 }
 

@@ -51,20 +51,24 @@ impl Oracle {
         );
 
         // An ephemeral node of a local session gets this error, whatever error its txn has at the leader.
-        let is_local = reply.err == code::EPHEMERAL_ON_LOCAL
+        let is_local = sent.dialect.is_code_for(code::EPHEMERAL_ON_LOCAL, reply.err)
             && matches!(request, Request::Create(create) if create.is_ephemeral())
             && outcome.err != 0
             && self.may_be_local(session);
         // A write of Keeper is a multi in the log, but not for its client.
         let of_part = outcome.parts.first().filter(|_| matches!(request, Request::Keeper(_)));
+        // A part's code that ClickHouse does not know is replaced in the header.
+        let failed_part = outcome.parts.iter().find(|err| **err != 0);
+        let replaced = failed_part.filter(|err| reply.err != 0 && reply.err != **err);
+        let cause = *of_part.or(replaced).unwrap_or(&outcome.err);
         assert!(
-            *of_part.unwrap_or(&outcome.err) == reply.err || is_local,
+            sent.dialect.is_code_for(cause, reply.err) || is_local,
             "{zxid} ended with {}, and the reply says {}: {request:?}",
             outcome.err,
             reply.err
         );
 
-        if reply.err != code::THROTTLED {
+        if cause != code::THROTTLED {
             self.last_write_sent = self.last_write_sent.max(sent.at);
         }
         if reply.err == 0 {
