@@ -642,6 +642,12 @@ spec:
                     nullable: true
                     pattern: ^[0-9]{1,4}h$
                     type: string
+                  refuseGrowth:
+                    description: |-
+                      Refuse writes that enlarge the tree once it fills its share of the memory limit. Servers before 0.3 never do.
+                      Default: true, but false for ensembles that an operator before 0.3 created.
+                    nullable: true
+                    type: boolean
                   snapshotEveryTransactions:
                     description: 'Minimum number of transactions between two snapshots. Default: 100000.'
                     format: int32

@@ -70,15 +70,7 @@ pub fn of_replica(
             (true, true) => SessionMode::LocalUpgrading,
         },
         read_only: if config.serving.read_only { Switch::On } else { Switch::Off },
-        clients: ClientSettings {
-            touch_every: Millis(config.tick.0 / 2),
-            session_wait: config.connections.sessionless_timeout,
-            pending_max: config.connections.client_requests_max as usize,
-            pending_high_watermark: config.connections.client_bytes_enough as usize,
-            schemes: schemes(loaded, authenticator),
-            sasl: authenticator.and_then(|authenticator| sasl(config, authenticator)),
-            acl_check: if config.access.skip_acl { AclCheck::Skipped } else { AclCheck::Enforced },
-        },
+        clients: of_clients(loaded, authenticator),
         ttl_nodes: if changes.ttl_nodes { Switch::On } else { Switch::Off },
         quotas: if changes.enforce_quota { Switch::On } else { Switch::Off },
         // A guest offers what its ensemble offers.
@@ -96,6 +88,19 @@ pub fn of_replica(
         },
         txn_bytes_max: config.storage.txn_bytes_max,
         diff_per_mille: u64::from(size_factor.0 / 1_000),
+    }
+}
+
+fn of_clients(loaded: &LoadedConfig, authenticator: Option<&Authenticator>) -> ClientSettings {
+    let config = &loaded.config;
+    ClientSettings {
+        touch_every: Millis(config.tick.0 / 2),
+        session_wait: config.connections.sessionless_timeout,
+        pending_max: config.connections.client_requests_max as usize,
+        pending_high_watermark: config.connections.client_bytes_enough as usize,
+        schemes: schemes(loaded, authenticator),
+        sasl: authenticator.and_then(|authenticator| sasl(config, authenticator)),
+        acl_check: if config.access.skip_acl { AclCheck::Skipped } else { AclCheck::Enforced },
     }
 }
 

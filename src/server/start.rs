@@ -274,14 +274,7 @@ impl Startup {
 
         // The transports need every membership that may become effective. Collected here, since the replica consumes
         // `recovered`.
-        let proposed =
-            recovered.ensemble_proposed.as_deref().and_then(|text| EnsembleConfig::parse(text).ok());
-        let joined = match &recovered.source {
-            Some(SourceRecord::Joined { current, proposed }) => {
-                memberships_when_joined(current, proposed.as_ref(), &ensemble)
-            }
-            None | Some(SourceRecord::Following { .. } | SourceRecord::Left(_)) => Vec::new(),
-        };
+        let mut memberships = stored_memberships(&recovered, &ensemble);
         let replica = replica(settings.clone(), recovered, identity.as_ref(), empty_disk_vote)?;
 
         // Peers and clients have a queue each, so that replication does not wait for clients.
@@ -314,8 +307,7 @@ impl Startup {
         let peers = match &config.mode {
             ServerMode::Standalone => None,
             ServerMode::Ensemble(mode) => {
-                let own = [Some(ensemble.clone()), proposed, Some(mode.members.clone())];
-                let memberships = joined.into_iter().chain(own.into_iter().flatten()).collect();
+                memberships.push(mode.members.clone());
                 let (tls, stop, queues) = (&self.tls, &self.shutdown, (&inbox, backpressure));
                 Some(PeerTransports::start((config, mode), memberships, tls, queues, (&self.tasks, stop)))
             }
@@ -480,4 +472,16 @@ fn replica(
         None => {}
     }
     Ok(replica)
+}
+
+/// Returns the memberships on the disk, oldest first.
+fn stored_memberships(recovered: &Recovered<Tree>, ensemble: &EnsembleConfig) -> Vec<EnsembleConfig> {
+    let proposed = recovered.ensemble_proposed.as_deref().and_then(|text| EnsembleConfig::parse(text).ok());
+    let joined = match &recovered.source {
+        Some(SourceRecord::Joined { current, proposed }) => {
+            memberships_when_joined(current, proposed.as_ref(), ensemble)
+        }
+        None | Some(SourceRecord::Following { .. } | SourceRecord::Left(_)) => Vec::new(),
+    };
+    joined.into_iter().chain([ensemble.clone()]).chain(proposed).collect()
 }

@@ -9,6 +9,7 @@ data:
   ensembleId: MDEwMTAxMDEtMDEwMS00MTAxLTgxMDEtMDEwMTAxMDEwMTAx
   externalPlaintext: b2ZmIGJ5IGRlZmF1bHQ=
   members: c2VydmVyLjE9bWFpbi0wLm1haW4tcGVlcnMuY29vcmQuc3ZjLmNsdXN0ZXIubG9jYWw6Mjg4ODozODg4OnBhcnRpY2lwYW50OzAuMC4wLjA6MjE4MQpzZXJ2ZXIuMj1tYWluLTEubWFpbi1wZWVycy5jb29yZC5zdmMuY2x1c3Rlci5sb2NhbDoyODg4OjM4ODg6cGFydGljaXBhbnQ7MC4wLjAuMDoyMTgxCnNlcnZlci4zPW1haW4tMi5tYWluLXBlZXJzLmNvb3JkLnN2Yy5jbHVzdGVyLmxvY2FsOjI4ODg6Mzg4ODpwYXJ0aWNpcGFudDswLjAuMC4wOjIxODEKdmVyc2lvbj0w
+  refuseGrowth: b24gYnkgZGVmYXVsdA==
   superPassword: MDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDE=
   tls: b24gYnkgZGVmYXVsdA==
 kind: Secret
@@ -126,7 +127,7 @@ spec:
 ---
 apiVersion: v1
 data:
-  live-39d9d903c5.cfg: |
+  live-120d25efeb.cfg: |
     tickTime=2000
     initLimit=10
     syncLimit=5
@@ -156,6 +157,7 @@ data:
     quorate.log.level=info
     quorate.log.format=json
     quorate.reloadOnChange=true
+    quorate.refuseGrowth=true
     ssl.quorum.keyStore.location=/etc/quorate/tls
     ssl.quorum.trustStore.location=/etc/quorate/tls/ca.crt
     ssl.quorum.hostnameVerification=true
@@ -174,7 +176,7 @@ data:
 kind: ConfigMap
 metadata:
   annotations:
-    quorate.dev/applied-hash: e970cdf3c6
+    quorate.dev/applied-hash: 0db194a3ee
   labels:
     app.kubernetes.io/instance: main
     app.kubernetes.io/managed-by: quorate-operator
@@ -246,8 +248,8 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   annotations:
-    quorate.dev/applied-hash: 4b9e9cfbc7
-    quorate.dev/stable-template: '{"metadata":{"annotations":{"quorate.dev/template-hash":"a2f62a07ee","quorate.dev/version":"1.0.0"},"labels":{"app.kubernetes.io/instance":"main","app.kubernetes.io/managed-by":"quorate-operator","app.kubernetes.io/name":"quorate","quorate.dev/ensemble":"main","quorate.dev/pool":"voters"}},"spec":{"automountServiceAccountToken":false,"containers":[{"args":["server","--config","/etc/quorate/config/live-39d9d903c5.cfg","quorate.myid.offset=1"],"env":[{"name":"POD_NAME","valueFrom":{"fieldRef":{"fieldPath":"metadata.name"}}}],"image":"quorate:1","livenessProbe":{"failureThreshold":6,"httpGet":{"path":"/livez","port":8080},"periodSeconds":10,"timeoutSeconds":3},"name":"server","ports":[{"containerPort":2181,"name":"client"},{"containerPort":2888,"name":"peer"},{"containerPort":3888,"name":"election"},{"containerPort":8080,"name":"admin"},{"containerPort":7000,"name":"metrics"},{"containerPort":2281,"name":"secure-client"}],"readinessProbe":{"failureThreshold":2,"httpGet":{"path":"/readyz","port":8080},"periodSeconds":2,"timeoutSeconds":3},"resources":{"requests":{"cpu":"100m","memory":"256Mi"}},"securityContext":{"allowPrivilegeEscalation":false,"capabilities":{"drop":["ALL"]},"readOnlyRootFilesystem":true},"startupProbe":{"failureThreshold":600,"httpGet":{"path":"/startupz","port":8080},"periodSeconds":2,"timeoutSeconds":3},"volumeMounts":[{"mountPath":"/etc/quorate/config","name":"config","readOnly":true},{"mountPath":"/etc/quorate/identity","name":"identity","readOnly":true},{"mountPath":"/var/lib/quorate/data","name":"data"},{"mountPath":"/etc/quorate/tls","name":"certificates","readOnly":true}]}],"enableServiceLinks":false,"securityContext":{"fsGroup":65532,"fsGroupChangePolicy":"OnRootMismatch","runAsNonRoot":true,"seccompProfile":{"type":"RuntimeDefault"}},"serviceAccountName":"main-server","terminationGracePeriodSeconds":30,"topologySpreadConstraints":[{"labelSelector":{"matchLabels":{"quorate.dev/ensemble":"main","quorate.dev/pool":"voters"}},"maxSkew":1,"topologyKey":"kubernetes.io/hostname","whenUnsatisfiable":"ScheduleAnyway"},{"labelSelector":{"matchLabels":{"quorate.dev/ensemble":"main","quorate.dev/pool":"voters"}},"maxSkew":1,"topologyKey":"topology.kubernetes.io/zone","whenUnsatisfiable":"ScheduleAnyway"}],"volumes":[{"configMap":{"name":"main-config"},"name":"config"},{"name":"identity","secret":{"defaultMode":292,"secretName":"main-identity"}},{"name":"certificates","projected":{"defaultMode":292,"sources":[{"secret":{"name":"main-tls"}}]}}]}}'
+    quorate.dev/applied-hash: 04ecb291c9
+    quorate.dev/stable-template: '{"metadata":{"annotations":{"quorate.dev/template-hash":"9feec5d897","quorate.dev/version":"1.0.0"},"labels":{"app.kubernetes.io/instance":"main","app.kubernetes.io/managed-by":"quorate-operator","app.kubernetes.io/name":"quorate","quorate.dev/ensemble":"main","quorate.dev/pool":"voters"}},"spec":{"automountServiceAccountToken":false,"containers":[{"args":["server","--config","/etc/quorate/config/live-120d25efeb.cfg","quorate.myid.offset=1"],"env":[{"name":"POD_NAME","valueFrom":{"fieldRef":{"fieldPath":"metadata.name"}}}],"image":"quorate:1","livenessProbe":{"failureThreshold":6,"httpGet":{"path":"/livez","port":8080},"periodSeconds":10,"timeoutSeconds":3},"name":"server","ports":[{"containerPort":2181,"name":"client"},{"containerPort":2888,"name":"peer"},{"containerPort":3888,"name":"election"},{"containerPort":8080,"name":"admin"},{"containerPort":7000,"name":"metrics"},{"containerPort":2281,"name":"secure-client"}],"readinessProbe":{"failureThreshold":2,"httpGet":{"path":"/readyz","port":8080},"periodSeconds":2,"timeoutSeconds":3},"resources":{"requests":{"cpu":"100m","memory":"256Mi"}},"securityContext":{"allowPrivilegeEscalation":false,"capabilities":{"drop":["ALL"]},"readOnlyRootFilesystem":true},"startupProbe":{"failureThreshold":600,"httpGet":{"path":"/startupz","port":8080},"periodSeconds":2,"timeoutSeconds":3},"volumeMounts":[{"mountPath":"/etc/quorate/config","name":"config","readOnly":true},{"mountPath":"/etc/quorate/identity","name":"identity","readOnly":true},{"mountPath":"/var/lib/quorate/data","name":"data"},{"mountPath":"/etc/quorate/tls","name":"certificates","readOnly":true}]}],"enableServiceLinks":false,"securityContext":{"fsGroup":65532,"fsGroupChangePolicy":"OnRootMismatch","runAsNonRoot":true,"seccompProfile":{"type":"RuntimeDefault"}},"serviceAccountName":"main-server","terminationGracePeriodSeconds":30,"topologySpreadConstraints":[{"labelSelector":{"matchLabels":{"quorate.dev/ensemble":"main","quorate.dev/pool":"voters"}},"maxSkew":1,"topologyKey":"kubernetes.io/hostname","whenUnsatisfiable":"ScheduleAnyway"},{"labelSelector":{"matchLabels":{"quorate.dev/ensemble":"main","quorate.dev/pool":"voters"}},"maxSkew":1,"topologyKey":"topology.kubernetes.io/zone","whenUnsatisfiable":"ScheduleAnyway"}],"volumes":[{"configMap":{"name":"main-config"},"name":"config"},{"name":"identity","secret":{"defaultMode":292,"secretName":"main-identity"}},{"name":"certificates","projected":{"defaultMode":292,"sources":[{"secret":{"name":"main-tls"}}]}}]}}'
   labels:
     app.kubernetes.io/instance: main
     app.kubernetes.io/managed-by: quorate-operator
@@ -277,7 +279,7 @@ spec:
   template:
     metadata:
       annotations:
-        quorate.dev/template-hash: a2f62a07ee
+        quorate.dev/template-hash: 9feec5d897
         quorate.dev/version: 1.0.0
       labels:
         app.kubernetes.io/instance: main
@@ -291,7 +293,7 @@ spec:
       - args:
         - server
         - --config
-        - /etc/quorate/config/live-39d9d903c5.cfg
+        - /etc/quorate/config/live-120d25efeb.cfg
         - quorate.myid.offset=1
         env:
         - name: POD_NAME

@@ -54,6 +54,7 @@ data:
   ensembleId: MDEwMTAxMDEtMDEwMS00MTAxLTgxMDEtMDEwMTAxMDEwMTAx
   externalPlaintext: b2ZmIGJ5IGRlZmF1bHQ=
   members: c2VydmVyLjEwPW1haW4tMC5tYWluLXBlZXJzLmNvb3JkLnN2Yy5leGFtcGxlLmludGVybmFsOjI4ODg6Mzg4ODpwYXJ0aWNpcGFudDswLjAuMC4wOjIxODIKc2VydmVyLjExPW1haW4tMS5tYWluLXBlZXJzLmNvb3JkLnN2Yy5leGFtcGxlLmludGVybmFsOjI4ODg6Mzg4ODpwYXJ0aWNpcGFudDswLjAuMC4wOjIxODIKc2VydmVyLjEyPW1haW4tMi5tYWluLXBlZXJzLmNvb3JkLnN2Yy5leGFtcGxlLmludGVybmFsOjI4ODg6Mzg4ODpwYXJ0aWNpcGFudDswLjAuMC4wOjIxODIKdmVyc2lvbj0w
+  refuseGrowth: b24gYnkgZGVmYXVsdA==
   superPassword: MDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDE=
   tls: b24gYnkgZGVmYXVsdA==
 kind: Secret
@@ -182,7 +183,7 @@ spec:
 ---
 apiVersion: v1
 data:
-  live-b4cd5fa36e.cfg: |
+  live-58f8dd2c09.cfg: |
     tickTime=1000
     initLimit=10
     syncLimit=5
@@ -212,6 +213,7 @@ data:
     quorate.log.level=debug
     quorate.log.format=text
     quorate.reloadOnChange=true
+    quorate.refuseGrowth=true
     ssl.quorum.keyStore.location=/etc/quorate/tls
     ssl.quorum.trustStore.location=/etc/quorate/tls/ca.crt
     ssl.quorum.hostnameVerification=true
@@ -231,7 +233,7 @@ data:
 kind: ConfigMap
 metadata:
   annotations:
-    quorate.dev/applied-hash: b0ab4beaae
+    quorate.dev/applied-hash: 99e1599bda
   labels:
     app.kubernetes.io/instance: main
     app.kubernetes.io/managed-by: quorate-operator
@@ -303,8 +305,8 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   annotations:
-    quorate.dev/applied-hash: 605d8bf26b
-    quorate.dev/stable-template: '{"metadata":{"annotations":{"note":"here","quorate.dev/restart-at":"2026-11-22T02:00:00Z","quorate.dev/template-hash":"9cbfcbd2f6","quorate.dev/version":"1.4.2"},"labels":{"app.kubernetes.io/instance":"main","app.kubernetes.io/managed-by":"quorate-operator","app.kubernetes.io/name":"quorate","quorate.dev/ensemble":"main","quorate.dev/pool":"voters","team":"coordination"}},"spec":{"affinity":{"podAntiAffinity":{"requiredDuringSchedulingIgnoredDuringExecution":[{"labelSelector":{"matchLabels":{"quorate.dev/ensemble":"main","quorate.dev/pool":"voters"}},"topologyKey":"kubernetes.io/hostname"}]}},"automountServiceAccountToken":false,"containers":[{"args":["server","--config","/etc/quorate/config/live-b4cd5fa36e.cfg","quorate.myid.offset=10"],"env":[{"name":"POD_NAME","valueFrom":{"fieldRef":{"fieldPath":"metadata.name"}}}],"image":"example.com/quorate:1.4.2","imagePullPolicy":"Always","livenessProbe":{"failureThreshold":6,"httpGet":{"path":"/livez","port":8090},"periodSeconds":10,"timeoutSeconds":3},"name":"server","ports":[{"containerPort":2182,"name":"client"},{"containerPort":2888,"name":"peer"},{"containerPort":3888,"name":"election"},{"containerPort":8090,"name":"admin"},{"containerPort":7000,"name":"metrics"},{"containerPort":2281,"name":"secure-client"}],"readinessProbe":{"failureThreshold":2,"httpGet":{"path":"/readyz","port":8090},"periodSeconds":2,"timeoutSeconds":3},"resources":{"limits":{"memory":"1Gi"},"requests":{"cpu":"500m","memory":"1Gi"}},"securityContext":{"allowPrivilegeEscalation":false,"capabilities":{"drop":["ALL"]},"readOnlyRootFilesystem":true},"startupProbe":{"failureThreshold":600,"httpGet":{"path":"/startupz","port":8090},"periodSeconds":2,"timeoutSeconds":3},"volumeMounts":[{"mountPath":"/etc/quorate/config","name":"config","readOnly":true},{"mountPath":"/etc/quorate/identity","name":"identity","readOnly":true},{"mountPath":"/var/lib/quorate/data","name":"data"},{"mountPath":"/var/lib/quorate/log","name":"datalog"},{"mountPath":"/etc/quorate/tls","name":"certificates","readOnly":true}]}],"enableServiceLinks":false,"imagePullSecrets":[{"name":"registry"}],"nodeSelector":{"disk":"ssd"},"securityContext":{"fsGroup":65532,"fsGroupChangePolicy":"OnRootMismatch","runAsNonRoot":true,"seccompProfile":{"type":"RuntimeDefault"}},"serviceAccountName":"main-server","terminationGracePeriodSeconds":30,"tolerations":[{"key":"dedicated","operator":"Exists"}],"topologySpreadConstraints":[{"labelSelector":{"matchLabels":{"quorate.dev/ensemble":"main","quorate.dev/pool":"voters"}},"maxSkew":1,"topologyKey":"topology.kubernetes.io/zone","whenUnsatisfiable":"DoNotSchedule"}],"volumes":[{"configMap":{"name":"main-config"},"name":"config"},{"name":"identity","secret":{"defaultMode":292,"secretName":"main-identity"}},{"name":"certificates","projected":{"defaultMode":292,"sources":[{"secret":{"name":"main-tls"}}]}}]}}'
+    quorate.dev/applied-hash: 2219ad8a02
+    quorate.dev/stable-template: '{"metadata":{"annotations":{"note":"here","quorate.dev/restart-at":"2026-11-22T02:00:00Z","quorate.dev/template-hash":"c3178828d6","quorate.dev/version":"1.4.2"},"labels":{"app.kubernetes.io/instance":"main","app.kubernetes.io/managed-by":"quorate-operator","app.kubernetes.io/name":"quorate","quorate.dev/ensemble":"main","quorate.dev/pool":"voters","team":"coordination"}},"spec":{"affinity":{"podAntiAffinity":{"requiredDuringSchedulingIgnoredDuringExecution":[{"labelSelector":{"matchLabels":{"quorate.dev/ensemble":"main","quorate.dev/pool":"voters"}},"topologyKey":"kubernetes.io/hostname"}]}},"automountServiceAccountToken":false,"containers":[{"args":["server","--config","/etc/quorate/config/live-58f8dd2c09.cfg","quorate.myid.offset=10"],"env":[{"name":"POD_NAME","valueFrom":{"fieldRef":{"fieldPath":"metadata.name"}}}],"image":"example.com/quorate:1.4.2","imagePullPolicy":"Always","livenessProbe":{"failureThreshold":6,"httpGet":{"path":"/livez","port":8090},"periodSeconds":10,"timeoutSeconds":3},"name":"server","ports":[{"containerPort":2182,"name":"client"},{"containerPort":2888,"name":"peer"},{"containerPort":3888,"name":"election"},{"containerPort":8090,"name":"admin"},{"containerPort":7000,"name":"metrics"},{"containerPort":2281,"name":"secure-client"}],"readinessProbe":{"failureThreshold":2,"httpGet":{"path":"/readyz","port":8090},"periodSeconds":2,"timeoutSeconds":3},"resources":{"limits":{"memory":"1Gi"},"requests":{"cpu":"500m","memory":"1Gi"}},"securityContext":{"allowPrivilegeEscalation":false,"capabilities":{"drop":["ALL"]},"readOnlyRootFilesystem":true},"startupProbe":{"failureThreshold":600,"httpGet":{"path":"/startupz","port":8090},"periodSeconds":2,"timeoutSeconds":3},"volumeMounts":[{"mountPath":"/etc/quorate/config","name":"config","readOnly":true},{"mountPath":"/etc/quorate/identity","name":"identity","readOnly":true},{"mountPath":"/var/lib/quorate/data","name":"data"},{"mountPath":"/var/lib/quorate/log","name":"datalog"},{"mountPath":"/etc/quorate/tls","name":"certificates","readOnly":true}]}],"enableServiceLinks":false,"imagePullSecrets":[{"name":"registry"}],"nodeSelector":{"disk":"ssd"},"securityContext":{"fsGroup":65532,"fsGroupChangePolicy":"OnRootMismatch","runAsNonRoot":true,"seccompProfile":{"type":"RuntimeDefault"}},"serviceAccountName":"main-server","terminationGracePeriodSeconds":30,"tolerations":[{"key":"dedicated","operator":"Exists"}],"topologySpreadConstraints":[{"labelSelector":{"matchLabels":{"quorate.dev/ensemble":"main","quorate.dev/pool":"voters"}},"maxSkew":1,"topologyKey":"topology.kubernetes.io/zone","whenUnsatisfiable":"DoNotSchedule"}],"volumes":[{"configMap":{"name":"main-config"},"name":"config"},{"name":"identity","secret":{"defaultMode":292,"secretName":"main-identity"}},{"name":"certificates","projected":{"defaultMode":292,"sources":[{"secret":{"name":"main-tls"}}]}}]}}'
   labels:
     app.kubernetes.io/instance: main
     app.kubernetes.io/managed-by: quorate-operator
@@ -336,7 +338,7 @@ spec:
       annotations:
         note: here
         quorate.dev/restart-at: 2026-11-22T02:00:00Z
-        quorate.dev/template-hash: 9cbfcbd2f6
+        quorate.dev/template-hash: c3178828d6
         quorate.dev/version: 1.4.2
       labels:
         app.kubernetes.io/instance: main
@@ -359,7 +361,7 @@ spec:
       - args:
         - server
         - --config
-        - /etc/quorate/config/live-b4cd5fa36e.cfg
+        - /etc/quorate/config/live-58f8dd2c09.cfg
         - quorate.myid.offset=10
         env:
         - name: POD_NAME

@@ -12,7 +12,9 @@ const SMALL: MemoryPolicy = MemoryPolicy { limit_bytes: Some(80_000), refuses_gr
 fn filled(memory: MemoryPolicy) -> (TestServer, ConnId, usize) {
     let mut server = TestServer::with(Settings { memory, ..settings() }, Recovered::default());
     let id = server.client();
+    server.disk = Disk::Manual;
     server.frames(id, (0..200).map(|number| create(number, &format!("/n{number}"), 0)));
+    server.disk = Disk::Instant;
     server.sync_all();
     let created = server.replies(id).iter().filter(|reply| reply.err == 0).count();
     (server, id, created)

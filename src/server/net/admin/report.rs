@@ -85,17 +85,7 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
         refused_by: zab.refusal.map(|by| RefusingLeader { leader_id: by.leader.0, epoch: by.epoch.0 }),
         refused: zab.refused.iter().map(refused).collect(),
         peers: report.peers.iter().map(peer_report).collect(),
-        disk: DiskReport {
-            room: Some(format!("{:?}", replica.disk_space)),
-            complete: Some(zab.has_vote),
-            condition: Some(zab.disk.condition.to_string()),
-            missing_voters: Some(zab.missing.iter().map(|id| id.0).collect()),
-            needs_recovery: zab.needs_recovery,
-            set_aside_copies: clients.context.stats.set_aside_copies.value(),
-            set_aside_bytes: clients.context.stats.set_aside_bytes.value(),
-            free_bytes: Some(clients.context.stats.disk_free.value()),
-            reserve_bytes: Some(clients.context.stats.disk_reserve.value()),
-        },
+        disk: disk_report(report, clients),
         memory: MemoryReport {
             tree_bytes: replica.memory.tree_bytes,
             tree_limit_bytes: replica.memory.tree_limit_bytes,
@@ -112,6 +102,21 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
         connections: clients.count() as u64,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         ..MemberDocument::default()
+    }
+}
+
+fn disk_report(report: &StatusReport, clients: &ClientPort) -> DiskReport {
+    let (replica, zab) = (&report.replica, &report.replica.zab);
+    DiskReport {
+        room: Some(format!("{:?}", replica.disk_space)),
+        complete: Some(zab.has_vote),
+        condition: Some(zab.disk.condition.to_string()),
+        missing_voters: Some(zab.missing.iter().map(|id| id.0).collect()),
+        needs_recovery: zab.needs_recovery,
+        set_aside_copies: clients.context.stats.set_aside_copies.value(),
+        set_aside_bytes: clients.context.stats.set_aside_bytes.value(),
+        free_bytes: Some(clients.context.stats.disk_free.value()),
+        reserve_bytes: Some(clients.context.stats.disk_reserve.value()),
     }
 }
 

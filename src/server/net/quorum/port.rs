@@ -396,6 +396,18 @@ async fn dial_server(dial: Dial, state: &Arc<PortState>) {
     drop(state.inbox.send(Event::Zab(Input::DialFailed(peer))).await);
 }
 
+fn queue_bytes_max(origin: LinkOrigin, settings: &QuorumSettings) -> usize {
+    let limit = settings.waiting.link_bytes_max;
+    match origin {
+        // Forwarded requests are limited by their senders. A burst from guests must not cost a follower its leader.
+        LinkOrigin::Dialed(_) => settings.waiting.all_bytes_max / 2,
+        LinkOrigin::Learner | LinkOrigin::Guest => limit,
+        LinkOrigin::Observer => {
+            settings.observer_master.map_or(limit, |master| limit.min(master.bytes_max as usize))
+        }
+    }
+}
+
 /// Registers a link, reports it to the event loop, and then starts its tasks. So the event loop can send packets at
 /// once, and receives `LinkUp` before the first packet. `bytes` was already read from the link. The end of the link is
 /// reported only if the event loop has not closed it. An accepted link has a permit, which it returns at its end.
@@ -414,23 +426,16 @@ async fn open(
         debug!(%error, "cannot set TCP_NODELAY"); // a closed socket: the next read fails
     }
 
-    // The learner always dials, so the direction decides which packets the link accepts. An observer of a follower has
-    // its own queue limit.
+    // The learner always dials, so the direction decides which packets the link accepts.
     let id = LinkId(state.next_link.fetch_add(1, Ordering::Relaxed));
-    let limit = state.settings.waiting.link_bytes_max;
     let dialed = if let LinkOrigin::Dialed(peer) = origin { Some(peer) } else { None };
     let side = if dialed.is_some() { Side::Learner } else { Side::Leader };
-    let (event, bytes_max) = match origin {
-        // Forwarded requests are limited by their senders. A burst from guests must not cost a follower its leader.
-        LinkOrigin::Dialed(_) => {
-            (Input::LinkUp { link: id, dialed }, state.settings.waiting.all_bytes_max / 2)
-        }
-        LinkOrigin::Learner | LinkOrigin::Guest => (Input::LinkUp { link: id, dialed }, limit),
-        LinkOrigin::Observer => {
-            let master = state.settings.observer_master;
-            (Input::ObserverUp(id), master.map_or(limit, |master| limit.min(master.bytes_max as usize)))
-        }
+    let event = if origin == LinkOrigin::Observer {
+        Input::ObserverUp(id)
+    } else {
+        Input::LinkUp { link: id, dialed }
     };
+    let bytes_max = queue_bytes_max(origin, &state.settings);
 
     let (queue, outgoing) = mpsc::channel(PACKETS_MAX);
     let queued = QueuedBytes::new(Arc::clone(&state.waiting_bytes));

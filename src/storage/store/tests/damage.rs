@@ -67,7 +67,8 @@ fn unsynced_tail_is_made_durable_at_startup() {
         disk.crash_with(CrashLoss::All);
         let (_, recovered) = open_with(&disk, options()).unwrap();
         let expected = [at(1, 1), at(1, 2), at(1, 3), at(2, 1), at(2, 2)].map(|zxid| zxid.0);
-        assert_eq!(zxids(&recovered), expected, "killed: {is_killed}, preallocated: {prealloc_bytes}");
+        let held = &expected[recovered.applied_count..];
+        assert_eq!(zxids(&recovered), held, "killed: {is_killed}, preallocated: {prealloc_bytes}");
         assert!(names(&disk).iter().all(|path| !path.contains("unsynced") && !path.contains("quorate-log")));
     }
 }
@@ -94,7 +95,8 @@ fn startup_rewrites_the_tail_if_its_sync_fails() {
         }
         disk.set_faults(DiskFaults::default());
         disk.crash_with(CrashLoss::All);
-        assert_eq!(zxids(&open(&disk).1), [1, 2, 3], "seed {seed}");
+        let recovered = open(&disk).1;
+        assert_eq!((recovered.applied_count, zxids(&recovered)), (2, vec![3]), "seed {seed}");
     }
     assert!(retried > 10, "only {retried} starts failed");
 }
