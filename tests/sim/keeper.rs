@@ -34,7 +34,7 @@ impl Dialect {
     /// Returns whether a server reports the error `cause` to this client as `err`.
     pub fn is_code_for(self, cause: i32, err: i32) -> bool {
         let known_to_clickhouse = match cause {
-            code::THROTTLED | code::QUOTA_EXCEEDED => code::NOT_READ_ONLY,
+            code::THROTTLED | code::QUOTA_EXCEEDED => code::SYSTEM_ERROR,
             code::EPHEMERAL_ON_LOCAL | code::NEW_CONFIG_NO_QUORUM | code::RECONFIG_IN_PROGRESS => {
                 code::BAD_ARGUMENTS
             }

@@ -37,6 +37,7 @@ use crate::wire::{self, Change, DeleteCause, Reply, Txn};
 
 /// Error codes that a correct server may return for the requests of this test.
 pub mod code {
+    pub const SYSTEM_ERROR: i32 = -1;
     /// For the parts of a multi after the one that failed.
     pub const RUNTIME_INCONSISTENCY: i32 = -2;
     /// An unknown or disabled operation.
@@ -314,8 +315,8 @@ impl Oracle {
         let request = sent.request;
         let is_change = request.is_write() && *request != Request::Close;
         let is_right = match reply.err {
-            code::NOT_READ_ONLY if sent.is_read_only => is_change || *request == Request::Sync,
-            code::NOT_READ_ONLY | code::THROTTLED => {
+            code::NOT_READ_ONLY => sent.is_read_only && (is_change || *request == Request::Sync),
+            code::SYSTEM_ERROR | code::THROTTLED => {
                 let key = (session, reply.xid);
                 if self.txns.get(&reply.zxid).is_some_and(|txn| (txn.session, txn.xid) == key) {
                     return false; // its leader refused it with a zxid

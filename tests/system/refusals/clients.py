@@ -60,10 +60,12 @@ class ClickHouse(Driver):
 
     def __init__(self, server: Server, version: str, name: str):
         config = server.site.directory / f"{name}.xml"
+        # All chDB engines have one UUID. With one `sessions_path`, each would end the other's session.
         config.write_text(f"""<clickhouse>
             <zookeeper>
                 <node><host>{server.host.address}</host><port>{server.settings["clientPort"]}</port></node>
                 <root>{ROOT}</root>
+                <sessions_path>/sessions/{name}</sessions_path>
             </zookeeper>
             <keeper_map_path_prefix>/maps</keeper_map_path_prefix>
             <send_crash_reports><enabled>false</enabled></send_crash_reports>

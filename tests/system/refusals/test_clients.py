@@ -12,8 +12,8 @@ from system.refusals.causes import CAUSES
 from system.refusals.clients import ROOT, ClickHouse, Library
 
 NO_NODE = -101
-# ClickHouse's text for NotReadOnly.
-READ_ONLY = "State-changing request is passed to read-only server"
+# ClickHouse's text for SystemError.
+REFUSED = "System error"
 
 pytestmark = [
     pytest.mark.parametrize("role", ["leader", "observer"]),
@@ -93,12 +93,12 @@ def test_clickhouse(start, version, settings):
 
     with refusing:
         for write in writes:
-            assert READ_ONLY in engine.request(write), write
+            assert REFUSED in engine.request(write), write
         assert engine.query("select sum(v) from db.map") == "1"
 
         # ClickHouse also writes when it opens a session.
         newcomer = ClickHouse(server, version, "second")
-        assert READ_ONLY in newcomer.request(create_map)
+        assert REFUSED in newcomer.request(create_map)
 
     for write in writes:
         engine.query(write)

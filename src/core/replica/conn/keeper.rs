@@ -65,7 +65,8 @@ impl ConnectionCore {
     #[inline]
     pub(super) fn read_keeper_setting(&mut self, path: Option<&str>) -> Option<LocalRequest> {
         // ClickHouse reads the flags after each connect. Nothing else distinguishes it from a client of ZooKeeper.
-        self.refusals.is_clickhouse |= path == Some(FLAGS_PATH);
+        // Version 24.8 reads them below its chroot.
+        self.refusals.is_clickhouse |= path.is_some_and(|path| path.ends_with(FLAGS_PATH));
 
         let (Dialect::Offered(offer) | Dialect::Keeper(offer)) = self.dialect else { return None };
         let path = path?;

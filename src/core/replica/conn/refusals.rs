@@ -83,14 +83,14 @@ impl RefusalRewriter {
 /// Returns the replacement of a code that ClickHouse does not know.
 fn clickhouse_code(err: i32) -> Option<ErrorCode> {
     use ErrorCode::{
-        BadArguments, EphemeralOnLocalSession, NewConfigNoQuorum, NotReadOnly, QuotaExceeded,
-        ReconfigDisabled, ReconfigInProgress, SessionExpired, ThrottledOp, UnknownSession,
+        BadArguments, EphemeralOnLocalSession, NewConfigNoQuorum, QuotaExceeded, ReconfigDisabled,
+        ReconfigInProgress, SessionExpired, SystemError, ThrottledOp, UnknownSession,
     };
 
     let replacements = [
-        // ClickHouse retries after `NotReadOnly`, and keeps its session.
-        (ThrottledOp, NotReadOnly),
-        (QuotaExceeded, NotReadOnly),
+        // After `NotReadOnly` ClickHouse would close its session, and it cannot open one without a write.
+        (ThrottledOp, SystemError),
+        (QuotaExceeded, SystemError),
         (UnknownSession, SessionExpired),
         (EphemeralOnLocalSession, BadArguments),
         (NewConfigNoQuorum, BadArguments),

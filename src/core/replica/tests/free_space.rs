@@ -180,5 +180,5 @@ fn throttled_multi_has_results_except_for_clickhouse() {
 
     server.frames(clickhouse, requests);
     let replies = server.replies(clickhouse);
-    assert_eq!(Vec::from_iter(replies.iter().map(|reply| (reply.err, reply.body.len()))), [(-119, 0); 3]);
+    assert_eq!(Vec::from_iter(replies.iter().map(|reply| (reply.err, reply.body.len()))), [(-1, 0); 3]);
 }

@@ -110,7 +110,7 @@ fn unparsable_limits_fail_every_write_in_the_subtree() {
 }
 
 #[test]
-fn clickhouse_gets_not_read_only_for_a_quota_also_inside_a_multi() {
+fn clickhouse_gets_a_system_error_for_a_quota_also_inside_a_multi() {
     let (mut server, other) = server_with_quota(
         Settings { quotas: Switch::On, ..settings() },
         "count=-1,bytes=-1=;countHardLimit=1",
@@ -122,7 +122,7 @@ fn clickhouse_gets_not_read_only_for_a_quota_also_inside_a_multi() {
     assert_eq!(failures(&server.request_one(other, creates(["/b", "/a/b"]))), [0, QUOTA_EXCEEDED]);
     for request in [create(1, "/a/b", 0), creates(["/b", "/a/b"])] {
         let reply = server.request_one(clickhouse, request);
-        assert_eq!((reply.err, reply.body.len()), (-119, 0));
+        assert_eq!((reply.err, reply.body.len()), (-1, 0));
     }
     assert_eq!(failures(&server.request_one(clickhouse, creates(["/b", "/a"]))), [0, -110], "a known code");
 }
