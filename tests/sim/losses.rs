@@ -103,8 +103,9 @@ impl World {
             .filter(|path| path.starts_with(lost))
             .for_each(|path| damage::remove(&server.disk, path));
 
-        // Nothing may be left that tells this disk from a new one.
-        if lost != file {
+        // Nothing may be left that tells this disk from a new one. Without only its logs, it is whole if a snapshot has
+        // every txn.
+        if lost != file && !lost.starts_with("/log") {
             (server.empty_disk, server.lacks_data) = (self.setup.lost_disk, true);
             self.invariants.on_disk_replaced(&mut self.observed, slot);
         }
