@@ -65,7 +65,7 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "secured-rollback", Limited, needs [LastRelease] => versions::secured_rollback(namespace);
         /// A pod that a quota refuses stalls the rollout, and a corrected spec reaches it.
         "refused-pods", Limited => versions::refused_pods(namespace, report);
-        /// Members are OOM-killed until the quorum is lost; correcting `resources` is enough.
+        /// Growth beyond the memory limit is refused. Without that, members are OOM-killed; correcting `resources` is enough.
         "E-07", Limited => faults::out_of_memory(namespace, report);
         /// A rolling upgrade replaces the leader last, whichever ordinal it has, also with `dataLog`.
         "E-10", Limited => rollouts::upgrade(namespace, coverage, report);

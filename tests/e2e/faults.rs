@@ -65,8 +65,8 @@ pub async fn shared_node(namespace: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// E-07: the memory limit from a LimitRange is enough for an empty tree only. The members are OOM-killed, as status and events
-/// say, until `resources` is corrected.
+/// E-07: the memory limit from a LimitRange is enough for an empty tree only. Without `refuseGrowth` the members are
+/// OOM-killed, as status and events say, until `resources` is corrected.
 pub async fn out_of_memory(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let range = "apiVersion: v1\nkind: LimitRange\nmetadata: {name: small}\n\
                  spec: {limits: [{type: Container, default: {memory: 48Mi}}]}";
@@ -74,6 +74,10 @@ pub async fn out_of_memory(namespace: &str, report: &Report) -> anyhow::Result<(
     ensemble(namespace, "{replicas: 3, storage: {data: {size: 1Gi}}, resources: {requests: {memory: 32Mi}}}")
         .await?;
     wait(namespace, "ens/main", "condition=Ready", READY_TIMEOUT).await?;
+    check_growth_is_refused(namespace).await?;
+
+    patch(namespace, r#"{"config": {"refuseGrowth": false}}"#).await?;
+    settled(namespace, RECOVERY_TIMEOUT).await?;
     let acknowledged = fill(namespace).await?;
     wait(namespace, "ens/main", "condition=QuorumLost", CHANGE_TIMEOUT).await?;
     ensure!(
@@ -101,6 +105,22 @@ pub async fn out_of_memory(namespace: &str, report: &Report) -> anyhow::Result<(
         let stat = client.check_stat(&format!("/large-{number}")).await?;
         ensure!(stat.is_some_and(|stat| stat.data_length == 512 * 1024), "node {number} is missing");
     }
+    Ok(())
+}
+
+/// Tries to write more than the memory limit, which must kill no member.
+async fn check_growth_is_refused(namespace: &str) -> anyhow::Result<()> {
+    let client = connect(&address(namespace).await?).await?;
+    let (options, data) = (CreateMode::PersistentSequential.with_acls(Acls::anyone_all()), vec![7; 100_000]);
+    let mut refused = 0;
+    for _ in 0..600 {
+        match client.create("/small-", &data, &options).await {
+            Err(Error::Throttled) => refused += 1,
+            other => drop(other?),
+        }
+    }
+    ensure!((400..600).contains(&refused), "{refused} of 600 writes were refused");
+    ensure!(oom_killed(&pods(namespace).await?) == 0, "a member was killed");
     Ok(())
 }
 

@@ -5,6 +5,8 @@
 //!
 //! See also: wiped volumes (`losses`), retention (`edits`).
 
+use std::time::{Duration, Instant};
+
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 use zookeeper_client::{Acls, CreateMode};
@@ -157,10 +159,15 @@ pub async fn full_volumes(namespace: &str, report: &Report) -> anyhow::Result<()
     let client = connect(&address(namespace).await?).await?;
     let data = vec![7; 512 * 1024];
     let persistent = CreateMode::Persistent.with_acls(Acls::anyone_all());
-    let mut written = 0;
-    // 1,000 nodes are more than the volumes hold, so the loop ends at the first error.
-    while written < 1_000 && client.create(&format!("/full-{written}"), &data, &persistent).await.is_ok() {
-        written += 1;
+    let (mut written, mut last_write) = (0, Instant::now());
+    // 1,000 nodes are more than the volumes hold. A purge ends the first refusals.
+    let mut pace = tokio::time::interval(Duration::from_millis(50));
+    while written < 1_000 && last_write.elapsed() < Duration::from_secs(20) {
+        pace.tick().await;
+        let result = client.create(&format!("/full-{written}"), &data, &persistent).await;
+        if matches!(result, Ok(_) | Err(zookeeper_client::Error::NodeExists)) {
+            (written, last_write) = (written + 1, Instant::now());
+        }
     }
     ensure!((50..1_000).contains(&written), "{written} nodes of 512 KiB were written to 300 MiB");
     report.log(format!("full after {written} nodes of 512 KiB"));

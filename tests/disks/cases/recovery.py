@@ -49,7 +49,8 @@ def test_recovery_waits_if_an_observer_has_later_txns(world):
     paths = leave_first_member_behind(servers)
     paths += write(observer, "late")
     kill([second, third, observer])
-    replace_disks([second, third])
+    second.replace_disk()
+    third.replace_disk()
 
     spawn([observer, behind, second, third])
     assert_waiting_for_recovery(servers[:3], paths)
