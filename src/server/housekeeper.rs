@@ -109,7 +109,8 @@ impl Housekeeper {
 
         let Some(volumes) = self.outcome.volumes.filter(|_| self.policy.interval.is_some()) else { return };
         let needs_reserve = self.outcome.needs_reserve && state.is_log_applied;
-        if (needs_reserve || is_snapshot_due(&state, volumes)) && replica.begin_snapshot() && needs_reserve {
+        let has_begun = (needs_reserve || is_snapshot_due(&state, volumes)) && replica.begin_snapshot();
+        if has_begun && needs_reserve {
             self.snapshots.lend_reserve();
         }
     }
