@@ -77,7 +77,7 @@ pub async fn out_of_memory(namespace: &str, report: &Report) -> anyhow::Result<(
     check_growth_is_refused(namespace).await?;
 
     patch(namespace, r#"{"config": {"refuseGrowth": false}}"#).await?;
-    settled(namespace, RECOVERY_TIMEOUT).await?;
+    settled(namespace, ROLLOUT_TIMEOUT).await?;
     let acknowledged = fill(namespace).await?;
     wait(namespace, "ens/main", "condition=QuorumLost", CHANGE_TIMEOUT).await?;
     ensure!(
