@@ -7,7 +7,10 @@
 //!
 //! See also: which actions (`plan`), restarts of pods (`pods`).
 
+pub mod certificates;
 mod pods;
+pub mod reconfig_client;
+pub mod revalidate;
 
 use std::time::Duration;
 
@@ -19,21 +22,22 @@ use kube::api::{
 use kube::{Client, ResourceExt as _};
 use serde_json::{Value, json};
 
-use super::admin_client::{self, AdminClient};
-use super::certificates::CertificateStep;
 use super::desired_state::DesiredState;
 use super::identity::Identity;
-use super::lease::OperatorLease;
 use super::object::{
     ACCEPTED_DIFFERENCE, CustomMetadata, INSTANCE, ManagedObject, ObjectKey, ObjectKind, has_instance,
 };
-use super::observed_state::{ObservedState, PodSummary, StatefulSetSummary};
 use super::plan::PlanAction;
-use super::reconfig_client::{self, ReconfigTarget};
 use super::render::has_certificates;
 use super::secret::SecretData;
-use super::{pod_summary, render, revalidate};
+use crate::apply::certificates::CertificateStep;
+use crate::apply::reconfig_client::ReconfigTarget;
 use crate::base::{Member, ServerId, Zxid};
+use crate::observe::admin_client::{self, AdminClient};
+use crate::observe::observed_state::{ObservedState, PodSummary, StatefulSetSummary};
+use crate::observe::pod_summary;
+use crate::render;
+use crate::runtime::lease::OperatorLease;
 use pods::delete;
 
 /// Field manager of all objects, and the source of events.

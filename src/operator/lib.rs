@@ -9,48 +9,34 @@
 //!
 //! See also: the servers (`server`), the client protocol (the crate `zookeeper-client`).
 
-pub mod admin_client;
-pub mod application_issues;
 pub mod apply;
-pub mod backup_run;
-pub mod cache;
-pub mod certificates;
-pub mod check;
-pub mod controller;
 pub mod crd;
-pub mod crd_update;
 pub mod desired_state;
-pub mod endpoint_guard;
-pub mod ensemble_metrics;
 pub mod event;
-pub mod health;
-pub mod http_server;
 pub mod identity;
 pub mod ignored_restart;
 pub mod inject;
-pub mod installation;
-pub mod kube_clients;
-pub mod lease;
-pub mod member_report;
 pub mod object;
 pub mod observe;
-pub mod observed_state;
-pub mod ownership;
 pub mod plan;
-mod platform;
 pub mod plugin;
-pub mod pod_diagnostics;
-pub mod pod_summary;
 pub mod quantity;
-pub mod reconcile;
-pub mod reconfig_client;
 pub mod render;
-pub mod revalidate;
+mod runtime;
 pub mod secret;
 pub mod status;
 pub mod validate;
 
-pub use controller::{OperatorArgs, run};
+pub use apply::{certificates, reconfig_client, revalidate};
+pub use observe::{
+    admin_client, application_issues, backup_run, member_report, observed_state, ownership, pod_diagnostics,
+    pod_summary,
+};
+pub use runtime::controller::{OperatorArgs, run};
+pub use runtime::{
+    cache, check, controller, crd_update, endpoint_guard, ensemble_metrics, health, http_server,
+    installation, kube_clients, lease, reconcile,
+};
 
 use quorate_admin as admin;
 use quorate_base as base;

@@ -7,6 +7,15 @@
 //!
 //! See also: decisions (`plan`), writes (`apply`).
 
+pub mod admin_client;
+pub mod application_issues;
+pub mod backup_run;
+pub mod member_report;
+pub mod observed_state;
+pub mod ownership;
+pub mod pod_diagnostics;
+pub mod pod_summary;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
@@ -18,24 +27,24 @@ use kube::api::{Api, ApiResource, DynamicObject, ListParams, TypeMeta};
 use kube::{Client, ResourceExt as _};
 use serde::de::DeserializeOwned;
 
-use super::admin_client::{self, AdminClient};
-use super::backup_run::BackupRun;
-use super::cache::ObjectReader;
-use super::certificates::{CaSecret, Certificates, TlsSecret};
 use super::crd::{CoordinationEnsemble, IssuerType, VolumeType};
 use super::desired_state::{DesiredState, Pool};
 use super::identity::{GeneratedSecrets, Identity};
 use super::inject::{self, INJECT};
-use super::member_report::MemberReport;
 use super::object::{ObjectKey, ObjectKind, Objects};
-use super::observed_state::{
+use super::render::{self, BACKUP_OF, DETACHED, ENSEMBLE, EXTERNAL, MEMBER, MOVING_VOLUMES, STABLE_TEMPLATE};
+use super::secret::SecretContent;
+use crate::admin::recovery::RecoveryOrder;
+use crate::apply::certificates::{CaSecret, Certificates, TlsSecret};
+use crate::observe::admin_client::AdminClient;
+use crate::observe::backup_run::BackupRun;
+use crate::observe::member_report::MemberReport;
+use crate::observe::observed_state::{
     ControlAnnotations, NodeReadiness, ObservedState, PlanState, PodSummary, PvcPhase, PvcSummary, PvcUsage,
     StatefulSetSummary,
 };
-use super::render::{self, BACKUP_OF, DETACHED, ENSEMBLE, EXTERNAL, MEMBER, MOVING_VOLUMES, STABLE_TEMPLATE};
-use super::secret::SecretContent;
-use super::{application_issues, ownership, pod_diagnostics, pod_summary, quantity};
-use crate::admin::recovery::RecoveryOrder;
+use crate::quantity;
+use crate::runtime::cache::ObjectReader;
 
 /// Returns the observed state of an ensemble.
 pub async fn observe(

@@ -31,12 +31,12 @@ use super::crd::{
     OperationKind, OperationStatus, QuorumStatus, RolloutStatus, SidecarsStatus, StorageStatus,
 };
 use super::desired_state::{DesiredState, Pool};
-use super::member_report::ServingState;
-use super::observed_state::{ControlAnnotations, ObservedState, PodState, PodSummary};
 use super::plan::{self, EnsembleView, Plan, RolloutStage, max_unavailable};
 use super::render;
 use super::secret::SecretContent;
 use crate::base::ServerId;
+use crate::observe::member_report::ServingState;
+use crate::observe::observed_state::{ControlAnnotations, ObservedState, PodState, PodSummary};
 use conditions::{NewCondition, QuorumState};
 
 /// Reason of conditions while the members follow another ensemble.

@@ -12,8 +12,8 @@ use std::process::Command;
 
 use tracing::error;
 
-use super::load::absolute;
 use crate::config::{ConfigError, RawConfig, Setting};
+use crate::startup::load::absolute;
 use quorate_base::{Address, ServerId};
 use quorate_storage as storage;
 

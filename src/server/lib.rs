@@ -6,69 +6,29 @@
 //!
 //! See also: handling events (`replica`), sockets (`net`), files (`storage`).
 
-mod auto_reconfig;
-pub mod check;
 mod clock;
 pub mod config;
-pub mod config_pointer;
-mod configured_membership;
 mod container;
-mod crash_loop_guard;
-mod credential_watcher;
-mod credentials;
-mod disk_queue;
-mod disk_thread;
-mod effect_executor;
-mod event_loop;
 mod exit;
 pub mod free_port;
-mod guest;
-mod housekeeper;
-mod identity;
-mod inbox;
-mod initial_restore;
-mod limit_monitor;
-mod limits;
-mod listeners;
-mod load;
-mod loaded_data;
-mod log_volume;
 mod logs;
-mod membership;
-mod memory;
-pub mod memory_limit;
+mod monitors;
 pub mod net;
-mod peer_transports;
 mod probe;
-mod process;
 pub mod recovery;
-mod reload;
-mod replication_timer;
-mod session_recorder;
-mod set_aside_monitor;
-mod settings;
-mod signals;
-mod source_auth;
-mod source_monitor;
-mod source_probe;
-mod source_settings;
-mod stage_timer;
-mod start;
-mod stateful_set;
-mod status_report;
-mod stop;
-mod super_user;
+mod runtime;
+mod source;
+mod startup;
 pub mod temp_dir;
 pub mod testing;
-mod watchdog;
-mod write_scheduler;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 pub use clock::random_id;
 pub use exit::{Failure, PortKind};
-pub use limits::raise_open_files;
+pub use startup::limits::raise_open_files;
+pub use startup::{check, config_pointer, memory_limit};
 
 use crate::config::ConfigError;
 
@@ -142,9 +102,9 @@ impl ServerArgs {
 pub fn run(args: &ServerArgs) -> ExitCode {
     raise_open_files();
     let outcome = args.normalized().and_then(|args| match (args.check, args.status) {
-        (true, _) => check::run(&args),
+        (true, _) => startup::check::run(&args),
         (false, true) => probe::run(&args),
-        (false, false) => process::serve(&args),
+        (false, false) => startup::process::serve(&args),
     });
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::ServerArgs;
 use super::exit::Failure;
-use super::load::load;
+use crate::startup::load::load;
 
 /// Timeout for the reply.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -5,13 +5,14 @@
 
 use std::path::Path;
 
-use super::check::check_writable;
 use super::exit::Failure;
-use super::load::load;
-use super::loaded_data::options_of;
-use super::membership::{disk_of, layout_of};
-use super::{ServerArgs, clock, settings};
 use crate::config::{ConfigError, ServerMode};
+use crate::startup::check::check_writable;
+use crate::startup::load::load;
+use crate::startup::loaded_data::options_of;
+use crate::startup::membership::{disk_of, layout_of};
+use crate::startup::settings;
+use crate::{ServerArgs, clock};
 use quorate_admin::member_disk::ReadFiles;
 use quorate_admin::recovery::procedure::StoppedMember;
 

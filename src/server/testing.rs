@@ -11,12 +11,13 @@ use std::time::{Duration, Instant};
 
 use tokio_util::sync::CancellationToken;
 
+use crate::ServerArgs;
 use crate::exit::Failure;
 use crate::free_port::FreePort;
 use crate::net::workers;
-use crate::start::{self, Host};
+use crate::startup::load;
+use crate::startup::start::{self, Host};
 use crate::temp_dir::TempDir;
-use crate::{ServerArgs, load};
 use quorate_base::SessionId;
 use quorate_core::proto::Op;
 

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use super::error::Error;
 use super::free_space::FreeSpaceReport;
-use super::log_pace::LogPace;
 use super::store::Store;
+use crate::log::pace::LogPace;
 use quorate_base::{Write, WriteSeq};
 
 /// Interval between checks of the free disk space, which other processes change, too.

@@ -7,9 +7,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::compress::{split_suffix, suffix};
 use super::disk::{DirEntry, Disk, parent, sync_dir};
 use super::error::Error;
+use crate::snapshot::compress::{split_suffix, suffix};
 use quorate_base::{Compression, ServerId, Zxid};
 
 /// The subdirectory of `dataDir` and `dataLogDir` for this version of the file formats.

@@ -28,60 +28,37 @@
 //! | `damaged-<n>/`, `version-2/replaced-<n>.*`, `superseded-<n>.*` | replaced files, unchanged | `set_aside` |
 //! | `quorate.lock` | the path of the configuration, if the server has written it | `store` |
 
-mod aligned;
 mod batch_writer;
-mod committed_mark;
-mod compress;
-pub mod copy;
 pub mod disk;
-mod dynamic_config;
-mod epochs;
 mod error;
 mod free_space;
-mod group_commit;
-mod history;
-pub mod inspect;
 mod layout;
 mod log;
-mod log_format;
-mod log_pace;
-mod log_reader;
-mod log_sync;
-mod log_window;
-mod mapped_buffer;
 pub mod offline;
-pub mod past;
-mod proof;
 mod purge;
-mod recover;
-mod replay;
-pub mod restore;
 mod rewrite;
 mod set_aside;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim_disk;
-mod snappy;
 mod snapshot;
-mod source_record;
-mod state_file;
-mod state_record;
-pub mod stopped;
+mod startup;
+mod state;
 mod store;
-mod synced_mark;
-mod verdict;
 mod writer;
 
 pub use batch_writer::DiskReport;
 pub use disk::{Disk, FileSystem};
-pub use dynamic_config::StoredMembership;
 pub use error::Error;
 pub use free_space::{FreeSpaceReport, VolumeSpace};
-pub use history::LoadTimes;
 pub use layout::{EnsembleFiles, LOCK_FILE, Layout};
+pub use offline::{inspect, past, restore, stopped};
 pub use purge::{FileUsage, Purged, Retention};
 #[cfg(any(test, feature = "sim"))]
 pub use sim_disk::SimDisk;
+pub use snapshot::copy;
 pub use snapshot::{Snapshots, encode_snapshot};
-pub use source_record::source_record;
+pub use startup::history::LoadTimes;
+pub use state::dynamic_config::StoredMembership;
+pub use state::source_record::source_record;
 pub use store::{OnDamage, Options, Store, lock_dirs};
 pub use writer::{DiskWriter, WriterBusy};

@@ -11,7 +11,14 @@
 //! written again with the txns that follow. The first write to a block also changes file system metadata, which about
 //! doubles the time of a sync; so a small write into new blocks also writes zeros ahead.
 //!
-//! See also: the bytes of an entry (`log_format`), reading (`replay`).
+//! See also: the bytes of an entry (`log::format`), reading (`replay`).
+
+pub(crate) mod aligned;
+pub(crate) mod format;
+pub(crate) mod group_commit;
+pub(crate) mod pace;
+pub(crate) mod reader;
+pub(crate) mod sync;
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -19,14 +26,14 @@ use std::sync::Arc;
 
 use bytes::BufMut;
 
-use super::aligned::AlignedBuffer;
 use super::disk::{BLOCK_BYTES, Disk, DiskFile, exists};
 use super::error::Error;
 use super::layout::log_path;
-use super::log_format::{self, HEADER};
-use super::log_sync::{mark_unsynced, sync_file};
-use super::state_record::LogLink;
 use super::store::Options;
+use crate::log::aligned::AlignedBuffer;
+use crate::log::format::HEADER;
+use crate::log::sync::{mark_unsynced, sync_file};
+use crate::state::record::LogLink;
 use quorate_base::Zxid;
 
 /// Buffer size from which appended txns are written without waiting for `sync`.
@@ -106,7 +113,7 @@ impl Log {
     pub(super) fn append(&mut self, zxid: Zxid, txn: &[u8]) -> Result<(), Error> {
         let contradicts = |history: String| Error::Conflict { write: format!("the txn {zxid}"), history };
 
-        if log_format::zxid_of(txn) != Some(zxid) {
+        if format::zxid_of(txn) != Some(zxid) {
             return Err(contradicts("needs the same zxid in the txn's header".to_owned()));
         }
         if self.last == Zxid::NONE {
@@ -124,7 +131,7 @@ impl Log {
             }
         };
 
-        file.buffer.append_with(log_format::bytes_of(txn), |out| log_format::encode(txn, out));
+        file.buffer.append_with(format::bytes_of(txn), |out| format::encode(txn, out));
         self.last = zxid;
         if file.buffer.len() >= BUFFER_BYTES_MAX { file.write(self.options.prealloc_bytes) } else { Ok(()) }
     }

@@ -7,20 +7,25 @@
 //!
 //! See also: purges and truncations by a running server (`purge`, `rewrite`).
 
+pub mod inspect;
+pub mod past;
+pub mod restore;
+pub mod stopped;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::disk::{Disk, exists, parent, replace_file, sync_dir};
-use super::epochs;
 use super::error::Error;
 use super::layout::{CUT_MARKER, Layout, NamedFile, create_dirs, list_logs, list_snapshots, refuse_missing};
-use super::log_format::{self, Entry, HEADER};
-use super::replay::truncate_file;
 use super::snapshot::Snapshots;
-use super::state_record::{load_refusal, store_refusal};
 use super::store::{lock_dirs, lock_used_dirs};
+use crate::log::format::{self, Entry, HEADER};
+use crate::startup::replay::truncate_file;
+use crate::state::epochs;
+use crate::state::record::{load_refusal, store_refusal};
 use quorate_base::{CheckTxn, Compression, DiskCondition, ServerId, Zxid};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,7 +79,7 @@ pub struct RepairedLog {
 /// Plans a truncation. Damage before the chosen end is an error.
 pub fn plan_truncation(disk: &dyn Disk, path: &Path, at: TruncateAt) -> Result<Truncation, Error> {
     let bytes = disk.read(path).map_err(Error::io("read", path))?;
-    let scan = log_format::scan_lenient(&bytes);
+    let scan = format::scan_lenient(&bytes);
 
     // A file without a valid header has no point at which it could be cut.
     if let (0, Some(broken)) = (scan.end, &scan.broken) {
@@ -157,7 +162,7 @@ pub fn copy_repaired(
 /// zxid is out of order is an error.
 pub fn repair(disk: &dyn Disk, path: &Path, check: CheckTxn) -> Result<(RepairedLog, Vec<u8>), Error> {
     let mut bytes = disk.read(path).map_err(Error::io("read", path))?;
-    let walked = log_format::scan_lenient(&bytes);
+    let walked = format::scan_lenient(&bytes);
     if let (0, Some(broken)) = (walked.end, &walked.broken) {
         return Err(Error::damaged(path, 0, broken.clone()));
     }
@@ -182,14 +187,14 @@ pub fn repair(disk: &dyn Disk, path: &Path, check: CheckTxn) -> Result<(Repaired
         }
 
         // The entry keeps its length, so it is overwritten in place.
-        let mut entry_bytes = Vec::with_capacity(log_format::bytes_of(&txn));
-        log_format::encode(&txn, &mut entry_bytes);
+        let mut entry_bytes = Vec::with_capacity(format::bytes_of(&txn));
+        format::encode(&txn, &mut entry_bytes);
         bytes[entry.offset..=entry.payload.end].copy_from_slice(&entry_bytes);
         txns.push(RepairedTxn { zxid: entry.zxid, offset: entry.offset as u64, flaw });
     }
 
     // The result is validated as a start would.
-    let scan = log_format::scan(path, &bytes)?;
+    let scan = format::scan(path, &bytes)?;
     let torn = scan.torn.map(|what| (scan.end as u64, what));
     Ok((RepairedLog { txns, txn_count: scan.entries.len(), torn }, bytes))
 }

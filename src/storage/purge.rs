@@ -12,9 +12,9 @@ use std::path::PathBuf;
 
 use super::error::Error;
 use super::layout::{NamedFile, list_logs, list_snapshots};
-use super::past::start_time;
-use super::replay::logs_for;
 use super::snapshot::{self, Snapshots};
+use crate::offline::past::start_time;
+use crate::startup::replay::logs_for;
 use quorate_base::Zxid;
 
 /// Minimum number of snapshots kept.

@@ -10,18 +10,17 @@
 
 use std::path::{Path, PathBuf};
 
-use super::compress::{split_suffix, suffix};
 use super::disk::{Disk, exists, read_file, remove_file, replace_file, sync_dir};
 use super::error::Error;
 use super::layout::{Layout, NamedFile, list_logs, list_snapshots, snapshot_path};
-use super::log_format;
-use super::log_sync;
-use super::replay::{logs_for, truncate_file};
 use super::set_aside::{CopyKind, SetAside};
 use super::snapshot::{SnapshotMeta, Snapshots};
-use super::source_record;
-use super::state_file::StateFile;
-use super::state_record::StateRecord;
+use crate::log::{format, sync};
+use crate::snapshot::compress::{split_suffix, suffix};
+use crate::startup::replay::{logs_for, truncate_file};
+use crate::state::file::StateFile;
+use crate::state::record::StateRecord;
+use crate::state::source_record;
 use quorate_base::{Compression, OldFiles, SnapshotBody, Zxid};
 
 /// The temporary name of a snapshot that will replace the history.
@@ -126,7 +125,7 @@ fn read_marker(disk: &dyn Disk, layout: &Layout) -> Result<Option<Marker>, Error
 
 /// Completes an operation that a crash interrupted.
 pub(super) fn complete(disk: &dyn Disk, layout: &Layout) -> Result<(), Error> {
-    log_sync::complete_replacements(disk, &layout.logs())?;
+    sync::complete_replacements(disk, &layout.logs())?;
     if let Some(found) = read_marker(disk, layout)? {
         tracing::warn!(marker = ?found, "completing an interrupted truncation or replacement of the history");
         match found {
@@ -200,9 +199,9 @@ struct TruncatePoint {
 fn truncate_point(disk: &dyn Disk, logs: &[NamedFile], zxid: Zxid) -> Result<Option<TruncatePoint>, Error> {
     let Some(log) = logs_for(logs, zxid).first().filter(|log| log.zxid <= zxid) else { return Ok(None) };
     let bytes = disk.read(&log.path).map_err(Error::io("read", &log.path))?;
-    let scan = log_format::scan(&log.path, &bytes)?;
+    let scan = format::scan(&log.path, &bytes)?;
     let last_kept = scan.entries.iter().rfind(|entry| entry.zxid <= zxid);
-    let end = last_kept.map_or(log_format::HEADER.len(), |entry| entry.payload.end + 1);
+    let end = last_kept.map_or(format::HEADER.len(), |entry| entry.payload.end + 1);
     let has_txn = last_kept.is_some_and(|entry| entry.zxid == zxid);
     Ok(Some(TruncatePoint { path: log.path.clone(), bytes: end as u64, has_txn }))
 }

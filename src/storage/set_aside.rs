@@ -9,11 +9,12 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::compress::split_suffix;
 use super::disk::{Disk, parent, replace_file, sync_dir};
 use super::error::Error;
 use super::layout::{Layout, create_dirs, list_files, zxid_in_name};
-use super::{log_format, mapped_buffer};
+use crate::log::format;
+use crate::snapshot::compress::split_suffix;
+use crate::startup::mapped_buffer;
 use quorate_base::Zxid;
 
 /// Number of `superseded` copies that stay.
@@ -171,7 +172,7 @@ fn data_bytes(disk: &dyn Disk, files: &[KeptFile]) -> u64 {
     let first = logs.iter().map(|(zxid, _)| *zxid).filter(|zxid| *zxid <= base).max().unwrap_or(base);
     let txn_bytes = |file: &KeptFile| match mapped_buffer::read_padded(disk, &file.path, file.bytes) {
         Ok(bytes) => {
-            let entries = log_format::scan_lenient(&bytes).entries.into_iter().map(|(entry, _)| entry);
+            let entries = format::scan_lenient(&bytes).entries.into_iter().map(|(entry, _)| entry);
             entries.filter(|entry| entry.zxid > base).map(|entry| entry.payload.len() as u64).sum()
         }
         Err(_) => file.bytes,

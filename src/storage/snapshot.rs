@@ -7,6 +7,10 @@
 //!
 //! See also: sessions, ACL table and nodes (`tree`), which snapshot a start uses (`recover`).
 
+pub(crate) mod compress;
+pub mod copy;
+pub(crate) mod snappy;
+
 use std::io::{self, Read, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
@@ -15,12 +19,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use simd_adler32::Adler32;
 
-use super::compress::{Decoder, Encoder, is_damage};
 use super::disk::{Disk, DiskFile, sync_dir};
 use super::error::Error;
 use super::free_space::ReserveWriter;
 use super::layout::{NamedFile, snapshot_path};
-use super::mapped_buffer::TeeReader;
+use crate::snapshot::compress::{Decoder, Encoder, is_damage};
+use crate::startup::mapped_buffer::TeeReader;
 use quorate_base::{BodyStream, ByteChunks, Compression, Zxid};
 
 /// "ZKSN", version 2, database -1.

@@ -11,17 +11,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::committed_mark::CommittedMark;
 use super::disk::{Disk, DiskLock};
 use super::error::Error;
 use super::free_space::{FreeSpaceMonitor, FreeSpaceReport};
-use super::history::LoadTimes;
 use super::layout::Layout;
 use super::log::Log;
-use super::recover::{RecoveryInfo, prepare_dirs, recover};
 use super::snapshot::Snapshots;
-use super::state_file::StateFile;
-use super::{dynamic_config, restore, rewrite, source_record};
+use crate::offline::restore;
+use crate::rewrite;
+use crate::startup::history::LoadTimes;
+use crate::startup::recover::{RecoveryInfo, prepare_dirs, recover};
+use crate::state::committed_mark::CommittedMark;
+use crate::state::file::StateFile;
+use crate::state::{dynamic_config, source_record};
 use quorate_base::{Compression, DiskState, Recovered, StateDecoder, Write, WriteSeq};
 
 /// How a start handles damage that may have hit acknowledged txns, and a wrong tree.

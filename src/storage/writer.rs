@@ -18,8 +18,8 @@ use std::time::Instant;
 
 use super::batch_writer::{AfterBatch, BatchWriter, DiskReport, txn_bytes};
 use super::error::Error;
-use super::group_commit::GroupCommit;
 use super::store::Store;
+use crate::log::group_commit::GroupCommit;
 use quorate_base::{Write, WriteSeq};
 
 /// The handle of the disk thread.

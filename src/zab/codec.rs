@@ -9,12 +9,14 @@
 
 pub mod encoder;
 mod extension;
+pub mod packet;
+pub(crate) mod snapshot_scanner;
 
 use bytes::{Buf, Bytes, BytesMut};
 
 use self::extension::{SNAPSHOT_REQUEST, mark, memory_limit_of, space_of, with_identities};
-use super::packet::{AuthId, ForwardedRequest, Packet, PrevTxn, Proposal};
-use super::snapshot_scanner::SnapshotScanner;
+use crate::codec::packet::{AuthId, ForwardedRequest, Packet, PrevTxn, Proposal};
+use crate::codec::snapshot_scanner::SnapshotScanner;
 use quorate_base::wire::{DecodeError, Reader};
 use quorate_base::{Epoch, ServerId, SessionId, Zxid};
 

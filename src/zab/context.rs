@@ -10,16 +10,16 @@ use super::disk::OwnDisk;
 use super::effects::{Effects, ServerState, ZabEvent};
 use super::follower::MasterSearch;
 use super::guests::LEND_AHEAD_MS;
-use super::log_tail::LogTail;
 use super::membership::{Membership, membership_of};
-use super::packet::{Packet, QuorateExtension};
 use super::pause_monitor::PauseMonitor;
-use super::portion::Portion;
-use super::recovery::Recovery;
 use super::settings::{Settings, Standing};
 use super::standby::Standby;
-use super::strangers::PeerHistories;
-use super::vote::{Vote, raw_epoch};
+use crate::codec::packet::{Packet, QuorateExtension};
+use crate::election::recovery::Recovery;
+use crate::election::strangers::PeerHistories;
+use crate::election::vote::{Vote, raw_epoch};
+use crate::replication::log_tail::LogTail;
+use crate::replication::portion::Portion;
 use quorate_base::rng::Rng;
 use quorate_base::{
     DiskSpace, EnsembleConfig, Epoch, Epochs, LinkId, LogThrottle, MemberRole, Millis, Now, ServerId,

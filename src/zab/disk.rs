@@ -10,11 +10,11 @@
 
 use tracing::{error, info, warn};
 
-use super::bootstrap_vote::BootstrapVote;
 use super::context::ZabContext;
-use super::packet::Packet;
 use super::settings::Standing;
-use super::vote::{Vote, raw_epoch};
+use crate::codec::packet::Packet;
+use crate::election::bootstrap_vote::BootstrapVote;
+use crate::election::vote::{Vote, raw_epoch};
 use quorate_base::{
     Ancestors, Branch, Continuity, DiskCondition, DiskState, DiskSummary, Epoch, HistoryId, Lineage,
     MemberRole, Millis, OldFiles, Origin, ServerId, SnapshotBody, Write, Zxid,

@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::packet::{ForwardedRequest, Packet, Proposal};
-use super::vote::Notification;
+use crate::codec::packet::{ForwardedRequest, Packet, Proposal};
+use crate::election::vote::Notification;
 use quorate_base::{
     EnsembleConfig, Epoch, LinkId, LogPosition, Millis, ServerId, SessionId, Write, WriteSeq, Zxid,
 };

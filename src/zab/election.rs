@@ -9,6 +9,12 @@
 //! See also: the safety of the elected leader (`leader`: the quorum of the new epoch ensures that no member has more
 //! txns).
 
+pub(crate) mod bootstrap_vote;
+pub(crate) mod recovery;
+pub(crate) mod reports;
+pub(crate) mod strangers;
+pub mod vote;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use tracing::{debug, info, warn};
@@ -19,7 +25,7 @@ use super::leader::Leader;
 use super::machine::ZabRole;
 use super::settings::Standing;
 use super::standalone::Standalone;
-use super::vote::{Notification, PeerState, Vote};
+use crate::election::vote::{Notification, PeerState, Vote};
 use quorate_base::{DiskCondition, Epoch, Millis, ServerId, WriteSeq, Zxid};
 
 /// Maximum plausible round. Rounds count up from 1 in memory. Adopting an absurdly high one would exhaust the counter.

@@ -34,9 +34,9 @@ use super::inspect::ZabStatus;
 use super::leader::Leader;
 use super::machine::ZabRole;
 use super::membership::membership_of;
-use super::packet::{Packet, Proposal, QuorateExtension};
-use super::source_lag::SourcePhase;
-use super::vote::{Notification, PeerState, Vote};
+use crate::codec::packet::{Packet, Proposal, QuorateExtension};
+use crate::election::vote::{Notification, PeerState, Vote};
+use crate::standby::source_lag::SourcePhase;
 use quorate_base::{
     Ancestors, EnsembleConfig, Epoch, Lineage, LinkId, MemberRole, Millis, ServerId, SessionId, Zxid,
 };

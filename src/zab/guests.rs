@@ -11,8 +11,8 @@
 use super::context::ZabContext;
 use super::election::Looking;
 use super::machine::{Zab, ZabRole};
-use super::packet::{ForwardedRequest, Packet, QuorateExtension};
 use super::settings::Standing;
+use crate::codec::packet::{ForwardedRequest, Packet, QuorateExtension};
 use quorate_base::{Millis, Now, ServerId, SessionId};
 
 /// Maximum number of guests that one member synchronizes at a time.

@@ -4,9 +4,9 @@ use super::context::ZabContext;
 use super::disk::LeaderEpoch;
 use super::effects::ServerState;
 use super::machine::Zab;
-use super::packet::Proposal;
 use super::standby::StandbyStatus;
-use super::vote::Vote;
+use crate::codec::packet::Proposal;
+use crate::election::vote::Vote;
 use quorate_base::{DiskCondition, DiskSummary, Epoch, Epochs, Lineage, LinkId, ServerId, Zxid};
 
 /// A learner, as seen by its leader or observer master.

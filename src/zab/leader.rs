@@ -31,11 +31,11 @@ use super::context::{LinkKind, ZabContext};
 use super::effects::{ServerState, ZabEvent};
 use super::election::Looking;
 use super::inspect::{RefusedMember, ZabStatus};
-use super::learner_feed::LearnerType;
 use super::lease::Renewer;
 use super::machine::ZabRole;
-use super::packet::Packet;
-use super::vote::{Notification, PeerState};
+use crate::codec::packet::Packet;
+use crate::election::vote::{Notification, PeerState};
+use crate::replication::learner_feed::LearnerType;
 use quorate_base::{DiskCondition, Epoch, Lineage, LinkId, Millis, ServerId, WriteSeq, Zxid};
 
 /// Maximum number of connected learners, including those without a vote. Further ones are refused.
@@ -449,8 +449,8 @@ impl Leader {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log_tail::LogTail;
     use crate::membership::{Membership, Reconfig};
+    use crate::replication::log_tail::LogTail;
     use crate::tests::settings;
     use quorate_base::{EnsembleConfig, Epochs, Now};
 

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use super::context::ZabContext;
 use super::effects::{SendOrder, ZabEvent};
 use super::machine::{Zab, ZabRole};
-use super::packet::Packet;
+use crate::codec::packet::Packet;
 use quorate_base::{LinkId, Millis, Now, SessionId};
 
 /// What a renewal proves in the current role.

@@ -31,51 +31,39 @@
 //! a reconfig (`membership`), and the path and data of the txn that promotes standbys (`standby`). Everything else is
 //! decoded by `quorate-core`. ZooKeeper's oracle quorums are not supported.
 
-mod bootstrap_vote;
 pub mod codec;
 mod context;
 mod disk;
-mod disk_lag;
 pub mod effects;
 mod election;
 mod follower;
 mod guests;
 pub mod inspect;
 mod leader;
-mod learner_feed;
 mod lease;
-mod log_tail;
 pub mod machine;
 mod membership;
-pub mod packet;
 mod pause_monitor;
-mod portion;
-mod recovery;
-mod reports;
+mod replication;
 mod settings;
-mod snapshot_scanner;
-mod source_lag;
 mod standalone;
 mod standby;
-mod standby_quorum;
-mod standby_role;
-mod strangers;
-mod sync_plan;
-pub mod vote;
 
+pub use codec::packet;
+pub use codec::packet::{AuthId, ForwardedRequest, Packet, Proposal};
 pub use disk::LeaderEpoch;
 pub use effects::{Effect, SendOrder, ServerState, ZabEvent};
+pub use election::vote;
+pub use election::vote::{Notification, PeerState, Vote};
 pub use guests::GUEST_SCHEMES;
 pub use inspect::{LearnerProgress, RefusedMember, ZabStatus};
 pub use leader::transfer::{ReconfigError, TransferError};
 pub use lease::LeaseKind;
 pub use machine::{Input, Zab};
 pub use membership::Reconfig;
-pub use packet::{AuthId, ForwardedRequest, Packet, Proposal};
 pub use settings::{PINNED_BYTES_MAX, PORTION_TXNS, Settings, Standing, ZabRecovered};
+pub use standby::role::NO_SOURCE;
 pub use standby::{PROMOTION_PATH, PromotionError, PromotionStep, StandbyStatus};
-pub use standby_role::NO_SOURCE;
-pub use vote::{Notification, PeerState, Vote};
 
 #[cfg(test)]
 mod tests;

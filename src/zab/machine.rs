@@ -4,7 +4,7 @@
 //! * one struct owns the epochs and the positions of log, commit and delivery, so that they change consistently;
 //! * nothing here blocks or reads a clock.
 //!
-//! See also: the roles (`election`, `leader`, `follower`, `standby_role`, `standalone`), the tree and sessions
+//! See also: the roles (`election`, `leader`, `follower`, `standby::role`, `standalone`), the tree and sessions
 //! (`replica`).
 
 mod requests;
@@ -16,14 +16,14 @@ use super::election::Looking;
 use super::follower::Follower;
 use super::inspect::ZabStatus;
 use super::leader::Leader;
-use super::log_tail::LogTail;
 use super::membership::{Membership, membership_of};
-use super::packet::Packet;
-use super::portion::Portion;
 use super::settings::{Settings, ZabRecovered};
 use super::standalone::Standalone;
-use super::standby_role::StandbyRole;
-use super::vote::{Notification, PeerState};
+use crate::codec::packet::Packet;
+use crate::election::vote::{Notification, PeerState};
+use crate::replication::log_tail::LogTail;
+use crate::replication::portion::Portion;
+use crate::standby::role::StandbyRole;
 use quorate_base::{EnsembleConfig, Epochs, LinkId, Millis, Now, ServerId, TxnBatch, WriteSeq, Zxid};
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use super::packet::Proposal;
+use crate::codec::packet::Proposal;
 use quorate_base::wire::Reader;
 use quorate_base::{EnsembleConfig, ServerId, Write, Zxid};
 

@@ -7,7 +7,7 @@
 
 use super::context::ZabContext;
 use super::effects::ServerState;
-use super::packet::Proposal;
+use crate::codec::packet::Proposal;
 use quorate_base::{Epoch, Zxid};
 
 #[derive(Debug)]

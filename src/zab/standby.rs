@@ -22,10 +22,13 @@
 //! all members in turn. Votes would be misleading: a member that looks for a leader names its former one to servers
 //! that it does not know, and that one may be dead.
 //!
-//! See also: its role while it follows (`standby_role`), the search (`follower::sync_source`), the lag (`source_lag`),
-//! the quorum among standbys (`standby_quorum`), clients during a promotion (`replica::promotion`).
+//! See also: its role while it follows (`standby::role`), the search (`follower::sync_source`), the lag (`source_lag`),
+//! the quorum among standbys (`standby::quorum`), clients during a promotion (`replica::promotion`).
 
 mod missed_promotion;
+pub(crate) mod quorum;
+pub(crate) mod role;
+pub(crate) mod source_lag;
 
 use std::collections::BTreeSet;
 
@@ -37,10 +40,10 @@ use super::election::Looking;
 use super::follower::{Follower, MasterSearch};
 use super::machine::{Zab, ZabRole};
 use super::membership::{Membership, Reconfig, txn_body};
-use super::packet::Proposal;
-use super::source_lag::SourceLag;
-use super::standby_quorum::StandbyQuorum;
-use super::standby_role::SourceCheck;
+use crate::codec::packet::Proposal;
+use crate::standby::quorum::StandbyQuorum;
+use crate::standby::role::SourceCheck;
+use crate::standby::source_lag::SourceLag;
 use quorate_base::{DiskCondition, EnsembleConfig, Epoch, Millis, Now, ServerId, SourceRecord, Write, Zxid};
 
 /// The node that promotes standbys. Its data is the id of the promotion.

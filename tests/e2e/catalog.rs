@@ -3,9 +3,9 @@
 //! `E-NN` is the permanent number of a scenario; the others are named after their subject. Scenarios start in the order of the
 //! list, so the longest of a slice should come first.
 
-use crate::losses::OperatorNode;
+use crate::scenarios::losses::OperatorNode;
 use crate::scenarios::{Concurrency, Requirement, Scenario};
-use crate::{
+use crate::scenarios::{
     access, apache, application, backups, cert_manager, charts, crashes, drift, edits, faults, injection,
     losses, manifests, monitoring, operator_faults, outages, plugin, recovery, restores, rollouts, rules,
     sidecars, sizes, standbys, tls, versions, volume_restores, volumes, zookeeper_chart, zookeeper_failures,

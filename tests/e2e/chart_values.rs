@@ -8,8 +8,8 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
 use crate::CHART;
-use crate::charts::objects;
-use crate::cluster;
+use crate::scenarios::charts::objects;
+use crate::support::cluster;
 
 /// For each value of the chart a setting, and its effect: the first object of this kind has this content at the JSON pointer.
 const EFFECTS: &str = r#"

@@ -3,46 +3,10 @@
 //! `tests/e2e/run` documents the arguments. It asks this program for the `--requirements` of the chosen scenarios, installs them,
 //! starts the cluster, and calls this program again to run the scenarios.
 
-mod access;
-mod apache;
-mod application;
-mod backups;
 mod catalog;
-mod cert_manager;
-mod chaos;
 mod chart_values;
-mod charts;
-mod checker;
-mod cluster;
-mod crashes;
-mod drift;
-mod edits;
-mod faults;
-mod figures;
-mod injection;
-mod interposer;
-mod losses;
-mod manifests;
-mod monitoring;
-mod operator_faults;
-mod outages;
-mod plugin;
-mod recovery;
-mod report;
-mod restores;
-mod rollouts;
-mod rules;
 mod scenarios;
-mod sessions;
-mod sidecars;
-mod sizes;
-mod standbys;
-mod tls;
-mod versions;
-mod volume_restores;
-mod volumes;
-mod zookeeper_chart;
-mod zookeeper_failures;
+mod support;
 mod zookeeper_values;
 
 use std::collections::BTreeSet;
@@ -56,8 +20,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use catalog::{FIXED_SET, SLICES};
-use report::{Outcome, Report};
 use scenarios::{Concurrency, Coverage, Scenario};
+use support::report::{Outcome, Report};
 
 /// How many scenarios with [`Concurrency::Limited`] run at once. They mostly wait for members to settle, so two cores are
 /// enough.
@@ -127,9 +91,9 @@ fn choose(selection: &[&str]) -> anyhow::Result<Vec<&'static Scenario>> {
 /// Prints the cluster's rows of docs/benchmarks.md, and returns how many figures exceed their limit.
 async fn measure_figures() -> anyhow::Result<usize> {
     prepare_cluster().await?;
-    cluster::create_namespace("figures").await?;
-    let missed = figures::measure("figures").await?;
-    cluster::delete_namespace("figures", Duration::from_secs(120)).await?;
+    support::cluster::create_namespace("figures").await?;
+    let missed = scenarios::figures::measure("figures").await?;
+    support::cluster::delete_namespace("figures", Duration::from_secs(120)).await?;
     Ok(missed)
 }
 
@@ -140,7 +104,7 @@ async fn run_scenarios(chosen: Vec<&'static Scenario>, coverage: Coverage) -> an
     let started = Instant::now();
     let outcomes = tokio::select! {
         outcomes = run_concurrently(chosen, coverage) => outcomes,
-        () = cluster::removed() => bail!("the cluster was removed during the run"),
+        () = support::cluster::removed() => bail!("the cluster was removed during the run"),
     };
 
     outcomes.iter().for_each(|outcome| println!("{outcome}"));
@@ -208,8 +172,10 @@ const IMAGES: &str = r#"{
                      command: [sleep, "2147483647"]}]}}}}"#;
 
 async fn pin_images() -> anyhow::Result<()> {
-    cluster::apply("default", IMAGES).await?;
-    cluster::kubectl("default", &["rollout", "status", "daemonset/images", "--timeout=60s"]).await.map(drop)
+    support::cluster::apply("default", IMAGES).await?;
+    support::cluster::kubectl("default", &["rollout", "status", "daemonset/images", "--timeout=60s"])
+        .await
+        .map(drop)
 }
 
 pub const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/charts/quorate");
@@ -227,9 +193,9 @@ pub async fn install() -> anyhow::Result<()> {
         "--set",
         "image.tag=dev",
     ];
-    cluster::run("helm", &arguments, "").await?;
+    support::cluster::run("helm", &arguments, "").await?;
     let limit = Duration::from_secs(60);
-    cluster::wait("quorate-system", "deployment/quorate-operator", "condition=Available", limit)
+    support::cluster::wait("quorate-system", "deployment/quorate-operator", "condition=Available", limit)
         .await
         .map(drop)
 }

@@ -1,10 +1,43 @@
 //! The type of a scenario, and the timeouts and specs that scenarios share. `catalog` lists the scenarios.
 
+pub mod access;
+pub mod apache;
+pub mod application;
+pub mod backups;
+pub mod cert_manager;
+pub mod chaos;
+pub mod charts;
+pub mod crashes;
+pub mod drift;
+pub mod edits;
+pub mod faults;
+pub mod figures;
+pub mod injection;
+pub mod losses;
+pub mod manifests;
+pub mod monitoring;
+pub mod operator_faults;
+pub mod outages;
+pub mod plugin;
+pub mod recovery;
+pub mod restores;
+pub mod rollouts;
+pub mod rules;
+pub mod sidecars;
+pub mod sizes;
+pub mod standbys;
+pub mod tls;
+pub mod versions;
+pub mod volume_restores;
+pub mod volumes;
+pub mod zookeeper_chart;
+pub mod zookeeper_failures;
+
 use std::pin::Pin;
 use std::time::Duration;
 
-use crate::cluster;
-use crate::report::Report;
+use crate::support::cluster;
+use crate::support::report::Report;
 
 /// Timeout for a new ensemble to become Ready: three times the limit that `figures` checks.
 pub const READY_TIMEOUT: Duration = Duration::from_secs(90);

@@ -9,9 +9,9 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
 use crate::chart_values::paths;
-use crate::charts::objects;
-use crate::cluster::run;
-use crate::zookeeper_chart::CHART;
+use crate::scenarios::charts::objects;
+use crate::scenarios::zookeeper_chart::CHART;
+use crate::support::cluster::run;
 
 /// Values with which all others have an effect.
 const BASE: &str = r#"{

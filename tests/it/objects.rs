@@ -1,9 +1,9 @@
-//! Runs every file of `tests/scripts/render`: a spec, and the objects that the first plan creates for it.
+//! Runs every file of `tests/golden/render`: a spec, and the objects that the first plan creates for it.
 //!
 //! Invariants:
 //! * a template's hash changes only on purpose, since a new hash restarts every existing ensemble.
 //!
-//! See also: updates of existing objects (`tests/scripts/plan`).
+//! See also: updates of existing objects (`tests/golden/plan`).
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,7 +22,7 @@ use serde_json::Value;
 
 #[test]
 fn rendered_objects_match_golden_files() {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts/render");
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/render");
     let mut scripts = 0;
     for entry in fs::read_dir(folder).expect("the scripts are there") {
         let path = entry.expect("a folder can be read").path();

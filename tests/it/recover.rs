@@ -3,7 +3,7 @@
 //! Invariants:
 //! * no file with data is deleted, not even on a member that returns.
 //!
-//! See also: the same on Kubernetes (`tests/e2e/recovery.rs`).
+//! See also: the same on Kubernetes (`tests/e2e/scenarios/recovery.rs`).
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};

@@ -112,7 +112,12 @@ const EXCEPTIONS: &[(&str, &str, &str, &str)] = &[
     ("phrases", "docs/internals/style.md", "", "the glossary lists them"),
     ("machine", "tests/it/tidy.rs", "", "contains the paths that it searches for"),
     ("sleep", "tests/kube/", "", "polls a component until it is up, and pauses before restarting one"),
-    ("sleep", "tests/e2e/sessions.rs", "", "the pause of ZooKeeper's client before it connects again"),
+    (
+        "sleep",
+        "tests/e2e/support/sessions.rs",
+        "",
+        "the pause of ZooKeeper's client before it connects again",
+    ),
     ("sleep", "tests/it/watchdog.rs", "", "a lease must lapse while every server is paused and logs nothing"),
     ("sleep", "tests/it/tidy.rs", "", "contains the calls that it searches for"),
     ("sleep", "tests/system/kit/clock.py", "", "polls, and times the faults of the stories"),
@@ -235,7 +240,7 @@ fn tasks(source: &Source, found: &mut Vec<Violation>) {
 fn errors(source: &Source, found: &mut Vec<Violation>) {
     let may = ["main", "cli", "admin"].map(Some).contains(&source.module())
         || source.module().is_none()
-        || source.path == "src/operator/controller.rs"
+        || source.path == "src/operator/runtime/controller.rs"
         || source.path.starts_with("src/operator/plugin/")
         || !source.is_rust();
     if may {

@@ -15,12 +15,13 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::{ActionExecutor, Error, POLL_INTERVAL, api_error};
-use crate::admin_client;
+use crate::apply::revalidate;
 use crate::base::ServerId;
-use crate::observed_state::{ObservedState, PodSummary};
+use crate::observe::observed_state::{ObservedState, PodSummary};
+use crate::observe::{admin_client, pod_summary};
 use crate::plan::endpoints::EndpointChange;
 use crate::plan::{PlanAction, PodRemoval};
-use crate::{endpoint_guard, pod_summary, revalidate};
+use crate::runtime::endpoint_guard;
 
 /// Time for clients to move to other members before a restart.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);

@@ -4,13 +4,13 @@ use k8s_openapi::jiff::Timestamp;
 use serde_json::json;
 
 use super::*;
-use crate::controller::ReconcileContext;
 use crate::crd::CoordinationEnsemble;
 use crate::identity::GeneratedSecrets;
 use crate::observe::observe;
-use crate::observed_state::PlanState;
+use crate::observe::observed_state::PlanState;
 use crate::plan::{Plan, plan};
-use crate::reconcile::{self, ReconcileState};
+use crate::runtime::controller::ReconcileContext;
+use crate::runtime::reconcile::{self, ReconcileState};
 use crate::tests::mock::{ApiStatus, Fault, Mock};
 use crate::tests::{ENSEMBLE, assert_allowed, ensemble, operator};
 use crate::validate::validate;

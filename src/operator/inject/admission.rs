@@ -15,11 +15,11 @@ use super::member_admission::{self, INJECT_MEMBER};
 use super::member_setup::MemberSetup;
 use super::resources::SidecarResources;
 use super::sidecar::{MetricsPort, Sidecar, has_sidecar, inject_sidecar};
-use crate::cache::ObjectReader;
 use crate::crd::{CoordinationEnsemble, EnsembleSpec};
 use crate::desired_state::{DesiredState, PeerTlsMode};
 use crate::plan::{annotation, supports_tls};
 use crate::render::{self, MEMBER_VERSION, ServerImage};
+use crate::runtime::cache::ObjectReader;
 use crate::validate::{Defaults, validate};
 
 /// Label that requests a sidecar. Its value is the name of an ensemble in the pod's namespace.

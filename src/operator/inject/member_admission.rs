@@ -18,12 +18,12 @@ use serde_json::Value;
 use super::admission::{check_version, ensemble, missing_template, replaced};
 use super::application_pod;
 use super::member;
-use crate::application_issues::pod_management_error;
 use crate::crd::CoordinationEnsemble;
 use crate::desired_state::{MEMBERS_MAX, Pool};
 use crate::identity::GeneratedSecrets;
+use crate::observe::application_issues::pod_management_error;
 use crate::observe::observe;
-use crate::observed_state::PlanState;
+use crate::observe::observed_state::PlanState;
 use crate::validate::Defaults;
 use crate::{plan, render};
 

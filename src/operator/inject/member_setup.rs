@@ -14,15 +14,15 @@ use serde_json::{Value, json};
 
 use crate::base::EnsembleConfig;
 use crate::base::properties::{self, Property};
-use crate::cache::ObjectReader;
 use crate::crd::{CoordinationEnsemble, PinnedStatus};
 use crate::desired_state::{DesiredState, PeerTlsMode, Pool};
 use crate::identity::GeneratedSecrets;
 use crate::object::{ObjectKey, ObjectKind};
-use crate::observe::observe;
-use crate::observed_state::PlanState;
+use crate::observe::observed_state::PlanState;
+use crate::observe::{observe, ownership};
 use crate::plan::{self, EnsembleView};
-use crate::{ownership, render};
+use crate::render;
+use crate::runtime::cache::ObjectReader;
 
 /// The stable template of the members, with their settings file and their client Service.
 pub struct MemberSetup {

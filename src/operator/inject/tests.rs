@@ -6,8 +6,8 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
 use super::{admission, member};
-use crate::pod_summary;
-use crate::reconcile::{self, ReconcileState};
+use crate::observe::pod_summary;
+use crate::runtime::reconcile::{self, ReconcileState};
 use crate::tests::mock::Mock;
 use crate::tests::{ENSEMBLE, assert_allowed, ensemble, operator};
 use crate::validate::validate;

@@ -19,8 +19,8 @@ use tokio::time::timeout;
 
 use super::webhook_path::WebhookPath;
 use super::{admission, webhook_certificate};
-use crate::http_server;
-use crate::kube_clients::KubeClients;
+use crate::runtime::http_server;
+use crate::runtime::kube_clients::KubeClients;
 use crate::security::TlsContext;
 use crate::security::authority::IssuedCertificate;
 use crate::validate::Defaults;

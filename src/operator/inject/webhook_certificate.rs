@@ -20,9 +20,9 @@ use kube::{Api, Client, ResourceExt as _};
 use serde_json::json;
 
 use crate::apply::MANAGER;
-use crate::kube_clients;
 use crate::object::typed;
 use crate::render::SERVICE_LABEL;
+use crate::runtime::kube_clients;
 use crate::secret;
 use crate::security::authority::{CertificateAuthority, CertificateRequest, IssuedCertificate};
 use crate::security::certificate;

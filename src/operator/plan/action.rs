@@ -8,11 +8,11 @@
 
 use std::time::Duration;
 
+use crate::apply::certificates::CertificateStep;
 use crate::base::{Member, ServerId, Zxid};
-use crate::certificates::CertificateStep;
 use crate::crd::OperationStatus;
 use crate::object::{ManagedObject, ObjectKey};
-use crate::observed_state::PlanState;
+use crate::observe::observed_state::PlanState;
 
 /// The next actions for an ensemble, and their progress for its status.
 #[derive(Clone, Debug, PartialEq)]

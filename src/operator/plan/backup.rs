@@ -10,9 +10,9 @@
 use super::action::{PlanAction, Reason};
 use super::objects::{apply_if_changed, delete, uid};
 use super::view::EnsembleView;
-use crate::backup_run::{BackupRun, RunState};
 use crate::desired_state::Pool;
 use crate::object::{ManagedObject, ObjectKey, ObjectKind};
+use crate::observe::backup_run::{BackupRun, RunState};
 use crate::render;
 use crate::status::condition;
 

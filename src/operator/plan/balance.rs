@@ -10,7 +10,7 @@
 use super::action::{PlanAction, Reason};
 use super::view::EnsembleView;
 use crate::base::ServerId;
-use crate::member_report::ServingState;
+use crate::observe::member_report::ServingState;
 
 /// Time between two steps, as clients reconnect within a second or two.
 const PAUSE_MS: i64 = 10_000;

@@ -17,8 +17,8 @@ use crate::base::Zxid;
 use crate::crd::{BootstrapSpec, FollowSpec};
 use crate::desired_state::{DesiredState, Pool};
 use crate::identity::{Bootstrap, Identity, assigned_version};
-use crate::member_report::{MemberReport, StartMode};
-use crate::observed_state::{ObservedState, PodState, PodSummary};
+use crate::observe::member_report::{MemberReport, StartMode};
+use crate::observe::observed_state::{ObservedState, PodState, PodSummary};
 use crate::render;
 use crate::secret::SecretContent;
 

@@ -14,7 +14,7 @@ use crate::base::ServerId;
 use crate::crd::UnhealthyPodEvictionPolicy;
 use crate::desired_state::{Disruption, Pool};
 use crate::object::{ObjectKey, ObjectKind};
-use crate::observed_state::PodSummary;
+use crate::observe::observed_state::PodSummary;
 use crate::render;
 
 /// Writes the disruption budget, or deletes it if there should be none.

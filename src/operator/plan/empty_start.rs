@@ -8,7 +8,7 @@ use crate::admin::report::EMPTY_FOLDER;
 use crate::base::Zxid;
 use crate::crd::RestoreSpec;
 use crate::identity::Identity;
-use crate::observed_state::{PodState, PodSummary};
+use crate::observe::observed_state::{PodState, PodSummary};
 use crate::render;
 
 /// Records the decision in `next`, once a quorum of the first members has found the folder empty and none has started.

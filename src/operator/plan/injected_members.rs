@@ -11,7 +11,7 @@ use super::view::EnsembleView;
 use super::{membership, objects, restart_gate, rollout, tls, version};
 use crate::crd::{QuorumHealth, RolloutMode};
 use crate::desired_state::{DesiredState, MEMBERS_MAX, Pool, voters_of};
-use crate::observed_state::ObservedState;
+use crate::observe::observed_state::ObservedState;
 use crate::render::{self, InjectedTemplates};
 
 /// Time after which a lost quorum is not expected to return by itself.

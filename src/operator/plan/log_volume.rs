@@ -17,7 +17,7 @@ use super::volumes;
 use crate::crd::VolumeType;
 use crate::desired_state::{ConfigReload, DesiredState, Pool};
 use crate::object::ManagedObject;
-use crate::observed_state::{ObservedState, PodSummary, PvcUsage, StatefulSetSummary};
+use crate::observe::observed_state::{ObservedState, PodSummary, PvcUsage, StatefulSetSummary};
 use crate::render;
 
 /// Returns why members with data cannot get a log volume; `None` if they can, or have one, or need none.

@@ -17,8 +17,8 @@ use crate::base::{EnsembleConfig, MemberRole, ServerId};
 use crate::crd::{OperationKind, OperationStatus, OperationStep, VolumeType};
 use crate::desired_state::{Pool, voters_of};
 use crate::identity::any_disk_of;
-use crate::member_report::MemberReport;
 use crate::object::{ObjectKey, ObjectKind};
+use crate::observe::member_report::MemberReport;
 
 /// The next step of the membership, and its progress for the status.
 #[derive(Default)]

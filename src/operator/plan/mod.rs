@@ -50,7 +50,7 @@ pub use view::{EnsembleView, PoolTemplates, annotation};
 use std::time::Duration;
 
 use super::desired_state::{DesiredState, Pool};
-use super::observed_state::{ObservedState, PlanState};
+use crate::observe::observed_state::{ObservedState, PlanState};
 
 /// Requeue interval while a change is in progress.
 const REQUEUE_ACTIVE: Duration = Duration::from_secs(1);

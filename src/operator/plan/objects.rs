@@ -21,7 +21,7 @@ use crate::base::{EnsembleConfig, MemberRole};
 use crate::crd::{IssuerType, Retention};
 use crate::desired_state::{DesiredState, Pool};
 use crate::object::{CustomMetadata, ManagedObject, ObjectKey, ObjectKind, has_instance};
-use crate::observed_state::{ObservedState, PvcPhase, PvcSummary, PvcUsage};
+use crate::observe::observed_state::{ObservedState, PvcPhase, PvcSummary, PvcUsage};
 use crate::render;
 
 /// Plans the objects of an ensemble, except for the identity, the StatefulSets and the PVCs.

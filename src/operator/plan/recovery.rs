@@ -11,8 +11,8 @@ use crate::admin::recovery::{RecoveryOrder, next_members};
 use crate::base::recovery::next_epoch;
 use crate::base::{Epoch, ServerId};
 use crate::identity::Identity;
-use crate::member_report::MemberReport;
-use crate::observed_state::{NodeReadiness, ObservedState, PodState, PodSummary};
+use crate::observe::member_report::MemberReport;
+use crate::observe::observed_state::{NodeReadiness, ObservedState, PodState, PodSummary};
 
 /// Returns the highest epoch in the status and in the members' reports.
 pub fn highest_epoch<'a>(seen: i64, reports: impl Iterator<Item = &'a MemberReport>) -> Epoch {

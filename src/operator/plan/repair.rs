@@ -14,7 +14,7 @@ use super::view::EnsembleView;
 use super::{disruption, log_volume, recovery};
 use crate::base::ServerId;
 use crate::crd::{QuorumHealth, VolumeType};
-use crate::observed_state::{NodeReadiness, PodState, PodSummary};
+use crate::observe::observed_state::{NodeReadiness, PodState, PodSummary};
 
 /// Age at which an unschedulable pod has failed; a younger one may still get a node.
 const UNSCHEDULABLE_MS: u64 = 10_000;

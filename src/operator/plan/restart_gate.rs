@@ -12,7 +12,7 @@ use super::stranded;
 use super::view::EnsembleView;
 use crate::base::ServerId;
 use crate::desired_state::Pool;
-use crate::observed_state::PodState;
+use crate::observe::observed_state::PodState;
 
 /// Returns why the member must not be restarted now; `None` if it may be.
 pub fn restart_blocker(view: &EnsembleView<'_>, member: ServerId) -> Option<String> {

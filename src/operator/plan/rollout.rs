@@ -17,8 +17,8 @@ use super::{disruption, identity, injected_members, log_volume, restart_gate, st
 use crate::base::ServerId;
 use crate::crd::RolloutMode;
 use crate::desired_state::Pool;
-use crate::member_report::MemberReport;
-use crate::observed_state::{PodState, PodSummary};
+use crate::observe::member_report::MemberReport;
+use crate::observe::observed_state::{PodState, PodSummary};
 
 /// Time for which a restart must have been safe without interruption: two reads of the members' reports.
 const GATE_MS: i64 = 2_000;

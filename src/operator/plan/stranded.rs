@@ -11,7 +11,7 @@ use super::view::EnsembleView;
 use crate::base::ServerId;
 use crate::crd::VolumeType;
 use crate::desired_state::Pool;
-use crate::observed_state::PodState;
+use crate::observe::observed_state::PodState;
 use crate::quantity;
 
 /// Annotation by which an administrator accepts an outage.

@@ -13,12 +13,12 @@ use super::objects::{apply_if_changed, settings_files};
 use super::version::supports_tls;
 use super::view::EnsembleView;
 use crate::admin::report::PortCertificate;
-use crate::certificates::{CaCertificate, CertificateStep};
+use crate::apply::certificates::{CaCertificate, CertificateStep};
 use crate::crd::{ClientTls, IssuerType, QuorumTls};
 use crate::desired_state::{DesiredState, PeerTlsMode, Pool, TlsModes};
-use crate::member_report::MemberReport;
 use crate::object::{ObjectKey, ObjectKind};
-use crate::observed_state::{ObservedState, PodSummary};
+use crate::observe::member_report::MemberReport;
+use crate::observe::observed_state::{ObservedState, PodSummary};
 use crate::render;
 use crate::secret::SecretContent;
 

@@ -11,7 +11,7 @@ use super::identity::{self, has_served};
 use super::view::{EnsembleView, annotation, template_hash};
 use crate::crd::PinnedStatus;
 use crate::desired_state::{ConfigReload, DesiredState, Pool};
-use crate::observed_state::ObservedState;
+use crate::observe::observed_state::ObservedState;
 use crate::render::MEMBER_VERSION;
 
 /// The first version whose servers support TLS, reload their settings, and can move their log to another volume. Earlier ones

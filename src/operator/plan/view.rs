@@ -14,8 +14,8 @@ use super::identity;
 use crate::base::{EnsembleConfig, Millis, ServerId};
 use crate::desired_state::{DesiredState, Pool};
 use crate::identity::Identity;
-use crate::member_report::{DiskState, MemberReport, Role};
-use crate::observed_state::{ObservedState, PodState, PodSummary};
+use crate::observe::member_report::{DiskState, MemberReport, Role};
+use crate::observe::observed_state::{ObservedState, PodState, PodSummary};
 use crate::render::{self, TEMPLATE_HASH};
 
 /// The observed state with everything that decisions have in common.

@@ -8,7 +8,7 @@
 use super::view::EnsembleView;
 use crate::crd::VolumeSpec;
 use crate::desired_state::{DesiredState, Pool};
-use crate::observed_state::{ObservedState, PvcPhase, PvcSummary, PvcUsage};
+use crate::observe::observed_state::{ObservedState, PvcPhase, PvcSummary, PvcUsage};
 use crate::quantity;
 
 /// Unit of computed sizes.

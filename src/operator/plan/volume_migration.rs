@@ -14,7 +14,9 @@ use super::view::EnsembleView;
 use super::{disruption, objects};
 use crate::base::ServerId;
 use crate::desired_state::{DesiredState, Pool};
-use crate::observed_state::{ObservedState, PodState, PvcPhase, PvcSummary, PvcUsage, StatefulSetSummary};
+use crate::observe::observed_state::{
+    ObservedState, PodState, PvcPhase, PvcSummary, PvcUsage, StatefulSetSummary,
+};
 
 /// Returns why volumes cannot be migrated to the class in the spec; `None` if they can.
 pub fn migration_blocker(

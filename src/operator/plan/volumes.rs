@@ -14,7 +14,7 @@ use super::{log_volume, objects, volume_expansion, volume_migration};
 use crate::crd::VolumeType;
 use crate::desired_state::{DesiredState, Pool};
 use crate::object::{ManagedObject, ObjectKey, ObjectKind};
-use crate::observed_state::{ObservedState, PvcPhase};
+use crate::observe::observed_state::{ObservedState, PvcPhase};
 use crate::quantity;
 use crate::render::{self, StatefulSetParams};
 

@@ -16,7 +16,7 @@ use kube::{Resource as _, ResourceExt as _};
 
 use super::Print;
 use super::cluster::Cluster;
-use crate::backup_run::{BackupRun, JOB_NAME, RunState};
+use crate::observe::backup_run::{BackupRun, JOB_NAME, RunState};
 use crate::render::BACKUP_CONTAINER;
 
 /// Interval at which the Job is checked.

@@ -16,11 +16,11 @@ use kube::{Client, ResourceExt as _};
 use serde_json::{Value, json};
 
 use super::forward::Forward;
-use crate::admin_client::{self, AdminClient};
 use crate::crd::CoordinationEnsemble;
 use crate::inject::member::container_of;
-use crate::kube_clients;
+use crate::observe::admin_client::{self, AdminClient};
 use crate::render::ENSEMBLE;
+use crate::runtime::kube_clients;
 
 /// A client of a cluster, with the configuration and the rights of kubectl's user.
 pub(super) struct Cluster {

@@ -25,7 +25,7 @@ use super::cluster::{Cluster, exit_code};
 use crate::crd::{CoordinationEnsemble, EvenReplicas};
 use crate::desired_state::voters_of;
 use crate::inject::member::template_of;
-use crate::pod_summary;
+use crate::observe::pod_summary;
 use crate::render::{IDENTITY_PATH, SECURE_CLIENT, TLS_PATH, has_certificates, has_sasl};
 
 /// The StatefulSet of a followed ensemble, as far as the names of its servers show it.

@@ -19,7 +19,7 @@ use crate::base::DiskCondition;
 use crate::base::Zxid;
 use crate::base::recovery::next_epoch;
 use crate::crd::{CoordinationEnsemble, EnsembleStatus, MemberPool, QuorumHealth};
-use crate::member_report::{DiskState, MemberReport};
+use crate::observe::member_report::{DiskState, MemberReport};
 use crate::plan::recovery::highest_epoch;
 use crate::render::RECOVER;
 use crate::status::condition;

@@ -20,8 +20,8 @@ use super::args::PrintFlags;
 use super::cluster::{Cluster, server_status};
 use super::tables::{self, CheckedEnsemble};
 use crate::crd::CoordinationEnsemble;
-use crate::lease;
 use crate::render::ENSEMBLE;
+use crate::runtime::lease;
 
 /// Interval of the checks while no ensemble changes, which is also the case after the operator has stopped.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);

@@ -19,7 +19,7 @@ use crate::desired_state::{DesiredState, Pool};
 use crate::identity::Identity;
 use crate::inject::INJECT;
 use crate::object::{CustomMetadata, ManagedObject, ObjectKind, has_instance};
-use crate::observed_state::PvcUsage;
+use crate::observe::observed_state::PvcUsage;
 use crate::secret;
 
 /// Builds the ServiceAccount of the pods.

@@ -13,11 +13,11 @@ use serde_json::json;
 
 use super::names;
 use super::services::{canonical_host, external_hosts};
-use crate::certificates::CertificateSpec;
+use crate::apply::certificates::CertificateSpec;
 use crate::crd::{CertManagerIssuer, ClientTls, IssuerType};
 use crate::desired_state::{DesiredState, MEMBERS_MAX, Pool};
 use crate::object::{CustomMetadata, ManagedObject, ObjectKind};
-use crate::observed_state::ObservedState;
+use crate::observe::observed_state::ObservedState;
 use crate::secret::SecretData;
 
 /// Returns the issuer of the members' certificate.

@@ -16,7 +16,7 @@ use crate::base::{EnsembleConfig, Member};
 use crate::crd::{ClientTls, EndpointsStatus, ExternalMode};
 use crate::desired_state::DesiredState;
 use crate::object::{ManagedObject, ObjectKind};
-use crate::observed_state::ObservedState;
+use crate::observe::observed_state::ObservedState;
 
 /// Returns the addresses of an ensemble with these members.
 pub fn endpoints(desired: &DesiredState, members: &EnsembleConfig) -> EndpointsStatus {

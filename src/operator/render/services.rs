@@ -15,7 +15,7 @@ use crate::crd::{ClientTls, ExternalMode, ServiceType};
 use crate::desired_state::{DesiredState, Pool};
 use crate::identity::Identity;
 use crate::object::{ManagedObject, ObjectKey, ObjectKind};
-use crate::observed_state::ObservedState;
+use crate::observe::observed_state::ObservedState;
 
 /// Label of a member's Service for clients outside of the cluster: the ordinal of the pod.
 pub const EXTERNAL: &str = "quorate.dev/external";

@@ -13,9 +13,9 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use serde::Deserialize as _;
 
 use super::conditions::NewCondition;
-use crate::backup_run::{BackupRun, RunState};
 use crate::crd::BackupStatus;
 use crate::object::{ObjectKey, ObjectKind};
+use crate::observe::backup_run::{BackupRun, RunState};
 use crate::plan::{EnsembleView, Reason};
 use crate::render;
 

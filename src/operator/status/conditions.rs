@@ -15,12 +15,12 @@ use super::{
 };
 use crate::base::ServerId;
 use crate::crd::QuorumHealth;
-use crate::installation;
-use crate::observed_state::{ObservedState, PodState, PodSummary};
+use crate::observe::observed_state::{ObservedState, PodState, PodSummary};
 use crate::plan::{
     EnsembleView, Plan, Reason, RolloutProgress, RolloutStage, identity, volume_expansion, volume_migration,
 };
 use crate::render;
+use crate::runtime::installation;
 
 /// Exit code of a server whose disk belongs to another ensemble.
 const FOREIGN_DISK: i32 = 78;

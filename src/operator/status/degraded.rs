@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::conditions::{NewCondition, QuorumState, UNREACHABLE};
 use super::{certificates, condition, disks, messages};
 use crate::base::ServerId;
-use crate::observed_state::{NodeReadiness, PodState, PodSummary};
+use crate::observe::observed_state::{NodeReadiness, PodState, PodSummary};
 use crate::plan::{EnsembleView, Plan, Reason, RolloutStage, Servers};
 
 /// Time for which an unreachable node is expected to return by itself.

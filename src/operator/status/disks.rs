@@ -12,8 +12,8 @@ use super::{ALL_DISKS_LOST, messages};
 use crate::base::{DiskSpace, ServerId, Zxid};
 use crate::crd::VolumeType;
 use crate::desired_state::{DesiredState, Pool};
-use crate::member_report::DiskState;
-use crate::observed_state::{NodeReadiness, PodState};
+use crate::observe::member_report::DiskState;
+use crate::observe::observed_state::{NodeReadiness, PodState};
 use crate::plan::{EnsembleView, Reason, Servers, bootstrap};
 
 /// Returns the condition `DisksComplete`.

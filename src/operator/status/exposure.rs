@@ -10,8 +10,9 @@ use std::collections::BTreeSet;
 use super::conditions::NewCondition;
 use crate::crd::{AuthScheme, ClientAuth, ClientSasl, ClientTls, IssuerType, ServiceType, TrafficPolicy};
 use crate::desired_state::{DesiredState, Pool};
+use crate::observe::pod_summary;
 use crate::plan::{self, EnsembleView, Reason};
-use crate::{pod_summary, render};
+use crate::render;
 
 /// Returns `status.endpoints.external`. A new address waits until its member presents a certificate for it, unless the user
 /// provides the certificate.

@@ -7,7 +7,7 @@
 //! See also: the conditions that contain the messages (`conditions`).
 
 use crate::object::ObjectKey;
-use crate::observed_state::{ObservedState, PodSummary};
+use crate::observe::observed_state::{ObservedState, PodSummary};
 use crate::plan::{EnsembleView, failure_reason, identity};
 use crate::render::{ENSEMBLE, identity_name, is_optional};
 

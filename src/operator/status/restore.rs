@@ -10,7 +10,7 @@ use super::{condition, messages};
 use crate::admin::recovery::RecoveryOrder;
 use crate::base::recovery::next_epoch;
 use crate::crd::BootstrapSpec;
-use crate::observed_state::PodSummary;
+use crate::observe::observed_state::PodSummary;
 use crate::plan::{EnsembleView, Reason, empty_start, recovery, unsupported_field};
 use crate::render::{self, CHECKED_HISTORY, RECOVER};
 

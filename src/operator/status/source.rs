@@ -12,7 +12,7 @@ use super::FOLLOWING;
 use super::conditions::NewCondition;
 use crate::admin::report::{SourceReport, WEAKER_AUTH};
 use crate::base::Zxid;
-use crate::member_report::{MemberReport, ServingState};
+use crate::observe::member_report::{MemberReport, ServingState};
 use crate::plan::{EnsembleView, Servers};
 
 /// Age up to which a member's data counts as current. Members check once a second.

@@ -14,9 +14,9 @@ use super::{condition, invalid_status};
 use crate::admin::report::SourceReport;
 use crate::base::{MemberRole, ServerId, Zxid};
 use crate::desired_state::Pool;
-use crate::member_report::ServingState;
 use crate::object::{ObjectKey, ObjectKind};
-use crate::observed_state::{NodeReadiness, PodState};
+use crate::observe::member_report::ServingState;
+use crate::observe::observed_state::{NodeReadiness, PodState};
 
 fn pair(status: &str, reason: &str) -> (String, String) {
     (status.to_owned(), reason.to_owned())

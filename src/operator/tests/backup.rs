@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::mock::Mock;
 use super::{ENSEMBLE, assert_allowed, ensemble, operator};
 use crate::identity::Identity;
-use crate::reconcile::{self, ReconcileState};
+use crate::runtime::reconcile::{self, ReconcileState};
 use crate::security::backup_token;
 
 const JOB: &str = "/apis/batch/v1/namespaces/shop/cronjobs/zk-backup";

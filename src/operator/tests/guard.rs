@@ -12,11 +12,11 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::mock::Mock;
-use crate::endpoint_guard;
-use crate::kube_clients::KubeClients;
-use crate::member_report::tests::SAMPLE;
+use crate::observe::member_report::tests::SAMPLE;
 use crate::plan::endpoints::EndpointState;
 use crate::render::SERVICE_LABEL;
+use crate::runtime::endpoint_guard;
+use crate::runtime::kube_clients::KubeClients;
 
 /// Test timeout, far longer than the guard takes on a busy machine.
 const LIMIT: Duration = Duration::from_secs(30);

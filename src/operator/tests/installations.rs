@@ -6,8 +6,8 @@ use serde_json::json;
 
 use super::mock::Mock;
 use super::{ENSEMBLE, ensemble, operator};
-use crate::controller::ReconcileContext;
-use crate::reconcile::{self, ReconcileState};
+use crate::runtime::controller::ReconcileContext;
+use crate::runtime::reconcile::{self, ReconcileState};
 
 /// Reconciles the stored ensemble. Returns the time until the next reconcile, and whether other objects than the
 /// status were written.

@@ -11,17 +11,17 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::runtime::events::Reporter;
 use serde_json::{Value, json};
 
-use super::controller::ReconcileContext;
 use super::crd::CoordinationEnsemble;
-use super::health::Health;
 use super::identity::GeneratedSecrets;
-use super::kube_clients::KubeClients;
-use super::lease::{self, OperatorLease};
 use super::observe::observe;
-use super::observed_state::PlanState;
-use super::reconcile::{self, ReconcileState};
 use super::secret::SecretContent;
 use super::validate::{Defaults, validate};
+use crate::observe::observed_state::PlanState;
+use crate::runtime::controller::ReconcileContext;
+use crate::runtime::health::Health;
+use crate::runtime::kube_clients::KubeClients;
+use crate::runtime::lease::{self, OperatorLease};
+use crate::runtime::reconcile::{self, ReconcileState};
 use mock::{ApiStatus, Fault, Mock};
 
 /// The path of the ensemble `zk` in the namespace `shop`.

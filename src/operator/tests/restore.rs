@@ -7,9 +7,9 @@ use tokio::time::timeout;
 
 use super::mock::Mock;
 use super::{ENSEMBLE, ensemble, operator};
-use crate::controller::ReconcileContext;
 use crate::object::INSTANCE;
-use crate::reconcile::{self, ReconcileState};
+use crate::runtime::controller::ReconcileContext;
+use crate::runtime::reconcile::{self, ReconcileState};
 use crate::status::condition;
 use crate::validate::Defaults;
 

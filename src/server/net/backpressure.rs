@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::lock;
-use crate::memory_limit::MemoryShares;
+use crate::startup::memory_limit::MemoryShares;
 
 /// Interval at which a task that waits checks the queues.
 pub const CHECK_INTERVAL: Duration = Duration::from_millis(2);

@@ -12,7 +12,7 @@ use bytes::BufMut;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 
 use super::{BLOCK_BYTES, Disk, DiskFile, FileSystem};
-use crate::aligned::AlignedBuffer;
+use crate::log::aligned::AlignedBuffer;
 
 #[derive(Debug)]
 struct DirectFile {

@@ -9,9 +9,9 @@ use std::path::PathBuf;
 use super::{FileUsage, KEPT_MIN, Purged, Retention};
 use crate::error::Error;
 use crate::layout::{NamedFile, list_logs, list_snapshots};
-use crate::replay::logs_for;
 use crate::snapshot::Snapshots;
-use crate::state_record::StateRecord;
+use crate::startup::replay::logs_for;
+use crate::state::record::StateRecord;
 use quorate_base::Zxid;
 
 impl Snapshots {

@@ -11,7 +11,7 @@ use super::{
     LEADER_INFO, NEW_LEADER, OBSERVER_INFO, PING, PROPOSAL, PROTOCOL_VERSION, RENEW, REQUEST, REVALIDATE,
     SIGNATURE, SNAP, SYNC, TRUNC, UP_TO_DATE,
 };
-use crate::packet::{AuthId, ForwardedRequest, Packet, PrevTxn};
+use crate::codec::packet::{AuthId, ForwardedRequest, Packet, PrevTxn};
 use quorate_base::wire::Writer;
 use quorate_base::{SessionId, Zxid};
 

@@ -3,7 +3,7 @@
 //! Invariants:
 //! * a server that does not know an extension reads the packet as if it were not there.
 
-use crate::packet::{AuthId, QuorateExtension};
+use crate::codec::packet::{AuthId, QuorateExtension};
 use quorate_base::wire::{Reader, Writer};
 use quorate_base::{Ancestors, DiskSpace, Lineage, SessionId};
 

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::encoder::encode;
 use super::*;
-use crate::packet::QuorateExtension;
+use crate::codec::packet::QuorateExtension;
 use quorate_base::DiskSpace;
 use quorate_base::wire::Writer;
 

@@ -10,11 +10,11 @@ use tracing::info;
 
 use super::inform::FeedTrigger;
 use super::{Follower, FollowerPhase, follow_or_lead, log};
+use crate::codec::packet::Packet;
 use crate::context::ZabContext;
 use crate::effects::ServerState;
+use crate::election::vote::Vote;
 use crate::machine::ZabRole;
-use crate::packet::Packet;
-use crate::vote::Vote;
 use quorate_base::{EnsembleConfig, MemberRole, ServerId, Zxid};
 
 impl Follower {

@@ -13,10 +13,10 @@ use std::collections::VecDeque;
 use tracing::info;
 
 use super::{Follower, FollowerPhase};
+use crate::codec::packet::{Packet, Proposal};
 use crate::context::ZabContext;
 use crate::effects::ZabEvent;
 use crate::machine::ZabRole;
-use crate::packet::{Packet, Proposal};
 use quorate_base::Zxid;
 
 /// An incomplete tree.

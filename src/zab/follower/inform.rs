@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use super::Follower;
 use super::observers::{Observer, Observers};
 use crate::context::ZabContext;
-use crate::learner_feed::{FeedPosition, feed};
 use crate::membership::is_reconfig;
+use crate::replication::learner_feed::{FeedPosition, feed};
 use quorate_base::{LinkId, Millis, ServerId, SessionId, Zxid};
 
 /// With fewer guests, each gets a txn at once.

@@ -18,13 +18,13 @@ use tracing::{info, warn};
 
 use super::Follower;
 use super::inform::{FeedTrigger, GuestBatch};
+use crate::codec::packet::{FORWARDED_OPS, Packet, SYNC_OP};
 use crate::context::ZabContext;
 use crate::effects::{SendOrder, ZabEvent};
 use crate::inspect::LearnerProgress;
 use crate::lease::{LocalRequester, Renewer, Requester};
-use crate::packet::{FORWARDED_OPS, Packet, SYNC_OP};
-use crate::source_lag::SourceLag;
-use crate::sync_plan::StateSummary;
+use crate::replication::sync_plan::StateSummary;
+use crate::standby::source_lag::SourceLag;
 use quorate_base::{LinkId, MemberRole, Millis, ServerId, SessionId, Zxid};
 
 /// The observers of a follower, and pending requests to the leader.

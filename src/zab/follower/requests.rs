@@ -9,10 +9,10 @@
 use super::inform::FeedTrigger;
 use super::{Follower, FollowerPhase};
 use crate::Zab;
+use crate::codec::packet::{ForwardedRequest, Packet, SYNC_OP};
 use crate::context::ZabContext;
 use crate::effects::SendOrder;
 use crate::lease::{LeaseKind, LocalRequester, Renewer, Requester};
-use crate::packet::{ForwardedRequest, Packet, SYNC_OP};
 use quorate_base::wire::Writer;
 use quorate_base::{DiskSpace, Millis, SessionId, Zxid};
 

@@ -13,14 +13,14 @@ use tracing::{info, warn};
 
 use super::fuzzy_snapshot::FuzzySnapshot;
 use super::{Follower, FollowerPhase, MasterSearch, SyncProgress, log};
+use crate::codec::packet::Packet;
 use crate::context::ZabContext;
 use crate::disk::LeaderEpoch;
 use crate::effects::{SendOrder, ZabEvent};
 use crate::election::Looking;
+use crate::election::vote::{Vote, raw_epoch};
 use crate::machine::ZabRole;
-use crate::packet::Packet;
 use crate::settings::Standing;
-use crate::vote::{Vote, raw_epoch};
 use quorate_base::{Continuity, EnsembleConfig, Millis, Origin, SnapshotBody, Zxid};
 
 /// Ticks after which a refused server tries again, since the ensemble may have reached its epoch.

@@ -13,10 +13,10 @@ use std::collections::BTreeSet;
 use tracing::{debug, info};
 
 use super::{Follower, FollowerPhase, log};
+use crate::codec::packet::Packet;
 use crate::context::ZabContext;
 use crate::election::Looking;
 use crate::machine::ZabRole;
-use crate::packet::Packet;
 use crate::settings::Standing;
 use crate::standby::SEARCH_PAUSE;
 use quorate_base::{Millis, ServerId};

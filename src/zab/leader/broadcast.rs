@@ -8,12 +8,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Leader, LeaderPhase, LearnerStage};
+use crate::codec::packet::{FORWARDED_OPS, ForwardedRequest, Packet, Proposal, SYNC_OP};
 use crate::context::ZabContext;
 use crate::effects::{SendOrder, ZabEvent};
-use crate::learner_feed::{FeedPosition, LearnerType, feed, last_to_send};
 use crate::machine::ZabRole;
 use crate::membership::membership_of;
-use crate::packet::{FORWARDED_OPS, ForwardedRequest, Packet, Proposal, SYNC_OP};
+use crate::replication::learner_feed::{FeedPosition, LearnerType, feed, last_to_send};
 use quorate_base::{LinkId, ServerId, SessionId, Zxid};
 
 impl Leader {

@@ -13,10 +13,10 @@ use tracing::info;
 
 use super::learner::{CatchUpState, LearnerHandler};
 use super::{Leader, LearnerStage};
+use crate::codec::packet::{Packet, Proposal};
 use crate::context::ZabContext;
 use crate::effects::SendOrder;
-use crate::learner_feed::{LearnerType, commit_packet};
-use crate::packet::{Packet, Proposal};
+use crate::replication::learner_feed::{LearnerType, commit_packet};
 use quorate_base::{LinkId, LogPosition, ServerId, TxnBatch, Zxid};
 
 /// Size of one part, in bytes, from memory or from the log.

@@ -10,13 +10,13 @@
 use tracing::warn;
 
 use super::{Leader, LeaderPhase, LearnerHandler, LearnerStage};
+use crate::codec::packet::{Packet, QuorateExtension};
 use crate::context::ZabContext;
 use crate::effects::SendOrder;
 use crate::inspect::RefusedMember;
-use crate::learner_feed::LearnerType;
 use crate::machine::ZabRole;
 use crate::membership::Reconfig;
-use crate::packet::{Packet, QuorateExtension};
+use crate::replication::learner_feed::LearnerType;
 use quorate_base::{EnsembleConfig, Epoch, LinkId, MemberRole, ServerId, Zxid};
 
 /// How far the accepted epoch of a server without a vote may be above the voters' epochs and still raise the new one.

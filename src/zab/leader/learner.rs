@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use super::syncs::PendingSync;
 use crate::inspect::LearnerProgress;
-use crate::learner_feed::LearnerType;
+use crate::replication::learner_feed::LearnerType;
 use quorate_base::{DiskSpace, EnsembleConfig, Epoch, LinkId, LogPosition, Millis, ServerId, Zxid};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! A leader's pings: signs of life for its learners, whose replies confirm it.
 
 use super::Leader;
+use crate::codec::packet::Packet;
 use crate::context::ZabContext;
 use crate::effects::SendOrder;
-use crate::packet::Packet;
 use quorate_base::{LinkId, Millis, Zxid};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,9 +9,9 @@
 use std::collections::VecDeque;
 
 use super::Leader;
+use crate::codec::packet::Proposal;
 use crate::context::ZabContext;
 use crate::lease::Renewer;
-use crate::packet::Proposal;
 use quorate_base::{SessionId, Zxid};
 
 #[derive(Debug, Default)]

@@ -11,10 +11,10 @@ use tracing::info;
 use super::{Leader, LeaderPhase, LearnerStage};
 use crate::context::ZabContext;
 use crate::effects::ServerState;
-use crate::learner_feed::{send_history, start_sync};
+use crate::election::vote::{Vote, raw_epoch};
 use crate::machine::ZabRole;
-use crate::sync_plan::{self, StateSummary, SyncPlan};
-use crate::vote::{Vote, raw_epoch};
+use crate::replication::learner_feed::{send_history, start_sync};
+use crate::replication::sync_plan::{self, StateSummary, SyncPlan};
 use quorate_base::{LinkId, Zxid};
 
 impl Leader {

@@ -13,9 +13,9 @@ use std::collections::BTreeSet;
 use super::catch_up::send_committed;
 use super::pings::PingTargets;
 use super::{Leader, LeaderPhase};
+use crate::codec::packet::Packet;
 use crate::context::ZabContext;
 use crate::effects::{SendOrder, ZabEvent};
-use crate::packet::Packet;
 use quorate_base::{LinkId, ServerId, Zxid};
 
 /// A sync that waits until earlier txns are committed, and a quorum has confirmed this leader.

@@ -11,15 +11,15 @@ use std::cmp::Reverse;
 use tracing::{info, warn};
 
 use super::{Leader, LearnerHandler};
+use crate::codec::packet::Packet;
 use crate::context::{DesignatedLeader, ZabContext};
 use crate::effects::SendOrder;
 use crate::election::Looking;
+use crate::election::vote::{Vote, raw_epoch};
 use crate::follower::follow_or_lead;
-use crate::learner_feed::LearnerType;
 use crate::machine::{Zab, ZabRole};
 use crate::membership::Reconfig;
-use crate::packet::Packet;
-use crate::vote::{Vote, raw_epoch};
+use crate::replication::learner_feed::LearnerType;
 use quorate_base::reconfig::{ReconfigChange, ReconfigChangeError};
 use quorate_base::{EnsembleConfig, Millis, Now, ServerId, Zxid};
 

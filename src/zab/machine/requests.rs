@@ -2,10 +2,10 @@
 //! Each request goes to the current role.
 
 use super::{Zab, ZabRole};
+use crate::codec::packet::Proposal;
 use crate::effects::ZabEvent;
 use crate::election::Looking;
 use crate::follower::Follower;
-use crate::packet::Proposal;
 use crate::standalone::Standalone;
 use quorate_base::{
     Ancestors, DiskCondition, HistoryId, Lineage, LinkId, Millis, Now, OldFiles, Origin, SessionId,

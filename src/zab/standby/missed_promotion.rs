@@ -4,9 +4,9 @@ use tracing::warn;
 
 use crate::context::ZabContext;
 use crate::election::Looking;
+use crate::election::vote::{Notification, PeerRole, PeerState, raw_epoch};
 use crate::machine::ZabRole;
-use crate::standby_quorum::NO_VOTE;
-use crate::vote::{Notification, PeerRole, PeerState, raw_epoch};
+use crate::standby::quorum::NO_VOTE;
 use quorate_base::{DiskCondition, EnsembleConfig, Epoch, Millis, ServerId};
 
 /// Interval at which a standby asks the other members of its own ensemble whether they have a leader.

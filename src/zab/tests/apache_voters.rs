@@ -8,7 +8,7 @@
 use super::solo::{Solo, zxid};
 use super::*;
 use crate::Vote;
-use crate::vote::DiskHistory;
+use crate::election::vote::DiskHistory;
 use quorate_base::DiskCondition;
 
 /// An Apache ZooKeeper server that looks for a leader. It does not repeat its vote during the test.

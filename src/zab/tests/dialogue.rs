@@ -6,7 +6,7 @@
 
 use super::solo::{LINK, Solo, following, leading_two, new_leader, reconfig, zxid};
 use super::*;
-use crate::packet::QuorateExtension;
+use crate::codec::packet::QuorateExtension;
 use crate::{ForwardedRequest, Vote};
 use quorate_base::{LogPosition, SessionId};
 

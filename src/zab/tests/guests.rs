@@ -7,7 +7,7 @@
 
 use super::solo::{LINK, Solo, following, zxid};
 use super::*;
-use crate::packet::{ForwardedRequest, QuorateExtension};
+use crate::codec::packet::{ForwardedRequest, QuorateExtension};
 use quorate_base::SessionId;
 
 /// The link of the guest to the server under test.

@@ -7,8 +7,8 @@
 use super::solo::{LINK, Solo, leading_two, zxid};
 use super::*;
 use crate::Vote;
-use crate::packet::QuorateExtension;
-use crate::vote::{PeerReport, PeerRole};
+use crate::codec::packet::QuorateExtension;
+use crate::election::vote::{PeerReport, PeerRole};
 use quorate_base::{Ancestors, DiskCondition, DiskState, DiskSummary, OldFiles};
 
 pub(super) fn lineage(id: u64, origin: Origin) -> Lineage {

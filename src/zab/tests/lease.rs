@@ -5,7 +5,7 @@
 use super::solo::{Solo, following, leading_two, zxid};
 use super::*;
 use crate::LeaseKind;
-use crate::packet::SYNC_OP;
+use crate::codec::packet::SYNC_OP;
 use quorate_base::{DiskSpace, SessionId};
 
 const SESSION: SessionId = SessionId(7);

@@ -7,7 +7,7 @@
 use super::solo::{LINK, Solo, leading_two, zxid};
 use super::*;
 use crate::Vote;
-use crate::packet::PrevTxn;
+use crate::codec::packet::PrevTxn;
 use quorate_base::DiskCondition;
 
 #[test]

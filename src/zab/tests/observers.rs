@@ -11,7 +11,7 @@
 use super::solo::{LINK, Solo, new_leader, zxid};
 use super::*;
 use crate::ForwardedRequest;
-use crate::packet::QuorateExtension;
+use crate::codec::packet::QuorateExtension;
 use quorate_base::{MemberRole, SessionId};
 
 /// Limit of an observer's queue, in bytes, that only one test reaches.

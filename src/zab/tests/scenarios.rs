@@ -8,7 +8,7 @@
 //! See also: random schedules (`random`).
 
 use super::*;
-use crate::packet::QuorateExtension;
+use crate::codec::packet::QuorateExtension;
 use crate::{ForwardedRequest, Vote};
 use quorate_base::SessionId;
 

@@ -1,4 +1,4 @@
-//! Runs the scripts below `tests/scripts/zab`: commands for a cluster, then the trace of its servers.
+//! Runs the scripts below `tests/golden/zab`: commands for a cluster, then the trace of its servers.
 //!
 //! In: the scripts. Out: a failure that shows both outputs, or, with `UPDATE_GOLDENFILES=1`, scripts with the new
 //! output.
@@ -19,7 +19,7 @@ const RULE: &str = "---\n";
 const SETTLE_MS: u64 = 6_000;
 
 fn scripts() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/scripts/zab");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/zab");
     let entries = fs::read_dir(folder).expect("the scripts are there");
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("readable").path()).collect();
     paths.sort();

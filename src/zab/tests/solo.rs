@@ -9,7 +9,7 @@
 
 use super::*;
 use crate::Vote;
-use crate::packet::QuorateExtension;
+use crate::codec::packet::QuorateExtension;
 use quorate_base::{DiskState, OldFiles, SessionId, Write};
 
 /// The link under test.

@@ -7,7 +7,7 @@
 use super::histories::{disk_of_history_1, lineage, recovered_at};
 use super::solo::{LINK, Solo, reconfig, zxid};
 use super::*;
-use crate::packet::QuorateExtension;
+use crate::codec::packet::QuorateExtension;
 use quorate_base::{DiskCondition, OldFiles};
 
 /// Server 100, which follows an ensemble whose members it knows only by their addresses.

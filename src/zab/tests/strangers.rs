@@ -8,8 +8,8 @@ use super::histories::{disk_of_history_1, lineage, report};
 use super::solo::{LINK, Solo, leading_two, zxid};
 use super::*;
 use crate::Vote;
-use crate::packet::QuorateExtension;
-use crate::vote::PeerReport;
+use crate::codec::packet::QuorateExtension;
+use crate::election::vote::PeerReport;
 use PeerState::{Following, Leading, Looking};
 use quorate_base::{Ancestors, DiskCondition};
 

@@ -19,7 +19,7 @@ from system.kit.programs import QUORATE, Product
 from system.kit.site import Site
 
 TESTS = Path(__file__).parents[2]
-RENDERED = (TESTS / "scripts/render/defaults.yaml").read_text()
+RENDERED = (TESTS / "golden/render/defaults.yaml").read_text()
 
 
 def rendered_settings() -> dict[str, str]:

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{MEMBER, application, created, pod};
-use crate::reconcile::{self, ReconcileState};
+use crate::runtime::reconcile::{self, ReconcileState};
 use crate::tests::mock::Mock;
 use crate::tests::{ENSEMBLE, assert_allowed, ensemble, operator};
 

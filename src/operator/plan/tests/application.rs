@@ -13,8 +13,8 @@ use k8s_openapi::jiff::Timestamp;
 use super::world::World;
 use crate::crd::QuorumHealth;
 use crate::desired_state::{MEMBERS_MAX, Pool};
-use crate::member_report::Role;
-use crate::observed_state::ObservedState;
+use crate::observe::member_report::Role;
+use crate::observe::observed_state::ObservedState;
 use crate::plan::{EnsembleView, RolloutStage, annotation, effective_state, injected_members};
 use crate::render;
 

@@ -8,8 +8,8 @@
 //! See also: closing the connections (the server's `shed_connections`).
 
 use super::world::World;
-use crate::member_report::Role;
-use crate::observed_state::ObservedState;
+use crate::observe::member_report::Role;
+use crate::observe::observed_state::ObservedState;
 use crate::plan::{PlanAction, effective_state, plan};
 
 /// Returns an ensemble whose three members restarted a minute ago and have these numbers of clients.

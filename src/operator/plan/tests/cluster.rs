@@ -16,9 +16,11 @@ use super::world::{DataOrigin, Disk, World};
 use crate::admin::report::EMPTY_FOLDER;
 use crate::base::{EnsembleConfig, ServerId};
 use crate::desired_state::Pool;
-use crate::member_report::StartMode;
 use crate::object::{ObjectKey, ObjectKind};
-use crate::observed_state::{PodState, PodSummary, PvcPhase, PvcSummary, PvcUsage, StatefulSetSummary};
+use crate::observe::member_report::StartMode;
+use crate::observe::observed_state::{
+    PodState, PodSummary, PvcPhase, PvcSummary, PvcUsage, StatefulSetSummary,
+};
 use crate::plan::view::template_hash;
 use crate::quantity;
 

@@ -1,12 +1,12 @@
 //! Tests of an ensemble whose disks and identity were restored in another namespace.
 
 use super::world::World;
-use crate::certificates::Certificates;
+use crate::apply::certificates::Certificates;
 use crate::crd::EnsembleStatus;
 use crate::desired_state::DesiredState;
 use crate::identity::Identity;
 use crate::object::{ObjectKey, ObjectKind};
-use crate::observed_state::ObservedState;
+use crate::observe::observed_state::ObservedState;
 use crate::plan::{PlanAction, effective_state, plan};
 use crate::secret::SecretContent;
 use crate::status::{condition, status};

@@ -5,11 +5,11 @@
 //! Invariants:
 //! * readiness belongs to the pod, which has other containers, too; votes belong to the server.
 //!
-//! See also: the size of the budget (`tests/scripts/plan/budget.txt`), the eviction (`apply::tests`).
+//! See also: the size of the budget (`tests/golden/plan/budget.txt`), the eviction (`apply::tests`).
 
 use super::world::World;
 use crate::object::{ObjectKey, ObjectKind};
-use crate::observed_state::{ObservedState, PodState};
+use crate::observe::observed_state::{ObservedState, PodState};
 use crate::plan::disruption::{budget, removal};
 use crate::plan::{EnsembleView, PlanAction, PodRemoval};
 

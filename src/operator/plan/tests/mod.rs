@@ -1,4 +1,4 @@
-//! Runs the scripts in `tests/scripts/plan`. Each is a story of specs, faults and time, followed by the trace of its plans.
+//! Runs the scripts in `tests/golden/plan`. Each is a story of specs, faults and time, followed by the trace of its plans.
 //!
 //! In: scripts. Out: traces, which must match the text below `---`; `UPDATE_GOLDENFILES=1` writes them instead.
 //! `QUORATE_PLAN_SCRIPT=growth` runs only that script.
@@ -28,13 +28,13 @@ use std::fs;
 
 use super::{EnsembleView, effective_state, restart_gate};
 use crate::base::ServerId;
-use crate::member_report::DiskState;
-use crate::observed_state::ObservedState;
+use crate::observe::member_report::DiskState;
+use crate::observe::observed_state::ObservedState;
 use world::{Network, World};
 
 #[test]
 fn plan_scripts_match_golden_files() {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/scripts/plan");
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/plan");
     if let Ok(name) = std::env::var("QUORATE_PLAN_SCRIPT") {
         return check_script(format!("{folder}/{name}.txt").as_ref());
     }
@@ -64,7 +64,7 @@ fn check_script(path: &std::path::Path) {
 
 #[test]
 fn ensemble_of_an_earlier_operator_is_taken_over_without_a_restart() {
-    // The operators of these commits wrote these objects in their tests of `tests/scripts/render`.
+    // The operators of these commits wrote these objects in their tests of `tests/golden/render`.
     let data = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data");
     let names = ["e0d202a", "8b9ffc1", "f70b9b6f", "4e78c043"]
         .map(|commit| ["defaults", "everything"].map(|spec| format!("{commit}/{spec}")));

@@ -2,7 +2,7 @@
 
 use super::world::World;
 use crate::desired_state::Pool;
-use crate::observed_state::PodState;
+use crate::observe::observed_state::PodState;
 use crate::plan::{PlanAction, effective_state, plan};
 use crate::status::{condition, status};
 

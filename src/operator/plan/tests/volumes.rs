@@ -5,10 +5,10 @@
 //! Invariants:
 //! * the capacity is the size from the previous spec.
 //!
-//! See also: successful expansions (`tests/scripts/plan/growth_of_volumes.txt`).
+//! See also: successful expansions (`tests/golden/plan/growth_of_volumes.txt`).
 
 use super::world::World;
-use crate::observed_state::ObservedState;
+use crate::observe::observed_state::ObservedState;
 use crate::plan::{EnsembleView, volume_expansion};
 
 /// Returns an ensemble with volumes of 10Gi, of which one failed to expand to 20Gi, and with `size` in its current spec.

@@ -25,14 +25,14 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde::Deserialize as _;
 
 use super::cluster::Placement;
+use crate::apply::certificates::Certificates;
 use crate::base::{EnsembleConfig, ServerId};
-use crate::certificates::Certificates;
 use crate::crd::{CoordinationEnsemble, EnsembleSpec, EnsembleStatus, PullPolicy};
 use crate::desired_state::{DesiredState, Pool};
 use crate::identity::Identity;
-use crate::member_report::StartMode;
 use crate::object::{ManagedObject, ObjectKey, ObjectKind, Objects};
-use crate::observed_state::{
+use crate::observe::member_report::StartMode;
+use crate::observe::observed_state::{
     ControlAnnotations, ObservedState, PlanState, PodState, PodSummary, PvcSummary, StatefulSetSummary,
 };
 use crate::plan::{Plan, PlanAction, effective_state, plan};

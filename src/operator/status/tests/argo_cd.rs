@@ -5,7 +5,7 @@ use std::io::Write as _;
 use super::newborn;
 use super::scene::StatusFixture;
 use crate::admin::report::SourceReport;
-use crate::member_report::ServingState;
+use crate::observe::member_report::ServingState;
 
 #[test]
 fn statuses_for_the_argo_cd_health_check_are_current() {

@@ -5,8 +5,8 @@ use k8s_openapi::jiff::Timestamp;
 use super::pair;
 use super::scene::{DAY_MS, StatusFixture};
 use crate::admin::report::SaveReport;
-use crate::backup_run::{BackupRun, RunState};
 use crate::object::ObjectKind;
+use crate::observe::backup_run::{BackupRun, RunState};
 use crate::plan::{PlanAction, plan};
 
 const HOUR_MS: i64 = DAY_MS / 24;

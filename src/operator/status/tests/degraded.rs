@@ -3,7 +3,7 @@
 use super::pair;
 use super::scene::{DAY_MS, StatusFixture};
 use crate::base::{MemberRole, ServerId};
-use crate::observed_state::{OomKill, PodState};
+use crate::observe::observed_state::{OomKill, PodState};
 
 /// Records that the server of a pod was OOM-killed just now.
 fn kill(scene: &mut StatusFixture, ordinal: usize, limit: Option<&str>) {

@@ -3,7 +3,7 @@
 use super::pair;
 use super::scene::StatusFixture;
 use crate::base::{Epoch, ServerId};
-use crate::member_report::{DiskState, StartMode};
+use crate::observe::member_report::{DiskState, StartMode};
 use crate::plan::{EnsembleView, PlanAction, max_unavailable, plan};
 use crate::status::condition;
 

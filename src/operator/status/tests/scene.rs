@@ -13,16 +13,16 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use crate::admin::report::PortCertificate;
+use crate::apply::certificates::Certificates;
 use crate::apply::update_certificates;
 use crate::base::{DiskSpace, ServerId, Zxid};
-use crate::certificates::Certificates;
 use crate::crd::{CoordinationEnsemble, EnsembleSpec, EnsembleStatus};
 use crate::desired_state::{DesiredState, Pool};
 use crate::identity::GeneratedSecrets;
-use crate::member_report::{DiskState, MemberReport, Role, ServingState, StartMode};
 use crate::object::{ManagedObject, ObjectKey, ObjectKind, typed};
 use crate::observe::claim_size;
-use crate::observed_state::{
+use crate::observe::member_report::{DiskState, MemberReport, Role, ServingState, StartMode};
+use crate::observe::observed_state::{
     ApplicationIssues, ControlAnnotations, ObservedState, PlanState, PodState, PodSummary, PvcPhase,
     PvcSummary, PvcUsage, StatefulSetSummary,
 };

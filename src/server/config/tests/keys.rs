@@ -16,7 +16,7 @@ const READERS: &[&str] = &[
     include_str!("../ports.rs"),
     include_str!("../storage.rs"),
     include_str!("../tls.rs"),
-    include_str!("../../load.rs"),
+    include_str!("../../startup/load.rs"),
 ];
 
 /// Returns the problems and warnings of a configuration with this key.

@@ -92,7 +92,7 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
             growth_refused: replica.memory.is_growth_refused,
         },
         source: source_report(report),
-        near_limits: report.near_limits.iter().map(crate::limit_monitor::describe).collect(),
+        near_limits: report.near_limits.iter().map(crate::monitors::limit_monitor::describe).collect(),
         standby: zab.standby.as_ref().map(|standby| StandbyMembership {
             content: standby.members.lines().join("\n"),
             source_clients: config.source_clients().iter().map(ToString::to_string).collect(),

@@ -9,7 +9,7 @@
 
 use super::*;
 use crate::sim_disk::CrashLoss;
-use crate::synced_mark::SyncedMark;
+use crate::state::synced_mark::SyncedMark;
 
 /// A txn that fills about a third of a block.
 fn long(zxid: i64) -> Write {

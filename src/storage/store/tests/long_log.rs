@@ -1,7 +1,7 @@
 //! Starts with a log that is longer than the txns that are held back.
 
 use super::*;
-use crate::log_window::HELD_BYTES;
+use crate::startup::log_window::HELD_BYTES;
 use quorate_base::SourceRecord;
 
 const TXN_BYTES: usize = HELD_BYTES / 4;

@@ -3,8 +3,8 @@
 //! See also: damage that the files show by themselves (`damage`).
 
 use super::*;
+use crate::offline::stopped::accept_epoch;
 use crate::offline::{TruncateAt, plan_truncation, truncate_in_place};
-use crate::stopped::accept_epoch;
 use DiskCondition::{Damaged, Empty, Incomplete, LogLost, Restored, Whole, WrongTree};
 use quorate_base::{HistoryId, Lineage, Origin};
 

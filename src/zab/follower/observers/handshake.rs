@@ -9,13 +9,13 @@
 use tracing::info;
 
 use super::ObserverStage;
+use crate::codec::packet::{Packet, QuorateExtension};
 use crate::context::ZabContext;
 use crate::effects::SendOrder;
 use crate::follower::Follower;
-use crate::learner_feed::{send_history, start_sync};
 use crate::membership::Reconfig;
-use crate::packet::{Packet, QuorateExtension};
-use crate::sync_plan::{self, StateSummary, SyncPlan};
+use crate::replication::learner_feed::{send_history, start_sync};
+use crate::replication::sync_plan::{self, StateSummary, SyncPlan};
 use quorate_base::{LinkId, Zxid};
 
 impl Follower {

@@ -17,8 +17,10 @@ use crate::apply::update_certificates;
 use crate::base::{Member, MemberRole, ServerId, Zxid};
 use crate::desired_state::{DesiredState, Pool};
 use crate::object::{ManagedObject, ObjectKey, ObjectKind, typed};
+use crate::observe::observed_state::{
+    ObservedState, PlanState, PodSummary, PvcPhase, PvcUsage, StatefulSetSummary,
+};
 use crate::observe::{claim_size, volume_names};
-use crate::observed_state::{ObservedState, PlanState, PodSummary, PvcPhase, PvcUsage, StatefulSetSummary};
 use crate::plan::view::template_hash;
 use crate::plan::{PlanAction, PodRemoval};
 use crate::render::{DETACHED, MOVING_VOLUMES, STABLE_TEMPLATE};

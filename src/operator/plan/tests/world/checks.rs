@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use super::World;
 use crate::base::ServerId;
 use crate::desired_state::Pool;
-use crate::observed_state::{PodSummary, PvcSummary, PvcUsage};
+use crate::observe::observed_state::{PodSummary, PvcSummary, PvcUsage};
 use crate::plan::{EnsembleView, effective_state};
 
 impl World {

@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 use super::{DataOrigin, Network, World};
 use crate::base::Zxid;
 use crate::identity::GeneratedSecrets;
-use crate::member_report::{DiskState, MemberReport, Role, ServingState};
 use crate::object::ObjectKind;
-use crate::observed_state::{ApplicationIssues, ObservedState, PodState};
+use crate::observe::member_report::{DiskState, MemberReport, Role, ServingState};
+use crate::observe::observed_state::{ApplicationIssues, ObservedState, PodState};
 use crate::plan::tests::cluster::NO_CLASS;
 use crate::secret::SecretContent;
 

@@ -9,12 +9,12 @@
 //! See also: the checks during the faults (`cluster`, `world`), the edits (`tests::hostile`).
 
 use super::World;
+use crate::apply::revalidate::deletes_the_same;
 use crate::base::ServerId;
 use crate::base::rng::Rng;
 use crate::desired_state::DesiredState;
-use crate::observed_state::{ObservedState, PlanState};
+use crate::observe::observed_state::{ObservedState, PlanState};
 use crate::plan::{Plan, PlanAction, effective_state, plan};
-use crate::revalidate::deletes_the_same;
 use crate::status::status;
 
 /// Number of previous states that a cache may still return.

@@ -13,11 +13,11 @@ use k8s_openapi::jiff::Timestamp;
 use serde_json::Value;
 
 use super::{DataOrigin, World, desired};
-use crate::backup_run::{BackupRun, RunState};
-use crate::certificates::Certificates;
+use crate::apply::certificates::Certificates;
 use crate::crd::{EnsemblePhase, EnsembleStatus};
 use crate::object::{ObjectKey, ObjectKind};
-use crate::observed_state::{ControlAnnotations, PlanState, PodSummary};
+use crate::observe::backup_run::{BackupRun, RunState};
+use crate::observe::observed_state::{ControlAnnotations, PlanState, PodSummary};
 use crate::render::TEMPLATE_HASH;
 use crate::status::{ALL_DISKS_LOST, condition};
 

@@ -10,10 +10,10 @@
 use k8s_openapi::api::core::v1::ConfigMap;
 
 use super::World;
-use crate::certificates::TlsSecret;
+use crate::apply::certificates::TlsSecret;
 use crate::desired_state::PeerTlsMode;
 use crate::object::{ObjectKey, ObjectKind};
-use crate::observed_state::PodState;
+use crate::observe::observed_state::PodState;
 use crate::render;
 
 /// Interval at which the kubelet updates the files of a pod, in seconds.

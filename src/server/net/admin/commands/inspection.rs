@@ -20,8 +20,8 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
 use super::{HttpResponse, parameter, refused, snapshot_transfer, success};
+use crate::monitors::session_recorder;
 use crate::net::client::port::{ClientPort, ClientPortContext, ConnectionEntry};
-use crate::session_recorder;
 use quorate_base::{ServerId, SessionId, Zxid};
 use quorate_core::proto::request::WatcherKind;
 use quorate_core::replica::Event;

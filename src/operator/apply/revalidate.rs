@@ -1,0 +1,88 @@
+//! Confirms a deletion by a new plan from the live state, immediately before it.
+//!
+//! Invariants:
+//! * an action is confirmed only if the new plan contains it too, so that every rule of the planner is checked again;
+//! * a confirmation that took longer than [`VALID_FOR`] is invalid.
+//!
+//! See also: the deletion itself (`apply`).
+
+use std::time::Duration;
+
+use k8s_openapi::jiff::Timestamp;
+use kube::api::Api;
+use tokio::time::Instant;
+
+use crate::apply::{ActionExecutor, Error};
+use crate::crd::CoordinationEnsemble;
+use crate::observe::observe;
+use crate::observe::observed_state::ObservedState;
+use crate::plan::{self, PlanAction};
+
+/// Maximum age of the observed state for a deletion. Unreachable members take 2 s of it, the API server the rest.
+pub const VALID_FOR: Duration = Duration::from_secs(5);
+
+/// Confirms an action by reading the resource, its objects, the members' reports and the lease again.
+pub async fn revalidate(performer: &ActionExecutor<'_>, action: &PlanAction) -> Result<ObservedState, Error> {
+    let started = Instant::now();
+    let lease = performer.lease.verify(performer.client);
+    let (lease, observed) = tokio::join!(lease, observe_again(performer));
+    lease.map_err(|_| Error::LeaseNotHeld)?;
+    let observed = observed?;
+
+    // Planning again checks every rule against the live state, without a second copy of the rules here.
+    let plan = plan::plan(performer.desired, "", &observed, Timestamp::now().as_millisecond());
+    if !plan.actions.iter().any(|other| deletes_the_same(action, other)) {
+        return Err(Error::StaleState("the ensemble has changed since the plan was made".to_owned()));
+    }
+
+    if started.elapsed() > VALID_FOR {
+        return Err(Error::StaleState(format!(
+            "revalidating the action took longer than {} s",
+            VALID_FOR.as_secs()
+        )));
+    }
+    Ok(observed)
+}
+
+async fn observe_again(performer: &ActionExecutor<'_>) -> Result<ObservedState, Error> {
+    let (client, desired) = (performer.client, performer.desired);
+    let api = Api::<CoordinationEnsemble>::namespaced(client.clone(), &desired.namespace);
+    let failed =
+        |error| Error::Api { what: "read the ensemble before a deletion".to_owned(), error: Box::new(error) };
+    let resource = api.get(&desired.name).await.map_err(failed)?;
+
+    // The plan's desired state is used again, so it must still belong to the same resource and the same spec.
+    let meta = &resource.metadata;
+    let is_same =
+        meta.uid.as_ref() == Some(&desired.uid) && meta.generation.unwrap_or(0) == desired.generation;
+    if !is_same || meta.deletion_timestamp.is_some() {
+        return Err(Error::StaleState("the resource has changed since the plan was made".to_owned()));
+    }
+
+    let earlier = performer.observed;
+    observe(client, &resource, desired, earlier.memory.clone(), earlier.generated.clone())
+        .await
+        .map_err(failed)
+}
+
+/// Reports whether two actions delete the same pod or object. Their reasons may differ.
+pub fn deletes_the_same(action: &PlanAction, other: &PlanAction) -> bool {
+    match (action, other) {
+        (PlanAction::RestartPod { uid, .. }, PlanAction::RestartPod { uid: other, .. })
+        | (PlanAction::Delete { uid, .. }, PlanAction::Delete { uid: other, .. })
+        | (PlanAction::Recreate { uid, .. }, PlanAction::Recreate { uid: other, .. }) => uid == other,
+        (
+            PlanAction::Create(_)
+            | PlanAction::Apply(_)
+            | PlanAction::Delete { .. }
+            | PlanAction::UpdateCertificates { .. }
+            | PlanAction::Recreate { .. }
+            | PlanAction::Reconfigure { .. }
+            | PlanAction::TransferLeadership { .. }
+            | PlanAction::Drain { .. }
+            | PlanAction::ShedConnections { .. }
+            | PlanAction::RestartPod { .. },
+            _,
+        ) => false,
+    }
+}

@@ -1,0 +1,149 @@
+//! HTTP client of the servers' admin ports.
+//!
+//! Invariants:
+//! * every call has a timeout and a maximum size of the reply;
+//! * the token is never sent to a server with certificates: authentication is by mutual TLS;
+//! * a request for a report has no token, since any pod can have the name and the labels of a member.
+//!
+//! See also: decisions based on reports (`plan`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::body::Bytes;
+use hyper::{Method, Request, StatusCode};
+use serde_json::Value;
+use tokio::net::TcpStream;
+
+use crate::admin::http::{self, AnyStream};
+use crate::apply::certificates::Certificates;
+use crate::desired_state::DesiredState;
+use crate::observe::member_report::MemberReport;
+use crate::observe::observed_state::PodSummary;
+use crate::observe::pod_summary;
+use crate::security::TlsContext;
+use crate::security::certificate::Host;
+
+/// Timeout for reading a member's report.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of a command. A leadership transfer waits until the successor is in sync.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(15);
+/// Maximum size of a reply. A report has a line for each of at most 255 members.
+const ANSWER_BYTES_MAX: usize = 1 << 20;
+
+/// The error of a call.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The server did not reply in time.
+    #[error("no reply in time")]
+    Timeout,
+    #[error("connection: {0}")]
+    Connection(String),
+    /// The certificates for the connection cannot be used.
+    #[error("certificate: {0}")]
+    Certificate(String),
+    /// The server rejected the request with this status and text.
+    #[error("{0}: {1}")]
+    Refused(StatusCode, String),
+    /// The reply is not a valid report.
+    #[error("report: {0}")]
+    Report(String),
+}
+
+/// Address and credentials of a server's admin port.
+#[derive(Clone)]
+pub struct AdminClient {
+    /// Host and port.
+    address: String,
+    proof: AdminCredentials,
+}
+
+/// The operator's credentials for an admin port.
+#[derive(Clone)]
+enum AdminCredentials {
+    Token(String),
+    /// The members' certificate. The server must present it too, and it must be valid for this host.
+    Certificate(Arc<TlsContext>, Host),
+}
+
+impl AdminClient {
+    /// Creates a client without TLS.
+    pub fn plain(address: &str, token: &str) -> AdminClient {
+        AdminClient { address: address.to_owned(), proof: AdminCredentials::Token(token.to_owned()) }
+    }
+
+    /// Creates a client of the server in a pod, with TLS if the pod has certificates.
+    pub fn to_pod(
+        desired: &DesiredState,
+        pod: &PodSummary,
+        token: &str,
+        certificates: &Certificates,
+    ) -> Result<AdminClient, Error> {
+        let address = pod_summary::address(&pod.address, desired.spec.network.ports.admin);
+        if !pod.has_certificates {
+            return Ok(AdminClient::plain(&address, token));
+        }
+
+        let unusable = |reason: &dyn std::fmt::Display| Error::Certificate(reason.to_string());
+        let pair = certificates.pair().ok_or_else(|| unusable(&"the members' certificate is missing"))?;
+        let tls = TlsContext::of_pem(&pair.own, &pair.trusted).map_err(|error| unusable(&error))?;
+        let host = Host::Name(desired.host(pod.pool, pod.ordinal));
+        Ok(AdminClient { address, proof: AdminCredentials::Certificate(Arc::new(tls), host) })
+    }
+}
+
+/// Reads the report of a server.
+pub async fn report(access: AdminClient) -> Result<MemberReport, Error> {
+    let answer = call(access, Method::GET, "/v1/member", Bytes::new(), REPORT_TIMEOUT).await?;
+    MemberReport::parse(&answer).map_err(Error::Report)
+}
+
+/// Sends a command to a server.
+pub async fn command(access: AdminClient, path: &str, body: Value) -> Result<(), Error> {
+    let body = Bytes::from(body.to_string());
+    call(access, Method::POST, path, body, COMMAND_TIMEOUT).await.map(drop)
+}
+
+async fn call(
+    access: AdminClient,
+    method: Method,
+    path: &str,
+    body: Bytes,
+    limit: Duration,
+) -> Result<Bytes, Error> {
+    let needs_credential = method != Method::GET;
+    let mut request = Request::builder()
+        .method(method)
+        .uri(path)
+        .header("host", &access.address)
+        .header("content-type", "application/json");
+    if let (AdminCredentials::Token(token), true) = (&access.proof, needs_credential) {
+        request = request.header("authorization", format!("Bearer {token}"));
+    }
+
+    let exchange = async {
+        let request = request.body(body).map_err(connection_error)?;
+        let reply = http::send(connect(&access).await?, request).await.map_err(connection_error)?;
+        let status = reply.head.status;
+        let body = reply.bytes(ANSWER_BYTES_MAX).await.map_err(connection_error)?;
+        if !status.is_success() {
+            return Err(Error::Refused(status, String::from_utf8_lossy(&body).trim().to_owned()));
+        }
+        Ok(body)
+    };
+    tokio::time::timeout(limit, exchange).await.map_err(|_| Error::Timeout)?
+}
+
+async fn connect(access: &AdminClient) -> Result<AnyStream, Error> {
+    let stream = TcpStream::connect(&access.address).await.map_err(connection_error)?;
+    Ok(match &access.proof {
+        AdminCredentials::Token(_) => Box::new(stream),
+        AdminCredentials::Certificate(tls, host) => {
+            Box::new(tls.connect(stream, std::slice::from_ref(host)).await.map_err(connection_error)?)
+        }
+    })
+}
+
+fn connection_error(error: impl std::fmt::Display) -> Error {
+    Error::Connection(error.to_string())
+}

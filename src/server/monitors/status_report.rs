@@ -1,0 +1,40 @@
+//! Collects the status for four-letter words, commands and metrics. `net::status_report` has its type.
+
+use crate::net::client::port::ClientPort;
+use crate::net::status_report::StatusReport;
+use crate::runtime::peer_transports::PeerTransports;
+use quorate_base::{Millis, ServerId};
+use quorate_core::replica::Replica;
+use quorate_zab::LearnerProgress;
+
+/// Returns the current status. `status_age` is the time since the server's role changed.
+pub fn collect(
+    id: ServerId,
+    replica: &Replica,
+    status_age: Millis,
+    between: Option<&PeerTransports>,
+    clients: &ClientPort,
+) -> StatusReport {
+    let replica_status = replica.inspect();
+    let (digests, quotas) = replica.service().tree.read(|tree| (tree.digests().collect(), tree.quotas()));
+    let link = |learner: &LearnerProgress| {
+        Some((learner.link, between.and_then(|between| between.quorum.traffic(learner.link))?))
+    };
+    let is_lost = replica_status.zab.standby.as_ref().is_some_and(|standby| !standby.is_connected);
+
+    StatusReport {
+        id,
+        status_age,
+        digests,
+        quotas,
+        peers: between.map(|between| between.election.presence().peers()).unwrap_or_default(),
+        links: replica_status.zab.peers.iter().filter_map(link).collect(),
+        replica: replica_status,
+        source: clients.source.borrow().clone(),
+        near_limits: clients.near_limits.borrow().clone(),
+        source_errors: between
+            .filter(|_| is_lost)
+            .map(|between| between.quorum.source_errors())
+            .unwrap_or_default(),
+    }
+}

@@ -1,0 +1,144 @@
+//! Credentials that are replaced while the server runs: TLS stores, SASL users, the password of `super` and the admin
+//! token.
+//!
+//! Invariants:
+//! * if new files are unusable, the server keeps the credentials that it has, and logs a warning unless it is the admin
+//!   token or that password;
+//! * files are read on a blocking thread, so that a volume that hangs delays only these checks.
+//!
+//! See also: the first load (`credentials`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use crate::config;
+use crate::net::admin::AdminToken;
+use crate::net::tls::{PortTls, ServerTls};
+use crate::startup::credentials::{Accounts, Authenticator, read_accounts};
+use crate::startup::load::LoadedConfig;
+use crate::startup::super_user::SuperUser;
+use quorate_security::ReloadResult;
+
+/// Interval of the check for changed files.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Reloads credentials when their files change. Also warns of certificates that have expired and of revocation lists
+/// that expire soon.
+pub struct CredentialWatcher {
+    ports: ServerTls,
+    sasl: Option<(config::Sasl, Authenticator)>,
+    admin_token: Option<Arc<AdminToken>>,
+    super_user: Option<Arc<SuperUser>>,
+    /// Why the SASL users could not be read at the last check, to warn once.
+    last_error: String,
+    /// The remaining days of each port's revocation lists at the last check, to warn once a day.
+    list_days: BTreeMap<&'static str, Option<i64>>,
+}
+
+impl CredentialWatcher {
+    pub fn new(
+        ports: ServerTls,
+        loaded: &LoadedConfig,
+        authenticator: Option<Authenticator>,
+    ) -> CredentialWatcher {
+        CredentialWatcher {
+            ports,
+            sasl: loaded.config.security.sasl.clone().zip(authenticator),
+            admin_token: loaded.admin_token.clone(),
+            super_user: loaded.super_user.clone(),
+            last_error: String::new(),
+            list_days: BTreeMap::new(),
+        }
+    }
+
+    /// Checks the files each second until `stop`.
+    pub async fn run(mut self, stop: CancellationToken) {
+        // Warn once at the start if a certificate has already expired.
+        for (port, tls) in self.ports.each() {
+            if let Some(days) = tls.days_left().filter(|days| *days < 0) {
+                warn!(port, days, "certificate expired; peers reject it");
+            }
+        }
+
+        let check = async {
+            loop {
+                sleep(CHECK_INTERVAL).await;
+                // The watcher moves to a blocking thread and back, since reading a file may hang.
+                let checked = spawn_blocking(move || {
+                    self.check();
+                    self
+                });
+                match checked.await {
+                    Ok(watcher) => self = watcher,
+                    Err(error) => {
+                        return warn!(%error, "credential watcher stopped; changed credentials are ignored until a restart");
+                    }
+                }
+            }
+        };
+        stop.run_until_cancelled(check).await;
+    }
+
+    fn check(&mut self) {
+        for (port, tls) in self.ports.each() {
+            let days_left = tls.revocation_days_left();
+            if self.list_days.insert(port, days_left) != Some(days_left)
+                && let Some(days_left) = days_left
+            {
+                warn!(
+                    port,
+                    days_left,
+                    "revocation list expires soon; its issuer's certificates will then be rejected"
+                );
+            }
+            reload_stores(port, tls);
+        }
+
+        if self.admin_token.as_ref().is_some_and(|token| token.reload()) {
+            info!("admin token replaced");
+        }
+        if self.super_user.as_ref().is_some_and(|user| user.reload()) {
+            info!("password of super replaced");
+        }
+        self.reload_users();
+    }
+
+    fn reload_users(&mut self) {
+        let Some((sasl, Authenticator { users: Some(current), .. })) = &self.sasl else { return };
+
+        let accounts = read_accounts(sasl, None)
+            .and_then(|accounts| accounts.ok_or_else(|| format!("it has no section {}", sasl.section)));
+        match accounts {
+            Ok(Accounts::Users(users)) => {
+                self.last_error.clear();
+                if current.replace(users) {
+                    info!(file = %sasl.file.display(), "SASL users replaced");
+                }
+            }
+            Ok(Accounts::Kerberos { .. }) => {}
+            Err(reason) if reason != self.last_error => {
+                warn!(file = %sasl.file.display(), reason, "new SASL users refused; keeping the old ones");
+                self.last_error = reason;
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+fn reload_stores(port: &str, tls: &PortTls) {
+    let security = tls.security();
+    let Some(stores) = security.tls.filter(|_| security.reloads) else { return };
+    match stores.reload_if_changed() {
+        ReloadResult::Reloaded => info!(port, days_left = tls.days_left(), "certificate replaced"),
+        ReloadResult::Rejected(error) => {
+            warn!(port, %error, "new certificate refused; keeping the old one");
+        }
+        ReloadResult::Unchanged => {}
+    }
+}

@@ -1,0 +1,69 @@
+//! Starts the disk thread, and passes its reports to the event loop, the metrics and the probes.
+//!
+//! See also: when writes go to the thread (`write_scheduler`), files (`storage`).
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use tokio::sync::watch;
+use tracing::{error, warn};
+
+use crate::config::Config;
+use crate::exit::{Failure, WRITE_FAILED};
+use crate::net::admin::health::Health;
+use crate::net::backpressure::Backpressure;
+use crate::net::stats::ServerStats;
+use crate::runtime::disk_queue::DiskQueue;
+use quorate_base::{DiskSpace, Millis, WriteSeq};
+use quorate_storage::{DiskReport, Store};
+
+/// Starts the disk thread. A disk failure ends the process at once, so that nothing is acknowledged after it.
+pub fn start(
+    store: Store,
+    (config, backpressure): (&Config, &Arc<Backpressure>),
+    stats: Arc<ServerStats>,
+    health: Arc<Health>,
+    slow_sync: Arc<AtomicU64>,
+) -> Result<(DiskQueue, watch::Receiver<WriteSeq>, watch::Receiver<DiskSpace>), Failure> {
+    let (durable, receiver) = watch::channel(WriteSeq(0));
+    let (disk_space, disk_space_receiver) = watch::channel(DiskSpace::Enough);
+    let mut synced = WriteSeq(0);
+
+    let report = move |report| match report {
+        DiskReport::Durable { seq, took } => {
+            let millis = Millis::from(took).0;
+            stats.sync_time.observe(millis);
+            stats.write_time.observe(millis);
+            stats.flush_time.observe(millis);
+            stats.batch_size.observe(seq.0 - synced.0);
+            synced = seq;
+
+            if millis >= slow_sync.load(Relaxed) {
+                stats.syncs_slow.add(1);
+                warn!(?took, "slow log sync");
+            }
+
+            // The new value of `durable` wakes the event loop, which may then acknowledge the writes.
+            health.on_durable(seq);
+            durable.send_replace(seq);
+        }
+        DiskReport::FreeSpace(report) => {
+            stats.disk_free.set(report.free_bytes);
+            stats.disk_reserve.set(report.reserve_bytes);
+            disk_space.send_if_modified(|last| std::mem::replace(last, report.room) != report.room);
+        }
+        DiskReport::Failed(failure) => {
+            error!(%failure, "disk failure; stopping the server");
+            eprintln!("quorate server: {failure}");
+            std::process::exit(i32::from(WRITE_FAILED));
+        }
+    };
+
+    let writer = match config.guest {
+        Some(_) => Ok(DiskQueue::discarding(store, report)),
+        None => DiskQueue::start(store, Arc::clone(backpressure), report),
+    };
+    let writer =
+        writer.map_err(|error| Failure::Unexpected(format!("cannot start the disk thread: {error}")))?;
+    Ok((writer, receiver, disk_space_receiver))
+}

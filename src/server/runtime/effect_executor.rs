@@ -1,0 +1,414 @@
+//! Performs the effects of the replica: writes, packets, and messages to clients.
+//!
+//! Invariants:
+//! * effects of one kind begin in the order given, and an iteration of the event loop ends with `flush`;
+//! * nothing here blocks on a peer or a client.
+//!
+//! See also: decisions (`replica`), sockets (`net`), files (`storage`).
+
+mod files;
+mod packets;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::task::TaskTracker;
+use tracing::{debug, info, warn};
+
+use crate::clock;
+use crate::config::Config;
+use crate::monitors::replication_timer::LoggedTxns;
+use crate::net::admin::health::Health;
+use crate::net::client::audit::log_deleted_ephemerals;
+use crate::net::client::port::{ClientPort, Delivery};
+use crate::net::quorum::Outbox;
+use crate::net::stats::ServerStats;
+use crate::runtime::disk_queue::DiskQueue;
+use crate::runtime::listeners::Listeners;
+use crate::runtime::peer_transports::PeerTransports;
+use crate::runtime::write_scheduler::WriteScheduler;
+use crate::startup::configured_membership::ConfiguredMembership;
+use crate::startup::identity::DiskIdentity;
+use quorate_base::{EnsembleConfig, LogThrottle, Millis, ServerId, SourceRecord, Write, WriteSeq};
+use quorate_core::replica::event::{Effect, Event};
+use quorate_core::tree::ExceededLimit;
+use quorate_storage::Snapshots;
+use quorate_zab::effects::ServerState;
+
+/// Minimum interval of log lines about exceeded quotas, as in Apache ZooKeeper. Suppressed lines are counted.
+const QUOTA_LOG_INTERVAL: Millis = Millis(100);
+
+/// The parts that perform effects, besides the disk.
+pub struct ExecutorParts {
+    pub clients: Arc<ClientPort>,
+    /// The transports between servers; `None` for a standalone server.
+    pub peers: Option<PeerTransports>,
+    pub ports: Listeners,
+    /// Progress of the event loop and of the disk, for the probes.
+    pub health: Arc<Health>,
+    pub stats: Arc<ServerStats>,
+    /// The event loop's inbox, for results of background work.
+    pub inbox: mpsc::Sender<Event>,
+    /// The tasks that shutdown waits for.
+    pub tasks: TaskTracker,
+}
+
+/// Packets and messages of one event loop iteration. Delivered together, they cost one lock and one wake-up per
+/// receiver.
+#[derive(Default)]
+struct OutputBatch {
+    packets: Outbox,
+    client_messages: Vec<Delivery>,
+    /// Consecutive proposals of this leader that have the same size, and are not in the statistics yet.
+    proposals: u64,
+    /// The size of each of them.
+    proposal_bytes: usize,
+    /// The last write that `health` knows.
+    written: WriteSeq,
+}
+
+/// Performs the effects of the replica.
+pub struct EffectExecutor {
+    /// Writes on their way to the log.
+    pub writes: WriteScheduler,
+    pub clients: Arc<ClientPort>,
+    /// The transports between servers; `None` for a standalone server.
+    pub peers: Option<PeerTransports>,
+    pub ports: Listeners,
+    /// Progress of the event loop and of the disk, for the probes.
+    pub health: Arc<Health>,
+    /// The role of this server, and when it began.
+    pub status: (ServerState, Millis),
+    /// The last write in the order of effects. It may still be in the batch of `writes`.
+    pub written: WriteSeq,
+    /// The txns among the writes so far.
+    pub logged: LoggedTxns,
+    /// Requesters of the pending leadership transfer.
+    pub transfers: Vec<oneshot::Sender<Result<ServerId, String>>>,
+    batch: OutputBatch,
+    snapshots: Snapshots,
+    stats: Arc<ServerStats>,
+    inbox: mpsc::Sender<Event>,
+    tasks: TaskTracker,
+    /// The identity of the disk; `None` if the configuration names no identity files.
+    pub identity: Option<DiskIdentity>,
+    /// Whether clients are served while this server leads.
+    leader_serves: bool,
+    /// The membership in the configuration, which has the addresses of this server.
+    configured: ConfiguredMembership,
+    /// Whether this is a guest or a standby. They connect to one member after the other, so they log their attempts to
+    /// join only at `debug`.
+    pub is_outsider: bool,
+    /// When this server stopped serving; `None` while it serves.
+    not_serving_since: Option<Millis>,
+    /// Whether read-only clients are served until there is a leader.
+    is_read_only: bool,
+    /// Limits the log lines about exceeded quotas.
+    limits_passed: LogThrottle,
+}
+
+impl EffectExecutor {
+    /// Creates the executor of a server without a leader.
+    pub fn new(
+        writer: DiskQueue,
+        snapshots: Snapshots,
+        parts: ExecutorParts,
+        identity: Option<DiskIdentity>,
+        config: &Config,
+    ) -> EffectExecutor {
+        let ExecutorParts { clients, peers, ports, health, stats, inbox, tasks } = parts;
+        let now = clock::mono();
+        stats.looking.add(u64::from(peers.is_some())); // a member starts in this state, and a standalone server has none
+
+        EffectExecutor {
+            writes: WriteScheduler::new(writer, clients.context.workers.clone()),
+            clients,
+            ports,
+            health,
+            status: (ServerState::Looking, now),
+            written: WriteSeq(0),
+            logged: LoggedTxns::default(),
+            transfers: Vec::new(),
+            batch: OutputBatch::default(),
+            snapshots,
+            peers,
+            stats,
+            inbox,
+            tasks,
+            identity,
+            leader_serves: config.connections.leader_serves,
+            configured: ConfiguredMembership::new(config),
+            is_outsider: config.guest.is_some(),
+            not_serving_since: Some(now),
+            is_read_only: false,
+            limits_passed: LogThrottle::new(QUOTA_LOG_INTERVAL),
+        }
+    }
+
+    /// Starts an effect at once, or adds it to the batch that the next `flush` performs.
+    pub fn perform(&mut self, effect: Effect) {
+        match effect {
+            Effect::Write(seq, write) => self.write(seq, write),
+            Effect::Send(link, packet) => self.send(&[link], &[packet]),
+            Effect::SendAll(links, packets) => self.send(&links, &packets),
+            Effect::SendSnapshot(link, image) => {
+                self.stats.snapshots_sent.add(1);
+                self.with_quorum(|quorum| quorum.send_snapshot(link, image));
+            }
+            Effect::ReadLog(link, position) => self.read_log(link, position),
+            Effect::Vote(to, notification) => {
+                if let Some(peers) = &self.peers {
+                    peers.election.send(to, &notification);
+                }
+            }
+            Effect::Dial(to) => self.with_quorum(|quorum| quorum.dial(to)),
+            Effect::DialMaster(to) => self.with_quorum(|quorum| quorum.dial_master(to)),
+            Effect::DropLink(link) => self.with_quorum(|quorum| quorum.close(link)),
+            Effect::TakeSnapshot(image) => self.take_snapshot(image, None),
+            Effect::MarkCommitted(zxid) => self.snapshots.mark_committed(zxid),
+            Effect::Release(image) => drop(self.tasks.spawn_blocking(move || drop(image))),
+            Effect::SendToClient(conn, message) => {
+                self.batch.client_messages.push(Delivery::One(conn, message))
+            }
+            Effect::Notify(zxid, conns) => self.batch.client_messages.push(Delivery::Notify(zxid, conns)),
+            Effect::Status(status) => {
+                self.flush(); // the new role may close connections that still have replies in the batch
+                self.on_status(status);
+            }
+            Effect::ReadOnly => {
+                info!("no leader: serving read-only clients");
+                self.is_read_only = true;
+                self.clients.serve();
+            }
+            Effect::Ensemble(ensemble) => self.on_ensemble(&ensemble),
+            Effect::QuotaExceeded(limit) => self.on_limit_passed(&limit),
+            Effect::EphemeralsDeleted(deleted) => {
+                drop(self.tasks.spawn_blocking(move || log_deleted_ephemerals(&deleted)))
+            }
+            Effect::TransferFinished(outcome) => {
+                match &outcome {
+                    Ok(leader) => info!(%leader, "leadership transferred"),
+                    Err(reason) => warn!(reason, "leadership transfer failed"),
+                }
+                for requester in self.transfers.drain(..) {
+                    drop(requester.send(outcome.clone())); // the requester may have timed out
+                }
+            }
+        }
+    }
+
+    /// Adds a write to the next batch for the disk.
+    fn write(&mut self, seq: WriteSeq, write: Write) {
+        // Only a server that orders writes makes proposals. The appends of a learner do not count.
+        if let (Write::Append { txn, .. }, ServerState::Leading(_) | ServerState::Standalone) =
+            (&write, self.status.0)
+        {
+            if txn.len() != self.batch.proposal_bytes {
+                self.count_proposals();
+                self.batch.proposal_bytes = txn.len();
+            }
+            self.batch.proposals += 1;
+        }
+
+        // The transports learn a membership when it is written, since a server of a proposed one may lead before the
+        // commit.
+        if let (Some(memberships), Some(peers)) = (memberships(&write, &self.configured.members), &self.peers)
+        {
+            peers.set_members(memberships);
+        }
+
+        // A standby that joins or leaves its source is no longer an outsider.
+        if let Write::Source(record) = &write {
+            self.is_outsider = matches!(**record, SourceRecord::Following { .. });
+        }
+
+        self.written = seq;
+        self.logged.on_write(&write);
+        self.writes.push(seq, write);
+    }
+
+    /// Counts consecutive proposals of one size together, since each access to the counters waits for other processors.
+    fn count_proposals(&mut self) {
+        let count = std::mem::take(&mut self.batch.proposals);
+        if count > 0 {
+            self.stats.proposals.add(count);
+            self.stats.proposal_sizes.observe(self.batch.proposal_bytes);
+        }
+    }
+
+    /// Delivers the batch: packets first, so that other servers work while this one writes, then writes and replies. A
+    /// few writes may be deferred to the next flush. Returns how long the event loop has waited for the disk.
+    ///
+    /// Where the event loop writes inline, the replies go first. They belong to earlier txns, so they need not wait for
+    /// this sync.
+    pub fn flush(&mut self) -> Duration {
+        self.count_proposals();
+        if self.batch.written != self.written {
+            self.batch.written = self.written;
+            self.health.on_write(self.written);
+        }
+
+        // Only a standalone server may wait for its disk. A member has pings and commits to handle meanwhile.
+        if self.peers.is_none() && self.writes.can_write_inline() {
+            self.flush_client_messages();
+            return self.writes.write_inline();
+        }
+
+        // Packets first, so that the peers write while this server does.
+        self.flush_packets();
+
+        // While every worker is busy, a small batch waits for more writes to share its sync.
+        if !self.writes.should_wait() {
+            self.writes.submit();
+        }
+
+        self.flush_client_messages();
+        Duration::ZERO
+    }
+
+    fn flush_client_messages(&mut self) {
+        if !self.batch.client_messages.is_empty() {
+            self.clients.deliver(self.batch.client_messages.drain(..));
+        }
+    }
+
+    /// Logs an exceeded quota, at most once per [`QUOTA_LOG_INTERVAL`].
+    fn on_limit_passed(&mut self, limit: &ExceededLimit) {
+        let Some(suppressed) = self.limits_passed.record(clock::mono()) else { return };
+        let ExceededLimit { quota, measure, limit_kind, limit, amount } = limit;
+        warn!(quota, ?measure, ?limit_kind, limit, amount, suppressed, "quota exceeded");
+    }
+
+    /// Records the new role in the statistics, and starts or stops to serve clients accordingly.
+    fn on_status(&mut self, status: ServerState) {
+        let now = clock::mono();
+        let (previous, since) = self.status;
+        if previous == status {
+            return;
+        }
+
+        self.status = (status, now);
+        let elapsed = now.since(since).0;
+
+        // The time in the previous role is the duration of the election or of the synchronization.
+        match (previous, status) {
+            (ServerState::Looking, _) => self.stats.election_time.observe(elapsed),
+            (_, ServerState::Looking) => self.stats.looking.add(1),
+            (ServerState::Joining(_), ServerState::Following(..)) => {
+                self.stats.follower_sync_time.observe(elapsed)
+            }
+            (ServerState::Joining(_), ServerState::Observing(..)) => {
+                self.stats.observer_sync_time.observe(elapsed)
+            }
+            (_, _) => {}
+        }
+
+        if let Some(peers) = &self.peers {
+            peers.election.presence().on_status(status);
+        }
+
+        // Read-only clients may have seen txns that are never committed, so they must not see the tree of the next
+        // leader.
+        if self.is_read_only && !status.is_leaderless() {
+            self.is_read_only = false;
+            self.clients.close_all();
+        }
+
+        // Without a leader the clients are disconnected, so that they try another server. Read-only mode keeps them.
+        if status.is_serving() {
+            self.on_serving(status, now);
+        } else {
+            self.not_serving_since.get_or_insert(now);
+            if !self.is_read_only {
+                self.clients.close_all();
+            }
+        }
+
+        // Logged last, so that the new role is in effect when the line appears.
+        if self.is_outsider && !previous.is_serving() && !status.is_serving() {
+            debug!(from = ?previous, to = ?status, "server role changed");
+        } else {
+            info!(from = ?previous, to = ?status, "server role changed");
+        }
+    }
+
+    /// Starts to serve clients, unless this server leads and `leaderServes` is off.
+    fn on_serving(&mut self, status: ServerState, now: Millis) {
+        if let Some(since) = self.not_serving_since.take() {
+            self.stats.unavailable_time.observe(now.since(since).0);
+            if let ServerState::Leading(_) = status {
+                self.stats.leader_unavailable_time.observe(now.since(since).0);
+            }
+        }
+
+        // A server that serves has the ensemble's data, so no bootstrap token may apply to its disk again.
+        self.identity.iter_mut().for_each(DiskIdentity::mark_in_sync);
+
+        let leads = matches!(status, ServerState::Leading(_));
+        if leads && !self.leader_serves {
+            self.clients.close_all();
+        } else {
+            self.clients.serve();
+        }
+    }
+
+    fn on_ensemble(&mut self, ensemble: &EnsembleConfig) {
+        info!(version = %ensemble.version, members = %ensemble.lines().join(" "), "effective membership");
+        self.ports.reconfigure(ensemble);
+        if !self.is_outsider {
+            self.configured.warn_if_outgrown(ensemble);
+        }
+    }
+}
+
+/// Returns the memberships whose servers are peers after a write, with the current one first, or `None` if they do not
+/// change.
+fn memberships(write: &Write, configured: &EnsembleConfig) -> Option<Vec<EnsembleConfig>> {
+    match write {
+        Write::Ensemble { current, proposed } => {
+            let texts = [Some(current), proposed.as_ref()].into_iter().flatten();
+            Some(texts.filter_map(|text| EnsembleConfig::parse(text).ok()).collect())
+        }
+        Write::Source(record) => match &**record {
+            SourceRecord::Joined { current, proposed } => {
+                Some(memberships_when_joined(current, proposed.as_ref(), configured))
+            }
+            SourceRecord::Following { .. } => Some(vec![configured.clone()]),
+            SourceRecord::Left(_) => None,
+        },
+        Write::Append { .. }
+        | Write::Epochs(_)
+        | Write::Truncate(_)
+        | Write::Replace { .. }
+        | Write::State(_) => None,
+    }
+}
+
+/// Returns the memberships of a joined standby. Its own gets the source's version, since older ones are not watched.
+pub fn memberships_when_joined(
+    current: &EnsembleConfig,
+    proposed: Option<&EnsembleConfig>,
+    own: &EnsembleConfig,
+) -> Vec<EnsembleConfig> {
+    let own = EnsembleConfig { version: current.version, ..own.clone() };
+    [Some(current), proposed, Some(&own)].into_iter().flatten().cloned().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_base::Epochs;
+
+    #[test]
+    fn addresses_of_a_proposed_membership_are_known_before_it_is_effective() {
+        let (one, two) = ("server.1=one:2888:3888:participant", "server.2=two:2888:3888:participant");
+        let current = format!("{one}\nversion=1");
+        let proposed = Some(format!("{one}\n{two}\nversion=2"));
+        let found = memberships(&Write::Ensemble { current, proposed }, &EnsembleConfig::default())
+            .expect("memberships");
+        let ids = |ensemble: &EnsembleConfig| ensemble.members.keys().map(|id| id.0).collect::<Vec<_>>();
+        assert_eq!(found.iter().map(ids).collect::<Vec<_>>(), [vec![1], vec![1, 2]], "the current one first");
+        assert_eq!(memberships(&Write::Epochs(Epochs::default()), &found[0]), None);
+    }
+}

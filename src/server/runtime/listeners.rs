@@ -1,0 +1,570 @@
+//! The listeners of a server. They move when a reconfig changes their addresses.
+//!
+//! Invariants:
+//! * the ports are bound before a file changes, and connections are accepted only once the data is loaded;
+//! * a name is listened on at every address that it has;
+//! * a port that moves is open at its new address before the old one is closed;
+//! * a port that cannot move is retried until it can, while the server continues.
+//!
+//! See also: the connections themselves (`net`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use nix::errno::Errno;
+use tokio::net::{TcpListener, TcpSocket, lookup_host};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::{info, warn};
+
+use crate::config::{Config, ConfigError, ListenAddress, MemberSettings, ServerMode};
+use crate::exit::{Failure, PortKind};
+use crate::net::client::accept::ClientListener;
+use crate::net::client::port::ClientPort;
+use crate::runtime::peer_transports::PeerTransports;
+use quorate_base::{Address, EnsembleConfig, MemberRole};
+
+/// Default backlog of a listener: Linux's usual maximum. With ZooKeeper's 50, thousands of clients that reconnect after
+/// an election lose packets, and wait for a second or more.
+const BACKLOG: u32 = 4_096;
+/// Time between attempts to bind a port.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The open ports of this server.
+pub struct Listeners {
+    config: Config,
+    acceptors: Acceptors,
+    open: BTreeMap<(PortKind, Address), ListenerHandle>,
+    tasks: TaskTracker,
+    stop: CancellationToken,
+}
+
+/// A listener, or the attempts to open it.
+#[derive(Clone)]
+struct ListenerHandle {
+    /// Closes the listener, or ends the attempts.
+    stop: CancellationToken,
+    is_open: Arc<AtomicBool>,
+}
+
+impl ListenerHandle {
+    /// Starts to accept connections, and marks the port as open.
+    fn accept(&self, kind: PortKind, listeners: Vec<TcpListener>, acceptors: &Acceptors) {
+        acceptors.accept(kind, listeners, &self.stop);
+        self.is_open.store(true, Ordering::Release);
+    }
+}
+
+/// The addresses of a port, each with its sockets or the reason why it has none.
+type BindOutcomes = Vec<(Address, io::Result<Vec<TcpSocket>>)>;
+
+/// Bound ports. No other process can use them, and they refuse connections until [`Listeners::open`].
+pub struct BoundPorts(BTreeMap<PortKind, BindOutcomes>);
+
+/// Socket options of a listener.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct ListenOptions {
+    /// Maximum number of connections that wait to be accepted.
+    backlog: u32,
+    /// Whether the kernel probes idle connections.
+    keep_alive: bool,
+}
+
+impl Default for ListenOptions {
+    fn default() -> ListenOptions {
+        ListenOptions { backlog: BACKLOG, keep_alive: false }
+    }
+}
+
+/// The parts of the server that accept the connections of its ports.
+#[derive(Clone)]
+struct Acceptors {
+    clients: Arc<ClientPort>,
+    /// `None` for a standalone server.
+    peers: Option<PeerTransports>,
+}
+
+impl BoundPorts {
+    /// Binds every port of this server. For a port with several addresses, one that can be bound is enough.
+    pub async fn bind(config: &Config, ensemble: &EnsembleConfig) -> Result<BoundPorts, Failure> {
+        let mut ports = BoundPorts(BTreeMap::new());
+        ports.bind_missing(config, ensemble).await?;
+        Ok(ports)
+    }
+
+    /// Binds the ports that are not bound yet, and releases those whose addresses have changed.
+    async fn bind_missing(&mut self, config: &Config, ensemble: &EnsembleConfig) -> Result<(), Failure> {
+        let desired = desired(config, ensemble);
+        self.0.retain(|kind, outcomes| {
+            desired.get(kind).is_some_and(|addresses| outcomes.iter().map(|(at, _)| at).eq(addresses))
+        });
+
+        for (kind, addresses) in desired {
+            if addresses.is_empty() || self.0.contains_key(&kind) {
+                continue;
+            }
+
+            // `electionPortBindRetry` applies to the ports between servers. The others fail at the first attempt.
+            let attempts = match (&config.mode, kind) {
+                (ServerMode::Ensemble(mode), PortKind::Quorum | PortKind::Election) => {
+                    mode.election.bind_tries
+                }
+                (_, _) => 1,
+            };
+            self.0.insert(kind, bind_with_retries(kind, &addresses, options(config, kind), attempts).await?);
+        }
+        Ok(())
+    }
+}
+
+impl Listeners {
+    /// Creates the listeners without opening any.
+    pub fn new(
+        config: &Config,
+        clients: &Arc<ClientPort>,
+        peers: Option<PeerTransports>,
+        tasks: &TaskTracker,
+        stop: &CancellationToken,
+    ) -> Listeners {
+        Listeners {
+            config: config.clone(),
+            acceptors: Acceptors { clients: Arc::clone(clients), peers },
+            open: BTreeMap::new(),
+            tasks: tasks.clone(),
+            stop: stop.clone(),
+        }
+    }
+
+    /// Opens every port of the effective membership, which may differ from the one whose ports were bound. For a port
+    /// with several addresses, one open listener is enough; the others are retried in the background.
+    pub async fn open(&mut self, ensemble: &EnsembleConfig, mut ports: BoundPorts) -> Result<(), Failure> {
+        ports.bind_missing(&self.config, ensemble).await?;
+        for (kind, outcomes) in ports.0 {
+            for (at, outcome) in outcomes {
+                let Ok(sockets) = outcome else {
+                    self.retry_in_background(kind, at, Vec::new());
+                    continue;
+                };
+                let listeners = start_listening(sockets, options(&self.config, kind))
+                    .map_err(|source| Failure::Port { kind, at: at.clone(), source })?;
+
+                info!(%kind, at = %bound(&listeners), "listening");
+                let handle = self.add(kind, at);
+                handle.accept(kind, listeners, &self.acceptors);
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves the ports whose addresses differ in the new membership. A port closes its old addresses only when one of
+    /// the new ones is open, so that the server stays reachable if it cannot bind them yet.
+    pub fn reconfigure(&mut self, ensemble: &EnsembleConfig) {
+        // Forget the listeners that were closed since the last change.
+        self.open.retain(|_, handle| !handle.stop.is_cancelled());
+        for (kind, addresses) in desired(&self.config, ensemble) {
+            let obsolete =
+                self.open.iter().filter(|((open_kind, at), _)| *open_kind == kind && !addresses.contains(at));
+            let obsolete: Vec<(Address, ListenerHandle)> =
+                obsolete.map(|((_, at), handle)| (at.clone(), handle.clone())).collect();
+
+            // A port is served if one of its new addresses is open already, or if it should have none.
+            let handle_of = |at: &Address| self.open.get(&(kind, at.clone()));
+            let is_open =
+                |at: &Address| handle_of(at).is_some_and(|handle| handle.is_open.load(Ordering::Acquire));
+            let is_served = addresses.is_empty() || addresses.iter().any(is_open);
+            let new =
+                addresses.iter().filter(|at| if is_served { handle_of(at).is_none() } else { !is_open(at) });
+            let new: Vec<Address> = new.cloned().collect();
+
+            // Otherwise the old addresses stay open, and the task that opens a new one closes them.
+            if is_served {
+                for (at, handle) in &obsolete {
+                    info!(%kind, %at, "closing port");
+                    handle.stop.cancel();
+                }
+            }
+
+            for at in new {
+                // A pending attempt starts over: its task has the list of addresses to close, which has changed.
+                match self.open.get(&(kind, at.clone())) {
+                    Some(handle) => handle.stop.cancel(),
+                    None => info!(%kind, %at, "moving port"),
+                }
+                let obsolete = obsolete.iter().map(|(_, handle)| handle.stop.clone());
+                self.retry_in_background(kind, at, obsolete.collect());
+            }
+        }
+    }
+
+    /// Stops accepting clients.
+    pub fn close_clients(&mut self) {
+        let is_of_clients = |kind| matches!(kind, PortKind::Client | PortKind::SecureClient);
+        let clients = self.open.iter().filter(|((kind, _), _)| is_of_clients(*kind));
+        clients.for_each(|(_, handle)| handle.stop.cancel());
+    }
+
+    /// Adds the handle of an address whose listener is not open yet.
+    fn add(&mut self, kind: PortKind, at: Address) -> ListenerHandle {
+        let handle = ListenerHandle { stop: self.stop.child_token(), is_open: Arc::default() };
+        self.open.insert((kind, at), handle.clone());
+        handle
+    }
+
+    /// Tries to listen until it succeeds, and then closes the listeners that this one replaces.
+    fn retry_in_background(&mut self, kind: PortKind, at: Address, replaced: Vec<CancellationToken>) {
+        let (options, handle) = (options(&self.config, kind), self.add(kind, at.clone()));
+        let acceptors = self.acceptors.clone();
+        self.tasks.spawn(async move {
+            // Only the first failure is logged.
+            let mut is_logged = false;
+            let listeners = loop {
+                match listen(&at, options).await {
+                    Ok(listeners) => break listeners,
+                    Err(error) if !is_logged => warn!(%kind, %at, %error, "cannot listen yet"),
+                    Err(_) => {}
+                }
+                is_logged = true;
+                if handle.stop.run_until_cancelled(sleep(RETRY_INTERVAL)).await.is_none() {
+                    return;
+                }
+            };
+
+            info!(%kind, at = %bound(&listeners), "listening");
+            handle.accept(kind, listeners, &acceptors);
+
+            // Only now, so that the port is never closed at both addresses.
+            replaced.iter().for_each(CancellationToken::cancel);
+        });
+    }
+}
+
+/// Returns the addresses on which each port should listen: a server may have several, and none for a port that should
+/// be closed.
+fn desired(config: &Config, ensemble: &EnsembleConfig) -> BTreeMap<PortKind, Vec<Address>> {
+    let mut desired = BTreeMap::new();
+    let member = ensemble.members.get(&config.id());
+
+    // For the client ports, the address in the membership takes precedence over the static setting.
+    let address = member.and_then(|member| member.client.clone());
+    let client = address.or_else(|| config.client.as_ref().map(address_of));
+
+    // The client port of a guest is opened earlier, by the proxy.
+    if let Some(at) = client.filter(|_| config.guest.is_none()) {
+        desired.insert(PortKind::Client, vec![any_if_v4_any(at)]);
+    }
+    let address = member.and_then(|member| member.secure_client.clone());
+    if let Some(at) = address.or_else(|| config.security.secure_client.as_ref().map(address_of)) {
+        desired.insert(PortKind::SecureClient, vec![any_if_v4_any(at)]);
+    }
+
+    let ServerMode::Ensemble(mode) = &config.mode else { return desired };
+
+    // A server that was removed from the membership keeps the ports of its configured line.
+    let Some(member) = member.or_else(|| mode.members.members.get(&mode.id)) else { return desired };
+
+    desired.insert(PortKind::Quorum, listen_addresses(mode, member.quorum()));
+    desired.insert(PortKind::Election, listen_addresses(mode, member.election()));
+
+    // Only a voter serves observers. For any other member the empty list closes the port.
+    if let Some(master) = mode.observer_master {
+        let serves = member.role == MemberRole::Participant;
+        let addresses = if serves { listen_addresses(mode, member.at_port(master.port)) } else { Vec::new() };
+        desired.insert(PortKind::ObserverMaster, addresses);
+    }
+    desired
+}
+
+fn options(config: &Config, kind: PortKind) -> ListenOptions {
+    let default = ListenOptions::default();
+    match (kind, &config.mode) {
+        (PortKind::Client | PortKind::SecureClient, _) => ListenOptions {
+            backlog: u32::try_from(config.connections.backlog).unwrap_or(default.backlog),
+            keep_alive: config.connections.keep_alive,
+        },
+        (PortKind::Election, ServerMode::Ensemble(mode)) => {
+            ListenOptions { keep_alive: mode.election.keep_alive, ..default }
+        }
+        (_, _) => default,
+    }
+}
+
+impl Acceptors {
+    /// Accepts the connections of a port's listeners until `stop`.
+    fn accept(&self, kind: PortKind, listeners: Vec<TcpListener>, stop: &CancellationToken) {
+        for listener in listeners {
+            let stop = stop.clone();
+            match (kind, &self.peers) {
+                (PortKind::Client, _) => self.clients.listen(listener, ClientListener::Standard, stop),
+                (PortKind::SecureClient, _) => self.clients.listen(listener, ClientListener::Secure, stop),
+                (PortKind::Quorum, Some(peers)) => peers.quorum.listen(listener, stop),
+                (PortKind::ObserverMaster, Some(peers)) => peers.quorum.listen_for_observers(listener, stop),
+                (PortKind::Election, Some(peers)) => peers.election.listen(listener, stop),
+                (PortKind::Quorum | PortKind::ObserverMaster | PortKind::Election, None)
+                | (PortKind::Admin | PortKind::Metrics | PortKind::SecureMetrics, _) => {
+                    unreachable!(
+                        "a standalone server has no peer ports, and `net::admin` accepts for HTTP ports"
+                    )
+                }
+            }
+        }
+    }
+}
+
+/// Binds the addresses of a port. At least one must succeed within `attempts_max` attempts, where 0 means no limit.
+async fn bind_with_retries(
+    kind: PortKind,
+    addresses: &[Address],
+    options: ListenOptions,
+    attempts_max: u32,
+) -> Result<BindOutcomes, Failure> {
+    for attempt in 1_u32.. {
+        let mut outcomes = Vec::new();
+        for at in addresses {
+            outcomes.push((at.clone(), bind(at, options).await));
+        }
+
+        // One address is enough. The caller retries the others in the background.
+        if outcomes.iter().any(|(_, outcome)| outcome.is_ok()) {
+            return Ok(outcomes);
+        }
+
+        for (at, outcome) in outcomes {
+            let Err(source) = outcome else { continue };
+            if attempt == attempts_max {
+                return Err(Failure::Port { kind, at, source });
+            }
+            warn!(%kind, %at, error = %source, "cannot listen yet");
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+    unreachable!("there is no last attempt without a limit")
+}
+
+/// Opens a port whose address does not depend on the membership.
+pub async fn open(kind: PortKind, listen: &ListenAddress) -> Result<Vec<TcpListener>, Failure> {
+    let at = address_of(listen);
+    let listeners = self::listen(&at, ListenOptions::default()).await;
+    let listeners = listeners.map_err(|source| Failure::Port { kind, at: at.clone(), source })?;
+    info!(%kind, at = %bound(&listeners), "listening");
+    Ok(listeners)
+}
+
+/// Binds the addresses of a host name, and listens on them.
+async fn listen(at: &Address, options: ListenOptions) -> io::Result<Vec<TcpListener>> {
+    start_listening(bind(at, options).await?, options)
+}
+
+fn start_listening(sockets: Vec<TcpSocket>, options: ListenOptions) -> io::Result<Vec<TcpListener>> {
+    let listen = |socket: TcpSocket| {
+        // Set only now, because bound sockets with this option would share the address. Accepted connections inherit
+        // it, so that a restarted server can bind the port while they are in TIME_WAIT.
+        socket.set_reuseaddr(true)?;
+        socket.listen(options.backlog)
+    };
+    sockets.into_iter().map(listen).collect()
+}
+
+/// Binds the addresses of a host name, IPv4 first.
+async fn bind(at: &Address, options: ListenOptions) -> io::Result<Vec<TcpSocket>> {
+    // With port 0 the system chooses a port for one address, which may be in use on another.
+    let sockets_max = if at.host == UNSPECIFIED || at.port == 0 { 1 } else { usize::MAX };
+    bind_all(&addresses_of(at).await?, sockets_max, options)
+}
+
+/// Binds the addresses, up to `sockets_max`. Skips addresses that this machine does not have, unless it has none of
+/// them.
+fn bind_all(
+    addresses: &[SocketAddr],
+    sockets_max: usize,
+    options: ListenOptions,
+) -> io::Result<Vec<TcpSocket>> {
+    let mut sockets = Vec::new();
+    let mut missing = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    for address in addresses {
+        if sockets.len() == sockets_max {
+            break;
+        }
+        match bind_one(*address, options) {
+            Ok(socket) => sockets.push(socket),
+            Err(error) if is_missing(&error) => missing = error,
+            Err(error) => return Err(error),
+        }
+    }
+    if sockets.is_empty() { Err(missing) } else { Ok(sockets) }
+}
+
+fn bind_one(address: SocketAddr, options: ListenOptions) -> io::Result<TcpSocket> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    // Accepted sockets inherit this on Linux.
+    socket.set_keepalive(options.keep_alive)?;
+    // The first attempt is without SO_REUSEADDR: sockets with it could share the address until one of them listens, and
+    // a second server could start while this one loads its data. The second attempt succeeds despite the closed
+    // connections of an earlier process.
+    if socket.bind(address).is_err() {
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+    }
+    Ok(socket)
+}
+
+/// Returns whether this machine lacks an address, or its whole family.
+fn is_missing(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::AddrNotAvailable
+        || error.raw_os_error() == Some(Errno::EAFNOSUPPORT as i32)
+}
+
+/// Returns every address of a host, IPv4 first, as Java does.
+async fn addresses_of(at: &Address) -> io::Result<Vec<SocketAddr>> {
+    if at.host == UNSPECIFIED {
+        // An IPv6 socket accepts IPv4, too. The IPv4 address is for machines without IPv6.
+        let any = [IpAddr::from(Ipv6Addr::UNSPECIFIED), IpAddr::from(Ipv4Addr::UNSPECIFIED)];
+        return Ok(any.map(|address| SocketAddr::new(address, at.port)).to_vec());
+    }
+
+    // An IPv6 address with a scope, such as `fe80::1%eth0`.
+    if let Some((address, scope)) = at.host.split_once('%')
+        && let Ok(address) = address.parse()
+    {
+        return Ok(vec![SocketAddrV6::new(address, at.port, 0, scope_of(scope)?).into()]);
+    }
+
+    let mut addresses: Vec<SocketAddr> = lookup_host((at.host.as_str(), at.port)).await?.collect();
+    addresses.sort_by_key(SocketAddr::is_ipv6);
+    addresses.dedup();
+    Ok(addresses)
+}
+
+/// Returns the index of an interface, which may be given by its name.
+fn scope_of(scope: &str) -> io::Result<u32> {
+    if let Ok(number) = scope.parse() {
+        return Ok(number);
+    }
+    let table = std::fs::read_to_string("/proc/net/if_inet6").unwrap_or_default();
+    number_of(scope, &table).ok_or_else(|| {
+        let text = format!("no interface {scope:?} has an IPv6 address");
+        io::Error::new(io::ErrorKind::AddrNotAvailable, text)
+    })
+}
+
+/// Finds the index of an interface in Linux's table of IPv6 addresses: the second field of the line that ends in its
+/// name.
+fn number_of(interface: &str, table: &str) -> Option<u32> {
+    table.lines().find_map(|line| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let number = fields.get(1).filter(|_| fields.last() == Some(&interface))?;
+        u32::from_str_radix(number, 16).ok()
+    })
+}
+
+/// Returns the addresses of open listeners, for the log: a configured name may resolve to unexpected ones, and with
+/// port 0 the system chooses the port.
+fn bound(listeners: &[TcpListener]) -> String {
+    let addresses = listeners.iter().filter_map(|listener| listener.local_addr().ok());
+    addresses.map(|address| address.to_string()).collect::<Vec<_>>().join(",")
+}
+
+/// Every address of this machine, of both families.
+const UNSPECIFIED: &str = "::";
+
+/// Returns the address that a setting names.
+fn address_of(listen: &ListenAddress) -> Address {
+    Address { host: listen.host.clone().unwrap_or_else(|| UNSPECIFIED.to_owned()), port: listen.port }
+}
+
+/// Replaces `0.0.0.0` by `::`. Servers write `0.0.0.0` for a line with only a port, and such a port includes IPv6.
+fn any_if_v4_any(at: Address) -> Address {
+    if at.host == "0.0.0.0" { Address { host: UNSPECIFIED.to_owned(), port: at.port } } else { at }
+}
+
+/// Returns the addresses on which a port between servers listens.
+fn listen_addresses(mode: &MemberSettings, addresses: Vec<Address>) -> Vec<Address> {
+    if !mode.listen_on_all {
+        return addresses;
+    }
+    let wildcards = addresses.into_iter().map(|at| Address { host: UNSPECIFIED.to_owned(), ..at });
+    wildcards.collect::<BTreeSet<Address>>().into_iter().collect()
+}
+
+/// Rejects an id that no membership contains: the disk, or `myid`, belongs to another server.
+pub fn check_named(config: &Config, ensemble: &EnsembleConfig) -> Result<(), Failure> {
+    let ServerMode::Ensemble(mode) = &config.mode else { return Ok(()) };
+    let is_named = [ensemble, &mode.members].iter().any(|ensemble| ensemble.members.contains_key(&mode.id));
+    // A standby without members will be standalone.
+    if is_named || config.guest.is_some() || mode.members.members.is_empty() {
+        return Ok(());
+    }
+    let location = config.data_dir.join("myid").display().to_string();
+    let expected = "the id of a server that has a server.N line";
+    Err(ConfigError::new(location, "myid", Some(&mode.id.to_string()), expected).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The addresses of sockets, or the kind of the error.
+    fn socket_addresses(bound: io::Result<Vec<TcpSocket>>) -> Result<Vec<SocketAddr>, io::ErrorKind> {
+        let address = |socket: &TcpSocket| socket.local_addr().expect("it is bound");
+        bound.map(|listeners| listeners.iter().map(address).collect()).map_err(|error| error.kind())
+    }
+
+    #[tokio::test]
+    async fn every_address_of_a_name_is_listened_on() {
+        let free = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let port = free.local_addr().expect("it is bound").port();
+        drop(free);
+        // The last is for documents: no machine has it.
+        let [one, two, none] = ["127.0.0.1", "127.0.0.2", "192.0.2.1"]
+            .map(|address| SocketAddr::new(address.parse().expect("an address"), port));
+        let every = ListenOptions::default();
+        assert_eq!(socket_addresses(bind_all(&[one, none, two], 3, every)), Ok(vec![one, two]));
+        let sockets = bind_all(&[one, two], 2, every).expect("they are free");
+        let shown =
+            start_listening(sockets, every).map(|listeners| bound(&listeners)).expect("they are bound");
+        assert_eq!(shown, format!("127.0.0.1:{port},127.0.0.2:{port}"), "the log names what is open");
+        assert_eq!(socket_addresses(bind_all(&[none, one, two], 1, every)), Ok(vec![one]));
+        assert_eq!(socket_addresses(bind_all(&[none], 1, every)), Err(io::ErrorKind::AddrNotAvailable));
+        let _other = std::net::TcpListener::bind(two).expect("it is free again");
+        assert_eq!(
+            socket_addresses(bind_all(&[one, two], 2, every)),
+            Err(io::ErrorKind::AddrInUse),
+            "one address in use is an error"
+        );
+    }
+
+    #[tokio::test]
+    async fn bound_port_refuses_connections_and_other_binds_until_it_listens() {
+        let options = ListenOptions::default();
+        let at = SocketAddr::new(IpAddr::from(Ipv4Addr::LOCALHOST), 0);
+        let sockets = bind_all(&[at], 1, options).expect("a free port");
+        let at = sockets[0].local_addr().expect("it is bound");
+        let kind = |error: io::Error| error.kind();
+        assert_eq!(std::net::TcpListener::bind(at).map_err(kind).err(), Some(io::ErrorKind::AddrInUse));
+        assert_eq!(
+            std::net::TcpStream::connect(at).map_err(kind).err(),
+            Some(io::ErrorKind::ConnectionRefused)
+        );
+        let _listeners = start_listening(sockets, options).expect("the port is bound");
+        std::net::TcpStream::connect(at).expect("it is open");
+    }
+
+    #[tokio::test]
+    async fn address_may_name_its_interface() {
+        let addresses = async |host: &str| addresses_of(&Address { host: host.to_owned(), port: 7 }).await;
+        let scope = async |host: &str| match addresses(host).await.expect(host)[..] {
+            [SocketAddr::V6(address)] => address.scope_id(),
+            ref other => panic!("{other:?}"),
+        };
+        assert_eq!([scope("fe80::1%3").await, scope("::1").await], [3, 0]);
+        let error = addresses("fe80::1%none").await.expect_err("there is no such interface");
+        assert_eq!(error.to_string(), "no interface \"none\" has an IPv6 address");
+        let table = "00000000000000000000000000000001 01 80 10 80       lo\n\
+                     fe800000000000000000000000000001 0c 40 20 80     eth0\n";
+        assert_eq!(["lo", "eth0", "eth"].map(|name| number_of(name, table)), [Some(1), Some(12), None]);
+    }
+}

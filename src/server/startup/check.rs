@@ -1,0 +1,105 @@
+//! `quorate server --check`: checks whether a start would succeed.
+//!
+//! Invariants:
+//! * no file is created, changed or locked, and no port is opened, so that a server may run meanwhile.
+//!
+//! See also: the meaning of settings (`config`).
+
+use std::io::{self, Write as _};
+use std::path::Path;
+
+use nix::unistd::{AccessFlags, access};
+
+use crate::ServerArgs;
+use crate::config::ConfigError;
+use crate::exit::Failure;
+use crate::runtime::listeners;
+use crate::startup::load::{LoadedConfig, load};
+use crate::startup::membership::layout_of;
+use quorate_base::{EnsembleConfig, ServerId, SourceRecord};
+use quorate_storage::inspect::check_dirs;
+use quorate_storage::stopped::stored_membership;
+use quorate_storage::{Error, FileSystem, Layout, Options, source_record};
+use quorate_zab::NO_SOURCE;
+
+/// Checks the configuration, and prints notes and warnings if it can be used.
+pub fn run(args: &ServerArgs) -> Result<(), Failure> {
+    let loaded = load(args)?;
+    let layout = layout_of(&loaded);
+    check_directories(&loaded, &layout).map_err(|failure| failure.with_setting(&loaded.raw, ServerId(0)))?;
+
+    // Without reconfig the configured membership takes precedence over the stored one.
+    let stored =
+        stored_membership(&FileSystem, &layout)?.current.filter(|_| loaded.config.changes.reconfig_enabled);
+    let stored = stored.and_then(|(text, _)| EnsembleConfig::parse(&text).ok()).unwrap_or_default();
+    listeners::check_named(&loaded.config, &stored)?;
+    check_client_port(&loaded, &stored)?;
+
+    // A standby whose settings no longer name its source can start, so this is only a warning.
+    let is_following =
+        matches!(source_record(&FileSystem, &layout), Ok(Some(SourceRecord::Following { .. })));
+    let no_source = (is_following && loaded.config.source.is_none()).then(|| NO_SOURCE.to_owned());
+
+    let mut text = String::new();
+    for line in loaded.notes.iter().chain(&loaded.warnings).chain(&no_source) {
+        text += &format!("{line}\n");
+    }
+    text += "configuration is valid\n";
+    let written = io::stdout().write_all(text.as_bytes());
+    written.map_err(|error| Failure::Unexpected(format!("cannot write to standard output: {error}")))
+}
+
+/// Checks the data directories as a start does, but does not create them.
+fn check_directories(loaded: &LoadedConfig, layout: &Layout) -> Result<(), Failure> {
+    let dir_autocreate = loaded.config.storage.create_directories;
+    check_dirs(&FileSystem, layout, &Options { dir_autocreate, ..Options::default() })?;
+
+    let [snapshots, logs] = [&layout.data_dir, &layout.log_dir].map(|dir| dir.join("version-2"));
+    check_writable(&snapshots)?;
+    check_writable(&logs)?;
+
+    if snapshots != logs {
+        // With identity files, the start moves the log to its directory.
+        if loaded.config.identity.is_none() {
+            refuse_misplaced(&snapshots, "log.", &logs)?;
+        }
+        refuse_misplaced(&logs, "snapshot.", &snapshots)?;
+    }
+    Ok(())
+}
+
+/// Returns an error if `dir` has a file that belongs in the directory `expected`, which may not exist yet.
+fn refuse_misplaced(dir: &Path, prefix: &str, expected: &Path) -> Result<(), Failure> {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    match entries.map(|entry| entry.path()).find(|path| has_prefix(path, prefix)) {
+        Some(path) => Err(Error::Misplaced { path, expected: expected.to_owned() }.into()),
+        None => Ok(()),
+    }
+}
+
+fn has_prefix(path: &Path, prefix: &str) -> bool {
+    path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(prefix))
+}
+
+/// Returns an error if a start could not create files in `dir`, or not create `dir` itself.
+pub fn check_writable(dir: &Path) -> Result<(), Failure> {
+    let failure = |source| Failure::File { path: dir.to_owned(), source };
+    let nearest = dir.ancestors().find(|dir| dir.exists()).unwrap_or(dir);
+    if !nearest.is_dir() {
+        return Err(failure(io::ErrorKind::NotADirectory.into()));
+    }
+    access(nearest, AccessFlags::W_OK | AccessFlags::X_OK).map_err(|error| failure(error.into()))
+}
+
+/// Returns an error if no client could reach the server: neither the settings nor its line of the membership have a
+/// port.
+fn check_client_port(loaded: &LoadedConfig, stored: &EnsembleConfig) -> Result<(), Failure> {
+    let own_member = stored.members.get(&loaded.config.id());
+    let is_in_membership =
+        own_member.is_some_and(|member| member.client.is_some() || member.secure_client.is_some());
+    if is_in_membership || loaded.config.client.is_some() || loaded.config.security.secure_client.is_some() {
+        return Ok(());
+    }
+    let file = Some(loaded.raw.file()).filter(|file| !file.is_empty()).unwrap_or("command line");
+    Err(ConfigError::new(file, "clientPort", None, "a port for clients, such as 2181").into())
+}

@@ -1,0 +1,489 @@
+//! Runs one server, from its configuration to its end.
+//!
+//! Invariants:
+//! * configuration, ports, identity and data are checked in this order, and the first error ends the start;
+//! * no file changes before the ports are bound;
+//! * tasks end before the runtime.
+//!
+//! See also: the event loop (`event_loop`), stopping in order (`stop`).
+
+use std::collections::VecDeque;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
+
+use tokio::runtime::{Handle, Runtime};
+use tokio::signal::unix::Signal;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::{error, info, warn};
+
+use crate::config::{EmptyDiskVote, ListenAddress, ServerMode};
+use crate::exit::{Failure, PortKind};
+use crate::net::admin::health::Health;
+use crate::net::admin::runtime_config::RuntimeConfig;
+use crate::net::admin::{self, AdminContext, DiskInfo, HttpPort};
+use crate::net::backpressure::Backpressure;
+use crate::net::client::audit::{self, AuditResult};
+use crate::net::client::ensemble_proxy::EnsembleProxy;
+use crate::net::client::four_letter::config::FourLetterConfig;
+use crate::net::client::port::{self, ClientPort};
+use crate::net::client::token_bucket::SessionRequest;
+use crate::net::stats::ServerStats;
+use crate::net::status_report::{Admission, LoopHandle, QUESTIONS_MAX};
+use crate::net::tls::ServerTls;
+use crate::net::workers::Workers;
+use crate::runtime::auto_reconfig::AutoReconfig;
+use crate::runtime::credential_watcher::CredentialWatcher;
+use crate::runtime::effect_executor::{EffectExecutor, ExecutorParts, memberships_when_joined};
+use crate::runtime::event_loop::EventLoop;
+use crate::runtime::housekeeper::Housekeeper;
+use crate::runtime::inbox::Inbox;
+use crate::runtime::listeners::{self, BoundPorts, Listeners};
+use crate::runtime::peer_transports::PeerTransports;
+use crate::runtime::reload::Reload;
+use crate::runtime::stop::{self, SHUTDOWN_TIMEOUT, TASK_ENDS};
+use crate::runtime::{disk_thread, memory};
+use crate::source::auth;
+use crate::source::monitor::SourceMonitor;
+use crate::startup::crash_loop_guard::CrashLoopGuard;
+use crate::startup::credentials::Authenticator;
+use crate::startup::identity::{self, DiskIdentity};
+use crate::startup::limits::clients_max;
+use crate::startup::load::LoadedConfig;
+use crate::startup::loaded_data::{LoadedData, load_stats, open};
+use crate::startup::membership::{self, disk_of, layout_of};
+use crate::startup::memory_limit::MemoryShares;
+use crate::startup::{config_pointer, guest, initial_restore, settings};
+use crate::{ServerArgs, clock, logs};
+use quorate_admin::inspection::SessionLog;
+use quorate_base::{EnsembleConfig, Millis, Recovered, SourceRecord};
+use quorate_core::replica::event::Event;
+use quorate_core::replica::{Replica, Settings};
+use quorate_core::tree::Tree;
+use quorate_storage::Layout;
+
+/// Capacity of each queue of the event loop's inbox. When it is full, connections or links wait, which gives
+/// backpressure.
+const INBOX_MAX: usize = 4096;
+
+/// What a server gets from the process in which it runs.
+pub struct Host {
+    /// The workers of the event loop and of the first connections.
+    pub runtime: Runtime,
+    /// The workers for further connections.
+    pub overflow: Handle,
+    /// Cancelled when the server should stop.
+    pub stop: CancellationToken,
+    pub reload_signal: Option<Signal>,
+}
+
+/// Runs one server until its host stops it.
+pub fn serve(args: &ServerArgs, loaded: LoadedConfig, host: Host) -> Result<(), Failure> {
+    let Host { runtime, overflow, stop, reload_signal } = host;
+    let shutdown = CancellationToken::new();
+
+    let live = Arc::new(RuntimeConfig::new(logs::set_level, loaded.raw.clone(), loaded.found.clone()));
+    let sasl = loaded.config.security.sasl.as_ref().zip(loaded.credentials.sasl.clone());
+    let authenticator =
+        sasl.map(|(sasl, accounts)| Authenticator::new(accounts, sasl.mapping)).transpose()?;
+    let (tls, tasks) = (ServerTls::plain(), TaskTracker::new());
+    let start = Startup {
+        loaded,
+        live,
+        stop,
+        shutdown: shutdown.clone(),
+        tasks,
+        overflow,
+        tls,
+        authenticator,
+        proxy: None,
+        attempts: None,
+    };
+
+    let outcome = runtime.block_on(start.run(args, reload_signal));
+
+    // After a failed start nothing has cancelled the tasks yet.
+    shutdown.cancel();
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+
+    if let Err(failure) = &outcome {
+        error!(%failure, "stopping the server");
+    }
+    outcome
+}
+
+struct Startup {
+    loaded: LoadedConfig,
+    /// The effective settings, which change at runtime.
+    live: Arc<RuntimeConfig>,
+    /// Cancelled by a stop signal: the event loop drains and returns.
+    stop: CancellationToken,
+    /// Cancelled after the last replies are sent, or when the start fails. Ends every task.
+    shutdown: CancellationToken,
+    tasks: TaskTracker,
+    /// The workers for connections that have no place beside the event loop.
+    overflow: Handle,
+    tls: ServerTls,
+    /// SASL for clients; `None` if it is not configured.
+    authenticator: Option<Authenticator>,
+    /// The proxy on the client port of a guest; `None` for other servers.
+    proxy: Option<Arc<EnsembleProxy>>,
+    /// Counts the attempts of a guest to load the data; `None` for other servers.
+    attempts: Option<CrashLoopGuard>,
+}
+
+impl Startup {
+    async fn run(mut self, args: &ServerArgs, reload_signal: Option<Signal>) -> Result<(), Failure> {
+        let health = Arc::new(Health::new(clock::mono));
+        crate::monitors::watchdog::start(Arc::clone(&health), self.shutdown.clone())?;
+        self.loaded.credentials.apply(&self.tls);
+
+        // These tasks start before the data is loaded, so that they notice a file that changes meanwhile.
+        let reload = Reload {
+            args: args.clone(),
+            health: Arc::clone(&health),
+            live: Arc::clone(&self.live),
+            tls: self.tls.clone(),
+            follows_file: self.loaded.config.reload_on_change,
+        };
+        let watcher = CredentialWatcher::new(self.tls.clone(), &self.loaded, self.authenticator.clone());
+        self.tasks.spawn(watcher.run(self.shutdown.clone()));
+        self.tasks.spawn(reload.run(reload_signal, self.shutdown.clone()));
+        self.tasks.spawn(memory::trim_periodically(Arc::clone(&health), self.shutdown.clone()));
+
+        // A failed start is audited, too.
+        let prepared = self.prepare(&health).await;
+        if self.loaded.config.connections.audit {
+            let outcome = if prepared.is_ok() { AuditResult::Success } else { AuditResult::Failure };
+            audit::log_server_event("serverStart", outcome);
+        }
+
+        let loaded = &self.loaded;
+        let event_loop = prepared.map_err(|failure| failure.with_setting(&loaded.raw, loaded.config.id()))?;
+        let Some(mut event_loop) = event_loop else {
+            self.attempts.iter().for_each(CrashLoopGuard::reset);
+            return Ok(());
+        };
+
+        self.follow_pods(&mut event_loop, &health);
+        health.on_started(Arc::clone(&event_loop.executor.clients));
+        self.start_monitors(&event_loop.executor.clients);
+
+        // A task beside the first connections: on a separate thread every batch would cost two more wake-ups.
+        let ended = self.tasks.spawn(event_loop.run()).await.expect(TASK_ENDS);
+        if ended.executor.clients.is_audited() {
+            audit::log_server_event("serverStop", AuditResult::Invoked);
+        }
+
+        stop::finish(ended, &self.shutdown, &self.tasks).await?;
+        self.attempts.iter().for_each(CrashLoopGuard::reset);
+        info!("stopped");
+        Ok(())
+    }
+
+    /// Prepares the event loop. Returns `None` if a guest should stop before it has found its ensemble.
+    async fn prepare(&mut self, health: &Arc<Health>) -> Result<Option<EventLoop>, Failure> {
+        // Before the admin port opens, or an early probe would let an application start.
+        health.wait_as_member(self.loaded.config.startup_wait);
+        self.loaded.config.guest.iter().for_each(|guest| health.wait_as_guest(guest.wait));
+        let disk = Arc::default();
+        self.open_admin(health, &disk).await?;
+
+        // Bound before any file changes: if another server runs with the same files, it has these ports, and the start
+        // fails.
+        let tokens = (&self.stop, &self.shutdown);
+        let proxy = guest::open(&self.loaded.config, &self.tls.members, &self.tasks, tokens).await?;
+        let settings = settings::of_replica(&self.loaded, None, self.authenticator.as_ref());
+        let ensemble = disk_of(&self.layout()).membership(&settings).effective.ensemble;
+        let ports = BoundPorts::bind(&self.loaded.config, &ensemble).await?;
+
+        // The order matters: the identity decides whether the disk counts as empty, and only an empty disk is restored.
+        let identity = identity::establish(&self.loaded.config, &self.layout())?;
+        let (identity, restored) =
+            initial_restore::restore(&self.loaded.config, &self.layout(), identity).await?;
+        identity::check_standby(&self.loaded.config, &self.layout())?;
+        if let Some(identity) = &identity {
+            disk.get_or_init(|| identity.as_disk_info(restored));
+        }
+
+        // A guest may be unable to load the data, or not yet know its ensemble.
+        if let (Some(guest), Some(proxy)) = (&self.loaded.config.guest, proxy) {
+            let attempts = CrashLoopGuard::new(guest, &self.loaded.config.data_dir);
+            if !attempts.start_attempt() {
+                health.wait_as_guest(Millis(0));
+
+                // The proxy, which is already open, serves the clients meanwhile.
+                attempts.back_off(&self.stop).await;
+                return Ok(None);
+            }
+
+            self.tasks.spawn(attempts.clone().watch(self.shutdown.clone()));
+            self.attempts = Some(attempts);
+            if !guest::find_members(&mut self.loaded.config, &proxy, &self.stop).await {
+                return Ok(None);
+            }
+            self.proxy = Some(proxy);
+        }
+
+        let opened = self.open(identity.as_ref()).await?;
+        config_pointer::write(&self.loaded.config);
+        self.build(opened, identity, health, ports).await.map(Some)
+    }
+
+    /// Starts the tasks that watch the disk, the tree and the sessions.
+    fn start_monitors(&self, clients: &Arc<ClientPort>) {
+        let monitor = crate::monitors::set_aside_monitor::run(self.layout(), Arc::clone(clients));
+        self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor));
+        let monitor = crate::monitors::limit_monitor::run(
+            Arc::clone(clients),
+            self.loaded.config.connections.frame_bytes_max,
+        );
+        self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor));
+        let log = SessionLog::in_dir(&self.loaded.config.data_dir);
+        self.tasks.spawn(crate::monitors::session_recorder::run(log, Arc::clone(clients)));
+    }
+
+    fn layout(&self) -> Layout {
+        layout_of(&self.loaded)
+    }
+
+    /// Opens the data on a blocking thread, so that the runtime can serve the admin port meanwhile.
+    async fn open(&self, identity: Option<&DiskIdentity>) -> Result<LoadedData, Failure> {
+        let (config, layout) = (self.loaded.config.clone(), self.layout());
+        let mode = identity.map(|identity| identity.mode);
+        let damage =
+            disk_of(&layout).membership(&settings::of_replica(&self.loaded, identity, None)).on_damage;
+        let opening = tokio::task::spawn_blocking(move || open(&config, layout, mode, damage));
+        opening.await.expect(TASK_ENDS)
+    }
+
+    /// Creates the parts of the server around the loaded data, and opens its ports last.
+    async fn build(
+        &self,
+        opened: LoadedData,
+        identity: Option<DiskIdentity>,
+        health: &Arc<Health>,
+        bound: BoundPorts,
+    ) -> Result<EventLoop, Failure> {
+        let config = &self.loaded.config;
+        let stats = Arc::new(load_stats(&opened));
+        let LoadedData { mut store, recovered, empty_disk_vote, .. } = opened;
+
+        let settings = settings::of_replica(&self.loaded, identity.as_ref(), self.authenticator.as_ref());
+        let ensemble = membership::establish(&self.layout(), &settings, &mut store, &recovered)?;
+        listeners::check_named(config, &ensemble)?;
+
+        // The transports need every membership that may become effective. Collected here, since the replica consumes
+        // `recovered`.
+        let mut memberships = stored_memberships(&recovered, &ensemble);
+        let replica = replica(settings.clone(), recovered, identity.as_ref(), empty_disk_vote)?;
+
+        // Peers and clients have a queue each, so that replication does not wait for clients.
+        let (inbox, events) = mpsc::channel(INBOX_MAX);
+        let (client_inbox, client_events) = mpsc::channel(INBOX_MAX);
+        let (requests, pending_requests) = mpsc::channel(QUESTIONS_MAX);
+
+        let snapshots = store.snapshots();
+        health.watch_refills(snapshots.replacement_bytes());
+        let backpressure = Arc::new(Backpressure::new(MemoryShares::of(config)));
+        let slow_sync = Arc::new(AtomicU64::new(config.storage.sync_warning.0));
+        let (writer, durable, disk_space) = disk_thread::start(
+            store,
+            (config, &backpressure),
+            Arc::clone(&stats),
+            Arc::clone(health),
+            Arc::clone(&slow_sync),
+        )?;
+
+        let loop_handle = LoopHandle::new(requests);
+        let clients = self.client_port(
+            &replica,
+            loop_handle,
+            slow_sync,
+            &backpressure,
+            (client_inbox, Arc::clone(&stats)),
+        );
+        self.proxy.iter().for_each(|proxy| proxy.serve(&clients));
+
+        let peers = match &config.mode {
+            ServerMode::Standalone => None,
+            ServerMode::Ensemble(mode) => {
+                memberships.push(mode.members.clone());
+                let (tls, stop, queues) = (&self.tls, &self.shutdown, (&inbox, backpressure));
+                Some(PeerTransports::start((config, mode), memberships, tls, queues, (&self.tasks, stop)))
+            }
+        };
+
+        // Before the ports open, so that a standby admits no client until its source is checked.
+        self.monitor_source(settings, &replica, &clients);
+
+        // The ports open last: every part that a connection needs exists by now.
+        let mut ports = Listeners::new(config, &clients, peers.clone(), &self.tasks, &self.shutdown);
+        ports.open(&ensemble, bound).await?;
+
+        let (health, tasks, loop_stats) = (Arc::clone(health), self.tasks.clone(), Arc::clone(&stats));
+        let housekeeper = Housekeeper::new(snapshots.clone(), tasks.clone(), &config.storage);
+        let parts = ExecutorParts { clients, peers, ports, health, stats, inbox, tasks };
+        let mut executor = EffectExecutor::new(writer, snapshots, parts, identity, config);
+        executor.is_outsider |= replica.inspect().zab.standby.is_some();
+
+        Ok(EventLoop {
+            id: config.id(),
+            replica,
+            executor,
+            inbox: Inbox::new(events, client_events),
+            durable,
+            disk_space,
+            requests: pending_requests,
+            pending_replies: VecDeque::new(),
+            snapshot_requests: VecDeque::new(),
+            housekeeper,
+            stats: loop_stats,
+            stop: self.stop.clone(),
+        })
+    }
+
+    /// Starts `quorate.autoReconfig`, which then decides when the event loop stops.
+    fn follow_pods(&self, event_loop: &mut EventLoop, health: &Arc<Health>) {
+        let config = &self.loaded.config;
+        let (Some(pods), Some(admin)) = (&config.pods, &config.admin) else { return };
+        health.require_vote(pods.clone());
+
+        let task = AutoReconfig {
+            pods: pods.clone(),
+            file: config.file.clone(),
+            admin_port: admin.listen.port,
+            clients: Arc::clone(&event_loop.executor.clients),
+            health: Arc::clone(health),
+        };
+
+        // The task takes over the stop signal. The event loop gets a new token, which the task cancels.
+        let signal = std::mem::take(&mut event_loop.stop);
+        self.tasks.spawn(task.run(signal, event_loop.stop.clone()));
+    }
+
+    /// Starts the checks of a followed ensemble, if the configuration names one.
+    fn monitor_source(&self, settings: Settings, replica: &Replica, clients: &Arc<ClientPort>) {
+        let (config, clients) = (self.loaded.config.clone(), Arc::clone(clients));
+        if config.source_clients.is_empty() {
+            return;
+        }
+
+        // With `Pending`, new connections wait for the result of the first check.
+        if replica.inspect().zab.standby.is_some() && !config.allows_weaker_auth {
+            clients.source.send_modify(|findings| findings.admission = Admission::Pending);
+            let (config, clients) = (config.clone(), Arc::clone(&clients));
+            let check = async move { auth::run(&config, &clients).await };
+            self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(check));
+        }
+
+        let monitor = SourceMonitor { config, settings, clients };
+        self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor.run()));
+    }
+
+    /// Creates the client port, which does not listen yet.
+    fn client_port(
+        &self,
+        replica: &Replica,
+        loop_handle: LoopHandle,
+        slow_sync: Arc<AtomicU64>,
+        backpressure: &Arc<Backpressure>,
+        (inbox, stats): (mpsc::Sender<Event>, Arc<ServerStats>),
+    ) -> Arc<ClientPort> {
+        let config = &self.loaded.config;
+        let new_sessions =
+            if config.serving.local_sessions { SessionRequest::Local } else { SessionRequest::Global };
+        ClientPort::new(port::ClientPortContext {
+            clients_max: clients_max(),
+            limits: config.connections.clone(),
+            new_sessions,
+            slow_sync,
+            service: replica.service(),
+            tls: self.tls.clone(),
+            x509: config.security.x509.clone(),
+            inbox,
+            backpressure: Arc::clone(backpressure),
+            stats,
+            four_letter: FourLetterConfig::new(config),
+            loop_handle,
+            clock: clock::mono,
+            now: clock::now,
+            workers: Workers::new(self.overflow.clone()),
+            tasks: self.tasks.clone(),
+            stop: self.shutdown.clone(),
+        })
+    }
+
+    /// Opens the admin and metrics ports. They come first, so that probes get a reply while the data is loaded.
+    async fn open_admin(&self, health: &Arc<Health>, disk: &Arc<OnceLock<DiskInfo>>) -> Result<(), Failure> {
+        let config = &self.loaded.config;
+        let context = AdminContext {
+            health: Arc::clone(health),
+            disk: Arc::clone(disk),
+            scope: self.loaded.admin_scope(),
+            token: self.loaded.admin_token.clone(),
+            trusts_members: config.security.admin_trusts_members,
+            commands: Arc::new(self.loaded.commands()),
+            live: Arc::clone(&self.live),
+            timeouts: self.loaded.http_timeouts(),
+            tls: self.tls.clone(),
+            stop: self.shutdown.clone(),
+            tasks: self.tasks.clone(),
+        };
+
+        let open = async |kind, port, listen: &ListenAddress| {
+            for listener in listeners::open(kind, listen).await? {
+                admin::listen(context.clone(), port, listener);
+            }
+            Ok::<(), Failure>(())
+        };
+
+        if let Some(at) = &config.admin
+            && let Err(failure) = open(PortKind::Admin, HttpPort::Admin, &at.listen).await
+        {
+            // Not fatal for a member, as in ZooKeeper: members on one machine often have the same admin port.
+            let ServerMode::Ensemble(mode) = &config.mode else { return Err(failure) };
+            let failure = failure.with_setting(&self.loaded.raw, mode.id);
+            warn!(%failure, "admin port unavailable; continuing without it");
+        }
+
+        if let Some(listen) = &config.metrics {
+            open(PortKind::Metrics, HttpPort::Metrics, listen).await?;
+        }
+        if let Some(listen) = &config.security.secure_metrics {
+            open(PortKind::SecureMetrics, HttpPort::SecureMetrics, listen).await?;
+        }
+        Ok(())
+    }
+}
+
+fn replica(
+    settings: Settings,
+    recovered: Recovered<Tree>,
+    identity: Option<&DiskIdentity>,
+    empty_disk_vote: EmptyDiskVote,
+) -> Result<Replica, Failure> {
+    let replica = Replica::new(clock::now(), settings, recovered, clock::seed());
+    let mut replica = replica.map_err(|error| Failure::InvalidData(error.to_string()))?;
+
+    // By default an empty disk waits for its peers' reports before it votes: they may have data that it has lost.
+    match identity {
+        Some(identity) => replica.defer_bootstrap_vote(Some(&identity.electorate)),
+        None if empty_disk_vote == EmptyDiskVote::WithEmptyPeers => replica.defer_bootstrap_vote(None),
+        None => {}
+    }
+    Ok(replica)
+}
+
+/// Returns the memberships on the disk, oldest first.
+fn stored_memberships(recovered: &Recovered<Tree>, ensemble: &EnsembleConfig) -> Vec<EnsembleConfig> {
+    let proposed = recovered.ensemble_proposed.as_deref().and_then(|text| EnsembleConfig::parse(text).ok());
+    let joined = match &recovered.source {
+        Some(SourceRecord::Joined { current, proposed }) => {
+            memberships_when_joined(current, proposed.as_ref(), ensemble)
+        }
+        None | Some(SourceRecord::Following { .. } | SourceRecord::Left(_)) => Vec::new(),
+    };
+    joined.into_iter().chain([ensemble.clone()]).chain(proposed).collect()
+}

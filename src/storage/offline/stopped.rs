@@ -1,0 +1,155 @@
+//! Reads and changes the state, the epochs and the membership of a server that does not run.
+//!
+//! Invariants:
+//! * a change never hides damage from the next start.
+//!
+//! See also: changes of the history (`restore`, `offline`), the same files in a running server (`state::file`).
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use crate::disk::{Disk, sync_dir};
+use crate::error::Error;
+use crate::layout::{Layout, create_dirs, list_files};
+use crate::state::dynamic_config::{self, StoredMembership};
+use crate::state::proof::Evidence;
+use crate::state::record::{StateRecord, state_path, store_refusal};
+use crate::state::synced_mark::SyncedMark;
+use crate::state::{epochs, source_record};
+use crate::store::lock_dirs;
+use quorate_base::{DiskCondition, EnsembleConfig, Epoch, Epochs, SourceRecord, Zxid};
+
+/// Takes the vote from a whole disk, with this reason. Any other condition stays. With [`DiskCondition::LogLost`], the
+/// next start no longer expects a log.
+pub fn mark_condition(disk: &dyn Disk, layout: &Layout, condition: DiskCondition) -> Result<(), Error> {
+    let dir = layout.snapshots();
+    create_dirs(disk, &dir)?;
+    let evidence = Evidence::read(disk, layout)?;
+    if !evidence.state.condition.is_whole() && evidence.state.condition != condition {
+        return Ok(());
+    }
+
+    // A new record would hide damage, so only the refusal is written then.
+    let Some(mut record) = evidence.to_record() else { return store_refusal(disk, &dir, condition) };
+
+    record.state.condition = condition;
+
+    // The record must no longer expect the log: it ends where the remaining files do, and has no open log or links.
+    if condition == DiskCondition::LogLost {
+        let end = evidence.named_zxids().max().unwrap_or(Zxid::NONE);
+        record = StateRecord {
+            membership: record.membership,
+            ..StateRecord::new(record.state.clone(), record.epochs, end)
+        };
+    }
+
+    // The mark would still ask for the lost log, or is left from a stale record.
+    if condition == DiskCondition::LogLost || evidence.record.is_none() {
+        SyncedMark::remove(disk, &dir)?;
+    }
+
+    match record.store(disk, &dir) {
+        // `quorate-refusal` takes no space.
+        Err(error) if error.is_full() => store_refusal(disk, &dir, condition),
+        stored => stored,
+    }
+}
+
+/// Makes a server with data accept only leaders of later epochs than this one.
+pub fn accept_epoch(disk: &dyn Disk, layout: &Layout, epoch: Epoch) -> Result<(), Error> {
+    let evidence = Evidence::read(disk, layout)?;
+    let known = match (&evidence.record, evidence.epoch_files.accepted, evidence.epoch_files.current) {
+        (Some(record), _, _) => record.epochs,
+        (None, Some(accepted), Some(current)) => Epochs { accepted, current },
+        // A start repairs missing files, and reports damaged ones.
+        (None, _, _) => return Ok(()),
+    };
+    if epoch <= known.accepted.max(known.current) {
+        return Ok(());
+    }
+
+    let _locks = lock_dirs(disk, layout)?;
+
+    // The record goes first: an epoch file above it would make it stale.
+    let epochs = Epochs { accepted: epoch, ..known };
+    update_record(disk, layout, |record| record.epochs = epochs)?;
+    epochs::write(disk, &layout.snapshots(), epochs)
+}
+
+/// Reads the stored memberships.
+pub fn stored_membership(disk: &dyn Disk, layout: &Layout) -> Result<StoredMembership, Error> {
+    if !disk.dir_exists(&layout.data_dir) {
+        return Ok(StoredMembership::default());
+    }
+    dynamic_config::load(disk, layout, Evidence::read(disk, layout)?.membership())
+}
+
+/// Stores a membership in `dataDir`. The files of one that is damaged are renamed.
+pub fn store_membership(disk: &dyn Disk, layout: &Layout, members: &EnsembleConfig) -> Result<(), Error> {
+    if stored_membership(disk, layout)?.lost.is_some() {
+        dynamic_config::mark_unused(disk, layout)?;
+    }
+    let seal = dynamic_config::store_in_data(disk, layout, &members.to_string(), None)?;
+    update_record(disk, layout, |record| record.membership = Some(seal))
+}
+
+/// Gives up a stored membership that is lost, so that the configured one is effective. Its files are renamed.
+pub fn forget_membership(disk: &dyn Disk, layout: &Layout) -> Result<(), Error> {
+    dynamic_config::mark_unused(disk, layout)?;
+    update_record(disk, layout, |record| record.membership = None)
+}
+
+/// Creates the directories of a server that has lost one of them.
+pub fn create_missing_dirs(disk: &dyn Disk, layout: &Layout) -> Result<(), Error> {
+    layout.dirs().iter().try_for_each(|dir| create_dirs(disk, dir))
+}
+
+/// Moves all files that a server wrote into a directory `stale-SECONDS`, so that it starts with an empty disk. That
+/// includes the membership: it is outdated, and a server that joins gets the current one from the ensemble.
+pub fn retire(disk: &dyn Disk, layout: &Layout, now_seconds: i64, reason: &str) -> Result<(), Error> {
+    let stale = |dir: &Path| dir.join(format!("stale-{now_seconds}"));
+    let move_files = |from: &Path, to: &Path, files: &[PathBuf]| {
+        create_dirs(disk, to)?;
+        for path in files {
+            let target = to.join(path.file_name().unwrap_or_default());
+            disk.rename(path, &target).map_err(Error::io("move", path))?;
+        }
+        // The new names first: a file with two names can be moved again, one without a name is lost.
+        sync_dir(disk, to).and_then(|()| sync_dir(disk, from))
+    };
+
+    let (data_dir, state) = (&layout.data_dir, state_path(&layout.snapshots()));
+    move_files(data_dir, &stale(data_dir), &dynamic_config::paths_in_data(disk, layout)?)?;
+
+    // The state goes last: after an interruption it shows that the rest is not whole.
+    for (top, dir) in [(&layout.log_dir, layout.logs()), (data_dir, layout.snapshots())] {
+        let files = list_files(disk, &dir)?.into_iter().map(|entry| dir.join(entry.name));
+        let (last, first): (Vec<_>, Vec<_>) = files.partition(|path| *path == state);
+        let target = stale(top).join(dir.file_name().unwrap_or_default());
+        for files in [first, last].iter().filter(|files| !files.is_empty()) {
+            move_files(&dir, &target, files)?;
+        }
+    }
+
+    for dir in BTreeSet::from([data_dir, &layout.log_dir]) {
+        tracing::warn!(stale = %stale(dir).display(), "data set aside: {reason}");
+    }
+    Ok(())
+}
+
+/// Records that a standby is a member of its own ensemble, whose epochs are at least this one.
+pub fn leave_source(disk: &dyn Disk, layout: &Layout, epoch: Epoch) -> Result<(), Error> {
+    source_record::store(disk, layout, &SourceRecord::Left(epoch))
+}
+
+/// Changes the record, if there is one that is not stale.
+fn update_record(
+    disk: &dyn Disk,
+    layout: &Layout,
+    change: impl FnOnce(&mut StateRecord),
+) -> Result<(), Error> {
+    let evidence = Evidence::read(disk, layout)?;
+    let Some(mut record) = evidence.to_record().filter(|_| evidence.record.is_some()) else { return Ok(()) };
+    change(&mut record);
+    record.store(disk, &layout.snapshots())
+}

@@ -1,0 +1,220 @@
+//! The packets of the quorum port as values.
+//!
+//! Invariants:
+//! * Apache ZooKeeper 3.8 and 3.9 servers are only sent packets that they know.
+
+use bytes::Bytes;
+
+use quorate_base::{Ancestors, DiskSpace, Epoch, Lineage, ServerId, SessionId, Zxid};
+
+/// A proposed txn. The protocol decodes only its header, reconfigs, and the txn that promotes standbys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Proposal {
+    pub zxid: Zxid,
+    /// Header, body and digest, as in the log.
+    pub txn: Bytes,
+}
+
+impl Proposal {
+    /// The session whose request led to this txn: the beginning of its header.
+    pub(crate) fn session(&self) -> Option<SessionId> {
+        self.txn.first_chunk().map(|bytes| SessionId(i64::from_be_bytes(*bytes)))
+    }
+
+    /// The session that this txn closes, if any. The header ends with the type of the txn.
+    pub(crate) fn closed_session(&self) -> Option<SessionId> {
+        self.session().filter(|_| self.txn.get(28..32) == Some(&CLOSE_SESSION_OP.to_be_bytes()))
+    }
+}
+
+/// A txn that leader and learner must both have at the start of a synchronization. Zxids alone do not distinguish the
+/// histories of two ensembles that started independently. The bytes of a txn do, since they contain the digest of the
+/// whole tree.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PrevTxn {
+    pub zxid: Zxid,
+    /// CRC-32 of its bytes.
+    pub checksum: u32,
+}
+
+/// The operation code of `sync`.
+pub(crate) const SYNC_OP: i32 = 9;
+const CLOSE_SESSION_OP: i32 = -11;
+/// The operations that learners forward to the leader: writes of clients, and the opening and closing of sessions.
+pub(crate) const FORWARDED_OPS: [i32; 13] = [1, 2, 5, 7, 13, 14, 15, 16, 19, 20, 21, -10, -11];
+
+/// An identity of a client's connection, forwarded with a request.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct AuthId {
+    /// `ip`, `digest`, `super`, …
+    pub scheme: String,
+    /// The id, whose format depends on the scheme.
+    pub id: String,
+}
+
+/// A write that a learner forwards to the leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ForwardedRequest {
+    /// The client's session; `SessionId::NONE` for none.
+    pub session: SessionId,
+    /// The client's xid; 0 for session operations.
+    pub cxid: i32,
+    pub op: i32,
+    /// The request's body as received.
+    pub body: Bytes,
+    /// The connection's identities. An empty list is encoded as an empty vector, never as null.
+    pub identities: Vec<AuthId>,
+}
+
+/// Identifies a Quorate server. It is appended to the fields that Apache ZooKeeper reads, which ignores additional data
+/// (`LearnerHandler.run` and `Learner.registerWithLeader` in 3.8.6 and in the development branch; tested with 3.9.5).
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub struct QuorateExtension {
+    /// The identity of the ensemble; `None` if none is configured.
+    pub ensemble_id: Option<String>,
+    /// A guest sends [`SessionId::NONE`], and gets the first of [`SessionId::GUEST_RANGE`] session ids. `None` between
+    /// members.
+    pub sessions: Option<SessionId>,
+    /// For a guest: the ensemble's requirements for clients, which are opaque here.
+    pub client_policy: Option<Bytes>,
+    /// The history of a leader or an observer master, in LEADERINFO; `None` if it has no id. In FOLLOWERINFO: the one
+    /// that the learner expects of its leader.
+    pub lineage: Option<Lineage>,
+    /// In LEADERINFO: the ancestors of that history.
+    pub ancestors: Ancestors,
+    /// In LEADERINFO: the leader's feature flags of ClickHouse Keeper, whose operations a forwarded multi may then
+    /// have.
+    pub keeper_flags: Option<u16>,
+    /// In LEADERINFO: whether the sender accepts [`Packet::Renew`], which 0.2 does not.
+    pub accepts_renewals: bool,
+}
+
+/// A packet on the quorum port, with its type number in Apache ZooKeeper. Each txn moves several packets many times, so
+/// what is large and rare is boxed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Packet {
+    /// FOLLOWERINFO (11) or OBSERVERINFO (16): a learner introduces itself.
+    LearnerInfo {
+        /// `false` for FOLLOWERINFO, `true` for OBSERVERINFO.
+        observer: bool,
+        /// The highest epoch that it has accepted.
+        accepted: Epoch,
+        /// Its id; `None` if the packet has no data.
+        id: Option<ServerId>,
+        /// The version of its committed membership; `None` if the packet does not contain it.
+        config_version: Option<Zxid>,
+        /// Only from a Quorate server.
+        mark: Option<Box<QuorateExtension>>,
+    },
+    /// LEADERINFO (17): the new epoch.
+    LeaderInfo {
+        /// The epoch that the leader proposes.
+        epoch: Epoch,
+        /// Only from a Quorate server, and only to a learner that sent an extension.
+        mark: Option<Box<QuorateExtension>>,
+    },
+    /// ACKEPOCH (18): the learner accepts the epoch, and reports its history.
+    AckEpoch {
+        /// Its current epoch; `None` (-1) if it had accepted this epoch already, and must not be counted again.
+        current: Option<Epoch>,
+        /// The last zxid in its log.
+        last: Zxid,
+    },
+    /// ACKEPOCH (18) from a Quorate server that is counted, but needs the leader's tree. Apache ZooKeeper reads it like
+    /// any other.
+    AckEpochForSnapshot {
+        current: Epoch,
+        /// The last zxid in its log.
+        last: Zxid,
+    },
+    /// DIFF (13): the learner keeps its history, and the following txns complete it.
+    Diff(Zxid, Option<PrevTxn>),
+    /// TRUNC (14): the learner truncates its history to this zxid.
+    Trunc(Zxid, Option<PrevTxn>),
+    /// The next bytes of a long snapshot stream that is being received. More of them follow, and `Snap` has the last
+    /// ones.
+    SnapPart(Bytes),
+    /// SNAP (15) with the stream after it: sessions, ACL table and nodes including the end marker, but without the
+    /// signature `BenWasHere`, which the codec adds and checks.
+    Snap {
+        /// The last txn included in the stream.
+        zxid: Zxid,
+        /// The bytes of the stream after those of `SnapPart`.
+        body: Bytes,
+    },
+    /// NEWLEADER (10): the end of the epoch's initial history.
+    NewLeader {
+        /// `epoch << 32`.
+        zxid: Zxid,
+        /// The text of the membership proposed last; `None` or empty from old leaders.
+        config: Option<String>,
+    },
+    /// UPTODATE (12): the epoch is established.
+    UpToDate,
+    /// PROPOSAL (2): a new txn.
+    Proposal(Proposal),
+    /// ACK (3): this txn, or the history up to this NEWLEADER, is durable.
+    Ack(Zxid),
+    /// COMMIT (4): this txn is committed.
+    Commit(Zxid),
+    /// COMMITANDACTIVATE (9): commits a reconfig.
+    CommitAndActivate {
+        zxid: Zxid,
+        /// The leader from now on.
+        leader: ServerId,
+    },
+    /// INFORM (8): a committed txn, for an observer.
+    Inform(Proposal),
+    /// INFORMANDACTIVATE (19): a committed reconfig, for an observer.
+    InformAndActivate {
+        /// The leader from now on.
+        leader: ServerId,
+        proposal: Proposal,
+    },
+    /// PING (5) from a leader, with its last proposed zxid.
+    Ping(Zxid),
+    /// PING (5) from a learner, with the sessions that had traffic since the last one.
+    Pong {
+        /// The zxid of the leader's ping.
+        zxid: Zxid,
+        /// Session and negotiated timeout in ms.
+        touched: Vec<(SessionId, i32)>,
+    },
+    /// PING (5) from a learner that reports its free disk space, as an identity, which other leaders ignore in a PING.
+    SpaceReport(DiskSpace),
+    /// PING (5) from a learner that reports its memory limit in bytes, in the same way.
+    MemoryLimit(u64),
+    /// REQUEST (1): a forwarded write.
+    Request(ForwardedRequest),
+    /// REVALIDATE (6) from a learner: asks whether a session is alive.
+    Revalidate {
+        session: SessionId,
+        /// The negotiated timeout in ms.
+        timeout_ms: i32,
+    },
+    /// REVALIDATE (6) from the leader: the reply.
+    Revalidated {
+        session: SessionId,
+        /// Whether it is alive. If so, it belongs to the learner from now on.
+        valid: bool,
+    },
+    /// SYNC (7): the oldest pending sync of this learner is complete.
+    Sync,
+    /// A learner renews its lease. Only between Quorate servers.
+    Renew,
+    /// The oldest pending renewal of this learner is complete.
+    Renewed {
+        /// The sessions whose end is proposed but not committed, in ascending order.
+        closing: Vec<SessionId>,
+    },
+    /// Transfers leadership without an election. Only between Quorate servers: the receiver becomes leader, or follows
+    /// the successor.
+    TransferLeadership {
+        /// The leader from now on.
+        leader: ServerId,
+        /// The last txn, which the successor has.
+        last: Zxid,
+        /// The election round to report.
+        round: i64,
+    },
+}

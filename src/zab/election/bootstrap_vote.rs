@@ -1,0 +1,143 @@
+//! Whether a server with an empty disk may vote in an ensemble's first election.
+//!
+//! An empty disk is that of a new ensemble, or one that has lost its data. If two of three disks were lost, their
+//! servers could elect a leader without data. So a server with an empty disk first evaluates the notifications of its
+//! peers, which even Apache ZooKeeper sends:
+//!
+//! | Peers report | Result |
+//! | --- | --- |
+//! | a txn, by any peer | the ensemble has data that this disk lost: no vote until synced from a leader |
+//! | no txn, by every other voter, all looking for a leader | the server votes |
+//! | a leader | the server joins it as any learner does; the vote is still deferred |
+//! | nothing, by some voter | the vote is deferred |
+//! | a txn, by a voter that is a standby | this server lacks `quorate.follow`: no vote, even if none was deferred |
+//!
+//! A bootstrap token names the voters of a new ensemble. Only these have to report, and a silent one defers the vote
+//! for at most [`TOKEN_WAIT`]. This limit is a compromise. Without it, one pod that cannot be scheduled would prevent
+//! the first start of a new ensemble. With it, data is lost only if a majority of the disks is lost while the token is
+//! still valid, and every other voter is silent for the whole time.
+//!
+//! Invariants:
+//! * this applies only to disks that never took part in an epoch; all others vote normally;
+//! * the decision not to vote is permanent with a token: `server::identity` stores it on disk.
+//!
+//! See also: reading the token (`server::identity`), the votes themselves (`election`), an ensemble whose data is on
+//! too few disks (`recovery`).
+
+use std::collections::BTreeSet;
+
+use tracing::{info, warn};
+
+use crate::context::ZabContext;
+use crate::election::vote::{Notification, PeerState};
+use crate::machine::Zab;
+use quorate_base::{Epoch, Millis, ServerId, Zxid};
+
+/// How long a server with a token waits for silent peers: longer than the restart of a node.
+const TOKEN_WAIT: Millis = Millis(120_000);
+
+/// Whether a server with an empty disk votes.
+#[derive(Debug, Default)]
+pub(crate) enum BootstrapVote {
+    /// The server votes.
+    #[default]
+    Allowed,
+    Deferred {
+        /// The voters that have not reported an empty disk yet.
+        awaited: BTreeSet<ServerId>,
+        /// The server votes from then on, even if some voters are silent; `None` without a token.
+        until: Option<Millis>,
+    },
+    /// The ensemble has data that this disk lacks, so the token does not apply.
+    Revoked,
+}
+
+impl Zab {
+    /// Defers the vote of a server with an empty disk until the other voters have reported theirs: those that its
+    /// bootstrap token lists, or all of them without a token. Must be called before the first step.
+    pub fn defer_bootstrap_vote(&mut self, token: Option<&BTreeSet<ServerId>>) {
+        let ctx = &mut self.ctx;
+        let is_blank = ctx.history.last() == Zxid::ZERO && ctx.epochs.current == Epoch(0);
+        let mut awaited = ctx.membership.voters();
+        awaited.retain(|id| *id != ctx.id() && token.is_none_or(|listed| listed.contains(id)));
+
+        if ctx.disk.is_whole() && is_blank && !awaited.is_empty() {
+            if !ctx.is_following() {
+                info!(?awaited, "empty disk: asking the other servers for data before voting");
+            }
+            let until = token.map(|_| ctx.now.mono + TOKEN_WAIT);
+            ctx.disk.defer_vote(BootstrapVote::Deferred { awaited, until });
+        }
+    }
+
+    /// Whether a peer has reported that the ensemble has data, so that the token no longer applies to this disk.
+    pub fn is_bootstrap_vote_revoked(&self) -> bool {
+        matches!(self.ctx.disk.bootstrap, BootstrapVote::Revoked)
+    }
+}
+
+impl ZabContext {
+    /// Evaluates a peer's notification. Returns whether this server votes from now on.
+    pub(crate) fn on_bootstrap_notification(&mut self, from: ServerId, notification: &Notification) -> bool {
+        let BootstrapVote::Deferred { awaited, until } = &mut self.disk.bootstrap else { return false };
+
+        // A vote may carry another server's zxid, so a txn in either the vote or the sender's disk proves that data
+        // exists.
+        let last =
+            notification.disk().map_or(notification.vote.zxid, |disk| disk.last.max(notification.vote.zxid));
+        if last > Zxid::ZERO {
+            warn!(
+                %from, zxid = %last,
+                "the ensemble has data and this disk is empty: not voting until synced from a leader"
+            );
+            self.disk.bootstrap = BootstrapVote::Revoked;
+            return false;
+        }
+
+        if notification.state != PeerState::Looking {
+            // The peer has a leader, which this server can join instead of voting. The time limit starts again.
+            *until = until.map(|_| self.now.mono + TOKEN_WAIT);
+            return false;
+        }
+
+        if !awaited.remove(&from) {
+            return false;
+        }
+        let is_last = awaited.is_empty();
+        if is_last {
+            self.disk.allow_vote();
+        } else {
+            // The peer may have started after this server's last notification, and needs one.
+            self.notify(from, PeerState::Looking, self.own_vote());
+        }
+        is_last
+    }
+
+    /// Evaluates the notification of a standby. Returns whether this server has lost its vote, with which it could
+    /// begin an empty ensemble in the place of the standbys.
+    pub(crate) fn on_bootstrap_standby(&mut self, from: ServerId, notification: &Notification) -> bool {
+        let is_blank = self.history.last() == Zxid::ZERO && self.epochs.accepted == Epoch(0);
+        let has_data = notification.report.as_ref().is_some_and(|report| report.disk.last > Zxid::ZERO);
+        let is_revoked = matches!(self.disk.bootstrap, BootstrapVote::Revoked);
+
+        // Only a voter's empty disk is a danger. If this server is a standby itself, it takes part in no election.
+        if !is_blank || !has_data || is_revoked || self.standby.is_some() || !self.membership.is_voter(from) {
+            return false;
+        }
+
+        warn!(%from, "not voting with an empty disk: another voter is a standby with data. Add its quorate.follow here");
+        self.disk.bootstrap = BootstrapVote::Revoked;
+        true
+    }
+
+    /// Whether the time limit for silent servers has passed, so that this server votes from now on.
+    pub(crate) fn on_bootstrap_tick(&mut self) -> bool {
+        let BootstrapVote::Deferred { awaited, until } = &self.disk.bootstrap else { return false };
+        let is_over = until.is_some_and(|until| self.now.mono >= until);
+        if is_over {
+            warn!(silent = ?awaited, "voting with an empty disk although some servers listed in the bootstrap token are silent");
+            self.disk.allow_vote();
+        }
+        is_over
+    }
+}

@@ -1,0 +1,319 @@
+//! The recovery of an ensemble that has too few whole disks for an election.
+//!
+//! Invariants:
+//! * a mandate needs a recent report of every voter, and ends with the election;
+//! * a voter with a mandate has accepted an epoch above everything in the reports.
+//!
+//! See also: the verdict (`quorate_base::recovery`), empty disks of a new ensemble (`bootstrap_vote`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tracing::{error, warn};
+
+use crate::context::ZabContext;
+use crate::effects::ServerState;
+use crate::election::vote::{Notification, PeerState, Vote, raw_epoch};
+use crate::settings::Standing;
+use quorate_base::recovery::{Verdict, assess, best_remains, best_voter, next_epoch};
+use quorate_base::{DiskCondition, DiskSummary, EnsembleConfig, Epoch, Millis, ServerId, Zxid};
+
+/// How long a report counts. Every Quorate server that looks for a leader notifies the voters at least every two
+/// seconds, and Apache ZooKeeper replies to each notification of a server without a vote.
+pub(crate) const REPORT_MS: Millis = Millis(5_000);
+/// When the reason for waiting is logged: not while an ensemble starts, and then at this interval.
+const FIRST_LOG_MS: Millis = Millis(10_000);
+const LOG_INTERVAL_MS: Millis = Millis(30_000);
+
+/// The disk of a server that looks for a leader, as that server reported it.
+#[derive(Clone, Debug)]
+struct DiskReport {
+    disk: DiskSummary,
+    /// The last txn that it can read.
+    usable: Zxid,
+    /// The server whose disk that is: the sender, or the server that it votes for. Apache ZooKeeper reports its own
+    /// history only as long as it votes for itself. Later its history is not better than that of its candidate.
+    owner: ServerId,
+    proposed: Option<EnsembleConfig>,
+    at: Millis,
+}
+
+#[derive(Clone, Debug, Default)]
+enum RecoveryPhase {
+    /// An election is possible, as far as this server knows.
+    #[default]
+    NotNeeded,
+    /// These voters have not reported.
+    AwaitingVoters(BTreeSet<ServerId>),
+    /// Whole disks have unrelated histories, whose zxids do not say which is better.
+    RivalHistories,
+    /// A disk could continue since this time, but an observer has not reported.
+    AwaitingObservers(Millis),
+    /// Only an administrator may decide. The server has the best usable data; `None` if no disk has any.
+    AwaitingCommand(Option<ServerId>),
+    /// This server supports the winner with this vote.
+    Mandate(Vote),
+}
+
+/// The reports of other servers, and what follows from them.
+#[derive(Debug, Default)]
+pub(crate) struct Recovery {
+    reports: BTreeMap<ServerId, DiskReport>,
+    phase: RecoveryPhase,
+    next_log: Option<Millis>,
+}
+
+impl Recovery {
+    /// The vote for the winner, for which this server is counted although its disk is not whole.
+    pub(crate) fn mandate(&self) -> Option<Vote> {
+        if let RecoveryPhase::Mandate(vote) = self.phase { Some(vote) } else { None }
+    }
+
+    pub(crate) fn set_mandate(&mut self, vote: Option<Vote>) {
+        self.phase = vote.map_or(RecoveryPhase::NotNeeded, RecoveryPhase::Mandate);
+    }
+
+    /// Stops waiting, since there is a leader. A mandate lasts until that leader has counted this server.
+    pub(crate) fn on_elected(&mut self) {
+        self.set_mandate(self.mandate());
+    }
+
+    /// The voters that this server waits for.
+    pub(crate) fn missing(&self) -> Vec<ServerId> {
+        if let RecoveryPhase::AwaitingVoters(ids) = &self.phase {
+            ids.iter().copied().collect()
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// Records the disk of a server that looks for a leader.
+    pub(crate) fn on_report(&mut self, at: Millis, from: ServerId, notification: &Notification) {
+        // A server that has found a leader no longer takes part, so its old report goes in any case.
+        let previous = self.reports.remove(&from);
+        if notification.state != PeerState::Looking {
+            return;
+        }
+
+        let (leader, proposed) = (notification.vote.leader, notification.proposed());
+        let usable = notification.history.map_or(notification.vote.zxid, |history| history.last);
+
+        // Apache ZooKeeper reports no disk, only a vote. Once it votes for another server, its earlier vote for itself
+        // is the best information about its own disk.
+        let report = match (notification.disk(), previous) {
+            (Some(disk), _) => DiskReport { disk, usable, owner: from, proposed, at },
+            (None, Some(previous)) if leader != from && previous.owner == from => {
+                DiskReport { at, ..previous }
+            }
+            (None, _) => {
+                DiskReport { disk: notification.vote.as_disk(), usable, owner: leader, proposed, at }
+            }
+        };
+        self.reports.insert(from, report);
+    }
+}
+
+impl ZabContext {
+    /// Evaluates the reports. Returns the vote for the winner if this server's disk needs a mandate for it.
+    pub(crate) fn assess_recovery(&mut self) -> Option<Vote> {
+        if self.recovery.mandate().is_some() || self.standing() != Standing::Member {
+            return None;
+        }
+
+        let now = self.now.mono;
+        self.recovery.reports.retain(|_, report| now.since(report.at) <= REPORT_MS);
+
+        let disks = self.reported_disks();
+        self.adopt_proposed_membership(&disks);
+        let phase = self.next_recovery_phase(&disks);
+        let RecoveryPhase::Mandate(vote) = phase else {
+            self.recovery.phase = phase;
+            self.log_waiting();
+            return None;
+        };
+
+        // A whole disk votes as in every election.
+        self.recovery.phase = RecoveryPhase::NotNeeded;
+        if self.disk.is_whole() {
+            return None;
+        }
+
+        // With this promise a winner of Apache ZooKeeper or of an earlier release begins in the new epoch, too.
+        if disks[&vote.leader].condition != DiskCondition::Restored {
+            error!(
+                best = %vote.leader, disks = describe(&disks),
+                "too few whole disks for a quorum: recovering from the best one; writes that no disk holds any more are lost"
+            );
+            self.epochs.accepted = self.epochs.accepted.max(self.recovery_epoch());
+            self.write_epochs();
+        }
+        Some(vote)
+    }
+
+    /// Whether the election that this server has won was a recovery, given the highest epoch that its learners have
+    /// `promised`. A restore needs none: it has begun a new history.
+    pub(crate) fn is_recovering(&self, promised: Epoch) -> bool {
+        let disks = self.reported_disks();
+        let voters = self.membership.voters();
+
+        // A voter that has not reported counts as whole: silence alone must not start a new history.
+        let mut whole = voters.clone();
+        whole.retain(|id| disks.get(id).is_none_or(|disk| disk.condition.is_whole()));
+
+        // A voter may have had every report before this server did. Its promise shows that it voted under a mandate.
+        let has_mandate = whole != voters && promised >= self.recovery_epoch();
+        (has_mandate || !self.membership.is_quorum(&whole))
+            && self.disk.condition() != DiskCondition::Restored
+    }
+
+    /// The epoch after which a recovered ensemble continues.
+    pub(crate) fn recovery_epoch(&self) -> Epoch {
+        let of_disks = self.reported_disks().into_values().map(|disk| disk.epoch.max(disk.last.epoch()));
+        let highest = of_disks.fold(self.membership.last_seen().version.epoch(), Epoch::max);
+        next_epoch(highest).min(Epoch::MAX)
+    }
+
+    /// Whether only `quorate recover` lets the ensemble continue.
+    pub(crate) fn needs_recovery(&self) -> bool {
+        matches!(self.recovery.phase, RecoveryPhase::AwaitingCommand(Some(_)))
+            || self.is_alone() && !self.disk.is_usable()
+    }
+
+    /// Why the members wait instead of electing a leader, with the remedy; `None` if they do not.
+    pub(crate) fn recovery_reason(&self) -> Option<String> {
+        let delay = self.disk_delay();
+        if self.status() == ServerState::Looking && delay > self.sync_limit() {
+            return Some(format!(
+                "a write to this server's disk has not finished for {delay}; check its volume"
+            ));
+        }
+        if let Some(reason) = self.stranger_reason().filter(|_| self.status() == ServerState::Looking) {
+            return Some(reason);
+        }
+
+        let own = match self.disk.is_whole() {
+            true => "too few disks are whole for a quorum",
+            false if !self.disk.is_usable() => "this disk is damaged, so it has no vote",
+            false => "this disk is empty or incomplete, so it has no vote",
+        };
+
+        let rest = match &self.recovery.phase {
+            RecoveryPhase::NotNeeded | RecoveryPhase::RivalHistories | RecoveryPhase::Mandate(_) => {
+                return None;
+            }
+            RecoveryPhase::AwaitingVoters(ids) => {
+                let ids: Vec<String> = ids.iter().map(|id| format!("server {id}")).collect();
+                format!(
+                    "waiting for {}, which may have the data. If it is permanently lost, see `quorate recover`",
+                    ids.join(", ")
+                )
+            }
+            RecoveryPhase::AwaitingObservers(_) => {
+                "waiting for the observers, which may have later txns".to_owned()
+            }
+            RecoveryPhase::AwaitingCommand(Some(best)) => format!(
+                "no voter has a whole disk with the latest txns ({}). Correct the cause that the logs name, or accept the data \
+                 that is left: stop server {best}, and run `quorate recover` with its zoo.cfg, and with the others in --admin",
+                describe(&self.reported_disks())
+            ),
+            RecoveryPhase::AwaitingCommand(None) => {
+                "no disk has data. Correct dataDir and dataLogDir, or run `quorate snapshot restore`"
+                    .to_owned()
+            }
+        };
+        Some(format!("{own}: {rest}"))
+    }
+
+    /// The disks that their own servers have reported recently, and this one.
+    fn reported_disks(&self) -> BTreeMap<ServerId, DiskSummary> {
+        let counts = |(id, report): &(&ServerId, &DiskReport)| {
+            report.owner == **id && self.now.mono.since(report.at) <= REPORT_MS && self.is_member_id(**id)
+        };
+        let others = self.recovery.reports.iter().filter(counts).map(|(id, report)| (*id, report.disk));
+        others.chain([(self.id(), self.disk_summary())]).collect()
+    }
+
+    /// These disks, each up to the last txn that it can read.
+    fn usable(&self, disks: &BTreeMap<ServerId, DiskSummary>) -> BTreeMap<ServerId, DiskSummary> {
+        let last =
+            |id: &ServerId| self.recovery.reports.get(id).map_or(self.history.last(), |report| report.usable);
+        disks.iter().map(|(id, disk)| (*id, DiskSummary { last: last(id), ..*disk })).collect()
+    }
+
+    /// Adopts the membership that the best disk has proposed. Its server needs a quorum of that one, too, and this disk
+    /// may have lost the reconfig that makes it a voter.
+    fn adopt_proposed_membership(&mut self, disks: &BTreeMap<ServerId, DiskSummary>) {
+        let best = best_voter(disks, &self.membership.voters()).filter(|_| !self.disk.is_whole());
+        let proposed = best.and_then(|best| self.recovery.reports.get(&best)?.proposed.clone());
+        if let Some(proposed) = proposed.filter(|it| it.version > self.membership.last_seen().version) {
+            self.set_proposed_membership(proposed);
+        }
+    }
+
+    fn next_recovery_phase(&self, disks: &BTreeMap<ServerId, DiskSummary>) -> RecoveryPhase {
+        if self.has_rival_histories() {
+            return RecoveryPhase::RivalHistories;
+        }
+
+        let voters = self.membership.voters();
+        let reported = disks.keys().copied().filter(|id| voters.contains(id));
+        let (whole, others): (BTreeSet<ServerId>, BTreeSet<ServerId>) =
+            reported.partition(|id| disks[id].condition.is_whole());
+
+        // A voter of Apache ZooKeeper that votes for another server has a whole disk, too.
+        let supporters = self.recovery.reports.iter().filter(|(_, report)| report.disk.condition.is_whole());
+        let whole = whole.into_iter().chain(supporters.map(|(id, _)| *id)).collect();
+
+        // With a quorum of whole disks, or no disk known to be otherwise, an ordinary election will do.
+        if !self.is_voter() || others.is_empty() || self.membership.is_quorum(&whole) {
+            return RecoveryPhase::NotNeeded;
+        }
+
+        // The candidate of another voter may have lost data since. Then that voter may have the best history.
+        let is_known = |voter: &ServerId| {
+            let is_covered = |report: &DiskReport| {
+                disks.get(&report.owner).is_some_and(|disk| disk.rank() >= report.disk.rank())
+            };
+            disks.contains_key(voter) || self.recovery.reports.get(voter).is_some_and(is_covered)
+        };
+        let missing: BTreeSet<ServerId> = voters.iter().copied().filter(|voter| !is_known(voter)).collect();
+        if !missing.is_empty() {
+            return RecoveryPhase::AwaitingVoters(missing);
+        }
+
+        let winner = match assess(disks, &voters) {
+            Verdict::Continue(winner) => winner,
+            Verdict::NeedsCommand => {
+                return RecoveryPhase::AwaitingCommand(best_remains(&self.usable(disks)));
+            }
+            Verdict::NoData => return RecoveryPhase::AwaitingCommand(None),
+        };
+
+        // An observer may have later txns than the winner. It is awaited only for `initLimit`, since it may be gone for
+        // good.
+        let now = self.now.mono;
+        let since =
+            if let RecoveryPhase::AwaitingObservers(since) = self.recovery.phase { since } else { now };
+        let is_silent = |id: &ServerId| *id != self.id() && !self.recovery.reports.contains_key(id);
+        if self.membership.current().members.keys().any(is_silent) && now.since(since) < self.init_limit() {
+            return RecoveryPhase::AwaitingObservers(since);
+        }
+
+        let (epoch, zxid) = disks[&winner].rank();
+        RecoveryPhase::Mandate(Vote { leader: winner, zxid, round: self.round, epoch: raw_epoch(epoch) })
+    }
+
+    fn log_waiting(&mut self) {
+        let now = self.now.mono;
+        if matches!(self.recovery.phase, RecoveryPhase::NotNeeded) && self.stranger_reason().is_none()
+            || now < *self.recovery.next_log.get_or_insert(now + FIRST_LOG_MS)
+        {
+            return;
+        }
+        self.recovery.next_log = Some(now + LOG_INTERVAL_MS);
+        self.recovery_reason().iter().for_each(|reason| warn!("{reason}"));
+    }
+}
+
+fn describe(disks: &BTreeMap<ServerId, DiskSummary>) -> String {
+    disks.iter().map(|(id, disk)| format!("server {id}: {disk}")).collect::<Vec<_>>().join(", ")
+}

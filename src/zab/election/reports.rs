@@ -1,0 +1,217 @@
+//! What a server tells its peers about itself on the election port, and how it acts on their reports.
+//!
+//! Invariants:
+//! * a report is true in every role: no server claims another disk, history or membership than it has;
+//! * a server that receives a newer membership or history does not go on as before, whatever its role and settings,
+//!   unless the sender is a stranger (`strangers`).
+//!
+//! See also: the votes in the same notifications (`election`), the encoding (`vote`).
+
+use tracing::{info, warn};
+
+use crate::context::ZabContext;
+use crate::effects::ServerState;
+use crate::election::Looking;
+use crate::election::vote::{DiskHistory, Notification, PeerReport, PeerRole, PeerState, Vote};
+use crate::machine::{Zab, ZabRole};
+use crate::membership::Reconfig;
+use quorate_base::{DiskCondition, EnsembleConfig, Epoch, Origin, ServerId};
+
+impl Zab {
+    /// Sends this server's state to a peer that has not asked for it, such as on a new connection.
+    pub(crate) fn report_to(&mut self, peer: ServerId) {
+        let ctx = &mut self.ctx;
+        match &self.role {
+            ZabRole::Standalone(_) => {}
+            ZabRole::Standby(_) => ctx.send_inquiry(peer),
+            ZabRole::Looking(looking) => looking.repeat_vote(ctx, peer),
+            ZabRole::Leading(_) => ctx.notify(peer, PeerState::Leading, ctx.vote),
+            // Apache ZooKeeper replies to everything from a server without a vote, so the two would never stop. And a
+            // leader that has just restarted would take its followers' reports for its election.
+            ZabRole::Following(_) if !ctx.is_voter() || ctx.vote.leader == peer => {}
+            ZabRole::Following(follower) => ctx.notify(peer, follower.peer_state(ctx), ctx.vote),
+        }
+    }
+
+    /// Acts on a newer history or membership in a member's notification. Returns the next role if this one has to end.
+    pub(crate) fn on_report(&mut self, from: ServerId, notification: &Notification) -> Option<ZabRole> {
+        let ctx = &mut self.ctx;
+
+        let newer = notification.config.as_deref().and_then(|text| EnsembleConfig::parse(text).ok());
+        let newer = newer.filter(|members| members.version > ctx.membership.current().version);
+
+        let outdated = ctx.outdated_history(from, notification);
+        let outdated = outdated.or_else(|| ctx.outdated_membership(newer.as_ref()?, notification));
+        if let Some(reason) = outdated {
+            warn!(peer = %from, "giving up the vote until a leader has replaced the data on this disk: {reason}");
+            let epoch = notification.disk().unwrap_or(notification.vote.as_disk()).epoch;
+            ctx.on_foreign(from, epoch);
+        }
+
+        // A leader has every membership of its history, and sends it to its learners. One that is just proposed here
+        // may be committed a moment later.
+        let is_news = |members: &EnsembleConfig| match &self.role {
+            ZabRole::Looking(_) => true,
+            ZabRole::Leading(_) => members.version > ctx.membership.last_seen().version,
+            ZabRole::Following(follower) => {
+                follower.is_in_broadcast() && members.version.epoch() > ctx.epochs.current
+            }
+            ZabRole::Standalone(_) | ZabRole::Standby(_) => false,
+        };
+
+        let newer = newer.filter(|members| outdated.is_some() || is_news(members));
+        let has_changed = newer.is_some_and(|members| ctx.adopt_membership(members));
+
+        // With other members, the votes and acknowledgements so far were counted against the wrong quorum.
+        (has_changed || outdated.is_some()).then(|| ZabRole::Looking(Looking::start(ctx)))
+    }
+}
+
+impl ZabContext {
+    /// Sends a notification with this server's report.
+    pub(crate) fn notify(&mut self, peer: ServerId, state: PeerState, vote: Vote) {
+        let role =
+            if self.epoch_min > Epoch(0) { PeerRole::Promoted(self.epoch_min) } else { PeerRole::Member };
+        let report = self.own_report(role);
+
+        // Earlier releases order disks by this epoch, and a refused history is better only than none.
+        let epoch = if self.refusal().is_some() { Epoch(0) } else { report.disk.rank().0 };
+        let history =
+            Some(DiskHistory { is_complete: self.disk.is_whole(), epoch, last: self.history.last() });
+
+        let config = Some(self.membership.current().to_string());
+        self.effects
+            .vote(peer, Notification { state, vote, version: 2, config, history, report: Some(report) });
+    }
+
+    pub(crate) fn own_report(&self, role: PeerRole) -> Box<PeerReport> {
+        let proposed = self.membership.proposed().map(EnsembleConfig::to_string);
+        Box::new(PeerReport {
+            role,
+            disk: self.disk_summary(),
+            lineage: self.disk.lineage(),
+            ancestors: self.disk.ancestors().clone(),
+            ensemble_id: self.settings.ensemble_id.clone(),
+            proposed,
+        })
+    }
+
+    /// Outside an election, replies to the notification of a server that is looking for a leader.
+    pub(crate) fn reply_to_vote(&mut self, from: ServerId, state: PeerState, notification: &Notification) {
+        if notification.state == PeerState::Looking {
+            // As in Apache ZooKeeper, a server without a vote gets the current round instead of that of the vote.
+            let round = if self.membership.is_voter(from) { self.vote.round } else { self.round };
+            self.notify(from, state, Vote { round, ..self.vote });
+        }
+    }
+
+    /// Whether this server is a standby, and the sender has left the source without an exchange.
+    pub(crate) fn has_left_source(&self, notification: &Notification) -> bool {
+        // Only the membership of an exchange continues the epochs of the source.
+        let has_jumped = |text: &str| {
+            EnsembleConfig::parse(text).is_ok_and(|it| it.version.epoch() >= self.epoch_after_source())
+        };
+        self.standby.is_some() && notification.config.as_deref().is_some_and(has_jumped)
+    }
+
+    /// Why a peer's history has replaced the one on this whole disk; `None` if it has not.
+    fn outdated_history(&self, from: ServerId, notification: &Notification) -> Option<&'static str> {
+        let report =
+            notification.report.as_ref().filter(|_| self.disk.is_whole() && self.is_member_id(from))?;
+        let own_id = self.disk.lineage().map(|own| own.id);
+
+        // A restore on a single member by mistake must not stop an ensemble, so the new history needs a leader first.
+        let other =
+            report.lineage.filter(|other| Some(other.id) != own_id && report.disk.epoch > other.epoch)?;
+
+        // A recovery that is no stranger replaces this history if it descends from it, or began later. A restore may be
+        // that of any ensemble, so the election decides, in which a sole voter would always win.
+        let is_descendant = own_id.is_some_and(|id| other.descends_from(&report.ancestors, id));
+        let is_later = notification.has_leader() && other.epoch > self.epochs.current;
+        match other.origin {
+            Origin::Recovery(_) if is_later || is_descendant => {
+                Some("the ensemble was recovered from another disk")
+            }
+            Origin::Restore if is_later && self.is_sole_voter() => {
+                Some("the ensemble was restored from a backup")
+            }
+            Origin::Recovery(_)
+            | Origin::Restore
+            | Origin::Empty
+            | Origin::Unknown
+            | Origin::Promotion(_) => None,
+        }
+    }
+
+    /// Why a newer membership shows that this whole disk is not the ensemble's; `None` if it does not.
+    fn outdated_membership(
+        &self,
+        newer: &EnsembleConfig,
+        notification: &Notification,
+    ) -> Option<&'static str> {
+        let known = self.membership.last_seen();
+        if !self.disk.is_whole() || newer.version <= known.version || newer.lines() == known.lines() {
+            return None;
+        }
+
+        // A server that is a quorum by itself takes part in every reconfig. If this disk does not know one, it is not
+        // the disk that took part.
+        if self.membership.reconfig() == Reconfig::Enabled {
+            return self.is_sole_voter().then_some(
+                "the membership has changed, which this server must have acknowledged on another disk",
+            );
+        }
+
+        // This server cannot adopt the membership, but it must not be part of a second ensemble.
+        let has_other_leader = matches!(self.status(), ServerState::Leading(_) | ServerState::Following(..))
+            && notification.has_leader()
+            && notification.vote.leader != self.vote.leader
+            && notification.vote.epoch >= self.vote.epoch;
+        has_other_leader.then_some("another leader serves a newer membership")
+    }
+
+    /// Adopts a newer membership from a notification. Returns whether its members differ.
+    fn adopt_membership(&mut self, ensemble: EnsembleConfig) -> bool {
+        let previous = self.membership.current().clone();
+        self.activate(ensemble);
+        let now = self.membership.current();
+        let has_changed = EnsembleConfig { version: previous.version, ..now.clone() } != previous;
+        if has_changed {
+            info!(version = %now.version, "adopting a newer membership from a vote");
+        }
+        has_changed
+    }
+
+    /// Why this server does not serve, with the remedy; `None` if it only waits for an election or a synchronization.
+    pub(crate) fn waiting_reason(&self) -> Option<String> {
+        if self.status().is_serving() {
+            return None;
+        }
+
+        if self.is_following() {
+            return self
+                .divergence_reason()
+                .or_else(|| self.id_conflict())
+                .or_else(|| self.minority_reason());
+        }
+
+        if self.is_alone() && !self.disk.is_usable() {
+            return Some(
+                "this disk is damaged, and has the only copy: stop this server, and run `quorate recover`"
+                    .to_owned(),
+            );
+        }
+
+        // With `reconfigEnabled=false` this server cannot adopt the membership of a recovered ensemble, and would wait
+        // for voters that it no longer has.
+        let is_foreign = matches!(self.disk.condition(), DiskCondition::Foreign { .. });
+        let is_static = self.membership.reconfig() == Reconfig::Disabled;
+        let needs_reconfig = is_foreign && is_static && !self.recovery.missing().is_empty();
+        let hint = if needs_reconfig {
+            ". If the ensemble was recovered already, add reconfigEnabled=true here"
+        } else {
+            ""
+        };
+        self.refusal_reason().or_else(|| self.recovery_reason().map(|reason| reason + hint))
+    }
+}

@@ -1,0 +1,176 @@
+//! The role of a standby while it follows its source, and the checks that the source continues its history.
+//!
+//! Invariants:
+//! * a standby takes part in no election: it sends only its own messages, and reads only promotions from those of
+//!   members;
+//! * it removes no committed txn, and logs none that contradicts its tree: its disk may have the only copy.
+//!
+//! See also: its promotion (`standby`), the checks of trees (`replica::source_check`).
+
+use tracing::{error, warn};
+
+use crate::codec::packet::{Packet, Proposal};
+use crate::context::ZabContext;
+use crate::election::{Looking, Pause};
+use crate::follower::Follower;
+use crate::machine::{Zab, ZabRole};
+use quorate_base::{Continuity, DiskCondition, Lineage, Millis, Now, ServerId, Zxid};
+
+/// Why a standby does not follow a leader of its source that has less data than it has itself.
+const BEHIND: &str = "is behind this standby";
+
+/// Why a standby whose setting was removed serves nobody.
+pub const NO_SOURCE: &str = "quorate.follow is missing, but this is the disk of a standby: it serves nobody until its ensemble \
+                             is promoted. Put the line back, and use `quorate promote`";
+
+#[derive(Debug)]
+pub(crate) enum StandbyRole {
+    /// Waits before it tries the members of the source again.
+    Searching(Pause),
+    /// Connects to one of them, or observes it.
+    Connected(Box<Follower>),
+    /// The source has another history, or the settings name none. Only a restart or a promotion ends this.
+    Stopped,
+}
+
+/// What a standby knows about the history of its source.
+#[derive(Debug, Default)]
+pub(crate) struct SourceCheck {
+    /// The end of the log at the start. A source sends only committed txns, with rare exceptions that a restart
+    /// forgets.
+    pub(crate) recovered: Zxid,
+    /// Whether txns are appended to this log although no digest has shown yet that they fit.
+    pub(crate) is_unverified: bool,
+    /// How the last leader of the source has failed the checks; `None` if it has passed them.
+    pub(crate) divergence: Option<&'static str>,
+}
+
+impl StandbyRole {
+    /// Returns the role of a standby for the one that a member would enter. Other servers enter that role itself.
+    pub(crate) fn of(role: ZabRole, ctx: &ZabContext) -> ZabRole {
+        match role {
+            _ if !ctx.is_following() => role,
+            _ if ctx.settings.source.is_none() => ZabRole::Standby(StandbyRole::Stopped),
+            ZabRole::Looking(looking) => ZabRole::Standby(StandbyRole::Searching(looking.pause)),
+            ZabRole::Following(follower) => ZabRole::Standby(StandbyRole::Connected(follower)),
+            ZabRole::Standalone(_) | ZabRole::Leading(_) | ZabRole::Standby(_) => role,
+        }
+    }
+
+    /// Connects to the source once the pause is over.
+    pub(crate) fn search(&self, ctx: &mut ZabContext) -> Option<ZabRole> {
+        let is_due = matches!(self, StandbyRole::Searching(pause) if pause.is_over(ctx));
+        is_due.then(|| ZabRole::Following(Box::new(Follower::start(ctx, ServerId::NOBODY))))
+    }
+
+    pub(crate) fn on_tick(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
+        match self {
+            StandbyRole::Connected(follower) => follower.on_tick(ctx),
+            StandbyRole::Searching(_) | StandbyRole::Stopped => self.search(ctx),
+        }
+    }
+
+    pub(crate) fn next_deadline(&self, now: Millis) -> Millis {
+        match self {
+            StandbyRole::Searching(pause) => pause.until.max(now + Millis(1)),
+            StandbyRole::Connected(follower) => follower.next_deadline(now),
+            StandbyRole::Stopped => Millis(u64::MAX),
+        }
+    }
+}
+
+impl Zab {
+    /// Standby: the committed txns that the tree lacks. A snapshot of the source must continue the tree with them.
+    /// `None` for other servers, and if that tree is wrong.
+    pub fn txns_to_continue(&self) -> Option<impl Iterator<Item = &Proposal>> {
+        let ctx = &self.ctx;
+        let last = ctx.last_from_source().filter(|_| ctx.disk.condition() != DiskCondition::WrongTree)?;
+        Some(ctx.history.after(ctx.history.delivered()).take_while(move |proposal| proposal.zxid <= last))
+    }
+
+    /// Standby: the txns between the tree and the one with this zxid, if its digest is the first that can show whether
+    /// the source continues this log. Returns them only once per synchronization.
+    pub fn take_txns_to_verify(&mut self, zxid: Zxid) -> Option<impl Iterator<Item = &Proposal>> {
+        let (is_following, history) = (self.ctx.is_following(), &self.ctx.history);
+        let check = &mut self.ctx.standby.as_mut()?.check;
+        let is_due = is_following && check.is_unverified && history.may_follow(zxid);
+        check.is_unverified &= !is_due;
+        is_due.then(|| history.after(history.delivered()))
+    }
+
+    /// Standby: stops following, since a tree or a digest of the source contradicts this server's tree.
+    pub fn on_source_diverged(&mut self, now: Now) {
+        self.ctx.set_now(now);
+        let next = self.ctx.stop_following("has a tree that contradicts the one of this standby");
+        self.enter(Some(next));
+    }
+}
+
+impl ZabContext {
+    /// The last txn that this standby counts as committed by its source; `None` for other servers.
+    fn last_from_source(&self) -> Option<Zxid> {
+        let standby = self.standby.as_ref().filter(|_| self.is_following())?;
+        Some(self.history.committed().max(standby.check.recovered))
+    }
+
+    /// Checks the first packet of a synchronization with the source. Returns the next role if this standby refuses it.
+    pub(crate) fn check_source(&mut self, lineage: Option<Lineage>, packet: &Packet) -> Option<ZabRole> {
+        let committed = self.last_from_source()?;
+
+        // A foreign history stops this standby until its restart. So does a source that would remove committed txns.
+        let reason = match (self.continuity(lineage), packet) {
+            (_, Packet::Ping(_)) => return None,
+            (Continuity::Foreign, _) => "has another history",
+            (Continuity::Branched, _) => "was recovered or promoted without txns that this standby has",
+            (_, Packet::Diff(_, anchor) | Packet::Trunc(_, anchor)) if !self.history.agrees(*anchor) => {
+                "has other txns with the same zxids"
+            }
+            // A leader that has just started sends its snapshot first, and then the rest of its log.
+            (_, Packet::Snap { zxid, .. }) if *zxid < committed && !self.disk.is_whole() => {
+                return Some(self.retry_source());
+            }
+            (_, Packet::Trunc(zxid, _) | Packet::Snap { zxid, .. }) if *zxid < committed => {
+                "lacks txns that this standby has"
+            }
+            (_, _) => {
+                // The source has passed. After DIFF or TRUNC, the first digest still has to show that its txns fit this
+                // tree.
+                let check = &mut self.standby.as_mut()?.check;
+                (check.is_unverified, check.divergence) = (!matches!(packet, Packet::Snap { .. }), None);
+                return None;
+            }
+        };
+        Some(self.stop_following(reason))
+    }
+
+    /// Leaves a leader of the source that has less data than this standby. It may just have been replaced by another
+    /// one.
+    pub(crate) fn retry_source(&mut self) -> ZabRole {
+        if self.standby.as_mut().is_some_and(|standby| standby.check.divergence.replace(BEHIND).is_none()) {
+            self.divergence_reason().iter().for_each(|reason| warn!("{reason}"));
+        }
+        let pause = self.settings.tick;
+        ZabRole::Looking(Looking::start_after(self, pause))
+    }
+
+    pub(crate) fn stop_following(&mut self, reason: &'static str) -> ZabRole {
+        self.standby.iter_mut().for_each(|standby| standby.check.divergence = Some(reason));
+        self.divergence_reason().iter().for_each(|reason| error!("{reason}"));
+        self.leave_role();
+        ZabRole::Standby(StandbyRole::Stopped)
+    }
+
+    /// Why this standby does not follow its source, with the remedies; `None` if it does.
+    pub(crate) fn divergence_reason(&self) -> Option<String> {
+        if self.is_following() && self.settings.source.is_none() {
+            return Some(NO_SOURCE.to_owned());
+        }
+        let reason = self.standby.as_ref()?.check.divergence?;
+        Some(format!(
+            "not following: the followed ensemble {reason}, so this standby keeps its data (last zxid {}). If that ensemble has \
+             lost its data, stop it, and run `quorate promote --force`. If quorate.follow or its disks were wrong, correct \
+             that, and restart this server. To follow it as it is, name an empty dataDir and dataLogDir, and keep these",
+            self.history.last()
+        ))
+    }
+}

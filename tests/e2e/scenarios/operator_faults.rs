@@ -1,0 +1,155 @@
+//! Scenarios of an operator that cannot reach the members or the API server, finds an old CRD, or is upgraded.
+//!
+//! Invariants:
+//! * clients and members are not affected;
+//! * the operator is installed as by the chart at the end, even after a failure.
+//!
+//! See also: problems of a single ensemble (`edits`).
+
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use serde_json::Value;
+
+use crate::scenarios::chaos::{self, Isolation};
+use crate::scenarios::volume_restores::message;
+use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, address};
+use crate::support::checker::Checker;
+use crate::support::cluster::{self, ensemble, json, kube, kubectl, patch, pods, settled, until, wait};
+use crate::support::report::{Disruption, Report};
+
+/// The namespace of the operator.
+const OPERATOR_NAMESPACE: &str = "quorate-system";
+/// Long enough for several reconciles.
+const SEVERAL_RECONCILES: Duration = Duration::from_secs(15);
+/// How long the API server hangs: longer than the lease lasts.
+const API_FREEZE: Duration = Duration::from_secs(20);
+/// The CRD. Helm installs it with the chart, and does not change it in an upgrade.
+const CRD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/charts/quorate/crds/coordinationensembles.yaml");
+
+async fn uids(namespace: &str) -> anyhow::Result<Vec<Value>> {
+    Ok(pods(namespace).await?.iter().map(|pod| pod["metadata"]["uid"].clone()).collect())
+}
+
+/// An operator that cannot reach the members reports it, and restarts none of them.
+pub async fn cut_off(namespace: &str, report: &Report) -> anyhow::Result<()> {
+    ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
+    let (before, checker) = (uids(namespace).await?, Checker::start(&address(namespace).await?).await?);
+    let list = json(OPERATOR_NAMESPACE, &["pods"]).await?;
+    let operators = list["items"].as_array().cloned().unwrap_or_default();
+    let mut isolated = Ok(());
+    for operator in &operators {
+        isolated = isolated.and(chaos::isolate_pod(operator, Isolation::On).await);
+    }
+    // No `?` before the operators are connected again, since later scenarios need them.
+    let reported = if isolated.is_ok() { reports_unknown(namespace).await } else { Ok(()) };
+    let mut connected = Ok(());
+    for operator in &operators {
+        connected = connected.and(chaos::isolate_pod(operator, Isolation::Off).await);
+    }
+    isolated.and(connected)?;
+    reported?;
+    settled(namespace, CHANGE_TIMEOUT).await?;
+    ensure!(uids(namespace).await? == before, "a pod was replaced");
+    report.check_clients(Disruption::None, &checker.end().await?)
+}
+
+/// Waits until the conditions are unknown, and checks that the message names the port that is not reachable.
+async fn reports_unknown(namespace: &str) -> anyhow::Result<()> {
+    for condition in ["Available=Unknown", "QuorumLost=Unknown"] {
+        wait(namespace, "ens/main", &format!("condition={condition}"), CHANGE_TIMEOUT).await?;
+    }
+
+    // The advice comes once the pods have stayed ready for too long to have crashed.
+    until("the message names port 8080", Duration::from_secs(60), || async {
+        Ok(message(namespace, "main", "QuorumLost").await?.contains("8080").then_some(()))
+    })
+    .await
+}
+
+/// The API server hangs for longer than the lease lasts; afterwards an operator becomes active again.
+pub async fn frozen_api(namespace: &str, report: &Report) -> anyhow::Result<()> {
+    ensemble(namespace, &format!("{{replicas: 1, {DEFAULT_STORAGE}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
+    let checker = Checker::start(&address(namespace).await?).await?;
+    kube(&["freeze", "kube-apiserver"]).await?;
+    let frozen = Instant::now();
+    let has_expired = || async { Ok((frozen.elapsed() > API_FREEZE).then_some(())) };
+    let expired = until("the lease has expired", API_FREEZE * 2, has_expired).await;
+    kube(&["resume", "kube-apiserver"]).await?;
+    expired?;
+    until("the API server replies", CHANGE_TIMEOUT, || async {
+        Ok(json(namespace, &["ens/main"]).await.ok().map(drop))
+    })
+    .await?;
+    kubectl(namespace, &["scale", "ens/main", "--replicas=3"]).await?;
+    let time = wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=3", CHANGE_TIMEOUT).await?;
+    report.log(format!("three voters {:.1} s after the API server was resumed", time.as_secs_f64()));
+    settled(namespace, CHANGE_TIMEOUT).await?;
+    report.check_clients(Disruption::Scaling, &checker.end().await?)
+}
+
+/// The CRD lacks a field that the operator writes: the operator works, and adds the field to the CRD.
+pub async fn old_crd(namespace: &str) -> anyhow::Result<()> {
+    let result = with_old_crd(namespace).await;
+    cluster::run("kubectl", &["apply", "--server-side", "--force-conflicts", "-f", CRD], "").await?;
+    result
+}
+
+async fn with_old_crd(namespace: &str) -> anyhow::Result<()> {
+    let name = "crd/coordinationensembles.quorate.dev";
+    let field = "/spec/versions/0/schema/openAPIV3Schema/properties/status/properties/endpoints";
+    let removal = format!("[{{\"op\": \"remove\", \"path\": {field:?}}}]");
+    kubectl("default", &["patch", name, "--type=json", "-p", &removal]).await?;
+    kubectl(OPERATOR_NAMESPACE, &["rollout", "restart", "deployment/quorate-operator"]).await?;
+    kubectl(OPERATOR_NAMESPACE, &["rollout", "status", "deployment/quorate-operator", "--timeout=120s"])
+        .await?;
+    ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
+    let is_back = || async {
+        let crd = json("default", &[name]).await?;
+        Ok((!crd.pointer(field).unwrap_or(&Value::Null).is_null()).then_some(()))
+    };
+    until("the CRD has the field again", CHANGE_TIMEOUT, is_back).await
+}
+
+/// A new image of the operator restarts no member until the spec of the ensemble names that image, too.
+pub async fn operator_upgrade(namespace: &str) -> anyhow::Result<()> {
+    let result = with_next_operator(namespace).await;
+    crate::install().await?;
+    result
+}
+
+async fn install_operator(tag: &str) -> anyhow::Result<()> {
+    let image = format!("--set=image.tag={tag}");
+    cluster::run(
+        "helm",
+        &["upgrade", "quorate", crate::CHART, "--namespace", OPERATOR_NAMESPACE, &image],
+        "",
+    )
+    .await?;
+    let status = ["rollout", "status", "deployment/quorate-operator", "--timeout=120s"];
+    kubectl(OPERATOR_NAMESPACE, &status).await.map(drop)
+}
+
+async fn with_next_operator(namespace: &str) -> anyhow::Result<()> {
+    install_operator("0.2.0").await?;
+    ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
+    wait(namespace, "ens/main", "jsonpath={.status.version.current}=0.2.0", READY_TIMEOUT).await?;
+
+    let before = uids(namespace).await?;
+    install_operator("next").await?;
+    wait(namespace, "ens/main", "condition=VersionMatches", CHANGE_TIMEOUT).await?;
+    cluster::never(SEVERAL_RECONCILES, || async {
+        Ok((uids(namespace).await? != before).then_some("a member was restarted with the operator"))
+    })
+    .await?;
+    wait(namespace, "ens/main", "condition=Ready", CHANGE_TIMEOUT).await?;
+    patch(namespace, r#"{"image": {"tag": "next"}}"#).await?;
+    until("a member is restarted", CHANGE_TIMEOUT, || async {
+        Ok((uids(namespace).await? != before).then_some(()))
+    })
+    .await
+}
