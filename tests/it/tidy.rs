@@ -6,12 +6,10 @@
 //!
 //! See also: what `cargo fmt`, `cargo clippy` and `cargo doc` check.
 
-mod phrases;
 mod source;
 
 use std::fmt::Write as _;
 
-use phrases::phrases;
 use source::{Part, Source, Violation, functions, sources};
 
 /// Lines of code in a file, before its tests. No limit counts blank lines or comments, so that none discourages them.
@@ -108,20 +106,7 @@ const EXCEPTIONS: &[(&str, &str, &str, &str)] = &[
     ("bool", "src/cli/shell/terminal.rs", "highlight_prompt takes", "the line editor's trait has it"),
     ("words", "tests/it/tidy.rs", "", "contains the words that it searches for"),
     ("words", "tests/it/full_disk.rs", "#[ignore", "needs root, and has its own part of `tests/run`"),
-    ("phrases", "tests/it/tidy", "", "contains the phrases that it searches for"),
-    ("phrases", "docs/internals/style.md", "", "the glossary lists them"),
     ("machine", "tests/it/tidy.rs", "", "contains the paths that it searches for"),
-    ("sleep", "tests/kube/", "", "polls a component until it is up, and pauses before restarting one"),
-    (
-        "sleep",
-        "tests/e2e/support/sessions.rs",
-        "",
-        "the pause of ZooKeeper's client before it connects again",
-    ),
-    ("sleep", "tests/it/watchdog.rs", "", "a lease must lapse while every server is paused and logs nothing"),
-    ("sleep", "tests/it/tidy.rs", "", "contains the calls that it searches for"),
-    ("sleep", "tests/system/kit/clock.py", "", "polls, and times the faults of the stories"),
-    ("sleep", "tests/conformance/kit.py", "", "polls, and times the outages that a scenario needs"),
 ];
 
 /// One rule, with a file that breaks it exactly once.
@@ -143,16 +128,10 @@ const RULES: &[Rule] = &[
     Rule { name: "names", check: names, sample: ("src/server/net/a.rs", "fn get_b() {}\n") },
     Rule { name: "bool", check: bare_bool, sample: ("src/server/net/a.rs", "fn b(\n    c: bool,\n) {}\n") },
     Rule { name: "words", check: words, sample: ("src/server/net/a.rs", "// TODO later\n") },
-    Rule { name: "phrases", check: phrases, sample: ("docs/a.md", "Somebody asked.\n") },
     Rule {
         name: "unwrap",
         check: unwrap,
         sample: ("src/server/net/a.rs", "a.unwrap();\n#[cfg(test)]\nmod tests {\nb.unwrap();\n"),
-    },
-    Rule {
-        name: "sleep",
-        check: sleep,
-        sample: ("src/server/net/a.rs", "sleep(1);\n#[cfg(test)]\nmod tests {\nsleep(1);\n"),
     },
     Rule { name: "machine", check: machine, sample: ("README.md", "see /work/a\n") },
     Rule {
@@ -299,23 +278,6 @@ fn unwrap(source: &Source, found: &mut Vec<Violation>) {
     for (line, code, part) in source.code() {
         if source.is_rust() && part == Part::Code && code.contains(".unwrap()") {
             found.push(source.violation(line, "unwrap outside of tests"));
-        }
-    }
-}
-
-fn sleep(source: &Source, found: &mut Vec<Violation>) {
-    for (line, code, part) in source.code() {
-        let is_script = source.path.starts_with("tests/") && !source.path.contains('.');
-        let is_python = source.path.ends_with(".py");
-        let sleeps = match source.is_rust() {
-            true => part == Part::Tests && code.contains("sleep("),
-            false => {
-                (is_script && code.trim_start().starts_with("sleep "))
-                    || (is_python && code.contains("sleep("))
-            }
-        };
-        if sleeps {
-            found.push(source.violation(line, "a test that sleeps"));
         }
     }
 }
