@@ -1,14 +1,11 @@
 """Options and fixtures of all suites."""
 
-import contextlib
-import itertools
-import shutil
+import re
 import signal
 
 import pytest
 
 from system.kit.ensemble import Ensemble
-from system.kit.network import enter_new_namespace
 from system.kit.programs import OUTPUT, Product
 from system.kit.site import Site
 
@@ -16,7 +13,8 @@ pytest_plugins = ["system.twins.table"]
 
 
 def pytest_addoption(parser):
-    parser.addoption("--product", choices=[*map(str, Product)], help="start only this product")
+    parser.addoption("--seed", type=int, help="the number from which random cases derive")
+    parser.addoption("--product", choices=["zookeeper", "quorate"], help="start only this one of the twins")
     parser.addoption("--once", action="store_true", help="do not replay a story that shows a difference")
 
 
@@ -25,33 +23,47 @@ def pytest_configure():
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
-@pytest.fixture(scope="session", autouse=True)
-def _worker_namespace():
-    """Separates each worker from the other workers and from the machine's network."""
-    enter_new_namespace()
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item):
+    try:
+        return (yield)
+    except Exception as error:
+        if site := item.funcargs.get("site"):
+            error.add_note("\n".join(server.describe() for server in site.servers))
+        raise
 
 
 @pytest.fixture
-def products(request) -> list[Product]:
-    """The products that this run may start."""
-    return [product for product in Product if request.config.option.product in (None, product)]
+def seed(pytestconfig) -> int:
+    return 1 if pytestconfig.option.seed is None else pytestconfig.option.seed
 
 
 @pytest.fixture
-def ensemble(request):
-    """`with ensemble(product, **options) as running` starts an `Ensemble` on a site of its own."""
-    numbers = {product: itertools.count(1) for product in Product}
-    case = request.node.name.replace("[", "/").removesuffix("]")
+def new_site(request):
+    """`with new_site(name) as site` enters a further site, with logs below those of the case."""
+    case = re.sub(r"[^\w.,=/-]", "_", request.node.name.replace("[", "/").removesuffix("]"))
 
-    @contextlib.contextmanager
-    def start(product: Product, **options):
-        logs, number = OUTPUT / "logs" / case / product, next(numbers[product])
-        if number == 1:
-            shutil.rmtree(logs, ignore_errors=True)
-        print("logs:", logs / str(number))
-        with Site(logs / str(number)) as site:
-            running = Ensemble(site, product, **options)
-            running.start()
-            yield running
+    def create(name: str = "") -> Site:
+        logs = OUTPUT / "logs" / request.path.parent.name / request.path.stem / case / name
+        print("logs:", logs)
+        return Site(logs)
+
+    return create
+
+
+@pytest.fixture
+def site(new_site):
+    with new_site() as site:
+        yield site
+
+
+@pytest.fixture
+def ensemble(site):
+    """`ensemble(product, **options)` returns a serving `Ensemble` on the site of the case."""
+
+    def start(product=Product.QUORATE, *, highest_leads: bool = False, **options) -> Ensemble:
+        running = Ensemble(site, product, **options)
+        running.start(highest_leads)
+        return running
 
     return start

@@ -12,7 +12,7 @@ import java.util.stream.Stream;
 import org.apache.zookeeper.CreateMode;
 import org.apache.zookeeper.ZooKeeper;
 
-/** All clients of a test. Reads a command from each line, and prints a line of words. clients.py describes them. */
+/** All clients of a test. Reads a command from each line, and prints a line of words. java_clients.py describes them. */
 public class Clients {
     private static final int INTERVAL_MS = 150, TIMEOUT_MS = 30_000;
     private static final List<Session> sessions = new ArrayList<>();

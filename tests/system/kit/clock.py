@@ -1,4 +1,4 @@
-"""Waiting, for a condition or for the end of a fault."""
+"""Waiting for a condition."""
 
 import time
 from collections.abc import Callable
@@ -7,20 +7,16 @@ from collections.abc import Callable
 LIMIT_SECONDS = 90
 
 
-def wait(seconds: float) -> None:
-    time.sleep(seconds)
-
-
 def within(seconds: float, condition: Callable):
     """Polls `condition` until it is true or the time is over, and returns its last value."""
     deadline = time.monotonic() + seconds
     while not (value := condition()) and time.monotonic() < deadline:
-        wait(0.2)
+        time.sleep(0.05)
     return value
 
 
-def until(what: str, condition: Callable):
+def until(what: str, condition: Callable, seconds: float = LIMIT_SECONDS):
     """Returns the first true value of `condition`, or fails."""
-    value = within(LIMIT_SECONDS, condition)
-    assert value, f"not within {LIMIT_SECONDS} s: {what}"
+    value = within(seconds, condition)
+    assert value, f"not within {seconds} s: {what}"
     return value

@@ -1,9 +1,13 @@
-// Slow syncs, for LD_PRELOAD. While $DISK_FAULT is a symbolic link to "SECONDS DIRECTORY", syncs in that directory take so long.
+// Faults of a disk, for LD_PRELOAD. While $DISK_FAULT is a symbolic link to "SECONDS DIRECTORY", syncs in that directory take so
+// long; with "inf" they hang. While $DISK_FULL exists, each disk reports 1 MiB of free space.
+#define _GNU_SOURCE
+#include <dlfcn.h>
 #include <limits.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/statvfs.h>
 #include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
@@ -36,3 +40,10 @@ static int sync_slowly(long call, int fd) {
 int fsync(int fd) { return sync_slowly(SYS_fsync, fd); }
 
 int fdatasync(int fd) { return sync_slowly(SYS_fdatasync, fd); }
+
+int statvfs(const char *path, struct statvfs *out) {
+    int (*real)(const char *, struct statvfs *) = dlsym(RTLD_NEXT, "statvfs");
+    int result = real(path, out);
+    if (result == 0 && access(getenv("DISK_FULL"), F_OK) == 0) out->f_bavail = out->f_bfree = (1 << 20) / out->f_frsize;
+    return result;
+}

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Literal
 
 from system.kit.clock import LIMIT_SECONDS
-from system.kit.ensemble import Server
+from system.kit.ensemble import Server, connect_string
 from system.kit.programs import JAVA
 from system.kit.site import Site
 
@@ -23,7 +23,7 @@ class Clients:
 
         Returns the client's name, which is also that of its ephemeral node.
         """
-        return self._call("open", kind, _connect_string(servers), seconds * 1000)[0]
+        return self._call("open", kind, connect_string(servers), seconds * 1000)[0]
 
     def stop(self) -> list[float]:
         """Ends the load once each client is served. Returns the seconds of the longest write and read."""
@@ -43,15 +43,15 @@ class Clients:
 
     def nodes(self, server: Server) -> set[str]:
         """Returns the nodes that a new client of `server` sees after a sync."""
-        return set(self._call("children", _connect_string([server])))
+        return set(self._call("children", server.endpoint))
 
     def time_write(self, server: Server) -> float:
         """Returns the median milliseconds of a lone write."""
-        return float(self._call("time-write", _connect_string([server]))[0])
+        return float(self._call("time-write", server.endpoint)[0])
 
     def time_syncs(self, server: Server, pairs: int) -> float:
         """Returns the median milliseconds for `pairs` of sync and read that one client sends at once."""
-        return float(self._call("time-syncs", _connect_string([server]), pairs)[0])
+        return float(self._call("time-syncs", server.endpoint, pairs)[0])
 
     def _call(self, *words) -> list[str]:
         print(*words, file=self._process.stdin, flush=True)
@@ -59,7 +59,3 @@ class Clients:
         reply = self._process.stdout.readline()
         assert reply, "the clients have ended; see clients.log"
         return reply.split()
-
-
-def _connect_string(servers: Sequence[Server]) -> str:
-    return ",".join(f"{server.host.address}:{server.settings['clientPort']}" for server in servers)

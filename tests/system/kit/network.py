@@ -8,32 +8,31 @@ import collections
 import contextlib
 import ctypes
 import fcntl
+import itertools
 import os
 import select
 import struct
 import subprocess
 import threading
 import time
+import types
 from collections.abc import Iterable
 
 SUBNET = "10.77.0"
 ROUTER = f"{SUBNET}.254"
+# The test's own namespace, in the place of a `Host`.
+LOOPBACK = types.SimpleNamespace(address="127.0.0.1", prefix=())
 CLONE_NEWNET = 0x40000000
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x1, 0x1000
 
 
-def enter_new_namespace() -> None:
-    """Moves this thread, and all that it starts later, to a network that has only loopback."""
-    _libc("unshare", CLONE_NEWNET)
-    _ip("link set lo up")
-
-
 @contextlib.contextmanager
 def new_namespace():
-    """Enters a new namespace for the duration of the block."""
+    """Moves this thread, and all that it starts within the block, to a network that has only loopback."""
     with open("/proc/thread-self/ns/net") as previous:
-        enter_new_namespace()
+        _libc("unshare", CLONE_NEWNET)
         try:
+            ip("link set lo up")
             yield
         finally:
             _libc("setns", previous.fileno(), CLONE_NEWNET)
@@ -44,7 +43,7 @@ def enable_routing() -> None:
     for key, value in {"ip_forward": "1", "conf/all/rp_filter": "0", "conf/default/rp_filter": "0"}.items():
         with open(f"/proc/sys/net/ipv4/{key}", "w") as file:
             file.write(value)
-    _ip(f"address add {ROUTER}/32 dev lo")
+    ip(f"address add {ROUTER}/32 dev lo")
 
 
 class Host:
@@ -57,12 +56,12 @@ class Host:
         path = f"/proc/{os.getpid()}/fd/{self._namespace}"
         self.prefix = ["nsenter", f"--net={path}"]
 
-        _ip(
+        ip(
             f"link add {self.device} type veth peer name eth0 netns {path}",
             f"link set {self.device} up",
             f"route add {self.address} dev {self.device}",
         )
-        _ip(
+        ip(
             f"address add {self.address} peer {ROUTER} dev eth0",
             "link set eth0 up",
             f"route add {SUBNET}.0/24 via {ROUTER}",
@@ -73,6 +72,12 @@ class Host:
         os.close(self._namespace)
 
 
+def links(hosts: Iterable[Host], peers: Iterable[Host]) -> set[tuple[Host, Host]]:
+    """Returns both directions between each host and each peer."""
+    pairs = {(host, peer) for host, peer in itertools.product(hosts, peers) if host is not peer}
+    return pairs | {pair[::-1] for pair in pairs}
+
+
 @contextlib.contextmanager
 def proxy(directions: Iterable[tuple[Host, Host]], delay_seconds: float | None):
     """Delays the packets from the first to the second host of each pair. A delay of None drops them."""
@@ -80,16 +85,16 @@ def proxy(directions: Iterable[tuple[Host, Host]], delay_seconds: float | None):
         table = 1000 + tunnel.fileno()
         device = f"proxy{table}"
         fcntl.ioctl(tunnel, TUNSETIFF, struct.pack("16sH22x", device.encode(), IFF_TUN | IFF_NO_PI))
-        _ip(f"link set {device} txqueuelen 10000 up", f"route add default dev {device} table {table}")
+        ip(f"link set {device} txqueuelen 10000 up", f"route add default dev {device} table {table}")
 
         rules = [f"iif {source.device} to {sink.address} table {table}" for source, sink in directions]
-        _ip(*(f"rule add {rule}" for rule in rules))
+        ip(*(f"rule add {rule}" for rule in rules))
         forwarder = _Forwarder(tunnel, delay_seconds)
         forwarder.start()
         try:
             yield
         finally:
-            _ip(*(f"rule delete {rule}" for rule in rules))
+            ip(*(f"rule delete {rule}" for rule in rules))
             forwarder.is_closing = True
             forwarder.join()
         assert forwarder.packet_count, "no packet has passed the proxy"
@@ -115,7 +120,7 @@ class _Forwarder(threading.Thread):
                     queue.append((time.monotonic() + self.delay_seconds, packet))
 
 
-def _ip(*lines: str, prefix: Iterable[str] = ()) -> None:
+def ip(*lines: str, prefix: Iterable[str] = ()) -> None:
     subprocess.run([*prefix, "ip", "-batch", "-"], input="\n".join(lines), text=True, check=True)
 
 

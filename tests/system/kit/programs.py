@@ -1,12 +1,21 @@
-"""The products, and the files that `run` has prepared."""
+"""The products, the files that `run` has prepared, and the installation of further programs."""
 
 import enum
+import functools
 import os
+import re
+import subprocess
 from pathlib import Path
 
+import pytest
+
+TESTS = Path(__file__).parents[2]
 OUTPUT = Path(os.environ["SYSTEM_OUTPUT"])
 BUILD = Path(os.environ["SYSTEM_BUILD"])
+CACHE = Path(os.environ["CONF_HOME"])
+KAZOO = CACHE / "kazoo-2.11.0"
 QUORATE = os.environ["QUORATE_BIN"]
+LAST_RELEASE = "4e78c043"
 
 # Dozens of these JVMs run at once under a light load, so they are tuned for a cheap start.
 JAVA = [
@@ -17,16 +26,67 @@ JAVA = [
     "-XX:-UsePerfData",
     f"-XX:SharedArchiveFile={BUILD}/classes.jsa",
     "-Xlog:disable",
+    "-Dfile.encoding=UTF-8",
     "-Djdk.net.hosts.file=/etc/hosts",
     "-Dzookeeper.admin.enableServer=false",
 ]
 
+# The exit status of a script that cannot run on this machine.
+_SKIPPED = 77
+# Downloads need the network in which pytest started, which a case leaves for its site.
+_ORIGINAL_NETWORK = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
+
 
 class Product(enum.StrEnum):
     ZOOKEEPER = "zookeeper"
+    ZOOKEEPER_3_8 = "zookeeper-3.8"
     QUORATE = "quorate"
 
-    def server_command(self, config: Path) -> list:
+    @property
+    def version(self) -> str:
+        """The release of ZooKeeper that the product is, or is compatible with."""
+        name = Product.ZOOKEEPER if self is Product.QUORATE else self
+        pom = TESTS / "system/kit/libraries" / name / "pom.xml"
+        return re.search(r"<zookeeper.version>(.*?)<", pom.read_text())[1]
+
+    @property
+    def classpath(self) -> str:
+        """The jars of that release."""
+        if self is not Product.ZOOKEEPER_3_8:
+            return os.environ["CLASSPATH"]
+        setup(self)
+        return f"{CACHE / self}/*:{BUILD}/kit.jar"
+
+    def server_command(self, config: Path, *jvm_options: str) -> list:
         if self is Product.QUORATE:
-            return [QUORATE, "server", "--config", config]
-        return [*JAVA, "org.apache.zookeeper.server.quorum.QuorumPeerMain", config]
+            return [QUORATE, "server", "--config", str(config)]
+        main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
+        return [*JAVA, *jvm_options, "-cp", self.classpath, main, str(config)]
+
+
+@functools.cache
+def install(*command) -> str:
+    """Runs an installer once, and returns its output. Skips the case if it cannot run here, except in CI."""
+    # An installer's temporary files may be too large for the servers' disks, which are in memory.
+    prefix = ["nsenter", f"--net=/proc/{os.getpid()}/fd/{_ORIGINAL_NETWORK}", "env", "--unset=TMPDIR"]
+    done = subprocess.run(
+        [*prefix, *command], stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
+    )
+    if done.returncode == _SKIPPED and os.environ.get("CI") != "true":
+        pytest.skip(done.stderr.rpartition("skipped: ")[2].strip())
+    assert done.returncode == 0, f"{command} exits with {done.returncode}:\n{done.stdout}{done.stderr}"
+    return done.stdout.strip()
+
+
+def install_shell(script: str) -> str:
+    """Like `install`, for a script that calls the functions of tests/lib.sh."""
+    return install("bash", "-euo", "pipefail", "-c", f'. "$0"; {script}', TESTS / "lib.sh")
+
+
+def setup(*names: str) -> None:
+    install(TESTS / "system/setup", *names)
+
+
+def released(commit: str = LAST_RELEASE) -> str:
+    """Returns the program of an earlier release of Quorate."""
+    return install(TESTS / "released", commit)

@@ -5,17 +5,18 @@ import itertools
 import os
 import shutil
 
+from system.kit.client import THROTTLED
 from system.kit.clock import until
 from system.kit.ensemble import Server
 from system.kit.limits import memory_limit, volume
 from system.kit.programs import QUORATE
-from system.refusals.clients import ROOT, Library, address
+from system.refusals.clients import ROOT, Library
 
-QUOTA_EXCEEDED, THROTTLED_OP = -125, -127
+QUOTA_EXCEEDED = -125
 
 
 class FullDisk:
-    code = THROTTLED_OP
+    code = THROTTLED
 
     def __init__(self, leader: Server):
         self._disk = leader.data_dir
@@ -35,7 +36,7 @@ class FullDisk:
 
 
 class MemoryLimit:
-    code = THROTTLED_OP
+    code = THROTTLED
 
     def __init__(self, leader: Server):
         # Files in memory would count towards the limit.
@@ -73,7 +74,7 @@ class HardQuota:
         self._shell("delquota", ROOT)
 
     def _shell(self, *words: str) -> None:
-        self._leader.site.run([QUORATE, "shell", "--server", address(self._leader), *words])
+        self._leader.site.run([QUORATE, "shell", "--server", self._leader.endpoint, *words])
 
 
 CAUSES = {"disk": FullDisk, "memory": MemoryLimit, "quota": HardQuota}

@@ -1,7 +1,5 @@
 """Clients in processes of their own, so that a crash is a result."""
 
-import functools
-import os
 import select
 import subprocess
 import sys
@@ -11,10 +9,7 @@ import pytest
 
 from system.kit.clock import LIMIT_SECONDS
 from system.kit.ensemble import Server
-from system.kit.programs import JAVA
-
-# Downloads need the network in which pytest started. A worker leaves it after the collection.
-_ORIGINAL_NETWORK = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
+from system.kit.programs import JAVA, install
 
 # The subtree in which the clients under test write.
 ROOT = "/app"
@@ -49,7 +44,7 @@ class Library(Driver):
     """
 
     def __init__(self, server: Server, name: str):
-        super().__init__(server, name, address(server))
+        super().__init__(server, name, server.endpoint)
 
     def call(self, op: str, path: str = "/", size: int = 0) -> int:
         return int(self.request(f"{op} {path} {size}"))
@@ -63,7 +58,7 @@ class ClickHouse(Driver):
         # All chDB engines have one UUID. With one `sessions_path`, each would end the other's session.
         config.write_text(f"""<clickhouse>
             <zookeeper>
-                <node><host>{server.host.address}</host><port>{server.settings["clientPort"]}</port></node>
+                <node><host>{server.address}</host><port>{server.port}</port></node>
                 <root>{ROOT}</root>
                 <sessions_path>/sessions/{name}</sessions_path>
             </zookeeper>
@@ -81,16 +76,7 @@ class ClickHouse(Driver):
         return result
 
 
-def address(server: Server) -> str:
-    return f"{server.host.address}:{server.settings['clientPort']}"
-
-
-@functools.cache
 def _install(name: str) -> list[str]:
     """Installs a client, and returns the command of its driver."""
-    network = f"--net=/proc/{os.getpid()}/fd/{_ORIGINAL_NETWORK}"
-    command = ["nsenter", network, Path(__file__).with_name("install"), name]
-    words = subprocess.check_output(
-        command, text=True, env=os.environ | {"PYTHON": sys.executable}
-    ).splitlines()
+    words = install("env", f"PYTHON={sys.executable}", Path(__file__).with_name("install"), name).splitlines()
     return [*JAVA, *words] if name in ("java", "curator") else words

@@ -1,17 +1,14 @@
 """A refused client gets an error, keeps its session, reads on, and writes again afterwards."""
 
 import re
-import shutil
 
 import pytest
 
+from system.kit.client import NO_NODE
 from system.kit.ensemble import Ensemble, Server
-from system.kit.programs import OUTPUT, Product
-from system.kit.site import Site
 from system.refusals.causes import CAUSES
 from system.refusals.clients import ROOT, ClickHouse, Library
 
-NO_NODE = -101
 # ClickHouse's text for SystemError.
 REFUSED = "System error"
 
@@ -22,23 +19,16 @@ pytestmark = [
 
 
 @pytest.fixture
-def start(request, cause, role):
+def start(site, cause, role):
     """`start(settings)` returns the server for the client, and a context manager in which writes are refused.
 
     The only voter cannot avoid a refusal by transferring its leadership. The observer has no limits, so it
     forwards writes, and its clients get the refusal as a txn.
     """
-    logs = OUTPUT / "logs" / request.node.name.replace("[", "/").removesuffix("]")
-    shutil.rmtree(logs, ignore_errors=True)
-    print("logs:", logs)
 
     def start_servers(settings: dict):
-        ensemble = Ensemble(
-            site, Product.QUORATE, size=2, settings={"standaloneEnabled": "false", **settings}
-        )
+        ensemble = Ensemble(site, size=2, observers=[2], settings={"standaloneEnabled": "false", **settings})
         leader, observer = ensemble.members
-        for member in ensemble.members:
-            member.settings[f"server.{observer.id}"] += ":observer"
         limit = CAUSES[cause](leader)
         ensemble.start()
 
@@ -48,8 +38,7 @@ def start(request, cause, role):
         assert admin.call("create", ROOT) == 0
         return server, limit.refusing(admin)
 
-    with Site(logs) as site:
-        yield start_servers
+    return start_servers
 
 
 @pytest.mark.parametrize("library", ["java", "curator", "c", "go", "kazoo"])

@@ -2,21 +2,22 @@
 
 import collections
 import random
-import socket
 import struct
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
+from system.kit import client, jute
+from system.kit.client import OK, OPEN_ACL, THROTTLED
 from system.kit.clock import LIMIT_SECONDS
+from system.kit.ensemble import Server
 from system.kit.limits import MIB
 
-CREATE, DELETE, EXISTS, GET, SET, CHILDREN, SYNC, CLOSE = 1, 2, 3, 4, 5, 8, 9, -11
-OK, NO_NODE, THROTTLED = 0, -101, -127
+CREATE, DELETE, EXISTS, GET, SET, CHILDREN, SYNC = 1, 2, 3, 4, 5, 8, 9
 EPHEMERAL, SEQUENTIAL = 1, 2
 BATCH_BYTES, BATCH_REQUESTS = 4 * MIB, 250
 
 _INT = struct.Struct(">i")
-_OPEN_ACL = b"\0\0\0\x01\0\0\0\x1f\0\0\0\x05world\0\0\0\x06anyone"
+_OPEN_ACL = jute.vec(OPEN_ACL, jute.acl)
 _RANDOM = random.Random(1)
 _NOISE = memoryview(_RANDOM.randbytes(8 * MIB))
 
@@ -70,38 +71,27 @@ class Model:
         return [path for path in self.nodes if path.startswith(f"{parent}/")]
 
 
-class Client:
+class Client(client.Client):
     """One session on one connection. A disconnect is an error."""
 
-    def __init__(self, address: str, model: Model, timeout_ms: int = 40_000):
-        self.address, self.model, self.event_count = address, model, 0
-        self._socket = socket.create_connection((address, 2181), LIMIT_SECONDS)
-        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._reader = self._socket.makefile("rb")
-        self._socket.sendall(struct.pack(">iiqiqi17x", 45, 0, 0, timeout_ms, 0, 16))
-        self._read_frame()
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, error, *_):
-        if not error:
-            self.close()
-        self.disconnect()
+    def __init__(self, server: Server, model: Model, timeout_ms: int = 40_000):
+        super().__init__(server, timeout_ms, LIMIT_SECONDS)
+        self.model, self._reader = model, self.socket.makefile("rb")
+        # The buffer saves two system calls for each small reply.
+        self._read_up_to = self._reader.read
 
     def close(self) -> None:
-        self._socket.sendall(struct.pack(">iii", 8, 1, CLOSE))
-        self._read_reply()
+        self.call("closeSession")
         self.disconnect()
 
     def disconnect(self) -> None:
         self._reader.close()
-        self._socket.close()
+        super().disconnect()
 
     def run(self, requests: Iterable[Request], expected: int = OK) -> None:
         for request, code, _ in self._exchange(requests):
             assert code == expected, (
-                f"{self.address} replies {code} to operation {request.op} on {request.path}, "
+                f"{self.server} replies {code} to operation {request.op} on {request.path}, "
                 f"after {self.model.written_bytes // MIB} MiB"
             )
 
@@ -116,38 +106,26 @@ class Client:
         self.run([Request(SYNC, "/")])
         children = collections.Counter(path.rpartition("/")[0] for path in self.model.nodes)
         for request, code, reply in self._exchange(Request(GET, path) for path in self.model.nodes):
-            assert code == OK, f"{self.address} replies {code} for {request.path}"
+            assert code == OK, f"{self.server} replies {code} for {request.path}"
             data, version = self.model.nodes[request.path]
             found = (reply[4:-68] == bytes(data), *struct.unpack(">32xi20xi8x", reply[-68:]))
-            assert found == (True, version, children[request.path]), (self.address, request.path, found)
+            assert found == (True, version, children[request.path]), (self.server, request.path, found)
 
     def _exchange(self, requests: Iterable[Request]) -> Iterator[tuple[Request, int, bytes]]:
         # The server works on one batch while the replies to the previous one are read.
         pending = []
         for batch in _batches(requests):
-            self._socket.sendall(b"".join(part for request in batch for part in request.encode()))
+            self.socket.sendall(b"".join(part for request in batch for part in request.encode()))
             yield from map(self._complete, pending)
             pending = batch
         yield from map(self._complete, pending)
 
     def _complete(self, request: Request) -> tuple[Request, int, bytes]:
-        code, reply = self._read_reply()
+        code, body = self.receive()
+        reply = body.rest()
         if code == OK:
             self.model.record(request, reply)
         return request, code, reply
-
-    def _read_reply(self) -> tuple[int, bytes]:
-        while (frame := self._read_frame()).startswith(_INT.pack(-1)):
-            self.event_count += 1
-        return _INT.unpack_from(frame, 12)[0], frame[16:]
-
-    def _read_frame(self) -> bytes:
-        return self._read(_INT.unpack(self._read(4))[0])
-
-    def _read(self, size: int) -> bytes:
-        if len(data := self._reader.read(size)) < size:
-            raise ConnectionError(f"{self.address} has closed the connection")
-        return data
 
 
 def _batches(requests: Iterable[Request]) -> Iterator[list[Request]]:

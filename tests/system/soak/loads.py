@@ -3,13 +3,14 @@
 import itertools
 from collections.abc import Iterator, Sequence
 
+from system.kit.client import NO_NODE
+from system.kit.ensemble import Server
 from system.soak.client import (
     CHILDREN,
     CREATE,
     DELETE,
     EPHEMERAL,
     EXISTS,
-    NO_NODE,
     SEQUENTIAL,
     SET,
     SYNC,
@@ -51,10 +52,10 @@ def grow_and_shrink(client: Client, total_bytes: int) -> None:
     client.run(deletes(paths))
 
 
-def churn(client: Client, addresses: Sequence[str], count: int) -> None:
+def churn(client: Client, servers: Sequence[Server], count: int) -> None:
     """Opens `count` sessions with an ephemeral node and watches. Every fifth is left to expire."""
-    for _ in range(count // len(addresses)):
-        sessions = {next(_NUMBERS): Client(address, client.model, 10_000) for address in addresses}
+    for _ in range(count // len(servers)):
+        sessions = {next(_NUMBERS): Client(server, client.model, 10_000) for server in servers}
         for number, session in sessions.items():
             session.run(
                 [Request(CREATE, f"/session-{number}", flags=EPHEMERAL), Request(EXISTS, "/config", flags=1)]
@@ -64,7 +65,7 @@ def churn(client: Client, addresses: Sequence[str], count: int) -> None:
         client.run([Request(SET, "/config", noise(100))])
         for number, session in sessions.items():
             session.run([Request(SYNC, "/")])
-            assert session.event_count == 1, f"{session.address} has sent {session.event_count} events"
+            assert session.event_count == 1, f"{session.server} has sent {session.event_count} events"
             if number % 5:
                 session.close()
             else:

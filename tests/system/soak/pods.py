@@ -5,15 +5,13 @@ Nothing here repeats a default. The members' settings and identity come from the
 """
 
 import base64
-import contextlib
-import http.client
 import re
 import shutil
 import signal
 import subprocess
 from pathlib import Path
 
-from system.kit.ensemble import Server
+from system.kit.ensemble import Server, connect_string, write_config
 from system.kit.limits import MIB, memory_limit, volume
 from system.kit.programs import QUORATE, Product
 from system.kit.site import Site
@@ -30,18 +28,15 @@ def rendered_settings() -> dict[str, str]:
 class Pod(Server):
     """A server whose data directory is a volume."""
 
-    admin_port = 8080
-
     def __init__(self, site: Site, name: str, myid: int, volume_mib: int, memory_mib: int | None = None):
         site.enter_context(volume(site.directory / name, volume_mib))
-        super().__init__(site, Product.QUORATE, name, myid, site.add_host())
+        super().__init__(site, Product.QUORATE, name, myid)
         self.config = site.directory / f"{name}.cfg"
-        self.address, self.program = self.host.address, QUORATE
         self.arguments = ["server", "--config", self.config]
         self._limit = site.enter_context(memory_limit(memory_mib)) if memory_mib else []
 
     def start(self) -> None:
-        self.config.write_text("".join(f"{key}={value}\n" for key, value in self.settings.items()))
+        write_config(self.config, self.settings)
         command = [*self._limit, *self.host.prefix, self.program, *self.arguments]
         self.process = self.site.spawn(self.name, command)
 
@@ -51,9 +46,6 @@ class Pod(Server):
         status = self.process.wait()
         assert status == (0 if number == signal.SIGTERM else -number), f"{self.name} has ended with {status}"
 
-    def check_running(self) -> None:
-        assert self.process.poll() is None, f"{self.name} has ended with {self.process.returncode}"
-
     def mode(self) -> str | None:
         self.check_running()
         return super().mode()
@@ -62,9 +54,7 @@ class Pod(Server):
         return int(re.search(rf"^zk_{name}\t(\d+)", self.word("mntr"), re.MULTILINE)[1])
 
     def probe(self, path: str) -> int:
-        with contextlib.closing(http.client.HTTPConnection(self.address, self.admin_port, 3)) as connection:
-            connection.request("GET", path)
-            return connection.getresponse().status
+        return self.http(path, seconds=3)[0]
 
     def disk_mib(self) -> int:
         return shutil.disk_usage(self.directory).used // MIB
@@ -99,7 +89,7 @@ def create_pods(site: Site, volume_mib: int, memory_mib: int) -> list[Pod]:
 
 
 def _sidecar_arguments(sidecar: Pod, members: list[Pod]) -> list[str]:
-    ensemble = ",".join(f"{member.address}:2181" for member in members)
+    ensemble = connect_string(members)
     command = [QUORATE, "sidecar", f"--ensemble={ensemble}", "--print-pod-patch"]
     patch = subprocess.check_output(command, text=True)
     patch = patch.replace("/var/lib/quorate", str(sidecar.data_dir)).replace("127.0.0.1", sidecar.address)

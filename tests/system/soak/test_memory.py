@@ -2,10 +2,11 @@
 
 import random
 import signal
+import time
 
 import pytest
 
-from system.kit.clock import until, wait
+from system.kit.clock import until
 from system.soak import loads
 from system.soak.client import CREATE, Client, Model, Request
 from system.soak.pods import Pod
@@ -15,7 +16,7 @@ PARENTS, CHILDREN, NODE_BYTES = 1000, 1000, 100
 
 def rss_at_rest(server: Pod) -> int:
     # A snapshot ends, and then the tree is repacked.
-    wait(12)
+    time.sleep(12)
     return server.memory_mib("VmRSS")
 
 
@@ -26,7 +27,7 @@ def test_memory_follows_the_tree(site, new_bytes):
     until("the server serves", server.mode)
     empty = server.memory_mib("VmRSS")
 
-    with Client(server.address, model) as client:
+    with Client(server, model) as client:
         client.run(Request(CREATE, f"/{parent}") for parent in range(PARENTS))
         for parent in range(PARENTS):
             client.run(loads.creates(f"/{parent}", CHILDREN, NODE_BYTES))
@@ -41,7 +42,7 @@ def test_memory_follows_the_tree(site, new_bytes):
     until("the server serves", server.mode)
     restarted, peak = rss_at_rest(server), server.memory_mib("VmHWM")
 
-    with Client(server.address, model) as client:
+    with Client(server, model) as client:
         client.run(loads.deletes(leaves))
     deleted = rss_at_rest(server)
 

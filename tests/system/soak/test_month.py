@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import pytest
 
-from system.kit.clock import until, wait
+from system.kit.clock import until
 from system.kit.ensemble import start
 from system.kit.limits import MIB
 from system.kit.programs import QUORATE
@@ -87,7 +87,7 @@ class Month:
         (self.site.directory / "identity/bootstrapToken").unlink()
 
     def client(self, pod: Pod) -> Client:
-        return Client(pod.address, self.model)
+        return Client(pod, self.model)
 
     def wait_for(self, pods: list[Pod]) -> None:
         # A sidecar that only forwards its clients is no observer.
@@ -128,7 +128,7 @@ class Month:
         """Plays a round through each pod. Returns the peak of the disk, and the other figures at rest."""
         rounds = [self.play_round(pod) for pod in self.pods]
         # Servers return freed memory within this time.
-        wait(4)
+        time.sleep(4)
         return {
             pod: usage._replace(peak_disk_mib=max(one[pod].peak_disk_mib for one in rounds))
             for pod, usage in self.measure("at rest").items()
@@ -138,7 +138,7 @@ class Month:
         """Writes each shape through `pod`."""
         scale, tables = self.scale, self.model.below("/tables")
         with self.client(pod) as client:
-            loads.churn(client, [one.address for one in self.pods], scale.sessions_per_round)
+            loads.churn(client, self.pods, scale.sessions_per_round)
             with self.backup():
                 client.run(loads.rewrites(["/large"], scale.round_bytes // 4, 1_000_000))
             client.run(loads.rewrites(["/large"], scale.round_bytes * 3 // 4, 100_000))

@@ -39,7 +39,7 @@ class Standalone(Pod):
         until("the server serves", self.mode)
 
     def client(self) -> Client:
-        return Client(self.address, self.model)
+        return Client(self, self.model)
 
     def create_tree(self, size: int) -> None:
         with self.client() as client:

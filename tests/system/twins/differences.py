@@ -1,4 +1,7 @@
-"""The figures in which Quorate may be worse, and how far. Each reason is a heading of docs/reference/faults.md."""
+"""The figures in which Quorate may be worse, and how far.
+
+Each reason is a heading of docs/reference/faults.md.
+"""
 
 from system.twins.results import Figures
 

@@ -1,14 +1,14 @@
 """What happens in the stories. Each function returns when its fault is over."""
 
-import itertools
 import math
 import re
 import shutil
 import subprocess
+import time
 
-from system.kit.clock import until, wait, within
-from system.kit.ensemble import Ensemble, Server, kill, paused, slow_syncs, start
-from system.kit.network import proxy
+from system.kit.clock import until, within
+from system.kit.ensemble import Ensemble, Server, cut_off, kill, paused, slow_syncs, start
+from system.kit.network import links, proxy
 from system.kit.programs import JAVA, QUORATE, Product
 from system.twins.play import SELF_REPAIR_SECONDS, Play
 
@@ -18,18 +18,18 @@ LASTING_SECONDS = 14
 
 def stall(play: Play, who: str, seconds: float, disk: str = "dataDir") -> None:
     with slow_syncs(play.select(who), math.inf, disk):
-        wait(seconds)
+        time.sleep(seconds)
 
 
 def slow_disk(play: Play, who: str, seconds: float, disk: str = "dataDir") -> None:
     with slow_syncs(play.select(who), seconds, disk):
-        wait(LASTING_SECONDS)
+        time.sleep(LASTING_SECONDS)
 
 
 def failover_on_slow_disks(play: Play, who: str, seconds: float) -> None:
     with slow_syncs(play.select("followers"), seconds):
         kill(play.select(who))
-        wait(1)
+        time.sleep(1)
         count = len(play.clients.acknowledged())
         until("writes continue", lambda: len(play.clients.acknowledged()) > count + 5)
     start(play.select(who))
@@ -37,22 +37,22 @@ def failover_on_slow_disks(play: Play, who: str, seconds: float) -> None:
 
 def pause(play: Play, who: str, seconds: float) -> None:
     with paused(play.select(who)):
-        wait(seconds)
+        time.sleep(seconds)
 
 
 def slow_links(play: Play, who: str, seconds: float) -> None:
-    with proxy(_links(play.select(who), play.roles), seconds / 2):
-        wait(LASTING_SECONDS)
+    with proxy(links([one.host for one in play.select(who)], [one.host for one in play.roles]), seconds / 2):
+        time.sleep(LASTING_SECONDS)
 
 
 def partition(play: Play, who: str, seconds: float, peers: str = "all") -> None:
-    with proxy(_links(play.select(who), play.select(peers)), None):
-        wait(seconds)
+    with cut_off(play.select(who), play.select(peers)):
+        time.sleep(seconds)
 
 
 def crash(play: Play, who: str, seconds: float) -> None:
     kill(play.select(who))
-    wait(seconds)
+    time.sleep(seconds)
     start(play.select(who))
 
 
@@ -61,7 +61,7 @@ def rolling_restart(play: Play) -> None:
     for member in reversed(play.roles):
         member.restart()
         play.settle()
-        wait(3)
+        time.sleep(3)
 
 
 def restore_copy(play: Play, who: str) -> None:
@@ -71,13 +71,13 @@ def restore_copy(play: Play, who: str) -> None:
         (member.directory / "copy").mkdir()
         for path in sorted((member.data_dir / "version-2").iterdir()):
             subprocess.run(["cp", path, member.directory / "copy"], check=True)
-            wait(0.3)
+            time.sleep(0.3)
 
     kill(members)
     for member in members:
         shutil.rmtree(member.data_dir / "version-2")
         (member.directory / "copy").rename(member.data_dir / "version-2")
-    wait(0.5)
+    time.sleep(0.5)
     if who == "all":
         play.discarded = play.clients.acknowledged() - before
     start(members)
@@ -105,7 +105,7 @@ def keep_newest_files_after_restarts(play: Play) -> None:
     for _ in range(3):
         crash(play, "all", 0)
         play.settle()
-        wait(4)
+        time.sleep(4)
     _delete_old_files(play)
 
 
@@ -120,7 +120,7 @@ def reuse_address(play: Play, *, is_drill: bool) -> None:
     start(other.members[1:])
     within(SELF_REPAIR_SECONDS, other.members[1].mode)
     other.members[0].start()
-    wait(LASTING_SECONDS)
+    time.sleep(LASTING_SECONDS)
     kill(other.members)
     dead.start()
 
@@ -138,7 +138,7 @@ def wrong_line(play: Play, who: str, *, is_older: bool) -> None:
         if member.id != ours.id:
             member.add_lines([ours])
     start(other.members)
-    wait(LASTING_SECONDS)
+    time.sleep(LASTING_SECONDS)
     kill(other.members)
 
 
@@ -150,16 +150,11 @@ def grow(play: Play, *, new_first: bool, last_after_seconds: int = 0) -> None:
         if member in old:
             member.stop()
         if member is new[-1]:
-            wait(last_after_seconds)
+            time.sleep(last_after_seconds)
         member.start()
         # Some of the steps have no quorum in either product, so the administrator goes on regardless.
         within(4, member.mode)
-        wait(2)
-
-
-def _links(members: list[Server], peers: list[Server]) -> set:
-    pairs = {(one.host, peer.host) for one, peer in itertools.product(members, peers) if one is not peer}
-    return pairs | {pair[::-1] for pair in pairs}
+        time.sleep(2)
 
 
 def _await_files(play: Play) -> None:

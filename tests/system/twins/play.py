@@ -1,10 +1,11 @@
 """One story on one product: the load, and the figures at the end."""
 
+import time
 from collections.abc import Callable
 
-from system.kit.clients import Clients
-from system.kit.clock import until, wait, within
+from system.kit.clock import until, within
 from system.kit.ensemble import Ensemble, Server
+from system.kit.java_clients import Clients
 
 SHORT_SESSION_SECONDS, LONG_SESSION_SECONDS = 6, 30
 # The time after which an administrator acts: initLimit and syncLimit together.
@@ -27,7 +28,7 @@ class Play:
             for first in range(len(self.roles)):
                 self._names.add(self.clients.open(kind, self.roles[first:] + self.roles[:first], seconds))
             # Spreads the pings of the idle clients over their 2 s, away from the whole seconds of the faults.
-            wait(0.37)
+            time.sleep(0.37)
         assert self.clients.acknowledged(), "no write before the fault"
 
     def select(self, who: str) -> list[Server]:
@@ -45,7 +46,7 @@ class Play:
 
     def finish(self) -> dict[str, float]:
         # Two ticks, in which the members act on the timeouts that the fault has exceeded.
-        wait(4)
+        time.sleep(4)
         self.settle()
         write_wait, read_wait = self.clients.stop()
 

@@ -9,6 +9,7 @@ from system.kit.programs import OUTPUT, Product
 Figures = dict[str, float]
 
 # ZooKeeper's figures in the manual, for runs that have not played its half.
+PRODUCTS = (Product.ZOOKEEPER, Product.QUORATE)
 BASELINE = Path(__file__).with_name("zookeeper.json")
 
 

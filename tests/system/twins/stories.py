@@ -10,8 +10,8 @@ import itertools
 from collections.abc import Callable, Iterator
 from functools import partial
 
-from system.kit.clients import Clients
 from system.kit.ensemble import Ensemble, slow_syncs
+from system.kit.java_clients import Clients
 from system.kit.network import proxy
 from system.twins import faults
 from system.twins.play import Play

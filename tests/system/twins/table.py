@@ -28,10 +28,19 @@ HEADINGS = {
 }
 
 
+_reported_suites = set()
+
+
+def pytest_runtest_logreport(report):
+    _reported_suites.add(report.nodeid.partition("/")[0])
+
+
 def pytest_sessionfinish(session, exitstatus):
-    if hasattr(session.config, "workerinput"):
+    if hasattr(session.config, "workerinput") or "twins" not in _reported_suites:
         return
-    played = [story for story in STORIES if all(results.load(story.name, product) for product in Product)]
+    played = [
+        story for story in STORIES if all(results.load(story.name, product) for product in results.PRODUCTS)
+    ]
     text = "".join(
         _table(title, [one for one in stories if one in played]) for title, stories in SECTIONS.items()
     )
@@ -54,7 +63,7 @@ def _table(title: str, stories: list[Story]) -> str:
 
 
 def _row(story: Story) -> dict[str, str]:
-    zookeeper, quorate = (results.load(story.name, product) for product in Product)
+    zookeeper, quorate = (results.load(story.name, product) for product in results.PRODUCTS)
     worse = results.worse_figures(zookeeper, quorate)
     row = {"Story": story.title}
     for name in quorate:

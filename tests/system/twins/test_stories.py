@@ -2,6 +2,7 @@
 
 import pytest
 
+from system.kit.ensemble import Ensemble
 from system.kit.programs import Product
 from system.twins import results
 from system.twins.differences import reasons
@@ -14,14 +15,17 @@ IN_CI = {"stall-all-8s", "crash-leader-1s", "reuse-drill", "wrong-line-new-leade
 @pytest.mark.parametrize(
     "story", [pytest.param(one, id=one.name, marks=[pytest.mark.ci] * (one.name in IN_CI)) for one in STORIES]
 )
-def test_story(story, products, ensemble, pytestconfig):
+def test_story(story, new_site, pytestconfig):
+    products = [one for one in results.PRODUCTS if pytestconfig.option.product in (None, one)]
     plays = {product: [] for product in products}
     for product in products:
         results.save(story.name, product, [])
 
     def play():
         for product in products:
-            with ensemble(product, **story.options) as running:
+            with new_site(f"{product}/{len(plays[product]) + 1}") as site:
+                running = Ensemble(site, product, **story.options)
+                running.start()
                 plays[product].append(story.run(running))
             print(product, plays[product][-1])
             results.save(story.name, product, plays[product])
@@ -39,7 +43,7 @@ def test_story(story, products, ensemble, pytestconfig):
 
 
 def _unexplained(story: str) -> list[str]:
-    zookeeper, quorate = (results.load(story, product) for product in Product)
+    zookeeper, quorate = (results.load(story, product) for product in results.PRODUCTS)
     assert zookeeper, "ZooKeeper has no figures for this story; run it without --product"
     names = results.worse_figures(zookeeper, quorate) - reasons(story, quorate).keys()
     return [f"{name} {quorate[name]} against {zookeeper[name]}" for name in sorted(names)]

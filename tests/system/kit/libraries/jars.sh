@@ -2,7 +2,7 @@
 # Downloads Java libraries. Includes the functions of tests/lib.sh.
 set -e
 # shellcheck source=tests/lib.sh
-. "$(dirname "${BASH_SOURCE[0]}")/../../lib.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../../../lib.sh"
 
 # jars POM DIRECTORY [MAVEN OPTION]...: fills a directory with the dependencies of a pom.
 jars() { has_jars "$@" || locked maven fetch_jars "$@"; }
