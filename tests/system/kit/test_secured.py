@@ -16,8 +16,7 @@ from system.kit.writer import Writer, root_paths
 REFUSED = (ConnectionError, ssl.SSLError)
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize("product", [Product.QUORATE, Product.ZOOKEEPER])
+@pytest.mark.parametrize("product", [pytest.param(Product.QUORATE, marks=pytest.mark.ci), Product.ZOOKEEPER])
 def test_secured_ensemble_refuses_strangers(site, ensemble, product):
     leader, *followers = members = ensemble(product, secured=True, highest_leads=True).by_role()
     assert leader.id == 3
@@ -35,7 +34,8 @@ def test_secured_ensemble_refuses_strangers(site, ensemble, product):
     for port in leader.quorum_port, leader.election_port:
         assert listens(_target(leader, port, leader.tls))
         for tls in strangers:
-            with pytest.raises(REFUSED):
+            # An orderly close would prove nothing: it also ends an accepted connection that stays silent.
+            with pytest.raises((ssl.SSLError, ConnectionResetError, BrokenPipeError)):
                 Connection(_target(leader, port, tls)).read(1)
 
     leader.kill()

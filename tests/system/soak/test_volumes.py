@@ -3,18 +3,17 @@
 import os
 import shutil
 import signal
-import subprocess
 from pathlib import Path
 
 import pytest
 
 from system.kit.clock import until, within
 from system.kit.limits import MIB, volume
-from system.kit.programs import QUORATE
+from system.kit.programs import QUORATE, released
 from system.kit.site import Site
 from system.soak import loads
 from system.soak.client import CREATE, Client, Model, Request
-from system.soak.pods import TESTS, Pod, rendered_settings
+from system.soak.pods import Pod, rendered_settings
 
 pytestmark = pytest.mark.ci
 
@@ -87,7 +86,7 @@ def server(site) -> Standalone:
 
 @pytest.fixture(scope="session")
 def last_release() -> str:
-    return subprocess.check_output([TESTS / "released", "4e78c043"], text=True).strip()
+    return released()
 
 
 @pytest.mark.parametrize("layout", ["plain", "other-files", "log-volume", "gz", "history"])
