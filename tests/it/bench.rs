@@ -3,14 +3,15 @@
 //! Invariants:
 //! * no test depends on the speed of this machine.
 //!
-//! See also: computing the figures (`cli::bench`).
+//! See also: computing the figures (`bench`).
 
 use std::process::{Child, Command, Stdio};
 
 use nix::sys::signal::Signal;
 
-use crate::server::client::{Client, query};
-use crate::server::process::{Dir, Member, ProgramOutput, Server, free_port, signal, spawn_members};
+use crate::testkit::client::{Client, query};
+use crate::testkit::ensemble::{Member, spawn_members};
+use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, signal};
 
 #[test]
 fn single_writer_benchmark_runs_without_zookeeper() {
@@ -33,7 +34,7 @@ fn single_writer_benchmark_runs_without_zookeeper() {
 }
 
 fn compare_writer(dir: &Dir, more: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(PROGRAM);
     command.args("bench compare --only writer --rounds 1 --json".split(' ')).args(more.split(' '));
     command.arg("--data").arg(dir.path("bench"));
     command
@@ -64,20 +65,20 @@ fn comparison_refuses_conditions_that_it_cannot_create() {
     refuses(compare_writer(&dir, "--sync-ms 2").env("PATH", dir.path("none")), "need a C compiler");
 
     // The loader splits the path at the space, so the server runs without the library, as a static one does.
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(PROGRAM);
     command.args("bench compare --only writer --sync-ms 2 --data".split(' ')).arg(dir.path("a b"));
     refuses(&mut command, "has not loaded the library");
 }
 
 /// Returns the nodes below the root, as the shell lists them.
 fn nodes(server: &str) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(PROGRAM);
     let output = command.args(["shell", "--server", server, "ls", "/"]).output().unwrap();
     String::from_utf8(output.stdout).unwrap()
 }
 
 fn bench(server: &str, more: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(PROGRAM);
     command.args([
         "bench",
         "--server",
@@ -140,7 +141,7 @@ fn default_load_fits_default_limits_and_larger_load_names_the_limit() {
     let mut server = Server::start(&dir, &config, &["maxClientCnxns=60 reached"]);
     let host = format!("127.0.0.1:{port}");
     let run = |more: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut command = Command::new(PROGRAM);
         command.args(["bench", "--server", &host, "--warm-up", "0", "--duration", "1"]).args(more);
         ProgramOutput::new(command.output().unwrap())
     };

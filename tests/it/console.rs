@@ -11,8 +11,8 @@ use base64::engine::general_purpose::STANDARD;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use crate::server::client::Client;
-use crate::server::process::{Dir, ProgramOutput, Server, free_port, signal};
+use crate::testkit::client::Client;
+use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, signal};
 
 /// A standalone server with an admin port.
 struct Standalone {
@@ -47,7 +47,7 @@ impl Standalone {
     }
 
     fn console(&self, flags: &[&str]) -> Console {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut command = Command::new(PROGRAM);
         command.args(["console", "--server", &format!("127.0.0.1:{}", self.port)]);
         command.args(["--admin", &self.admin_port.to_string()]).args(flags);
         let mut process = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
@@ -327,7 +327,7 @@ fn console_starts_without_a_server_and_ends_with_sigterm() {
 
 #[test]
 fn chroot_is_refused() {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(PROGRAM);
     let output = command.args(["console", "--server", "127.0.0.1:1/app"]).output().unwrap();
     let error = ProgramOutput::new(output).expect_failure(1);
     assert!(error.contains("chroot"), "{error}");

@@ -2,12 +2,13 @@
 
 use std::process::{Command, Stdio};
 
-use crate::server::client::Client;
-use crate::server::process::{Dir, ProgramOutput, Server, command, free_port};
+use crate::testkit::client::Client;
+use crate::testkit::files::Peer;
+use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, command, free_port};
 
 /// Returns a command of the program with only these variables, and with directories and ports for a test.
 fn container(dir: &Dir, variables: &[(&str, String)], arguments: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(PROGRAM);
     command.args(arguments.split(' ')).env_clear().envs(variables.iter().cloned());
     command.envs([("ZOO_DATA_DIR", dir.path("data")), ("ZOO_DATA_LOG_DIR", dir.path("data"))]);
     command
@@ -24,11 +25,8 @@ fn spawn(dir: &Dir, variables: &[(&str, String)]) -> Server {
 
 #[test]
 fn three_containers_form_an_ensemble_and_report_their_modes() {
-    let ports = [(); 3].map(|()| [(); 3].map(|()| free_port()));
-    let line = |(id, [client, quorum, election]): (u8, [u16; 3])| {
-        format!("server.{id}=127.0.0.1:{quorum}:{election};127.0.0.1:{client}")
-    };
-    let servers = Vec::from_iter((1..).zip(ports).map(line)).join(" ");
+    let peers = [1, 2, 3].map(Peer::new);
+    let servers = peers.map(|peer| peer.to_string()).join(" ");
     let members =
         [1, 2, 3].map(|id| (Dir::new(), [("ZOO_MY_ID", id.to_string()), ("ZOO_SERVERS", servers.clone())]));
     let status = |(dir, variables): &(Dir, [_; 2])| {
@@ -39,7 +37,7 @@ fn three_containers_form_an_ensemble_and_report_their_modes() {
     let mut running = members.each_ref().map(|(dir, variables)| spawn(dir, variables));
     running.iter_mut().for_each(Server::wait_until_serving);
     assert!(running[0].has_logged("ZOO_MY_ID, ZOO_SERVERS"));
-    assert_eq!(Client::connect(ports[0][0]).create("/a", b""), 0);
+    assert_eq!(Client::connect(peers[0].client).create("/a", b""), 0);
     let mut modes = members.each_ref().map(|member| status(member).expect_success());
     modes.sort();
     assert_eq!(modes, ["Mode: follower\n", "Mode: follower\n", "Mode: leader\n"]);

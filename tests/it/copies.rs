@@ -11,9 +11,10 @@ use std::process::{Command, Stdio};
 
 use quorate::security::backup_token;
 
-use crate::server::client::{Client, query};
 use crate::server::http;
-use crate::server::process::{Dir, ProgramOutput, Server, free_port, run_until_exit};
+use crate::testkit::client::{Client, query};
+use crate::testkit::files::{Peer, server_lines};
+use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, run_until_exit};
 
 /// The digest of `super:test`.
 const SUPER: &str = "super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
@@ -57,7 +58,7 @@ impl ServerFiles {
 }
 
 fn command(words: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(PROGRAM);
     command.args(words);
     command
 }
@@ -238,17 +239,14 @@ fn admin_port_in_a_pod_does_not_bypass_client_port_authentication() {
 
 /// Starts three members that may be restarted.
 fn members() -> Vec<ServerFiles> {
-    let ports: [[u16; 3]; 3] = std::array::from_fn(|_| std::array::from_fn(|_| free_port()));
-    let line = |(id, [client, quorum, election]): (usize, &[u16; 3])| {
-        format!("server.{id}=127.0.0.1:{quorum}:{election};127.0.0.1:{client}\n")
-    };
-    let lines: String = (1..).zip(&ports).map(line).collect();
-    let files = |(id, [client, ..]): (usize, &[u16; 3])| {
-        let files = ServerFiles::new(*client, &format!("4lw.commands.whitelist=srvr\n{lines}"));
+    let peers = [1, 2, 3].map(Peer::new);
+    let files = |Peer { id, client, .. }| {
+        let files =
+            ServerFiles::new(client, &format!("4lw.commands.whitelist=srvr\n{}", server_lines(&peers)));
         files.dir.write("data/myid", &format!("{id}\n"));
         files
     };
-    (1..).zip(&ports).map(files).collect()
+    peers.map(files).into()
 }
 
 fn start<'a>(ensemble: impl IntoIterator<Item = &'a ServerFiles>) -> Vec<Server> {
@@ -417,14 +415,9 @@ fn backup_token_permits_repeated_backups_and_nothing_else() {
 
 #[test]
 fn backup_seeds_a_new_ensemble_but_not_a_lost_disk() {
-    let [client, quorum, election]: [u16; 3] = std::array::from_fn(|_| free_port());
-    let files = ServerFiles::new(
-        client,
-        &format!(
-            "standaloneEnabled=false\nserver.1=127.0.0.1:{quorum}:{election};127.0.0.1:{client}\n\
-             4lw.commands.whitelist=*\n"
-        ),
-    );
+    let peer @ Peer { client, .. } = Peer::new(1);
+    let files =
+        ServerFiles::new(client, &format!("standaloneEnabled=false\n{peer}\n4lw.commands.whitelist=*\n"));
 
     for (name, text) in [("data/myid", "1\n"), ("id", "blue\n"), ("token", "secret 1\n")] {
         files.dir.write(name, text);

@@ -16,8 +16,8 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
 
-use crate::server::client::{Client, query};
-use crate::server::process::{Dir, Server, free_port};
+use crate::testkit::client::{Client, query};
+use crate::testkit::process::{Dir, PROGRAM, Server, free_port};
 
 /// The client ports of the members, by number.
 const PORTS: [u16; 3] = [28_871, 28_872, 28_873];
@@ -128,7 +128,7 @@ fn mode(port: u16) -> String {
 
 /// Checks that `quorate log check` finds a whole disk with this tree.
 fn assert_whole(dir: &Dir, last: &str, nodes: u32, digest: &str) {
-    let mut check = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut check = Command::new(PROGRAM);
     let output =
         check.args(["log", "check", "--json", "--config"]).arg(dir.path("zoo.cfg")).output().unwrap();
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -197,7 +197,7 @@ fn released_backup_and_export_open_whole() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/quorate-4e78c043");
     let expected = fs::read_to_string(folder.join("export.jsonl")).unwrap();
     for file in ["file:backup.gz", "file:export.jsonl"] {
-        let mut export = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut export = Command::new(PROGRAM);
         let output = export.args(["shell", "export", file, "-"]).current_dir(&folder).output().unwrap();
         assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{file}");
     }
@@ -215,7 +215,7 @@ fn released_standby_promoted_restored_and_recovered_disks_serve() {
         let mut server = Server::spawn(&dir, &config, &expected_warnings);
         if folder.ends_with("standby") {
             server.wait_for("data loaded");
-            let mut promote = Command::new(env!("CARGO_BIN_EXE_quorate"));
+            let mut promote = Command::new(PROGRAM);
             promote.args(["promote", "--force", "--admin", ADMIN]);
             server.retry_until_logged("to=Leading", || drop(promote.output().unwrap()));
         } else {
@@ -322,7 +322,7 @@ fn snapshot_taken_under_load_is_restored_without_its_log() {
     for name in ["snapshot.95", "log.1"] {
         fs::copy(sample.join(name), dir.path("data/version-2").join(name)).unwrap();
     }
-    let (status, output) = crate::server::process::run_until_exit(&dir, &config);
+    let (status, output) = crate::testkit::process::run_until_exit(&dir, &config);
     assert_eq!(status, Some(22), "{output}");
     assert!(output.contains("snapshot.95: it may contain effects of txns up to 0x"), "{output}");
 }

@@ -8,9 +8,10 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::server::client::{Client, query};
 use crate::server::http;
-use crate::server::process::{Dir, ProgramOutput, Server, free_port, spawn_members_with_admin_ports};
+use crate::testkit::client::{Client, query};
+use crate::testkit::ensemble::spawn_members_with_admin_ports;
+use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port};
 
 /// A standalone server with an admin port.
 struct Fixture {
@@ -35,7 +36,7 @@ impl Fixture {
             .replace("{server}", &format!("--server 127.0.0.1:{}", self.port))
             .replace("{admin}", &format!("--admin 127.0.0.1:{}", self.admin))
             .replace("{data}", &format!("--data-dir {}", self.dir.data()));
-        let mut program = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut program = Command::new(PROGRAM);
         ProgramOutput::new(
             program.args(arguments.split(' ')).current_dir(self.dir.path("")).output().unwrap(),
         )

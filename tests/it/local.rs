@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use nix::sys::signal::Signal;
 
-use crate::server::client::Client;
-use crate::server::process::{Dir, signal};
+use crate::testkit::client::Client;
+use crate::testkit::process::{Dir, PROGRAM, signal};
 
 /// Returns a first port whose followers no other test uses: they are above those of `free_port`, and below the system's range
 /// for outgoing connections.
@@ -89,7 +89,7 @@ impl Drop for Local {
 }
 
 fn command(dir: &Dir, members: u16, base_port: u16) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(PROGRAM);
     command.args([
         "local",
         "--members",

@@ -30,6 +30,8 @@ mod start;
 mod status;
 mod storms;
 mod testing;
+#[path = "../testkit/mod.rs"]
+mod testkit;
 mod tidy;
 mod tls;
 mod tools;

@@ -5,45 +5,34 @@
 //!
 //! See also: faults in the protocol (`zab`'s own tests), Apache members (`tests/conformance/observers`).
 
-use crate::server::client::{Client, query};
-use crate::server::process::{Dir, Server, free_port};
+use crate::testkit::client::{Client, query};
+use crate::testkit::files::{ClientAddress, EnsembleFiles, Peer};
+use crate::testkit::process::{Server, free_port};
 
 /// Three voters, and an observer as the last server.
 struct Ensemble {
     servers: Vec<Server>,
-    clients: Vec<u16>,
-    _dirs: Vec<Dir>,
+    files: EnsembleFiles,
 }
 
 impl Ensemble {
     fn start() -> Ensemble {
-        let master_port = free_port();
-        let ports: Vec<[u16; 3]> = (0..4).map(|_| std::array::from_fn(|_| free_port())).collect();
-        let line = |(number, [client, quorum, election]): (usize, &[u16; 3])| {
-            let (id, role) = (number + 1, if number == 3 { "observer" } else { "participant" });
-            format!("server.{id}=127.0.0.{id}:{quorum}:{election}:{role};{client}\n")
-        };
-        let lines: String = ports.iter().enumerate().map(line).collect();
+        const HOSTS: [&[&str]; 4] = [&["127.0.0.1"], &["127.0.0.2"], &["127.0.0.3"], &["127.0.0.4"]];
+        let peers = (1..).zip(HOSTS).map(|(id, hosts)| {
+            let role = Some(if id == 4 { "observer" } else { "participant" });
+            Peer { hosts, role, client_address: ClientAddress::PortOnly, ..Peer::new(id) }
+        });
+        let files = EnsembleFiles::new(peers, "tickTime=1000\ninitLimit=20\nsyncLimit=15\n");
+        let more = format!("4lw.commands.whitelist=*\nobserverMasterPort={}\n", free_port());
 
-        let dirs: Vec<Dir> = ports.iter().map(|_| Dir::new()).collect();
-        let spawn = |(number, dir): (usize, &Dir)| {
-            dir.write("data/myid", &format!("{}\n", number + 1));
-            let config = format!(
-                "dataDir={}\ntickTime=1000\ninitLimit=20\nsyncLimit=15\nadmin.enableServer=false\n\
-                 4lw.commands.whitelist=*\nobserverMasterPort={master_port}\n{lines}",
-                dir.data()
-            );
-            Server::spawn(dir, &config, &[])
-        };
-
-        let mut servers: Vec<Server> = dirs.iter().enumerate().map(spawn).collect();
+        let mut servers: Vec<Server> = (0..4).map(|at| files.spawn(at, &more, &[])).collect();
         servers.iter_mut().for_each(Server::wait_until_serving);
-        Ensemble { servers, clients: ports.iter().map(|[client, ..]| *client).collect(), _dirs: dirs }
+        Ensemble { servers, files }
     }
 
     /// Returns the value of a metric of a member.
     fn metric(&self, id: usize, name: &str) -> Option<String> {
-        let text = query(self.clients[id - 1], "mntr");
+        let text = query(self.files.peers[id - 1].client, "mntr");
         text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('\t').map(str::to_owned))
     }
 
@@ -63,7 +52,7 @@ fn observer_session_survives_the_loss_of_its_observer_master() {
     assert_ne!(first, leader);
     assert_eq!(ensemble.metric(leader, "zk_learners").as_deref(), Some("2"), "it has its followers only");
 
-    let mut client = Client::connect(ensemble.clients[3]);
+    let mut client = Client::connect(ensemble.files.peers[3].client);
     assert_eq!(client.create_ephemeral("/here"), 0);
 
     assert!(ensemble.servers[first - 1].stop().success());
@@ -72,10 +61,10 @@ fn observer_session_survives_the_loss_of_its_observer_master() {
     let second = ensemble.master();
     assert!(second != first && second != leader, "{second}");
 
-    let mut client = Client::reconnect(ensemble.clients[3], client.session, &client.password);
+    let mut client = Client::reconnect(ensemble.files.peers[3].client, client.session, &client.password);
     assert_ne!(client.session, 0, "the session lives");
     assert_eq!(client.create("/there", b"x"), 0);
-    let mut other = Client::connect(ensemble.clients[leader - 1]);
+    let mut other = Client::connect(ensemble.files.peers[leader - 1].client);
     assert_eq!((other.data("/here"), other.data("/there")), (Ok(Vec::new()), Ok(b"x".to_vec())));
     assert_eq!(other.set("/there", b"y"), 0);
     client.sync("/");

@@ -3,13 +3,14 @@
 //! Invariants:
 //! * no process outlives its test.
 //!
-//! See also: the exact format of the replies, which `tests/conformance/suites/4lw` compares with Apache ZooKeeper's.
+//! See also: the exact format of the replies, which `tests/system/conformance/words` compares with Apache ZooKeeper's.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use crate::server::client::{Client, query};
-use crate::server::process::{Dir, Server, free_port};
+use crate::testkit::client::{Client, query};
+use crate::testkit::files::{EnsembleFiles, Peer};
+use crate::testkit::process::{Dir, Server, free_port};
 
 /// The digest of `super:test`.
 const SUPER: &str = "super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
@@ -323,24 +324,16 @@ fn metrics_use_zookeeper_names_in_every_format() {
 
 #[test]
 fn leader_reports_its_observer_links() {
-    let (dirs, ports) = ([Dir::new(), Dir::new()], [(); 7].map(|()| free_port()));
-    let [admin, client, quorum, election, far_client, far_quorum, far_election] = ports;
+    let peers = [Peer::new(1).with_role("participant"), Peer::new(2).with_role("observer")];
+    let settings = "tickTime=200\ninitLimit=20\nsyncLimit=10\nstandaloneEnabled=false\n";
+    let (mut files, admin) = (EnsembleFiles::new(peers, settings), free_port());
+    files.admin_ports.push(admin);
 
-    let config = |at: usize, more: &str| {
-        dirs[at].write("data/myid", &format!("{}\n", at + 1));
-        format!(
-            "tickTime=200\ninitLimit=20\nsyncLimit=10\ndataDir={}\nstandaloneEnabled=false\n\
-             server.1=127.0.0.1:{quorum}:{election}:participant;127.0.0.1:{client}\n\
-             server.2=127.0.0.1:{far_quorum}:{far_election}:observer;127.0.0.1:{far_client}\n{more}",
-            dirs[at].data()
-        )
-    };
-
-    let admin_at = format!("admin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\n");
-    let mut leader = Server::start(&dirs[0], &config(0, &admin_at), &[]);
-    let mut observer = Server::spawn(&dirs[1], &config(1, "admin.enableServer=false\n"), &[]);
+    let mut leader = files.spawn(0, "admin.serverAddress=127.0.0.1\n", &[]);
+    leader.wait_until_serving();
+    let mut observer = files.spawn(1, "", &[]);
     observer.wait_for("to=Observing");
-    let _client = Client::connect(far_client);
+    let _client = Client::connect(peers[1].client);
 
     let command = |name: &str| {
         let (_, body) = send(admin, "GET", &format!("/commands/{name}"), "", &[]);

@@ -8,38 +8,30 @@
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
-use crate::server::client::Client;
-use crate::server::process::{Dir, ProgramOutput, Server, free_port};
+use crate::testkit::client::Client;
+use crate::testkit::files::{EnsembleFiles, Peer};
+use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port};
 
 const DYNAMIC: &str = "reconfigEnabled=true\nstandaloneEnabled=false\nskipACL=yes\n";
 
-/// The directories and ports of members, whose ids begin at 1.
-struct EnsembleFiles(Vec<(Dir, [u16; 4])>);
+/// Members by their ids, which begin at 1. Their configuration files are written once.
+struct Disks(EnsembleFiles);
 
-impl EnsembleFiles {
+impl Disks {
     /// Writes the configuration files, with these additional settings.
-    fn new(count: usize, more: &str) -> EnsembleFiles {
-        let ensemble =
-            EnsembleFiles((0..count).map(|_| (Dir::new(), std::array::from_fn(|_| free_port()))).collect());
-        let line = |(id, (_, [port, quorum, election, _])): (u8, &(Dir, [u16; 4]))| {
-            format!("server.{id}=127.0.0.1:{quorum}:{election};127.0.0.1:{port}\n")
-        };
-        let lines: String = (1..).zip(&ensemble.0).map(line).collect();
-        for (id, (dir, [.., admin])) in (1..).zip(&ensemble.0) {
-            dir.write("data/myid", &format!("{id}\n"));
-            let own =
-                format!("dataDir={}\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\n", dir.data());
-            dir.write("member.cfg", &format!("{own}tickTime=2000\ninitLimit=10\nsyncLimit=5\n{lines}{more}"));
-        }
-        ensemble
+    fn new(count: usize, more: &str) -> Disks {
+        let settings = "tickTime=2000\ninitLimit=10\nsyncLimit=5\nadmin.serverAddress=127.0.0.1\n";
+        let files = EnsembleFiles::new((1..=count).map(Peer::new), settings).with_admin_ports();
+        (0..count).for_each(|at| files.dirs[at].write("member.cfg", &(files.config(at) + more)));
+        Disks(files)
     }
 
     fn dir(&self, id: usize) -> &Dir {
-        &self.0[id - 1].0
+        &self.0.dirs[id - 1]
     }
 
     fn client(&self, id: usize) -> Client {
-        Client::connect(self.0[id - 1].1[0])
+        Client::connect(self.0.peers[id - 1].client)
     }
 
     fn file(&self, id: usize) -> String {
@@ -72,7 +64,7 @@ impl EnsembleFiles {
 }
 
 fn quorate() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(PROGRAM);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
@@ -86,7 +78,7 @@ fn recover(arguments: &[&str], reply: &str) -> ProgramOutput {
 
 #[test]
 fn recover_continues_from_one_disk_and_returning_member_keeps_its_files() {
-    let ensemble = EnsembleFiles::new(3, DYNAMIC);
+    let ensemble = Disks::new(3, DYNAMIC);
     let mut servers = ensemble.start(&[1, 2, 3]);
     ensemble.create("/kept", &[1, 2, 3]);
     servers[0].stop();
@@ -121,7 +113,7 @@ fn recover_continues_from_one_disk_and_returning_member_keeps_its_files() {
     std::fs::remove_dir_all(ensemble.dir(3).path("data/version-2")).unwrap();
     let _new = ensemble.start(&[3]);
     let reconfig = steps.lines().last().unwrap().trim();
-    let server = format!("127.0.0.1:{}", ensemble.0[0].1[0]);
+    let server = format!("127.0.0.1:{}", ensemble.0.peers[0].client);
     ProgramOutput::new(quorate().args(["shell", "--server", &server, "-e", reconfig]).output().unwrap())
         .expect_success();
     for id in 1..=3 {
@@ -135,13 +127,13 @@ fn recover_continues_from_one_disk_and_returning_member_keeps_its_files() {
 
 #[test]
 fn recover_picks_the_newer_disk_whether_or_not_its_server_runs() {
-    let ensemble = EnsembleFiles::new(4, DYNAMIC);
+    let ensemble = Disks::new(4, DYNAMIC);
     let mut servers = ensemble.start(&[1, 2, 3, 4]);
     ensemble.create("/first", &[1, 2, 3, 4]);
     servers[0].stop();
     ensemble.create("/second", &[2, 3, 4]);
 
-    let (older, admin) = (ensemble.file(1), format!("127.0.0.1:{}", ensemble.0[1].1[3]));
+    let (older, admin) = (ensemble.file(1), format!("127.0.0.1:{}", ensemble.0.admin_ports[1]));
     assert!(recover(&[&older, "--admin", &admin], "2\n").expect_failure(1).contains("server 2 has a leader"));
     assert!(recover(&[&ensemble.file(2)], "2\n").expect_failure(21).contains("quorate.lock"));
     drop(servers);
@@ -150,7 +142,7 @@ fn recover_picks_the_newer_disk_whether_or_not_its_server_runs() {
         quorate().args(["server", "--stop-with-stdin", &ensemble.file(2)]),
         &["member unreachable", "skipACL"],
     );
-    alone.wait_for(&format!("at=127.0.0.1:{}", ensemble.0[1].1[0]));
+    alone.wait_for(&format!("at=127.0.0.1:{}", ensemble.0.peers[1].client));
     let stderr = recover(&[&older, "--admin", &admin], "2\n").expect_failure(1);
     assert!(stderr.contains("stop server 2, and run this command on its machine"), "{stderr}");
     drop(alone);
@@ -164,7 +156,7 @@ fn recover_picks_the_newer_disk_whether_or_not_its_server_runs() {
 
 #[test]
 fn recover_without_reconfig_names_the_missing_config_lines() {
-    let ensemble = EnsembleFiles::new(3, "");
+    let ensemble = Disks::new(3, "");
     let servers = ensemble.start(&[1, 2, 3]);
     ensemble.create("/kept", &[1]);
     drop(servers);
@@ -181,7 +173,7 @@ fn operator_recovery_order_keeps_one_disk_and_sets_the_others_aside() {
     let identity = format!(
         "quorate.ensembleIdFile={id}\nquorate.bootstrapTokenFile={token}\nquorate.retiredFile={retired}\n"
     );
-    let ensemble = EnsembleFiles::new(3, &format!("{DYNAMIC}{identity}"));
+    let ensemble = Disks::new(3, &format!("{DYNAMIC}{identity}"));
 
     let mut servers = ensemble.start(&[1, 2, 3]);
     ensemble.create("/kept", &[1, 2, 3]);
@@ -220,7 +212,7 @@ fn damage_txn(dir: &Dir, node: &str) {
 
 #[test]
 fn recover_accepts_a_damaged_disk_without_reconfig_and_the_ensemble_continues() {
-    let ensemble = EnsembleFiles::new(3, "preAllocSize=64\n");
+    let ensemble = Disks::new(3, "preAllocSize=64\n");
     let servers = ensemble.start(&[1, 2, 3]);
     ["/first", "/kept", "/lost"].iter().for_each(|node| ensemble.create(node, &[1, 2, 3]));
     drop(servers);

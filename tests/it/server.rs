@@ -6,14 +6,13 @@
 //!
 //! See also: ensembles of several members under faults.
 
-pub mod client;
-pub mod process;
-
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use client::{Client, is_closed, query};
-use process::{Dir, Member, Server, free_port, run_until_exit, spawn_members};
+use crate::testkit::client::{Client, is_closed, query};
+use crate::testkit::ensemble::{Member, spawn_members};
+use crate::testkit::files::Peer;
+use crate::testkit::process::{Dir, Server, free_port, run_until_exit, run_with};
 
 fn standalone(dir: &Dir, client: u16) -> String {
     format!(
@@ -24,11 +23,11 @@ fn standalone(dir: &Dir, client: u16) -> String {
 
 /// Starts the member of an ensemble of one.
 fn member(dir: &Dir, ports: [u16; 3]) -> String {
-    let [client, quorum, election] = ports;
+    let peer = Peer::on_ports(1, ports).with_role("participant");
     dir.write("data/myid", "1\n");
     format!(
         "tickTime=200\ninitLimit=20\nsyncLimit=10\ndataDir={}\nstandaloneEnabled=false\nadmin.enableServer=false\n\
-         server.1=127.0.0.1:{quorum}:{election}:participant;127.0.0.1:{client}\n4lw.commands.whitelist=*\n",
+         {peer}\n4lw.commands.whitelist=*\n",
         dir.data()
     )
 }
@@ -300,7 +299,7 @@ fn id_without_a_server_line_is_rejected() {
     assert_eq!(status, Some(2), "{output}");
     let expected = "myid=9: expected the id of a server that has a server.N line";
     assert!(output.contains(expected), "{output}");
-    let (status, output) = process::run_with(&dir, &["--check", "--config", "zoo.cfg"]);
+    let (status, output) = run_with(&dir, &["--check", "--config", "zoo.cfg"]);
     assert!(status == Some(2) && output.contains(expected), "{output}");
 }
 

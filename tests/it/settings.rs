@@ -9,8 +9,9 @@
 use std::io::Write as _;
 use std::net::TcpStream;
 
-use crate::server::client::{Client, is_closed, query};
-use crate::server::process::{Dir, Server, free_port, run_with, spawn_members};
+use crate::testkit::client::{Client, is_closed, query};
+use crate::testkit::ensemble::spawn_members;
+use crate::testkit::process::{Dir, Server, free_port, run_with};
 
 #[test]
 fn check_flag_reports_errors_without_starting() {

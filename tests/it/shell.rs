@@ -3,7 +3,7 @@
 //! Invariants:
 //! * the exit status is not 0 after a failure.
 //!
-//! See also: scripts for zkCli (`tests/conformance/suites/zkcli`), single functions (`cli::shell`).
+//! See also: scripts for zkCli (`tests/system/conformance/zkcli`), single functions (`cli::shell`).
 
 mod browse;
 mod site;
@@ -16,7 +16,9 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use crate::server::process::{Dir, ProgramOutput, Server, free_port, spawn_member_without_quorum};
+use crate::testkit::ensemble::spawn_member_without_quorum;
+use crate::testkit::files::{EnsembleFiles, Peer};
+use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port};
 use terminal::Terminal;
 
 /// A server, and its port.
@@ -36,7 +38,7 @@ impl Fixture {
 
     fn shell(&self, arguments: &[&str], input: &str) -> ProgramOutput {
         let server = format!("127.0.0.1:{}", self.port);
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut command = Command::new(PROGRAM);
         command.args(["shell", "--server", &server]).args(arguments);
         run(command, input)
     }
@@ -58,7 +60,7 @@ impl Fixture {
 #[test]
 fn full_disk_on_standard_output_fails_the_command() {
     let fixture = Fixture::start();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(PROGRAM);
     command.args(["shell", "--server", &format!("127.0.0.1:{}", fixture.port), "ls", "/"]);
     let output = command.stdout(std::fs::File::create("/dev/full").unwrap()).output().unwrap();
     assert!(ProgramOutput::new(output).expect_failure(1).contains("cannot write to standard output"));
@@ -66,7 +68,7 @@ fn full_disk_on_standard_output_fails_the_command() {
 
 /// Runs the program without any input.
 fn program(arguments: &[&str]) -> ProgramOutput {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(PROGRAM);
     command.args(arguments);
     run(command, "")
 }
@@ -161,7 +163,7 @@ fn null_and_empty_data_are_distinguished() {
 
     // Also with a chroot, and with the credentials of the session.
     let server = format!("127.0.0.1:{}/p", fixture.port);
-    let mut below = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut below = Command::new(PROGRAM);
     below.args(["shell", "-server", &server]);
     let output = run(below, "addauth digest a:b\ncreate /mine\nsetAcl /mine auth::r\nget /mine\n");
     assert!(output.stdout.ends_with("\nnull\n"), "{}{}", output.stdout, output.stderr);
@@ -477,16 +479,11 @@ fn connect_error_has_the_address_and_the_reason() {
 
 #[test]
 fn unauthorized_reconfig_names_the_credential() {
-    let (dir, ports) = (Dir::new(), [(); 3].map(|()| free_port()));
-    dir.write("data/myid", "1\n");
-    let [client, quorum, election] = ports;
-    let config = format!(
-        "tickTime=200\ninitLimit=20\nsyncLimit=10\ndataDir={}\nstandaloneEnabled=false\nreconfigEnabled=true\n\
-         admin.enableServer=false\nserver.1=127.0.0.1:{quorum}:{election};127.0.0.1:{client}\n",
-        dir.data()
-    );
-    let mut server = Server::start(&dir, &config, &[]);
-    let address = format!("127.0.0.1:{client}");
+    let settings =
+        "tickTime=200\ninitLimit=20\nsyncLimit=10\nstandaloneEnabled=false\nreconfigEnabled=true\n";
+    let files = EnsembleFiles::new([Peer::new(1)], settings);
+    let mut server = Server::start(&files.dirs[0], &files.config(0), &[]);
+    let address = format!("127.0.0.1:{}", files.peers[0].client);
     let added = format!("2=127.0.0.1:{}:{}:observer;1", free_port(), free_port());
     let (output, status) = Terminal::open(&["shell", "--server", &address, "reconfig", "-add", &added]).end();
     assert_eq!(status, 1);

@@ -10,9 +10,15 @@ use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use crate::server::client::{Client, query};
-use crate::server::process::{Dir, Member, ProgramOutput, Server, free_port, run_until_exit, spawn_members};
-use crate::tls::keys::TestCertificates;
+use crate::testkit::client::{Client, query};
+use crate::testkit::ensemble::{Member, spawn_members};
+use crate::testkit::files::{EnsembleFiles, Peer};
+use crate::testkit::keys::TestCertificates;
+use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, run_until_exit};
+
+/// The settings of every standby.
+const SETTINGS: &str =
+    "tickTime=2000\ninitLimit=10\nsyncLimit=5\nclientPortAddress=127.0.0.1\n4lw.commands.whitelist=*\n";
 
 /// Starts three members with these additional settings. Returns them, and the settings that follow them.
 fn source(more: &str) -> (Vec<Member>, String) {
@@ -40,37 +46,22 @@ fn membership(port: u16) -> String {
 /// Returns the configuration of a standby without `quorate.follow` and the admin port.
 fn config(dir: &Dir, id: u8, port: u16) -> String {
     dir.write("data/myid", &format!("{id}\n"));
-    format!(
-        "dataDir={}\ntickTime=2000\ninitLimit=10\nsyncLimit=5\nclientPort={port}\nclientPortAddress=127.0.0.1\n\
-         4lw.commands.whitelist=*\n",
-        dir.data()
-    )
+    format!("dataDir={}\nclientPort={port}\n{SETTINGS}", dir.data())
 }
 
-/// The directories and ports of an ensemble with the ids 100, 101 and 102.
-struct EnsembleFiles(Vec<(Dir, [u16; 4])>);
+/// An ensemble with the ids 100, 101 and 102.
+struct Standbys(EnsembleFiles);
 
-impl EnsembleFiles {
-    fn new() -> EnsembleFiles {
-        EnsembleFiles((0..3).map(|_| (Dir::new(), std::array::from_fn(|_| free_port()))).collect())
+impl Standbys {
+    fn new() -> Standbys {
+        Standbys(EnsembleFiles::new((100..103).map(Peer::new), SETTINGS).with_admin_ports())
     }
 
     fn client_port(&self, index: usize) -> u16 {
-        self.0[index].1[0]
+        self.0.peers[index].client
     }
 
-    /// Returns the configuration of a server, with the members and these additional settings.
-    fn config(&self, index: usize, more: &str) -> String {
-        let (dir, [port, .., admin]) = &self.0[index];
-        let line = |(id, (_, [port, quorum, election, _])): (u8, &(Dir, [u16; 4]))| {
-            format!("server.{id}=127.0.0.1:{quorum}:{election};127.0.0.1:{port}\n")
-        };
-        let lines: String = (100..).zip(&self.0).map(line).collect();
-        let admin = format!("admin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\n");
-        format!("{}{admin}{lines}{more}", config(dir, 100 + u8::try_from(index).unwrap(), *port))
-    }
-
-    /// Starts a server, and waits until it serves.
+    /// Starts a server without waiting for it.
     fn start_one(&self, index: usize, more: &str) -> Server {
         let expected_warnings = [
             "no voter",
@@ -79,7 +70,8 @@ impl EnsembleFiles {
             "promoted without this one",
             "the old ensemble is",
         ];
-        Server::spawn(&self.0[index].0, &self.config(index, more), &expected_warnings)
+        let more = format!("clientPort={}\nadmin.serverAddress=127.0.0.1\n{more}", self.client_port(index));
+        self.0.spawn(index, &more, &expected_warnings)
     }
 
     /// Starts all servers, and waits until they serve.
@@ -91,8 +83,8 @@ impl EnsembleFiles {
 
     /// Runs `quorate promote`.
     fn promote(&self, flags: &[&str]) -> ProgramOutput {
-        let ports = self.0.iter().map(|(_, [.., admin])| format!("127.0.0.1:{admin}")).collect::<Vec<_>>();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let ports = self.0.admin_ports.iter().map(|admin| format!("127.0.0.1:{admin}")).collect::<Vec<_>>();
+        let mut command = Command::new(PROGRAM);
         ProgramOutput::new(
             command.args(["promote", "--admin", &ports.join(",")]).args(flags).output().unwrap(),
         )
@@ -183,7 +175,7 @@ fn standby_serves_clients_without_joining_the_source() {
 #[test]
 fn detached_standbys_form_an_ensemble_with_epochs_beyond_the_source() {
     let (members, follow) = source("reconfigEnabled=true\nskipACL=yes\n");
-    let ensemble = EnsembleFiles::new();
+    let ensemble = Standbys::new();
     let port = ensemble.client_port(0);
     let mut standbys = ensemble.start(&follow);
 
@@ -192,7 +184,7 @@ fn detached_standbys_form_an_ensemble_with_epochs_beyond_the_source() {
 
     // The standbys log this change of the source's membership, which must not become theirs.
     let source = members[1].port;
-    let mut shell = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut shell = Command::new(PROGRAM);
     shell.args(["shell", "--server", &format!("127.0.0.1:{source}"), "-e", "reconfig -remove 1"]);
     assert!(shell.output().unwrap().status.success());
     (0..3).for_each(|index| Client::connect(ensemble.client_port(index)).sync("/"));
@@ -231,7 +223,7 @@ fn standbys_use_tls_and_sasl_only_towards_the_source() {
         dir.path("jaas.conf").display()
     ));
 
-    let (ensemble, other) = (EnsembleFiles::new(), Dir::new());
+    let (ensemble, other) = (Standbys::new(), Dir::new());
     let untrusted = TestCertificates::new(&other).lines("quorate.follow.ssl", "standby");
     let mut refused = ensemble.start_one(0, &format!("{follow}quorate.follow.sslQuorum=true\n{untrusted}"));
     refused.wait_for("cannot follow the source");
@@ -253,7 +245,7 @@ fn standbys_use_tls_and_sasl_only_towards_the_source() {
 
 #[test]
 fn promoted_standbys_keep_their_connections_and_every_write() {
-    let ((members, following), ensemble) = (source("4lw.commands.whitelist=*\n"), EnsembleFiles::new());
+    let ((members, following), ensemble) = (source("4lw.commands.whitelist=*\n"), Standbys::new());
     let mut standbys = ensemble.start(&following);
     let mut client = Client::connect(ensemble.client_port(0));
     assert_eq!(client.create_ephemeral("/mine"), 0);
@@ -308,7 +300,7 @@ fn single_reconfig_replaces_the_source_members() {
         dir.path("password").display()
     ));
 
-    let (ensemble, settings) = (EnsembleFiles::new(), format!("{follow}reconfigEnabled=true\n"));
+    let (ensemble, settings) = (Standbys::new(), format!("{follow}reconfigEnabled=true\n"));
     let mut standbys = ensemble.start(&settings);
     let mut unmoved = Client::connect(members[0].port);
     assert_eq!(unmoved.create_ephemeral("/mine"), 0);
@@ -345,12 +337,12 @@ fn single_reconfig_replaces_the_source_members() {
 #[test]
 fn replaced_member_cannot_rejoin_after_a_restart() {
     let (mut members, follow) = source("reconfigEnabled=true\nskipACL=yes\n");
-    let (ensemble, old) = (EnsembleFiles::new(), membership(members[0].port));
+    let (ensemble, old) = (Standbys::new(), membership(members[0].port));
     let _standbys = ensemble.start(&format!("{follow}reconfigEnabled=true\n"));
     let promoted = ensemble.promote(&[]).expect_success();
     assert!(promoted.contains("one reconfig has exchanged the members"), "{promoted}");
     members[0].restart("reconfigEnabled=true\nskipACL=yes\n");
-    let mut shell = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut shell = Command::new(PROGRAM);
     let add = format!("reconfig -add {}", old.lines().next().unwrap());
     shell.args(["shell", "--server", &format!("127.0.0.1:{}", members[0].port), "-e", &add]);
     let stderr = ProgramOutput::new(shell.output().unwrap()).expect_failure(1);
@@ -368,7 +360,7 @@ fn settings_that_differ_from_the_source_are_reported() {
     let mut client = Client::connect(members[0].port);
     assert_eq!(client.create("/large", &vec![0; 3_000_000]), 0);
     assert_eq!(client.create_for("/digest", "digest", &format!("user:{}=", "a".repeat(43))), 0);
-    let mut shell = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut shell = Command::new(PROGRAM);
     shell.args(["shell", "--server", &format!("127.0.0.1:{}", members[0].port)]);
     assert!(
         shell
@@ -379,7 +371,7 @@ fn settings_that_differ_from_the_source_are_reported() {
             .success()
     );
 
-    let ensemble = EnsembleFiles::new();
+    let ensemble = Standbys::new();
     let mut standbys = ensemble.start(&follow);
     standbys[0].wait_for("a setting differs");
     let evidence = ensemble.promote(&["--dry-run", "--abandon-clients"]).expect_success();
@@ -412,7 +404,7 @@ fn standby_without_members_becomes_a_standalone_server_in_a_later_epoch() {
     );
     let mut standby = Server::start(&dir, &config, &["the old ensemble is"]);
     let mut client = Client::connect(port);
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(PROGRAM);
     ProgramOutput::new(command.args(["promote", "--admin", &format!("127.0.0.1:{admin}")]).output().unwrap())
         .expect_success();
     assert_eq!(client.create("/after", b""), 0);
@@ -425,7 +417,7 @@ fn standby_without_members_becomes_a_standalone_server_in_a_later_epoch() {
 
 #[test]
 fn standbys_of_a_lost_ensemble_are_promoted_by_force() {
-    let ((mut members, following), ensemble) = (source(""), EnsembleFiles::new());
+    let ((mut members, following), ensemble) = (source(""), Standbys::new());
     let mut standbys = ensemble.start(&following);
     let mut client = Client::connect(ensemble.client_port(1));
     assert_eq!(client.create("/a", b"1"), 0);

@@ -10,8 +10,9 @@ use std::io::Write as _;
 use std::net::{TcpListener, TcpStream, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 
-use crate::server::client::Client;
-use crate::server::process::{Dir, Server, free_port, run_until_exit, run_with};
+use crate::testkit::client::Client;
+use crate::testkit::files::{EnsembleFiles, Peer, server_lines};
+use crate::testkit::process::{Dir, Server, free_port, run_until_exit, run_with};
 
 /// Starts a server that ends because its client port is in use. Returns its exit status and output.
 fn run_with_taken_port(dir: &Dir, arguments: &[&str]) -> (Option<i32>, String) {
@@ -123,12 +124,11 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 
 #[test]
 fn second_start_on_the_same_directory_changes_no_file() {
-    let (dir, ports) = (Dir::new(), std::array::from_fn::<u16, 3, _>(|_| free_port()));
-    let [client, quorum, election] = ports;
+    let (dir, peer @ Peer { client, .. }) = (Dir::new(), Peer::new(1));
     dir.write("data/myid", "1\n");
     let config = format!(
         "dataDir={}\nadmin.enableServer=false\nstandaloneEnabled=false\ninitLimit=10\nsyncLimit=5\n\
-         preAllocSize=0\nelectionPortBindRetry=1\nserver.1=127.0.0.1:{quorum}:{election};127.0.0.1:{client}\n",
+         preAllocSize=0\nelectionPortBindRetry=1\n{peer}\n",
         dir.data()
     );
 
@@ -142,7 +142,7 @@ fn second_start_on_the_same_directory_changes_no_file() {
     std::fs::OpenOptions::new().append(true).open(&log).unwrap().write_all(b"part").unwrap();
     let before = files(&dir.path(""));
 
-    for port in ports {
+    for port in [client, peer.quorum, peer.election] {
         let _running = TcpListener::bind(("127.0.0.1", port)).unwrap();
         let (status, text) = run_until_exit(&dir, &config);
         assert!(text.contains(&format!("127.0.0.1:{port}: Address already in use")), "{status:?} {text}");
@@ -223,14 +223,10 @@ fn clients_reach_every_address_of_the_configured_name() {
 
 #[test]
 fn server_id_may_exceed_255() {
-    let (dir, [client, quorum, election]) = (Dir::new(), std::array::from_fn(|_| free_port()));
-    dir.write("data/myid", "300\n");
-    let config = format!(
-        "dataDir={}\nadmin.enableServer=false\nserver.300=127.0.0.1:{quorum}:{election};127.0.0.1:{client}\n",
-        dir.data()
-    );
-    let mut server = Server::start(&dir, &config, &["expected a server id up to 254", "running standalone"]);
-    assert_eq!(Client::connect(client).create("/a", b""), 0);
+    let files = EnsembleFiles::new([Peer::new(300)], "");
+    let mut server = files.spawn(0, "", &["expected a server id up to 254", "running standalone"]);
+    server.wait_until_serving();
+    assert_eq!(Client::connect(files.peers[0].client).create("/a", b""), 0);
     server.stop();
 }
 
@@ -327,16 +323,13 @@ fn two_lost_disks_sync_from_the_third_despite_a_valid_bootstrap_token() {
     shared.write("id", "blue\n");
     shared.write("token", "secret 1,2,3\n");
 
-    let ports: [[u16; 3]; 3] = std::array::from_fn(|_| std::array::from_fn(|_| free_port()));
-    let line = |(number, [client, quorum, election]): (usize, &[u16; 3])| {
-        format!("server.{}=127.0.0.1:{quorum}:{election};127.0.0.1:{client}\n", number + 1)
-    };
-    let members: String = ports.iter().enumerate().map(line).collect();
+    let peers = [1, 2, 3].map(Peer::new);
+    let members = server_lines(&peers);
     let start = |index: usize| voter_with_token(&dirs[index], &shared, index + 1, &members);
 
     let mut servers = [0, 1, 2].map(start);
     servers.iter_mut().for_each(Server::wait_until_serving);
-    assert_eq!(Client::connect(ports[0][0]).create("/a", b""), 0);
+    assert_eq!(Client::connect(peers[0].client).create("/a", b""), 0);
     servers.iter_mut().for_each(Server::kill);
 
     for dir in &dirs[..2] {
@@ -345,7 +338,7 @@ fn two_lost_disks_sync_from_the_third_despite_a_valid_bootstrap_token() {
     }
 
     // The two empty disks would be a quorum without `/a`.
-    let has_data = |index: usize| Client::connect(ports[index][0]).data("/a") == Ok(Vec::new());
+    let has_data = |index: usize| Client::connect(peers[index].client).data("/a") == Ok(Vec::new());
     let mut servers = [0, 1, 2].map(start);
     servers.iter_mut().for_each(Server::wait_until_serving);
     assert!((0..3).all(has_data));
@@ -364,13 +357,6 @@ fn copied_disks_form_a_separate_ensemble_at_new_addresses() {
     shared.write("id", "blue\n");
     shared.write("token", "secret 1,2,3\n");
 
-    let addresses = || {
-        let ports: [[u16; 3]; 3] = std::array::from_fn(|_| std::array::from_fn(|_| free_port()));
-        let line = |(number, [client, quorum, election]): (usize, &[u16; 3])| {
-            format!("server.{}=127.0.0.1:{quorum}:{election};127.0.0.1:{client}\n", number + 1)
-        };
-        (ports, ports.iter().enumerate().map(line).collect::<String>())
-    };
     let start = |members: &str| {
         let members = format!("reconfigEnabled=true\n{members}");
         let mut servers = [0, 1, 2].map(|at| voter_with_token(&dirs[at], &shared, at + 1, &members));
@@ -378,9 +364,10 @@ fn copied_disks_form_a_separate_ensemble_at_new_addresses() {
         servers
     };
 
-    let (ports, members) = addresses();
+    let peers = [1, 2, 3].map(Peer::new);
+    let members = server_lines(&peers);
     let mut originals = start(&members);
-    assert_eq!(Client::connect(ports[0][0]).create("/a", b""), 0);
+    assert_eq!(Client::connect(peers[0].client).create("/a", b""), 0);
     originals.iter_mut().for_each(Server::kill);
 
     // As after a reconfig of the original ensemble: its disks contain the membership, too.
@@ -390,9 +377,10 @@ fn copied_disks_form_a_separate_ensemble_at_new_addresses() {
 
     shared.write("id", "green\nblue\n");
     shared.write("token", "");
-    let (ports, members) = addresses();
+    let peers = [1, 2, 3].map(Peer::new);
+    let members = server_lines(&peers);
     let mut copies = start(&format!("{members}version=1ffffffff\n"));
-    assert!((0..3).all(|at| Client::connect(ports[at][0]).data("/a") == Ok(Vec::new())));
+    assert!((0..3).all(|at| Client::connect(peers[at].client).data("/a") == Ok(Vec::new())));
     for dir in &dirs {
         let identity = std::fs::read_to_string(dir.path("data/quorate-identity")).unwrap();
         assert!(identity.starts_with("ensembleId=green\n"), "{identity}");

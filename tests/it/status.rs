@@ -8,12 +8,14 @@
 use std::net::TcpListener;
 use std::process::Command;
 
-use crate::server::client::{Client, query};
-use crate::server::process::{Dir, Server, free_port, spawn_member_without_quorum, spawn_members};
+use crate::testkit::client::{Client, query};
+use crate::testkit::ensemble::{spawn_member_without_quorum, spawn_members};
+use crate::testkit::files::{ClientAddress, EnsembleFiles, Peer};
+use crate::testkit::process::{Dir, PROGRAM, Server, free_port};
 
 /// Runs `quorate status`. Returns its output and exit status.
 fn status(arguments: &[&str]) -> (String, i32) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(PROGRAM);
     let output = command.arg("status").args(arguments).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stderr), "");
     (String::from_utf8(output.stdout).unwrap(), output.status.code().unwrap())
@@ -121,18 +123,11 @@ fn status_reads_members_from_the_admin_port_without_quorum() {
 
 #[test]
 fn status_lists_members_of_a_single_host_zoo_cfg_and_an_extra_server() {
-    let (dir, ports, admin) = (Dir::new(), [(); 9].map(|()| free_port()), free_port());
-    dir.write("data/myid", "1\n");
-    let members =
-        (1..=3).map(|id| format!("server.{id}=127.0.0.1:{}:{}\n", ports[2 * id + 1], ports[2 * id + 2]));
-    let config = format!(
-        "tickTime=200\ninitLimit=20\nsyncLimit=10\ndataDir={}\nclientPort={}\nadmin.serverPort={admin}\n{}",
-        dir.data(),
-        ports[0],
-        members.collect::<String>()
-    );
+    let peers = [1, 2, 3].map(|id| Peer::new(id).with_client_address(ClientAddress::Omitted));
+    let files = EnsembleFiles::new(peers, "tickTime=200\ninitLimit=20\nsyncLimit=10\n").with_admin_ports();
+    let (ports, admin) = (peers.map(|peer| peer.client), files.admin_ports[0]);
 
-    let mut member = Server::spawn(&dir, &config, &["member unreachable"]);
+    let mut member = files.spawn(0, &format!("clientPort={}\n", ports[0]), &["member unreachable"]);
     member.wait_for(&format!(":{}", ports[0]));
     let (other_dir, port) = (Dir::new(), free_port());
     let config = format!("dataDir={}\nclientPort={port}\nadmin.enableServer=false\n", other_dir.data());

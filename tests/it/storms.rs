@@ -11,11 +11,12 @@ use std::process::{Command, Stdio};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::server::client::Client;
-use crate::server::process::{Dir, ProgramOutput, Server, free_port, signal, spawn_members};
+use crate::testkit::client::Client;
+use crate::testkit::ensemble::spawn_members;
+use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, signal};
 
 fn quorate(arguments: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(PROGRAM);
     command.args(arguments.split(' '));
     command
 }
@@ -240,7 +241,7 @@ fn bad_arguments_are_refused_before_any_connection() {
     ] {
         let script = format!("ulimit -n 256 && exec \"$0\" bench {command} {arguments}");
         let mut shell = Command::new("sh");
-        shell.args(["-c", &script, env!("CARGO_BIN_EXE_quorate")]).current_dir(dir.path(""));
+        shell.args(["-c", &script, PROGRAM]).current_dir(dir.path(""));
         let stderr = ProgramOutput::new(shell.output().unwrap()).expect_failure(1);
         assert!(stderr.contains(message), "{arguments}: {stderr}");
     }

@@ -43,7 +43,7 @@ fn servers_run_side_by_side_and_leave_the_process_as_it_was() {
     const ALONE: &str = "QUORATE_TEST_ALONE";
     if std::env::var_os(ALONE).is_none() {
         let (dir, name) =
-            (crate::server::process::Dir::new(), std::thread::current().name().unwrap().to_owned());
+            (crate::testkit::process::Dir::new(), std::thread::current().name().unwrap().to_owned());
         let mut again = Command::new(std::env::current_exe().unwrap());
         again.args(["--exact", "--nocapture", &name]).env(ALONE, "").env("TMPDIR", dir.path("data"));
         assert!(again.status().unwrap().success());

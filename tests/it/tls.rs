@@ -7,20 +7,21 @@
 //! See also: handshakes by themselves (`security`).
 
 mod flood;
-pub mod keys;
 mod tools;
 
 use std::io::{Read as _, Write as _};
 
-use quorate::security::Secret;
 use quorate::security::certificate::GUEST;
-use quorate::security::sasl::{self, SaslService};
 
 use crate::guests;
-use crate::server::client::{Client, query};
 use crate::server::http;
-use crate::server::process::{Dir, Server, free_port, run_until_exit, spawn_members};
-use keys::{TestCertificates, within};
+use crate::testkit::client::{Client, query};
+use crate::testkit::ensemble::{
+    Ensemble, OTHER_USER, OWNER, PASSWORD, Security, authenticate, spawn_members,
+};
+use crate::testkit::files::Peer;
+use crate::testkit::keys::{TestCertificates, within};
+use crate::testkit::process::{Dir, Server, free_port, run_until_exit};
 
 /// Returns whether the server replies to `srvr`. Errors are ignored, since a rejected connection may be reset.
 fn replies_to_srvr(port: u16) -> bool {
@@ -115,17 +116,27 @@ fn unified_port_accepts_tls_and_plaintext_and_reloads_its_certificate() {
     assert!(server.stop().success());
 }
 
-/// Authenticates with SASL, and returns the error code of the last reply.
-fn authenticate(client: &mut Client, user: &str, password: &str) -> i32 {
-    let mut exchange = sasl::Client::new(SaslService::Clients, user, Secret::new(password));
-    let mut token = Vec::new();
-    loop {
-        let (err, reply) = client.sasl(&token);
-        let Some(reply) = reply.filter(|_| err == 0) else { return err };
-        match exchange.step(&reply).unwrap() {
-            Some(next) => token = next,
-            None => return 0,
-        }
+#[test]
+fn secured_ensemble_refuses_strangers_and_serves_its_owner() {
+    let ensemble = Ensemble::start(3, Security::Secured, "", &[]);
+    let credentials = ensemble.credentials.as_ref().unwrap();
+    assert_eq!(ensemble.connect(0).create("/a", b"x"), 0);
+
+    for (at, member) in ensemble.members.iter().enumerate() {
+        let port = credentials.tunnels[at].port;
+        assert!(replies_to_srvr(port));
+        assert!(!replies_to_srvr(member.port), "without TLS");
+        let anonymous = credentials.keys.tunnel(member.port, None);
+        assert!(!replies_to_srvr(anonymous.port), "without a certificate");
+        assert_eq!(Client::connect(port).data("/a"), Err(-124), "without SASL");
+        assert_eq!(authenticate(&mut Client::connect(port), OWNER, "wrong"), -124);
+
+        let mut other = Client::connect(port);
+        assert_eq!(authenticate(&mut other, OTHER_USER, PASSWORD), 0);
+        assert_eq!((other.data("/"), other.create("/b", b"")), (Err(-102), -102), "the root is closed");
+
+        let mut owner = ensemble.connect(at);
+        assert_eq!((owner.create(&format!("/{at}"), b""), owner.data("/a")), (0, Ok(b"x".to_vec())));
     }
 }
 
@@ -238,8 +249,7 @@ fn members_migrate_from_plaintext_to_tls_by_reload() {
     let stores = keys.lines("ssl.quorum", "member");
     let expected_warnings =
         ["member unreachable", "connection rejected", "closing connection on the election port", "no voter"];
-    let mut members = spawn_members(3, &stores, &expected_warnings);
-    members.iter_mut().for_each(|member| member.server.wait_until_serving());
+    let mut members = Ensemble::start(3, Security::Open, &stores, &expected_warnings).members;
 
     let mut client = Client::connect(members[0].port);
     assert_eq!(client.create("/a", b""), 0);
@@ -288,15 +298,11 @@ fn guest_certificate_is_valid_only_for_guests() {
         String::from_utf8(client.data("/zookeeper/config").expect("it can be read")).expect("it is text");
     let lines: String =
         lines.lines().filter(|line| line.starts_with("server.")).map(|line| format!("{line}\n")).collect();
-    let (other, ports) = (Dir::new(), [free_port(), free_port(), free_port()]);
+    let (other, observer) = (Dir::new(), Peer::new(4).with_role("observer"));
     other.write("data/myid", "4\n");
     let config = format!(
-        "dataDir={}\ninitLimit=10\nsyncLimit=5\nadmin.enableServer=false\n{lines}\
-         server.4=127.0.0.1:{}:{}:observer;127.0.0.1:{}\n{tls}",
-        other.data(),
-        ports[0],
-        ports[1],
-        ports[2]
+        "dataDir={}\ninitLimit=10\nsyncLimit=5\nadmin.enableServer=false\n{lines}{observer}\n{tls}",
+        other.data()
     );
 
     let mut stranger = Server::spawn(&other, &config, &["member unreachable"]);
@@ -310,11 +316,10 @@ fn guest_certificate_is_valid_only_for_guests() {
 fn member_certificate_replaces_the_admin_token() {
     let dir = Dir::new();
     let keys = TestCertificates::new(&dir);
-    let [client, quorum, election, admin] = std::array::from_fn(|_| free_port());
+    let (peer, admin) = (Peer::new(1), free_port());
     dir.write("data/myid", "1\n");
     let config = format!(
-        "dataDir={}\nstandaloneEnabled=false\ninitLimit=10\nsyncLimit=5\n\
-         server.1=127.0.0.1:{quorum}:{election};127.0.0.1:{client}\nadmin.serverPort={admin}\n\
+        "dataDir={}\nstandaloneEnabled=false\ninitLimit=10\nsyncLimit=5\n{peer}\nadmin.serverPort={admin}\n\
          admin.portUnification=true\nquorate.adminTrustsMembers=true\n{}",
         dir.data(),
         keys.lines("ssl.quorum", "member")

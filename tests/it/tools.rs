@@ -8,10 +8,10 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::server::process::{Dir, ProgramOutput, Server, free_port};
+use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port};
 
 fn quorate(dir: &Dir, arguments: &[&str]) -> ProgramOutput {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(PROGRAM);
     ProgramOutput::new(command.current_dir(dir.path("data")).args(arguments).output().unwrap())
 }
 
@@ -255,7 +255,7 @@ fn closed_stdout_does_not_panic() {
 
     for tool in tools {
         let run = |out: Stdio| {
-            let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+            let mut command = Command::new(PROGRAM);
             command.current_dir(dir.path("data")).args(tool).stdout(out);
             let output = command.output().unwrap();
             (output.status.code(), String::from_utf8(output.stderr).unwrap())

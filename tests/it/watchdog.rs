@@ -7,16 +7,16 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use crate::server::client::Client;
 use crate::server::http;
-use crate::server::process::{Dir, Server, command, free_port, spawn_members};
+use crate::testkit::client::Client;
+use crate::testkit::ensemble::spawn_members;
+use crate::testkit::files::{Peer, server_lines};
+use crate::testkit::process::{Dir, Server, command, free_port};
 
 /// Starts a member without a quorum under a watchdog of 400 ms, with these further variables.
 fn spawn_watched(dir: &Dir, variables: &[(&str, &str)]) -> Server {
     dir.write("data/myid", "1\n");
-    let line =
-        |id| format!("server.{id}=127.0.0.1:{}:{};127.0.0.1:{}\n", free_port(), free_port(), free_port());
-    let lines: String = (1..=3).map(line).collect();
+    let lines = server_lines(&[1, 2, 3].map(Peer::new));
     let config =
         format!("dataDir={}\ninitLimit=5\nsyncLimit=5\nadmin.enableServer=false\n{lines}", dir.data());
     let mut command = command(dir, &config);

@@ -5,17 +5,16 @@
 //!
 //! See also: writes that survive a loss of power, which needs a simulated disk (`tests/sim`).
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use quorate::base::rng::Rng;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::ensemble::Ensemble;
-use crate::load::{Clients, Ledger, Load};
-use crate::{RECOVERY_TIMEOUT, check_acknowledged, fresh_directory, pause};
+use crate::testkit::load::{Clients, Ledger, Load};
+use crate::{RECOVERY_TIMEOUT, check_acknowledged, fresh_directory};
 
 /// Duration of the kills.
 const KILL_DURATION: Duration = Duration::from_secs(60);
@@ -32,9 +31,9 @@ const SESSION: Duration = Duration::from_secs(40);
 const SETTINGS: &str = "snapCount=1000\npreAllocSize=64\nautopurge.snapRetainCount=3\n";
 
 /// Kills a single member over and over, and returns a summary.
-pub async fn kill(program: &Path) -> anyhow::Result<String> {
+pub async fn kill() -> anyhow::Result<String> {
     let dir = fresh_directory("alone")?;
-    let mut server = Ensemble::start_with(program, &dir, 1, SETTINGS).await?;
+    let mut server = Ensemble::start_with(&dir, 1, SETTINGS).await?;
     let ledger = Arc::new(Ledger::default());
     let clients = Clients { writers: 8, setters: 4, holders: 4, session: SESSION };
     let load = Load::start(&server.hosts(), clients, &ledger).await?;
@@ -45,7 +44,7 @@ pub async fn kill(program: &Path) -> anyhow::Result<String> {
         if rng.below(STARTUP_KILL_ONE_IN) != 0 {
             server.wait_until_serving(RECOVERY_TIMEOUT).await?;
         }
-        pause(Duration::from_millis(rng.below(BETWEEN_KILLS_MS))).await;
+        sleep(Duration::from_millis(rng.below(BETWEEN_KILLS_MS))).await;
         server.kill(0).await?;
         server.restart(0)?;
         kills += 1;

@@ -4,11 +4,11 @@
 //! * every process ends when the ensemble is dropped;
 //! * the ports were free just before the first start, and stay the same after restarts.
 //!
-//! See also: the load (`load`), the checks after the faults (`main`).
+//! See also: the load (`testkit::load`), the checks after the faults (`main`).
 
 use std::fs;
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -18,68 +18,43 @@ use nix::unistd::Pid;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
-use tokio::time::{Instant, interval, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::testkit::files::{EnsembleFiles, Peer};
+use crate::testkit::process::{Dir, server_command};
 
 /// Interval between two checks of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Time limit of one check.
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The files, ports and current process of one member.
-struct Member {
-    config: PathBuf,
-    /// The text of `zoo.cfg` at the first start.
-    settings: String,
-    log: PathBuf,
-    client_port: u16,
-    quorum_port: u16,
-    /// `None` while the member is down.
-    process: Option<Child>,
-}
-
-/// Members by index from 0; member 0 is `server.1`.
+/// Members by index from 0; member 0 is `server.1`. Each appends to the file `log` in its directory.
 pub struct Ensemble {
-    program: PathBuf,
-    members: Vec<Member>,
+    /// `None` while a member is down.
+    processes: Vec<Option<Child>>,
+    files: EnsembleFiles,
 }
 
 impl Ensemble {
     /// Writes the files of `size` members below `dir` and starts them.
-    pub async fn start(program: &Path, dir: &Path, size: usize) -> anyhow::Result<Ensemble> {
-        Ensemble::start_with(program, dir, size, "").await
+    pub async fn start(dir: &Path, size: usize) -> anyhow::Result<Ensemble> {
+        Ensemble::start_with(dir, size, "").await
     }
 
     /// Like [`Ensemble::start`], with additional lines in every `zoo.cfg`.
-    pub async fn start_with(program: &Path, dir: &Path, size: usize, more: &str) -> anyhow::Result<Ensemble> {
+    pub async fn start_with(dir: &Path, size: usize, more: &str) -> anyhow::Result<Ensemble> {
         let ports = free_ports(size * 3)?;
-        let servers = ports.chunks(3).enumerate().map(|(at, ports)| {
-            format!(
-                "server.{}=127.0.0.1:{}:{}:participant;127.0.0.1:{}\n",
-                at + 1,
-                ports[1],
-                ports[2],
-                ports[0]
-            )
+        let members = (1..).zip(ports.as_chunks().0).map(|(id, ports)| {
+            let home = Dir::persistent(dir.join(format!("member-{id}")));
+            (Peer::on_ports(id, *ports).with_role("participant"), home)
         });
-        let servers: String = servers.collect();
+        let settings = "tickTime=2000\ninitLimit=10\nsyncLimit=5\nmaxClientCnxns=0\n\
+                        4lw.commands.whitelist=*\nstandaloneEnabled=false\n";
+        let files = EnsembleFiles::in_dirs(members, &format!("{settings}{more}"));
 
-        let mut members = Vec::new();
-        for (at, ports) in ports.chunks(3).enumerate() {
-            let home = dir.join(format!("member-{}", at + 1));
-            let data = home.join("data");
-            fs::create_dir_all(&data)?;
-            fs::write(data.join("myid"), format!("{}\n", at + 1))?;
-            let config = home.join("zoo.cfg");
-            let settings = "tickTime=2000\ninitLimit=10\nsyncLimit=5\nmaxClientCnxns=0\n\
-                            admin.enableServer=false\n4lw.commands.whitelist=*\nstandaloneEnabled=false\n";
-            let settings = format!("{settings}{more}dataDir={}\n{servers}", data.display());
-            fs::write(&config, &settings)?;
-            let (log, client_port, quorum_port) = (home.join("log"), ports[0], ports[1]);
-            members.push(Member { config, settings, log, client_port, quorum_port, process: None });
-        }
-
-        let mut ensemble = Ensemble { program: program.to_owned(), members };
+        let mut ensemble = Ensemble { processes: (0..size).map(|_| None).collect(), files };
         for at in 0..size {
+            ensemble.files.dirs[at].write("zoo.cfg", &ensemble.files.config(at));
             ensemble.restart(at)?;
         }
         ensemble.wait_until_serving(Duration::from_secs(60)).await?;
@@ -88,7 +63,7 @@ impl Ensemble {
 
     /// Returns the number of members, running or not.
     pub fn size(&self) -> usize {
-        self.members.len()
+        self.processes.len()
     }
 
     /// Returns the client addresses of all members, separated by commas.
@@ -98,47 +73,44 @@ impl Ensemble {
 
     /// Returns the client address of one member.
     pub fn host(&self, at: usize) -> String {
-        format!("127.0.0.1:{}", self.members[at].client_port)
+        format!("127.0.0.1:{}", self.files.peers[at].client)
     }
 
     /// Returns the address on which one member accepts learners.
     pub fn quorum_host(&self, at: usize) -> String {
-        format!("127.0.0.1:{}", self.members[at].quorum_port)
+        format!("127.0.0.1:{}", self.files.peers[at].quorum)
     }
 
     /// Returns the process id of a member, or `None` while it is down.
     pub fn process(&self, at: usize) -> Option<u32> {
-        self.members[at].process.as_ref().and_then(Child::id)
+        self.processes[at].as_ref().and_then(Child::id)
     }
 
     /// Starts a member with the data that it has on disk.
     pub fn restart(&mut self, at: usize) -> anyhow::Result<()> {
-        let member = &mut self.members[at];
-        let log = fs::File::options().create(true).append(true).open(&member.log)?;
-        let process = Command::new(&self.program)
-            .args(["server", "--config"])
-            .arg(&member.config)
+        let dir = &self.files.dirs[at];
+        let log = fs::File::options().create(true).append(true).open(dir.path("log"))?;
+        let process = Command::from(server_command(dir))
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
             .kill_on_drop(true)
             .spawn()
-            .with_context(|| format!("cannot start {}", self.program.display()))?;
-        member.process = Some(process);
+            .context("cannot start a member")?;
+        self.processes[at] = Some(process);
         Ok(())
     }
 
     /// Adds lines to a member's settings and has the member reload them.
     pub fn reload(&mut self, at: usize, more: &str) -> anyhow::Result<()> {
-        let member = &self.members[at];
-        fs::write(&member.config, format!("{}{more}", member.settings))?;
+        self.files.dirs[at].write("zoo.cfg", &(self.files.config(at) + more));
         self.signal(at, Signal::SIGHUP)
     }
 
     /// Stops a member with SIGTERM, and waits until its process has ended.
     pub async fn stop(&mut self, at: usize) -> anyhow::Result<()> {
         self.signal(at, Signal::SIGTERM)?;
-        let mut process = self.members[at].process.take().context("the member is down already")?;
+        let mut process = self.processes[at].take().context("the member is down already")?;
         process.wait().await.context("cannot stop a member").map(drop)
     }
 
@@ -154,12 +126,11 @@ impl Ensemble {
 
     /// Moves the data of a stopped member away, except its `myid`.
     pub fn wipe_disk(&self, at: usize) -> anyhow::Result<()> {
-        let member = &self.members[at];
-        ensure!(member.process.is_none(), "member {} runs", at + 1);
-        let home = member.config.parent().context("a member has a directory")?;
-        let away = (1..).map(|number| home.join(format!("emptied-{number}"))).find(|path| !path.exists());
+        ensure!(self.processes[at].is_none(), "member {} runs", at + 1);
+        let home = &self.files.dirs[at];
+        let away = (1..).map(|number| home.path(&format!("emptied-{number}"))).find(|path| !path.exists());
         let away = away.context("a name is free")?;
-        fs::rename(home.join("data/version-2"), away).context("move a member's data away")
+        fs::rename(home.path("data/version-2"), away).context("move a member's data away")
     }
 
     fn signal(&self, at: usize, signal: Signal) -> anyhow::Result<()> {
@@ -169,7 +140,7 @@ impl Ensemble {
 
     /// Ends a member with SIGKILL.
     pub async fn kill(&mut self, at: usize) -> anyhow::Result<()> {
-        let mut process = self.members[at].process.take().context("the member is down already")?;
+        let mut process = self.processes[at].take().context("the member is down already")?;
         process.kill().await.context("cannot kill a member")
     }
 
@@ -186,15 +157,11 @@ impl Ensemble {
     /// Waits until every member serves.
     pub async fn wait_until_serving(&mut self, within: Duration) -> anyhow::Result<()> {
         let end = Instant::now() + within;
-        let mut poll = interval(POLL_INTERVAL);
         for at in 0..self.size() {
             let host = self.host(at);
             let serves = async {
-                loop {
-                    poll.tick().await;
-                    if mode(&host).await.is_some() {
-                        return;
-                    }
+                while mode(&host).await.is_none() {
+                    sleep(POLL_INTERVAL).await;
                 }
             };
 
@@ -202,7 +169,7 @@ impl Ensemble {
                 bail!("member {} does not serve within {within:?}; {}", at + 1, self.state().await);
             }
 
-            let process = self.members[at].process.as_mut().context("a member is down")?;
+            let process = self.processes[at].as_mut().context("a member is down")?;
             if let Some(status) = process.try_wait()? {
                 bail!("member {} has ended: {status}; {}", at + 1, self.state().await);
             }
@@ -215,7 +182,6 @@ impl Ensemble {
         let end = Instant::now() + within;
         self.wait_until_serving(within).await?;
 
-        let mut poll = interval(POLL_INTERVAL);
         let mut newest = 0;
         for at in 0..self.size() {
             // A new leader reports the start of its epoch, which the others report only after its first txn.
@@ -227,7 +193,7 @@ impl Ensemble {
             let host = self.host(at);
             let catches_up = async {
                 while zxid(&host).await.is_none_or(|zxid| zxid < newest) {
-                    poll.tick().await;
+                    sleep(POLL_INTERVAL).await;
                 }
             };
             if timeout_at(end, catches_up).await.is_err() {
@@ -244,13 +210,13 @@ impl Ensemble {
     /// Returns each member's mode and the path of its log, for error messages.
     async fn state(&self) -> String {
         let mut text = Vec::new();
-        for (at, member) in self.members.iter().enumerate() {
+        for (at, dir) in self.files.dirs.iter().enumerate() {
             let mode = mode(&self.host(at)).await;
             text.push(format!(
                 "member {}: {} ({})",
                 at + 1,
                 mode.unwrap_or("does not serve".into()),
-                member.log.display()
+                dir.path("log").display()
             ));
         }
         text.join(", ")
@@ -259,14 +225,13 @@ impl Ensemble {
 
 /// Waits until one of the hosts leads, and returns its index.
 pub async fn leader_of(hosts: &[String]) -> usize {
-    let mut poll = interval(POLL_INTERVAL);
     loop {
-        poll.tick().await;
         for (at, host) in hosts.iter().enumerate() {
             if mode(host).await.as_deref() == Some("leader") {
                 return at;
             }
         }
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -6,17 +6,17 @@
 //!
 //! See also: the checks of these figures (`main`), the figures of a Kubernetes cluster (`tests/e2e`).
 
-use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::ensemble::{free_ports, leader_of, mode};
 use crate::fresh_directory;
+use crate::testkit::process::PROGRAM;
 
 /// Number of elections that are measured.
 const ELECTIONS: usize = 20;
@@ -24,8 +24,8 @@ const ELECTIONS: usize = 20;
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Measures and prints all rows.
-pub async fn run(program: &Path) -> anyhow::Result<()> {
-    let elections = elections(program).await?;
+pub async fn run() -> anyhow::Result<()> {
+    let elections = elections().await?;
     println!(
         "| Election after `kill -9` of the leader in `quorate local`, median of {ELECTIONS} | {} ms ({} to {} ms) |",
         elections[ELECTIONS / 2].as_millis(),
@@ -36,10 +36,10 @@ pub async fn run(program: &Path) -> anyhow::Result<()> {
 }
 
 /// Returns the times from `kill -9` of the leader of `quorate local` to the next leader, ascending.
-async fn elections(program: &Path) -> anyhow::Result<Vec<Duration>> {
+async fn elections() -> anyhow::Result<Vec<Duration>> {
     let dir = fresh_directory("elections")?;
     let base = free_ports(1)?[0].min(60_000);
-    let mut local = Command::new(program)
+    let mut local = Command::new(PROGRAM)
         .args(["local", "--members", "3", "--restart", "--base-port", &base.to_string(), "--data"])
         .arg(&dir)
         .stdout(Stdio::piped())
@@ -81,10 +81,9 @@ async fn elections(program: &Path) -> anyhow::Result<Vec<Duration>> {
 
 /// Waits until every host serves.
 async fn wait_until_serving(hosts: &[String]) {
-    let mut poll = tokio::time::interval(Duration::from_millis(20));
     for host in hosts {
         while mode(host).await.is_none() {
-            poll.tick().await;
+            sleep(Duration::from_millis(20)).await;
         }
     }
 }

@@ -6,8 +6,6 @@
 //!
 //! See also: guests that serve clients (`tests/it`, `tests/e2e`).
 
-use std::path::Path;
-
 use anyhow::{Context as _, ensure};
 use bytes::BytesMut;
 use quorate::base::{Epoch, ServerId, SessionId, Zxid};
@@ -22,6 +20,7 @@ use tokio::time::{Duration, Instant, interval, timeout};
 use zookeeper_client::{Acls, Client, CreateMode};
 
 use crate::ensemble::Ensemble;
+use crate::testkit::process::PROGRAM;
 use crate::{RECOVERY_TIMEOUT, fresh_directory};
 
 /// A number of guests that start at once, and the size of the tree that each receives.
@@ -55,9 +54,9 @@ struct Cost {
 }
 
 /// Measures the cost of guests. Fails if a write costs the followers more than [`COST_MAX`] allows.
-pub async fn measure(program: &Path, scenario: GuestScenario) -> anyhow::Result<String> {
+pub async fn measure(scenario: GuestScenario) -> anyhow::Result<String> {
     let dir = fresh_directory("guests")?;
-    let mut ensemble = Ensemble::start(program, &dir, 3).await?;
+    let mut ensemble = Ensemble::start(&dir, 3).await?;
     let leader = ensemble.leader(RECOVERY_TIMEOUT).await?;
 
     let client = Client::connect(&ensemble.hosts()).await?;
@@ -68,14 +67,14 @@ pub async fn measure(program: &Path, scenario: GuestScenario) -> anyhow::Result<
     drop(client);
 
     let followers: Vec<usize> = (0..3).filter(|at| *at != leader).collect();
-    load(program, &ensemble, &followers).await?; // makes the nodes that it writes
-    let without = load(program, &ensemble, &followers).await?;
+    load(&ensemble, &followers).await?; // makes the nodes that it writes
+    let without = load(&ensemble, &followers).await?;
 
     let (started, mut joining, mut guests) = (Instant::now(), JoinSet::new(), JoinSet::new());
     for number in 0..scenario.guests {
         joining.spawn(join(ensemble.quorum_host(followers[number % 2]), FIRST_ID + number as i64));
     }
-    let starting = load(program, &ensemble, &followers).await?;
+    let starting = load(&ensemble, &followers).await?;
     while let Some(joined) =
         timeout(GUEST_SYNC_TIMEOUT, joining.join_next()).await.context("a guest waits too long")?
     {
@@ -83,7 +82,7 @@ pub async fn measure(program: &Path, scenario: GuestScenario) -> anyhow::Result<
     }
     let took = started.elapsed();
 
-    let with = load(program, &ensemble, &followers).await?;
+    let with = load(&ensemble, &followers).await?;
     ensure!(guests.try_join_next().is_none(), "a member closed the link of a guest");
 
     let output = format!(
@@ -107,11 +106,11 @@ pub async fn measure(program: &Path, scenario: GuestScenario) -> anyhow::Result<
 }
 
 /// Writes for [`LOAD_S`] seconds.
-async fn load(program: &Path, ensemble: &Ensemble, followers: &[usize]) -> anyhow::Result<Cost> {
+async fn load(ensemble: &Ensemble, followers: &[usize]) -> anyhow::Result<Cost> {
     let before = cpu_seconds(ensemble, followers)?;
     let duration = LOAD_S.to_string();
     let shape = ["--mix", "set", "--connections", "1", "--pipeline", "1", "--size", "100", "--keys", "100"];
-    let output = Command::new(program)
+    let output = Command::new(PROGRAM)
         .args(["bench", "--json", "--warm-up", "0", "--duration", &duration, "--server", &ensemble.hosts()])
         .args(shape)
         .output()

@@ -5,7 +5,6 @@
 //!
 //! See also: sessions under load (`load`, `quorate bench`).
 
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -13,7 +12,7 @@ use quorate::base::wire::Writer;
 use quorate::proto::Op;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, interval};
+use tokio::time::{Instant, sleep};
 use zookeeper_client::{Acls, Client, CreateMode};
 
 use crate::ensemble::Ensemble;
@@ -43,9 +42,9 @@ const PONG_BYTES: usize = 20;
 
 /// Returns the number of opened sessions, and the bytes by which the server grew for each. Fails if a session takes
 /// more than [`SESSION_BYTES_MAX`].
-pub async fn measure(program: &Path) -> anyhow::Result<(usize, usize)> {
+pub async fn measure() -> anyhow::Result<(usize, usize)> {
     let dir = fresh_directory("idle")?;
-    let ensemble = Ensemble::start(program, &dir, 1).await?;
+    let ensemble = Ensemble::start(&dir, 1).await?;
     let process = ensemble.process(0).context("the member runs")?;
 
     let _first = open(&ensemble.host(0), SESSIONS_FIRST).await?;
@@ -59,10 +58,8 @@ pub async fn measure(program: &Path) -> anyhow::Result<(usize, usize)> {
 
     // The server frees the buffers of idle connections with a delay, so wait until its memory stops falling.
     let end = Instant::now() + RELEASE_TIMEOUT;
-    let mut poll = interval(Duration::from_millis(100));
     let mut least = usize::MAX;
     loop {
-        poll.tick().await;
         let each = resident_bytes(process)?.saturating_sub(before) / count;
         if each < least {
             least = each;
@@ -70,13 +67,14 @@ pub async fn measure(program: &Path) -> anyhow::Result<(usize, usize)> {
             return Ok((count, each));
         }
         ensure!(Instant::now() < end, "an idle session costs {each} bytes, over {SESSION_BYTES_MAX}");
+        sleep(Duration::from_millis(100)).await;
     }
 }
 
 /// Returns the memory of a server before and after a restart. Fails if it grew by more than [`GROWTH_MAX`].
-pub async fn measure_start(program: &Path) -> anyhow::Result<(usize, usize)> {
+pub async fn measure_start() -> anyhow::Result<(usize, usize)> {
     let dir = fresh_directory("start")?;
-    let mut ensemble = Ensemble::start(program, &dir, 1).await?;
+    let mut ensemble = Ensemble::start(&dir, 1).await?;
 
     let client = Client::connect(&ensemble.host(0)).await?;
     let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
@@ -93,14 +91,14 @@ pub async fn measure_start(program: &Path) -> anyhow::Result<(usize, usize)> {
     drop(client); // its pings would be traffic
 
     let process = ensemble.process(0).context("the member runs")?;
-    let (end, mut poll) = (Instant::now() + RELEASE_TIMEOUT, interval(Duration::from_millis(100)));
+    let end = Instant::now() + RELEASE_TIMEOUT;
     loop {
-        poll.tick().await;
         let after = resident_bytes(process)?;
         if after <= before / 100 * (100 + GROWTH_MAX) {
             return Ok((before, after));
         }
         ensure!(Instant::now() < end, "{after} bytes after a start, {before} before");
+        sleep(Duration::from_millis(100)).await;
     }
 }
 

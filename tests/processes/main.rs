@@ -11,8 +11,9 @@ mod ensemble;
 mod figures;
 mod guests;
 mod idle;
-mod load;
 mod secured;
+#[path = "../testkit/mod.rs"]
+mod testkit;
 mod turns;
 
 use std::collections::BTreeSet;
@@ -24,14 +25,12 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use quorate::base::rng::Rng;
 use tokio::runtime::Builder;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep};
 use zookeeper_client::Client;
 
 use ensemble::Ensemble;
-use load::{Clients, Ledger, Load, SESSION};
+use testkit::load::{self, Clients, Ledger, Load, SESSION};
 
-/// The program under test.
-const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");
 /// Duration of the test that kills leaders.
 const KILL_DURATION: Duration = Duration::from_secs(30);
 /// Time between the moment when all members serve and the next kill, in ms: the minimum, and the random part on top.
@@ -47,16 +46,14 @@ fn main() -> ExitCode {
     let runtime = Builder::new_multi_thread().enable_all().build().expect("tasks can be started");
     let what = std::env::args().nth(1);
     let done = match what.as_deref() {
-        Some("figures") => runtime.block_on(figures::run(Path::new(PROGRAM))),
-        Some("guests") => runtime
-            .block_on(guests::measure(Path::new(PROGRAM), guests::LARGE_SCENARIO))
-            .map(|output| println!("{output}")),
-        Some("secured") => {
-            runtime.block_on(secured::migrate(Path::new(PROGRAM))).map(|output| println!("{output}"))
+        Some("figures") => runtime.block_on(figures::run()),
+        Some("guests") => {
+            runtime.block_on(guests::measure(guests::LARGE_SCENARIO)).map(|output| println!("{output}"))
         }
-        Some("turns") => runtime
-            .block_on(turns::run(Path::new(PROGRAM), turns::EXTENDED_DURATION))
-            .map(|output| println!("{output}")),
+        Some("secured") => runtime.block_on(secured::migrate()).map(|output| println!("{output}")),
+        Some("turns") => {
+            runtime.block_on(turns::run(turns::EXTENDED_DURATION)).map(|output| println!("{output}"))
+        }
         _ => runtime.block_on(run_all()),
     };
 
@@ -79,31 +76,25 @@ pub fn fresh_directory(name: &str) -> anyhow::Result<PathBuf> {
     Ok(dir)
 }
 
-/// Waits while the load continues.
-pub async fn pause(duration: Duration) {
-    // Nothing ends it early.
-    let _ = timeout(duration, std::future::pending::<()>()).await;
-}
-
 async fn run_all() -> anyhow::Result<()> {
-    let (sessions, bytes) = idle::measure(Path::new(PROGRAM)).await?;
+    let (sessions, bytes) = idle::measure().await?;
     println!("each of {sessions} idle sessions costs {bytes} bytes");
-    let (before, after) = idle::measure_start(Path::new(PROGRAM)).await?;
+    let (before, after) = idle::measure_start().await?;
     println!("a server took {} MiB, and {} MiB after it was started again", before >> 20, after >> 20);
-    let alone = alone::kill(Path::new(PROGRAM)).await?;
+    let alone = alone::kill().await?;
     println!("{alone}");
-    let secured = secured::migrate(Path::new(PROGRAM)).await?;
+    let secured = secured::migrate().await?;
     println!("{secured}");
-    println!("{}", guests::measure(Path::new(PROGRAM), guests::DEFAULT_SCENARIO).await?);
+    println!("{}", guests::measure(guests::DEFAULT_SCENARIO).await?);
     let leaders = kill_leaders().await?;
-    let turns = turns::run(Path::new(PROGRAM), turns::DEFAULT_DURATION).await?;
+    let turns = turns::run(turns::DEFAULT_DURATION).await?;
     println!("processes: {alone}; {secured}; {leaders}; {turns}");
     Ok(())
 }
 
 async fn kill_leaders() -> anyhow::Result<String> {
     let dir = fresh_directory("killed")?;
-    let mut ensemble = Ensemble::start(Path::new(PROGRAM), &dir, 3).await?;
+    let mut ensemble = Ensemble::start(&dir, 3).await?;
     let ledger = Arc::new(Ledger::default());
     let load = Load::start(
         &ensemble.hosts(),
@@ -116,7 +107,7 @@ async fn kill_leaders() -> anyhow::Result<String> {
     let mut rng = Rng::new(1);
     let mut elections = Vec::new();
     while Instant::now() < end {
-        pause(Duration::from_millis(BETWEEN_KILLS_MS.0 + rng.below(BETWEEN_KILLS_MS.1))).await;
+        sleep(Duration::from_millis(BETWEEN_KILLS_MS.0 + rng.below(BETWEEN_KILLS_MS.1))).await;
         let leader = ensemble.leader(RECOVERY_TIMEOUT).await?;
         ensemble.kill(leader).await?;
         let killed = Instant::now();

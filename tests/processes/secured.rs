@@ -20,7 +20,7 @@ use tokio::net::TcpStream;
 use tokio::time::{interval, timeout};
 
 use crate::ensemble::Ensemble;
-use crate::load::{Clients, Ledger, Load, SESSION};
+use crate::testkit::load::{Clients, Ledger, Load, SESSION};
 
 /// Duration of the test in seconds. Certificates are replaced every second.
 const SECONDS: usize = 60;
@@ -99,10 +99,10 @@ impl Files {
 }
 
 /// Moves three members to TLS, and returns a summary.
-pub async fn migrate(program: &Path) -> anyhow::Result<String> {
+pub async fn migrate() -> anyhow::Result<String> {
     let dir = crate::fresh_directory("secured")?;
     let files = Files::new(&dir)?;
-    let mut ensemble = Ensemble::start_with(program, &dir, 3, &files.settings()).await?;
+    let mut ensemble = Ensemble::start_with(&dir, 3, &files.settings()).await?;
     let ledger = Arc::new(Ledger::default());
     let clients = Clients { writers: 4, setters: 2, holders: 16, session: SESSION };
     let load = Load::start(&ensemble.hosts(), clients, &ledger).await?;

@@ -9,17 +9,16 @@
 //! See also: the longest time without an acknowledged write, which is only limited in the test that kills leaders
 //! (`main`).
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use quorate::base::rng::Rng;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::ensemble::Ensemble;
-use crate::load::{Clients, Ledger, Load, SESSION};
-use crate::{RECOVERY_TIMEOUT, check_data, fresh_directory, pause};
+use crate::testkit::load::{Clients, Ledger, Load, SESSION};
+use crate::{RECOVERY_TIMEOUT, check_data, fresh_directory};
 
 /// Duration as part of all tests.
 pub const DEFAULT_DURATION: Duration = Duration::from_secs(60);
@@ -61,9 +60,9 @@ const FAULTS: [Fault; 5] =
     [Fault::Kill, Fault::Freeze, Fault::FreezeAll, Fault::Empty, Fault::EmptyBesideStale];
 
 /// Injects faults into an ensemble for this duration, and returns a summary.
-pub async fn run(program: &Path, duration: Duration) -> anyhow::Result<String> {
+pub async fn run(duration: Duration) -> anyhow::Result<String> {
     let dir = fresh_directory("turns")?;
-    let mut ensemble = Ensemble::start(program, &dir, 3).await?;
+    let mut ensemble = Ensemble::start(&dir, 3).await?;
     let ledger = Arc::new(Ledger::default());
     let clients = Clients { writers: 4, setters: 4, holders: 16, session: SESSION };
     let load = Load::start(&ensemble.hosts(), clients, &ledger).await?;
@@ -93,7 +92,7 @@ pub async fn run(program: &Path, duration: Duration) -> anyhow::Result<String> {
         ensemble.wait_until_in_sync(RECOVERY_TIMEOUT).await.with_context(|| format!("after {fault:?}"))?;
         load.wait_until_connected(RECOVERY_TIMEOUT).await?;
         turns += 1;
-        pause(Duration::from_millis(rng.below(BETWEEN_TURNS_MS))).await;
+        sleep(Duration::from_millis(rng.below(BETWEEN_TURNS_MS))).await;
     }
 
     load.stop().await?;
@@ -118,7 +117,7 @@ async fn inject(
     match fault {
         Fault::Kill => {
             ensemble.kill(member).await?;
-            pause(down).await;
+            sleep(down).await;
             ensemble.restart(member)
         }
         Fault::Freeze => {
@@ -126,32 +125,32 @@ async fn inject(
             let frozen = FROZEN_MS.0 + rng.below(longest - FROZEN_MS.0);
             println!("         for {frozen} ms");
             ensemble.freeze(member)?;
-            pause(Duration::from_millis(frozen)).await;
+            sleep(Duration::from_millis(frozen)).await;
             ensemble.thaw(member)
         }
         Fault::FreezeAll => {
             (0..ensemble.size()).try_for_each(|at| ensemble.freeze(at))?;
-            pause(ALL_FROZEN).await;
+            sleep(ALL_FROZEN).await;
             (0..ensemble.size()).try_for_each(|at| ensemble.thaw(at))
         }
         Fault::Empty => {
             ensemble.stop(member).await?;
             ensemble.wipe_disk(member)?;
-            pause(down).await;
+            sleep(down).await;
             ensemble.restart(member)
         }
         Fault::EmptyBesideStale => {
             let (stale, whole) = ((member + 1) % 3, (member + 2) % 3);
             ensemble.kill(stale).await?;
             // The writes of this time reach only the two other members.
-            pause(STALE).await;
+            sleep(STALE).await;
             ensemble.stop(member).await?;
             ensemble.wipe_disk(member)?;
             ensemble.kill(whole).await?;
             ensemble.restart(stale)?;
             ensemble.restart(member)?;
             // These two must not elect a leader on their own.
-            pause(STALE).await;
+            sleep(STALE).await;
             ensemble.restart(whole)
         }
     }

@@ -177,6 +177,12 @@ impl Client {
         self.request(1, &create_body_for(path, b"", 0, (scheme, id))).0
     }
 
+    /// Replaces the ACL of a node, so that only this identity may access it. Returns the error code.
+    pub fn restrict(&mut self, path: &str, scheme: &str, id: &str) -> i32 {
+        let any_version = (-1i32).to_be_bytes().to_vec();
+        self.request(7, &[buffer(path.as_bytes()), acl(scheme, id), any_version].concat()).0
+    }
+
     /// Sends a SASL token. Returns the error code, and the server's token unless it is null.
     pub fn sasl(&mut self, token: &[u8]) -> (i32, Option<Vec<u8>>) {
         let (err, reply) = self.request(102, &buffer(token));
@@ -238,14 +244,12 @@ fn create_body(path: &str, data: &[u8], flags: i32) -> Vec<u8> {
 
 /// Returns the body of a create request with an ACL that gives all permissions to this identity only.
 fn create_body_for(path: &str, data: &[u8], flags: i32, (scheme, id): (&str, &str)) -> Vec<u8> {
-    let mut body = buffer(path.as_bytes());
-    body.extend(buffer(data));
-    body.extend(1i32.to_be_bytes());
-    body.extend(31i32.to_be_bytes());
-    body.extend(buffer(scheme.as_bytes()));
-    body.extend(buffer(id.as_bytes()));
-    body.extend(flags.to_be_bytes());
-    body
+    [buffer(path.as_bytes()), buffer(data), acl(scheme, id), flags.to_be_bytes().to_vec()].concat()
+}
+
+/// Returns an ACL of one entry, with all permissions.
+fn acl(scheme: &str, id: &str) -> Vec<u8> {
+    [[1, 31].map(i32::to_be_bytes).concat(), buffer(scheme.as_bytes()), buffer(id.as_bytes())].concat()
 }
 
 fn buffer(bytes: &[u8]) -> Vec<u8> {

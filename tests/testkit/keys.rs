@@ -3,7 +3,7 @@
 //! Invariants:
 //! * every test has an authority of its own.
 //!
-//! See also: the tests (`tls`).
+//! See also: secured ensembles (`ensemble`).
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use quorate::security::certificate::Host;
 use quorate::security::{HostnameVerification, StoreSettings, TlsContext, TlsSettings};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::server::process::Dir;
+use super::process::Dir;
 
 /// Returns the time `seconds` from now.
 pub fn within(seconds: u64) -> SystemTime {

@@ -4,7 +4,7 @@
 //! * a write counts as acknowledged only after the client has received the reply;
 //! * a write without a reply counts neither as done nor as failed, and its path is never used again.
 //!
-//! See also: killing the members and checking their data (`main`).
+//! See also: killing the members and checking their data (`tests/processes`).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use tokio::task::JoinSet;
-use tokio::time::{interval, timeout};
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use zookeeper_client::{Acls, Client, CreateMode, Error, SessionState};
 
@@ -160,10 +160,9 @@ impl Load {
             let state = client.state();
             state == SessionState::SyncConnected || state.is_terminated()
         };
-        let mut poll = interval(POLL_INTERVAL);
         let settled = async {
             while !self.sessions.iter().all(has_settled) {
-                poll.tick().await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         timeout(within, settled).await.with_context(|| format!("a client has no connection after {within:?}"))

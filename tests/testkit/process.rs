@@ -4,7 +4,7 @@
 //! * a process ends when its handle is dropped, and when this process ends;
 //! * a log line at `warn` or `error` fails the test unless the test expects it.
 //!
-//! See also: requests to it.
+//! See also: requests to a server (`client`), several servers (`ensemble`).
 
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
@@ -16,6 +16,9 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+
+/// The program under test.
+pub const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");
 
 /// The time limit for each step of a server.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,20 +48,29 @@ pub fn free_port() -> u16 {
 /// The variable that Kubernetes sets in every container.
 const IN_POD: &str = "KUBERNETES_SERVICE_HOST";
 
-/// A temporary directory, which is removed when its handle is dropped.
-pub struct Dir(PathBuf);
+/// A directory with a subdirectory `data`.
+pub struct Dir {
+    root: PathBuf,
+    is_temporary: bool,
+}
 
 impl Dir {
+    /// Creates a directory that is removed when its handle is dropped.
     pub fn new() -> Dir {
-        let number = DIRS.fetch_add(1, Ordering::Relaxed);
-        let dir =
-            PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("it-{}-{number}", std::process::id()));
-        std::fs::create_dir_all(dir.join("data")).unwrap();
-        Dir(dir)
+        let name = format!("it-{}-{}", std::process::id(), DIRS.fetch_add(1, Ordering::Relaxed));
+        let mut dir = Dir::persistent(PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name));
+        dir.is_temporary = true;
+        dir
+    }
+
+    /// Creates a directory that outlives its handle, so that its logs can be read after a failure.
+    pub fn persistent(root: PathBuf) -> Dir {
+        std::fs::create_dir_all(root.join("data")).unwrap();
+        Dir { root, is_temporary: false }
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
-        self.0.join(name)
+        self.root.join(name)
     }
 
     pub fn data(&self) -> String {
@@ -82,7 +94,9 @@ impl Dir {
 
 impl Drop for Dir {
     fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
+        if self.is_temporary {
+            let _ = std::fs::remove_dir_all(&self.root);
+        }
     }
 }
 
@@ -91,7 +105,7 @@ pub struct Server {
     child: Child,
     log: Receiver<String>,
     seen: Vec<String>,
-    expected_warnings: Vec<String>,
+    pub(super) expected_warnings: Vec<String>,
 }
 
 impl Server {
@@ -234,71 +248,6 @@ impl Drop for Server {
     }
 }
 
-/// A member of an ensemble, in a directory of its own.
-pub struct Member {
-    pub port: u16,
-    pub server: Server,
-    dir: Dir,
-    /// The configuration without the lines that `more` adds for all members.
-    config: String,
-}
-
-impl Member {
-    /// Replaces the additional lines, and makes the server reload its configuration.
-    pub fn reload(&mut self, more: &str) {
-        self.server.reload(&self.dir, &format!("{}{more}", self.config));
-    }
-
-    /// Restarts the server with other additional lines.
-    pub fn restart(&mut self, more: &str) {
-        assert!(self.server.stop().success());
-        let expected_warnings: Vec<&str> = self.server.expected_warnings.iter().map(String::as_str).collect();
-        self.server = Server::start(&self.dir, &format!("{}{more}", self.config), &expected_warnings);
-    }
-}
-
-/// Starts `count` members, with the additional lines `more` in their configuration. Of two members the last one leads.
-pub fn spawn_members(count: usize, more: &str, expected_warnings: &[&str]) -> Vec<Member> {
-    spawn(count, expected_warnings, || "admin.enableServer=false\n".to_owned(), more)
-}
-
-/// Starts `count` members, each with an admin port.
-pub fn spawn_members_with_admin_ports(count: usize) -> Vec<Member> {
-    spawn(count, &[], || format!("admin.serverPort={}\n", free_port()), "")
-}
-
-fn spawn(count: usize, expected_warnings: &[&str], admin: fn() -> String, more: &str) -> Vec<Member> {
-    let places: Vec<(Dir, [u16; 3])> =
-        (0..count).map(|_| (Dir::new(), std::array::from_fn(|_| free_port()))).collect();
-    let line = |(number, (_, [port, quorum, election])): (usize, &(Dir, [u16; 3]))| {
-        format!("server.{}=127.0.0.1:{quorum}:{election};{port}\n", number + 1)
-    };
-    let lines: String = places.iter().enumerate().map(line).collect();
-    let spawn = |(number, (dir, [port, ..])): (usize, (Dir, [u16; 3]))| {
-        dir.write("data/myid", &format!("{}\n", number + 1));
-        let config =
-            format!("dataDir={}\ntickTime=2000\ninitLimit=10\nsyncLimit=15\n{}{lines}", dir.data(), admin());
-        let server = Server::spawn(&dir, &format!("{config}{more}"), expected_warnings);
-        Member { port, server, dir, config }
-    };
-    places.into_iter().enumerate().map(spawn).collect()
-}
-
-/// Starts one member of two, which has no quorum. Its client port is the first of the ports.
-pub fn spawn_member_without_quorum(dir: &Dir, ports: [u16; 5], more: &str) -> Server {
-    let [client, quorum, election, far_quorum, far_election] = ports;
-    dir.write("data/myid", "1\n");
-    let config = format!(
-        "tickTime=200\ninitLimit=20\nsyncLimit=10\ndataDir={}\n\
-         server.1=127.0.0.1:{quorum}:{election};127.0.0.1:{client}\n\
-         server.2=127.0.0.1:{far_quorum}:{far_election};127.0.0.1:{far_quorum}\n{more}",
-        dir.data()
-    );
-    let mut server = Server::spawn(dir, &config, &["member unreachable"]);
-    server.wait_for(&format!("at=127.0.0.1:{client}"));
-    server
-}
-
 /// Exit status and output of a program that has ended.
 pub struct ProgramOutput {
     pub status: i32,
@@ -337,18 +286,25 @@ pub fn run_until_exit(dir: &Dir, config: &str) -> (Option<i32>, String) {
 
 /// Returns the exit status and the output of `server` with these arguments and this home directory.
 pub fn run_with(dir: &Dir, arguments: &[&str]) -> (Option<i32>, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(PROGRAM);
     command.arg("server").args(arguments).current_dir(dir.path("")).env_remove("XDG_DATA_HOME");
     let output = command.env("HOME", dir.path("home")).output().unwrap();
     let text = [output.stdout, output.stderr].concat();
     (output.status.code(), String::from_utf8_lossy(&text).into_owned())
 }
 
-/// Returns the command that runs a server with this configuration.
+/// Returns the command that runs a server with the `zoo.cfg` in `dir`.
+pub fn server_command(dir: &Dir) -> Command {
+    let mut command = Command::new(PROGRAM);
+    command.args(["server", "--config"]).arg(dir.path("zoo.cfg"));
+    command
+}
+
+/// Writes this configuration, and returns the command for [`Server::run`].
 pub fn command(dir: &Dir, config: &str) -> Command {
     dir.write("zoo.cfg", config);
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    command.args(["server", "--stop-with-stdin", "--config"]).arg(dir.path("zoo.cfg"));
+    let mut command = server_command(dir);
+    command.arg("--stop-with-stdin");
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     // The tests themselves may run in a pod.
     command.env_remove(IN_POD);

@@ -4,8 +4,9 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use crate::server::client::Client;
-use crate::server::process::{Dir, Member, ProgramOutput, Server, free_port, spawn_members_with_admin_ports};
+use crate::testkit::client::Client;
+use crate::testkit::ensemble::{Member, spawn_members_with_admin_ports};
+use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port};
 
 const PAGE: &str = include_str!("../../../docs/operate/troubleshooting.md");
 
@@ -40,7 +41,7 @@ impl Manual {
             .replace("other:2181", &format!("127.0.0.1:{}", self.other.2))
             .replace("03:00", moment);
 
-        let programs = Path::new(env!("CARGO_BIN_EXE_quorate")).parent().unwrap();
+        let programs = Path::new(PROGRAM).parent().unwrap();
         let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
         let mut shell = Command::new("sh");
         shell

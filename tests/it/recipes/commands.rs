@@ -13,7 +13,7 @@ use tokio::process::{Child, ChildStdout, Command};
 
 use super::proxy::Proxy;
 use super::{assert_pending, soon, until};
-use crate::server::process::signal;
+use crate::testkit::process::{PROGRAM, signal};
 
 /// A command that prints a line, and ends with its input. Its child keeps the output open until it is killed.
 const HOLD: &str = "-- sh -c 'tail -f /dev/null & echo holding $QUORATE_TOKEN; cat'";
@@ -26,7 +26,7 @@ struct Script {
 
 impl Script {
     fn start(servers: &str, script: &str) -> Script {
-        let program = std::path::Path::new(env!("CARGO_BIN_EXE_quorate"));
+        let program = std::path::Path::new(PROGRAM);
         let path = format!("{}:{}", program.parent().unwrap().display(), std::env::var("PATH").unwrap());
         let mut command = Command::new("sh");
         command.args(["-c", script]).env("PATH", path).env("QUORATE_SERVER", servers);

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::{LocalBoxFuture, join_all};
 use futures_util::{FutureExt as _, TryFutureExt as _};
 use quorate::recipes::*;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::proxy::{Lost, Proxy};
 use super::workloads::{self, RECIPES, Recipe};
@@ -46,7 +46,7 @@ async fn leaders_may_change_all_the_time() {
         let mut ensemble = ensemble?;
         let mut count = 0;
         while count < 3 || began.elapsed() < duration {
-            std::thread::park_timeout(SHORT);
+            std::thread::sleep(SHORT);
             ensemble
                 .leader()
                 .inspect(|_| count += 1)
@@ -147,7 +147,7 @@ async fn future_may_be_dropped_at_each_step() {
             let began = Instant::now();
             let was_cut_short =
                 timeout(5 * SHORT, cut_short).await.is_ok_and(Result::unwrap) && began.elapsed() < 5 * SHORT;
-            drop(timeout(SHORT / 10, std::future::pending::<()>()).await);
+            sleep(SHORT / 10).await;
             until_no_node_is_left(&session).await;
             if !was_cut_short {
                 break;

@@ -1,6 +1,6 @@
 //! The recipes under lost connections, expired sessions, changing leaders and many waiters.
 //!
-//! With `QUORATE_RECIPES_SERVERS`, the tests use that ensemble. `tests/conformance/recipes` runs them so on Apache ZooKeeper.
+//! With `QUORATE_RECIPES_SERVERS`, the tests use that ensemble. `tests/system/conformance` runs them so on Apache ZooKeeper.
 
 mod commands;
 mod faults;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use quorate::recipes::Session;
 use quorate::testing::Ensemble;
-use tokio::time::{interval, timeout};
+use tokio::time::{sleep, timeout};
 use zookeeper_client::{Client, Error};
 
 /// Time limit for anything that must happen.
@@ -72,9 +72,8 @@ fn new_path() -> String {
 
 async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let poll = async {
-        let mut ticks = interval(Duration::from_millis(10));
         while !condition().await {
-            ticks.tick().await;
+            sleep(Duration::from_millis(10)).await;
         }
     };
     timeout(LONG, poll).await.unwrap_or_else(|_| panic!("timeout while waiting until {what}"));

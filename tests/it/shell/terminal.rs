@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use nix::pty::{Winsize, openpty};
 
-use crate::server::process::Dir;
+use crate::testkit::process::{Dir, PROGRAM};
 
 /// The time limit for each step of the program.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -36,7 +36,7 @@ impl Terminal {
         let ends = openpty(&size, None).unwrap();
         let dir = Dir::new();
 
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut command = Command::new(PROGRAM);
         command
             .args(arguments)
             .env("TERM", "xterm")

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::run;
 use super::site::{BOB, Site, assert_has};
-use crate::server::process::ProgramOutput;
+use crate::testkit::process::{PROGRAM, ProgramOutput};
 
 /// Returns the nodes of an export.
 fn records(export: &str) -> Vec<Value> {
@@ -240,7 +240,7 @@ fn bad_source_or_target_changes_nothing() {
 fn backup_and_past_keep_containers_and_ttl_nodes() {
     let site = Site::start();
     site.prepare(&["create /a x", "create -c /a/box x", "create -t 86400000 /a/ttl x"]);
-    let mut save = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut save = Command::new(PROGRAM);
     save.current_dir(site.dir.path("")).args(["snapshot", "save", "backup.gz", "--auth-file", "super"]);
     save.args(["--admin", &format!("127.0.0.1:{}", site.admin)]);
     run(save, "").expect_success();

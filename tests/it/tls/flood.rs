@@ -9,9 +9,9 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-use super::keys::TestCertificates;
-use crate::server::client::Client;
-use crate::server::process::{Dir, Server, free_port};
+use crate::testkit::client::Client;
+use crate::testkit::keys::TestCertificates;
+use crate::testkit::process::{Dir, Server, free_port};
 
 const SOCKETS: usize = 6_000;
 const MEMORY_MIB_MAX: u64 = 128;

@@ -3,16 +3,16 @@
 //! Invariants:
 //! * a tool that cannot connect reports which end rejects the other, and why.
 //!
-//! See also: keys of `zoo.cfg` (`tls`), zkCli's client configuration (`tests/conformance/suites/zkcli`).
+//! See also: keys of `zoo.cfg` (`tls`), zkCli's client configuration (`tests/system/conformance/zkcli`).
 
 use std::process::Command;
 
-use super::keys::{TestCertificates, within};
-use crate::server::process::{Dir, ProgramOutput, Server, free_port};
+use crate::testkit::keys::{TestCertificates, within};
+use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port};
 
 /// Runs a tool in the directory of the keys.
 fn tool(dir: &Dir, line: &str) -> ProgramOutput {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(PROGRAM);
     ProgramOutput::new(command.current_dir(dir.path("")).args(line.split(' ')).output().unwrap())
 }
 
