@@ -16,11 +16,11 @@ use quorate_base::{Address, Lineage};
 use serde_json::Value;
 use tokio::time::timeout;
 
-use crate::http::{self, Reply};
-use crate::recovery::procedure::RunningMember;
-use crate::report::{HISTORY_HEADER, MemberDocument, OPEN_ROOT};
+use crate::recovery::RunningMember;
 use crate::status::server_info::Role;
-use crate::transport::Transport;
+use quorate_api::http::{self, Reply};
+use quorate_api::report::{HISTORY_HEADER, MemberDocument, OPEN_ROOT};
+use quorate_client::transport::Transport;
 
 /// Timeout for connecting.
 const CONNECT_WAIT: Duration = Duration::from_secs(5);

@@ -1,5 +1,5 @@
-//! Administration of servers: the reports of the admin port, its client, and the procedures of promotion, recovery, backup
-//! and restore.
+//! Administration of servers: their state, the procedures of promotion, recovery, backup and restore, and work on
+//! subtrees.
 //!
 //! Invariants:
 //! * a procedure has no terminal and no clock of its own: the caller passes them (`environment`);
@@ -17,8 +17,6 @@ pub mod admin_port;
 pub mod backup;
 pub mod date;
 pub mod environment;
-#[cfg(feature = "http")]
-pub mod http;
 #[cfg(feature = "files")]
 pub mod inspection;
 #[cfg(feature = "files")]
@@ -27,14 +25,8 @@ pub mod member_disk;
 pub mod peers;
 pub mod promote;
 pub mod recovery;
-pub mod report;
-#[cfg(feature = "tools")]
-pub mod session_tunnel;
 #[cfg(feature = "files")]
 pub mod snapshot;
 pub mod status;
-mod table;
 #[cfg(feature = "tools")]
-pub mod transport;
-
-pub use table::table;
+pub mod subtree;

@@ -6,7 +6,7 @@
 //! * a disk that continues has no log of earlier epochs, so a member that returns gets a whole snapshot;
 //! * files are reached only through [`Disk`], so that a simulator runs the same code.
 //!
-//! See also: the steps of a recovery (`recovery::procedure`), the files (`storage::stopped`, `storage::restore`).
+//! See also: the steps of a recovery (`recovery`), the files (`storage::stopped`, `storage::restore`).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,9 +23,9 @@ use quorate_storage::{Disk, Error, Layout, OnDamage, Options, lock_dirs, source_
 use quorate_zab::{Reconfig, Standing};
 
 use crate::date::compact;
-use crate::recovery::DiskEvidence;
-use crate::recovery::procedure::{MemberFiles, StoppedMember};
+use crate::recovery::{MemberFiles, StoppedMember};
 use crate::snapshot::replay;
+use quorate_api::recovery::DiskEvidence;
 
 /// The directories of a server.
 #[derive(Clone, Debug)]

@@ -4,17 +4,17 @@
 //! * a server that does not reply is printed, and stops no command. One that demands TLS has replied;
 //! * asking changes nothing.
 //!
-//! See also: finding them (`status::members`), the commands (`recovery::procedure`, `backup::restore`).
+//! See also: finding them (`status::members`), the commands (`recovery`, `backup::restore`).
 
 use anyhow::{bail, ensure};
 use quorate_base::{Address, EnsembleConfig, ServerId};
 
 use crate::environment::Console;
-use crate::recovery::procedure::RunningMember;
+use crate::recovery::RunningMember;
 use crate::status::members::{all_of, ask_members};
 use crate::status::query::{AdminPortChoice, ask};
 use crate::status::server_info::{ServerReply, UnavailableReason};
-use crate::transport::Transport;
+use quorate_client::transport::Transport;
 
 /// What the files of stopped servers say about their ensemble.
 #[derive(Clone, Debug, Default)]

@@ -1,4 +1,4 @@
-//! The HTTP client of the tools and the operator: one request on one connection.
+//! The HTTP client of the tools, the servers and the operator: one request on one connection.
 //!
 //! The caller connects and sets the timeouts, since TLS and the time that a reply may take differ for each of them.
 
@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::Request;
 use hyper::body::{Body, Bytes, Incoming};
+use hyper::header::HOST;
 use hyper::http::response::Parts;
+use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
@@ -28,6 +29,17 @@ pub struct Reply {
     body: Incoming,
     /// The task that does the I/O: hyper reads and writes only while its connection is polled.
     _connection: JoinSet<hyper::Result<()>>,
+}
+
+/// Fetches a path of an admin port. Returns the status, and a body of at most `bytes_max` bytes.
+pub async fn get(
+    stream: AnyStream,
+    path: &str,
+    bytes_max: usize,
+) -> Result<(StatusCode, Bytes), Box<dyn std::error::Error + Send + Sync>> {
+    let request = Request::get(path).header(HOST, "quorate").body(Bytes::new())?;
+    let reply = send(stream, request).await?;
+    Ok((reply.head.status, reply.bytes(bytes_max).await?))
 }
 
 /// Sends a request, and waits for the head of the reply.

@@ -4,10 +4,8 @@
 //! * no disk is chosen while the ensemble has a leader, or can elect one;
 //! * a disk is said to have every acknowledged write only if every quorum includes a complete disk that was read.
 //!
-//! See also: the commands (`procedure` for `quorate recover`, the operator's `plugin::recover`), the next epoch
+//! See also: the commands (`admin::recovery` for `quorate recover`, the operator's `plugin::recover`), the next epoch
 //! (`base::recovery`).
-
-pub mod procedure;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -17,7 +15,6 @@ use quorate_base::{
     DiskCondition, DiskSummary, EnsembleConfig, Epoch, HistoryId, MemberRole, ServerId, Zxid,
 };
 
-use crate::status::table::condition_name;
 use crate::table;
 
 /// What a recovery or a restore may do.
@@ -88,13 +85,26 @@ impl DiskEvidence {
     }
 
     /// Returns its server, for messages.
-    fn name(&self) -> String {
+    pub fn name(&self) -> String {
         if self.members.members.is_empty() { "this server".to_owned() } else { format!("server {}", self.id) }
     }
 
     /// Returns the committed membership and the proposed one. An election needs a quorum of each.
-    fn memberships(&self) -> impl Iterator<Item = &EnsembleConfig> {
+    pub fn memberships(&self) -> impl Iterator<Item = &EnsembleConfig> {
         std::iter::once(&self.members).chain(&self.proposed)
+    }
+}
+
+/// Returns the condition of a disk, for tables.
+pub fn condition_name(condition: DiskCondition) -> &'static str {
+    match condition {
+        DiskCondition::Whole => "complete",
+        DiskCondition::Empty => "empty",
+        DiskCondition::Restored | DiskCondition::Incomplete => "being filled",
+        DiskCondition::LogLost => "log lost",
+        DiskCondition::Damaged => "damaged",
+        DiskCondition::WrongTree => "wrong tree",
+        DiskCondition::Foreign { .. } => "other history",
     }
 }
 

@@ -19,6 +19,7 @@ pub mod reconfig;
 pub mod recovery;
 pub mod rng;
 pub mod sasl;
+pub mod text;
 pub mod time;
 pub mod wire;
 

@@ -15,15 +15,15 @@ use anyhow::Context as _;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use super::connection::bulk;
 use super::gaps::Gaps;
 use super::measured::{Counts, LoadResult};
 use super::mix::{Mix, OPERATIONS};
 use super::nodes::Nodes;
 use super::request::{ParentPaths, Template};
 use super::worker::{self, ClientWorkload, HostProvider};
-use crate::connect_string::ConnectString;
-use crate::transport::Targets;
-use quorate_admin::transport::Transport;
+use quorate_client::connect_string::ConnectString;
+use quorate_client::transport::{Targets, Transport};
 
 /// Default number of connections: a server accepts 60 from one address (`maxClientCnxns`), and other clients on this
 /// machine need some of them.
@@ -202,7 +202,7 @@ impl Load {
             let opened = route.open().await;
             let connected = u64::from(args.connections) + number;
             let (mut watcher, _) = opened.map_err(|error| args.explain_refusal(error, connected))?;
-            watcher.bulk(&watch, std::iter::once(key), &[]).await.context("cannot set a watch")?;
+            bulk(&mut watcher, &watch, std::iter::once(key), &[]).await.context("cannot set a watch")?;
             running.spawn(worker::watch(watcher, route, (watch.clone(), key), Arc::clone(&state)));
         }
 

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
-use super::connection::name_of;
 use super::gaps::LongestGaps;
 use super::mix::{OPERATIONS, Operation};
-use crate::output::with_commas;
+use quorate_base::text::with_commas;
+use quorate_client::connection::name_of;
 
 /// Latencies above this are recorded as this, in µs: one minute.
 const LATENCY_US_MAX: u64 = 60_000_000;
@@ -216,7 +216,7 @@ impl fmt::Display for LoadResult {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::gaps::Gaps;
+    use crate::gaps::Gaps;
 
     #[test]
     fn measurement_has_rate_and_latencies() {

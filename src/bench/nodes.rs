@@ -11,12 +11,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use tokio::time::sleep;
 
-use super::connection::{Connection, name_of};
+use super::connection::{Connection, bulk};
 use super::mix::Operation;
 use super::request::{ParentPaths, Template, digits, write_create};
 use super::worker::HostProvider;
-use crate::transport::Targets;
 use quorate_base::wire::Reader;
+use quorate_client::connection::name_of;
+use quorate_client::transport::Targets;
 use quorate_core::proto::Op;
 
 /// The create flag for sequential nodes.
@@ -72,11 +73,10 @@ impl Nodes {
         let (mut control, _) = HostProvider::new(&self.servers, 0).open().await?;
         let keys = make(&mut control, &self.keys(), 0).await?;
         let clients = Template::create(&self.root, &[]);
-        control
-            .bulk(&Template::create(&keys, data), 0..self.keys, &[])
+        bulk(&mut control, &Template::create(&keys, data), 0..self.keys, &[])
             .await
             .context("cannot create the keys")?;
-        control.bulk(&clients, 0..self.clients, &[]).await.context("cannot create the parents")?;
+        bulk(&mut control, &clients, 0..self.clients, &[]).await.context("cannot create the parents")?;
         control.close().await
     }
 
@@ -103,13 +103,13 @@ impl Nodes {
     async fn try_remove(&self, mut route: HostProvider) -> anyhow::Result<()> {
         let (mut control, _) = route.open().await?;
         // First the known nodes in bulk; then the others, such as nodes whose create request had no reply.
-        control.bulk(&delete(&self.keys()), 0..self.keys, &[NO_NODE]).await?;
-        control.bulk(&delete(&self.root), 0..self.clients, &[NO_NODE, NOT_EMPTY]).await?;
+        bulk(&mut control, &delete(&self.keys()), 0..self.keys, &[NO_NODE]).await?;
+        bulk(&mut control, &delete(&self.root), 0..self.clients, &[NO_NODE, NOT_EMPTY]).await?;
         for name in children(&mut control, &self.root).await? {
             let parent = format!("{}/{name}", self.root);
             let left = children(&mut control, &parent).await?;
             let numbers = left.iter().filter_map(|name| name.parse().ok());
-            control.bulk(&delete(&parent), numbers, &[NO_NODE]).await?;
+            bulk(&mut control, &delete(&parent), numbers, &[NO_NODE]).await?;
             remove_one(&mut control, &parent).await?;
         }
         remove_one(&mut control, &self.root).await?;

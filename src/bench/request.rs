@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::mix::Operation;
 use quorate_base::wire::Writer;
+use quorate_client::handshake::framed;
 use quorate_core::proto::{Acl, Op};
 
 /// Number of digits in a path, as in ZooKeeper's sequential nodes.
@@ -140,13 +141,6 @@ pub fn write_create<'a>(body: &'a mut Writer, path: &str, data: &[u8], flags: i3
     body.string(path).buffer(Some(data));
     Acl::encode_list(&Acl::open(), body);
     body.i32(flags)
-}
-
-/// Prepends the length to a payload.
-pub fn framed(payload: &[u8]) -> Bytes {
-    let mut frame = Writer::new();
-    frame.i32(i32::try_from(payload.len()).expect("a request is far below 2 GiB")).raw(payload);
-    frame.finish()
 }
 
 #[cfg(test)]

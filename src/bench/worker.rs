@@ -13,14 +13,14 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
-use super::connection::{Connection, SentRequest, ServerFrame};
+use super::connection::{Connection, bulk};
 use super::load::{LoadPhase, LoadState};
 use super::measured::Counts;
 use super::mix::{Mix, Operation};
 use super::request::Template;
-use crate::transport::Targets;
-use quorate_admin::transport::Transport;
 use quorate_base::rng::Rng;
+use quorate_client::connection::{SentRequest, ServerFrame};
+use quorate_client::transport::{Targets, Transport};
 
 /// Silence, with requests in flight, after which the client disconnects: a third of the session timeout.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -153,7 +153,9 @@ impl ClientWorkload {
         for _ in connection.in_flight()..self.pipeline {
             let (operation, numbers) = self.choose();
             let template = &self.templates[operation as usize];
-            connection.append(SentRequest { operation: Some(operation), at }, template, numbers);
+            connection.append(SentRequest { tag: Some(operation), at }, |out, xid| {
+                template.append(out, xid, numbers)
+            });
         }
     }
 }
@@ -181,7 +183,7 @@ pub async fn load(
 
     // Errors are ignored: `Nodes::remove` removes the remaining nodes.
     let delete = &work.templates[Operation::Delete as usize];
-    if connection.bulk(delete, work.oldest..work.next, &[]).await.is_ok() {
+    if bulk(&mut connection, delete, work.oldest..work.next, &[]).await.is_ok() {
         drop(connection.close().await);
     }
     Ok(counts)
@@ -224,7 +226,7 @@ fn count(
 
     while let Some(arrived) = frame {
         match connection.take(arrived)? {
-            ServerFrame::Reply { sent: SentRequest { operation: Some(operation), at }, error, .. } => {
+            ServerFrame::Reply { sent: SentRequest { tag: Some(operation), at }, error, .. } => {
                 answers += 1;
                 let latency = now.saturating_duration_since(at);
                 longest = longest.max(latency);
@@ -266,7 +268,7 @@ pub async fn watch(
         while is_lost {
             let Some(next) = route.reopen(&state).await else { return Ok(counts) };
             connection = next;
-            is_lost = connection.bulk(&template, std::iter::once(key), &[]).await.is_err();
+            is_lost = bulk(&mut connection, &template, std::iter::once(key), &[]).await.is_err();
         }
     }
 

@@ -13,7 +13,6 @@
 pub mod bench;
 mod command_groups;
 pub mod command_line;
-pub mod connect_string;
 mod console;
 pub mod data_dirs;
 mod history;
@@ -38,7 +37,6 @@ pub mod snapshot_diff;
 pub mod status;
 mod stop_signals;
 mod stopped_server;
-pub mod subtree;
 mod top;
 pub mod transport;
 mod undo;
@@ -47,6 +45,8 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
+pub use quorate_admin::subtree;
+pub use quorate_client::connect_string;
 use quorate_server as server;
 
 /// The exit status after Ctrl-C.

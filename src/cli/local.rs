@@ -8,10 +8,8 @@
 //!
 //! See also: the server itself (`server`).
 
-pub(super) mod certificates;
 mod processes;
 
-use std::fs;
 use std::net::TcpListener;
 use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
@@ -19,17 +17,15 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 
-use self::certificates::LocalCertificates;
 use self::processes::{MemberExit, MemberProcesses};
 use super::output::say;
 use super::stop_signals::StopSignals;
 use quorate_base::ServerId;
 use quorate_server::free_port::FreePort;
+use quorate_server::local::{LocalCertificates, LocalEnsemble, MemberPorts, escape, serves, write_member};
 use quorate_server::temp_dir::TempDir;
 use quorate_storage::disk::DiskLock;
 use quorate_storage::{FileSystem, Layout, lock_dirs};
@@ -49,9 +45,8 @@ const BASE_PORT: u16 = 2181;
 const MEMBERS_MAX: u16 = 32;
 /// Distance between the port ranges of client, quorum, election, admin and metrics ports.
 const PORTS_APART: u16 = 100;
-/// The interval between checks whether the members serve, and the time limit of a check.
+/// The interval between checks whether the members serve.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-const LOOK_WAIT: Duration = Duration::from_secs(1);
 
 /// Arguments of `quorate local`.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -207,15 +202,14 @@ fn lock(members: &[Member]) -> Result<Vec<Box<dyn DiskLock>>, quorate_storage::E
 fn write_files(members: &[Member], keys: Option<&LocalCertificates>) -> anyhow::Result<()> {
     for member in members {
         let dir = member.data_dir();
-        fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
-        write_file(&dir.join("myid"), &format!("{}\n", member.id))?;
-        write_file(&member.config, &zoo_cfg(member, members, &dir, keys))?;
+        write_member(member.id, &dir, &member.config, &zoo_cfg(member, members, &dir, keys))?;
     }
     Ok(())
 }
 
-fn write_file(path: &Path, text: &str) -> anyhow::Result<()> {
-    fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
+fn ensemble_of(members: &[Member]) -> LocalEnsemble {
+    let ports = |Ports { client, quorum, election, .. }| MemberPorts { client, quorum, election };
+    LocalEnsemble::on_ports(members.iter().map(|member| ports(member.ports)).collect())
 }
 
 fn zoo_cfg(member: &Member, members: &[Member], data: &Path, keys: Option<&LocalCertificates>) -> String {
@@ -229,18 +223,11 @@ fn zoo_cfg(member: &Member, members: &[Member], data: &Path, keys: Option<&Local
          metricsProvider.httpHost=127.0.0.1\nmetricsProvider.httpPort={metrics}\n",
         escape(data)
     );
-    for Member { id, ports: Ports { client, quorum, election, .. }, .. } in members {
-        text += &format!("server.{id}=127.0.0.1:{quorum}:{election}:participant;127.0.0.1:{client}\n");
-    }
+    text += &ensemble_of(members).settings();
     for setting in keys.into_iter().flat_map(LocalCertificates::settings) {
         text += &format!("{setting}\n");
     }
     text
-}
-
-/// Escapes a path for a properties file.
-pub(super) fn escape(path: &Path) -> String {
-    path.to_string_lossy().replace('\\', "\\\\")
 }
 
 /// An event for the supervisor.
@@ -333,34 +320,20 @@ async fn all_serve(members: &[Member]) {
     }
 }
 
-/// Returns whether the server with this client port on this machine serves.
-pub(super) async fn serves(port: u16) -> bool {
-    let request = async {
-        let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
-        let mut reply = String::new();
-        stream.write_all(b"srvr").await?;
-        stream.read_to_string(&mut reply).await.map(|_| reply)
-    };
-    matches!(timeout(LOOK_WAIT, request).await, Ok(Ok(reply)) if reply.contains("Mode: "))
-}
-
-fn connect_string(members: &[Member]) -> String {
-    Vec::from_iter(members.iter().map(|member| format!("127.0.0.1:{}", member.ports.client))).join(",")
-}
-
 fn print_json(members: &[Member], keys: Option<&LocalCertificates>) {
     let member = |Member { id, ports, log, .. }: &Member| {
         let (client, admin, metrics, log) = (ports.client, ports.admin, ports.metrics, log.to_string_lossy());
         serde_json::json!({"id": id, "clientPort": client, "adminPort": admin, "metricsPort": metrics, "log": log})
     };
-    let (servers, members) = (connect_string(members), Vec::from_iter(members.iter().map(member)));
+    let (servers, members) =
+        (ensemble_of(members).connect_string(), Vec::from_iter(members.iter().map(member)));
     let tls_dir = keys.map(|keys| keys.dir().to_string_lossy());
     drop(say!("{}", serde_json::json!({"connectString": servers, "members": members, "tlsDir": tls_dir})));
 }
 
 /// Prints the connect string. Errors of standard output are ignored: the members run without a reader, too.
 fn print_connect_string(members: &[Member], keys: Option<&LocalCertificates>) {
-    let hosts = connect_string(members);
+    let hosts = ensemble_of(members).connect_string();
     drop(say!("members ready: {}; connect to\n\n    {hosts}\n", members.len()));
     drop(say!("for example: quorate shell --server {hosts}"));
     if let Some(keys) = keys {

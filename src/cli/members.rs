@@ -9,9 +9,9 @@ use quorate_admin::admin_port::Login;
 use quorate_admin::inspection::Members;
 use quorate_admin::status::members::Admin;
 use quorate_admin::status::query::AdminPortChoice;
-use quorate_admin::transport::Transport;
 use quorate_base::Address;
 use quorate_base::path::validate;
+use quorate_client::transport::Transport;
 
 use crate::connect_string::ConnectString;
 use crate::output::printable;

@@ -16,8 +16,8 @@ use std::process::ExitCode;
 use quorate_admin::environment::Console;
 use quorate_server::Failure;
 
-/// The causes of `ThrottledOp`, which the code does not distinguish.
-pub const THROTTLE_CAUSES: &str = "disk full, memory limit or request limit";
+pub use quorate_base::text::{printable, printable_json, with_commas};
+pub use quorate_client::connection::THROTTLE_CAUSES;
 
 /// A command could not write to standard output.
 #[derive(Debug, thiserror::Error)]
@@ -101,45 +101,4 @@ pub fn report_failure(failure: impl Into<Failure>) -> ExitCode {
     let failure = failure.into();
     eprintln!("quorate: {failure}");
     ExitCode::from(failure.status())
-}
-
-/// Returns a text of a user with escapes for the characters that would control a terminal, or reorder a line.
-pub fn printable(text: &str) -> String {
-    text.chars()
-        .map(|char| if is_special(char) { char.escape_default().to_string() } else { char.into() })
-        .collect()
-}
-
-/// Returns a line of JSON in which these characters are escapes, too. JSON escapes only those below the space.
-pub fn printable_json(json: &str) -> String {
-    json.chars()
-        .map(|char| if is_special(char) { format!("\\u{:04x}", u32::from(char)) } else { char.into() })
-        .collect()
-}
-
-fn is_special(char: char) -> bool {
-    char.is_control() || matches!(char, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
-
-/// Formats a number in groups of three digits, such as `38,135`.
-pub fn with_commas(number: u64) -> String {
-    let digits = number.to_string();
-    let mut text = String::new();
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn digits_are_in_groups_of_three_from_the_right() {
-        assert_eq!([0, 999, 1_000, 1_234_567].map(with_commas), ["0", "999", "1,000", "1,234,567"]);
-    }
 }

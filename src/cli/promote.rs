@@ -10,8 +10,8 @@ use anyhow::ensure;
 use quorate_admin::environment::Clock;
 use quorate_admin::promote::remote::{RemoteNetwork, RemoteStandby, with_other_standbys};
 use quorate_admin::promote::{Promotion, PromotionOptions};
-use quorate_admin::transport::Transport;
 use quorate_base::Millis;
+use quorate_client::transport::Transport;
 use quorate_server::random_id;
 
 use super::output::Terminal;

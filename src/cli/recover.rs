@@ -3,7 +3,7 @@
 //! Invariants:
 //! * nothing changes unless every named disk was read, and every member that they know of was asked.
 //!
-//! See also: the procedure (`admin::recovery`), the files (`admin::member_disk`).
+//! See also: the procedure (`api::recovery`), the files (`admin::member_disk`).
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -11,8 +11,8 @@ use std::process::ExitCode;
 use anyhow::bail;
 use quorate_admin::admin_port::Login;
 use quorate_admin::peers::KnownPeers;
-use quorate_admin::recovery::Mode;
-use quorate_admin::recovery::procedure::recover;
+use quorate_admin::recovery::recover;
+use quorate_api::recovery::Mode;
 use quorate_server::recovery::read_member;
 
 use super::output::Terminal;

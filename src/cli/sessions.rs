@@ -2,8 +2,9 @@
 
 use std::process::ExitCode;
 
+use quorate_admin::date;
 use quorate_admin::inspection::Session;
-use quorate_admin::{date, table};
+use quorate_api::table;
 
 use crate::data_dirs::OutputFormat;
 use crate::members::{MemberArgs, users_cell, warn_of_silent};

@@ -3,17 +3,19 @@
 //! Invariants:
 //! * a password is read from a file or a hidden prompt, never from the command line.
 //!
-//! See also: the connections themselves (`admin::transport`, `admin::admin_port`).
+//! See also: the connections themselves (`client::transport`, `admin::admin_port`).
 
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use quorate_admin::admin_port::{AdminPort, Credential, Login};
-use quorate_admin::transport::Transport;
+use quorate_client::transport::Transport;
 use quorate_security::{Secret, StoreSettings};
 
 use super::password::prompt_password;
+
+pub use quorate_client::transport::Targets;
 
 /// Flags for TLS.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -41,14 +43,6 @@ pub struct TransportArgs {
     /// File whose first line is the user's password [default: prompt for it].
     #[arg(long, value_name = "FILE", requires = "sasl_user", help_heading = "TLS and SASL")]
     pub sasl_password_file: Option<PathBuf>,
-}
-
-/// Servers, and the transport to them.
-#[derive(Clone, Debug)]
-pub struct Targets {
-    /// The servers as `host:port`; at least one.
-    pub hosts: Vec<String>,
-    pub transport: Transport,
 }
 
 impl TransportArgs {

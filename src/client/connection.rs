@@ -3,12 +3,9 @@
 //! Invariants:
 //! * replies are matched with requests in order, since a server replies to a session in order;
 //! * buffered requests leave in one write.
-//!
-//! See also: the mix of a load, and reconnecting (`worker`).
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
@@ -18,17 +15,18 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
 
-use super::load::LoadState;
-use super::mix::Operation;
-use super::request::{Template, framed};
-use quorate_admin::http::AnyStream;
-use quorate_admin::transport::Transport;
+pub use crate::handshake::SessionState;
+use crate::handshake::framed;
+use crate::transport::Transport;
+use quorate_api::http::AnyStream;
 use quorate_base::wire::{Reader, Writer};
 use quorate_core::proto::frame::next_frame;
 use quorate_core::proto::{ErrorCode, Op};
 
+/// The causes of `ThrottledOp`, which the code does not distinguish.
+pub const THROTTLE_CAUSES: &str = "disk full, memory limit or request limit";
 /// Session timeout, longer than any pause between requests.
-const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
+pub const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for connecting and opening a session.
 const OPEN_WAIT: Duration = Duration::from_secs(10);
 /// Buffer space for one read of a socket.
@@ -37,10 +35,10 @@ const READ_BYTES: usize = 64 * 1_024;
 const REPLY_HEADER_BYTES: usize = 16;
 /// The xid of watch events.
 const EVENT_XID: i32 = -1;
+/// The xid that ZooKeeper reserves for `auth` requests.
+const AUTH_XID: i32 = -4;
 /// Maximum size of a reply: enough for a list of more than a million names.
 const ANSWER_BYTES_MAX: u32 = 256 << 20;
-/// Requests in flight while many nodes are created or removed.
-const BULK_PIPELINE: usize = 256;
 /// Receive buffer of a small socket. Linux doubles it, to 128 KiB.
 const SMALL_BUFFER_BYTES: u32 = 64 * 1_024;
 /// Segment size of a small socket, as on Ethernet. The kernel derives the server's send buffer from it: with the 64 KiB
@@ -55,25 +53,6 @@ pub enum SocketBuffers {
     Small,
 }
 
-/// The values with which a client opens a session, or resumes it on another connection.
-#[derive(Clone, Copy, Debug)]
-pub struct SessionState {
-    /// 0 for a session that is not yet open.
-    id: i64,
-    password: [u8; 16],
-    /// The requested timeout; once the session is open, the granted one.
-    pub timeout: Duration,
-    /// The highest zxid of all replies.
-    pub zxid: i64,
-}
-
-impl SessionState {
-    /// Returns the state that requests a new session.
-    pub fn new(timeout: Duration) -> SessionState {
-        SessionState { id: 0, password: [0; 16], timeout, zxid: 0 }
-    }
-}
-
 /// A server's reply that a session has expired, or cannot be opened.
 #[derive(Debug, thiserror::Error)]
 #[error("{0} refused the session")]
@@ -81,19 +60,19 @@ pub struct SessionRefused(String);
 
 /// A request without a reply so far.
 #[derive(Clone, Copy, Debug)]
-pub struct SentRequest {
-    /// Its operation; `None` if it is not part of a load.
-    pub operation: Option<Operation>,
+pub struct SentRequest<Tag> {
+    /// The caller's value, which comes back with the reply.
+    pub tag: Option<Tag>,
     /// When it was sent.
     pub at: Instant,
 }
 
 /// A frame that a server sent.
-pub enum ServerFrame {
+pub enum ServerFrame<Tag> {
     /// The reply to the oldest request.
     Reply {
         /// The request that was answered.
-        sent: SentRequest,
+        sent: SentRequest<Tag>,
         /// 0 for success.
         error: i32,
         /// The bytes after the header.
@@ -104,22 +83,45 @@ pub enum ServerFrame {
 }
 
 /// A session on one server.
-pub struct Connection {
+pub type Connection = TaggedConnection<()>;
+
+/// A session on one server, whose pipelined requests have tags.
+pub struct TaggedConnection<Tag> {
     stream: AnyStream,
     received: BytesMut,
     /// Buffered requests, which leave with the next write.
     out: BytesMut,
     /// The requests in flight, oldest first.
-    sent: VecDeque<SentRequest>,
+    sent: VecDeque<SentRequest<Tag>>,
     xid: i32,
+    reply_bytes_max: u32,
     session: SessionState,
-    /// Whether a watch event has arrived since the last [`Connection::event`].
+    /// Whether a watch event has arrived since the last [`Self::event`].
     has_event: bool,
 }
 
-impl Connection {
+impl<Tag> TaggedConnection<Tag> {
+    fn new(stream: AnyStream, session: SessionState, reply_bytes_max: u32) -> Self {
+        let (received, out, sent) = (BytesMut::new(), BytesMut::new(), VecDeque::new());
+        Self { stream, received, out, sent, xid: 0, reply_bytes_max, session, has_event: false }
+    }
+
+    /// Opens a session on a connected stream, without SASL and without a time limit.
+    pub async fn over(
+        stream: AnyStream,
+        session_timeout: Duration,
+        reply_bytes_max: u32,
+    ) -> anyhow::Result<Self> {
+        let session = SessionState::new(session_timeout);
+        let mut connection = Self::new(stream, session, reply_bytes_max);
+        connection.write(&session.request(Some(false))).await?;
+        let response = connection.frame().await?;
+        connection.session = session.after_response(response)?.context("the server refused the session")?;
+        Ok(connection)
+    }
+
     /// Opens a session on a server, `host:port`.
-    pub async fn open(server: &str, transport: &Transport) -> anyhow::Result<Connection> {
+    pub async fn open(server: &str, transport: &Transport) -> anyhow::Result<Self> {
         Self::open_with(server, transport, SessionState::new(SESSION_TIMEOUT), SocketBuffers::Default).await
     }
 
@@ -129,7 +131,7 @@ impl Connection {
         transport: &Transport,
         session: SessionState,
         buffers: SocketBuffers,
-    ) -> anyhow::Result<Connection> {
+    ) -> anyhow::Result<Self> {
         let opened = timeout(OPEN_WAIT, Self::handshake(server, transport, session, buffers)).await;
         opened.with_context(|| format!("{server} opened no session within {OPEN_WAIT:?}"))?
     }
@@ -139,32 +141,17 @@ impl Connection {
         transport: &Transport,
         session: SessionState,
         buffers: SocketBuffers,
-    ) -> anyhow::Result<Connection> {
+    ) -> anyhow::Result<Self> {
         let stream = match buffers {
             SocketBuffers::Default => transport.connect(server).await?,
             SocketBuffers::Small => connect_with_small_buffers(server, transport).await?,
         };
-        let (received, out, sent) = (BytesMut::new(), BytesMut::new(), VecDeque::new());
-        let mut connection = Connection { stream, received, out, sent, xid: 0, session, has_event: false };
-        let mut request = Writer::new();
-
-        // A ConnectRequest: protocol version, last zxid, timeout, session id, password.
-        let timeout_ms = i32::try_from(session.timeout.as_millis()).unwrap_or(i32::MAX);
-        request.i32(0).i64(session.zxid).i32(timeout_ms).i64(session.id).buffer(Some(&session.password));
-        connection.write(&framed(&request.finish())).await?;
+        let mut connection = Self::new(stream, session, ANSWER_BYTES_MAX);
+        connection.write(&session.request(None)).await?;
         let response =
             connection.frame().await.with_context(|| format!("cannot open a session on {server}"))?;
-
-        let mut response = Reader::new(response);
-        response.i32("protocolVersion")?;
-        let granted_ms = response.i32("timeOut")?;
-
-        // A server reports an expired session by a timeout of 0.
-        ensure!(granted_ms > 0, SessionRefused(server.to_owned()));
-        connection.session.timeout = Duration::from_millis(granted_ms.unsigned_abs().into());
-        connection.session.id = response.i64("sessionId")?;
-        let password = response.buffer("passwd")?.unwrap_or_default();
-        connection.session.password = password[..].try_into().unwrap_or_default();
+        connection.session =
+            session.after_response(response)?.ok_or_else(|| SessionRefused(server.to_owned()))?;
 
         connection
             .authenticate(transport)
@@ -207,6 +194,19 @@ impl Connection {
         write: impl FnOnce(&mut Writer) -> &mut Writer,
     ) -> anyhow::Result<Result<Bytes, i32>> {
         self.send(op, write).await?;
+        self.reply().await
+    }
+
+    /// Adds a credential to the session. Returns the error code if the server refuses it.
+    pub async fn add_auth(&mut self, scheme: &str, credential: &[u8]) -> anyhow::Result<Option<i32>> {
+        let mut request = Writer::new();
+        request.i32(AUTH_XID).i32(Op::Auth.as_wire()).i32(0).string(scheme).buffer(Some(credential));
+        self.sent.push_back(SentRequest { tag: None, at: Instant::now() });
+        self.write(&framed(&request.finish())).await?;
+        Ok(self.reply().await?.err())
+    }
+
+    async fn reply(&mut self) -> anyhow::Result<Result<Bytes, i32>> {
         loop {
             let frame = self.frame().await?;
             if let ServerFrame::Reply { error, body, .. } = self.take(frame)? {
@@ -222,7 +222,7 @@ impl Connection {
         write: impl FnOnce(&mut Writer) -> &mut Writer,
     ) -> anyhow::Result<()> {
         let mut request = Writer::new();
-        let xid = self.next_xid(SentRequest { operation: None, at: Instant::now() });
+        let xid = self.next_xid(SentRequest { tag: None, at: Instant::now() });
         write(request.i32(xid).i32(op.as_wire()));
         Ok(self.write(&framed(&request.finish())).await?)
     }
@@ -275,42 +275,10 @@ impl Connection {
         self.session
     }
 
-    /// Sends one request for each number, up to `BULK_PIPELINE` at a time. All of them must succeed, or fail with an
-    /// accepted error code.
-    pub async fn bulk(
-        &mut self,
-        template: &Template,
-        numbers: impl Iterator<Item = u64>,
-        accepted: &[i32],
-    ) -> anyhow::Result<()> {
-        let mut numbers = numbers.peekable();
-        while numbers.peek().is_some() || !self.sent.is_empty() {
-            let sent = SentRequest { operation: None, at: Instant::now() };
-            for number in numbers.by_ref().take(BULK_PIPELINE - self.sent.len()) {
-                self.append(sent, template, [number, 0]);
-            }
-            self.flush().await?;
-
-            // Wait for one reply, and take all others that have arrived with it.
-            let mut frame = Some(self.frame().await?);
-            while let Some(arrived) = frame {
-                if let ServerFrame::Reply { error, .. } = self.take(arrived)? {
-                    ensure!(
-                        error == 0 || accepted.contains(&error),
-                        "the server replied with {}",
-                        name_of(error)
-                    );
-                }
-                frame = self.arrived()?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Appends a request with these numbers in its paths, which leaves with the next [`Connection::flush`].
-    pub fn append(&mut self, sent: SentRequest, template: &Template, numbers: [u64; 2]) {
+    /// Appends the frame that `write` makes for an xid. It leaves with the next [`Self::flush`].
+    pub fn append(&mut self, sent: SentRequest<Tag>, write: impl FnOnce(&mut BytesMut, i32)) {
         let xid = self.next_xid(sent);
-        template.append(&mut self.out, xid, numbers);
+        write(&mut self.out, xid);
     }
 
     /// Returns the number of requests in flight.
@@ -349,11 +317,11 @@ impl Connection {
 
     /// Returns a frame that is already in the receive buffer; `None` if there is none.
     pub fn arrived(&mut self) -> anyhow::Result<Option<Bytes>> {
-        Ok(next_frame(&mut self.received, ANSWER_BYTES_MAX)?)
+        Ok(next_frame(&mut self.received, self.reply_bytes_max)?)
     }
 
     /// Decodes a frame, and matches a reply with its request.
-    pub fn take(&mut self, mut frame: Bytes) -> anyhow::Result<ServerFrame> {
+    pub fn take(&mut self, mut frame: Bytes) -> anyhow::Result<ServerFrame<Tag>> {
         ensure!(frame.len() >= REPLY_HEADER_BYTES, "reply too short: {} bytes", frame.len());
         let (xid, zxid, error) = (frame.get_i32(), frame.get_i64(), frame.get_i32());
         if xid == EVENT_XID {
@@ -371,7 +339,7 @@ impl Connection {
     }
 
     /// Registers a request as in flight, and returns its xid.
-    fn next_xid(&mut self, sent: SentRequest) -> i32 {
+    fn next_xid(&mut self, sent: SentRequest<Tag>) -> i32 {
         // Stays positive, since xids below 0 have special meanings, such as -1 for events.
         self.xid = self.xid.wrapping_add(1).max(1);
         self.sent.push_back(sent);
@@ -406,17 +374,8 @@ async fn connect_with_small_buffers(server: &str, transport: &Transport) -> anyh
 /// Returns ZooKeeper's name of an error, or the number of an unknown one.
 pub fn name_of(error: i32) -> String {
     match ErrorCode::from_wire(error) {
-        Some(ErrorCode::ThrottledOp) => format!("ThrottledOp ({})", crate::output::THROTTLE_CAUSES),
+        Some(ErrorCode::ThrottledOp) => format!("ThrottledOp ({})", THROTTLE_CAUSES),
         Some(code) => format!("{code:?}"),
         None => error.to_string(),
     }
-}
-
-/// Keeps an idle session alive with pings until the load stops.
-pub async fn keep(mut connection: Connection, state: Arc<LoadState>) -> anyhow::Result<()> {
-    while timeout(SESSION_TIMEOUT / 3, state.stopped()).await.is_err() {
-        let done = connection.request(Op::Ping, |body| body).await.context("ping failed")?;
-        done.map_err(|error| anyhow::anyhow!("ping failed: {}", name_of(error)))?;
-    }
-    connection.close().await
 }

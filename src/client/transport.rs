@@ -3,7 +3,7 @@
 //! Invariants:
 //! * a server gets no request if its certificate does not name the requested host.
 //!
-//! See also: the admin port's credentials (`admin_port`).
+//! See also: the admin port's credentials (`admin::admin_port`).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,8 +19,8 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use zookeeper_client::{Client as Session, Connector, Error, SaslOptions};
 
-use crate::http::AnyStream;
 use crate::session_tunnel::SessionTunnel;
+use quorate_api::http::AnyStream;
 
 /// Timeout for closing a session.
 const CLOSE_WAIT: Duration = Duration::from_secs(2);
@@ -32,6 +32,14 @@ pub struct Transport {
     tls: Option<Arc<TlsContext>>,
     /// User and password; `None` without SASL.
     user: Option<(String, Secret)>,
+}
+
+/// Servers, and the transport to them.
+#[derive(Clone, Debug)]
+pub struct Targets {
+    /// The servers as `host:port`; at least one.
+    pub hosts: Vec<String>,
+    pub transport: Transport,
 }
 
 impl std::fmt::Debug for Transport {

@@ -38,7 +38,7 @@ pub use runtime::{
     installation, kube_clients, lease, reconcile,
 };
 
-use quorate_admin as admin;
+use quorate_api as api;
 use quorate_base as base;
 use quorate_security as security;
 

@@ -34,7 +34,7 @@ use super::inject::{self, INJECT};
 use super::object::{ObjectKey, ObjectKind, Objects};
 use super::render::{self, BACKUP_OF, DETACHED, ENSEMBLE, EXTERNAL, MEMBER, MOVING_VOLUMES, STABLE_TEMPLATE};
 use super::secret::SecretContent;
-use crate::admin::recovery::RecoveryOrder;
+use crate::api::recovery::RecoveryOrder;
 use crate::apply::certificates::{CaSecret, Certificates, TlsSecret};
 use crate::observe::admin_client::AdminClient;
 use crate::observe::backup_run::BackupRun;

@@ -11,6 +11,7 @@ pub mod config;
 mod container;
 mod exit;
 pub mod free_port;
+pub mod local;
 mod logs;
 mod monitors;
 pub mod net;

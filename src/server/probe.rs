@@ -3,9 +3,15 @@
 //!
 //! See also: the state of a whole ensemble (`quorate status`).
 
-use std::io::{self, Read as _, Write as _};
-use std::net::TcpStream;
+use std::io::{self, Write as _};
 use std::time::Duration;
+use std::{panic, thread};
+
+use hyper::StatusCode;
+use quorate_api::http;
+use quorate_client::words;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use super::ServerArgs;
 use super::exit::Failure;
@@ -13,6 +19,8 @@ use crate::startup::load::load;
 
 /// Timeout for the reply.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum size of the reply of the admin port.
+const REPLY_BYTES_MAX: usize = 64 << 10;
 
 /// Prints the mode of the server, and fails unless it serves.
 pub fn run(args: &ServerArgs) -> Result<(), Failure> {
@@ -22,16 +30,19 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
     // Without `srvr` on a plain port, the admin port knows whether the server serves, but not its mode.
     let line = match (config.client.as_ref().filter(|_| config.words.allow("srvr")), &config.admin) {
         (Some(client), _) => {
-            let reply = ask(client.host.as_deref(), client.port, "srvr")
-                .map_err(|error| failed(&error.to_string()))?;
-            reply.lines().find(|line| line.starts_with("Mode: ")).ok_or_else(|| failed(&reply))?.to_owned()
+            let request = words::ask((own_host(client.host.as_deref()), client.port), "srvr");
+            let reply = block_on(TIMEOUT, request).map_err(|error| failed(&error.to_string()))?;
+            format!("Mode: {}", words::mode_in(&reply).ok_or_else(|| failed(&reply))?)
         }
         (None, Some(admin)) => {
-            let request = "GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-            let reply = ask(admin.listen.host.as_deref(), admin.listen.port, request)
-                .map_err(|error| failed(&error.to_string()))?;
-            if !reply.starts_with("HTTP/1.1 200") {
-                return Err(failed(reply.lines().next_back().unwrap_or_default()));
+            let address = (own_host(admin.listen.host.as_deref()), admin.listen.port);
+            let request = async {
+                let stream = Box::new(TcpStream::connect(address).await?);
+                http::get(stream, "/readyz", REPLY_BYTES_MAX).await.map_err(io::Error::other)
+            };
+            let (status, body) = block_on(TIMEOUT, request).map_err(|error| failed(&error.to_string()))?;
+            if status != StatusCode::OK {
+                return Err(failed(String::from_utf8_lossy(&body).lines().next_back().unwrap_or_default()));
             }
             "serving".to_owned()
         }
@@ -45,13 +56,24 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
         .map_err(|error| Failure::Unexpected(format!("cannot write to standard output: {error}")))
 }
 
-/// Sends a request to a port of this machine, and returns the whole reply.
-fn ask(host: Option<&str>, port: u16, request: &str) -> io::Result<String> {
-    let host = host.filter(|host| !["0.0.0.0", "::"].contains(host)).unwrap_or("127.0.0.1");
-    let mut stream = TcpStream::connect((host, port))?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    stream.write_all(request.as_bytes())?;
-    let mut reply = String::new();
-    stream.read_to_string(&mut reply)?;
-    Ok(reply)
+/// Returns the host at which this machine reaches a port that listens on `host`.
+fn own_host(host: Option<&str>) -> &str {
+    host.filter(|host| !["0.0.0.0", "::"].contains(host)).unwrap_or("127.0.0.1")
+}
+
+/// Waits for a request, which runs on a thread of its own, since the caller's may be a worker of a runtime.
+pub fn block_on<T: Send>(
+    limit: Duration,
+    request: impl Future<Output = io::Result<T>> + Send,
+) -> io::Result<T> {
+    let run = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime.block_on(async { timeout(limit, request).await? })
+    };
+    thread::scope(|scope| {
+        thread::Builder::new()
+            .spawn_scoped(scope, run)?
+            .join()
+            .unwrap_or_else(|cause| panic::resume_unwind(cause))
+    })
 }

@@ -1,32 +1,25 @@
 //! A temporary directory for the data of servers.
 
-use std::fs::{self, DirBuilder};
+use std::fs::Permissions;
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use crate::local::cannot;
 
 /// A directory that only this user can enter. Dropping it deletes it.
 #[derive(Debug)]
-pub struct TempDir(PathBuf);
+pub struct TempDir(tempfile::TempDir);
 
 impl TempDir {
     /// Creates a directory in `$TMPDIR`.
     pub fn create() -> io::Result<TempDir> {
-        let path = std::path::absolute(std::env::temp_dir())?.join(format!("quorate-{}", crate::random_id()));
-        let created = DirBuilder::new().mode(0o700).create(&path);
-        created.map_err(|error| {
-            io::Error::new(error.kind(), format!("cannot create {}: {error}", path.display()))
-        })?;
-        Ok(TempDir(path))
+        let created =
+            tempfile::Builder::new().prefix("quorate-").permissions(Permissions::from_mode(0o700)).tempdir();
+        created.map(TempDir).map_err(cannot("create", "a temporary directory"))
     }
 
     pub fn path(&self) -> &Path {
-        &self.0
-    }
-}
-
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
+        self.0.path()
     }
 }

@@ -3,22 +3,25 @@
 //! They are the servers of `quorate server`, on threads of their own. They install no signal handler, logger or panic hook.
 //! Like every server, they end the process if their disk fails.
 
-use std::fs;
-use std::io::{self, Read as _, Write as _};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::io;
+use std::net::SocketAddr;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
 use crate::ServerArgs;
 use crate::exit::Failure;
-use crate::free_port::FreePort;
+use crate::local::{LocalEnsemble, MemberPorts, write_member};
 use crate::net::workers;
+use crate::probe::block_on;
 use crate::startup::load;
 use crate::startup::start::{self, Host};
 use crate::temp_dir::TempDir;
 use quorate_base::SessionId;
+use quorate_client::handshake::{SessionState, framed};
+use quorate_client::words;
 use quorate_core::proto::Op;
 
 /// Settings that differ from the defaults. Sessions may have timeouts from 0.4 s to ten minutes.
@@ -29,6 +32,9 @@ const WORKERS: usize = 2;
 /// Time limit for a start, an election or a reply.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// The timeout with which a session is resumed to be closed, and the maximum size of the replies.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
+const REPLY_BYTES_MAX: usize = 1 << 20;
 
 /// One server, or several that form an ensemble. Dropping it stops them, and deletes their data.
 ///
@@ -37,14 +43,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 pub struct Ensemble {
     /// Before the directory, so that the servers stop first.
     members: Vec<Member>,
+    local: LocalEnsemble,
     _dir: TempDir,
 }
 
 #[derive(Debug)]
 struct Member {
     args: ServerArgs,
-    /// The client, quorum and election port.
-    ports: [FreePort; 3],
+    /// The client port.
+    address: SocketAddr,
     running: Option<Running>,
 }
 
@@ -67,23 +74,12 @@ impl Ensemble {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "an ensemble has 1 to 255 members"));
         }
         let dir = TempDir::create()?;
-        let reserve = |_| Ok([FreePort::reserve()?, FreePort::reserve()?, FreePort::reserve()?]);
-        let ports = (0..members).map(reserve).collect::<io::Result<Vec<_>>>()?;
+        let local = LocalEnsemble::on_free_ports(members)?;
+        let text = SETTINGS.to_owned() + &local.settings();
 
-        let line = |(id, [client, quorum, election]): (usize, &[FreePort; 3])| match members {
-            1 => format!("clientPortAddress=127.0.0.1\nclientPort={}\n", client.number),
-            _ => format!(
-                "server.{id}=127.0.0.1:{}:{};127.0.0.1:{}\n",
-                quorum.number, election.number, client.number
-            ),
-        };
-        let text = SETTINGS.to_owned() + &(1..).zip(&ports).map(line).collect::<String>();
-
-        let member = |(id, ports): (usize, _)| {
+        let member = |(id, ports): (u16, &MemberPorts)| {
             let data = dir.path().join(id.to_string());
-            fs::create_dir(&data)?;
-            fs::write(data.join("myid"), id.to_string())?;
-            fs::write(data.join("zoo.cfg"), &text)?;
+            write_member(id, &data, &data.join("zoo.cfg"), &text)?;
 
             let own = [format!("dataDir={}", data.display())];
             let settings = own.into_iter().chain(settings.iter().map(ToString::to_string)).collect();
@@ -93,11 +89,11 @@ impl Ensemble {
                 strict: true,
                 ..ServerArgs::default()
             };
-            Ok(Member { args, ports, running: None })
+            Ok(Member { args, address: ports.client_address(), running: None })
         };
-        let members = (1..).zip(ports).map(member).collect::<io::Result<_>>()?;
+        let members = (1..).zip(&local.members).map(member).collect::<io::Result<_>>()?;
 
-        let mut ensemble = Ensemble { members, _dir: dir };
+        let mut ensemble = Ensemble { members, local, _dir: dir };
         ensemble.members.iter_mut().try_for_each(Member::spawn)?;
         ensemble.wait_until_serving()?;
         Ok(ensemble)
@@ -105,12 +101,12 @@ impl Ensemble {
 
     /// Returns the addresses of all members, as clients take them.
     pub fn connect_string(&self) -> String {
-        Vec::from_iter(self.members.iter().map(|member| member.address().to_string())).join(",")
+        self.local.connect_string()
     }
 
     /// Returns the address of a member's client port. Panics if there is no such member.
     pub fn address(&self, member: usize) -> SocketAddr {
-        self.members[member].address()
+        self.members[member].address
     }
 
     /// Returns the member that leads, or the standalone server; `None` during an election, or without a quorum.
@@ -138,7 +134,7 @@ impl Ensemble {
         let deadline = Instant::now() + WAIT_MAX;
         // The session's own client may take it back before it is closed. So only a refusal to resume it is proof.
         for member in self.members.iter().cycle() {
-            match close_session(member.address(), SessionId(id)) {
+            match close_session(member.address, SessionId(id)) {
                 Ok(SessionFound::No) => break,
                 _ if Instant::now() > deadline => {
                     return Err(io::Error::other("cannot expire the session: no member serves"));
@@ -170,10 +166,6 @@ impl Ensemble {
 }
 
 impl Member {
-    fn address(&self) -> SocketAddr {
-        (Ipv4Addr::LOCALHOST, self.ports[0].number).into()
-    }
-
     fn spawn(&mut self) -> io::Result<()> {
         let loaded = load::load(&self.args).map_err(|failure| io::Error::other(failure.to_string()))?;
         let (args, stop) = (self.args.clone(), CancellationToken::new());
@@ -194,10 +186,8 @@ impl Member {
 
     /// Returns the mode that `srvr` reports; `None` unless the member serves.
     fn mode(&self) -> Option<String> {
-        let reply = exchange(self.address(), b"srvr").ok()?;
-        String::from_utf8_lossy(&reply)
-            .lines()
-            .find_map(|line| line.strip_prefix("Mode: ").map(str::to_owned))
+        let reply = block_on(WAIT_MAX, words::ask(self.address, "srvr")).ok()?;
+        words::mode_in(&reply).map(str::to_owned)
     }
 }
 
@@ -226,29 +216,18 @@ enum SessionFound {
 
 /// Resumes a session and closes it. Its password follows from its id, as in ZooKeeper.
 fn close_session(address: SocketAddr, session: SessionId) -> io::Result<SessionFound> {
-    let frame = |fields: &[&[u8]]| {
-        let body = fields.concat();
-        [&(body.len() as u32).to_be_bytes()[..], &body].concat()
+    let state = SessionState::existing(session.0, quorate_core::session::password(session), RESUME_TIMEOUT);
+    let close = framed(&[1, Op::CloseSession.as_wire()].map(i32::to_be_bytes).concat());
+
+    // Both requests leave at once, which gives the session's own client the least time to take it back.
+    let (requests, mut reply) = ([state.request(None), close].concat(), Vec::new());
+    let exchange = async {
+        words::send(TcpStream::connect(address).await?, &requests, REPLY_BYTES_MAX, &mut reply).await
     };
-    let (version_and_zxid, timeout_ms) = ([0; 12], 10_000_i32.to_be_bytes());
-    let password = frame(&[&quorate_core::session::password(session)]);
-    let connect = frame(&[&version_and_zxid, &timeout_ms, &session.0.to_be_bytes(), &password]);
-    let close = frame(&[&1_i32.to_be_bytes(), &Op::CloseSession.as_wire().to_be_bytes()]);
+    drop(block_on(WAIT_MAX, exchange)); // a refusal may end with a reset
 
-    // The reply has its length, the version of the protocol, and then a timeout, which is 0 for an expired session.
-    match exchange(address, &[connect, close].concat())?.get(8..12) {
-        Some([0, 0, 0, 0]) => Ok(SessionFound::No),
-        Some(_) => Ok(SessionFound::Yes),
-        None => Err(io::ErrorKind::UnexpectedEof.into()),
-    }
-}
-
-/// Sends bytes, and returns all that the server sends until it closes the connection.
-fn exchange(address: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
-    let (mut stream, mut reply) = (TcpStream::connect(address)?, Vec::new());
-    stream.set_read_timeout(Some(WAIT_MAX))?;
-    stream.write_all(request)?;
-    // A server that closes the connection before it has read everything resets it.
-    stream.read_to_end(&mut reply).or_else(|error| if reply.is_empty() { Err(error) } else { Ok(0) })?;
-    Ok(reply)
+    // The response follows its length.
+    let response = reply.get(4..).unwrap_or_default().to_vec();
+    let resumed = state.after_response(response.into()).map_err(io::Error::other)?;
+    Ok(if resumed.is_some() { SessionFound::Yes } else { SessionFound::No })
 }

@@ -25,10 +25,10 @@ use crate::admin_port::AdminPort;
 use crate::environment::Console;
 use crate::member_disk::{MemberDisk, RestoreOptions, SavedTree};
 use crate::peers::{KnownPeers, Peers};
-use crate::recovery::Mode;
-use crate::report::{EMPTY_RESTORE, STANDBY_RESTORE};
 use crate::snapshot::{Loaded, load_checked};
-use crate::transport::Transport;
+use quorate_api::recovery::Mode;
+use quorate_api::report::{EMPTY_RESTORE, STANDBY_RESTORE};
+use quorate_client::transport::Transport;
 
 /// The result of a restore on running servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

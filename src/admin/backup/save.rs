@@ -23,9 +23,9 @@ use super::stopped_server;
 use crate::admin_port::AdminPort;
 use crate::date;
 use crate::environment::Console;
-use crate::report::SaveReport;
 use crate::snapshot::{load_checked, write_tree};
 use crate::status::server_info::Role;
+use quorate_api::report::SaveReport;
 
 /// How far the time in a name may be ahead of the clock, so that it follows the other names.
 const AHEAD_SECONDS_MAX: i64 = 60;

@@ -30,8 +30,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::http::{self, AnyStream, Reply};
-use crate::transport::Transport;
+use quorate_api::http::{self, AnyStream, Reply};
+use quorate_client::transport::Transport;
 
 /// Default timeout for a reply, or for the next chunk of one.
 const WAIT: Duration = Duration::from_secs(60);

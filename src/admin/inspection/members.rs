@@ -5,11 +5,10 @@
 //! * a member that does not reply is named, and a query fails only if none replies.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io::Write as _;
-use std::os::unix::fs::DirBuilderExt as _;
-use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
+use std::os::unix::fs::PermissionsExt as _;
+use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
 use futures_util::future::join_all;
@@ -25,11 +24,11 @@ use super::{
     TreeRecipe, encode_parameter,
 };
 use crate::admin_port::{AdminPort, Login};
-use crate::report::MemberDocument;
 use crate::status::members::{Admin, survey};
 use crate::status::overview::{EnsembleOverview, Row};
 use crate::status::query::{self, AdminPortChoice};
-use crate::transport::Transport;
+use quorate_api::report::MemberDocument;
+use quorate_client::transport::Transport;
 
 /// Timeout for a query of all members, beyond the interval of a sample.
 const REPLY_WAIT: Duration = Duration::from_secs(10);
@@ -250,39 +249,29 @@ impl Replies<AdminPort> {
 async fn download_tree(port: &AdminPort, moment: Moment) -> anyhow::Result<PastTree> {
     let recipe: TreeRecipe =
         ask(port, &format!("history_files?at={}", encode_parameter(&moment.to_string()))).await?;
-    let dir = DownloadDir::create().context("cannot create a temporary directory")?;
+    let dir = download_dir().context("cannot create a temporary directory")?;
     for (name, bytes) in &recipe.files {
         // The name comes from the server, and must not lead out of the directory.
         ensure!(!name.contains('/'), "unexpected file name from {}", port.host);
-        let path = dir.0.join("version-2").join(name);
+        let path = dir.path().join("version-2").join(name);
         let in_file = || format!("cannot write {}", path.display());
         let mut file = File::create_new(&path).with_context(in_file)?;
         let command = format!("history_file?name={}&bytes={bytes}", encode_parameter(name));
         port.download(&command, |chunk| file.write_all(chunk).with_context(in_file)).await?;
     }
 
-    let copy = LocalHistory { data_dir: dir.0.clone(), log_dir: dir.0.clone() };
+    let copy = LocalHistory { data_dir: dir.path().to_owned(), log_dir: dir.path().to_owned() };
     tokio::task::spawn_blocking(move || copy.build(&recipe)).await?
 }
 
-/// A temporary data directory that only this user can read.
-struct DownloadDir(PathBuf);
-
-impl DownloadDir {
-    fn create() -> std::io::Result<DownloadDir> {
-        let nanos = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
-        let path = std::env::temp_dir().join(format!("quorate-history-{}-{nanos}", std::process::id()));
-        fs::DirBuilder::new().mode(0o700).create(&path)?;
-        let dir = DownloadDir(path);
-        fs::create_dir(dir.0.join("version-2"))?;
-        Ok(dir)
-    }
-}
-
-impl Drop for DownloadDir {
-    fn drop(&mut self) {
-        drop(fs::remove_dir_all(&self.0)); // nothing else can be done about it
-    }
+/// Creates a temporary data directory that only this user can read.
+fn download_dir() -> std::io::Result<tempfile::TempDir> {
+    let dir = tempfile::Builder::new()
+        .prefix("quorate-history-")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir()?;
+    fs::create_dir(dir.path().join("version-2"))?;
+    Ok(dir)
 }
 
 /// Samples the traffic of an ensemble again and again.

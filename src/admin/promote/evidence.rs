@@ -10,9 +10,9 @@ use anyhow::{bail, ensure};
 use quorate_base::{Address, SessionId, Zxid};
 
 use super::network::Network;
-use crate::report::{STANDALONE_SOURCE, StandbyPhase, StandbyReport};
 use crate::status::server_info::{Role, ServerReply};
-use crate::table;
+use quorate_api::report::{STANDALONE_SOURCE, StandbyPhase, StandbyReport};
+use quorate_api::table;
 
 /// Maximum number of listed sessions.
 const LISTED_MAX: usize = 20;

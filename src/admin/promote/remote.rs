@@ -13,12 +13,12 @@ use zookeeper_client::{Acls, Client, Connector, CreateMode, EnsembleUpdate, Erro
 use super::network::{Network, RequestError, SourceSession, StandbyPort};
 use crate::admin_port::{AdminPort, Credential};
 use crate::environment::Console;
-use crate::report::StandbyReport;
-use crate::session_tunnel::SessionTunnel;
 use crate::status::members::{all_of, ask_members};
 use crate::status::query::{self, AdminPortChoice};
 use crate::status::server_info::{Role, ServerReply};
-use crate::transport::{Transport, close, is_without_reply};
+use quorate_api::report::StandbyReport;
+use quorate_client::session_tunnel::SessionTunnel;
+use quorate_client::transport::{Transport, close, is_without_reply};
 
 const CONFIG_PATH: &str = "/zookeeper/config";
 /// A node that always exists, and has the same parent as the node of a promotion.

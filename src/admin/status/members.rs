@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::overview::{AddressSource, EnsembleOverview, Row};
 use super::query::{AdminPortChoice, ask, ask_admin, resolve};
 use super::server_info::{Role, ServerInfo, ServerReply, UnavailableReason, WAIT};
-use crate::transport::Transport;
+use quorate_client::transport::Transport;
 
 /// Where to find the admin ports.
 #[derive(Clone, Debug, PartialEq, Eq)]

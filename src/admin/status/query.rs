@@ -11,21 +11,19 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use hyper::body::Bytes;
-use hyper::header::HOST;
-use hyper::{Request, StatusCode};
+use hyper::StatusCode;
 use quorate_base::Address;
+use quorate_client::words::{self, TLS_ALERT};
 use quorate_security::HandshakeError;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, timeout_at};
 
 use super::server_info::{Role, ServerInfo, ServerReply, UnavailableReason, WAIT};
-use crate::http::{self, AnyStream};
-use crate::report::MEMBER_WORD;
-use crate::transport::Transport;
+use quorate_api::http::{self, AnyStream};
+use quorate_api::report::MEMBER_WORD;
+use quorate_client::transport::Transport;
 
 /// Timeout for the admin port, whose packets firewalls often drop.
 const ADMIN_WAIT: Duration = Duration::from_millis(500);
@@ -35,9 +33,6 @@ const USUAL_PORT: u16 = 8080;
 const LOCAL_DISTANCE: u16 = 300;
 /// Maximum size of a response, far above that of memberships and metrics.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-
-/// The first byte of the reply of a TLS port to plain bytes.
-const TLS_ALERT: u8 = 0x15;
 
 /// Where to find a server's admin port, which reports more than its client port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -175,9 +170,8 @@ impl Target<'_> {
     async fn fetch<T: DeserializeOwned>(&self, path: &str) -> Option<T> {
         let fetch = async {
             let (stream, _) = self.open().await.ok()?;
-            let request = Request::get(path).header(HOST, "quorate").body(Bytes::new()).ok()?;
-            let reply = http::send(stream, request).await.ok();
-            reply.filter(|reply| reply.head.status == StatusCode::OK)?.bytes(ANSWER_BYTES_MAX).await.ok()
+            let (status, body) = http::get(stream, path, ANSWER_BYTES_MAX).await.ok()?;
+            (status == StatusCode::OK).then_some(body)
         };
         serde_json::from_slice(&timeout_at(self.deadline, fetch).await.ok()??).ok()
     }
@@ -196,12 +190,10 @@ impl Target<'_> {
     /// Sends a four-letter word, and returns everything received until the connection is closed.
     async fn exchange(&self, request: &[u8]) -> Result<String, UnavailableReason> {
         let exchange = async {
-            let (mut stream, mut silence) = self.open().await?;
+            let (stream, mut silence) = self.open().await?;
 
             let mut answer = Vec::new();
-            // Errors are ignored, since the response may arrive before a reset.
-            let _ = stream.write_all(request).await;
-            if let Err(error) = stream.take(ANSWER_BYTES_MAX as u64).read_to_end(&mut answer).await
+            if let Err(error) = words::send(stream, request, ANSWER_BYTES_MAX, &mut answer).await
                 && error.kind() == ErrorKind::InvalidData
             {
                 // Servers with TLS 1.3 check a client's certificate after the client's end of the handshake.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use quorate_base::{Address, DiskCondition, EnsembleConfig, Epoch, ServerId, Zxid};
 use serde_json::Value;
 
-use crate::report::MemberDocument;
+use quorate_api::report::MemberDocument;
 
 /// Timeout for all requests to one server.
 pub const WAIT: Duration = Duration::from_secs(2);

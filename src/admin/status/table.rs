@@ -8,12 +8,13 @@
 
 use std::collections::BTreeMap;
 
+use quorate_api::recovery::condition_name;
 use quorate_base::{DiskCondition, MemberRole};
 use serde_json::{Value, json};
 
 use super::overview::{EnsembleOverview, Row};
 use super::server_info::{Role, ServerInfo, ServerReply, UnavailableReason};
-use crate::table;
+use quorate_api::table;
 
 const HEAD: [&str; 11] = [
     "ID",
@@ -70,19 +71,6 @@ fn cells(row: &Row, lag: Option<u64>, state: String) -> [String; 11] {
         or_dash((!disk.is_empty()).then(|| disk.join(", "))),
         state,
     ]
-}
-
-/// Returns the condition of a disk, for tables.
-pub fn condition_name(condition: DiskCondition) -> &'static str {
-    match condition {
-        DiskCondition::Whole => "complete",
-        DiskCondition::Empty => "empty",
-        DiskCondition::Restored | DiskCondition::Incomplete => "being filled",
-        DiskCondition::LogLost => "log lost",
-        DiskCondition::Damaged => "damaged",
-        DiskCondition::WrongTree => "wrong tree",
-        DiskCondition::Foreign { .. } => "other history",
-    }
 }
 
 /// Returns the address of a server; only its host if the port is unknown.
@@ -295,8 +283,8 @@ pub fn json(survey: &EnsembleOverview) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::RefusingLeader;
     use crate::status::overview::tests::survey;
+    use quorate_api::report::RefusingLeader;
 
     #[test]
     fn status_table_columns_fit_their_content() {

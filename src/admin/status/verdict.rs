@@ -183,9 +183,9 @@ fn addresses(rows: &[&Row]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::{HistoryReport, MemberDocument};
     use crate::status::overview::tests::survey;
     use crate::status::server_info::UnavailableReason::{NoQuorum, Refused};
+    use quorate_api::report::{HistoryReport, MemberDocument};
 
     fn report(survey: &mut EnsembleOverview, index: usize) -> &mut MemberDocument {
         survey.rows[index].answer.info.report.get_or_insert_default()

@@ -16,7 +16,7 @@ use super::change::{Action, Change};
 use super::node::is_within;
 use super::plan::Plan;
 use super::session::{Batch, Ensemble, NodeError, Session};
-use crate::output::printable;
+use quorate_base::text::printable;
 
 /// Limits of the requests that are sent before their replies are checked.
 const BATCH_REQUESTS: usize = 2_000;

@@ -10,7 +10,7 @@ use quorate_core::proto::{Acl, Stat};
 use quorate_core::tree::NodeKind;
 use tempfile::SpooledTempFile;
 
-use crate::output::printable;
+use quorate_base::text::printable;
 
 /// Size up to which the changes stay in memory, so that most plans need no writable directory.
 const MEMORY_BYTES_MAX: usize = 16 << 20;

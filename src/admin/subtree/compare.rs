@@ -11,7 +11,7 @@ use quorate_core::tree::NodeKind;
 use super::OnProgress;
 use super::node::{Node, acl_text, is_masked, is_within, join, order};
 use super::source::{Omissions, Source};
-use crate::output::printable;
+use quorate_base::text::printable;
 
 /// Characters of data that a description shows before the first difference, and in total.
 const CONTEXT_CHARS: usize = 16;

@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use super::OnProgress;
 use super::node::{Node, acl_text, below, is_within, join, order, parse_acl};
 use super::source::{Omissions, Source};
-use crate::output::{printable, printable_json};
+use quorate_base::text::{printable, printable_json};
 
 const FORMAT_VERSION: u32 = 1;
 

@@ -18,7 +18,7 @@ use super::node::{Node, is_system, is_within, join, sequence_number};
 use super::session::{Batch, Ensemble, NodeError};
 use super::source::{Omissions, Source};
 use super::walk::Detail;
-use crate::output::printable;
+use quorate_base::text::printable;
 
 /// Bytes of a request to set data besides path and data; those that a create has in addition; those of an ACL entry
 /// besides its scheme and id.

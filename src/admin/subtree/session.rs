@@ -7,23 +7,23 @@
 
 use std::time::{Duration, Instant};
 
+use crate::admin_port::Login;
+use crate::inspection::Members;
 use anyhow::{Context as _, anyhow, ensure};
 use bytes::{Buf as _, Bytes, BytesMut};
-use quorate_admin::admin_port::Login;
-use quorate_admin::http::AnyStream;
-use quorate_admin::inspection::Members;
-use quorate_admin::transport::Transport;
+use quorate_api::http::AnyStream;
 use quorate_base::Zxid;
 use quorate_base::wire::Writer;
+use quorate_client::transport::Transport;
 use quorate_core::proto::frame::next_frame;
 use quorate_core::proto::{ErrorCode, Op};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::time::{sleep, timeout};
 
 use super::node::join;
-use crate::bench::connection::{Connection, name_of};
-use crate::connect_string::ConnectString;
-use crate::output::printable;
+use quorate_base::text::printable;
+use quorate_client::connect_string::ConnectString;
+use quorate_client::connection::{Connection, name_of};
 
 /// Requests in one write. Two of these are in flight, which is below the 1,000 requests of all clients after which
 /// ZooKeeper's servers stop reading (`globalOutstandingLimit`).

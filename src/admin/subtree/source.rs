@@ -12,7 +12,7 @@ use super::export_file::ExportReader;
 use super::node::{Node, is_masked, is_system, is_within, join};
 use super::session::{Ensemble, NodeError};
 use super::walk::{Detail, Walk};
-use crate::output::printable;
+use quorate_base::text::printable;
 
 /// What the user allows to be left out.
 #[derive(Clone, Copy, Debug, Default)]

@@ -17,13 +17,13 @@ use tokio::task::JoinSet;
 use super::cpu_time;
 use super::product::{EnsembleSetup, Product, Running};
 use super::rows::{Group, Row, Value};
-use crate::bench::connection::{Connection, keep};
-use crate::bench::load::{Load, LoadArgs, LoadPhase, LoadState};
-use crate::bench::measured::LoadResult;
-use crate::bench::memory::to_mib;
-use crate::bench::nodes::make;
-use crate::bench::request::{Template, digits};
-use quorate_admin::transport::Transport;
+use crate::connection::{Connection, bulk, keep};
+use crate::load::{Load, LoadArgs, LoadPhase, LoadState};
+use crate::measured::LoadResult;
+use crate::memory::to_mib;
+use crate::nodes::make;
+use crate::request::{Template, digits};
+use quorate_client::transport::Transport;
 
 /// Duration of the load before the first measurement, which lets a JVM compile the hot code.
 const JVM_WARM_UP: Duration = Duration::from_secs(10);
@@ -286,7 +286,7 @@ pub async fn fill(hosts: &str, parents: u64) -> anyhow::Result<()> {
     let mut open = open(hosts, PARALLEL_CONNECTIONS).await?;
     let control = &mut open[0];
     make(control, "/bench", 0).await?;
-    control.bulk(&Template::create("/bench", &[]), 0..parents, &[]).await?;
+    bulk(control, &Template::create("/bench", &[]), 0..parents, &[]).await?;
     let data: Arc<[u8]> = vec![b'x'; NODE_BYTES].into();
     let mut hands = JoinSet::new();
     for (hand, mut connection) in (0..PARALLEL_CONNECTIONS).zip(open) {
@@ -294,7 +294,7 @@ pub async fn fill(hosts: &str, parents: u64) -> anyhow::Result<()> {
         hands.spawn(async move {
             for parent in share(hand, parents) {
                 let template = Template::create(&format!("/bench/{}", digits(parent)), &data);
-                connection.bulk(&template, 0..CHILDREN, &[]).await?;
+                bulk(&mut connection, &template, 0..CHILDREN, &[]).await?;
             }
             connection.close().await
         });
@@ -393,7 +393,7 @@ async fn scale(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(
     let mut kept = JoinSet::new();
     for (number, mut connection) in (0..).zip(open(&running.hosts(), WATCHING).await?) {
         let watch = Template::watch(&format!("/bench/{}", digits(number)));
-        connection.bulk(&watch, 0..WATCHES / WATCHING, &[]).await.context("cannot set a watch")?;
+        bulk(&mut connection, &watch, 0..WATCHES / WATCHING, &[]).await.context("cannot set a watch")?;
         kept.spawn(keep(connection, Arc::clone(&state)));
     }
     found.extend(beside.loss(&running, KEYS, [Row::WatchedReads, Row::WatchedCreates]).await?);

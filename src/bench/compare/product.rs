@@ -17,16 +17,13 @@ use anyhow::{Context as _, bail, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::time::ClockId;
 use nix::unistd::Pid;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tokio::time::{interval, timeout};
 
 use super::delays::{DelayArgs, Delays};
-use crate::bench::memory::Memory;
-use crate::local::certificates::LocalCertificates;
-use crate::local::{escape, serves};
-use quorate_server::free_port::FreePort;
+use crate::memory::Memory;
+use quorate_client::words;
+use quorate_server::local::{LocalCertificates, LocalEnsemble, escape, serves, write_member};
 
 /// Interval between checks whether a server is ready.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
@@ -34,6 +31,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 const SERVE_WAIT: Duration = Duration::from_secs(300);
 /// Time after which a server that does not stop is killed.
 const STOP_WAIT: Duration = Duration::from_secs(30);
+/// The settings of every member, of both products.
+const SETTINGS: &str = "tickTime=2000\ninitLimit=10\nsyncLimit=5\nmaxClientCnxns=0\nadmin.enableServer=false\n\
+                        maxSessionTimeout=600000\n4lw.commands.whitelist=srvr,mntr\n";
 /// A logback configuration that disables logging.
 const LOGBACK: &str = "<configuration><root level=\"OFF\"/></configuration>\n";
 
@@ -147,10 +147,9 @@ impl Running {
         fs::create_dir_all(&place.dir).with_context(|| format!("cannot create {}", place.dir.display()))?;
 
         // The ports stay reserved during the start, so that the kernel gives none of them to a proxy.
-        let reserved: Result<Vec<_>, _> = (0..3 * place.members).map(|_| FreePort::reserve()).collect();
-        let reserved = reserved.context("cannot find a free port")?;
-        let ports = Vec::from_iter(reserved.chunks(3).map(|ports| [0, 1, 2].map(|kind| ports[kind].number)));
-        let quorum_ports = Vec::from_iter(ports.iter().map(|[_, quorum, _]| *quorum));
+        let ensemble =
+            LocalEnsemble::on_free_ports(place.members.into()).context("cannot find a free port")?;
+        let quorum_ports = Vec::from_iter(ensemble.members.iter().map(|ports| ports.quorum));
         let delays = Delays::start(place.delays, &place.dir, &quorum_ports).await?;
         let tls = match place.has_tls {
             true => LocalCertificates::in_dir(&place.dir)?.quorum_settings().join("\n"),
@@ -159,13 +158,11 @@ impl Running {
 
         let mut running =
             Running { product: product.clone(), dir: place.dir.clone(), members: Vec::new(), delays };
-        for (id, [client_port, ..]) in (1..).zip(&ports) {
+        for (id, ports) in (1..).zip(&ensemble.members) {
             let data = place.dir.join(format!("member-{id}"));
-            fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
-            fs::write(data.join("myid"), format!("{id}\n")).context("cannot write myid")?;
             let config = place.dir.join(format!("zoo-{id}.cfg"));
-            fs::write(&config, zoo_cfg(&data, *client_port, &ports) + &tls)
-                .context("cannot write zoo.cfg")?;
+            let settings = format!("{SETTINGS}dataDir={}\n{}{tls}", escape(&data), ensemble.settings());
+            write_member(id, &data, &config, &settings)?;
             let log = place.dir.join(format!("log-{id}"));
             let environment = running.delays.environment.clone();
             let process = spawn(product, &config, &log, &environment)?;
@@ -173,7 +170,7 @@ impl Running {
                 config,
                 data,
                 log,
-                client_port: *client_port,
+                client_port: ports.client,
                 environment,
                 process,
             });
@@ -253,7 +250,7 @@ impl Running {
         self.serve().await?;
         for member in &mut self.members {
             let report = member.query("srvr").await?;
-            if modes.iter().any(|mode| report.contains(&format!("Mode: {mode}\n"))) {
+            if words::mode_in(&report).is_some_and(|mode| modes.contains(&mode)) {
                 return Ok(member);
             }
         }
@@ -313,12 +310,7 @@ impl Member {
 
     /// Returns the reply to a four-letter word.
     pub async fn query(&self, word: &str) -> anyhow::Result<String> {
-        let query = async {
-            let (mut stream, mut reply) = (TcpStream::connect(self.host()).await?, String::new());
-            stream.write_all(word.as_bytes()).await?;
-            stream.read_to_string(&mut reply).await.map(|_| reply)
-        };
-        query.await.with_context(|| format!("cannot send {word} to {}", self.host()))
+        words::ask(self.host(), word).await.with_context(|| format!("cannot send {word} to {}", self.host()))
     }
 
     /// Ends the process with SIGKILL.
@@ -364,20 +356,4 @@ fn spawn(
         .stdout(log.try_clone().context("cannot duplicate the log file handle")?)
         .stderr(log);
     command.kill_on_drop(true).spawn().with_context(|| format!("cannot start {}", product.name()))
-}
-
-/// Returns the settings of one member; `ports` has client, quorum and election port of each.
-fn zoo_cfg(data: &Path, client_port: u16, ports: &[[u16; 3]]) -> String {
-    let mut text = format!(
-        "tickTime=2000\ninitLimit=10\nsyncLimit=5\nmaxClientCnxns=0\nadmin.enableServer=false\n\
-         maxSessionTimeout=600000\n4lw.commands.whitelist=srvr,mntr\ndataDir={}\n",
-        escape(data)
-    );
-    if ports.len() == 1 {
-        return text + &format!("clientPort={client_port}\nclientPortAddress=127.0.0.1\n");
-    }
-    for (id, [client, quorum, election]) in (1..).zip(ports) {
-        text += &format!("server.{id}=127.0.0.1:{quorum}:{election}:participant;127.0.0.1:{client}\n");
-    }
-    text
 }

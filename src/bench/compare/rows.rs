@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 
 use super::product::Product;
-use crate::bench::measured::format_number;
-use crate::bench::storm::{Better, Figure, Storm};
+use crate::measured::format_number;
+use crate::storm::{Better, Figure, Storm};
 
 /// Mark of a value during whose measurement a snapshot was taken.
 const SNAPSHOT_MARK: &str = "†";

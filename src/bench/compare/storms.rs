@@ -14,11 +14,12 @@ use tokio::time::sleep;
 use super::measurements::{CHILDREN, fill, settle};
 use super::product::{EnsembleSetup, Member, Product, Running};
 use super::rows::{Row, Value};
-use crate::bench::connection::{Connection, name_of};
-use crate::bench::memory::{Memory, to_mib};
-use crate::bench::storm::{Figure, Figures, Recovery, Storm, StormPlan, StormRun, failover};
-use quorate_admin::transport::Transport;
+use crate::connection::Connection;
+use crate::memory::{Memory, to_mib};
+use crate::storm::{Figure, Figures, Recovery, Storm, StormPlan, StormRun, failover};
 use quorate_base::wire::Reader;
+use quorate_client::connection::name_of;
+use quorate_client::transport::Transport;
 use quorate_core::proto::Op;
 
 /// Pause between two attempts to open a session on a member that starts.

@@ -17,8 +17,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::figures::{Figure, Figures};
 use super::session::{Session, SessionOptions};
-use crate::bench::nodes::Nodes;
-use crate::bench::request::ANY;
+use crate::nodes::Nodes;
+use crate::request::ANY;
 use quorate_base::wire::Writer;
 use quorate_core::proto::Op;
 

@@ -15,14 +15,15 @@ use anyhow::{Context as _, anyhow, ensure};
 use super::crowd::{Client, Crowd};
 use super::session::SessionOptions;
 use super::{Figure, Figures, StormPlan, StormRun};
-use crate::bench::connection::name_of;
-use crate::bench::gaps::Gaps;
-use crate::bench::measured::{Counts, LoadResult};
-use crate::bench::mix::Operation;
-use crate::bench::nodes::Nodes;
-use crate::bench::request::{ANY, Template, digits, write_create};
+use crate::connection::bulk;
+use crate::gaps::Gaps;
+use crate::measured::{Counts, LoadResult};
+use crate::mix::Operation;
+use crate::nodes::Nodes;
+use crate::request::{ANY, Template, digits, write_create};
 use quorate_base::rng::Rng;
 use quorate_base::wire::Writer;
+use quorate_client::connection::name_of;
 use quorate_core::proto::Op;
 
 /// The data of an entry.
@@ -57,7 +58,9 @@ async fn replicate(mut client: Client, plan: StormPlan, nodes: Nodes) -> anyhow:
     let (path, rng) = (nodes.created_by(client.number), Rng::new(client.number));
     let mut table = Table { path, entries: 0..plan.nodes, plan, nodes, rng };
     let create = Template::create(&table.path, DATA);
-    client.session.connection.bulk(&create, table.entries.clone(), &[]).await.context("cannot fill a log")?;
+    bulk(&mut client.session.connection, &create, table.entries.clone(), &[])
+        .await
+        .context("cannot fill a log")?;
     client.next_step().await?;
 
     let (mut counts, measured_from) = (Counts::default(), Instant::now() + plan.warm_up);

@@ -14,9 +14,9 @@ use super::bystander::Bystander;
 use super::crowd::{Client, Crowd};
 use super::session::{Session, SessionOptions};
 use super::{Figure, Figures, Storm, StormPlan, StormRun};
-use crate::bench::connection::{SocketBuffers, name_of};
-use crate::bench::memory::to_mib;
-use crate::bench::request::{ANY, write_create};
+use crate::memory::to_mib;
+use crate::request::{ANY, write_create};
+use quorate_client::connection::{SocketBuffers, name_of};
 use quorate_core::proto::{ErrorCode, Op};
 
 /// Number of changes.

@@ -14,11 +14,12 @@ use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
-use crate::bench::connection::{Connection, SessionRefused, SessionState, SocketBuffers, name_of};
-use crate::bench::nodes::Nodes;
-use crate::bench::worker::HostProvider;
+use crate::connection::Connection;
+use crate::nodes::Nodes;
+use crate::worker::HostProvider;
 use quorate_base::rng::Rng;
 use quorate_base::wire::Writer;
+use quorate_client::connection::{SessionRefused, SessionState, SocketBuffers, name_of};
 use quorate_core::proto::Op;
 
 /// Upper limit of the random pause before each attempt to reconnect, in ms.

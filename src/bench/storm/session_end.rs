@@ -14,7 +14,8 @@ use super::bystander::Bystander;
 use super::crowd::{Client, Crowd};
 use super::session::{Session, SessionOptions};
 use super::{Figure, Figures, Storm, StormPlan, StormRun};
-use crate::bench::request::Template;
+use crate::connection::bulk;
+use crate::request::Template;
 use quorate_base::wire::Reader;
 use quorate_core::proto::{Op, Stat};
 
@@ -66,7 +67,7 @@ async fn own_nodes(mut client: Client, plan: StormPlan, create: Template) -> any
     );
 
     let first = client.number * plan.ephemerals;
-    let created = client.session.connection.bulk(&create, first..first + plan.ephemerals, &[]).await;
+    let created = bulk(&mut client.session.connection, &create, first..first + plan.ephemerals, &[]).await;
     created.context("cannot create ephemeral nodes")?;
     client.next_step().await?;
 

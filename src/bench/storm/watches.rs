@@ -13,7 +13,7 @@ use super::bystander::Bystander;
 use super::crowd::{Client, Crowd};
 use super::session::SessionOptions;
 use super::{Figure, Figures, Storm, StormPlan, StormRun};
-use crate::bench::nodes::Nodes;
+use crate::nodes::Nodes;
 use quorate_core::proto::Op;
 
 /// The type of a data watch in checkWatches.

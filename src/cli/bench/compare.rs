@@ -6,36 +6,22 @@
 //! * only one of the two runs at a time;
 //! * a load that the host of a virtual machine disturbed is measured again, whichever of the two runs.
 //!
-//! See also: the load (`super::load`).
-
-mod chart;
-mod cpu_time;
-mod delays;
-mod measurements;
-mod product;
-mod rows;
-mod storms;
+//! See also: the measurements (`quorate_bench::compare`).
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
 
-use delays::DelayArgs;
-use product::{EnsembleSetup, Product};
-use rows::{Group, LEGEND, Rounds, Row, Value};
-
-use super::storm::{SizeArgs, Storm};
 use crate::data_dirs::given_or_default;
 use crate::output::say;
+use quorate_bench::compare::{
+    DelayArgs, EnsembleSetup, Group, JARS, LEGEND, Product, Rounds, Row, Value, chart, measurements, storms,
+};
+use quorate_bench::storm::{SizeArgs, Storm};
 
 /// The measurements without `--only`.
 const GROUPS: [Group; 3] = [Group::Load, Group::Sessions, Group::Tree];
-/// The message without `--zookeeper`: the source of the jars.
-const JARS: &str = "--zookeeper DIR: the directory with Apache ZooKeeper's jars is missing. Use the folder lib of \
-apache-zookeeper-3.9.5-bin.tar.gz from https://zookeeper.apache.org/releases.html, \
-or org.apache.zookeeper:zookeeper:3.9.5 and its runtime dependencies from Maven Central; \
-or use --only GROUP or --storm NAME to measure Quorate alone";
 
 const EXAMPLES: &str = "\
 Examples:

@@ -8,26 +8,18 @@
 //! See also: elections and clusters under load (`tests/figures`).
 
 mod compare;
-pub mod connection;
-mod gaps;
-mod load;
 mod lock;
-mod measured;
-mod memory;
-mod mix;
-mod nodes;
-mod request;
 mod run;
 mod storm;
-mod worker;
 
 use std::process::ExitCode;
 
 use anyhow::Context as _;
+use quorate_bench::LoadArgs;
+pub use quorate_client::connection;
 use tokio::runtime::Builder;
 
 use compare::CompareArgs;
-use load::LoadArgs;
 use run::{Run, measure};
 use storm::StormArgs;
 

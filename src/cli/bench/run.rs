@@ -13,9 +13,8 @@ use anyhow::{Context as _, bail};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::BenchArgs;
-use super::load::Load;
-use super::measured::LoadResult;
 use crate::output::with_commas;
+use quorate_bench::{Load, LoadResult};
 
 /// Interval between updates of the progress bar.
 const DRAW_EVERY: Duration = Duration::from_millis(100);

@@ -9,7 +9,7 @@
 
 use anyhow::anyhow;
 use quorate_admin::inspection::Members;
-use quorate_admin::transport::is_without_reply;
+use quorate_client::transport::is_without_reply;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};

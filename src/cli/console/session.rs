@@ -5,8 +5,8 @@
 //! * it is replaced after it has expired, as it does while a laptop sleeps.
 
 use anyhow::anyhow;
-use quorate_admin::session_tunnel::SessionTunnel;
-use quorate_admin::transport::close;
+use quorate_client::session_tunnel::SessionTunnel;
+use quorate_client::transport::close;
 use tokio::sync::Mutex;
 use zookeeper_client::Client;
 

@@ -18,7 +18,7 @@ use crate::connect_string::ConnectString;
 use crate::output::{self, StdoutError, say};
 use crate::stop_signals::StopSignals;
 use crate::transport::TransportArgs;
-use quorate_admin::transport::Transport;
+use quorate_client::transport::Transport;
 
 /// The exit status if there is no such value, version, holder or leader.
 const NO: u8 = 1;

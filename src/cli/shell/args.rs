@@ -18,7 +18,7 @@ use super::screen::{ColorWhen, Screen};
 use crate::connect_string::ConnectString;
 use crate::members::AdminArgs;
 use crate::transport::TransportArgs;
-use quorate_admin::transport::Transport;
+use quorate_client::transport::Transport;
 
 /// Arguments of `quorate shell`.
 #[derive(Clone, Debug, clap::Args)]

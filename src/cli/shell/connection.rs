@@ -18,8 +18,8 @@ use crate::connect_string::ConnectString;
 use crate::members::AdminArgs;
 use crate::subtree::Ensemble;
 use quorate_admin::inspection::Members;
-use quorate_admin::session_tunnel::SessionTunnel;
-use quorate_admin::transport::{Transport, close};
+use quorate_client::session_tunnel::SessionTunnel;
+use quorate_client::transport::{Transport, close};
 
 /// How long an interactive command waits for the session to reconnect: longer than an election takes.
 const RECONNECT_WAIT: Duration = Duration::from_secs(5);

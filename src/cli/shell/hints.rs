@@ -14,7 +14,7 @@ use super::command_table::{COMMANDS, Verb};
 use super::output::{CommandError, CommandOutput};
 use crate::connect_string::ConnectString;
 use crate::status::diagnose;
-use quorate_admin::transport::Transport;
+use quorate_client::transport::Transport;
 use quorate_core::tree::acl::digest_id;
 
 /// Hash lengths, in bytes, of the algorithms allowed for `DigestAuthenticationProvider.digestAlg`: SHA-1, SHA-2 and

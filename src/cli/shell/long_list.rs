@@ -6,7 +6,8 @@
 //! See also: the clients behind session ids (`owners`).
 
 use anyhow::ensure;
-use quorate_admin::{date, table};
+use quorate_admin::date;
+use quorate_api::table;
 use serde_json::{Value, json};
 
 use super::execute::CommandRunner;

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use zookeeper_client::Acl;
 
 use super::connection::Connection;
-use crate::bench::connection::{Connection as ShortSession, name_of};
 use quorate_base::wire::{Reader, Writer};
+use quorate_client::connection::{Connection as ShortSession, name_of};
 use quorate_core::proto::Op;
 
 /// Timeout for opening a session, and for one request.

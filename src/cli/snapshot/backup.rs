@@ -16,12 +16,12 @@ use quorate_admin::backup::save::{NewBackup, SaveOptions};
 use quorate_admin::inspection::{Moment, PastTree, Replies};
 use quorate_admin::member_disk::RestoreOptions;
 use quorate_admin::peers::KnownPeers;
-use quorate_admin::recovery::Mode;
-use quorate_admin::report::{EMPTY_FOLDER, RestoreReport, STANDBY_RESTORE};
 use quorate_admin::snapshot::nodes;
 use quorate_admin::status::query::{AdminPortChoice, ask};
-use quorate_admin::transport::Transport;
+use quorate_api::recovery::Mode;
+use quorate_api::report::{EMPTY_FOLDER, RestoreReport, STANDBY_RESTORE};
 use quorate_base::{Address, Epoch};
+use quorate_client::transport::Transport;
 use quorate_server::check::check_writable;
 use serde_json::json;
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use quorate_admin::backup::folder::BackupFolder;
-use quorate_admin::table;
+use quorate_api::table;
 use serde_json::json;
 
 use crate::data_dirs::OutputFormat;

@@ -12,14 +12,14 @@ use quorate_admin::status::members::{Admin, all_of, survey};
 use quorate_admin::status::query::{AdminPortChoice, ask};
 use quorate_admin::status::server_info::{UnavailableReason, WAIT};
 use quorate_admin::status::table;
-use quorate_admin::transport::Transport;
 use quorate_base::Address;
+use quorate_client::transport::Transport;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::bench::connection::Connection;
 use crate::connect_string::ConnectString;
 use crate::runtime::block_on;
+use quorate_client::connection::Connection;
 
 /// Returns why no session can be opened: a line for each server.
 pub fn why_unreachable(servers: &ConnectString, transport: &Transport) -> String {

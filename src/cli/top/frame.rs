@@ -1,7 +1,7 @@
 //! The text of `quorate top`.
 
 use quorate_admin::inspection::{Grouping, SlowRequest, SortKey, Traffic, TrafficRow};
-use quorate_admin::table;
+use quorate_api::table;
 
 use super::navigation::{LEGEND, Page};
 use crate::members::users_cell;

@@ -15,7 +15,7 @@ use hyper::{Method, Request, StatusCode};
 use serde_json::Value;
 use tokio::net::TcpStream;
 
-use crate::admin::http::{self, AnyStream};
+use crate::api::http::{self, AnyStream};
 use crate::apply::certificates::Certificates;
 use crate::desired_state::DesiredState;
 use crate::observe::member_report::MemberReport;

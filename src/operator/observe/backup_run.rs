@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod}
 use k8s_openapi::jiff::Timestamp;
 use kube::{Client, ResourceExt as _};
 
-use crate::admin::report::SaveReport;
+use crate::api::report::SaveReport;
 use crate::observe::observed_state::PodState;
 use crate::observe::{pod_diagnostics, pod_summary};
 use crate::render::{BACKUP_CONTAINER, TEMPLATE_HASH};

@@ -1,13 +1,13 @@
 //! The report of a member, as the operator needs it: the document of `GET /v1/member` with its values validated.
 //!
-//! See also: the document (`admin::report`), fetching it (`observe`), the decisions that use it (`plan`).
+//! See also: the document (`api::report`), fetching it (`observe`), the decisions that use it (`plan`).
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::admin::report::{MemberDocument, MemoryReport, PortCertificate, SourceReport, parse_zxid};
+use crate::api::report::{MemberDocument, MemoryReport, PortCertificate, SourceReport, parse_zxid};
 use crate::base::{DiskCondition, DiskSpace, EnsembleConfig, Epoch, HistoryId, ServerId, Zxid};
 use crate::desired_state::PeerTlsMode;
 

@@ -10,7 +10,7 @@ use std::fmt;
 
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 
-use crate::admin::recovery::RecoveryOrder;
+use crate::api::recovery::RecoveryOrder;
 use crate::apply::certificates::Certificates;
 use crate::base::ServerId;
 use crate::crd::EnsembleStatus;

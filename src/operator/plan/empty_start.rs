@@ -4,7 +4,7 @@
 //! in the identity, and then replaces the pods by ones that restore nothing. So all members begin alike.
 
 use super::view::EnsembleView;
-use crate::admin::report::EMPTY_FOLDER;
+use crate::api::report::EMPTY_FOLDER;
 use crate::base::Zxid;
 use crate::crd::RestoreSpec;
 use crate::identity::Identity;

@@ -7,7 +7,7 @@
 //! See also: the choice of the disk (`plugin::recover`), what servers do with the order (the server's `identity`).
 
 use super::view::EnsembleView;
-use crate::admin::recovery::{RecoveryOrder, next_members};
+use crate::api::recovery::{RecoveryOrder, next_members};
 use crate::base::recovery::next_epoch;
 use crate::base::{Epoch, ServerId};
 use crate::identity::Identity;

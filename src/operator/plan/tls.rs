@@ -12,7 +12,7 @@ use super::identity;
 use super::objects::{apply_if_changed, settings_files};
 use super::version::supports_tls;
 use super::view::EnsembleView;
-use crate::admin::report::PortCertificate;
+use crate::api::report::PortCertificate;
 use crate::apply::certificates::{CaCertificate, CertificateStep};
 use crate::crd::{ClientTls, IssuerType, QuorumTls};
 use crate::desired_state::{DesiredState, PeerTlsMode, Pool, TlsModes};

@@ -8,15 +8,14 @@
 //! See also: the ports (`forward`).
 
 use std::ffi::OsString;
-use std::fs::{self, DirBuilder};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::{ExitCode, ExitStatus};
 
 use anyhow::Context as _;
 use futures_util::future::join_all;
 use k8s_openapi::api::core::v1::ConfigMap;
-use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
 use kube::api::Api;
 use nix::sys::signal::{Signal, kill};
@@ -245,11 +244,12 @@ struct PrivateDir(PathBuf);
 
 impl PrivateDir {
     fn create() -> std::io::Result<PrivateDir> {
-        let name = format!("quorate-{}-{}", std::process::id(), Timestamp::now().as_nanosecond());
-        let path = std::env::temp_dir().join(name);
-        // Fails if the directory exists, since another user could have created it.
-        DirBuilder::new().mode(0o700).create(&path)?;
-        Ok(PrivateDir(path))
+        let dir = tempfile::Builder::new()
+            .prefix("quorate-")
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir()?;
+        // `tempfile` would not report a failure to delete it.
+        Ok(PrivateDir(dir.keep()))
     }
 
     /// Writes a file for a flag. Returns the flag and its value.

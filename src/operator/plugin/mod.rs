@@ -28,7 +28,7 @@ use anyhow::Context as _;
 use k8s_openapi::jiff::Timestamp;
 use serde_json::json;
 
-use crate::admin::recovery::Mode;
+use crate::api::recovery::Mode;
 pub use args::PluginArgs;
 use args::{Command, RolloutCommand, SnapshotCommand};
 use cluster::Cluster;

@@ -3,7 +3,7 @@
 //! Invariants:
 //! * the command changes only the resource, and only after the confirmation.
 //!
-//! See also: the choice (`admin::recovery`), applying the order (`plan::recovery`).
+//! See also: the choice (`api::recovery`), applying the order (`plan::recovery`).
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::Print;
 use super::cluster::Cluster;
-use crate::admin::recovery::{DiskEvidence, Mode, RecoveryOrder, choose, describe, possible_loss};
+use crate::api::recovery::{DiskEvidence, Mode, RecoveryOrder, choose, describe, possible_loss};
 use crate::base::DiskCondition;
 use crate::base::Zxid;
 use crate::base::recovery::next_epoch;

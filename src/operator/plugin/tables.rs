@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt as _;
 use serde::Serialize;
 
-use crate::admin::table;
+use crate::api::table;
 use crate::crd::{CoordinationEnsemble, EnsembleStatus};
 
 /// Conditions that are False for a healthy ensemble. All others but `Progressing` are True.

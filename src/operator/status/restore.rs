@@ -7,7 +7,7 @@
 
 use super::conditions::NewCondition;
 use super::{condition, messages};
-use crate::admin::recovery::RecoveryOrder;
+use crate::api::recovery::RecoveryOrder;
 use crate::base::recovery::next_epoch;
 use crate::crd::BootstrapSpec;
 use crate::observe::observed_state::PodSummary;

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use super::FOLLOWING;
 use super::conditions::NewCondition;
-use crate::admin::report::{SourceReport, WEAKER_AUTH};
+use crate::api::report::{SourceReport, WEAKER_AUTH};
 use crate::base::Zxid;
 use crate::observe::member_report::{MemberReport, ServingState};
 use crate::plan::{EnsembleView, Servers};

@@ -11,7 +11,7 @@ mod scene;
 use scene::StatusFixture;
 
 use super::{condition, invalid_status};
-use crate::admin::report::SourceReport;
+use crate::api::report::SourceReport;
 use crate::base::{MemberRole, ServerId, Zxid};
 use crate::desired_state::Pool;
 use crate::object::{ObjectKey, ObjectKind};

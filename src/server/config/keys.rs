@@ -373,19 +373,7 @@ pub(super) fn nearest(key: &str) -> Option<&'static str> {
     near.min().map(|(_, name)| name)
 }
 
-/// Returns the edit distance (Levenshtein) of two keys, ignoring case. Keeps only one row of the matrix: `row[j]` is
-/// the distance of the letters of `a` so far to the first `j` letters of `b`.
+/// Returns the edit distance (Levenshtein) of two keys, ignoring case.
 fn distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().flat_map(char::to_lowercase).collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, from) in a.chars().flat_map(char::to_lowercase).enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, to) in b.iter().enumerate() {
-            let changed = diagonal + usize::from(from != *to);
-            diagonal = row[j + 1];
-            row[j + 1] = changed.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
+    strsim::levenshtein(&a.to_lowercase(), &b.to_lowercase())
 }

@@ -6,14 +6,12 @@
 //!
 //! See also: TLS itself (`security`).
 
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use anyhow::Context as _;
-
-use super::escape;
+use super::{cannot, escape};
 use quorate_security::authority::{CertificateAuthority, CertificateRequest};
 
 /// Validity of the certificates: longer than an ensemble on one machine is kept.
@@ -28,22 +26,22 @@ pub struct LocalCertificates {
 
 impl LocalCertificates {
     /// Creates the certificates, unless they exist.
-    pub fn in_dir(data: &Path) -> anyhow::Result<LocalCertificates> {
+    pub fn in_dir(data: &Path) -> io::Result<LocalCertificates> {
         let keys = LocalCertificates { dir: data.join("tls") };
 
         // This file is written last, so the others exist, too.
         if keys.file("client.pem").exists() {
             return Ok(keys);
         }
-        std::fs::create_dir_all(&keys.dir)
-            .with_context(|| format!("cannot create {}", keys.dir.display()))?;
+        std::fs::create_dir_all(&keys.dir).map_err(cannot("create", keys.dir.display()))?;
         let until = SystemTime::now() + VALID;
         let authority = CertificateAuthority::new("quorate local", until)
-            .context("cannot create a certificate authority")?;
+            .map_err(io::Error::other)
+            .map_err(cannot("create", "a certificate authority"))?;
         keys.write("ca.pem", &authority.certificate())?;
         for (serial, name) in [(1, "member"), (2, "client")] {
             let issued = authority.issue(&CertificateRequest { name, hosts: HOSTS, serial, until });
-            let issued = issued.with_context(|| format!("cannot issue a certificate for {name}"))?;
+            let issued = issued.map_err(io::Error::other).map_err(cannot("issue a certificate for", name))?;
             keys.write(&format!("{name}.pem"), &(issued.key + &issued.certificate))?;
         }
         Ok(keys)
@@ -57,11 +55,11 @@ impl LocalCertificates {
         self.dir.join(name)
     }
 
-    fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
+    fn write(&self, name: &str, text: &str) -> io::Result<()> {
         let path = self.file(name);
         let file = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&path);
         let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
-        written.with_context(|| format!("cannot write {}", path.display()))
+        written.map_err(cannot("write", path.display()))
     }
 
     /// Returns the settings of a member: TLS between members, and connections with or without TLS on the client and

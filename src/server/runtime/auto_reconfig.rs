@@ -24,8 +24,9 @@ use crate::config::{Pods, RawConfig};
 use crate::net::admin::health::Health;
 use crate::net::client::port::ClientPort;
 use crate::net::status_report::StatusReport;
-use crate::source::probe::{PROBE_TIMEOUT, in_parallel, send_word};
-use quorate_admin::report::MemberDocument;
+use crate::source::probe::{PROBE_TIMEOUT, connect, in_parallel};
+use quorate_api::http;
+use quorate_api::report::MemberDocument;
 use quorate_base::reconfig::ReconfigChange;
 use quorate_base::{Address, EnsembleConfig, ServerId, properties};
 use quorate_core::proto::request::ReconfigRequest;
@@ -39,6 +40,8 @@ const STOP_WAIT: Duration = Duration::from_secs(120);
 const LEADERLESS_MAX: Duration = Duration::from_secs(10);
 /// A pod that is still stopping after this time is waiting, and not about to exit.
 const EXIT_TIME: Duration = Duration::from_secs(6);
+/// Maximum size of a pod's report.
+const REPORT_BYTES_MAX: usize = 64 << 10;
 
 type Ids = BTreeSet<ServerId>;
 
@@ -139,8 +142,9 @@ impl AutoReconfig {
         let address = |id: &ServerId| Address { host: self.pods.host(*id), port: self.admin_port };
         let addresses: Vec<Address> = ids.iter().map(address).collect();
         let documents = in_parallel(&addresses, |address| async move {
-            let reply = send_word(&address, "GET /v1/member HTTP/1.0\r\n\r\n").await?;
-            serde_json::from_str::<MemberDocument>(reply.split_once("\r\n\r\n")?.1).ok()
+            let request = http::get(Box::new(connect(&address).await?), "/v1/member", REPORT_BYTES_MAX);
+            let (_, body) = timeout(PROBE_TIMEOUT, request).await.ok()?.ok()?;
+            serde_json::from_slice::<MemberDocument>(&body).ok()
         });
 
         let mut pods = ServingPods::default();

@@ -11,9 +11,6 @@
 
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tracing::{error, info};
 
@@ -21,9 +18,9 @@ use crate::config::{AcceptedTls, Config};
 use crate::net::client::port::ClientPort;
 use crate::net::status_report::Admission;
 use crate::source::probe::{PROBE_TIMEOUT, SourceState, connect, in_parallel, source_membership, state_of};
-use quorate_admin::report::WEAKER_AUTH;
-use quorate_base::wire::Writer;
+use quorate_api::report::WEAKER_AUTH;
 use quorate_base::{Address, Epoch, Member};
+use quorate_client::connection::Connection;
 use quorate_core::proto::{ErrorCode, Op};
 use quorate_security::ClientAuth;
 
@@ -38,8 +35,6 @@ const BUSY_MAX: Duration = Duration::from_secs(4);
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
 /// Maximum size of a reply to the requests of a check.
 const REPLY_BYTES_MAX: u32 = 1 << 10;
-/// The xid of an authentication.
-const AUTH_XID: i32 = -4;
 
 /// What a server demands of a client, from the least to the most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -213,53 +208,22 @@ async fn check_server(address: &Address) -> Finding {
 
 /// Returns whether the server replies to a client that meets only this demand; `None` if the connection fails.
 async fn is_served(address: &Address, demand: Demand) -> Option<bool> {
-    let mut stream = connect(address).await?;
+    let refusals = [ErrorCode::SessionClosedRequireSaslAuth, ErrorCode::AuthFailed].map(ErrorCode::as_wire);
+    let is_refusal = |error: Option<i32>| error.is_some_and(|error| refusals.contains(&error));
 
-    // The error code follows the xid and the zxid.
-    let is_refusal = |reply: &[u8]| {
-        let error = i32::from_be_bytes(*reply.get(12..)?.first_chunk()?);
-        Some(
-            [ErrorCode::SessionClosedRequireSaslAuth, ErrorCode::AuthFailed]
-                .map(ErrorCode::as_wire)
-                .contains(&error),
-        )
-    };
-
-    // The connect request asks for the shortest timeout, since ZooKeeper leaves the session of a refused client to
-    // expire.
-    let mut request = Writer::new();
-    request.i32(0).i64(0).i32(1).i64(0).i32(16).raw(&[0; 16]).bool(false);
-    exchange(&mut stream, request.finish()).await?;
-
-    if demand == Demand::Digest {
-        let mut request = Writer::new();
-        request.i32(AUTH_XID).i32(Op::Auth.as_wire()).i32(0).string("digest").string("quorate:standby");
-        if is_refusal(&exchange(&mut stream, request.finish()).await?)? {
-            return Some(false);
-        }
-    }
-
-    // ZooKeeper opens the session in any case, and refuses only its first request.
-    let mut request = Writer::new();
-    request.i32(1).i32(Op::Exists.as_wire()).string("/").bool(false);
-    if is_refusal(&exchange(&mut stream, request.finish()).await?)? {
+    // The shortest timeout, since ZooKeeper leaves the session of a refused client to expire.
+    let stream = Box::new(connect(address).await?);
+    let mut connection = Connection::over(stream, Duration::from_millis(1), REPLY_BYTES_MAX).await.ok()?;
+    if demand == Demand::Digest && is_refusal(connection.add_auth("digest", b"quorate:standby").await.ok()?) {
         return Some(false);
     }
 
-    let mut request = Writer::new();
-    request.i32(2).i32(Op::CloseSession.as_wire());
-    exchange(&mut stream, request.finish()).await; // without a reply the session expires
+    // ZooKeeper opens the session in any case, and refuses only its first request.
+    if is_refusal(connection.request(Op::Exists, |body| body.string("/").bool(false)).await.ok()?.err()) {
+        return Some(false);
+    }
+    drop(connection.close().await); // without a reply the session expires
     Some(true)
-}
-
-/// Sends one frame, and returns the next one.
-async fn exchange(stream: &mut TcpStream, request: Bytes) -> Option<Vec<u8>> {
-    let length = u32::try_from(request.len()).ok()?.to_be_bytes();
-    stream.write_all(&[&length[..], &request].concat()).await.ok()?;
-
-    let length = stream.read_u32().await.ok().filter(|length| *length <= REPLY_BYTES_MAX)?;
-    let mut reply = vec![0; length as usize];
-    stream.read_exact(&mut reply).await.ok().map(|_| reply)
 }
 
 #[cfg(test)]

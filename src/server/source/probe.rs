@@ -7,7 +7,6 @@
 
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -15,13 +14,12 @@ use tokio::time::timeout;
 use crate::net::client::port::ClientPort;
 use quorate_admin::status::server_info::{ServerInfo, UnavailableReason};
 use quorate_base::{Address, EnsembleConfig};
+use quorate_client::words::{self, TLS_ALERT};
 
 /// Timeout for connecting, and again for the reply.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum size of a reply, far above that of `srvr` and `conf`.
-const REPLY_BYTES_MAX: u64 = 64 << 10;
-/// The first byte of the reply of a TLS port to plain bytes, if it sends one.
-const TLS_ALERT: u8 = 0x15;
+const REPLY_BYTES_MAX: usize = 64 << 10;
 
 /// The state of a server of the source.
 #[derive(Clone, Debug, PartialEq)]
@@ -85,14 +83,9 @@ pub async fn state_of(address: &Address) -> SourceState {
 /// Returns the reply to a four-letter word; `None` if the server is unreachable, or does not end the connection in
 /// time.
 pub async fn send_word(address: &Address, word: &str) -> Option<String> {
-    let mut stream = connect(address).await?;
-    let mut reply = Vec::new();
-    let exchange = async {
-        // Errors are ignored, since the reply may arrive before a reset.
-        let _ = stream.write_all(word.as_bytes()).await;
-        let _ = stream.take(REPLY_BYTES_MAX).read_to_end(&mut reply).await;
-    };
-    timeout(PROBE_TIMEOUT, exchange).await.ok()?;
+    let (stream, mut reply) = (connect(address).await?, Vec::new());
+    let exchange = words::send(stream, word.as_bytes(), REPLY_BYTES_MAX, &mut reply);
+    drop(timeout(PROBE_TIMEOUT, exchange).await.ok()?); // the reply may arrive before a reset
     Some(String::from_utf8_lossy(&reply).into_owned())
 }
 

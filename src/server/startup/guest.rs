@@ -5,12 +5,10 @@
 //!
 //! See also: proxying clients (`net::client::ensemble_proxy`), joining (`zab`).
 
-use std::io;
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -22,8 +20,9 @@ use crate::net::client::ensemble_proxy::EnsembleProxy;
 use crate::net::stream::AnyStream;
 use crate::net::tls::PortTls;
 use crate::runtime::listeners;
-use quorate_base::wire::{Reader, Writer};
+use quorate_base::wire::Reader;
 use quorate_base::{EnsembleConfig, Zxid};
+use quorate_client::connection::Connection;
 use quorate_core::proto::{ErrorCode, Op};
 
 /// The znode with the membership.
@@ -31,10 +30,7 @@ const MEMBERSHIP: &str = "/zookeeper/config";
 /// Timeout of a read of the membership, and the pause before the next attempt.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The requested session timeout, in ms.
-const SESSION_MS: i32 = 10_000;
-/// The xid that ZooKeeper reserves for `auth` requests.
-const AUTH_XID: i32 = -4;
+const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Size limit of a reply.
 const REPLY_BYTES_MAX: u32 = 1 << 20;
 
@@ -92,14 +88,12 @@ pub async fn find_members(config: &mut Config, proxy: &EnsembleProxy, stop: &Can
 /// `digest` credential. Any user will do, since the scheme `digest` has no list of users.
 async fn fetch_membership(proxy: &EnsembleProxy) -> Result<EnsembleConfig, String> {
     let failed = |error| format!("cannot read {MEMBERSHIP}: {error}");
-    let mut stream = proxy.connect().await?;
-    let mut reply = read_membership(&mut stream, None).await.map_err(failed)?;
+    let mut reply = read_membership(proxy.connect().await?, None).await.map_err(failed)?;
     if reply == Err(ErrorCode::SessionClosedRequireSaslAuth.as_wire()) {
-        stream = proxy.connect().await?;
-        reply = read_membership(&mut stream, Some(b"guest:")).await.map_err(failed)?;
+        reply = read_membership(proxy.connect().await?, Some(b"guest:")).await.map_err(failed)?;
     }
 
-    let read = reply.map_err(|code| failed(io::Error::other(format!("error {code}"))))?;
+    let read = reply.map_err(|code| failed(format!("error {code}").into()))?;
     let ensemble = EnsembleConfig::parse(&read).map_err(|error| format!("{MEMBERSHIP}: {error}"))?;
     if ensemble.voters().next().is_none() {
         return Err(format!("{MEMBERSHIP} names no members: a standalone server cannot have guests"));
@@ -110,54 +104,18 @@ async fn fetch_membership(proxy: &EnsembleProxy) -> Result<EnsembleConfig, Strin
 /// Opens a session, with this `digest` credential if there is one, and reads the membership. The inner error is the
 /// error code of the reply.
 async fn read_membership(
-    stream: &mut AnyStream,
+    stream: AnyStream,
     credential: Option<&[u8]>,
-) -> io::Result<Result<String, i32>> {
-    // The connect request: protocol version, last zxid, timeout, session id, password, read-only flag.
-    let mut connect = Writer::new();
-    connect.i32(0).i64(0).i32(SESSION_MS).i64(0).buffer(Some(&[0; 16])).bool(false);
-    request(stream, connect).await?;
-
+) -> Result<Result<String, i32>, Box<dyn Error + Send + Sync>> {
+    let mut connection = Connection::over(Box::new(stream), SESSION_TIMEOUT, REPLY_BYTES_MAX).await?;
     if let Some(credential) = credential {
-        let mut auth = Writer::new();
-        auth.i32(AUTH_XID).i32(Op::Auth.as_wire()).i32(0).string("digest").buffer(Some(credential));
-        request(stream, auth).await?;
+        connection.add_auth("digest", credential).await?; // after a refusal the read fails
     }
 
-    // `getData` with the xid 1, and without a watch.
-    let mut get = Writer::new();
-    get.i32(1).i32(Op::GetData.as_wire()).string(MEMBERSHIP).bool(false);
-    let mut reply = Reader::new(request(stream, get).await?);
-
-    // The header of a reply is its xid, zxid and error code. The data follows only if that code is 0.
-    let invalid = |error: quorate_base::wire::DecodeError| {
-        io::Error::new(io::ErrorKind::InvalidData, error.to_string())
+    let text = match connection.request(Op::GetData, |body| body.string(MEMBERSHIP).bool(false)).await? {
+        Ok(body) => Reader::new(body).string("data")?.unwrap_or_default(),
+        Err(code) => return Ok(Err(code)),
     };
-    reply.raw("xid and zxid", 12).map_err(invalid)?;
-    let error = reply.i32("error").map_err(invalid)?;
-    if error != 0 {
-        return Ok(Err(error));
-    }
-    let text = reply.string("data").map_err(invalid)?.unwrap_or_default();
-
-    let mut close = Writer::new();
-    close.i32(2).i32(Op::CloseSession.as_wire());
-    drop(request(stream, close).await); // if this fails, the session expires
+    drop(connection.close().await); // if this fails, the session expires
     Ok(Ok(text))
-}
-
-/// Sends a frame, and returns the reply.
-async fn request(stream: &mut AnyStream, frame: Writer) -> io::Result<Bytes> {
-    let frame = frame.finish();
-    let length = u32::try_from(frame.len()).expect("requests here are short");
-    stream.write_all(&[&length.to_be_bytes(), &frame[..]].concat()).await?;
-    stream.flush().await?;
-
-    let length = stream.read_u32().await?;
-    if length > REPLY_BYTES_MAX {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("reply too large: {length} bytes")));
-    }
-    let mut frame = vec![0; length as usize];
-    stream.read_exact(&mut frame).await?;
-    Ok(frame.into())
 }

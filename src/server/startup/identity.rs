@@ -18,7 +18,7 @@ use crate::exit::{Failure, WRITE_FAILED, if_exists, in_file};
 use crate::net::admin::DiskInfo;
 use crate::startup::log_volume::{self, LogVolume};
 use crate::startup::membership::disk_of;
-use quorate_admin::recovery::RecoveryOrder;
+use quorate_api::recovery::RecoveryOrder;
 use quorate_base::{ServerId, SourceRecord};
 use quorate_storage::disk::{FileSystem, replace_file};
 use quorate_storage::{Layout, source_record, stopped};

@@ -19,7 +19,7 @@ use tracing::info;
 use crate::config::{Config, ServerMode};
 use crate::exit::Failure;
 use crate::startup::identity::{DiskIdentity, StartMode, establish};
-use quorate_admin::report::RestoreReport;
+use quorate_api::report::RestoreReport;
 use quorate_base::{DiskCondition, Epoch};
 use quorate_storage::stopped::{accept_epoch, mark_condition};
 use quorate_storage::{FileSystem, Layout};

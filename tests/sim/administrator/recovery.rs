@@ -10,8 +10,8 @@
 use std::path::Path;
 
 use quorate_admin::member_disk::{RestoreOptions, SavedTree};
-use quorate_admin::recovery::Mode;
-use quorate_admin::recovery::procedure::recover;
+use quorate_admin::recovery::recover;
+use quorate_api::recovery::Mode;
 use quorate_base::{Epoch, ServerId};
 use quorate_core::tree::Tree;
 use quorate_storage::Options;

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 
 use super::world::{DataOrigin, Disk, World};
-use crate::admin::report::EMPTY_FOLDER;
+use crate::api::report::EMPTY_FOLDER;
 use crate::base::{EnsembleConfig, ServerId};
 use crate::desired_state::Pool;
 use crate::object::{ObjectKey, ObjectKind};

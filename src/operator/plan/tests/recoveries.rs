@@ -1,7 +1,7 @@
 //! Tests of the order to continue with one disk, and of ensembles that begin with restored data.
 
 use super::world::World;
-use crate::admin::recovery::RecoveryOrder;
+use crate::api::recovery::RecoveryOrder;
 use crate::base::recovery::next_epoch;
 use crate::base::{Epoch, ServerId};
 use crate::desired_state::DesiredState;

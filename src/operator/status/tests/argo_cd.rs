@@ -1,10 +1,10 @@
-//! Records statuses in a golden file, on which `tests/monitoring/argo-cd.lua` runs the manual's health check for Argo CD.
+//! Records statuses in a golden file, on which `tests/charts/monitoring/argo-cd.lua` runs the manual's health check for Argo CD.
 
 use std::io::Write as _;
 
 use super::newborn;
 use super::scene::StatusFixture;
-use crate::admin::report::SourceReport;
+use crate::api::report::SourceReport;
 use crate::observe::member_report::ServingState;
 
 #[test]
@@ -28,7 +28,8 @@ fn statuses_for_the_argo_cd_health_check_are_current() {
         ("Degraded", "refused version", changed(|scene| scene.apply("{version: 9.9.0}"))),
     ];
 
-    let mut mint = goldenfile::Mint::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/monitoring"));
+    let mut mint =
+        goldenfile::Mint::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/charts/monitoring"));
     let mut file = mint.new_goldenfile("statuses.txt").unwrap();
     for (health, name, mut scene) in cases {
         let status = scene.tell();

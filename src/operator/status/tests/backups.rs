@@ -4,7 +4,7 @@ use k8s_openapi::jiff::Timestamp;
 
 use super::pair;
 use super::scene::{DAY_MS, StatusFixture};
-use crate::admin::report::SaveReport;
+use crate::api::report::SaveReport;
 use crate::object::ObjectKind;
 use crate::observe::backup_run::{BackupRun, RunState};
 use crate::plan::{PlanAction, plan};

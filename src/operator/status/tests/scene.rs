@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
-use crate::admin::report::PortCertificate;
+use crate::api::report::PortCertificate;
 use crate::apply::certificates::Certificates;
 use crate::apply::update_certificates;
 use crate::base::{DiskSpace, ServerId, Zxid};
@@ -215,7 +215,7 @@ impl StatusFixture {
 
         let report = MemberReport {
             space: DiskSpace::Enough,
-            memory: crate::admin::report::MemoryReport::default(),
+            memory: crate::api::report::MemoryReport::default(),
             needs_recovery: false,
             history: None,
             is_standby: false,

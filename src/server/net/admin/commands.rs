@@ -23,7 +23,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Request, Response, StatusCode};
-use quorate_admin::report::StandbyReport;
+use quorate_api::report::StandbyReport;
 use serde_json::{Value, json};
 
 use self::authorization::CommandLimits;

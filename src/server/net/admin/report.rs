@@ -1,11 +1,11 @@
 //! Fills the document of `GET /v1/member` and of the word `memb` from the status of the event loop, the certificates
 //! and the disk.
 //!
-//! See also: its keys (`admin::report`), serving it (`http`).
+//! See also: its keys (`api::report`), serving it (`http`).
 
 use std::sync::Arc;
 
-use quorate_admin::report::{
+use quorate_api::report::{
     ConfigReport, DiskReport, HistoryReport, MemberDocument, MemoryReport, PeerReport, PortCertificate,
     RefusedServer, RefusingLeader, SourceReport, StandbyMembership, SyncedServer,
 };

@@ -86,7 +86,7 @@ impl World {
 
             let report = MemberReport {
                 space: crate::base::DiskSpace::Enough,
-                memory: crate::admin::report::MemoryReport::default(),
+                memory: crate::api::report::MemoryReport::default(),
                 needs_recovery: false,
                 history: None,
                 is_standby: disk.origin == DataOrigin::Source,

@@ -27,7 +27,7 @@ use super::{CommandRequest, Commands, HttpResponse, NOT_SERVING, refused, succes
 use crate::net::admin::access::Access;
 use crate::net::client::port::ClientPort;
 use crate::net::dial::human_duration;
-use quorate_admin::report::{EMPTY_RESTORE, OPEN_ROOT};
+use quorate_api::report::{EMPTY_RESTORE, OPEN_ROOT};
 use quorate_base::{LogThrottle, Millis};
 use quorate_core::proto::{Acl, Id, perms};
 use quorate_core::tree::{AclCheck, acl};

@@ -23,7 +23,7 @@ use tracing::info;
 use super::{HttpBody, HttpResponse, ReadSnapshot, parameter, success};
 use crate::net::client::port::ClientPort;
 use crate::net::status_report::SnapshotContent;
-use quorate_admin::report::{HISTORY_HEADER, STANDBY_RESTORE};
+use quorate_api::report::{HISTORY_HEADER, STANDBY_RESTORE};
 use quorate_base::Zxid;
 use quorate_core::tree::TreeSnapshot;
 use quorate_storage::encode_snapshot;

@@ -13,9 +13,9 @@ use quorate_base::recovery::next_epoch;
 use quorate_base::{DiskCondition, EnsembleConfig, Epoch, HistoryId, ServerId, Zxid};
 use serde_json::Value;
 
-use super::{DiskEvidence, Mode, choose, describe, next_members, possible_loss};
 use crate::environment::Console;
-use crate::report::{MemberDocument, parse_zxid};
+use quorate_api::recovery::{DiskEvidence, Mode, choose, describe, next_members, possible_loss};
+use quorate_api::report::{MemberDocument, parse_zxid};
 
 /// A stopped member on this machine.
 pub struct StoppedMember<F> {

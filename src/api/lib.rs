@@ -1,0 +1,15 @@
+//! What servers, tools and the operator tell each other: the reports of the admin port, and the order of a recovery.
+//!
+//! Invariants:
+//! * it uses no crate of the workspace but `base`, so that a change of the server does not rebuild the operator;
+//! * without features it has no socket or runtime.
+
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
+#[cfg(feature = "http")]
+pub mod http;
+pub mod recovery;
+pub mod report;
+mod table;
+
+pub use table::table;
