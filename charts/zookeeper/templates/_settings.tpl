@@ -43,8 +43,14 @@ ZOO_TICK_TIME: tickTime
 {{- range .Values.extraEnvVars -}}
 {{- $key := get $variables .name -}}
 {{- if hasPrefix "ZOO_CFG_" .name }}{{ $key = trimPrefix "ZOO_CFG_" .name | replace "_" "." }}{{ end -}}
-{{- $isFlags := has .name (list "JVMFLAGS" "SERVER_JVMFLAGS" "JAVA_TOOL_OPTIONS") -}}
-{{- if $key -}}
+{{- $isFlags := has .name (list "JVMFLAGS" "SERVER_JVMFLAGS" "JAVA_TOOL_OPTIONS" "JDK_JAVA_OPTIONS" "_JAVA_OPTIONS") -}}
+{{- if eq .name "ZOO_CFG_EXTRA" -}}
+{{- $entries := .value | default "" | toString -}}
+{{- if or (hasKey . "valueFrom") (not (regexMatch "^(\\s*[^\\s=]+=\\S*)*\\s*$" $entries)) -}}
+{{- include "quorate-zookeeper.refuse" (dict "name" .name "reason" "it needs a `value` with KEY=VALUE, and spaces between the settings" "context" $) -}}
+{{- end -}}
+{{- range regexFindAll "[^\\s=]+=\\S*" $entries -1 }}{{ $parts := regexSplit "=" . 2 }}{{ $_ := set $settings (first $parts | trimPrefix "zookeeper.") (last $parts) }}{{ end -}}
+{{- else if $key -}}
 {{- /* Kubernetes replaces $(NAME) in the arguments. */ -}}
 {{- $value := ternary (toString .value) (printf "$(%s)" .name) (hasKey . "value") -}}
 {{- if has .name (list "ZOO_ENABLE_ADMIN_SERVER" "ZOO_RECONFIG_ENABLED") }}{{ $value = has (lower $value) (list "yes" "true" "1") | toString }}{{ end -}}
@@ -72,13 +78,25 @@ ZOO_TICK_TIME: tickTime
 {{- toYaml $settings -}}
 {{- end }}
 
+{{- /* Patterns of the settings that loosen security, with the value in lower case. tests/charts compares them with the server's. */}}
+{{- define "quorate-zookeeper.loosening" -}}
+skipACL=yes
+(DigestAuthenticationProvider\.superDigest|SASLAuthenticationProvider\.superPassword|X509AuthenticationProvider\.superUser)=.*
+superUser(\.[^=]*)?=.*
+(DigestAuthenticationProvider\.enabled|allowSaslFailedClients|(admin\.|client\.)?portUnification)=true
+(admin\.(forceHttps|needClientAuth)|enforce\.auth\.enabled|fips-mode|sessionRequireClientSASLAuth)=false
+((quorate\.follow\.)?sslQuorum|quorum\.auth\.(enable|learnerRequire|serverRequire)Sasl)=false
+[^=]*ssl\.(quorum\.)?(clientAuth=(none|want)|(need\.client\.auth|hostnameVerification|clientHostnameVerification|crl)=false)
+{{- end }}
+
 {{- /* The settings in the user's zoo.cfg as a map. */}}
 {{- define "quorate-zookeeper.fileSettings" -}}
 {{- $settings := dict -}}
+{{- $loosening := include "quorate-zookeeper.loosening" . | replace "\n" "|" | nospace | printf "^zookeeper\\.(%s)$" -}}
 {{- range regexFindAll "(?m)^[ \t]*[^#!=:\\s]+[ \t=:].*$" (.userFile | default "") -1 -}}
 {{- $parts := regexSplit "[ \t]*[=:][ \t]*|[ \t]+" (trim .) 2 -}}
 {{- /* The server reads zookeeper.KEY as KEY, unless the line would loosen security. */ -}}
-{{- if not (regexMatch "(?i)^zookeeper\\.(\\S*super(Digest|User)|.*[=:\\s](false|none|want)$)" (trim .)) -}}
+{{- if not (regexMatch $loosening (printf "%s=%s" (first $parts) (rest $parts | join "" | lower))) -}}
 {{- $_ := set $settings (first $parts | trimPrefix "zookeeper.") (rest $parts | join "") -}}
 {{- end -}}
 {{- end -}}
