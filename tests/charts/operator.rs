@@ -1,15 +1,9 @@
-//! Checks that every value of the chart reaches the objects that it is for.
-//!
-//! In: the chart, rendered with one changed value at a time. Out: an error for a value without effect.
-//!
-//! See also: installing the chart (`charts`).
+//! Checks that every value of `charts/quorate` reaches the objects that it is for.
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
-use crate::CHART;
-use crate::scenarios::charts::objects;
-use crate::support::cluster;
+use crate::helm::{OPERATOR, objects, paths};
 
 /// For each value of the chart a setting, and its effect: the first object of this kind has this content at the JSON pointer.
 const EFFECTS: &str = r#"
@@ -36,7 +30,7 @@ monitoring.interval = "7s" => PodMonitor /spec/podMetricsEndpoints/0/interval = 
 monitoring.labels = {"release": "p"} => PodMonitor /metadata/labels/release = "p"
 monitoring.dashboardLabels = {"a": "b"} => ConfigMap /metadata/labels/a = "b"
 "#;
-/// Tested by `charts`, in all its combinations.
+/// Tested by `monitors_depend_on_cluster`, in all its combinations.
 const TESTED_ELSEWHERE: &str = "monitoring.enabled";
 
 /// A line of [`EFFECTS`].
@@ -60,11 +54,9 @@ impl<'a> Effect<'a> {
     }
 }
 
-/// Renders the chart with each value, and checks its effect.
-pub async fn check_each_value() -> anyhow::Result<()> {
-    let defaults =
-        std::fs::read_to_string(format!("{CHART}/values.yaml")).context("cannot read the chart's values")?;
-    let defaults: Value = serde_yaml::from_str(&defaults).context("cannot read the chart's values")?;
+#[test]
+fn each_value_has_its_effect() -> anyhow::Result<()> {
+    let defaults = OPERATOR.defaults()?;
     let effects: Vec<Effect<'_>> = EFFECTS.trim().lines().map(Effect::parse).collect::<Result<_, _>>()?;
     for value in paths(&defaults) {
         let is_tested = |tested: &str| value == tested || value.starts_with(&format!("{tested}."));
@@ -72,9 +64,9 @@ pub async fn check_each_value() -> anyhow::Result<()> {
         ensure!(is_known, "no effect is expected of the chart's value {value}");
     }
     for Effect { value, setting, kind, pointer, content } in effects {
-        let before = find(&[], kind, pointer).await?;
+        let before = find(&[], kind, pointer)?;
         ensure!(before.as_ref() != Some(&content), "{value} is tested with its default");
-        let found = find(&["--set-json", &format!("{value}={setting}")], kind, pointer).await?;
+        let found = find(&["--set-json", &format!("{value}={setting}")], kind, pointer)?;
         ensure!(
             found.as_ref() == Some(&content),
             "{value}={setting}: {kind} {pointer} is {found:?}, not {content}"
@@ -84,19 +76,34 @@ pub async fn check_each_value() -> anyhow::Result<()> {
 }
 
 /// The part of the first object of a kind.
-async fn find(options: &[&str], kind: &str, pointer: &str) -> anyhow::Result<Option<Value>> {
-    let fixed = ["template", "quorate", CHART, "--skip-tests", "--api-versions", "monitoring.coreos.com/v1"];
-    let rendered = objects(&cluster::run("helm", &[&fixed[..], options].concat(), "").await?)?;
+fn find(options: &[&str], kind: &str, pointer: &str) -> anyhow::Result<Option<Value>> {
+    let options = [&["--api-versions", "monitoring.coreos.com/v1"], options].concat();
+    let rendered = objects(&OPERATOR.render("", &options)?)?;
     let object = rendered.iter().find(|object| object["kind"] == kind);
     Ok(object.and_then(|object| object.pointer(pointer)).cloned())
 }
 
-/// The paths of all values that are no maps, or empty ones.
-pub fn paths(value: &Value) -> Vec<String> {
-    let Some(fields) = value.as_object().filter(|fields| !fields.is_empty()) else {
-        return vec![String::new()];
-    };
-    let path =
-        |name: &str, rest: String| if rest.is_empty() { name.to_owned() } else { format!("{name}.{rest}") };
-    fields.iter().flat_map(|(name, value)| paths(value).into_iter().map(|rest| path(name, rest))).collect()
+/// With `monitoring.enabled: auto` the chart has no objects of kinds that the cluster lacks.
+#[test]
+fn monitors_depend_on_cluster() -> anyhow::Result<()> {
+    let group = "monitoring.coreos.com/v1";
+    for (kinds, expected) in [
+        (vec!["ServiceMonitor"], vec![]),
+        (vec!["PodMonitor"], vec!["ConfigMap", "PodMonitor", "PodMonitor", "PodMonitor"]),
+        (
+            vec!["PodMonitor", "PrometheusRule"],
+            vec!["ConfigMap", "PodMonitor", "PodMonitor", "PodMonitor", "PrometheusRule"],
+        ),
+        // Some tools pass only the group to `--api-versions`.
+        (vec![], vec!["ConfigMap", "PodMonitor", "PodMonitor", "PodMonitor", "PrometheusRule"]),
+    ] {
+        let kinds = kinds.iter().map(|kind| format!(",{group}/{kind}")).collect::<String>();
+        let versions = format!("{group}{kinds}");
+        let rendered = objects(&OPERATOR.render("", &["--api-versions", &versions])?)?;
+        let of_monitoring = ["ConfigMap", "PodMonitor", "PrometheusRule"];
+        let found = rendered.iter().filter_map(|object| object["kind"].as_str());
+        let found: Vec<&str> = found.filter(|kind| of_monitoring.contains(kind)).collect();
+        ensure!(found == expected, "with {versions}: {found:?} instead of {expected:?}");
+    }
+    Ok(())
 }

@@ -1,6 +1,6 @@
 //! The list of all scenarios, with what each one shows, and the fixed set that runs for every commit.
 //!
-//! `E-NN` is the permanent number of a scenario; the others are named after their subject. Scenarios start in the order of the
+//! A scenario's name is also its namespace, and so a part of host names: keep it short. Scenarios start in the order of the
 //! list, so the longest of a slice should come first.
 
 use crate::scenarios::losses::OperatorNode;
@@ -14,19 +14,19 @@ use crate::scenarios::{
 /// The scenarios that gate every commit, longest first. Together they must take less than ten minutes on two cores, need nothing
 /// but the cluster, and pass reliably.
 pub const FIXED_SET: &[&str] = &[
-    "E-01",            // creation
-    "zookeeper-chart", // the chart without an operator
-    "E-24",            // TLS
-    "E-10",            // a rollout
-    "E-40",            // hibernation
-    "volume-backup",   // a backup and its restore
-    "E-36",            // sidecars
-    "E-13",            // lost disks
-    "E-02",            // scaling up
-    "E-04",            // scaling down
-    "E-35",            // validation
-    "E-09",            // failover of the operator
-    "leader-off",      // a lost node
+    "creation",
+    "zookeeper-chart",
+    "tls",
+    "rolling-upgrade",
+    "hibernation",
+    "volume-backup",
+    "sidecars",
+    "wiped-disks",
+    "scale-up",
+    "scale-down",
+    "validation",
+    "frozen-operator",
+    "leader-off",
 ];
 
 /// Builds the slices from entries of the form `"name", Concurrency, needs [Requirement] => call;`. An entry's doc comment becomes
@@ -55,7 +55,7 @@ pub const SLICES: &[&[Scenario]] = slices! {
     slice {
         /// Ensembles of 1, 3 and 5 members, and of 3 with `dataLog`, become Ready; then the operator changes no object for ten
         /// minutes, although the manifest is applied again.
-        "E-01", Unlimited => sizes::create(namespace, coverage, report);
+        "creation", Unlimited => sizes::create(namespace, coverage, report);
         /// The README's ensemble loses no write and no session through scaling, a typo in its resources, the correction, a
         /// rollback to the last release and an upgrade.
         "readme-path", Limited, needs [LastRelease] => versions::readme_path(namespace, report);
@@ -66,44 +66,44 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// A pod that a quota refuses stalls the rollout, and a corrected spec reaches it.
         "refused-pods", Limited => versions::refused_pods(namespace, report);
         /// Growth beyond the memory limit is refused. Without that, members are OOM-killed; correcting `resources` is enough.
-        "E-07", Limited => faults::out_of_memory(namespace, report);
+        "out-of-memory", Limited => faults::out_of_memory(namespace, report);
         /// A rolling upgrade replaces the leader last, whichever ordinal it has, also with `dataLog`.
-        "E-10", Limited => rollouts::upgrade(namespace, coverage, report);
+        "rolling-upgrade", Limited => rollouts::upgrade(namespace, coverage, report);
         /// Scaling from 3 to 5 members, also with `dataLog`, never commits a configuration with 4 voters.
-        "E-02", Limited => sizes::scale_up(namespace, coverage, report);
+        "scale-up", Limited => sizes::scale_up(namespace, coverage, report);
         /// Scaling from 5 to 3 members works although it removes the leader.
-        "E-04", Limited => sizes::scale_down_with_leader(namespace, report);
+        "scale-down", Limited => sizes::scale_down_with_leader(namespace, report);
         /// Scaling from 3 to 1 and back to 3 members keeps the PVCs.
-        "E-05", Limited => sizes::scale_down_and_up(namespace, report);
+        "scale-to-one", Limited => sizes::scale_down_and_up(namespace, report);
         /// An ensemble recreated under its name has its data, if its identity Secret exists.
-        "E-06", Limited => volumes::recreated(namespace);
+        "recreated", Limited => volumes::recreated(namespace);
         /// The rollout of an image that does not start stops after one pod; it is reverted, and a working image is rolled out.
-        "E-11", Limited => rollouts::broken_image(namespace, report);
+        "bad-image", Limited => rollouts::broken_image(namespace, report);
         /// Settings that servers can change at runtime reach them without a restart.
-        "E-12", Limited => drift::live_settings(namespace, report);
+        "live-settings", Limited => drift::live_settings(namespace, report);
         /// A member whose volume was wiped rejoins; after two are wiped, the third leads with its data, and the operator deletes
         /// no PVC.
-        "E-13", Limited => losses::wiped_disks(namespace, report);
+        "wiped-disks", Limited => losses::wiped_disks(namespace, report);
         /// Every pod gets a new IP address; its peers reach it within 5 s.
-        "E-16", Limited => outages::new_addresses(namespace, report);
+        "new-addresses", Limited => outages::new_addresses(namespace, report);
         /// Volumes are expanded while clients write; a StorageClass that does not allow it is reported.
-        "E-17", Limited => volumes::expanded(namespace, report);
+        "volume-growth", Limited => volumes::expanded(namespace, report);
         /// Members migrate to volumes of another StorageClass, one at a time, while clients write.
         "storage-class", Limited => volumes::migrated(namespace, report);
         /// Members with data get a separate log volume, one at a time, while clients write and another pod is deleted.
         "log-volume", Limited => volumes::separate_log(namespace, report);
         /// An ensemble with full volumes serves reads, and also writes once the volumes are expanded.
-        "E-18", Limited => volumes::full_volumes(namespace, report);
+        "full-volumes", Limited => volumes::full_volumes(namespace, report);
         /// Members run under the `restricted` Pod Security Standard, and from an image with an arbitrary user id.
-        "E-29", Limited => faults::restricted(namespace, report);
+        "pod-security", Limited => faults::restricted(namespace, report);
         /// `kubectl diff` shows no difference, and the operator leaves other managers' fields alone.
-        "E-34", Limited => drift::no_drift(namespace);
+        "no-drift", Limited => drift::no_drift(namespace);
         /// The API server rejects an invalid object for each validation rule, with the rule's message.
-        "E-35", Limited => rules::every_rule(namespace);
+        "validation", Limited => rules::every_rule(namespace);
         /// After sixty random edits, the ensemble converges on the last valid spec.
-        "E-37", Limited => drift::random_edits(namespace, report);
+        "random-edits", Limited => drift::random_edits(namespace, report);
         /// A hibernated ensemble resumes with 3 and with 5 members and loses no PVC, also with `whenScaled: Delete`.
-        "E-40", Limited => sizes::hibernate(namespace, report);
+        "hibernation", Limited => sizes::hibernate(namespace, report);
         /// A pool of observers is created, scaled, upgraded before the voters, loses a pod, and is removed.
         "observers", Limited => sizes::observers(namespace, report);
         /// A supervised rollout waits for approval before it replaces the leader and before it completes.
@@ -144,25 +144,25 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "zookeeper-chart-refusals", Limited => zookeeper_failures::refused(namespace);
         /// kazoo clients with locks and watches migrate from Apache ZooKeeper in a chart, by promotion and by an exchange of
         /// members.
-        "E-32", Limited, needs [ApacheImage, Kazoo] => standbys::migrate(namespace, "chart", report);
+        "move-chart", Limited, needs [ApacheImage, Kazoo] => standbys::migrate(namespace, "chart", report);
         /// kazoo clients migrate from Apache ZooKeeper servers outside the cluster, and back to them.
-        "E-32-outside", Limited, needs [Kazoo] => standbys::migrate(namespace, "outside", report);
+        "move-outside", Limited, needs [Kazoo] => standbys::migrate(namespace, "outside", report);
         /// The source ensemble, in another namespace, stops without warning; its standbys serve after `--force`.
-        "E-32-forced", Limited, needs [Kazoo] => standbys::migrate(namespace, "forced", report);
+        "move-forced", Limited, needs [Kazoo] => standbys::migrate(namespace, "forced", report);
         /// Standbys that require TLS and SASL are promoted without flags; until then `bootstrap.follow` cannot be removed.
-        "E-32-secured", Limited, needs [Kazoo] => standbys::migrate(namespace, "secured", report);
+        "move-secured", Limited, needs [Kazoo] => standbys::migrate(namespace, "secured", report);
         /// TLS is enabled on every port and disabled again, while clients write.
-        "E-24", Limited => tls::enabled_and_disabled(namespace, report);
+        "tls", Limited => tls::enabled_and_disabled(namespace, report);
         /// Certificates are renewed every half minute; a CA rotation waits for a frozen member.
-        "E-25", Limited => tls::renewals(namespace, report);
+        "tls-renewal", Limited => tls::renewals(namespace, report);
         /// cert-manager issues the certificate, renews it every half minute, and issues another after its Secret is deleted.
         "cert-manager", Limited, needs [CertManager] => cert_manager::renewals(namespace, report);
         /// Every member has an external address that passes the check of the certificate, and is removed with its pod.
-        "E-28", Limited => access::external_addresses(namespace);
+        "external-access", Limited => access::external_addresses(namespace);
         /// Clients need a user name and a password; a new user, and labels of PVCs and Secrets, need no restart.
         "users", Limited => access::users(namespace);
         /// Sidecars serve a Job and a Deployment on loopback and end with their pods; the membership does not change.
-        "E-36", Limited => sidecars::injected(namespace, report);
+        "sidecars", Limited => sidecars::injected(namespace, report);
         /// An ensemble that requires TLS and a Deployment with sidecars start from one manifest, in either order.
         "applied-together", Limited => injection::applied_together(namespace, report);
         /// A refused version reaches neither sidecars nor backups.
@@ -187,7 +187,7 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "no-secret", Limited => restores::without_secret(namespace, report);
         /// An ensemble is deleted with its data; a new one is restored from its backup in S3, and expires the old clients'
         /// sessions.
-        "E-19", Limited, needs [SeaweedFs] => backups::restore_from_s3(namespace, report);
+        "s3-restore", Limited, needs [SeaweedFs] => backups::restore_from_s3(namespace, report);
         /// A backup to a volume is restored into a new ensemble, which has every acknowledged write.
         "volume-backup", Limited => volume_restores::of_backup(namespace, report);
         /// The volume of an Apache ZooKeeper chart is restored into an ensemble, and is not modified.
@@ -212,16 +212,16 @@ pub const SLICES: &[&[Scenario]] = slices! {
     // Installation of the operator, and faults of the operator and of the API server.
     slice {
         /// The chart is uninstalled and ensembles keep running; an operator for one namespace and the plain manifests take over.
-        "E-00", Exclusive => charts::install(namespace, report);
+        "installation", Exclusive => charts::install(namespace, report);
         /// After `helm uninstall`, a rollout of an application does not drop the members in its pods.
         "uninstalled", Exclusive => injection::uninstalled(namespace, report);
         /// The active operator is frozen, and the standby takes over.
-        "E-09", Exclusive => outages::frozen_operator(namespace, report);
+        "frozen-operator", Exclusive => outages::frozen_operator(namespace, report);
         /// A rollout completes although the API server is down for a minute.
-        "E-31", Exclusive => outages::api_outage(namespace, report);
+        "api-outage", Exclusive => outages::api_outage(namespace, report);
         /// The manual's first steps work; Prometheus has data for every panel of the dashboard, and alerts only when the quorum
         /// is lost.
-        "E-33", Exclusive, needs [Prometheus] => monitoring::first_steps(namespace, report);
+        "first-steps", Exclusive, needs [Prometheus] => monitoring::first_steps(namespace, report);
         /// An operator that cannot reach the members reports it, and restarts none of them.
         "cut-off", Exclusive => operator_faults::cut_off(namespace, report);
         /// The operator recovers after the API server hangs for longer than its lease lasts.
@@ -231,23 +231,23 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// An upgrade of the operator from the last release restarts no member.
         "operator-upgrade", Exclusive, needs [LastRelease] => operator_faults::operator_upgrade(namespace);
         /// An ensemble and a namespace are deleted while no operator runs; PVCs are kept or deleted as specified.
-        "E-26", Exclusive => faults::deletion(namespace);
+        "deletion", Exclusive => faults::deletion(namespace);
     }
 
     // Faults of nodes and of the network.
     slice {
         /// A leader that is cut off from both followers steps down; there are never two leaders.
-        "E-21", Exclusive => outages::isolated_leader(namespace, report);
+        "isolated-leader", Exclusive => outages::isolated_leader(namespace, report);
         /// Clients keep writing while every node is drained in turn.
-        "E-22", Exclusive => outages::drained(namespace, report);
+        "drained-nodes", Exclusive => outages::drained(namespace, report);
         /// A node is lost permanently; the status gives the command that moves its member to another node.
-        "E-23", Exclusive => outages::node_lost(namespace, report);
+        "node-lost", Exclusive => outages::node_lost(namespace, report);
         /// Clients keep their sessions when a node loses power that runs the leader in an application's pod, and sidecars of
         /// other applications.
         "sidecars-off", Exclusive => application::node_lost(namespace, report);
         /// Two of three nodes are lost with their disks; the ensemble is recovered from the third, and a disk that returns is set
         /// aside.
-        "E-20", Exclusive => recovery::two_disks_lost(namespace, report);
+        "two-disks-lost", Exclusive => recovery::two_disks_lost(namespace, report);
         /// Clients keep their sessions and write again after the leader's node loses power.
         "leader-off", Exclusive => losses::leader_off(namespace, report);
         /// Sessions of 10 s, which one unreachable address would expire, survive a power cut of the leader's node.
@@ -257,12 +257,12 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// For comparison, the sessions that Apache ZooKeeper loses in a power cut of its leader's node are counted.
         "sessions-apache", Exclusive, needs [ApacheImage] => apache::sessions(namespace, report);
         /// All servers are killed at once while DNS is down; they recover with every acknowledged write.
-        "E-15", Exclusive => losses::all_at_once(namespace, report);
+        "all-killed", Exclusive => losses::all_at_once(namespace, report);
     }
 
     // Crashes of the operator.
     slice {
         /// A scale-up and an upgrade complete if the operator is killed after its n-th write, for every n.
-        "E-08", Exclusive => crashes::at_every_write(namespace, report);
+        "operator-crashes", Exclusive => crashes::at_every_write(namespace, report);
     }
 };

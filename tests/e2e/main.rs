@@ -4,10 +4,8 @@
 //! starts the cluster, and calls this program again to run the scenarios.
 
 mod catalog;
-mod chart_values;
 mod scenarios;
 mod support;
-mod zookeeper_values;
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;

@@ -102,10 +102,9 @@ pub struct Scenario {
 impl Scenario {
     /// Runs the scenario in a new namespace, which is deleted if the scenario passes and kept for debugging if it fails.
     pub async fn run(&self, coverage: Coverage, report: &Report) -> anyhow::Result<()> {
-        let namespace = self.name.to_lowercase();
-        cluster::create_namespace(&namespace).await?;
-        (self.body)(&namespace, coverage, report).await?;
-        cluster::delete_namespace(&namespace, CHANGE_TIMEOUT).await.map(drop)
+        cluster::create_namespace(self.name).await?;
+        (self.body)(self.name, coverage, report).await?;
+        cluster::delete_namespace(self.name, CHANGE_TIMEOUT).await.map(drop)
     }
 }
 

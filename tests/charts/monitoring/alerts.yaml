@@ -1,5 +1,5 @@
 # Tests for `promtool test rules`: each alert fires in its state after the configured time, and not before.
-rule_files: [../../charts/quorate/files/alerts.yaml]
+rule_files: [../../../charts/quorate/files/alerts.yaml]
 evaluation_interval: 1m
 tests:
 - interval: 1m

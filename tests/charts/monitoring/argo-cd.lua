@@ -13,7 +13,7 @@ local function expect(name, wanted, obj)
 end
 
 local cases = {}
-for line in io.lines("tests/monitoring/statuses.txt") do
+for line in io.lines("tests/charts/monitoring/statuses.txt") do
   local name, ready, replicas, health = line:match("^(.+), (%d+) of (%d+) ready: (%a+)$")
   if name then
     local status = {observedGeneration = 1, readyReplicas = tonumber(ready), conditions = {}}

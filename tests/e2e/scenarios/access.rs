@@ -92,7 +92,7 @@ async fn read(address: &str, user: &str, password: &str) -> anyhow::Result<()> {
     Ok(client.get_data("/zookeeper").await.map(drop)?)
 }
 
-/// E-28: every member has an external address that passes the check of the certificate, and is removed with its pod.
+/// Every member has an external address that passes the check of the certificate, and is removed with its pod.
 pub async fn external_addresses(namespace: &str) -> anyhow::Result<()> {
     let network = "network: {external: {mode: NodePort, trafficPolicy: Local}, policy: {enabled: true}}";
     ensemble(namespace, &format!("{{replicas: 3, {network}, {DEFAULT_STORAGE}}}")).await?;

@@ -3,7 +3,7 @@
 //! Invariants:
 //! * backups are taken while clients write.
 //!
-//! See also: the same store without Kubernetes (`tests/backups`).
+//! See also: the same store without Kubernetes (`tests/system/backups`).
 
 use std::time::{Duration, Instant};
 
@@ -121,7 +121,7 @@ spec: {selector: {app.kubernetes.io/name: quorate}, ports: [{port: 2181}]}
 const LONG_SESSIONS: &str = "config: {maxSessionTimeout: 300000}";
 const SESSION_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// E-19: an ensemble is deleted with all of its data, and a new one with another name is restored from its backup. A client that has
+/// An ensemble is deleted with all of its data, and a new one with another name is restored from its backup. A client that has
 /// seen later txns learns that its session has expired.
 pub async fn restore_from_s3(namespace: &str, report: &Report) -> anyhow::Result<()> {
     start_store(namespace).await?;

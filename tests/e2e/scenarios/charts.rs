@@ -3,24 +3,19 @@
 //! Invariants:
 //! * the operator for the whole cluster runs again at the end, even after a failure.
 //!
-//! See also: the chart's values (`chart_values`), upgrades of the operator (`operator_faults`).
+//! See also: the chart's values (`tests/charts`), upgrades of the operator (`operator_faults`).
 
 use anyhow::{Context as _, ensure};
-use serde::Deserialize as _;
-use serde_json::Value;
 
 use crate::CHART;
-use crate::chart_values;
 use crate::scenarios::{CHANGE_TIMEOUT, READY_TIMEOUT, address};
 use crate::support::checker::Checker;
 use crate::support::cluster::{self, ensemble, kubectl, patch, pods, settled, wait};
 use crate::support::report::{Disruption, Report};
 
-/// E-00: `helm uninstall` leaves ensembles running, and an operator from the plain manifests takes over.
+/// `helm uninstall` leaves ensembles running, and an operator from the plain manifests takes over.
 pub async fn install(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let plain = concat!(env!("CARGO_MANIFEST_DIR"), "/manifests/quorate-operator.yaml");
-    monitors_depend_on_cluster().await?;
-    chart_values::check_each_value().await?;
     ensemble(namespace, "{replicas: 1, image: {tag: dev}, storage: {data: {size: 1Gi}}}").await?;
     wait(namespace, "ens/main", "condition=Ready", READY_TIMEOUT).await?;
     let checker = Checker::start(&address(namespace).await?).await?;
@@ -42,40 +37,6 @@ async fn replace_operator(namespace: &str, plain: &str) -> anyhow::Result<()> {
     let label = "app.kubernetes.io/name=quorate-operator";
     kubectl("quorate-system", &["delete", kinds, "-l", label, "--timeout=60s"]).await?;
     namespaced.and(applied)
-}
-
-/// With `monitoring.enabled: auto` the chart has no objects of kinds that the cluster lacks.
-async fn monitors_depend_on_cluster() -> anyhow::Result<()> {
-    let group = "monitoring.coreos.com/v1";
-    for (kinds, expected) in [
-        (vec!["ServiceMonitor"], vec![]),
-        (vec!["PodMonitor"], vec!["ConfigMap", "PodMonitor", "PodMonitor", "PodMonitor"]),
-        (
-            vec!["PodMonitor", "PrometheusRule"],
-            vec!["ConfigMap", "PodMonitor", "PodMonitor", "PodMonitor", "PrometheusRule"],
-        ),
-        // Some tools pass only the group to `--api-versions`.
-        (vec![], vec!["ConfigMap", "PodMonitor", "PodMonitor", "PodMonitor", "PrometheusRule"]),
-    ] {
-        let kinds = kinds.iter().map(|kind| format!(",{group}/{kind}")).collect::<String>();
-        let versions = format!("{group}{kinds}");
-        let arguments = ["template", "quorate", CHART, "--skip-tests", "--api-versions", &versions];
-        let rendered = objects(&cluster::run("helm", &arguments, "").await?)?;
-        let of_monitoring = ["ConfigMap", "PodMonitor", "PrometheusRule"];
-        let found = rendered.iter().filter_map(|object| object["kind"].as_str());
-        let found: Vec<&str> = found.filter(|kind| of_monitoring.contains(kind)).collect();
-        ensure!(found == expected, "with {versions}: {found:?} instead of {expected:?}");
-    }
-    Ok(())
-}
-
-/// Parses the objects of a file, and sorts them by kind and name.
-pub fn objects(yaml: &str) -> anyhow::Result<Vec<Value>> {
-    let documents = serde_yaml::Deserializer::from_str(yaml).map(Value::deserialize);
-    let mut objects = documents.collect::<Result<Vec<Value>, _>>().context("cannot read YAML")?;
-    objects.retain(|object| !object.is_null());
-    objects.sort_by_key(|object| (object["kind"].to_string(), object["metadata"]["name"].to_string()));
-    Ok(objects)
 }
 
 async fn serve_by_plain_manifests(namespace: &str, plain: &str) -> anyhow::Result<()> {

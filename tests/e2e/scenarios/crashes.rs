@@ -1,4 +1,4 @@
-//! E-08: the operator is killed after its n-th write, for every n of a scale-up and of an upgrade. Another operator
+//! The operator is killed after its n-th write, for every n of a scale-up and of an upgrade. Another operator
 //! completes the change, with the same result as without a crash.
 //!
 //! Invariants:

@@ -36,7 +36,7 @@ const EXCLUDED_FIELDS: [&str; 12] = [
     "tickTime",
 ];
 
-/// E-12: settings that servers can change at runtime reach them without a restart.
+/// Settings that servers can change at runtime reach them without a restart.
 pub async fn live_settings(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
     settled(namespace, READY_TIMEOUT).await?;
@@ -68,7 +68,7 @@ async fn restarts(namespace: &str) -> anyhow::Result<Vec<Value>> {
     Ok(pods(namespace).await?.iter().map(restarts).collect())
 }
 
-/// E-34: `kubectl diff` with the applied manifest shows no difference, and the operator does not change another manager's
+/// `kubectl diff` with the applied manifest shows no difference, and the operator does not change another manager's
 /// fields.
 pub async fn no_drift(namespace: &str) -> anyhow::Result<()> {
     let root = env!("CARGO_MANIFEST_DIR");
@@ -97,7 +97,7 @@ pub async fn no_drift(namespace: &str) -> anyhow::Result<()> {
         .map(drop)
 }
 
-/// E-37: random fields get random values. Whatever the API server accepts, the valid spec that follows is reached.
+/// Random fields get random values. Whatever the API server accepts, the valid spec that follows is reached.
 pub async fn random_edits(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let base = format!("{{replicas: 3, {DEFAULT_STORAGE}}}");
     ensemble(namespace, &base).await?;

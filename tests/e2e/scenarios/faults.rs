@@ -65,7 +65,7 @@ pub async fn shared_node(namespace: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// E-07: the memory limit from a LimitRange is enough for an empty tree only. Without `refuseGrowth` the members are
+/// The memory limit from a LimitRange is enough for an empty tree only. Without `refuseGrowth` the members are
 /// OOM-killed, as status and events say, until `resources` is corrected.
 pub async fn out_of_memory(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let range = "apiVersion: v1\nkind: LimitRange\nmetadata: {name: small}\n\
@@ -162,7 +162,7 @@ fn oom_killed(pods: &[Value]) -> usize {
     pods.iter().filter(is_oom_killed).count()
 }
 
-/// E-26: an ensemble and a namespace are deleted while no operator runs. PVCs are kept or deleted as `retention` says.
+/// An ensemble and a namespace are deleted while no operator runs. PVCs are kept or deleted as `retention` says.
 pub async fn deletion(namespace: &str) -> anyhow::Result<()> {
     ensemble(namespace, "{replicas: 3, storage: {data: {size: 1Gi}}}").await?;
     wait(namespace, "ens/main", "condition=Ready", READY_TIMEOUT).await?;
@@ -203,7 +203,7 @@ async fn delete_both(namespace: &str, other: &str) -> anyhow::Result<()> {
     cluster::delete_namespace(other, Duration::from_secs(60)).await.map(drop)
 }
 
-/// E-29: the namespace enforces the `restricted` Pod Security Standard, and the image has an arbitrary user id.
+/// The namespace enforces the `restricted` Pod Security Standard, and the image has an arbitrary user id.
 pub async fn restricted(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let level = "pod-security.kubernetes.io/enforce=restricted";
     kubectl(namespace, &["label", "namespace", namespace, level]).await?;

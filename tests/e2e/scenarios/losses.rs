@@ -23,7 +23,7 @@ const DNS_OUTAGE: Duration = Duration::from_secs(120);
 /// The node that routes this machine's traffic to the cluster's Services. It must not lose power.
 pub const GATEWAY: &str = "node-1";
 
-/// E-13: a member whose volume was wiped synchronizes with the others. After two volumes were wiped at once, the remaining
+/// A member whose volume was wiped synchronizes with the others. After two volumes were wiped at once, the remaining
 /// member leads with its data.
 pub async fn wiped_disks(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
@@ -67,7 +67,7 @@ async fn wipe(namespace: &str, names: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// E-15: all servers are killed at once while DNS is down.
+/// All servers are killed at once while DNS is down.
 pub async fn all_at_once(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
     wait(namespace, "ens/main", "condition=Ready", READY_TIMEOUT).await?;

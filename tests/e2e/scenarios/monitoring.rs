@@ -4,7 +4,7 @@
 //! * Prometheus scrapes the targets that the chart's PodMonitors select, and evaluates the chart's alerts;
 //! * at the end the operator runs without monitors, as for all other scenarios, even after a failure.
 //!
-//! See also: the time limits of alerts (`tests/monitoring`).
+//! See also: the time limits of alerts (`tests/charts/monitoring`).
 
 use std::path::Path;
 use std::process::Stdio;
@@ -30,7 +30,7 @@ const PROMETHEUS: &str = "127.0.0.1:19090";
 /// The Prometheus operator's kinds that the chart uses.
 const KINDS: [(&str, &str); 2] = [("PodMonitor", "podmonitors"), ("PrometheusRule", "prometheusrules")];
 
-/// E-33: the first steps take less than two minutes, no panel of the dashboard is empty, and a lost quorum raises an alert.
+/// The first steps take less than two minutes, no panel of the dashboard is empty, and a lost quorum raises an alert.
 pub async fn first_steps(namespace: &str, report: &Report) -> anyhow::Result<()> {
     for (kind, plural) in KINDS {
         cluster::apply("default", &crd(kind, plural).to_string()).await?;

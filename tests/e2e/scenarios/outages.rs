@@ -35,7 +35,7 @@ const NODE_LOST_TIMEOUT: Duration = Duration::from_secs(420);
 /// Storage whose volumes can be attached to any node.
 const NETWORK_STORAGE: &str = "storage: {data: {size: 1Gi, storageClassName: network}}";
 
-/// E-09: the active operator is frozen and the standby takes over. Once the first one continues, it notices that and exits.
+/// The active operator is frozen and the standby takes over. Once the first one continues, it notices that and exits.
 pub async fn frozen_operator(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensemble(namespace, &format!("{{replicas: 1, {DEFAULT_STORAGE}}}")).await?;
     settled(namespace, READY_TIMEOUT).await?;
@@ -71,7 +71,7 @@ async fn lease_holder() -> anyhow::Result<String> {
     Ok(lease["spec"]["holderIdentity"].as_str().context("the lease has no holder")?.to_owned())
 }
 
-/// E-16: every pod gets a new IP address. Its peers reach it within seconds, and clients keep their sessions.
+/// Every pod gets a new IP address. Its peers reach it within seconds, and clients keep their sessions.
 pub async fn new_addresses(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
     settled(namespace, READY_TIMEOUT).await?;
@@ -108,7 +108,7 @@ async fn member_report(namespace: &str, pod: &Value) -> anyhow::Result<Value> {
     Ok(serde_json::from_str(&kubectl(namespace, &["get", "--raw", &path]).await?)?)
 }
 
-/// E-21: a leader that is isolated from both followers steps down, and there are never two leaders.
+/// A leader that is isolated from both followers steps down, and there are never two leaders.
 pub async fn isolated_leader(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
     settled(namespace, READY_TIMEOUT).await?;
@@ -136,7 +136,7 @@ pub async fn isolated_leader(namespace: &str, report: &Report) -> anyhow::Result
     report.check_clients(Disruption::Silence, &checker.end().await?)
 }
 
-/// E-22: every node is drained, one after the other, including the leader's.
+/// Every node is drained, one after the other, including the leader's.
 pub async fn drained(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensemble(namespace, &format!("{{replicas: 3, {NETWORK_STORAGE}}}")).await?;
     settled(namespace, READY_TIMEOUT).await?;
@@ -152,7 +152,7 @@ pub async fn drained(namespace: &str, report: &Report) -> anyhow::Result<()> {
     report.check_clients(Disruption::Restarts, &checker.end().await?)
 }
 
-/// E-23: a node is lost for good. The status has the command that moves its member to another node.
+/// A node is lost for good. The status has the command that moves its member to another node.
 pub async fn node_lost(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensemble(namespace, &format!("{{replicas: 3, {NETWORK_STORAGE}}}")).await?;
     settled(namespace, READY_TIMEOUT).await?;
@@ -188,7 +188,7 @@ async fn run_suggested_command(namespace: &str, node: &str, report: &Report) -> 
     Ok(())
 }
 
-/// E-31: the API server is down for a minute during a rollout, which then continues.
+/// The API server is down for a minute during a rollout, which then continues.
 pub async fn api_outage(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
     settled(namespace, READY_TIMEOUT).await?;

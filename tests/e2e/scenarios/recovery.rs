@@ -1,4 +1,4 @@
-//! E-20: two of three members are lost with their nodes and disks, and the ensemble continues with the third.
+//! Two of three members are lost with their nodes and disks, and the ensemble continues with the third.
 //!
 //! Invariants:
 //! * the nodes run again afterwards, also if the scenario fails.

@@ -22,7 +22,7 @@ use crate::support::report::{Disruption, Report};
 /// Long enough for several reconciles.
 const SEVERAL_RECONCILES: Duration = Duration::from_secs(15);
 
-/// E-10: a rolling upgrade with the leader at each ordinal. The two images differ only in their tag.
+/// A rolling upgrade with the leader at each ordinal. The two images differ only in their tag.
 pub async fn upgrade(namespace: &str, coverage: Coverage, report: &Report) -> anyhow::Result<()> {
     let runs: &[(&str, &[&str])] = match coverage {
         Coverage::Short => &[(DEFAULT_STORAGE, &["main-2"])],
@@ -103,7 +103,7 @@ pub async fn transfer_leadership(namespace: &str, pod: &str) -> anyhow::Result<(
         .map(drop)
 }
 
-/// E-11: the rollout of an image that crash-loops stops after one pod, and other pods are recreated with the stable template.
+/// The rollout of an image that crash-loops stops after one pod, and other pods are recreated with the stable template.
 pub async fn broken_image(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
     wait(namespace, "ens/main", "condition=Ready", READY_TIMEOUT).await?;

@@ -1,4 +1,4 @@
-//! E-35: the validation rules of the CRD, with one invalid object for each.
+//! The validation rules of the CRD, with one invalid object for each.
 //!
 //! Invariants:
 //! * every rule of the CRD is tested.
@@ -72,7 +72,7 @@ pub async fn every_rule(namespace: &str) -> anyhow::Result<()> {
         tested.insert(rule);
     }
     shrink(namespace).await?;
-    // The scenario E-32-secured has members that follow.
+    // The scenario `move-secured` has members that follow.
     tested.extend(["R20", "R47"]);
     let missing: Vec<&str> = RULES.iter().map(|rule| rule.id).filter(|id| !tested.contains(id)).collect();
     ensure!(missing.is_empty(), "rules without a test: {missing:?}");

@@ -36,7 +36,7 @@ pub fn shell_pod_template(name: &str, command: &[&str], restarts: &str) -> Value
     })
 }
 
-/// E-36: sidecars serve a Job and a Deployment, and end with them. A pod that uses the sidecar's port is rejected.
+/// Sidecars serve a Job and a Deployment, and end with them. A pod that uses the sidecar's port is rejected.
 pub async fn injected(namespace: &str, report: &Report) -> anyhow::Result<()> {
     kubectl(namespace, &["label", "namespace", namespace, "pod-security.kubernetes.io/enforce=restricted"])
         .await?;

@@ -21,7 +21,7 @@ use crate::support::checker::Checker;
 use crate::support::cluster::{self, ensemble, json, kubectl, patch, pods, settled, until, wait};
 use crate::support::report::{Disruption, Report};
 
-/// E-01: a single manifest creates an ensemble. Once it has settled, nothing more is written.
+/// A single manifest creates an ensemble. Once it has settled, nothing more is written.
 pub async fn create(namespace: &str, coverage: Coverage, report: &Report) -> anyhow::Result<()> {
     // `span` is how long the objects of a settled ensemble must stay unchanged.
     let (sizes, span) = match coverage {
@@ -103,7 +103,7 @@ async fn wait_for_voters(namespace: &str, count: u32) -> anyhow::Result<()> {
     settled(namespace, CHANGE_TIMEOUT).await.map(drop)
 }
 
-/// E-02: the ensemble is scaled from 3 to 5 members. Both join as observers first, and get their votes at the same time.
+/// The ensemble is scaled from 3 to 5 members. Both join as observers first, and get their votes at the same time.
 pub async fn scale_up(namespace: &str, coverage: Coverage, report: &Report) -> anyhow::Result<()> {
     let storages: &[&str] = match coverage {
         Coverage::Short => &[DEFAULT_STORAGE],
@@ -128,7 +128,7 @@ pub async fn scale_up(namespace: &str, coverage: Coverage, report: &Report) -> a
     Ok(())
 }
 
-/// E-04: the ensemble is scaled from 5 to 3 members, and the leader is removed.
+/// The ensemble is scaled from 5 to 3 members, and the leader is removed.
 pub async fn scale_down_with_leader(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensemble(namespace, &format!("{{replicas: 5, {DEFAULT_STORAGE}}}")).await?;
     wait(namespace, "ens/main", "condition=Ready", READY_TIMEOUT).await?;
@@ -143,7 +143,7 @@ pub async fn scale_down_with_leader(namespace: &str, report: &Report) -> anyhow:
     Ok(())
 }
 
-/// E-05: the ensemble is scaled from 3 to 1 and back to 3 members. The PVCs of removed members are kept, and these members must
+/// The ensemble is scaled from 3 to 1 and back to 3 members. The PVCs of removed members are kept, and these members must
 /// not form a quorum of their own when they come back.
 pub async fn scale_down_and_up(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
@@ -162,7 +162,7 @@ pub async fn scale_down_and_up(namespace: &str, report: &Report) -> anyhow::Resu
     Ok(())
 }
 
-/// E-40: the ensemble is hibernated, and resumed with 3 and then with 5 members. Neither deletes a PVC, even if `whenScaled` is
+/// The ensemble is hibernated, and resumed with 3 and then with 5 members. Neither deletes a PVC, even if `whenScaled` is
 /// `Delete`.
 pub async fn hibernate(namespace: &str, report: &Report) -> anyhow::Result<()> {
     for (retention, size) in [("{}", 3), ("{whenScaled: Delete}", 5)] {

@@ -22,7 +22,7 @@ use crate::support::report::{Disruption, Report};
 /// How long a CA rotation is observed to wait for a frozen member.
 const OBSERVATION_TIME: Duration = Duration::from_secs(15);
 
-/// E-24: TLS is enabled and disabled again while clients write.
+/// TLS is enabled and disabled again while clients write.
 pub async fn enabled_and_disabled(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensemble(
         namespace,
@@ -55,7 +55,7 @@ pub async fn enabled_and_disabled(namespace: &str, report: &Report) -> anyhow::R
     report.check_clients(Disruption::Restarts, &checker.end().await?)
 }
 
-/// E-25: certificates with a lifetime of ten minutes are renewed after thirty seconds. A CA rotation waits for every member.
+/// Certificates with a lifetime of ten minutes are renewed after thirty seconds. A CA rotation waits for every member.
 pub async fn renewals(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let tls = "tls: {certificateLifetime: 10m, renewBefore: 9m30s, caOverlap: 5s}";
     ensemble(namespace, &format!("{{replicas: 3, {tls}, {DEFAULT_STORAGE}}}")).await?;

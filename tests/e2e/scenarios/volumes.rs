@@ -21,7 +21,7 @@ use crate::support::report::{Disruption, Report};
 const LIMITED_STORAGE: &str = "storage: {data: {size: 300Mi, storageClassName: limited}, \
                        dataLog: {size: 300Mi, storageClassName: limited}}";
 
-/// E-06: an ensemble that is recreated under its name has its data, if its identity Secret exists. Without the Secret, the
+/// An ensemble that is recreated under its name has its data, if its identity Secret exists. Without the Secret, the
 /// status reports foreign volumes until the Secret is restored.
 pub async fn recreated(namespace: &str) -> anyhow::Result<()> {
     let spec = format!("{{replicas: 3, {DEFAULT_STORAGE}}}");
@@ -63,7 +63,7 @@ async fn has_data(namespace: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// E-17: volumes are expanded while clients write. If the StorageClass does not allow it, the status says so, and setting the
+/// Volumes are expanded while clients write. If the StorageClass does not allow it, the status says so, and setting the
 /// old size again resolves that.
 pub async fn expanded(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensemble(namespace, &format!("{{replicas: 3, {LIMITED_STORAGE}}}")).await?;
@@ -150,7 +150,7 @@ pub async fn separate_log(namespace: &str, report: &Report) -> anyhow::Result<()
     report.check_clients(Disruption::Restarts, &checker.end().await?)
 }
 
-/// E-18: an ensemble with full volumes serves reads, says why it is not Ready, and completes a rollout. After its volumes are
+/// An ensemble with full volumes serves reads, says why it is not Ready, and completes a rollout. After its volumes are
 /// expanded it serves writes, and has every acknowledged one.
 pub async fn full_volumes(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let storage = "storage: {data: {size: 300Mi, storageClassName: limited}}";

@@ -4,20 +4,19 @@
 //! Invariants:
 //! * clients write all the time.
 //!
-//! See also: the values of the chart (`zookeeper_values`), failures (`zookeeper_failures`), the same changes by the operator (`sizes`, `rollouts`).
+//! See also: the values of the chart (`tests/charts`), failures (`zookeeper_failures`), the same changes by the operator (`sizes`, `rollouts`).
 
 use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use tokio::time::interval;
+use tokio::time::sleep;
 
 use crate::scenarios::{CHANGE_TIMEOUT, READY_TIMEOUT, ROLLOUT_TIMEOUT};
 use crate::support::checker::{Checker, connect};
 use crate::support::cluster::{POLL_INTERVAL, apply, client_address, json, kubectl, run, wait};
 use crate::support::report::{Disruption, Report};
-use crate::zookeeper_values;
 
 pub const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/charts/zookeeper");
 /// Apache ZooKeeper in the layout of Bitnami's chart.
@@ -39,8 +38,6 @@ const PINNED_IMAGE: &str = r#"{
 
 /// The chart as a dependency of an application's chart, with TLS: 1, 3, 5, 3, 1 and 3 members, the last with their old disks.
 pub async fn scaled(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    zookeeper_values::check_examples().await?;
-    zookeeper_values::check_each_value().await?;
     let shop = umbrella_chart().await?;
     let install = ["install", "shop", &shop, "-n", namespace, "-f", "-", "--render-subchart-notes"];
     let notes = run("helm", &install, APPLICATION_VALUES).await?;
@@ -151,7 +148,6 @@ async fn wait_for_ready_pods(namespace: &str, name: &str, members: usize) -> any
 /// Waits until a StatefulSet has this number of ready pods, and its ensemble as many voters.
 pub async fn wait_for_members(namespace: &str, name: &str, members: usize) -> anyhow::Result<()> {
     let (address, started) = (client_address(namespace, name).await?, Instant::now());
-    let mut ticks = interval(POLL_INTERVAL);
     loop {
         wait_for_ready_pods(namespace, name, members).await?;
         let voters = voters(&address).await;
@@ -162,7 +158,7 @@ pub async fn wait_for_members(namespace: &str, name: &str, members: usize) -> an
             started.elapsed() < CHANGE_TIMEOUT,
             "the ensemble has {voters:?} voters instead of {members}"
         );
-        ticks.tick().await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -1,11 +1,11 @@
 //! Scenarios of `charts/zookeeper` in which upgrades fail, are rolled back or refused, and in which the quorum is lost.
 //!
-//! See also: upgrades that succeed (`zookeeper_chart`), values that fail without a cluster (`zookeeper_values`).
+//! See also: upgrades that succeed (`zookeeper_chart`), values that fail without a cluster (`tests/charts`).
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use tokio::time::interval;
+use tokio::time::sleep;
 
 use crate::scenarios::CHANGE_TIMEOUT;
 use crate::scenarios::zookeeper_chart::{APACHE_CHART, CHART, upgrade, voters, wait_for_members};
@@ -40,10 +40,10 @@ pub async fn rolled_back(namespace: &str, report: &Report) -> anyhow::Result<()>
     // Without --atomic the ConfigMap keeps one member, but the pods stay.
     expect_refusal(namespace, "zk", &[REFUSED, "--atomic"], "rolled back").await?;
     expect_refusal(namespace, "zk", &[REFUSED], "cannot patch").await?;
-    let (refused, mut ticks) = (Instant::now(), interval(POLL_INTERVAL));
+    let refused = Instant::now();
     while refused.elapsed() < CONFIG_MAP_DELAY {
         ensure!(voters(&address).await? == 3, "members have left, although the StatefulSet was refused");
-        ticks.tick().await;
+        sleep(POLL_INTERVAL).await;
     }
     kubectl(namespace, &["delete", "pod/zk-zookeeper-2"]).await?;
     expect(3, "refused upgrades, and a restart").await?;
@@ -210,7 +210,6 @@ async fn restart_all(namespace: &str) -> anyhow::Result<()> {
 async fn wait_for_readiness_reply(namespace: &str, pod: &str, reason: &str) -> anyhow::Result<()> {
     let (path, started) =
         (format!("/api/v1/namespaces/{namespace}/pods/{pod}:8080/proxy/readyz"), Instant::now());
-    let mut ticks = interval(POLL_INTERVAL);
     loop {
         // kubectl prints the body of an error only in its log.
         let reply = kubectl(namespace, &["get", "--raw", &path, "-v=8"]).await;
@@ -218,6 +217,6 @@ async fn wait_for_readiness_reply(namespace: &str, pod: &str, reason: &str) -> a
             return Ok(());
         }
         ensure!(started.elapsed() < CHANGE_TIMEOUT, "{pod} does not say {reason:?}: {reply:?}");
-        ticks.tick().await;
+        sleep(POLL_INTERVAL).await;
     }
 }

@@ -14,7 +14,7 @@ use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, interval, sleep};
 
 /// Interval of polling for conditions that no watch reports.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -43,16 +43,15 @@ pub async fn kubectl(namespace: &str, arguments: &[&str]) -> anyhow::Result<Stri
     run("kubectl", &[&["--namespace", namespace], arguments].concat(), "").await
 }
 
-/// Runs `tests/kube/kube`, which stops, freezes and resumes nodes and parts of the control plane.
+/// Runs `tests/e2e/cluster/kube`, which stops, freezes and resumes nodes and parts of the control plane.
 pub async fn kube(arguments: &[&str]) -> anyhow::Result<String> {
-    run(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kube/kube"), arguments, "").await
+    run(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/cluster/kube"), arguments, "").await
 }
 
 /// Returns once the cluster's network interface is gone.
 pub async fn removed() {
-    let mut ticks = interval(POLL_INTERVAL);
     while std::path::Path::new("/sys/class/net/qkube").exists() {
-        ticks.tick().await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -131,14 +130,12 @@ where
     F: Future<Output = anyhow::Result<Option<T>>>,
 {
     let end = Instant::now() + limit;
-    let mut ticks = interval(POLL_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        ticks.tick().await;
         if let Some(value) = probe().await? {
             return Ok(value);
         }
         ensure!(Instant::now() < end, "timed out after {limit:?} waiting until {what}");
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -1,37 +1,38 @@
-#!/usr/bin/env python3
-"""moving NAMESPACE SCENARIO: moves an application of kazoo clients to a CoordinationEnsemble, as docs/kubernetes/migration.md does.
+"""moving.py NAMESPACE SCENARIO: moves an application of kazoo clients to a CoordinationEnsemble, as docs/kubernetes/migration.md does.
 
   chart      from Apache ZooKeeper in the layout of Bitnami's chart: without a reconfig, and with one
   outside    from Apache ZooKeeper on this machine, by an exchange; back to it; and from there without a reconfig
   forced     from Quorate in another namespace, which stops without warning
   secured    to members that require TLS and SASL, after an early removal of `bootstrap.follow`
 
-`tests/e2e/scenarios/standbys.rs` runs it on the cluster. Prints the longest write of each promotion.
+`tests/e2e/scenarios/standbys.rs` runs it with `tests/system/run --python`. Prints the longest write of each promotion.
 """
+import contextlib
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
 import time
 
-HERE = os.path.dirname(os.path.realpath(__file__))
-sys.path.insert(0, os.path.join(HERE, "../conformance"))
+from system.apache.application import Application
+from system.kit.client import srvr
+from system.kit.clock import until
+from system.kit.ensemble import OPEN
+from system.kit.programs import OUTPUT, QUORATE, TESTS, Product
 
-import kit  # noqa: E402
-
-kit.in_venv()
-
-from application import Application, exit_after  # noqa: E402
-
+HERE = str(TESTS / "e2e")
 NAMESPACE = sys.argv[1]
-KUBE = os.path.join(HERE, "../kube/kube")
+KUBE = os.path.join(HERE, "cluster/kube")
 # This machine, as the cluster sees it.
 HOST = "10.213.0.254"
 # The longest time that a write may take, in seconds, while other scenarios load the machine.
 PROMOTION_LIMIT, EXCHANGE_LIMIT, FORCE_LIMIT = 4, 10, 30
 WITHOUT_TLS = {"tls": {"quorum": "Disabled"}}
+# Stops the clients and the servers on this machine at the end.
+cleanup = contextlib.ExitStack()
 
 
 def run(*command, text=None, status=0):
@@ -45,7 +46,7 @@ def kubectl(*arguments, namespace=NAMESPACE, text=None):
 
 
 def plugin(*arguments, status=0):
-    return run(kit.binary(), "kubectl", "--namespace", NAMESPACE, *arguments, status=status)
+    return run(QUORATE, "kubectl", "--namespace", NAMESPACE, *arguments, status=status)
 
 
 def wait(name, condition, namespace=NAMESPACE):
@@ -70,8 +71,8 @@ def follow(name, source, offset=100, **spec):
         wait(name, condition)
     kubectl("wait", "pods", "-l", "quorate.dev/ensemble=" + name, "--for=condition=Ready", "--timeout=180s")
     # The cluster's DNS may not know the new pods yet.
-    check = [kit.binary(), "kubectl", "--namespace", NAMESPACE, "promote", name, "--dry-run", "--abandon-clients"]
-    kit.until("the members reach each other", 60, lambda: subprocess.run(check, capture_output=True).returncode == 0)
+    check = [QUORATE, "kubectl", "--namespace", NAMESPACE, "promote", name, "--dry-run", "--abandon-clients"]
+    until("the members reach each other", lambda: subprocess.run(check, capture_output=True).returncode == 0, 60)
     return address(name + "-client")
 
 
@@ -106,7 +107,7 @@ def install_chart(release, *values):
 
 def chart():
     source, old = install_chart("zk")
-    with open(os.path.join(kit.ROOT, "docs/kubernetes/migration.md")) as page:
+    with open(TESTS.parent / "docs/kubernetes/migration.md") as page:
         extend_policy = re.search(r"```sh\n(kubectl patch networkpolicy.*?)```", page.read(), re.DOTALL).group(1)
     extend_policy = extend_policy.replace("--namespace old", "--namespace " + NAMESPACE)
 
@@ -116,7 +117,7 @@ def chart():
     rules = json.loads(kubectl("get", "networkpolicy/zk-zookeeper", "-o", "json"))["spec"]["ingress"]
     assert len(rules) > 1 and "quorate.dev/ensemble" in json.dumps(rules[-1]), rules
 
-    application = Application(old)
+    application = cleanup.enter_context(Application(old))
     new = follow("main", source)
     application.move(new, "ab")
     refused = plugin("promote", "main", "--stop", "statefulset/zk-zookeeper", status=1)
@@ -141,7 +142,7 @@ def chart():
     kubectl("delete", "ens/main")
 
     source, old = install_chart("other", "--set", "reconfigEnabled=true")
-    application = Application(old)
+    application = cleanup.enter_context(Application(old))
     new = follow("second", source, **WITHOUT_TLS)
     application.move(new, "ab")
     stop = exchange("second", application).strip().splitlines()[-1].strip()
@@ -156,11 +157,12 @@ def chart():
 class Machines:
     """Servers of Apache ZooKeeper outside of the cluster. Each has ports of its own, since they have one address."""
 
-    def __init__(self, ids):
-        self.servers = kit.Servers("outside", {i: ("zookeeper", self.clients([i])) for i in ids})
-        self.hosts_file = os.path.join(self.servers.dir, "hosts")
-        # They resolve the names of the members from this file, which Java reads again for each name.
-        os.environ["CONF_JVM"] = "-Djdk.net.hosts.file=%s -Dsun.net.inetaddr.negative.ttl=0" % self.hosts_file
+    def __init__(self):
+        self.directory, self.running = OUTPUT / "logs" / NAMESPACE, {}
+        shutil.rmtree(self.directory, ignore_errors=True)
+        self.directory.mkdir(parents=True)
+        self.hosts_file = self.directory / "hosts"
+        cleanup.callback(self.kill_all)
         self.publish(None)
 
     def clients(self, ids):
@@ -174,12 +176,27 @@ class Machines:
 
     def start(self, ids, lines):
         settings = "tickTime=2000\ninitLimit=10\nsyncLimit=5\nreconfigEnabled=true\nstandaloneEnabled=false\nadmin.enableServer=false"
+        digest = "DigestAuthenticationProvider.superDigest"
+        # They resolve the names of the members from this file, which Java reads again for each name.
+        options = [f"-Djdk.net.hosts.file={self.hosts_file}", "-Dsun.net.inetaddr.negative.ttl=0"]
         for i in ids:
-            folder = "%s/%d" % (self.servers.dir, i)
-            with open(folder + "/zoo.cfg", "w") as file:
-                file.write("\n".join([settings, kit.SUPER, "dataDir=%s/data" % folder, *lines(i), ""]))
-            self.servers.start(i)
-        self.servers.serve(ids)
+            data, config = self.directory / f"{i}/data", self.directory / f"{i}/zoo.cfg"
+            data.mkdir(parents=True)
+            (data / "myid").write_text(f"{i}\n")
+            config.write_text("\n".join([settings, f"{digest}={OPEN[digest]}", f"dataDir={data}", *lines(i), ""]))
+            with open(config.with_name("log"), "w") as log:
+                command = Product.ZOOKEEPER.server_command(config, *options)
+                self.running[i] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        for i in ids:
+            until(f"server {i} serves", lambda: self.mode(i), 60)
+
+    def mode(self, i):
+        return srvr(self.clients([i]))[0]
+
+    def kill_all(self):
+        for process in self.running.values():
+            process.kill()
+            process.wait()
 
     def publish(self, name):
         """Makes the names of an ensemble's members known to the servers."""
@@ -193,36 +210,32 @@ class Machines:
 
 def outside():
     first, second = (1, 2, 3), (11, 12, 13)
-    machines = Machines(first + second)
-    try:
-        machines.start(first, lambda _: machines.lines(first))
-        application = Application(machines.clients(first))
-        new = follow("main", machines.source(first), **WITHOUT_TLS)
-        machines.publish("main")
-        application.move(new, "ab")
-        exchange("main", application)
-        application.move(new, "c")
-        for i in first:
-            machines.servers.kill(i)
+    machines = Machines()
+    machines.start(first, lambda _: machines.lines(first))
+    application = cleanup.enter_context(Application(machines.clients(first)))
+    new = follow("main", machines.source(first), **WITHOUT_TLS)
+    machines.publish("main")
+    application.move(new, "ab")
+    exchange("main", application)
+    application.move(new, "c")
+    machines.kill_all()
 
-        kubectl("annotate", "ens/main", "quorate.dev/paused=true")
-        members = [line for line in plugin("shell", "main", "config").splitlines() if line.startswith("server.")]
-        machines.start(second, lambda i: members + machines.lines([i]))
-        password = kubectl("get", "secret/main-identity", "-o", "go-template={{.data.superPassword | base64decode}}")
-        application.check()
-        back = ["-e", "addauth digest super:" + password, "-e", "reconfig -members " + ",".join(machines.lines(second))]
-        subprocess.run([kit.binary(), "kubectl", "--namespace", NAMESPACE, "shell", "main", *back], capture_output=True)
-        kit.until("a server outside leads", 60, lambda: machines.servers.leader() in second)
-        application.check_pause("exchange back", EXCHANGE_LIMIT)
-        application.move(machines.clients(second))
-        kubectl("delete", "ens/main")
+    kubectl("annotate", "ens/main", "quorate.dev/paused=true")
+    members = [line for line in plugin("shell", "main", "config").splitlines() if line.startswith("server.")]
+    machines.start(second, lambda i: members + machines.lines([i]))
+    password = kubectl("get", "secret/main-identity", "-o", "go-template={{.data.superPassword | base64decode}}")
+    application.check()
+    back = ["-e", "addauth digest super:" + password, "-e", "reconfig -members " + ",".join(machines.lines(second))]
+    subprocess.run([QUORATE, "kubectl", "--namespace", NAMESPACE, "shell", "main", *back], capture_output=True)
+    until("a server outside leads", lambda: any(machines.mode(i) == "leader" for i in second), 60)
+    application.check_pause("exchange back", EXCHANGE_LIMIT)
+    application.move(machines.clients(second))
+    kubectl("delete", "ens/main")
 
-        application.move(follow("second", machines.source(second), offset=120))
-        promote("second", application)
-        machines.servers.kill_all()
-        application.check()
-    finally:
-        machines.servers.kill_all()
+    application.move(follow("second", machines.source(second), offset=120))
+    promote("second", application)
+    machines.kill_all()
+    application.check()
 
 
 def forced():
@@ -230,7 +243,7 @@ def forced():
     kubectl("create", "namespace", other)
     create("main", WITHOUT_TLS, namespace=other)
     wait("main", "Ready", namespace=other)
-    application = Application(follow("main", {"servers": ["main-%d.main-peers.%s:2888" % (i, other) for i in range(3)]}))
+    application = cleanup.enter_context(Application(follow("main", {"servers": ["main-%d.main-peers.%s:2888" % (i, other) for i in range(3)]})))
     application.check()
     assert "still connected" in plugin("promote", "main", "--force", status=1)
     kubectl("annotate", "ens/main", "quorate.dev/paused=true", namespace=other)
@@ -273,4 +286,5 @@ def secured():
 
 
 if __name__ == "__main__":
-    exit_after({"chart": chart, "outside": outside, "forced": forced, "secured": secured}[sys.argv[2]])
+    with cleanup:
+        {"chart": chart, "outside": outside, "forced": forced, "secured": secured}[sys.argv[2]]()
