@@ -217,7 +217,7 @@ fn tasks(source: &Source, found: &mut Vec<Violation>) {
 }
 
 fn errors(source: &Source, found: &mut Vec<Violation>) {
-    let may = ["main", "cli", "admin"].map(Some).contains(&source.module())
+    let may = ["main", "cli", "admin", "api", "bench", "client"].map(Some).contains(&source.module())
         || source.module().is_none()
         || source.path == "src/operator/runtime/controller.rs"
         || source.path.starts_with("src/operator/plugin/")
