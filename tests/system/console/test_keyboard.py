@@ -1,7 +1,15 @@
-"""What a user does with the console, by keyboard alone. Each case gets a browser, a world, and the address of a console."""
-import kit
-from browser import BACKSPACE, CONTROL, DOWN, END, ENTER, ESCAPE, LEFT, RIGHT, TAB, UP, WAIT_SECONDS
-from world import HOSTILE_NAME, LARGE_NUMBER
+"""What a user does with the console, by keyboard alone."""
+
+import pytest
+
+from system.console.browser import BACKSPACE, CONTROL, DOWN, END, ENTER, ESCAPE, LEFT, RIGHT, TAB, UP
+from system.console.world import HOSTILE_NAME, LARGE_NUMBER
+from system.kit.clock import until
+from system.kit.programs import Product
+
+pytestmark = pytest.mark.ci
+
+both_products = pytest.mark.parametrize("product", [Product.QUORATE, Product.ZOOKEEPER])
 
 CURSOR = "#rows [aria-selected=true]"
 PANEL = "#node-panel[aria-busy=false]"
@@ -13,29 +21,36 @@ def go_to(browser, path):
     browser.expect(CURSOR, path.rsplit("/", 1)[1])
 
 
-def members_and_charts(browser, world, url):
+@both_products
+def test_members_and_charts(browser, world, url):
     browser.open(url)
     browser.expect("#verdict", "Healthy")
-    browser.expect("#member-table", "serves", str(world.port))
-    browser.until("[...document.querySelectorAll('.legend b')].filter(one => /\\d/.test(one.textContent)).length === 4")
+    browser.expect("#member-table", "serves", str(world.server.port))
+    browser.until(
+        "[...document.querySelectorAll('.legend b')].filter(one => /\\d/.test(one.textContent)).length === 4"
+    )
     browser.until("document.querySelector('#rate path.writes').getAttribute('d') !== ''")
 
 
-def tree_and_formats(browser, world, url):
+@both_products
+def test_tree_and_formats(browser, world, url):
+    world.fill_queue()
     browser.open(url)
     browser.press("2")
     browser.expect("#rows", "app", "queue", "12,000", "47 KiB")
     browser.press(DOWN, RIGHT)
     browser.expect("#rows", "heartbeat")
     browser.press(RIGHT)
-    browser.expect(PANEL, "threads=4", "world:anyone", "create, delete, read, write, admin", "data 0, children 0")
+    browser.expect(
+        PANEL, "threads=4", "world:anyone", "create, delete, read, write, admin", "data 0, children 0"
+    )
     browser.press(DOWN, DOWN)
     browser.expect("#data", "fa fb fc fd fe ff 00 61 62 63")
     browser.press(LEFT, LEFT)
     browser.expect("#rows", "app", without="heartbeat")
 
     go_to(browser, "/kafka/brokers/ids/1")
-    browser.expect(PANEL, '\n  "epoch": %s,\n' % LARGE_NUMBER, world.session)
+    browser.expect(PANEL, f'\n  "epoch": {LARGE_NUMBER},\n', world.session)
     browser.press("f")
     browser.expect("#data", "7b 22 68 6f")
     browser.press("f")
@@ -46,12 +61,14 @@ def tree_and_formats(browser, world, url):
     browser.expect(PANEL, "3 nodes with 3.8 KiB", "orders", "2.9 KiB")
 
 
-def large_parent_is_paged_and_filtered(browser, world, url):
+@both_products
+def test_large_parent_is_paged_and_filtered(browser, world, url):
+    world.fill_queue()
     browser.open(url + "#tree/queue/job-07777")
     browser.expect(CURSOR, "job-07777")
     go_to(browser, "/app")
     go_to(browser, "/queue/job-07777")
-    browser.expect("#rows", "Previous: 7,601–7,700 of 12,000", "Next: 7,801–7,900 of 12,000")
+    browser.expect("#rows", "Previous: 7,601\u20137,700 of 12,000", "Next: 7,801\u20137,900 of 12,000")
     assert browser.value("document.querySelectorAll('#rows .row').length") < 120
 
     # The last row is /zookeeper.
@@ -64,7 +81,9 @@ def large_parent_is_paged_and_filtered(browser, world, url):
     browser.expect("#rows", "job-01198", without="contain")
 
 
-def search_finds_names_and_data(browser, world, url):
+@both_products
+def test_search_finds_names_and_data(browser, world, url):
+    world.fill_queue()
     browser.open(url + "#tree/kafka")
     browser.expect(CURSOR, "kafka")
     browser.press("/", "pay", TAB, DOWN, ENTER)
@@ -76,7 +95,7 @@ def search_finds_names_and_data(browser, world, url):
     browser.expect(PANEL, '"brokerid": 1')
 
 
-def names_and_data_stay_text(browser, world, url):
+def test_names_and_data_stay_text(browser, world, url):
     browser.open(url + "#tree/inbox")
     browser.expect(CURSOR, "inbox")
     browser.press(RIGHT)
@@ -92,12 +111,16 @@ def names_and_data_stay_text(browser, world, url):
     browser.expect("#data", "odd")
 
     # A mistake in the page would not become an injection, and nothing came from elsewhere.
-    assert browser.value("(() => { try { document.createElement('p').innerHTML = '<b>'; } catch { return true; } })()")
+    assert browser.value(
+        "(() => { try { document.createElement('p').innerHTML = '<b>'; } catch { return true; } })()"
+    )
     assert all("TrustedHTML" in error for error in browser.errors())
-    assert browser.value("performance.getEntriesByType('resource').every(one => one.name.startsWith(arguments[0]))", url)
+    assert browser.value(
+        "performance.getEntriesByType('resource').every(one => one.name.startsWith(arguments[0]))", url
+    )
 
 
-def light_and_dark(browser, world, url):
+def test_light_and_dark(browser, world, url):
     def is_dark():
         return browser.value("Number(getComputedStyle(document.body).backgroundColor.match(/\\d+/)[0]) < 128")
 
@@ -114,16 +137,16 @@ def light_and_dark(browser, world, url):
     browser.until("!document.querySelector('dialog[open]')")
 
 
-def read_only_offers_no_change(browser, world, url):
-    with world.console() as read_only:
-        browser.open(read_only + "#tree/app/config")
-        browser.expect("#mode", "Read-only")
-        browser.press("d")
-        browser.expect("#toast", "--write")
-        assert browser.text("#node-actions, dialog") == ""
+def test_read_only_offers_no_change(browser, world):
+    browser.open(world.console() + "#tree/app/config")
+    browser.expect("#mode", "Read-only")
+    browser.press("d")
+    browser.expect("#toast", "--write")
+    assert browser.text("#node-actions, dialog") == ""
 
 
-def edit_is_refused_after_a_change(browser, world, url):
+@both_products
+def test_edit_is_refused_after_a_change(browser, world, url):
     with world.client() as client:
         client.create("/edited", b"one")
     browser.open(url + "#tree/edited")
@@ -141,7 +164,7 @@ def edit_is_refused_after_a_change(browser, world, url):
     assert world.get("/edited") == b"of another client"
 
 
-def delete_after_a_preview(browser, world, url, path="/doomed"):
+def delete_after_a_preview(browser, world, url, path):
     with world.client() as client:
         client.create(path)
         client.create(path + "/" + HOSTILE_NAME, b"precious")
@@ -161,7 +184,12 @@ def delete_after_a_preview(browser, world, url, path="/doomed"):
     assert world.get(path) is None
 
 
-def undo_from_the_history(browser, world, url):
+@both_products
+def test_delete_after_a_preview(browser, world, url):
+    delete_after_a_preview(browser, world, url, "/doomed")
+
+
+def test_undo_from_the_history(browser, world, url):
     delete_after_a_preview(browser, world, url, "/mourned")
     browser.press("/", "/mourned", ENTER)
     browser.expect(PANEL, "does not exist")
@@ -184,7 +212,7 @@ def undo_from_the_history(browser, world, url):
     assert world.get("/mourned/" + HOSTILE_NAME) == b"precious"
 
 
-def watchers_and_sessions(browser, world, url):
+def test_watchers_and_sessions(browser, world, url):
     browser.open(url + "#tree/app/config")
     browser.press("w")
     browser.expect(PANEL, world.session, "127.0.0.1")
@@ -194,7 +222,7 @@ def watchers_and_sessions(browser, world, url):
     browser.expect("#session-count", "1 of ")
 
 
-def top_descends_and_groups(browser, world, url):
+def test_top_descends_and_groups(browser, world, url):
     browser.open(url)
     browser.press("4")
 
@@ -205,7 +233,7 @@ def top_descends_and_groups(browser, world, url):
         has_both = all(path in browser.text("#top-table") for path in ("/app", "/kafka"))
         return has_both or browser.press("p")
 
-    kit.until("a paused table", WAIT_SECONDS, pause_at_both)
+    until("a paused table", pause_at_both)
     browser.tab_to("/app")
     browser.press(ENTER)
     browser.expect("#top-table", "/app/heartbeat", without="/kafka")
@@ -216,16 +244,10 @@ def top_descends_and_groups(browser, world, url):
     browser.expect("#top-slowest", "setData")
 
 
-def empty_panels_say_why(browser, world, url):
+@pytest.mark.parametrize("product", [Product.ZOOKEEPER])
+def test_empty_panels_say_why(browser, world, url):
     browser.open(url + "#tree/app/config")
     browser.press("h")
     browser.expect(PANEL, "History is not available", "Quorate")
     browser.press("4")
     browser.expect("#top-table", "not available", "Quorate")
-
-
-CLIENT_PROTOCOL = [members_and_charts, tree_and_formats, large_parent_is_paged_and_filtered, search_finds_names_and_data,
-                   edit_is_refused_after_a_change, delete_after_a_preview]
-OF_QUORATE = CLIENT_PROTOCOL + [names_and_data_stay_text, light_and_dark, read_only_offers_no_change, undo_from_the_history,
-                                watchers_and_sessions, top_descends_and_groups]
-OF_ZOOKEEPER = CLIENT_PROTOCOL + [empty_panels_say_why]

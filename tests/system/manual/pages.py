@@ -1,27 +1,27 @@
 """The commands and settings in the code blocks of the manual."""
+
 import functools
-import os
 import re
 import textwrap
 
-import kit
+from system.kit.programs import TESTS
 
-PAGES = ("operate/migration", "operate/follow", "operate/go-back", "operate/backup", "operate/restore", "operate/recovery")
+PAGES = [f"operate/{name}" for name in ("migration", "follow", "go-back", "backup", "restore", "recovery")]
 
-# The commands that this process has asked for, as `PAGE: COMMAND`.
+# The commands that the current case has asked for, as `PAGE: COMMAND`.
 used = set()
 
 
 @functools.cache
 def blocks(page):
     """Returns the language and the text of each code block."""
-    with open(os.path.join(kit.ROOT, "docs", page + ".md")) as file:
-        found = re.findall(r"^ *```(\w+)\n(.*?)^ *```", file.read(), re.DOTALL | re.MULTILINE)
+    text = (TESTS.parent / f"docs/{page}.md").read_text()
+    found = re.findall(r"^ *```(\w+)\n(.*?)^ *```", text, re.DOTALL | re.MULTILINE)
     return [(language, textwrap.dedent(text)) for language, text in found]
 
 
 def steps(page):
-    """Returns each command of a page in order, with the output that the page shows: `…` in a block without outputs."""
+    """Returns each command of a page in order, with the output shown: `…` in a block without outputs."""
     found = []
     for language, text in blocks(page):
         text = text.replace("\\\n", "")
@@ -37,18 +37,18 @@ def commands(page):
 
 
 def all_commands():
-    return ["%s: %s" % (page, line) for page in PAGES for line in commands(page)]
+    return [f"{page}: {line}" for page in PAGES for line in commands(page)]
 
 
 def command(page, end):
     """Returns the only command of a page that ends like this."""
     found = [line for line in commands(page) if line.endswith(end)]
-    assert len(found) == 1, "%d commands in %s.md end with %r" % (len(found), page, end)
-    used.add("%s: %s" % (page, found[0]))
+    assert len(found) == 1, f"{len(found)} commands in {page}.md end with {end!r}"
+    used.add(f"{page}: {found[0]}")
     return found[0]
 
 
 def settings(page, part):
     """Returns the lines of the only block of settings that has this part."""
-    text, = (text for language, text in blocks(page) if language == "properties" and part in text)
+    (text,) = (text for language, text in blocks(page) if language == "properties" and part in text)
     return text.splitlines()

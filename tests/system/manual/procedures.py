@@ -1,20 +1,28 @@
 """The ensembles that the manual assumes, and the steps that several cases take."""
+
 import base64
 import hashlib
 import re
-import subprocess
 
-import pages
-from hosts import serve
+from system.manual import pages
+from system.manual.hosts import serve
 
 # The manual's stand-in is the real password here.
 PASSWORD = "PASSWORD"
-SUPER = "DigestAuthenticationProvider.superDigest=super:" + base64.b64encode(hashlib.sha1(b"super:" + PASSWORD.encode()).digest()).decode()
-BASICS = ("dataDir=/var/lib/zookeeper", "tickTime=2000", "initLimit=10", "syncLimit=5", "preAllocSize=64", SUPER)
+DIGEST = base64.b64encode(hashlib.sha1(f"super:{PASSWORD}".encode()).digest()).decode()
+SUPER = f"DigestAuthenticationProvider.superDigest=super:{DIGEST}"
+BASICS = (
+    "dataDir=/var/lib/zookeeper",
+    "tickTime=2000",
+    "initLimit=10",
+    "syncLimit=5",
+    "preAllocSize=64",
+    SUPER,
+)
 
 
 def server_lines(hosts, first=1, role=""):
-    return ["server.%d=%s:2888:3888%s;2181" % (number, host, role) for number, host in enumerate(hosts, first)]
+    return [f"server.{number}={host}:2888:3888{role};2181" for number, host in enumerate(hosts, first)]
 
 
 def start_ensemble(network, *lines, is_apache=False):
@@ -28,19 +36,21 @@ def start_ensemble(network, *lines, is_apache=False):
 
 
 def start_tls_ensemble(network, *lines):
-    """Starts zk1 to zk3, which can be asked only with a certificate, on port 2281. Returns the flags for that."""
-    key, certificate, store = (network.dir + name for name in ("/key.pem", "/certificate.pem", "/store.pem"))
-    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=zk",
-                    "-addext", "subjectAltName=DNS:zk1,DNS:zk2,DNS:zk3", "-addext", "basicConstraints=critical,CA:FALSE",
-                    "-keyout", key, "-out", certificate], check=True, capture_output=True)
-    network.desk.run("cat %s %s >%s" % (key, certificate, store))
+    """Starts zk1 to zk3, whose only client port, 2281, requires a certificate. Returns the flags for that."""
+    key, certificate, store = (network.desk.directory / f"{name}.pem" for name in ("key", "cert", "store"))
+    network.desk.run(
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=zk"
+        " -addext subjectAltName=DNS:zk1,DNS:zk2,DNS:zk3 -addext basicConstraints=critical,CA:FALSE"
+        " -keyout key.pem -out cert.pem && cat key.pem cert.pem >store.pem"
+    )
 
-    tls = ("secureClientPort=2281", "ssl.keyStore.location=" + store, "ssl.trustStore.location=" + certificate, "admin.serverAddress=127.0.0.1")
+    stores = f"ssl.keyStore.location={store}", f"ssl.trustStore.location={certificate}"
+    tls = "secureClientPort=2281", "admin.serverAddress=127.0.0.1", *stores
     members = [line.partition(";")[0] for line in server_lines(network.old)]
     for number, host in enumerate(network.old, 1):
         host.configure(number, *BASICS, *members, *tls, *lines)
         host.start()
-    flags = " --tls-ca %s --tls-cert %s --tls-key %s" % (certificate, certificate, key)
+    flags = f" --tls-ca {certificate} --tls-cert {certificate} --tls-key {key}"
     network.desk.run_until("quorate status zk1:2281,zk2:2281,zk3:2281" + flags, "leader")
     return flags
 
@@ -58,7 +68,9 @@ def configure_standbys(network, *lines):
     network.desk.write("token", "sesame")
     for number, host in enumerate(network.new, 100):
         host.write("/etc/quorate/token", "sesame")
-        host.configure(number, *pages.settings("operate/follow", "quorate.follow="), "preAllocSize=64", *lines)
+        host.configure(
+            number, *pages.settings("operate/follow", "quorate.follow="), "preAllocSize=64", *lines
+        )
     return network.new
 
 
@@ -76,7 +88,7 @@ def promote(*flags):
 
 def printed(output, start):
     """Returns the indented lines of an output that begin like this."""
-    return re.findall(r"^ +(%s.*)$" % re.escape(start), output, re.MULTILINE)
+    return re.findall(rf"^ +({re.escape(start)}.*)$", output, re.MULTILINE)
 
 
 def stop_for_good(hosts, output):
@@ -84,4 +96,4 @@ def stop_for_good(hosts, output):
     (stop,), (rename,) = printed(output, "systemctl"), printed(output, "mv ")
     for host in hosts:
         host.run(stop)
-        host.run("cd %s && %s" % (host.data_dir, rename))
+        host.run(f"cd {host.data_dir} && {rename}")

@@ -1,9 +1,24 @@
 """Who gets in: at the admin port from another machine, and through a standby."""
+
 import contextlib
 
-from client import Client
-from hosts import in_session, serve, until, write
-from procedures import BASICS, configure_standbys, promote, server_lines, start_ensemble, start_standalone, start_standbys
+import pytest
+
+from system.kit.client import Client
+from system.kit.clock import until
+from system.kit.writer import in_session, write
+from system.manual.hosts import serve
+from system.manual.procedures import (
+    BASICS,
+    configure_standbys,
+    promote,
+    server_lines,
+    start_ensemble,
+    start_standalone,
+    start_standbys,
+)
+
+pytestmark = pytest.mark.ci
 
 ENFORCE_DIGEST = ("enforce.auth.enabled=true", "enforce.auth.schemes=digest")
 REFUSAL = "weaker authentication than the source"
@@ -12,8 +27,14 @@ REFUSAL = "weaker authentication than the source"
 def test_client_that_adds_itself_to_an_open_root_is_no_administrator(network):
     desk, host = network.desk, start_standalone(network)
     desk.write("eve", "digest eve:x")
-    desk.run("quorate shell --server zk1 -e 'addauth digest eve:x' -e 'setAcl / world:anyone:cdrwa,auth::cdrwa'")
-    desk.run("quorate snapshot save tree.gz --admin zk1:8080 --auth-file eve", "remove the permission `a`", status=1)
+    desk.run(
+        "quorate shell --server zk1 -e 'addauth digest eve:x' -e 'setAcl / world:anyone:cdrwa,auth::cdrwa'"
+    )
+    desk.run(
+        "quorate snapshot save tree.gz --admin zk1:8080 --auth-file eve",
+        "remove the permission `a`",
+        status=1,
+    )
 
     # A user of the server's own machine needs no credential, whichever of its addresses it names.
     host.run("quorate snapshot save tree.gz --admin zk1:8080")
@@ -30,7 +51,7 @@ def start_source(network, *lines):
 
 
 def can_write(host):
-    with contextlib.suppress(OSError), contextlib.closing(Client(host)) as client:
+    with contextlib.suppress(OSError), Client(host) as client:
         return client.create("/anonymous") == 0
     return False
 
@@ -47,7 +68,13 @@ def test_standby_serves_once_it_enforces_what_its_source_enforces(network):
     restart(standbys)
 
     # No client gets in before the first check, either.
-    until("the standbys refuse", lambda: [can_write(host) for host in standbys] and desk.attempt("quorate status new1")[1].count(REFUSAL) == 4)
+    until(
+        "the standbys refuse",
+        lambda: (
+            [can_write(host) for host in standbys]
+            and desk.attempt("quorate status new1")[1].count(REFUSAL) == 4
+        ),
+    )
     assert REFUSAL in desk.on_terminal("quorate shell --server new1")
     desk.run(promote(), REFUSAL, status=1)
     assert "anonymous" not in in_session(network.old[0], lambda client: client.children("/"), user="any:one")
@@ -60,8 +87,11 @@ def test_standby_serves_once_it_enforces_what_its_source_enforces(network):
 
 
 def test_standby_of_a_source_with_sasl_needs_more_than_digest_or_the_key(network):
-    standbys = start_source(network, "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
-                            "sessionRequireClientSASLAuth=true")
+    standbys = start_source(
+        network,
+        "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
+        "sessionRequireClientSASLAuth=true",
+    )
     restart(standbys, *ENFORCE_DIGEST)
     network.desk.run_until("quorate status new1", "refuses clients without SASL", status=1)
 

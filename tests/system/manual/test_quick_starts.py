@@ -1,24 +1,28 @@
 """The pages for new users, typed from top to bottom. Each command must print what its page shows."""
-import os
+
 import re
 import shlex
 import signal
-import subprocess
 
-import kit
-import pages
-from hosts import LIMIT_SECONDS, assert_served, until
+import pytest
+
+from system.kit.clock import LIMIT_SECONDS, until, within
+from system.kit.programs import QUORATE, TESTS
+from system.kit.writer import assert_served
+from system.manual import pages
+from system.manual.hosts import IN_BACKGROUND
+
+pytestmark = pytest.mark.ci
 
 # What differs from run to run: times, zxids and sessions, the ports of clients, process ids, and the leader.
 VARYING = re.compile(r"\S+T\S+Z|0x\w+|:\d{5}\b|^\d+$|\d(?= leads)", re.MULTILINE)
 
 # A host has no systemd, so this runs the installed unit's command as the unit's user.
-SYSTEMCTL = """
+SYSTEMCTL = f"""
     unit=/etc/systemd/system/quorate.service
     case "$*" in
       "enable --now quorate" | "start quorate")
-        sudo -u $(sed -n 's/^User=//p' $unit) $(sed -n 's/^ExecStart=//p' $unit) >>/var/lib/server.log 2>&1 &
-        echo $! >/var/lib/server.pid ;;
+        sudo -u $(sed -n 's/^User=//p' $unit) $(sed -n 's/^ExecStart=//p' $unit) {IN_BACKGROUND} ;;
       "stop quorate") zkServer.sh stop ;;
       *) exit 1 ;;
     esac"""
@@ -45,7 +49,9 @@ def test_start_tutorial(network):
     assert reader.find_leader() != leader
     reader.run("set")
     watch.wait_for("blue\ngreen\n…\nred")
-    reader.own_values["19511"] = until("the restart is offered", lambda: re.search(r"kill -USR1 (\d+)\n", local.output()))[1]
+    reader.own_values["19511"] = until(
+        "the restart is offered", lambda: re.search(r"kill -USR1 (\d+)\n", local.output())
+    )[1]
     reader.run("kill -USR1")
     reader.find_leader()
 
@@ -68,15 +74,13 @@ def test_three_machines(network):
     network.add_program("sudo", SUDO)
     readers = [Reader(host, pages.steps("operate/three-machines")) for host in network.old]
     for number, reader in enumerate(readers, 1):
-        # The page installs into /usr/bin, which must not be that of the real machine.
         host = reader.host
-        host.run('mkdir usr-bin usr-work && mount -t overlay bin -o "lowerdir=/usr/bin,upperdir=$PWD/usr-bin,workdir=$PWD/usr-work" /usr/bin')
-        os.symlink(kit.BINARY, host.path("quorate"))
-        os.symlink(os.path.join(kit.ROOT, "manifests/artifacts/deb/quorate.service"), host.path("quorate.service"))
+        host.path("quorate").symlink_to(QUORATE)
+        host.path("quorate.service").symlink_to(TESTS.parent / "manifests/artifacts/deb/quorate.service")
 
         reader.run("install", "install", "useradd", "install", "install")
         host.write("/etc/quorate/zoo.cfg", *pages.settings("operate/three-machines", "server.1="))
-        reader.own_values["echo 1"] = "echo %d" % number
+        reader.own_values["echo 1"] = f"echo {number}"
         reader.run("myid", "--check", "enable")
 
     reader = readers[0]
@@ -90,7 +94,7 @@ def test_three_machines(network):
 
 
 class Reader:
-    """A user who types the commands of a page in their order. A case names a part of each, to stay in step with the page."""
+    """A user who types the commands of a page in order. A case names a part of each, to stay in step."""
 
     def __init__(self, host, steps):
         self.host, self.steps = host, steps
@@ -108,7 +112,7 @@ class Reader:
     def start(self, part):
         """Leaves the next command running in another terminal."""
         command, shown = self.next_step(part)
-        terminal = Terminal(self.host, command, "terminal-%d" % len(self.steps))
+        terminal = Terminal(self.host, command, f"terminal-{len(self.steps)}")
         terminal.wait_for(shown)
         return terminal
 
@@ -117,7 +121,7 @@ class Reader:
         self.host.env[name] = value
 
     def find_leader(self):
-        """Repeats the next command, a status, since a case types faster than an election ends. Returns the leader's id."""
+        """Repeats the next command, a status, until the election has ended. Returns the leader's id."""
         command, shown = self.next_step("status")
         output = self.host.run_until(command, re.search(r"\d of \d voters up", shown)[0])
         assert_shown(shown, output)
@@ -125,7 +129,7 @@ class Reader:
 
     def next_step(self, part):
         command, shown = self.steps.pop(0)
-        assert part in command, "expected a command with %r, but the page has: %s" % (part, command)
+        assert part in command, f"expected a command with {part!r}, but the page has: {command}"
         for example, value in self.own_values.items():
             command = command.replace(example, value)
         return command, shown
@@ -135,15 +139,14 @@ class Terminal:
     """A command that keeps running, and its output."""
 
     def __init__(self, host, command, name):
-        self.host, self.name = host, name
-        with open(host.path(name), "w") as file:
-            self.process = host.spawn("exec " + command, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
+        self.log = host.site.logs / f"{name}.log"
+        self.process = host.spawn(f"exec {command}", log=name)
 
     def output(self):
-        return self.host.read(self.name)
+        return self.log.read_text(errors="replace")
 
     def wait_for(self, shown):
-        kit.poll(LIMIT_SECONDS, lambda: is_shown(shown, self.output()) or self.process.poll() is not None)
+        within(LIMIT_SECONDS, lambda: is_shown(shown, self.output()) or self.process.poll() is not None)
         assert_shown(shown, self.output())
 
     def interrupt(self):
@@ -152,12 +155,14 @@ class Terminal:
 
 
 def assert_shown(shown, output):
-    assert is_shown(shown, output), "the page shows:\n%s\nbut the command prints:\n%s" % (shown, output)
+    assert is_shown(shown, output), f"the page shows:\n{shown}\nbut the command prints:\n{output}"
 
 
 def is_shown(shown, output):
     """Returns whether an output is the one on a page, where `…` stands for any lines."""
+
     def lines(text):
         return [" ".join(line.split()) + "\n" for line in VARYING.sub("#", text).splitlines() if line.strip()]
+
     pattern = "".join(r"(.*\n)*" if line == "…\n" else re.escape(line) for line in lines(shown))
     return re.fullmatch(pattern, "".join(lines(output)))

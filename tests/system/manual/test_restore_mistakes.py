@@ -1,9 +1,20 @@
-"""Steps of a recovery or a restore that are left out, done twice, done on one server only, or done on the wrong one."""
-import glob
+"""Steps of a recovery or restore that are left out, done twice, or done on one server or the wrong one."""
 
-from hosts import CONFIG, Application, assert_served, root_paths, serve, write
-from pages import command
-from procedures import printed, promote, start_ensemble, start_standalone, start_standbys, start_tls_ensemble
+import pytest
+
+from system.kit.writer import Writer, assert_served, root_paths, write
+from system.manual.hosts import CONFIG, serve
+from system.manual.pages import command
+from system.manual.procedures import (
+    printed,
+    promote,
+    start_ensemble,
+    start_standalone,
+    start_standbys,
+    start_tls_ensemble,
+)
+
+pytestmark = pytest.mark.ci
 
 DYNAMIC = ("reconfigEnabled=true", "standaloneEnabled=false")
 RECOVER = "quorate recover " + CONFIG
@@ -12,11 +23,11 @@ RECOVER = "quorate recover " + CONFIG
 def test_recover_beside_a_serving_majority_is_refused(network):
     stopped, *serving = hosts = start_ensemble(network, *DYNAMIC)
     stopped.stop()
-    application = Application(serving)
+    writer = Writer(network.site, serving)
     for flag in " --dry-run", "":
         stopped.run(RECOVER + flag, "has a leader", "Start this member", status=1, typed="1\n")
     stopped.start()
-    assert_served(hosts, application.end())
+    assert_served(hosts, writer.end())
 
 
 def test_recover_does_not_take_a_demand_for_tls_for_silence(network):
@@ -31,8 +42,14 @@ def test_recover_does_not_take_a_demand_for_tls_for_silence(network):
 def test_restore_beside_a_running_standalone_zookeeper_is_refused(network):
     host = start_standalone(network, is_apache=True)
     write(host, "node")
-    host.run("cp -a /var/lib/zookeeper /var/lib/copy && quorate snapshot save tree.gz --data-dir /var/lib/copy")
-    host.run("quorate snapshot restore tree.gz --config " + CONFIG, "Apache ZooKeeper runs at localhost:2181", status=1)
+    host.run(
+        "cp -a /var/lib/zookeeper /var/lib/copy && quorate snapshot save tree.gz --data-dir /var/lib/copy"
+    )
+    host.run(
+        "quorate snapshot restore tree.gz --config " + CONFIG,
+        "Apache ZooKeeper runs at localhost:2181",
+        status=1,
+    )
 
 
 def test_status_fails_for_a_member_that_was_recovered_behind_a_broken_network(network):
@@ -42,12 +59,14 @@ def test_status_fails_for_a_member_that_was_recovered_behind_a_broken_network(ne
 
     # The two sides reach the desk, but not each other.
     for host in others:
-        cut_off.run("ip route add unreachable " + host.host)
+        cut_off.run("ip route add unreachable " + host.address)
     cut_off.run(RECOVER, "server 2 at zk2:2181 does not reply", typed="1\n")
     cut_off.start()
     serve([cut_off, *others])
     for name in "zk1", "zk2":
-        table = network.desk.run("quorate status " + name, "two leaders", "two histories", "next step: stop the servers", status=1)
+        table = network.desk.run(
+            "quorate status " + name, "two leaders", "two histories", "next step: stop the servers", status=1
+        )
         assert [line.split()[5] for line in table.splitlines()[1:4]].count("1002") == 1, table
 
 
@@ -68,7 +87,9 @@ def test_recover_names_the_later_disk_and_repeats_its_steps(network):
     later.run(RECOVER, "expected you to type 2", status=1)
 
     steps = later.run(RECOVER, typed="2\n")
-    assert printed(later.run(RECOVER, "recovered already", status=1), "reconfig") == printed(steps, "reconfig")
+    assert printed(later.run(RECOVER, "recovered already", status=1), "reconfig") == printed(
+        steps, "reconfig"
+    )
     later.start()
     serve([later])
     older.run(RECOVER, "server 2 has a leader", status=1, typed="1\n")
@@ -78,13 +99,19 @@ def test_recover_names_the_later_disk_and_repeats_its_steps(network):
 
 def test_commands_for_members_send_a_standby_to_the_promotion(network):
     desk, source = network.desk, start_ensemble(network)
-    first, *others = standbys = start_standbys(network, "standaloneEnabled=false")
+    first, *_ = standbys = start_standbys(network, "standaloneEnabled=false")
     paths = write(first, "node")
     desk.run("quorate snapshot save tree.gz --admin new1:8080 --auth-file token")
-    desk.run("quorate snapshot restore tree.gz --admin new1:8080 --auth-file token", "restore that one", status=1)
+    desk.run(
+        "quorate snapshot restore tree.gz --admin new1:8080 --auth-file token", "restore that one", status=1
+    )
 
     first.stop()
-    first.run("quorate snapshot restore %s/tree.gz --data-dir /var/lib/quorate" % desk.dir, "restore that one", status=1)
+    first.run(
+        f"quorate snapshot restore {desk.directory}/tree.gz --data-dir /var/lib/quorate",
+        "restore that one",
+        status=1,
+    )
     first.run(RECOVER, "the followed ensemble serves", status=1, typed="100\n")
     for host in source:
         host.kill()
@@ -98,17 +125,17 @@ def test_commands_for_members_send_a_standby_to_the_promotion(network):
 
 def save(network):
     network.desk.run(command("operate/backup", "save tree.gz --admin zk1:8080 --auth-file super"))
-    return "quorate snapshot restore %s/tree.gz" % network.desk.dir
+    return f"quorate snapshot restore {network.desk.directory}/tree.gz"
 
 
 def test_restore_of_one_member_beside_the_others_is_refused(network):
     first, second, third = hosts = start_ensemble(network, "admin.rateLimiterIntervalInMS=0")
     kept, restore = write(first, "kept"), save(network) + " --epoch 1000 --data-dir /var/lib/zookeeper"
     first.stop()
-    application = Application([second, third])
+    writer = Writer(network.site, [second, third])
     for flag in " --dry-run", "":
         first.run(restore + flag, "Stop every member first", status=1)
-    later = application.end()
+    later = writer.end()
     network.desk.run("quorate snapshot save other.gz --admin zk2:8080 --auth-file super")
 
     second.stop()
@@ -128,7 +155,8 @@ def test_restore_of_one_member_beside_the_others_is_refused(network):
     third.start()
     assert_served(hosts, kept)
     assert not root_paths(third) & set(later)
-    assert any(later[0].encode() in open(file, "rb").read() for file in glob.glob(third.path("/var/lib/zookeeper/version-2/*log.*")))
+    logs = third.path("/var/lib/zookeeper/version-2").glob("*log.*")
+    assert any(later[0].encode() in log.read_bytes() for log in logs)
 
 
 def test_restore_takes_effect_or_fails(network):
@@ -139,7 +167,11 @@ def test_restore_takes_effect_or_fails(network):
     kept, restore, later = write(host, "kept"), save(network), write(host, "later")
 
     desk.write("wrong", "digest super:wrong")
-    desk.run(restore + " --admin zk1:8080 --auth-file wrong --dry-run", "all permissions on / are required", status=1)
+    desk.run(
+        restore + " --admin zk1:8080 --auth-file wrong --dry-run",
+        "all permissions on / are required",
+        status=1,
+    )
     desk.run(restore + " --admin zk1:8080 --auth-file super --dry-run", "ready: ")
     assert_served([host], later)
 
@@ -159,15 +191,15 @@ def test_advice_about_a_damaged_log_fits_the_server(network):
     for host, advice in (member, "from the other members"), (standby, "from the followed ensemble"):
         assert_served([host], paths)
         host.stop()
-        log = host.run("grep -l node-2 %s/version-2/log.*" % host.data_dir).strip()
+        log = host.run(f"grep -l node-2 {host.data_dir}/version-2/log.*").strip()
         host.run("sed -i s/node-2/mode-2/ " + log)
         for check in log, "--data-dir " + host.data_dir:
             assert "log cut" not in host.run("quorate log check " + check, advice, status=22)
 
-        before = host.run("cksum %s/version-2/*" % host.data_dir)
+        before = host.run(f"cksum {host.data_dir}/version-2/*")
         host.run("quorate log cut --at-damage --in-place --dry-run " + log, advice, "ready: ")
         host.run("quorate log fix --dry-run " + log, advice, "would fix")
-        host.run("cksum %s/version-2/*" % host.data_dir, before)
+        host.run(f"cksum {host.data_dir}/version-2/*", before)
 
         # Even against the advice, no write is lost.
         host.run("quorate log cut --at-damage --in-place " + log, "until")

@@ -1,0 +1,1 @@
+"""`quorate console` in Chromium, with both products."""
