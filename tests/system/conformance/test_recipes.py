@@ -1,75 +1,76 @@
-#!/usr/bin/env python3
-"""recipes LAUNCHER... | figures: tests the recipes on three real members.
+"""The recipes on three members of each product: the library's tests, and nodes shared with Curator."""
 
-The library's tests run on them, one of them while the leader is killed every few seconds. Then Curator and the commands of
-`quorate` share locks, an election and a barrier. With `figures`, it measures instead how often a lock changes hands: with
-Curator on Apache ZooKeeper, and with the library on Quorate.
-"""
 import contextlib
 import json
 import os
 import subprocess
-import sys
+import tempfile
+from pathlib import Path
+from subprocess import PIPE
 
-import kit
+import pytest
+
+from system.conformance.common import HERE, start_on_loopback
+from system.kit.clock import until, within
+from system.kit.ensemble import serve
+from system.kit.programs import CACHE, QUORATE, TESTS, Product, install, setup
 
 KILL_EVERY = 3
 LEADER_TEST = "leaders_may_change"
+on_both_products = pytest.mark.parametrize("product", [Product.QUORATE, Product.ZOOKEEPER], ids=str)
 
 
-@contextlib.contextmanager
-def serving(kind):
-    ensemble = kit.Ensemble(kit.workdir("recipes"), 3, kit.PORTS["recipes"], ["maxClientCnxns=0"])
-    try:
-        ensemble.launch(kind, "start")
-        yield ensemble, ",".join(ensemble.hosts)
-    finally:
-        ensemble.kill(kind)
+def curator(site, hosts):
+    """Returns a function that sends a line to Curator.java, and returns its reply."""
+    setup("curator")
+    command = ["java", "-cp", CACHE / "curator/*", HERE / "Curator.java", hosts]
+    process = site.spawn("curator", command, stdin=PIPE, stdout=PIPE)
+
+    def call(line):
+        print(line, file=process.stdin, flush=True)
+        return process.stdout.readline().strip()
+
+    return call
 
 
-@contextlib.contextmanager
-def running(*command, **options):
-    with subprocess.Popen(command, stdin=subprocess.PIPE, text=True, bufsize=1, **options) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
+def build_library_tests() -> str:
+    """Returns the program of tests/it. Under cargo, kills would count while it waits for another build."""
+    cargo = "cargo test --locked --workspace --test it --no-run --message-format json"
+    messages = map(json.loads, install("env", "--chdir", TESTS.parent, *cargo.split()).splitlines())
+    return next(one["executable"] for one in messages if one.get("executable") and one["profile"]["test"])
 
 
-@contextlib.contextmanager
-def curator(hosts):
-    """Gives a function that sends a line to Curator.java, and returns its reply."""
-    java = ["java", "-cp", kit.HOME + "/curator/*", kit.HERE + "/lib/curator/Curator.java", hosts]
-    with running(*java, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
-        def call(line):
-            print(line, file=process.stdin)
-            return process.stdout.readline().strip()
-        yield call
+@pytest.mark.ci
+@on_both_products
+def test_library(site, product):
+    command = [build_library_tests(), "--test-threads=2"]
+    ensemble = start_on_loopback(site, product, {})
+    env = os.environ | {"QUORATE_RECIPES_SERVERS": ensemble.connect_string}
+    site.run([*command, "recipes::faults", "recipes::promises", "--skip", LEADER_TEST], env=env)
+
+    tests, kills = site.spawn("library", [*command, LEADER_TEST], env=env, stdout=None, stderr=None), 0
+    while not within(KILL_EVERY, lambda: tests.poll() is not None):
+        leader = ensemble.leader()
+        leader.kill()
+        leader.start()
+        serve([leader])
+        kills += 1
+    assert tests.returncode == 0
+    assert kills >= 3
 
 
-def library_tests(hosts, *filters):
-    command = ["cargo", "test", "--locked", "--workspace", "--test", "it", "--", "--test-threads=2", *filters]
-    return running(*command, cwd=kit.ROOT, env=dict(os.environ, QUORATE_RECIPES_SERVERS=hosts))
+@pytest.mark.ci
+@on_both_products
+def test_with_curator(site, product):
+    hosts = start_on_loopback(site, product, {}).connect_string
+    java = curator(site, hosts)
 
-
-def test_library(kind, ensemble, hosts):
-    with library_tests(hosts, "recipes::faults", "recipes::promises", "--skip", LEADER_TEST) as tests:
-        assert tests.wait() == 0, "the library's tests have failed"
-
-    kills = 0
-    with library_tests(hosts, LEADER_TEST) as tests:
-        while not kit.poll(KILL_EVERY, lambda: tests.poll() is not None):
-            for i in [i for i, host in enumerate(ensemble.hosts, 1) if kit.srvr(host)[0] == "leader"]:
-                for command in ("kill", "up", "wait"):
-                    ensemble.launch(kind, command, i)
-                kills += 1
-        assert tests.returncode == 0 and kills >= 3, "status %d after %d kills" % (tests.returncode, kills)
-    print("%s: %d leaders killed" % (kind, kills))
-
-
-def test_with_curator(hosts, java):
+    @contextlib.contextmanager
     def quorate(words, *command):
-        return running(kit.binary(), *words.split(), "--server", hosts, *command, stdout=subprocess.PIPE)
+        command = [QUORATE, *words.split(), "--server", hosts, *command]
+        process = site.spawn("quorate", command, stdin=PIPE, stdout=PIPE)
+        yield process
+        process.kill()
 
     def status(words, *command):
         with quorate(words, *command) as process:
@@ -80,11 +81,12 @@ def test_with_curator(hosts, java):
         return quorate(words, "--", "sh", "-c", "echo; cat")
 
     for lock, options in [("mutex", ""), ("writer", "--shared"), ("semaphore", "--permits 1")]:
-        words = "lock /%s %s" % (lock, options)
+        words = f"lock /{lock} {options}"
         assert (java(lock), java("acquire 30")) == ("done", "true")
         assert status(words + " --timeout 1s", "--", "true") == 124, "two holders of the " + lock
         with hold(words) as holder:
-            assert java("release") == "done" and holder.stdout.readline()
+            assert java("release") == "done"
+            assert holder.stdout.readline()
             assert java("acquire 1") == "false", "two holders of the " + lock
             holder.stdin.close()
             assert (java("acquire 30"), java("release")) == ("true", "done")
@@ -97,47 +99,40 @@ def test_with_curator(hosts, java):
     with quorate("elect /election --show") as show:
         assert show.stdout.readline().startswith("leader java ")
     assert status("elect /election --timeout 1s", "--", "true") == 124
-    assert java("resign") == "done" and status("elect /election", "--", "true") == 0
+    assert java("resign") == "done"
+    assert status("elect /election", "--", "true") == 0
 
-    assert java("close") == "done" and status("barrier wait /barrier --timeout 1s") == 124
-    assert status("barrier open /barrier") == 0 and java("wait 30") == "true"
+    assert java("close") == "done"
+    assert status("barrier wait /barrier --timeout 1s") == 124
+    assert status("barrier open /barrier") == 0
+    assert java("wait 30") == "true"
     assert status("barrier close /barrier") == 0
-    kit.until("Curator waits", 30, lambda: java("wait 1") == "false")
-    assert java("open") == "done" and status("barrier wait /barrier") == 0
+    until("Curator waits", lambda: java("wait 1") == "false", 30)
+    assert java("open") == "done"
+    assert status("barrier wait /barrier") == 0
 
 
-def test(kind):
-    with serving(kind) as (ensemble, hosts):
-        with curator(hosts) as java:
-            test_with_curator(hosts, java)
-        test_library(kind, ensemble, hosts)
-    return []
+@pytest.mark.skipif("RECIPES_FIGURES" not in os.environ, reason="a measurement, which tests/figures starts")
+def test_figures(new_site):
+    """A lock changes hands at least twice as often as with Curator on Apache ZooKeeper."""
+    waiters, seconds = (1, 10, 500), 5
 
+    def start_on_disk(site, product):
+        # The usual directory is in memory, where a sync costs nothing.
+        site.directory = Path(site.enter_context(tempfile.TemporaryDirectory(dir=site.logs)))
+        return start_on_loopback(site, product, {}, env={"LD_PRELOAD": ""}).connect_string
 
-def figures(waiters=(1, 10, 500), seconds=5):
-    """Prints a row for each number of waiters, and returns the floors that are missed."""
-    with serving("zookeeper") as (_, hosts), curator(hosts) as java:
+    with new_site("zookeeper") as site:
+        java = curator(site, start_on_disk(site, Product.ZOOKEEPER))
         java("measure 10 15")  # until the JVMs have compiled their code
-        theirs = [int(java("measure %d %d" % (count, seconds))) for count in waiters]
-    with serving("quorate") as (_, hosts):
-        command = [kit.binary(), "bench", "lock", "--server", hosts, "--json", "--duration", str(seconds), "--waiters"]
-        ours = [json.loads(subprocess.check_output([*command, str(count)]))["handOversPerSecond"] for count in waiters]
+        theirs = {count: int(java(f"measure {count} {seconds}")) for count in waiters}
+    with new_site("quorate") as site:
+        hosts, ours = start_on_disk(site, Product.QUORATE), {}
+        for count in waiters:
+            words = f"bench lock --server {hosts} --json --duration {seconds} --waiters {count}".split()
+            ours[count] = json.loads(subprocess.check_output([QUORATE, *words]))["handOversPerSecond"]
 
-    rows = list(zip(waiters, theirs, ours))
-    for count, their, our in rows:
-        print(f"| {count} | {their:,}/s | {our:,}/s | {our / their:.1f}× |")
-    return ["less than twice as many with %d waiters" % count for count, their, our in rows if our < 2 * their]
-
-
-def main():
-    kinds = kit.arguments(__doc__)
-    kit.setup("curator")
-    if list(kinds) == ["figures"]:
-        kit.prepare("zookeeper", "quorate")
-        return kit.report("recipes", figures(), "a lock changes hands at least twice as often as with Curator on ZooKeeper")
-    kit.prepare(*kinds)
-    return kit.run_each("recipes", kinds, test, "the recipes keep their promises, also together with Curator")
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    print()
+    for count, our in ours.items():
+        print(f"| {count} | {theirs[count]:,}/s | {our:,}/s | {our / theirs[count]:.1f}\u00d7 |")
+    assert not [count for count in waiters if ours[count] < 2 * theirs[count]]

@@ -1,46 +1,53 @@
 """Describes steps, replies and differences as text."""
+
+import functools
+import itertools
 import json
 
-
-def describe_step(st):
-    s = "S%d " % st["s"]
-    k = st["k"]
-
-    def one(op, a):
-        if op in ("multi", "multiRead"):
-            return "%s[%s]" % (op, "; ".join(one(o, x) if isinstance(o, str) else "type %d" % o for o, x in a["ops"]))
-        return op + "(" + ", ".join("%s=%s" % (n, json.dumps(v)) for n, v in a.items()) + ")"
-    if k == "op":
-        return s + one(st["op"], st["a"])
-    if k == "pipe":
-        return s + "pipelined: " + " | ".join(one(o, a) for o, a in st["ops"])
-    return s + k + " " + json.dumps({x: v for x, v in st.items() if x not in ("s", "k")})
+to_json = functools.partial(json.dumps, default=str, ensure_ascii=False)
 
 
-def describe_frames(o):
-    out = []
-    if "tree" in o:
-        return json.dumps(o, default=str, ensure_ascii=False)
-    for i in sorted(o):
-        for f in o[i]:
-            if f["is"] == "ping":
-                continue
-            out.append("      session %s: %s" % (i, json.dumps(f, default=str, ensure_ascii=False)))
-    return "\n".join(out)
+def describe(steps, difference):
+    index, reference, target = difference
+    lines = [f"{i:8} S{step['s']} {describe_step(step)}" for i, step in enumerate(steps[: index + 1])][-60:]
+    lines += ["  Apache ZooKeeper replied:", *describe_frames(reference)]
+    lines += ["  the target replied:", *describe_frames(target)]
+    return "\n".join([describe_difference(reference, target), *lines])
 
 
-def describe_difference(a, b):
+def describe_request(op, arguments):
+    if isinstance(op, int):
+        return f"type {op}"
+    if op in ("multi", "multiRead"):
+        return f"{op}[{'; '.join(describe_request(*request) for request in arguments['ops'])}]"
+    return op + "(" + ", ".join(f"{name}={json.dumps(value)}" for name, value in arguments.items()) + ")"
+
+
+def describe_step(step):
+    if step["k"] == "op":
+        return describe_request(step["op"], step["a"])
+    if step["k"] == "pipe":
+        return "pipelined: " + " | ".join(describe_request(*request) for request in step["ops"])
+    return step["k"] + " " + json.dumps({key: value for key, value in step.items() if key not in ("s", "k")})
+
+
+def describe_frames(frames):
+    if "tree" in frames:
+        return [to_json(frames)]
+    return [
+        f"      session {i}: {to_json(f)}" for i in sorted(frames) for f in frames[i] if f["is"] != "ping"
+    ]
+
+
+def describe_difference(reference, target):
     """Returns the first frame that differs, as `reference <> target`."""
-    if "tree" not in a:
-        for i in sorted(set(a) | set(b), key=str):
-            x, y = a.get(i, []), b.get(i, [])
-            for k in range(max(len(x), len(y))):
-                p = x[k] if k < len(x) else None
-                q = y[k] if k < len(y) else None
-                if p != q:
-                    if isinstance(p, dict) and isinstance(q, dict) and p.get("is") == q.get("is"):
-                        keys = [n for n in sorted(set(p) | set(q)) if p.get(n) != q.get(n)]
-                        return "session %s, frame %d: %s" % (i, k, "; ".join(
-                            "%s: %s <> %s" % (n, json.dumps(p.get(n), default=str), json.dumps(q.get(n), default=str)) for n in keys))
-                    return "session %s, frame %d: %s <> %s" % (i, k, json.dumps(p, default=str), json.dumps(q, default=str))
+    for i in sorted({*reference, *target} - {"tree"}):
+        for number, (a, b) in enumerate(itertools.zip_longest(reference.get(i, []), target.get(i, []))):
+            if a == b:
+                continue
+            text = f"{to_json(a)} <> {to_json(b)}"
+            if a and b and a["is"] == b["is"]:
+                keys = [key for key in sorted(a | b) if a.get(key) != b.get(key)]
+                text = "; ".join(f"{key}: {to_json(a.get(key))} <> {to_json(b.get(key))}" for key in keys)
+            return f"session {i}, frame {number}: {text}"
     return "the trees differ"

@@ -15,8 +15,12 @@ def paths_of(x):
 
 def related(st, ps):
     mine = paths_of(st)
-    return not mine or any(a == b or a.startswith(b.rstrip("/") + "/") or b.startswith(a.rstrip("/") + "/")
-                           for a in mine for b in ps if len(a) > 1 and len(b) > 1)
+    return not mine or any(
+        a == b or a.startswith(b.rstrip("/") + "/") or b.startswith(a.rstrip("/") + "/")
+        for a in mine
+        for b in ps
+        if len(a) > 1 and len(b) > 1
+    )
 
 
 def simpler(steps):
@@ -24,17 +28,21 @@ def simpler(steps):
     for i, st in enumerate(steps):
         if st["k"] == "pipe":
             for j in range(len(st["ops"])):
-                ops = st["ops"][:j] + st["ops"][j + 1:]
-                new = dict(st, ops=ops) if len(ops) > 1 else {"k": "op", "s": st["s"], "op": ops[0][0], "a": ops[0][1]}
-                yield steps[:i] + [new] + steps[i + 1:]
+                ops = st["ops"][:j] + st["ops"][j + 1 :]
+                new = (
+                    dict(st, ops=ops)
+                    if len(ops) > 1
+                    else {"k": "op", "s": st["s"], "op": ops[0][0], "a": ops[0][1]}
+                )
+                yield [*steps[:i], new, *steps[i + 1 :]]
         elif st["k"] == "op" and st["op"] in ("multi", "multiRead") and len(st["a"]["ops"]) > 1:
             for j in range(len(st["a"]["ops"])):
-                ops = st["a"]["ops"][:j] + st["a"]["ops"][j + 1:]
-                yield steps[:i] + [dict(st, a=dict(st["a"], ops=ops))] + steps[i + 1:]
+                ops = st["a"]["ops"][:j] + st["a"]["ops"][j + 1 :]
+                yield [*steps[:i], dict(st, a=dict(st["a"], ops=ops)), *steps[i + 1 :]]
 
 
 def minimize(steps, replies, first_difference):
-    """Returns as few of the steps as possible. `first_difference(steps)` runs them, and returns an index or None."""
+    """Returns the fewest steps. `first_difference(steps)` runs them, and returns an index or None."""
     runs = 0
 
     def spent():
@@ -44,7 +52,7 @@ def minimize(steps, replies, first_difference):
         nonlocal runs
         runs += 1
         index = first_difference(t)
-        return None if index is None else t[:index + 1]
+        return None if index is None else t[: index + 1]
 
     # Large cuts first: only the last few steps, or those about the same paths.
     ps = paths_of(steps[-1]) | paths_of(replies)
@@ -65,7 +73,7 @@ def minimize(steps, replies, first_difference):
     while len(steps) > 1 and not spent():
         size = max(1, len(steps) // n)
         for i in range(0, len(steps), size):
-            t = steps[:i] + steps[i + size:]
+            t = steps[:i] + steps[i + size :]
             t = differs(t) if t else None
             if t:
                 steps = t

@@ -1,72 +1,60 @@
 """Runs the same steps on Apache ZooKeeper and on the target, and finds the first one whose results differ."""
+
 import collections
-import concurrent.futures
-import os
 
-import kit
+from system.conformance.common import CLICKHOUSE, FIRST_PORT, start_on_loopback
+from system.conformance.fuzz.generator import PROFILES
+from system.conformance.fuzz.sessions import Down, Sessions
+from system.kit.clock import LIMIT_SECONDS
+from system.kit.ensemble import serve, start
+from system.kit.programs import Product
 
-from .generator import PROFILES
-from .sessions import Down, Sessions
-
-PORT = kit.PORTS["fuzz"]
-TARGET_PORT, PROXY_PORT = PORT + 50, PORT + 99
 # Sessions, containers and TTL nodes must not expire during a run, since that would happen at different steps.
-CFG = ["extendedTypesEnabled=true", "minSessionTimeout=20000", "maxSessionTimeout=40000", "forceSync=no", "admin.enableServer=false"]
-PROPERTIES = "znode.container.checkIntervalMs=3600000"
+TIMEOUTS = {"minSessionTimeout": 20000, "maxSessionTimeout": 40000}
+PROPERTIES = {"znode.container.checkIntervalMs": 3600000}
+SETTINGS = TIMEOUTS | {"extendedTypesEnabled": "true", "forceSync": "no", "admin.enableServer": "false"}
 DOWN = "server is down"
 
 # The index of a step, or the number of steps if the final trees differ, and what each side replied.
 Difference = collections.namedtuple("Difference", "index reference target")
 
 
-class Side:
-    """A new ensemble, and the sessions on it."""
+def connect(site, ensemble, bug=None) -> Sessions:
+    def restart():
+        for member in ensemble:
+            member.process.terminate()
+        for member in ensemble:
+            member.process.wait(LIMIT_SECONDS)
+        start(ensemble)
+        serve(ensemble)
 
-    def __init__(self, kind, name, members, port, seed):
-        self.kind, self.sessions = kind, None
-        self.ports = [port + 10 * i for i in range(members)]
-        self.ensemble = kit.Ensemble(os.path.join(kit.workdir("fuzz"), name), members, port,
-                                     CFG + PROFILES[seed % len(PROFILES)], CONF_PROPS=PROPERTIES)
-
-    def start(self):
-        self.ensemble.launch(self.kind, "start")
-
-    def connect(self):
-        self.sessions = Sessions(self.ports, restart=lambda: self.ensemble.launch(self.kind, "restart"))
-
-    def run(self, step):
-        try:
-            return self.sessions.run(step)
-        except (Down, OSError) as error:
-            return {step["s"]: [{"is": DOWN, "why": repr(error)}]}
-
-    def stop(self):
-        if self.sessions:
-            self.sessions.stop()
-        self.ensemble.kill(self.kind)
+    sessions = Sessions(ensemble.members, restart, bug)
+    site.callback(sessions.stop)
+    return sessions
 
 
-def compare(kind, members, seed, steps, is_proxied=False):
-    """Returns the first Difference, or None. The seed chooses the servers' configuration."""
-    sides = reference, target = Side("zookeeper", "reference", members, PORT, seed), Side(kind, "target", members, TARGET_PORT, seed)
-    if is_proxied:
-        target.ports = [PROXY_PORT]
+def run(sessions, step):
     try:
-        with concurrent.futures.ThreadPoolExecutor() as pool:
-            list(pool.map(Side.start, sides))
-        for side in sides:
-            side.connect()
+        return sessions.run(step)
+    except (Down, OSError) as error:
+        return {step["s"]: [{"is": DOWN, "why": repr(error)}]}
 
-        for index, step in enumerate(steps):
-            expected, actual = reference.run(step), target.run(step)
-            if expected != actual or any(frame["is"] == DOWN for frames in actual.values() for frame in frames):
-                return Difference(index, expected, actual)
 
-        trees = [side.sessions.dump() for side in sides]
-        if trees[0] == trees[1]:
-            return None
-        nodes = [pair for pair in zip(*trees) if pair[0] != pair[1]][:3] or [tuple(map(len, trees))]
-        return Difference(len(steps), {"tree": [node for node, _ in nodes]}, {"tree": [node for _, node in nodes]})
-    finally:
-        for side in sides:
-            side.stop()
+def compare(site, products, seed, steps, bug=None) -> Difference | None:
+    """Returns the first difference of a target with these products, in whose replies `bug` is planted."""
+    settings = SETTINGS | PROFILES[seed % len(PROFILES)]
+    options = {"size": len(products), "properties": PROPERTIES, "arguments": CLICKHOUSE}
+    reference = start_on_loopback(site, Product.ZOOKEEPER, settings, name="reference", **options)
+    target = start_on_loopback(site, products, settings, name="target", first_port=FIRST_PORT + 50, **options)
+    sides = connect(site, reference), connect(site, target, bug)
+
+    for index, step in enumerate(steps):
+        expected, actual = (run(side, step) for side in sides)
+        if expected != actual or any(frame["is"] == DOWN for frames in actual.values() for frame in frames):
+            return Difference(index, expected, actual)
+
+    trees = [side.dump() for side in sides]
+    if trees[0] == trees[1]:
+        return None
+    nodes = [pair for pair in zip(*trees, strict=False) if pair[0] != pair[1]][:3] or [tuple(map(len, trees))]
+    return Difference(len(steps), {"tree": [one for one, _ in nodes]}, {"tree": [one for _, one in nodes]})

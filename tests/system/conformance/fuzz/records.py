@@ -1,5 +1,6 @@
 """Encodes the requests in a step. An operation is its name and a dictionary of arguments."""
-from lib.jute import OP, acl, boolean, buf, i32, i64, ustr, vec
+
+from system.kit.jute import OP, acl, boolean, buf, i32, i64, ustr, vec
 
 
 def unhex(x):

@@ -5,16 +5,19 @@ The frames are normalized in these respects only:
   zxids         become their distance to the first session's zxid
   times         must be close to the clock, and the same for one zxid; then they become "T"
   session ids   become their order of creation, and passwords their length
-  order         is ignored where it is Java's hash order: children, ephemerals, whoAmI, and the events of one closeSession
+  order         is ignored where Java hashes: children, ephemerals, whoAmI, and the events of one closeSession
 """
+
+import contextlib
 import socket
 import struct
 import time
 
-import kit
-from lib.jute import ERR, EVENT, NAME, OP, Reader, buf, frame, i32, i64, ustr
-
-from .records import body, opcode
+from system.conformance.fuzz.planted import plant
+from system.conformance.fuzz.records import body, opcode
+from system.kit import client
+from system.kit.clock import within
+from system.kit.jute import ERR, EVENT, NAME, OP, Reader, buf, frame, i32, i64, ustr
 
 # Seconds to wait for a reply or a connection.
 TIMEOUT = 20
@@ -23,60 +26,27 @@ CLOSED, SILENT = "closed", "no reply"
 FATAL = ("Unimplemented", "AuthFailed", "SessionExpired", "SessionClosedRequireSaslAuth")
 
 
-class Connection:
-    """A socket that reports errors as CLOSED or SILENT, since they are results to compare."""
+class Connection(client.Connection):
+    """A connection that reports errors as CLOSED or SILENT, since they are results to compare."""
 
-    def __init__(self, port):
-        self.s = socket.create_connection(("127.0.0.1", port), timeout=TIMEOUT)
-        self.s.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.b = b""
-        self.eof = False
+    def send(self, data):
+        with contextlib.suppress(OSError):
+            self.socket.sendall(data)
 
-    def send(self, b):
-        try:
-            self.s.sendall(b)
-        except OSError:
-            pass
-
-    def frame(self, timeout=None):
+    def frame(self, timeout=TIMEOUT):
         """Returns the bytes of the next frame, or CLOSED, or SILENT."""
-        end = time.monotonic() + (timeout or TIMEOUT)
-        while True:
-            if len(self.b) >= 4:
-                n = struct.unpack(">i", self.b[:4])[0]
-                if n < 0 or n > 1 << 28:
-                    return CLOSED
-                if len(self.b) >= 4 + n:
-                    f = self.b[4:4 + n]
-                    self.b = self.b[4 + n:]
-                    return f
-            if self.eof:
-                return CLOSED
-            left = end - time.monotonic()
-            if left <= 0:
-                return SILENT
-            self.s.settimeout(left)
-            try:
-                c = self.s.recv(1 << 16)
-            except socket.timeout:
-                return SILENT
-            except OSError:
-                c = b""
-            if not c:
-                self.eof = True
-            self.b += c
+        self.socket.settimeout(timeout)
+        try:
+            length = int.from_bytes(self.read(4))
+            return CLOSED if length > 1 << 28 else self.read(length)
+        except TimeoutError:
+            return SILENT
+        except OSError:
+            return CLOSED
 
     def half_close(self):
-        try:
-            self.s.shutdown(socket.SHUT_WR)
-        except OSError:
-            pass
-
-    def close(self):
-        try:
-            self.s.close()
-        except OSError:
-            pass
+        with contextlib.suppress(OSError):
+            self.socket.shutdown(socket.SHUT_WR)
 
 
 class Slot:
@@ -98,15 +68,15 @@ class Down(Exception):
 class Sessions:
     """The clients of one server or ensemble."""
 
-    def __init__(self, ports, restart):
-        self.ports = ports
+    def __init__(self, servers, restart, bug):
+        self.servers, self.bug = servers, bug
         self.began = time.time()
         self.slots = [Slot(i) for i in range(NSLOTS)]
         self.base = None
         self.last = 0
         self.sids = {}
         self.times = {}
-        self.ensemble = len(ports) > 1
+        self.ensemble = len(servers) > 1
         self.restart = restart
         for s in self.slots:
             self.connect(s, [], 30000)
@@ -117,16 +87,16 @@ class Sessions:
         if self.base is None:
             self.base = v
         if v >> 32 != self.base >> 32:
-            return "e%d+%d" % ((v >> 32) - (self.base >> 32), v & 0xffffffff)
+            return f"e{(v >> 32) - (self.base >> 32)}+{v & 0xFFFFFFFF}"
         return v - self.base
 
     def timestamp(self, v, zxid):
         if v == 0:
             return 0
         if abs(time.time() * 1000 - v) > 10000 + 1000 * (time.time() - self.began):
-            return "time %d is off" % v
+            return f"time {v} is off"
         if self.times.setdefault(zxid, v) != v:
-            return "time %d, earlier %d for this zxid" % (v, self.times[zxid])
+            return f"time {v}, earlier {self.times[zxid]} for this zxid"
         return "T"
 
     def sid(self, v):
@@ -135,10 +105,19 @@ class Sessions:
     def stat(self, r):
         cz, mz, ct, mt = r.i64(), r.i64(), r.i64(), r.i64()
         v, cv, av, eo, dl, nc, pz = r.i32(), r.i32(), r.i32(), r.i64(), r.i32(), r.i32(), r.i64()
-        return {"czxid": self.zxid(cz), "mzxid": self.zxid(mz), "ctime": self.timestamp(ct, cz),
-                "mtime": self.timestamp(mt, mz), "version": v, "cversion": cv, "aversion": av,
-                "ephemeralOwner": self.sid(eo), "dataLength": dl, "numChildren": nc,
-                "pzxid": self.zxid(pz)}
+        return {
+            "czxid": self.zxid(cz),
+            "mzxid": self.zxid(mz),
+            "ctime": self.timestamp(ct, cz),
+            "mtime": self.timestamp(mt, mz),
+            "version": v,
+            "cversion": cv,
+            "aversion": av,
+            "ephemeralOwner": self.sid(eo),
+            "dataLength": dl,
+            "numChildren": nc,
+            "pzxid": self.zxid(pz),
+        }
 
     def order(self, v):
         return v if v is None else sorted(v, key=repr)
@@ -187,7 +166,7 @@ class Sessions:
         return {}
 
     def decode(self, f, ops):
-        """Returns a frame as a normalized dictionary. `ops` maps pending xids to the names of their operations."""
+        """Returns a frame as a normalized dictionary. `ops` maps pending xids to their operations."""
         if isinstance(f, str):
             return {"is": f}
         r = Reader(f)
@@ -223,24 +202,24 @@ class Sessions:
     def connect(self, s, obs, timeout=30000, old=False, fresh=False):
         """Connects a slot, with its session if it has one."""
         if s.c:
-            s.c.close()
+            s.c.disconnect()
         if fresh:
             s.sid, s.passwd = 0, b"\0" * 16
 
         def attempt():
             try:
-                s.c = Connection(self.ports[s.member % len(self.ports)])
+                s.c = Connection(self.servers[s.member % len(self.servers)], TIMEOUT)
             except OSError:
                 return None
             s.c.send(self.connect_frame(s.sid, s.passwd, timeout, old, self.last))
             reply = self.connected(s.c)
             if self.ensemble and reply[0].get("got") == CLOSED:
                 # A member that is behind the client closes the connection.
-                s.c.close()
+                s.c.disconnect()
                 return None
             return reply
 
-        reply = kit.poll(TIMEOUT, attempt)
+        reply = within(TIMEOUT, attempt)
         if not reply:
             raise Down()
         d, sid, pw = reply
@@ -248,7 +227,7 @@ class Sessions:
         if sid:
             s.sid, s.passwd = sid, pw
             s.xid = 0
-            if self.base is None:     # the first session's zxid is the origin
+            if self.base is None:  # the first session's zxid is the origin
                 self.ping(s, [])
             return True
         s.sid, s.passwd = 0, b"\0" * 16
@@ -270,10 +249,19 @@ class Sessions:
             return {"is": "connect", "raw": f.hex()}, 0, b""
         ok = to > 0 and sid != 0
         if ok and sid not in self.sids:
-            self.sids[sid] = "S%d" % len(self.sids)
-        return ({"is": "connect", "proto": proto, "timeout": to, "sid": self.sid(sid),
-                 "passwd": len(pw) if ok else hexs(pw), "rest": r.rest().hex()},
-                sid if ok else 0, pw)
+            self.sids[sid] = f"S{len(self.sids)}"
+        return (
+            {
+                "is": "connect",
+                "proto": proto,
+                "timeout": to,
+                "sid": self.sid(sid),
+                "passwd": len(pw) if ok else hexs(pw),
+                "rest": r.rest().hex(),
+            },
+            sid if ok else 0,
+            pw,
+        )
 
     def ping(self, s, obs, sync=False):
         op, xid = ("sync", -77) if sync else ("ping", -2)
@@ -281,10 +269,11 @@ class Sessions:
         return self.read_replies(s, {xid: op}, obs, quiet=True)
 
     def read_replies(self, s, ops, obs, quiet=False):
-        """Reads frames into `obs` until each of `ops` has its reply. Returns whether the connection is still open."""
+        """Reads frames into `obs` until all `ops` have replies. Returns whether the connection is open."""
         ops = dict(ops)
         while ops:
-            f = s.c.frame()
+            if (f := plant(self.bug, s.c.frame(), ops)) is None:
+                continue
             d = self.decode(f, ops)
             if d["is"] in (CLOSED, SILENT):
                 obs.append(d)
@@ -316,9 +305,8 @@ class Sessions:
         """Waits until every session has received the events of the last step."""
         for s in self.slots:
             o = obs.setdefault(s.i, [])
-            if self.ensemble:
-                if not self.ping(s, o, sync=True):
-                    self.connect(s, o)
+            if self.ensemble and not self.ping(s, o, sync=True):
+                self.connect(s, o)
             if not self.ping(s, o):
                 self.connect(s, o)
 
@@ -386,13 +374,14 @@ class Sessions:
                 o.append(self.decode(f, {}))
                 f = old.frame()
             o.append({"is": "old connection", "got": f})
-            old.close()
+            old.disconnect()
         elif k == "badconn":
             v = st["v"]
             if v in ("passwd", "nullpasswd"):
-                # ZooKeeper closes the session's connection before it checks the password. That need not be copied.
-                s.c.close()
-            c = Connection(self.ports[s.member % len(self.ports)])
+                # ZooKeeper closes the session's connection before it checks the password. That need not be
+                # copied.
+                s.c.disconnect()
+            c = Connection(self.servers[s.member % len(self.servers)], TIMEOUT)
             sid, pw, to, z, proto, ro, old = 0, b"\0" * 16, 30000, self.last, 0, 0, False
             if v == "passwd":
                 sid, pw = s.sid, b"x" * 16
@@ -402,20 +391,19 @@ class Sessions:
                 z = self.last + (1 << 34)
             elif v == "nullpasswd":
                 sid, pw = s.sid, None
-            c.send(self.connect_frame(sid, pw, to, old, z, proto, ro) if v != "short"
-                   else frame(b"\0" * 20))
+            c.send(self.connect_frame(sid, pw, to, old, z, proto, ro) if v != "short" else frame(b"\0" * 20))
             d, got, _ = self.connected(c)
             o.append(d)
             if got:
                 o.append({"is": "an unexpected session"})
             if d.get("got") is None:
                 o.append({"is": "connection", "got": c.frame()})
-            c.close()
+            c.disconnect()
             if v in ("passwd", "nullpasswd"):
                 self.connect(s, o)
         elif k == "restart":
             for x in self.slots:
-                x.c.close()
+                x.c.disconnect()
             self.restart()
             for x in self.slots:
                 self.connect(x, obs.setdefault(x.i, []))
@@ -423,9 +411,9 @@ class Sessions:
             raise ValueError(k)
         self.barrier(obs)
         if k == "close":
-            for i in obs:
-                ev = sorted((x for x in obs[i] if x["is"] == "event"), key=repr)
-                obs[i] = [x if x["is"] != "event" else ev.pop(0) for x in obs[i]]
+            for i, frames in obs.items():
+                ev = sorted((x for x in frames if x["is"] == "event"), key=repr)
+                obs[i] = [x if x["is"] != "event" else ev.pop(0) for x in frames]
         return obs
 
     def dump(self):
@@ -433,16 +421,27 @@ class Sessions:
         s = self.slots[0]
         out = []
         o = []
-        self.read_replies(s, self.send_ops(s, [("auth", {"scheme": "digest", "auth": "super:test", "xid": -4})]), o)
+        self.read_replies(
+            s, self.send_ops(s, [("auth", {"scheme": "digest", "auth": "super:test", "xid": -4})]), o
+        )
         todo = ["/"]
         while todo:
             p = todo.pop(0)
             if self.ensemble and p == "/zookeeper/config":
                 continue
             o = []
-            self.read_replies(s, self.send_ops(s, [("getChildren2", {"path": p, "watch": False}),
-                                            ("getData", {"path": p, "watch": False}),
-                                            ("getACL", {"path": p})]), o)
+            self.read_replies(
+                s,
+                self.send_ops(
+                    s,
+                    [
+                        ("getChildren2", {"path": p, "watch": False}),
+                        ("getData", {"path": p, "watch": False}),
+                        ("getACL", {"path": p}),
+                    ],
+                ),
+                o,
+            )
             out.append((p, o))
             for x in o:
                 for n in sorted(x.get("names") or []):
@@ -452,7 +451,7 @@ class Sessions:
     def stop(self):
         for s in self.slots:
             if s.c:
-                s.c.close()
+                s.c.disconnect()
 
 
 def hexs(b):

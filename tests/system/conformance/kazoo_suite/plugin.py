@@ -1,120 +1,125 @@
-"""A pytest plugin that replaces the cluster of kazoo's test harness by an ensemble that a launcher runs.
+"""A plugin for kazoo's pytest, which gives its harness a new ensemble of the kit for each class of tests."""
 
-The harness starts a new ensemble for each class of tests. suite.py passes these variables:
-
-  KAZOO_KIND    the launcher, or a mix
-  KAZOO_WORK    directory with the certificates, and for the ensemble
-  KAZOO_CFG     more lines for zoo.cfg
-  KAZOO_AUDIT   optional file that gets a line of JSON for each check of an ensemble's leader and data
-"""
+import atexit
+import importlib
+import itertools
 import json
 import os
-import pathlib
 import sys
 import types
+from pathlib import Path
 
-import kit
+from system.apache import crosscheck
+from system.conformance.common import FIRST_PORT
+from system.kit import security
+from system.kit.ensemble import OPEN, Ensemble, kill, serve, start
+from system.kit.network import new_namespace
+from system.kit.site import Site
 
-# Only kazoo's own cluster uses these packages, to create key stores. One of them would need a C compiler.
-for name in "jks", "OpenSSL":
-    sys.modules[name] = types.ModuleType(name)
+OPTIONS = types.SimpleNamespace(**json.loads(os.environ["KAZOO_OPTIONS"]))
+SETTINGS = OPEN | {
+    "initLimit": 4,
+    "syncLimit": 2,
+    "peerType": "participant",
+    "authProvider.1": "org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
+}
+NUMBERS = itertools.count(1)
 
-import kazoo.testing.harness  # noqa: E402
-
-KIND, WORK = os.environ["KAZOO_KIND"], pathlib.Path(os.environ["KAZOO_WORK"])
-AUDIT = os.environ.get("KAZOO_AUDIT")
+# The end of the block returns to the network of the calling case, in which a KDC may listen.
+with new_namespace():
+    SITE = Site(Path(OPTIONS.logs))
+atexit.register(SITE.close)
 
 
 class Member:
     """The interface of kazoo's ManagedZooKeeper."""
 
-    def __init__(self, ensemble, i):
-        self.ensemble, self.id, self.running = ensemble, i, False
-        self.address = ensemble.hosts[i - 1]
-        self.host, self.client_port = "127.0.0.1", ensemble.port + 10 * (i - 1)
-        self.secure_address = "%s:%d" % (self.host, self.client_port + 4)
+    def __init__(self, server):
+        self.server, self.running = server, False
+        self.address, self.secure_address = server.endpoint, f"{server.address}:{server.tls_port}"
 
     def run(self):
-        self.ensemble.launch(KIND, "up", self.id)
+        if not self.server.is_running():
+            self.server.start()
         # Tests allow 5 s for the reconnect, in which a JVM does not start on a busy machine.
-        self.ensemble.launch(KIND, "wait", self.id)
+        serve([self.server])
         self.running = True
 
     def stop(self):
-        self.ensemble.launch(KIND, "stop", self.id)
+        self.server.stop()
         self.running = False
 
 
 class Cluster(list):
     """The interface of kazoo's ZookeeperCluster: a list of members."""
 
-    def __init__(self, size, port_offset, configuration_entries, java_system_properties, jaas_config, **_):
-        cfg = ["initLimit=4", "syncLimit=2", "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
-               *configuration_entries, os.environ.get("KAZOO_CFG", "")]
-        properties = ["readonlymode.enabled=true"]
-        for option in java_system_properties:
-            if option.startswith("-Dzookeeper."):
-                cfg.append(option.removeprefix("-Dzookeeper."))
-            else:
-                properties.append(option.removeprefix("-D"))
-        variables = {"CONF_PROPS": "\n".join(properties), "CONF_SSL": str(WORK / "certificates"), "CONF_STYLE": "old"}
+    def __init__(self, configuration_entries, java_system_properties, jaas_config, **_):
+        self.settings = SETTINGS | dict(line.split("=", 1) for line in configuration_entries)
+        self.properties, self.jaas = {"readonlymode.enabled": "true"}, None
+        for key, value in (option.removeprefix("-D").split("=", 1) for option in java_system_properties):
+            table = self.settings if key.startswith("zookeeper.") else self.properties
+            table[key.removeprefix("zookeeper.")] = value
+        if OPTIONS.quorum_tls:
+            self.settings |= security.quorum_tls(SITE.certificates)
         if jaas_config:
-            (WORK / "jaas.conf").write_text(jaas_config)
-            variables["CONF_JAAS"] = str(WORK / "jaas.conf")
+            self.jaas = SITE.directory / "jaas.conf"
+            self.jaas.write_text(jaas_config)
+        self.recreate()
 
-        self.ensemble, self.is_started = kit.Ensemble(str(WORK / "ensemble"), size, port_offset, cfg, **variables), False
-        super().__init__(Member(self.ensemble, i + 1) for i in range(size))
+    def recreate(self):
+        self.ensemble = Ensemble(
+            SITE,
+            OPTIONS.products,
+            name=f"ensemble{next(NUMBERS)}-",
+            first_port=FIRST_PORT,
+            settings=self.settings,
+            properties=self.properties,
+            jaas=self.jaas,
+            arguments=OPTIONS.arguments,
+            has_tls_port=True,
+        )
+        self[:], self.is_started = map(Member, self.ensemble), False
 
     def start(self):
         if self.is_started:
-            self.ensemble.launch(KIND, "up")
-            self.ensemble.launch(KIND, "wait")
+            start(server for server in self.ensemble if not server.is_running())
+            serve(self.ensemble)
         else:
-            self.ensemble.launch(KIND, "start")
             self.is_started = True
+            self.ensemble.start(highest_leads=True)
         for member in self:
             member.running = True
 
     def terminate(self):
         if not self.is_started:
             return
-        audit("data", self.check_data)
-        self.ensemble.launch(KIND, "stop")
-        self.is_started = False
-        for member in self:
-            member.running = False
+        if OPTIONS.audit:
+            with open(OPTIONS.audit, "a") as file:
+                print(json.dumps(self.audit()), file=file)
+        kill(self.ensemble)
+        for server in self.ensemble:
+            server.wipe()
+        self.recreate()
 
-    def modes(self):
-        return [kit.srvr(host)[0] for host in self.ensemble.hosts]
-
-    def check_data(self):
-        # Imported late, because it silences kazoo's log, which some of kazoo's other tests read.
-        from lib import crosscheck
-
-        # The tests may have stopped a member.
-        self.start()
-        crosscheck.check(self.ensemble.hosts)
-        assert self.modes().count("leader") == 1, "not exactly one leader: %r" % self.modes()
+    def audit(self) -> str | None:
+        """Returns the failure of the checks. An exception would fail a test, which would then be retried."""
+        try:
+            # The tests may have stopped a member.
+            self.start()
+            crosscheck.check([member.address for member in self])
+            modes = [server.mode() for server in self.ensemble]
+            return None if modes.count("leader") == 1 else f"not exactly one leader: {modes}"
+        except Exception as error:  # noqa: BLE001
+            return repr(error)
 
     def get_logs(self):
-        return [line for member in self if member.running for line in self.ensemble.log(member.id).splitlines()[-100:]]
+        return [line for one in self.ensemble if one.process for line in one.output().splitlines()[-100:]]
 
     def get_ssl_client_configuration(self):
         files = {"client_key": "client.key", "client_cert": "client.crt", "ca_cert": "ca.pem"}
-        return {key: (WORK / "certificates" / name).read_bytes() for key, name in files.items()}
+        return {key: (SITE.certificates / name).read_bytes() for key, name in files.items()}
 
 
-def audit(name, check):
-    """Runs a check, and records its result. An exception would fail one of kazoo's tests, which is then retried."""
-    if not AUDIT:
-        return
-    try:
-        check()
-        failure = None
-    except Exception as error:
-        failure = repr(error)
-    with open(AUDIT, "a") as file:
-        file.write(json.dumps([name, failure]) + "\n")
-
-
-kazoo.testing.harness.ZookeeperCluster = Cluster
+# Only kazoo's own cluster uses these packages, to create key stores. One of them would need a C compiler.
+sys.modules.update({name: types.ModuleType(name) for name in ("jks", "OpenSSL")})
+importlib.import_module("kazoo.testing.harness").ZookeeperCluster = Cluster

@@ -1,0 +1,1 @@
+"""Comparisons with Apache ZooKeeper, as its clients and tools see it."""

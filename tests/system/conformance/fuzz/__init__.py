@@ -1,0 +1,1 @@
+"""Random sessions on two servers, and their comparison."""

@@ -1,0 +1,1 @@
+"""The shapes of four-letter words, AdminServer commands and metrics."""

@@ -1,0 +1,1 @@
+"""Scripts for the command line, and their transcripts."""
