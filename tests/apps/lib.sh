@@ -1,11 +1,11 @@
 #!/bin/bash
 # The functions that the scripts of the systems share.
 #
-# tests/apps/run starts a script in an empty directory, with the addresses of the ensemble in ZK_HOSTS. Scripts need not
+# tests/system/apps starts a script in an empty directory, with the addresses of the ensemble in ZK_HOSTS. Scripts need not
 # clean up: all their processes are killed with their PID namespace.
 # shellcheck disable=SC2034 # The scripts use the variables.
 set -uo pipefail
-: "${KIT_PYTHON:?start the systems with tests/apps/run}"
+: "${KIT_PYTHON:?start the systems with tests/system/run apps}"
 
 # The folder of the system, its downloads, and its data and logs.
 HERE=$(dirname "$(realpath "$0")")
@@ -118,7 +118,7 @@ is_absent() {
   [ $? = 3 ]
 }
 
-# tests/apps/run holds this lock from the kill of a leader until all members serve again.
+# tests/system/apps holds this lock from the kill of a leader until all members serve again.
 exec {KILL_LOCK}>kills.lock
 
 # pause_kills: returns when all members serve. No leader is killed until resume_kills.

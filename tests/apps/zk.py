@@ -1,15 +1,9 @@
 """zk.py HOSTS get|ls PATH: prints the data of a node, or its children, one on each line. Retries if the connection is lost."""
 import logging
 import sys
-from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "conformance"))
-import kit  # noqa: E402
-
-kit.in_venv()
-
-from kazoo.client import KazooClient  # noqa: E402
-from kazoo.exceptions import NoNodeError  # noqa: E402
+from kazoo.client import KazooClient
+from kazoo.exceptions import NoNodeError
 
 # kazoo warns of each lost connection, which is expected here.
 logging.getLogger("kazoo").setLevel(logging.ERROR)

@@ -1,12 +1,11 @@
-#!/usr/bin/python3
-"""Runs the released image on the test cluster's containerd, as the Compose projects in projects.yaml describe it.
+"""Runs the released image on the test cluster, as the Compose projects in projects.yaml describe it.
 
-usage: tests/containers/run [PROJECT...]
-
-Each service becomes a pod with its variables, volumes, user and health check. Needs root, and Debian's python3-yaml.
+Each service becomes a pod with its variables, volumes, user and health check. CONTAINER_PROJECTS names fewer
+projects.
 """
 
 import concurrent.futures
+import functools
 import json
 import os
 import pathlib
@@ -18,31 +17,44 @@ import tarfile
 import tempfile
 import time
 
+import pytest
 import yaml
 
+from system.kit.client import listens, srvr
+from system.kit.clock import until
+from system.kit.programs import CACHE, TESTS, install
+
 HERE = pathlib.Path(__file__).resolve().parent
-ROOT = HERE.parent.parent
-sys.path[:0] = [str(ROOT / "manifests"), str(ROOT / "tests/conformance")]
-
-import kit  # noqa: E402
-from artifacts.image import CONFIG  # noqa: E402
-
-KUBE = ROOT / "tests/kube/kube"
+ROOT = TESTS.parent
+KUBE = ROOT / "tests/e2e/cluster/kube"
 SYSTEMS_HOME = os.environ.setdefault("SYSTEMS_HOME", os.path.expanduser("~/.cache/quorate-systems"))
 # Kubernetes gives every pod the variable ZOOKEEPER_CLIENT_PORT=tcp://… for this Service.
-LINKED = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": "zookeeper-client"}, "spec": {"ports": [{"port": 2181}]}}
+LINKED = {
+    "apiVersion": "v1",
+    "kind": "Service",
+    "metadata": {"name": "zookeeper-client"},
+    "spec": {"ports": [{"port": 2181}]},
+}
 
 
 def run(*command, **options):
     """Runs a command, and returns its output."""
-    done = subprocess.run(command, capture_output=True, text=True, **options)
-    assert done.returncode == 0, f"{' '.join(map(str, command))}: status {done.returncode}\n{done.stdout}{done.stderr}"
+    done = subprocess.run(command, capture_output=True, text=True, check=False, **options)
+    assert done.returncode == 0, (
+        f"{' '.join(map(str, command))}: status {done.returncode}\n{done.stdout}{done.stderr}"
+    )
     return done.stdout
+
+
+@functools.cache
+def image_config():
+    script = "import json, artifacts.image; print(json.dumps(artifacts.image.CONFIG))"
+    return json.loads(run(sys.executable, "-c", script, cwd=ROOT / "manifests"))
 
 
 def probe(service):
     """The command of a service's health check, or else of the image's."""
-    test = service.get("healthcheck", {}).get("test", CONFIG["Healthcheck"]["Test"])
+    test = service.get("healthcheck", {}).get("test", image_config()["Healthcheck"]["Test"])
     kind, *words = ["CMD-SHELL", test] if isinstance(test, str) else test
     return words if kind == "CMD" else ["/bin/sh", "-c", *words]
 
@@ -66,24 +78,36 @@ class Project:
             "image": service["image"],
             "imagePullPolicy": "Never",
             "args": service.get("command", []),
-            "env": [{"name": key, "value": str(value)} for key, value in service.get("environment", {}).items()],
+            "env": [
+                {"name": key, "value": str(value)} for key, value in service.get("environment", {}).items()
+            ],
             "securityContext": {"runAsUser": int(service["user"])} if "user" in service else {},
             "volumeMounts": [{"name": f"v{number}", "mountPath": target} for number, (_, target) in mounts],
             "readinessProbe": {"exec": {"command": probe(service)}, "periodSeconds": 2, "timeoutSeconds": 10},
         }
-        volumes = [{"name": f"v{number}", "hostPath": {"path": str(self.dir / source)}} for number, (source, _) in mounts]
+        volumes = [
+            {"name": f"v{number}", "hostPath": {"path": str(self.dir / source)}}
+            for number, (source, _) in mounts
+        ]
         pod = {"containers": [container], "volumes": volumes, "restartPolicy": "Never"}
         host = {"clusterIP": "None", "publishNotReadyAddresses": True, "selector": {"service": name}}
         metadata = {"name": name, "labels": {"service": name}}
-        return [{"apiVersion": "v1", "kind": kind, "metadata": metadata, "spec": spec} for kind, spec in [("Service", host), ("Pod", pod)]]
+        return [
+            {"apiVersion": "v1", "kind": kind, "metadata": metadata, "spec": spec}
+            for kind, spec in [("Service", host), ("Pod", pod)]
+        ]
 
     def create_volumes(self):
-        """Returns whether there is a named volume. Docker gives a new one the mode of the directory in the image."""
+        """Returns whether there is a named volume. Docker gives a new one the mode that the image has."""
         self.dir.mkdir()
         files = self.test.get("files", {})
         for name, text in files.items():
             (self.dir / name).write_text(text)
-        named = {volume.split(":")[0] for service in self.services.values() for volume in service.get("volumes", [])} - set(files)
+        named = {
+            volume.split(":")[0]
+            for service in self.services.values()
+            for volume in service.get("volumes", [])
+        } - set(files)
         for name in named:
             (self.dir / name).mkdir()
             (self.dir / name).chmod(0o777)
@@ -91,12 +115,20 @@ class Project:
 
     def write_with_apache(self, data, log, user):
         configuration = self.dir / "apache.cfg"
-        configuration.write_text(f"dataDir={self.dir / data}\ndataLogDir={self.dir / log}\nclientPort={self.free_port}\n"
-                                 "clientPortAddress=127.0.0.1\nadmin.enableServer=false\npreAllocSize=64\n")
-        java = ["java", "-cp", kit.HOME + "/zookeeper/*", "org.apache.zookeeper.server.ZooKeeperServerMain", configuration]
+        configuration.write_text(
+            f"dataDir={self.dir / data}\ndataLogDir={self.dir / log}\nclientPort={self.free_port}\n"
+            "clientPortAddress=127.0.0.1\nadmin.enableServer=false\npreAllocSize=64\n"
+        )
+        java = [
+            "java",
+            "-cp",
+            CACHE / "zookeeper/*",
+            "org.apache.zookeeper.server.ZooKeeperServerMain",
+            configuration,
+        ]
         server = subprocess.Popen(java, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         try:
-            kit.until("Apache ZooKeeper", 120, lambda: kit.srvr(f"127.0.0.1:{self.free_port}")[0])
+            until("Apache ZooKeeper", lambda: srvr(f"127.0.0.1:{self.free_port}")[0], 120)
             self.shell(f"127.0.0.1:{self.free_port}", "create", "/old", "apache")
         finally:
             server.kill()
@@ -104,13 +136,20 @@ class Project:
         run("chown", "--recursive", str(user), self.dir)
 
     def start(self):
-        items = [LINKED] + [item for name, service in self.services.items() for item in self.objects(name, service)]
-        self.kubectl("apply", "--filename", "-", input=json.dumps({"apiVersion": "v1", "kind": "List", "items": items}))
+        items = [LINKED] + [
+            item for name, service in self.services.items() for item in self.objects(name, service)
+        ]
+        self.kubectl(
+            "apply", "--filename", "-", input=json.dumps({"apiVersion": "v1", "kind": "List", "items": items})
+        )
 
     def wait_until_healthy(self):
         """Returns the address of each server."""
         self.kubectl("wait", "pods", "--all", "--for=condition=Ready", "--timeout=3m")
-        return [f"{address}:{self.port}" for address in self.kubectl("get", "pods", "--output=jsonpath={..podIP}").split()]
+        return [
+            f"{address}:{self.port}"
+            for address in self.kubectl("get", "pods", "--output=jsonpath={..podIP}").split()
+        ]
 
     def shell(self, address, *words):
         return run(self.program, "shell", "--server", address, *words).strip()
@@ -119,7 +158,11 @@ class Project:
         """Returns the shell's options for the project's user, after checking that they are needed."""
         if "login" not in self.test:
             return []
-        anonymous = subprocess.run([self.program, "shell", "--server", address, "create", "/anonymous"], capture_output=True)
+        anonymous = subprocess.run(
+            [self.program, "shell", "--server", address, "create", "/anonymous"],
+            capture_output=True,
+            check=False,
+        )
         assert anonymous.returncode != 0, "a client without a password was served"
         (self.dir / "password").write_text(self.test["login"][1])
         return ["--sasl-user", self.test["login"][0], "--sasl-password-file", self.dir / "password"]
@@ -144,7 +187,9 @@ class Project:
         for address in addresses:
             assert self.shell(address, *login, "-e", "sync /", "-e", "get /new").endswith("quorate")
         if not login:
-            assert "new" in self.kubectl("exec", first, "--", "zkCli.sh", "-server", f"localhost:{self.port}", "ls", "/")
+            assert "new" in self.kubectl(
+                "exec", first, "--", "zkCli.sh", "-server", f"localhost:{self.port}", "ls", "/"
+            )
         if self.test.get("kafka"):
             self.check_kafka(addresses[0])
 
@@ -161,14 +206,26 @@ class Project:
         run(ROOT / "tests/apps/setup", "kafka")
         java = ["java", "-XX:TieredStopAtLevel=1", "-cp", SYSTEMS_HOME + "/lib/kafka/jars/*"]
         topic = ["--bootstrap-server", f"127.0.0.1:{self.free_port}", "--topic", "t"]
-        (self.dir / "broker.properties").write_text(f"zookeeper.connect={address}\nlisteners=PLAINTEXT://127.0.0.1:{self.free_port}\n"
-                                                    f"log.dirs={self.dir}/kafka\n")
+        (self.dir / "broker.properties").write_text(
+            f"zookeeper.connect={address}\nlisteners=PLAINTEXT://127.0.0.1:{self.free_port}\n"
+            f"log.dirs={self.dir}/kafka\n"
+        )
         with open(self.dir / "broker.log", "w") as log:
-            broker = subprocess.Popen([*java, "kafka.Kafka", self.dir / "broker.properties"], stdout=log, stderr=log)
+            broker = subprocess.Popen(
+                [*java, "kafka.Kafka", self.dir / "broker.properties"], stdout=log, stderr=log
+            )
         try:
-            kit.until("the broker", 180, lambda: kit.listens(topic[1]))
+            until("the broker", lambda: listens(topic[1]), 180)
             run(*java, "kafka.tools.ConsoleProducer", *topic, "--sync", input="hello\n")
-            consumer = [*java, "org.apache.kafka.tools.consumer.ConsoleConsumer", *topic, "--partition", "0", "--offset", "0"]
+            consumer = [
+                *java,
+                "org.apache.kafka.tools.consumer.ConsoleConsumer",
+                *topic,
+                "--partition",
+                "0",
+                "--offset",
+                "0",
+            ]
             assert "hello" in run(*consumer, "--max-messages", "1", "--timeout-ms", "60000")
             assert self.shell(address, "ls", "/brokers/topics") == "[t]"
         finally:
@@ -192,34 +249,44 @@ def load_images(work):
     """Builds both variants, loads them into the cluster, and unpacks the program."""
     architecture = {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()]
     for variant in [["--busybox", shutil.which("busybox")], []]:
-        subprocess.run([ROOT / "manifests/image", "--output", work / "image.tar", *variant, architecture], check=True)
+        subprocess.run(
+            [ROOT / "manifests/image", "--output", work / "image.tar", *variant, architecture], check=True
+        )
         run(KUBE, "load", work / "image.tar")
-    with tarfile.open(work / "image.tar") as archive:
-        with tarfile.open(fileobj=archive.extractfile(max(archive, key=lambda blob: blob.size))) as layer:
-            layer.extract("quorate", work)
+    with (
+        tarfile.open(work / "image.tar") as archive,
+        tarfile.open(fileobj=archive.extractfile(max(archive, key=lambda blob: blob.size))) as layer,
+    ):
+        layer.extract("quorate", work)
 
 
-def main():
+@pytest.mark.timeout(5400)
+def test_compose_projects():
     composes = [{"name": "manifests", **yaml.safe_load((ROOT / "manifests/compose.yaml").read_text())}]
     composes += yaml.safe_load_all((HERE / "projects.yaml").read_text())
-    if unknown := set(sys.argv[1:]) - {compose["name"] for compose in composes}:
-        sys.exit(f"no project {unknown.pop()}\n\n{__doc__}")
-    composes = [compose for compose in composes if compose["name"] in sys.argv[1:] or not sys.argv[1:]]
+    chosen = set(os.environ.get("CONTAINER_PROJECTS", "").split())
+    assert chosen <= {compose["name"] for compose in composes}
+    composes = [compose for compose in composes if compose["name"] in chosen or not chosen]
 
-    kit.setup()
-    subprocess.run([KUBE, "setup"], check=True)
-    with tempfile.TemporaryDirectory(dir=kit.workdir("containers")) as work:
+    install(KUBE, "setup")
+    with tempfile.TemporaryDirectory(dir=CACHE) as work:
         work = pathlib.Path(work)
         try:
             run(KUBE, "up")
-            os.environ.update(line.split("=", 1) for line in run("bash", "-c", f'eval "$({KUBE} env)"; env | grep -E "^(PATH|KUBECONFIG)="').splitlines())
+            os.environ.update(
+                line.split("=", 1)
+                for line in run(
+                    "bash", "-c", f'eval "$({KUBE} env)"; env | grep -E "^(PATH|KUBECONFIG)="'
+                ).splitlines()
+            )
             load_images(work)
             with concurrent.futures.ThreadPoolExecutor(4) as pool:
-                failures = list(pool.map(Project.failure, [Project(compose, work, number) for number, compose in enumerate(composes)]))
+                failures = list(
+                    pool.map(
+                        Project.failure,
+                        [Project(compose, work, number) for number, compose in enumerate(composes)],
+                    )
+                )
         finally:
             run(KUBE, "down")
-    return kit.report("containers", list(filter(None, failures)), f"{len(composes)} Compose projects ran on the image")
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    assert not any(failures), "\n".join(filter(None, failures))

@@ -1,11 +1,7 @@
-#!/usr/bin/env python3
 """Makes a release twice, compares the bytes, and uses its files as their users do.
 
-usage: tests/release/run [ARCHITECTURE...]
-
-The image serves in a root directory that has nothing else. The package is installed, upgraded, removed and purged on a new
-Debian. Needs root, debootstrap, iproute2, ssh-keygen, systemd-nspawn, and `qemu-aarch64-static` or `qemu-x86_64-static`
-for an architecture that is not this machine's. With ARCHITECTURE, this machine's must be among them.
+The image serves in a root directory that has nothing else. The package is installed, upgraded, removed and
+purged on a new Debian. RELEASE_ARCHITECTURES names fewer architectures; this machine's must be among them.
 """
 
 import contextlib
@@ -18,21 +14,31 @@ import shutil
 import signal
 import socket
 import subprocess
-import sys
 import tarfile
 import tempfile
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
+import pytest
+
+from system.kit.programs import TESTS, install_shell
+
+ROOT = TESTS.parent
+CHOSEN = os.environ.get("RELEASE_ARCHITECTURES", "").split()
 MACHINES = {"amd64": "x86_64", "arm64": "aarch64"}
 USER = "65532:65532"
 # Emulated programs take some seconds to start.
 TIMEOUT = 60
-BESIDE_PROGRAM = ["LICENSE", "README.md", "man/quorate-server.1", "completions/quorate.bash", "systemd/quorate.service"]
+BESIDE_PROGRAM = [
+    "LICENSE",
+    "README.md",
+    "man/quorate-server.1",
+    "completions/quorate.bash",
+    "systemd/quorate.service",
+]
 
 
 def run(*command, **options):
     """Runs a command, and returns its output."""
-    done = subprocess.run(command, stdout=subprocess.PIPE, text=True, **options)
+    done = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False, **options)
     assert done.returncode == 0, f"{' '.join(map(str, command))}: status {done.returncode}\n{done.stdout}"
     return done.stdout
 
@@ -51,11 +57,11 @@ def network():
 
 def make(place):
     """Makes the release of some architectures twice, and returns the directory of the first."""
-    chosen, key = sys.argv[1:], place / "key"
+    key = place / "key"
     run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key)
     first, second = place / "first", place / "second"
     for output in [first, second]:
-        run(ROOT / "manifests" / "release", "--output", output, "--sign", key, *chosen)
+        run(ROOT / "manifests" / "release", "--output", output, "--sign", key, *CHOSEN)
     assert {file.name for file in first.iterdir()} == {file.name for file in second.iterdir()}
     for file in first.iterdir():
         assert file.read_bytes() == (second / file.name).read_bytes(), f"{file.name} differs between two runs"
@@ -84,7 +90,11 @@ def images(archive):
         for entry in json.load(blob(top))["manifests"]:
             manifest = json.load(blob(entry))
             (layer,) = manifest["layers"]
-            yield entry["platform"]["architecture"], json.load(blob(manifest["config"]))["config"], blob(layer)
+            yield (
+                entry["platform"]["architecture"],
+                json.load(blob(manifest["config"]))["config"],
+                blob(layer),
+            )
 
 
 def write_and_read(client):
@@ -99,12 +109,16 @@ def try_image(architecture, root, inside):
     emulator = []
     if MACHINES[architecture] != platform.machine():
         name = f"qemu-{MACHINES[architecture]}-static"
-        shutil.copy(shutil.which(name) or sys.exit(f"{architecture}: {name} is missing"), root / "emulator")
+        shutil.copy(
+            shutil.which(name) or pytest.fail(f"{architecture}: {name} is missing"), root / "emulator"
+        )
         emulator = ["/emulator"]
     (root / "data").mkdir()
     os.chown(root / "data", *map(int, USER.split(":")))
     program = [*inside, "chroot", f"--userspec={USER}", root, *emulator, "/quorate"]
-    server = subprocess.Popen([*program, "server", "dataDir=/data", "clientPort=2181", "admin.enableServer=false"])
+    server = subprocess.Popen(
+        [*program, "server", "dataDir=/data", "clientPort=2181", "admin.enableServer=false"]
+    )
     try:
         write_and_read(program)
     finally:
@@ -135,8 +149,7 @@ def try_images(release, place, inside):
         assert same, f"{architecture}: the archive and the image have different programs"
         try_image(architecture, root, inside)
         tried.append(architecture)
-    assert tried == (sys.argv[1:] or list(MACHINES)), f"the archive has only {tried}"
-    return tried
+    assert tried == (CHOSEN or list(MACHINES)), f"the archive has only {tried}"
 
 
 def check_paths(program):
@@ -149,7 +162,8 @@ def check_libraries(release):
     """Checks that the list of libraries has those that are linked, and none that only tests use."""
     (bill,) = release.glob("*.cdx.json")
     names = {component["name"] for component in json.loads(bill.read_text())["components"]}
-    assert {"musl", "tokio", "quorate-base"} <= names and not {"proptest", "goldenfile", "syn"} & names, names
+    assert {"musl", "tokio", "quorate-base"} <= names, names
+    assert not {"proptest", "goldenfile", "syn"} & names, names
 
 
 class Debian:
@@ -167,7 +181,12 @@ class Debian:
     def starts(self):
         """How often the service was started, and whether it runs."""
         journal = self.run("journalctl", "--quiet", "--output=cat", "--unit=quorate")
-        state = subprocess.run([*self.inside, "systemctl", "--quiet", "is-active", "quorate"]).returncode == 0
+        state = (
+            subprocess.run(
+                [*self.inside, "systemctl", "--quiet", "is-active", "quorate"], check=False
+            ).returncode
+            == 0
+        )
         return journal.count("Started quorate.service"), state
 
     def greeting(self):
@@ -178,7 +197,9 @@ class Debian:
 @contextlib.contextmanager
 def new_debian(root):
     """Installs Debian with systemd, and starts it in a container without a network."""
-    release = dict(line.split("=", 1) for line in pathlib.Path("/etc/os-release").read_text().splitlines() if line)
+    release = dict(
+        line.split("=", 1) for line in pathlib.Path("/etc/os-release").read_text().splitlines() if line
+    )
     suite = release["VERSION_CODENAME"] if release["ID"] == "debian" else "stable"
     run("debootstrap", "--variant=minbase", "--include=adduser,dbus,systemd-sysv", suite, root)
     # Debian's installer writes this file, debootstrap does not.
@@ -190,7 +211,9 @@ def new_debian(root):
         notices.bind(address)
         notices.settimeout(TIMEOUT)
         boot = ["systemd-nspawn", *options, "--boot", "-D", root]
-        container = subprocess.Popen(boot, env={**os.environ, "NOTIFY_SOCKET": address}, stdin=nothing, stdout=nothing)
+        container = subprocess.Popen(
+            boot, env={**os.environ, "NOTIFY_SOCKET": address}, stdin=nothing, stdout=nothing
+        )
         try:
             notice = ""
             while "READY=1" not in notice:
@@ -232,20 +255,23 @@ def try_package(release, debian):
     configuration.write_text(configuration.read_text() + "tickTime=2000\n")
     debian.run("apt-get", "-qy", "install", f"/{second.name}")
     assert debian.starts() == (2, True), "an upgrade restarts a running server once"
-    assert debian.greeting() == "hello" and "tickTime" in configuration.read_text()
+    assert debian.greeting() == "hello"
+    assert "tickTime" in configuration.read_text()
     debian.run("systemctl", "stop", "quorate")
     debian.run("apt-get", "-qy", "reinstall", f"/{second.name}")
     assert debian.starts() == (2, False), "a stopped server stays stopped"
 
     debian.run("systemctl", "start", "quorate")
     debian.run("apt-get", "-qy", "remove", "quorate")
-    assert debian.starts() == (3, False) and configuration.exists()
+    assert debian.starts() == (3, False)
+    assert configuration.exists()
     debian.run("apt-get", "-qy", "install", f"/{first.name}")
     debian.run("systemctl", "start", "quorate")
     assert debian.greeting() == "hello", "a removed package leaves its data"
 
     output = debian.run("apt-get", "-qy", "purge", "quorate")
-    assert "data in /var/lib/quorate stays" in output and any((data / "version-2").glob("log.*")), output
+    assert "data in /var/lib/quorate stays" in output, output
+    assert any((data / "version-2").glob("log.*")), output
     left = [configuration.parent, *root.glob("etc/systemd/system/*/quorate.service")]
     assert not any(path.exists() or path.is_symlink() for path in left), f"a purge leaves one of {left}"
     shutil.rmtree(data)
@@ -254,18 +280,16 @@ def try_package(release, debian):
     assert not data.exists(), "without data, nothing is left"
 
 
-def main():
-    """Makes and tries a release."""
+@pytest.mark.timeout(5400)
+def test_release():
+    install_shell(
+        "install_packages debootstrap openssh-client python3-venv qemu-user-static systemd-container"
+    )
     with tempfile.TemporaryDirectory() as place, network() as inside:
         place = pathlib.Path(place)
         place.chmod(0o755)
         release = make(place)
         check_libraries(release)
-        tried = try_images(release, place, inside)
+        try_images(release, place, inside)
         with new_debian(place / "debian") as debian:
             try_package(release, debian)
-    print(f"the same bytes twice; images served: {', '.join(tried)}; the package was installed, upgraded and purged")
-
-
-if __name__ == "__main__":
-    main()

@@ -1,9 +1,11 @@
-"""Reads the settings and versions in docs/develop/systems.md, and compares them with those that a system ran with."""
-import re
-from pathlib import Path
+"""Compares the settings and versions in docs/develop/systems.md with those that a system ran with."""
 
-HERE = Path(__file__).resolve().parent
-PAGE = HERE.parent.parent / "docs/develop/systems.md"
+import re
+
+from system.kit.programs import TESTS
+
+APPS = TESTS / "apps"
+PAGE = TESTS.parent / "docs/develop/systems.md"
 # The section with the settings of the ensemble.
 SERVERS = "server settings"
 # The sections of the systems whose names are not titles.
@@ -14,7 +16,7 @@ CONFIGURATION_SUFFIXES = (".conf", ".properties", ".xml", ".yaml", ".yml")
 
 
 class Section:
-    """A section of the page: the lines of its code blocks, except commands, and the versions that it names as tested."""
+    """A section of the page: the lines of its code blocks, except commands, and the tested versions."""
 
     def __init__(self, text):
         self.name = text.partition("\n")[0].strip("` ").lower()
@@ -30,26 +32,37 @@ def server_settings():
 
 
 def without_script(systems):
-    """Returns the names of the sections that have settings or versions, but describe none of these systems."""
-    return [name for name, section in sections().items()
-            if (section.settings or section.versions) and name not in (SERVERS, *systems, *SECTION_OF.values())]
+    """Returns the sections that have settings or versions, but describe none of these systems."""
+    return [
+        name
+        for name, section in sections().items()
+        if (section.settings or section.versions) and name not in (SERVERS, *systems, *SECTION_OF.values())
+    ]
 
 
 def unused(system, directory, hosts):
-    """Returns the settings of a system's section that no configuration file of its run has, and the versions that are not pinned."""
+    """Returns the settings of a system's section that its run lacks, and the versions that are not pinned."""
     name = SECTION_OF.get(system, system)
     section = sections().get(name)
     if not section:
         raise AssertionError("docs/develop/systems.md has no section for " + system)
 
-    files = [path for path in (*directory.glob("*"), *directory.glob("*/*")) if path.suffix in CONFIGURATION_SUFFIXES]
+    files = [
+        path
+        for path in (*directory.glob("*"), *directory.glob("*/*"))
+        if path.suffix in CONFIGURATION_SUFFIXES
+    ]
     configuration = "\n".join(compact(path.read_text()) for path in files)
-    settings = [line for line in section.settings if not contains(configuration, compact(with_hosts(line, hosts)))]
+    settings = [
+        line for line in section.settings if not contains(configuration, compact(with_hosts(line, hosts)))
+    ]
 
     folders = [name] + [other for other in SECTION_OF if SECTION_OF[other] == name]
-    lists = [HERE / folder / file for folder in folders for file in PACKAGE_LISTS]
+    lists = [APPS / folder / file for folder in folders for file in PACKAGE_LISTS]
     pinned = "\n".join(path.read_text() for path in lists if path.exists())
-    versions = [version for version in section.versions if not re.search(r"[>=]%s\b" % re.escape(version), pinned)]
+    versions = [
+        version for version in section.versions if not re.search(rf"[>=]{re.escape(version)}\b", pinned)
+    ]
     return settings + ["version " + version for version in versions]
 
 
@@ -66,9 +79,11 @@ def compact(text):
 
 def with_hosts(line, hosts):
     """Replaces the page's addresses, such as `zk1:2181`, by those of the ensemble."""
+
     def address(found):
         host, port = hosts[int(found.group(1)) - 1].split(":")
         return host + found.group(2) + port
+
     return re.sub(r"\bzk([123])(\D+)2181\b", address, line)
 
 

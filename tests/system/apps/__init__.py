@@ -1,0 +1,1 @@
+"""Real applications on an ensemble. Their scripts are in tests/apps."""

@@ -1,0 +1,1 @@
+"""The files of a release. These cases use the network of the machine, and no site."""
