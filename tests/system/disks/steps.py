@@ -1,50 +1,74 @@
 """What the cases do to servers, and what they check."""
+
 import contextlib
 import os
-import pathlib
 import re
-import signal
 import subprocess
-import time
 
-import kit
-from client import NODE_EXISTS, Client
-from world import HOST
+from system.kit import clock
+from system.kit.client import NODE_EXISTS, Client
+from system.kit.clock import within
+from system.kit.ensemble import OPEN, Ensemble, kill, serve
+from system.kit.programs import QUORATE
+from system.kit.writer import assert_served, in_session
 
-# The limit for something that must happen. A JVM on a busy machine can need more than a minute to start.
-# Only a failing case waits this long.
-LIMIT_SECONDS = 120
+SETTINGS = OPEN | {
+    "tickTime": 500,
+    "initLimit": 16,
+    "syncLimit": 8,
+    "maxSessionTimeout": 60000,
+    "preAllocSize": 64,
+    "reconfigEnabled": "true",
+    "standaloneEnabled": "false",
+}
+SYNC_LIMIT_SECONDS = SETTINGS["tickTime"] * SETTINGS["syncLimit"] / 1000
 # How long a case watches for something that must not happen. An election takes a fraction of it.
 WATCH_SECONDS = 3
 
 
-def poll(seconds, condition):
-    """Like `kit.poll`, but slower, and a lost connection counts as false."""
-    end = time.monotonic() + seconds
-    while True:
+def configure(site, name="server", ids=(1, 2, 3), observers=(), hosts=(), **settings):
+    """Returns the members of an ensemble that does not run yet. A single one is not standalone."""
+    options = {"ids": ids, "observers": observers, "hosts": hosts, "settings": SETTINGS | settings}
+    servers = list(Ensemble(site, name=name, has_log_disk=True, has_client_addresses=True, **options))
+    for server in servers:
+        server.settings |= {"clientPort": None, "admin.serverAddress": server.address}
+        server.add_lines(servers)
+    return servers
+
+
+def follow(source):
+    """Returns the settings of a standby of these servers."""
+    return {
+        "quorate.follow": ",".join(f"{server.address}:{server.quorum_port}" for server in source),
+        "quorate.follow.clients": ",".join(server.endpoint for server in source),
+    }
+
+
+def configure_standbys(site, source, **settings):
+    return configure(site, "standby", ids=(100, 101, 102), **follow(source), **settings)
+
+
+def absent_observer(site):
+    """Returns the line of server 9, which never starts."""
+    return configure(site, "absent", ids=[9])[0].line("observer")
+
+
+def until(what, condition, seconds=clock.LIMIT_SECONDS):
+    """Like `clock.until`, but a lost connection or a vanished file counts as false."""
+
+    def attempt():
         with contextlib.suppress(OSError):
-            if result := condition():
-                return result
-        if time.monotonic() > end:
-            return None
-        kit.pause(0.15)
+            return condition()
 
-
-def until(what, condition, seconds=LIMIT_SECONDS):
-    result = poll(seconds, condition)
-    assert result, "%s: not within %d s" % (what, seconds)
-    return result
+    return clock.until(what, attempt, seconds)
 
 
 def are_serving(servers):
     return all(server.mode() for server in servers)
 
 
-def serve(servers):
-    until("%s serve" % list(servers), lambda: are_serving(servers))
-
-
 def spawn(servers):
+    """Starts the servers in the given order: empty disks that came first could form an ensemble."""
     for server in servers:
         server.start()
 
@@ -54,112 +78,92 @@ def start(servers):
     serve(servers)
 
 
-def kill(servers):
-    """Kills the servers at the same moment, so that none reacts to the end of another."""
-    for server in servers:
-        server.process.send_signal(signal.SIGSTOP)
-    os.waitid(os.P_PID, server.process.pid, os.WSTOPPED)  # its threads run until they notice the signal
-    for server in servers:
-        server.kill()
-
-
-@contextlib.contextmanager
-def paused(server):
-    server.process.send_signal(signal.SIGSTOP)
-    yield
-    server.process.send_signal(signal.SIGCONT)
-
-
 def leader(servers):
-    return until("one of %s leads" % list(servers), lambda: next((server for server in servers if server.mode() == "leader"), None))
-
-
-def by_role(servers):
-    """Returns the leader, and then the other servers."""
-    first = leader(servers)
-    return [first, *(server for server in servers if server is not first)]
+    return until(
+        f"one of {servers} leads",
+        lambda: next((server for server in servers if server.mode() == "leader"), None),
+    )
 
 
 def converge(servers):
-    until("%s are in sync" % list(servers), lambda: len(zxids := {server.zxid() for server in servers}) == 1 and None not in zxids)
+    until(
+        f"{servers} are in sync",
+        lambda: len(zxids := {server.zxid() for server in servers}) == 1 and None not in zxids,
+    )
 
 
 def connect(server, **options):
-    return until("%s opens a session" % server, lambda: Client(server, **options))
-
-
-def in_session(what, server, action):
-    """Repeats `action(client)` in new sessions until its result is true."""
-    def attempt():
-        with contextlib.closing(Client(server)) as client:
-            return action(client)
-    return until("%s through %s" % (what, server), attempt)
+    return until(f"{server} opens a session", lambda: Client(server, **options))
 
 
 def write(server, prefix, count=20):
-    """Creates nodes below the root, and returns their paths."""
-    paths = ["/%s-%03d" % (prefix, number) for number in range(count)]
-    in_session("writes succeed", server, lambda client: all(client.create(path, path.encode()) in (0, NODE_EXISTS) for path in paths))
+    """Creates nodes whose data is their path, and returns the paths. No path begins with another one."""
+    paths = [f"/{prefix}-{number:03}" for number in range(count)]
+    in_session(server, lambda one: all(one.create(path, path.encode()) in (0, NODE_EXISTS) for path in paths))
     return paths
 
 
-def root_paths(server):
-    return {"/" + name for name in in_session("a read succeeds", server, lambda client: client.sync() == 0 and client.children("/"))}
-
-
-def assert_served(servers, paths):
-    for server in servers:
-        lost = sorted(set(paths) - root_paths(server))
-        assert not lost, "%s serves without %d of %d acknowledged nodes, such as %s" % (server, len(lost), len(paths), lost[0])
+def all_files(server):
+    """Returns the files of a disk, also those that were set aside."""
+    return [path for top in (server.data_dir, server.log_dir) for path in top.rglob("*") if path.is_file()]
 
 
 def stored_paths(servers, paths):
     """Returns those of the paths that are in any file of the servers."""
-    content = b"".join(pathlib.Path(file).read_bytes() for server in servers for file in server.files())
+    content = b"".join(file.read_bytes() for server in servers for file in all_files(server))
     return {path for path in paths if path.encode() in content}
 
 
 def log_with(server, path):
     """Returns the log file with the txn that has created a node."""
-    return next(file for file in server.logs() if path.encode() in pathlib.Path(file).read_bytes())
+    return next(file for file in server.files("log") if path.encode() in file.read_bytes())
 
 
 def damage_txn(server, path):
     """Flips a bit in the txn that has created a node. Returns the log file."""
-    file = pathlib.Path(log_with(server, path))
+    file = log_with(server, path)
     content = bytearray(file.read_bytes())
     content[content.index(path.encode()) + 1] ^= 1
     file.write_bytes(content)
-    return str(file)
+    return file
 
 
 def quorate(*arguments, typed=""):
     """Runs a command of the program. Returns its exit status and its output."""
-    done = subprocess.run([kit.BINARY, *arguments], input=typed, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=150)
+    options = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True, "timeout": 150}
+    done = subprocess.run([QUORATE, *arguments], input=typed, check=False, **options)
     return done.returncode, done.stdout.strip()
 
 
 def promote(standbys, *options):
-    return quorate("promote", "--admin", ",".join("%s:%d" % (HOST, standby.admin_port) for standby in standbys), *options)
+    auth_file = standbys[0].site.directory / "auth"
+    auth_file.write_text("digest super:test")
+    admins = ",".join(f"{standby.address}:{standby.admin_port}" for standby in standbys)
+    return quorate("promote", "--admin", admins, "--auth-file", auth_file, *options)
 
 
 def force_promotion(standbys):
     """Promotes standbys whose source is stopped."""
-    until("%s have lost the source" % standbys, lambda: all(standby.readiness() and not standby.mode() for standby in standbys))
+    until(
+        f"{standbys} have lost the source",
+        lambda: all(standby.readiness() and not standby.mode() for standby in standbys),
+    )
     status, output = promote(standbys, "--force")
     assert status == 0, output
     serve(standbys)
 
 
 def config_file(server, stack):
-    """Returns the path of zoo.cfg. A read-only one is in a directory in which not even root can create a file."""
+    """Returns the path of zoo.cfg. A read-only one is where not even root can create a file."""
+    server.write_config()
     if not server.has_read_only_config:
-        return server.cfg
-    return "/proc/%d/fd/%d" % (os.getpid(), stack.enter_context(open(server.cfg)).fileno())
+        return server.config
+    return f"/proc/{os.getpid()}/fd/{stack.enter_context(server.config.open()).fileno()}"
 
 
 def recover(servers):
-    """Runs `quorate recover` on the disks of stopped servers, and confirms its choice. Returns the server that it keeps."""
+    """Runs `quorate recover` on stopped servers, and confirms its choice. Returns the kept server."""
+
     def run(typed):
         with contextlib.ExitStack() as stack:
             return quorate("recover", *(config_file(server, stack) for server in servers), typed=typed)
@@ -174,18 +178,22 @@ def recover(servers):
 
 def needs_recovery(servers):
     """Waits until the servers serve, and returns False, or until all of them name `quorate recover`."""
+
     def outcome():
         if are_serving(servers):
             return "serving"
         return all("run `quorate recover`" in server.readiness() for server in servers) and "waiting"
-    return until("%s serve, or name quorate recover in /readyz" % servers, outcome) == "waiting"
+
+    return until(f"{servers} serve, or name quorate recover in /readyz", outcome) == "waiting"
 
 
 def assert_waiting_for_recovery(servers, paths):
     if not needs_recovery(servers):
         assert_served(servers, paths)
-        raise AssertionError("%s have elected a leader instead of waiting for quorate recover" % servers)
-    assert not poll(WATCH_SECONDS, lambda: any(server.mode() for server in servers)), "a member serves without the recovery"
+        raise AssertionError(f"{servers} have elected a leader instead of waiting for quorate recover")
+    assert not within(WATCH_SECONDS, lambda: any(server.mode() for server in servers)), (
+        "a member serves without the recovery"
+    )
 
 
 def recover_ensemble(servers):
@@ -196,19 +204,20 @@ def recover_ensemble(servers):
     start([kept])
     start(others)
     voters = ",".join(server.line("participant") for server in others)
-    in_session("the others get their votes", kept, lambda client: client.reconfig(joining=voters) == 0)
+    in_session(kept, lambda client: client.reconfig(joining=voters) == 0)
     until("all members vote", lambda: all(server.mode() in ("leader", "follower") for server in servers))
 
 
-def grow_from_one_server(world):
-    """Starts one server whose configuration is read-only, and gives two more servers their votes. Returns all three."""
-    servers = first, *others = [world.server(number) for number in (1, 2, 3)]
-    first.configure(first.line())
+def grow_from_one_server(site):
+    """Starts a server with a read-only configuration, and gives two more their votes. Returns all three."""
+    servers = first, *others = [configure(site, ids=[number])[0] for number in (1, 2, 3)]
     first.has_read_only_config = True
     for server in others:
-        server.configure(first.line(), server.line("observer"))
+        server.role = "observer"
+        server.add_lines([first, server])
     start([first])
     start(others)
-    in_session("the reconfig succeeds", first, lambda client: client.reconfig(joining=",".join(server.line() for server in others)) == 0)
+    voters = ",".join(server.line("participant") for server in others)
+    in_session(first, lambda client: client.reconfig(joining=voters) == 0)
     until("the others vote", lambda: all(server.mode() == "follower" for server in others))
     return servers

@@ -1,12 +1,24 @@
-"""Hung and full disks, paused processes and a cut network: the lease and the fitness to lead in docs/internals/replication.md."""
+"""Hung and full disks, paused processes and a cut network: the lease in docs/internals/replication.md."""
+
 import contextlib
 import threading
 import time
 
-import kit
-from client import Client
-from steps import by_role, connect, converge, in_session, leader, paused, serve, start, until, write
-from world import SYNC_LIMIT_SECONDS
+import pytest
+
+from system.disks.steps import SYNC_LIMIT_SECONDS, configure, connect, converge, leader, start, until, write
+from system.kit.client import Client
+from system.kit.ensemble import (
+    by_role,
+    cut_off,
+    full_disks,
+    hung_disks,
+    paused,
+    serve,
+)
+from system.kit.writer import in_session
+
+pytestmark = pytest.mark.ci
 
 
 class Reader(threading.Thread):
@@ -24,23 +36,22 @@ class Reader(threading.Thread):
             while True:
                 sent = time.monotonic()
                 self.reads.append((self.client.get(self.path), sent))
-                kit.pause(self.interval)
+                time.sleep(self.interval)
 
     def last_read_of(self, data):
         return max((sent for read, sent in self.reads if read == data), default=0)
 
 
-def start_with_faulty_disks(world, *lines):
-    servers = world.ensemble(*lines)
-    for server in servers:
-        server.use_faulty_disk()
+def start_ensemble(site, **settings):
+    servers = configure(site, **settings)
     start(servers)
     return servers
 
 
 def hold_lock(server, timeout_ms):
     client = connect(server, timeout_ms=timeout_ms)
-    assert client.timeout_ms == timeout_ms and client.create("/lock", b"first", is_ephemeral=True) == 0
+    assert client.timeout_ms == timeout_ms
+    assert client.create("/lock", b"first", is_ephemeral=True) == 0
     return client
 
 
@@ -50,38 +61,40 @@ def assert_lock_has_one_holder(reader, other_server):
     taken = time.monotonic()
     reader.join(2)
     overlap = reader.last_read_of(b"first") - taken
-    assert overlap < 0, "two clients held the lock for at least %.1f s" % overlap
+    assert overlap < 0, f"two clients held the lock for at least {overlap:.1f} s"
 
 
-def test_follower_with_hung_disk_closes_before_the_session_expires(world):
-    _, hung, other = by_role(start_with_faulty_disks(world))
+def test_follower_with_hung_disk_closes_before_the_session_expires(site):
+    _, hung, other = by_role(start_ensemble(site))
     holder = Reader(hold_lock(hung, 6000), "/lock")
 
-    with hung.disk_fault("hung"):
+    with hung_disks([hung]):
         # It answers what the others have committed, until the leader drops it.
         assert connect(hung).create("/value") == 0
         assert_lock_has_one_holder(holder, other)
 
 
-def test_leader_with_hung_disk_serves_no_stale_reads_and_hands_over(world):
-    hung, *others = by_role(start_with_faulty_disks(world))
+def test_leader_with_hung_disk_serves_no_stale_reads_and_hands_over(site):
+    hung, *others = by_role(start_ensemble(site))
     write(hung, "value", 1)
     reader = Reader(connect(hung), "/value-000")
 
-    with hung.disk_fault("hung"):
-        in_session("a write succeeds", others[0], lambda client: client.set("/value-000", b"new") == 0)
+    with hung_disks([hung]):
+        in_session(others[0], lambda client: client.set("/value-000", b"new") == 0)
         limit = time.monotonic() + SYNC_LIMIT_SECONDS
         reader.join(SYNC_LIMIT_SECONDS + 2)
-        assert reader.last_read_of(b"/value-000") < limit, "the leader answers with data that is older than syncLimit"
+        assert reader.last_read_of(b"/value-000") < limit, (
+            "the leader answers with data that is older than syncLimit"
+        )
         leader(others)
     serve([hung])
 
 
-def test_full_member_that_wins_an_election_hands_over(world):
+def test_full_member_that_wins_an_election_hands_over(site):
     # The full member has the highest id.
-    servers = *others, full = start_with_faulty_disks(world)
-    with full.disk_fault("full"):
-        until("the full member follows", lambda: "disk full" in full.logged() and full.mode() == "follower")
+    servers = *others, full = start_ensemble(site)
+    with full_disks([full]):
+        until("the full member follows", lambda: "disk full" in full.output() and full.mode() == "follower")
         first = leader(others)
         hold_lock(first, 4000)
         converge(servers)
@@ -90,32 +103,28 @@ def test_full_member_that_wins_an_election_hands_over(world):
         start([first])
 
         write(first, "later", 1)
-        in_session("the lock of the dead client expires", first, lambda client: client.get("/lock") is None)
+        in_session(first, lambda client: client.get("/lock") is None)
         leader(others)
 
 
-def test_cut_off_leader_closes_before_the_session_expires(world):
+def test_cut_off_leader_closes_before_the_session_expires(site):
     # The followers leave after one tick, long before syncLimit.
-    servers = world.ensemble("tickTime=1500", "syncLimit=5")
-    world.relay_links(servers)
-    start(servers)
+    servers = start_ensemble(site, tickTime=1500, syncLimit=5, reconfigEnabled="false")
     first, *others = by_role(servers)
     holder = Reader(hold_lock(first, 3000), "/lock")
 
-    world.cut_off(first)
-    assert_lock_has_one_holder(holder, leader(others))
+    with cut_off([first], others):
+        assert_lock_has_one_holder(holder, leader(others))
 
 
-def test_paused_follower_answers_no_read_of_an_expired_session(world):
+def test_paused_follower_answers_no_read_of_an_expired_session(site):
     # Only the session's timeout passes, not syncLimit.
-    servers = world.ensemble("syncLimit=120")
-    start(servers)
-    first, follower, _ = by_role(servers)
+    first, follower, _ = by_role(start_ensemble(site, syncLimit=120))
     holders = [hold_lock(follower, 4000), *(connect(follower, timeout_ms=4000) for _ in range(9))]
     assert holders[-1].create("/last", is_ephemeral=True) == 0
     watcher = connect(first)
 
-    with paused(follower):
+    with paused([follower]):
         until("the sessions expire", lambda: watcher.get("/lock") is None and watcher.get("/last") is None)
         for holder in holders:
             holder.send_get("/lock")
@@ -125,17 +134,17 @@ def test_paused_follower_answers_no_read_of_an_expired_session(world):
             assert error != 0, "a client reads its lock after its session has expired"
 
 
-def test_short_stalls_disconnect_nobody(world):
+def test_short_stalls_disconnect_nobody(site):
     stall_seconds = 3
-    servers = first, follower, _ = by_role(start_with_faulty_disks(world, "tickTime=2000", "syncLimit=6"))
+    servers = first, follower, _ = by_role(start_ensemble(site, tickTime=2000, syncLimit=6))
     writer = connect(first)
     assert writer.create("/value") == 0
     readers = [Reader(Client(server, timeout_ms=12000), "/value", interval=0.2) for server in servers]
 
-    for stall in paused(follower), paused(first), follower.disk_fault("hung"), first.disk_fault("hung"):
+    for stall in paused([follower]), paused([first]), hung_disks([follower]), hung_disks([first]):
         with stall:
             writer.send_set("/value", b"new")
-            kit.pause(stall_seconds)
+            time.sleep(stall_seconds)
         assert writer.receive()[0] == 0
-        kit.pause(1)
+        time.sleep(1)
         assert all(reader.is_alive() for reader in readers), "a client has lost its connection"

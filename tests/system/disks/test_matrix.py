@@ -1,32 +1,52 @@
-"""A sample of the damage matrix, all of which the simulator plays: a file, its damage, and the order in which the members return."""
-import glob
+"""A sample of the simulator's damage matrix: a file, its damage, and the order in which members return."""
+
 import itertools
-import os
-import pathlib
 import random
 import shutil
 from typing import NamedTuple
 
-from steps import (WATCH_SECONDS, are_serving, assert_served, converge, force_promotion, kill, needs_recovery, poll, recover_ensemble,
-                   serve, spawn, start, stored_paths, until, write)
+import pytest
+
+from system.disks.steps import (
+    WATCH_SECONDS,
+    all_files,
+    are_serving,
+    configure,
+    configure_standbys,
+    converge,
+    force_promotion,
+    needs_recovery,
+    recover_ensemble,
+    spawn,
+    start,
+    stored_paths,
+    until,
+    write,
+)
+from system.kit.clock import within
+from system.kit.ensemble import kill, serve
+from system.kit.writer import assert_served
 
 
 def in_version_2(name):
-    return lambda server: next(iter(glob.glob("%s/*/version-2/%s" % (server.dir, name))), None)
+    return lambda server: next(server.directory.glob(f"*/version-2/{name}"), None)
 
 
 # Functions that return a file of a server.
 FILES = {
-    "last_log": lambda server: server.logs()[-1],
-    "first_log": lambda server: server.logs()[0],
-    "snapshot": lambda server: server.snapshots()[-1],
+    "last_log": lambda server: server.files("log")[-1],
+    "first_log": lambda server: server.files("log")[0],
+    "snapshot": lambda server: server.files("snapshot")[-1],
     "current_epoch": in_version_2("currentEpoch"),
     "accepted_epoch": in_version_2("acceptedEpoch"),
     "state": in_version_2("quorate-state"),
     "synced": in_version_2("quorate-synced"),
-    "membership": lambda server: max(glob.glob(server.data_dir + "/quorate.dynamic.*"), default=None),
+    "membership": lambda server: max(server.data_dir.glob("quorate.dynamic.*"), default=None),
 }
-DIRECTORIES = {"data_dir": lambda server: server.data_dir + "/version-2", "log_dir": lambda server: server.log_dir + "/version-2"}
+DIRECTORIES = {
+    "data_dir": lambda server: server.data_dir / "version-2",
+    "log_dir": lambda server: server.log_dir / "version-2",
+}
 
 
 def middle(content):
@@ -36,14 +56,14 @@ def middle(content):
 
 def flip_bit(content, _):
     at = middle(content)
-    return content[:at] + bytes([content[at] ^ 1]) + content[at + 1:]
+    return content[:at] + bytes([content[at] ^ 1]) + content[at + 1 :]
 
 
-# Functions from the content of a file, and that of its older copy, to the damaged content. None removes the file.
+# Functions from the content of a file and its older copy to the damaged content. None removes the file.
 DAMAGES = {
     "missing": lambda content, older: None,
     "empty": lambda content, older: b"",
-    "cut": lambda content, older: content[:middle(content)],
+    "cut": lambda content, older: content[: middle(content)],
     "flipped": flip_bit,
     "older": lambda content, older: older,
     "garbled": lambda content, older: random.Random(len(content)).randbytes(len(content)),
@@ -62,10 +82,10 @@ class Cell(NamedTuple):
 
     def name(self):
         flags = [flag for flag in self._fields[3:] if getattr(self, flag)]
-        return "-".join(["matrix", self.file, self.damage, str(self.victims), *flags])
+        return "-".join([self.file, self.damage, str(self.victims), *flags])
 
 
-WORST_ORDER = dict(would_win=True, peer_lags=True, third_is_late=True)
+WORST_ORDER = {"would_win": True, "peer_lags": True, "third_is_late": True}
 FIXED = [
     Cell("last_log", "cut", **WORST_ORDER),
     Cell("last_log", "older", peer_lags=True, third_is_late=True),
@@ -83,23 +103,28 @@ FIXED = [
 
 
 def every_damage():
-    """Returns a cell for each damage of each file, on one to three members and standbys. The orders take turns."""
+    """Returns a cell for each damage of each file, on one to three members and standbys."""
     damages = [*itertools.product(FILES, DAMAGES), *itertools.product(DIRECTORIES, ("missing", "empty"))]
     orders = list(itertools.product((True, False), repeat=3))
     combinations = itertools.product(damages, (1, 2, 3), (False, True))
-    # With six combinations for a damage and eight orders, the stride of three gives each combination every order.
-    return [Cell(file, damage, victims, *orders[(number + number // 6 * 3) % len(orders)], on_standbys)
-            for number, ((file, damage), victims, on_standbys) in enumerate(combinations)
-            if not (on_standbys and file == "membership")]
+    # A damage has six combinations. The stride of three gives each of them all eight orders in turn.
+    return [
+        Cell(file, damage, victims, *orders[(number + number // 6 * 3) % len(orders)], on_standbys)
+        for number, ((file, damage), victims, on_standbys) in enumerate(combinations)
+        if not (on_standbys and file == "membership")
+    ]
 
 
-def cases(cells):
-    return {cell.name(): lambda world, cell=cell: run_cell(world, cell) for cell in cells}
+CELLS = [pytest.param(cell, marks=pytest.mark.ci) for cell in FIXED]
+CELLS += [cell for cell in every_damage() if cell not in FIXED]
 
 
 def read_files(servers):
     """Returns the content of each file of running servers."""
-    return until("the files are read", lambda: {file: pathlib.Path(file).read_bytes() for server in servers for file in server.files()})
+    return until(
+        "the files are read",
+        lambda: {file: file.read_bytes() for server in servers for file in all_files(server)},
+    )
 
 
 def apply_damage(cell, server, older_copies):
@@ -107,20 +132,20 @@ def apply_damage(cell, server, older_copies):
         directory = DIRECTORIES[cell.file](server)
         shutil.rmtree(directory)
         if cell.damage == "empty":
-            os.mkdir(directory)
+            directory.mkdir()
         return
 
     file = FILES[cell.file](server)
-    assert file, "%s has no file for %s" % (server, cell.file)
-    content = DAMAGES[cell.damage](pathlib.Path(file).read_bytes(), older_copies.get(file))
+    assert file, f"{server} has no file for {cell.file}"
+    content = DAMAGES[cell.damage](file.read_bytes(), older_copies.get(file))
     if content is None:
-        os.remove(file)
+        file.unlink()
     else:
-        pathlib.Path(file).write_bytes(content)
+        file.write_bytes(content)
 
 
 def fill_disks(cell, source, servers, peer):
-    """Writes in two epochs, and kills the servers. Returns all paths, those that the peer has, and older copies of the files."""
+    """Writes in two epochs, and kills the servers. Returns all paths, the peer's, and older file contents."""
     start(source + servers)
     paths = write(peer, "first", 10)
     converge(servers)
@@ -141,9 +166,10 @@ def fill_disks(cell, source, servers, peer):
     return paths + last_paths, paths if cell.peer_lags else paths + last_paths, older_copies
 
 
-def run_cell(world, cell):
-    source = world.ensemble(ids=[1]) if cell.on_standbys else []
-    servers = world.standbys(source) if cell.on_standbys else world.ensemble()
+@pytest.mark.parametrize("cell", CELLS, ids=Cell.name)
+def test_matrix(site, cell):
+    source = configure(site, "source", ids=[1]) if cell.on_standbys else []
+    servers = configure_standbys(site, source) if cell.on_standbys else configure(site)
     if cell.file == "membership":
         for server in servers:
             server.has_read_only_config = True
@@ -151,14 +177,14 @@ def run_cell(world, cell):
     first, peer, third = reversed(servers) if cell.would_win else servers
     paths, paths_of_peer, older_copies = fill_disks(cell, source, servers, peer)
 
-    for victim in [first, third, peer][:cell.victims]:
+    for victim in [first, third, peer][: cell.victims]:
         apply_damage(cell, victim, older_copies)
     surviving_paths = stored_paths(servers, paths)
 
     spawn([first, peer])
     if cell.third_is_late:
         until("two have started", lambda: first.readiness() and peer.readiness())
-        if poll(WATCH_SECONDS, lambda: are_serving([first, peer])):
+        if within(WATCH_SECONDS, lambda: are_serving([first, peer])):
             assert_served([first, peer], paths)
     third.start()
 
@@ -169,9 +195,11 @@ def run_cell(world, cell):
         kill(source)
         force_promotion(servers)
     elif needs_recovery(servers):
-        assert cell.victims == 3 or (cell.victims == 2 and cell.peer_lags), "the members wait although a whole disk has every txn"
+        assert cell.victims == 3 or (cell.victims == 2 and cell.peer_lags), (
+            "the members wait although a whole disk has every txn"
+        )
         recover_ensemble(servers)
         lost = surviving_paths - stored_paths(servers, paths)
-        assert not lost, "the recovery has deleted the last copy of %s" % sorted(lost)
+        assert not lost, f"the recovery has deleted the last copy of {sorted(lost)}"
         paths = paths_of_peer if cell.victims == 2 else []
     assert_served(servers, paths + write(first, "later", 1))

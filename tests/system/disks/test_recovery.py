@@ -1,11 +1,32 @@
 """Lost quorums and outdated members: the recovery and the reports in docs/internals/replication.md."""
-import glob
-import json
 
-import kit
-from client import Client
-from steps import (WATCH_SECONDS, assert_served, assert_waiting_for_recovery, connect, converge, grow_from_one_server, in_session,
-                   kill, leader, paused, poll, recover, recover_ensemble, serve, spawn, start, until, write)
+import json
+import time
+
+import pytest
+
+from system.disks.steps import (
+    WATCH_SECONDS,
+    absent_observer,
+    assert_waiting_for_recovery,
+    configure,
+    connect,
+    converge,
+    grow_from_one_server,
+    leader,
+    recover,
+    recover_ensemble,
+    spawn,
+    start,
+    until,
+    write,
+)
+from system.kit.client import Client
+from system.kit.clock import within
+from system.kit.ensemble import kill, paused, serve
+from system.kit.writer import assert_served, in_session
+
+pytestmark = pytest.mark.ci
 
 
 def epoch(zxid):
@@ -13,7 +34,7 @@ def epoch(zxid):
 
 
 def leave_first_member_behind(servers):
-    """Starts the servers, stops the first one, and lets the other voters hold elections. Returns the paths that all have."""
+    """Starts the servers, and holds elections without the first one. Returns the paths that all have."""
     start(servers)
     paths = write(servers[0], "early")
     converge(servers)
@@ -27,11 +48,11 @@ def leave_first_member_behind(servers):
 def replace_disks(servers):
     kill(servers)
     for server in servers:
-        server.replace_disk()
+        server.wipe()
 
 
-def test_recovery_begins_above_the_epochs_of_lost_disks(world):
-    servers = _, *lost = world.ensemble("reconfigEnabled=false")
+def test_recovery_begins_above_the_epochs_of_lost_disks(site):
+    servers = _, *lost = configure(site, reconfigEnabled="false")
     paths = leave_first_member_behind(servers)
     client = connect(lost[0])
     assert client.create("/seen") == 0
@@ -39,18 +60,22 @@ def test_recovery_begins_above_the_epochs_of_lost_disks(world):
 
     start(servers)
     first = leader(servers)
-    assert epoch(first.zxid()) > epoch(client.zxid), "the ensemble continues at %#x, after %#x" % (first.zxid(), client.zxid)
-    assert until("the client gets a reply", lambda: Client(first, resume=client)).timeout_ms == 0, "the lost session has not expired"
+    assert epoch(first.zxid()) > epoch(client.zxid), (
+        f"the ensemble continues at {first.zxid():#x}, after {client.zxid:#x}"
+    )
+    assert until("the client gets a reply", lambda: Client(first, resume=client)).timeout_ms == 0, (
+        "the lost session has not expired"
+    )
     assert_served(servers, paths)
 
 
-def test_recovery_waits_if_an_observer_has_later_txns(world):
-    servers = behind, second, third, observer = world.ensemble(observers=[4])
+def test_recovery_waits_if_an_observer_has_later_txns(site):
+    servers = behind, second, third, observer = configure(site, observers=[4])
     paths = leave_first_member_behind(servers)
     paths += write(observer, "late")
     kill([second, third, observer])
-    second.replace_disk()
-    third.replace_disk()
+    second.wipe()
+    third.wipe()
 
     spawn([observer, behind, second, third])
     assert_waiting_for_recovery(servers[:3], paths)
@@ -58,13 +83,13 @@ def test_recovery_waits_if_an_observer_has_later_txns(world):
     assert_served(servers, paths)
 
 
-def test_reconfig_takes_effect_after_a_recovery(world):
-    servers = _, *lost = world.ensemble()
+def test_reconfig_takes_effect_after_a_recovery(site):
+    servers = _, *lost = configure(site)
     leave_first_member_behind(servers)
 
     # The version of this membership survives beside zoo.cfg, which is not on the disk.
-    absent = world.server(9).line("observer")
-    in_session("the reconfig succeeds", lost[0], lambda client: client.reconfig(joining=absent) == 0)
+    absent = absent_observer(site)
+    in_session(lost[0], lambda client: client.reconfig(joining=absent) == 0)
     until("both have stored it", lambda: all("server.9" in membership(server) for server in lost))
     converge(lost)
     replace_disks(lost)
@@ -72,7 +97,7 @@ def test_reconfig_takes_effect_after_a_recovery(world):
     start(servers)
     first = leader(servers)
     assert "server.9" in membership(first), "the recovery has gone back to an older membership"
-    in_session("the reconfig succeeds", first, lambda client: client.reconfig(leaving="9") == 0)
+    in_session(first, lambda client: client.reconfig(leaving="9") == 0)
     until("the leader has the new membership", lambda: "server.9" not in membership(first), 20)
 
 
@@ -80,12 +105,12 @@ def membership(server):
     return json.loads(server.http("/v1/member")[1])["config"]["content"]
 
 
-def test_lost_static_members_do_not_elect_beside_the_recovered_one(world):
-    servers = kept, *lost = world.ensemble("reconfigEnabled=false")
+def test_lost_static_members_do_not_elect_beside_the_recovered_one(site):
+    servers = kept, *lost = configure(site, reconfigEnabled="false")
     start(servers)
     paths = write(kept, "early")
     kill(servers)
-    kept.edit_config("reconfigEnabled=true")
+    kept.settings["reconfigEnabled"] = "true"
     recover([kept])
     start([kept])
     paths += write(kept, "late")
@@ -93,20 +118,22 @@ def test_lost_static_members_do_not_elect_beside_the_recovered_one(world):
     # The manual asks to start them one at a time.
     for server in lost:
         server.start()
-        until("%s has started" % server, server.readiness)
-        assert not poll(WATCH_SECONDS + 2, lambda: any(member.mode() == "leader" for member in lost)), "there are two leaders"
+        until(f"{server} has started", server.readiness)
+        assert not within(WATCH_SECONDS + 2, lambda: any(member.mode() == "leader" for member in lost)), (
+            "there are two leaders"
+        )
     assert_served([kept, *(server for server in lost if server.mode())], paths)
 
 
-def test_disk_lost_during_a_reconfig_is_refilled(world):
-    servers = voter, joining = world.ensemble(ids=[1], observers=[2])
+def test_disk_lost_during_a_reconfig_is_refilled(site):
+    servers = voter, joining = configure(site, ids=[1], observers=[2])
     start(servers)
     paths = write(joining, "node")
 
     client = connect(voter)
-    with paused(joining):
+    with paused([joining]):
         client.send_reconfig(joining=joining.line("participant"))
-        until("the voter has stored the proposal", lambda: glob.glob(voter.dir + "/*.dynamic.next"))
+        until("the voter has stored the proposal", lambda: any(voter.directory.glob("*.dynamic.next")))
         replace_disks([joining])
     until("the voter has no quorum", lambda: not voter.mode())
 
@@ -115,8 +142,8 @@ def test_disk_lost_during_a_reconfig_is_refilled(world):
     assert_served(servers, paths + write(voter, "later"))
 
 
-def test_new_disk_with_an_outdated_configuration_joins_the_grown_ensemble(world):
-    servers = first, *others = grow_from_one_server(world)
+def test_new_disk_with_an_outdated_configuration_joins_the_grown_ensemble(site):
+    servers = first, *others = grow_from_one_server(site)
     paths = write(first, "node")
     converge(servers)
     replace_disks([first])
@@ -124,7 +151,7 @@ def test_new_disk_with_an_outdated_configuration_joins_the_grown_ensemble(world)
     serve(others)
 
     # The last notifications of that election must not reach the new disk.
-    kit.pause(WATCH_SECONDS)
+    time.sleep(WATCH_SECONDS)
     first.start()
     until("the first server follows", lambda: first.mode() == "follower")
     assert_served(servers, paths)

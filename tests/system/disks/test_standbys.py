@@ -1,17 +1,44 @@
-"""Standbys whose source is lost, emptied or another one, and missed promotions: docs/internals/standbys.md."""
+"""Standbys whose source is lost, emptied or foreign, and missed promotions: docs/internals/standbys.md."""
+
 import contextlib
 import json
 import time
 
-import kit
-from client import Client
-from steps import (WATCH_SECONDS, assert_served, connect, converge, damage_txn, force_promotion, in_session, kill,
-                   leader, promote, recover, root_paths, serve, spawn, start, stored_paths, until, write)
-from world import SYNC_LIMIT_SECONDS, Relay, follow
+import pytest
+
+from system.disks.steps import (
+    SYNC_LIMIT_SECONDS,
+    WATCH_SECONDS,
+    configure,
+    configure_standbys,
+    connect,
+    converge,
+    damage_txn,
+    follow,
+    force_promotion,
+    leader,
+    promote,
+    recover,
+    spawn,
+    start,
+    stored_paths,
+    until,
+    write,
+)
+from system.kit.client import Client
+from system.kit.ensemble import (
+    cut_off,
+    kill,
+    serve,
+)
+from system.kit.programs import Product
+from system.kit.writer import assert_served, in_session, root_paths
+
+pytestmark = pytest.mark.ci
 
 
-def start_following(world, source):
-    standbys = world.standbys(source)
+def start_following(site, source):
+    standbys = configure_standbys(site, source)
     start(source)
     start(standbys)
     return standbys
@@ -23,27 +50,35 @@ def has_refused_source(standby):
 
 def take_step(standby, step):
     """Takes one of the steps of `quorate promote`."""
+
     def is_accepted():
         status, body = standby.http("/commands/promote?" + step, "POST")
         return status == 200 and not json.loads(body)["error"]
-    until("%s accepts %s" % (standby, step), is_accepted)
+
+    until(f"{standby} accepts {step}", is_accepted)
 
 
-def assert_standbys_outlive_emptied_source(world, source):
-    standbys = start_following(world, source)
+@pytest.mark.parametrize("product", [Product.ZOOKEEPER, Product.QUORATE])
+def test_standbys_keep_their_data_when_the_source_returns_empty(site, product):
+    source = configure(site, "source", ids=[1])
+    source[0].product = product
+    standbys = start_following(site, source)
     paths = write(standbys[0], "precious", 50)
     converge(standbys)
     kill(source)
     until("the standbys have lost the source", lambda: not any(standby.mode() for standby in standbys))
     for server in source:
-        server.replace_disk()
+        server.wipe()
 
     # The source gets ahead of the standbys, in epochs and in txns.
     start(source)
     kill(source)
     start(source)
     write(source[0], "other", 600)
-    until("the standbys refuse or follow", lambda: all(has_refused_source(standby) or standby.mode() for standby in standbys))
+    until(
+        "the standbys refuse or follow",
+        lambda: all(has_refused_source(standby) or standby.mode() for standby in standbys),
+    )
     assert stored_paths(standbys, paths) == set(paths), "the standbys have deleted the only copy"
     assert not any(standby.mode() for standby in standbys), "a standby follows the emptied source"
 
@@ -52,21 +87,11 @@ def assert_standbys_outlive_emptied_source(world, source):
     assert_served(standbys, paths)
 
 
-def test_standbys_keep_their_data_when_an_apache_source_returns_empty(world):
-    source = world.ensemble(ids=[1])
-    source[0].use_apache()
-    assert_standbys_outlive_emptied_source(world, source)
-
-
-def test_standbys_keep_their_data_when_the_source_returns_empty(world):
-    assert_standbys_outlive_emptied_source(world, world.ensemble(ids=[1]))
-
-
-def test_standbys_refuse_a_diff_of_another_apache_source(world):
-    staging, production = world.ensemble(ids=[1]), world.ensemble(ids=[1])
-    production[0].use_apache()
+def test_standbys_refuse_a_diff_of_another_apache_source(site):
+    staging, production = configure(site, "staging", ids=[1]), configure(site, "production", ids=[1])
+    production[0].product = Product.ZOOKEEPER
     spawn(production)
-    standbys = start_following(world, staging)
+    standbys = start_following(site, staging)
     paths = write(standbys[0], "staging", 1)
     converge(standbys)
     kill(standbys + staging)
@@ -74,20 +99,23 @@ def test_standbys_refuse_a_diff_of_another_apache_source(world):
     # Production is in the same epoch and has more txns, so it sends a DIFF.
     write(production[0], "production", 30)
     for standby in standbys:
-        standby.edit_config(*follow(production))
+        standby.settings |= follow(production)
     spawn(standbys)
-    until("the standbys refuse or follow", lambda: all(map(has_refused_source, standbys)) or any(standby.mode() for standby in standbys))
+    until(
+        "the standbys refuse or follow",
+        lambda: all(map(has_refused_source, standbys)) or any(standby.mode() for standby in standbys),
+    )
     for standby in standbys:
-        assert not standby.mode(), "%s serves as production, with %s" % (standby, sorted(root_paths(standby))[-3:])
+        assert not standby.mode(), f"{standby} serves as production, with {sorted(root_paths(standby))[-3:]}"
     status, output = promote(standbys)
     assert status != 0, output
     assert all(stored_paths([standby], paths) for standby in standbys), "a standby has deleted its data"
 
 
-def lose_source_while_one_standby_lags(world):
-    """Returns three stopped standbys, of which the second lacks the last writes, and the paths of all writes."""
-    source = world.ensemble(ids=[1])
-    standbys = first, lagging, last = start_following(world, source)
+def lose_source_while_one_standby_lags(site):
+    """Returns three stopped standbys, of which the second lacks the last writes, and all paths."""
+    source = configure(site, "source", ids=[1])
+    standbys = first, lagging, last = start_following(site, source)
     paths = write(first, "early", 10)
     converge(standbys)
     lagging.kill()
@@ -97,8 +125,8 @@ def lose_source_while_one_standby_lags(world):
     return standbys, paths
 
 
-def test_forced_promotion_counts_only_whole_disks(world):
-    standbys, paths = lose_source_while_one_standby_lags(world)
+def test_forced_promotion_counts_only_whole_disks(site):
+    standbys, paths = lose_source_while_one_standby_lags(site)
     damaged, lagging, whole = standbys
     damage_txn(damaged, "/early-005")
     spawn([damaged, lagging])
@@ -111,15 +139,17 @@ def test_forced_promotion_counts_only_whole_disks(world):
     assert_served(standbys, paths)
 
 
-def test_whole_standby_that_missed_a_forced_promotion_is_not_counted_as_empty(world):
-    standbys, paths = lose_source_while_one_standby_lags(world)
-    damaged, lagging, whole = standbys
+def test_whole_standby_that_missed_a_forced_promotion_is_not_counted_as_empty(site):
+    standbys, paths = lose_source_while_one_standby_lags(site)
+    damaged, lagging, _ = standbys
     for standby in damaged, lagging:
         # Each has left the source alone, so that they elect no leader.
-        with open(standby.data_dir + "/quorate-source", "w") as file:
-            file.write("left 65536\n")
+        (standby.data_dir / "quorate-source").write_text("left 65536\n")
         standby.start()
-        until("%s has left" % standby, lambda: standby.readiness().startswith(("no quorum", "not serving")))
+        until(
+            f"{standby} has left",
+            lambda one=standby: one.readiness().startswith(("no quorum", "not serving")),
+        )
         standby.kill()
     damage_txn(damaged, "/early-005")
 
@@ -127,9 +157,10 @@ def test_whole_standby_that_missed_a_forced_promotion_is_not_counted_as_empty(wo
     assert_served(standbys, paths)
 
 
-def assert_new_disks_join_promoted_member(world, is_source_stopped):
-    source = world.ensemble(ids=[1])
-    members = kept, *replaced = start_following(world, source)
+@pytest.mark.parametrize("is_source_stopped", [False, True], ids=["running", "stopped"])
+def test_new_disks_of_promoted_members_ignore_the_source(site, is_source_stopped):
+    source = configure(site, "source", ids=[1])
+    members = kept, *replaced = start_following(site, source)
     paths = write(kept, "before")
     status, output = promote(members)
     assert status == 0, output
@@ -139,26 +170,18 @@ def assert_new_disks_join_promoted_member(world, is_source_stopped):
 
     # Their configuration still has quorate.follow.
     for server in replaced:
-        server.replace_disk()
+        server.wipe()
     start(replaced)
-    assert_served(replaced + [kept], paths)
+    assert_served([*replaced, kept], paths)
 
 
-def test_new_disks_of_promoted_members_do_not_follow_the_running_source(world):
-    assert_new_disks_join_promoted_member(world, is_source_stopped=False)
-
-
-def test_new_disks_of_promoted_members_do_not_wait_for_the_stopped_source(world):
-    assert_new_disks_join_promoted_member(world, is_source_stopped=True)
-
-
-def test_joined_standby_that_missed_the_exchange_finds_its_ensemble(world):
-    source = world.ensemble(ids=[1])
-    standbys = late, *others = start_following(world, source)
+def test_joined_standby_that_missed_the_exchange_finds_its_ensemble(site):
+    source = configure(site, "source", ids=[1])
+    standbys = late, *others = start_following(site, source)
     paths = write(late, "node")
     for standby in standbys:
         take_step(standby, "join=true")
-        in_session("a write succeeds", standby, lambda client: client.sync() == 0)
+        in_session(standby, lambda client: client.sync() == 0)
     late.kill()
 
     def exchange():
@@ -166,20 +189,21 @@ def test_joined_standby_that_missed_the_exchange_finds_its_ensemble(world):
             # The leader leaves with this reconfig, and may not reply.
             Client(source[0]).reconfig(members=",".join(standby.line() for standby in standbys))
         return any(server.mode() == "leader" for server in others)
+
     until("the members are exchanged", exchange)
     kill(source)
     serve(others)
 
     # The last notifications of that election must not reach the standby.
-    kit.pause(WATCH_SECONDS)
+    time.sleep(WATCH_SECONDS)
     late.start()
     until("the standby follows", lambda: late.mode() == "follower")
     assert_served(standbys, paths)
 
 
-def test_recover_makes_the_last_standby_serve(world):
-    source = world.ensemble(ids=[1])
-    standbys = kept, *_ = start_following(world, source)
+def test_recover_makes_the_last_standby_serve(site):
+    source = configure(site, "source", ids=[1])
+    standbys = kept, *_ = start_following(site, source)
     paths = write(kept, "node")
     kill(source + standbys)
 
@@ -188,30 +212,24 @@ def test_recover_makes_the_last_standby_serve(world):
     assert_served([kept], paths + write(kept, "later"))
 
 
-def test_standby_without_a_majority_completes_no_sync(world):
-    source = world.ensemble(ids=[1])
-    standbys = *promoted, isolated = world.standbys(source)
-    world.relay_links(standbys)
-    for standby in promoted:
-        relay = Relay(source[0].quorum_port)
-        world.relays.append(((standby, source[0]), relay))
-        standby.edit_config("quorate.follow=%s:%d" % (standby.host, relay.port))
+def test_standby_without_a_majority_completes_no_sync(site):
+    source = configure(site, "source", ids=[1])
+    standbys = *promoted, isolated = configure_standbys(site, source, reconfigEnabled="false")
     start(source)
     start(standbys)
-    path, = write(isolated, "value", 1)
+    (path,) = write(isolated, "value", 1)
     client = connect(isolated)
     converge(standbys)
 
     # From here on the source has no txn, which would show the standby that it is alone.
-    world.cut_off(isolated)
-    world.cut_off(source[0])
+    site.enter_context(cut_off(promoted, [isolated, *source]))
     limit = time.monotonic() + 2 * SYNC_LIMIT_SECONDS
     for standby in promoted:
         take_step(standby, "force=true&abandon=true")
-    in_session("a write succeeds", leader(promoted), lambda writer: writer.set(path, b"new") == 0)
+    in_session(leader(promoted), lambda writer: writer.set(path, b"new") == 0)
 
     with contextlib.suppress(OSError):
         while time.monotonic() < limit:
             client.ping()
-            kit.pause(0.2)
-        assert client.sync() != 0, "after a sync the standby still reads %r" % client.get(path)
+            time.sleep(0.2)
+        assert client.sync() != 0, f"after a sync the standby still reads {client.get(path)!r}"

@@ -1,49 +1,63 @@
 """Servers of another ensemble, and disks from another time: "Strangers" in docs/internals/replication.md."""
-import pathlib
+
 import shutil
 
-from steps import (WATCH_SECONDS, are_serving, assert_served, assert_waiting_for_recovery, converge, in_session, kill, poll, quorate,
-                   recover_ensemble, serve, spawn, start, stored_paths, until, write)
+import pytest
+
+from system.disks.steps import (
+    WATCH_SECONDS,
+    absent_observer,
+    are_serving,
+    assert_waiting_for_recovery,
+    configure,
+    converge,
+    quorate,
+    recover_ensemble,
+    spawn,
+    start,
+    stored_paths,
+    until,
+    write,
+)
+from system.kit.clock import within
+from system.kit.ensemble import kill, serve
+from system.kit.writer import assert_served, in_session
+
+pytestmark = pytest.mark.ci
 
 
 def save_disk(server):
     for directory in server.data_dir, server.log_dir:
-        shutil.copytree(directory, directory + ".copy")
+        shutil.copytree(directory, directory.with_suffix(".copy"))
 
 
 def put_back(*directories):
     for directory in directories:
         shutil.rmtree(directory)
-        shutil.move(directory + ".copy", directory)
-
-
-def ensemble_on_address_of(world, dead, *lines):
-    """Returns a second ensemble, whose first member has the ports of `dead`."""
-    servers = first, *_ = [world.server(number) for number in (1, 2, 3)]
-    first.port, first.quorum_port, first.election_port = dead.port, dead.quorum_port, dead.election_port
-    for server in servers:
-        server.configure(*(member.line() for member in servers), *lines)
-    return servers
+        shutil.move(directory.with_suffix(".copy"), directory)
 
 
 def assert_undisturbed(servers, paths):
     """Checks that the servers go on serving, and elect a leader after a restart."""
-    assert not poll(2 * WATCH_SECONDS, lambda: not are_serving(servers)), "%s have stopped serving" % servers
+    assert not within(2 * WATCH_SECONDS, lambda: not are_serving(servers)), f"{servers} have stopped serving"
     kill(servers)
     start(servers)
     assert_served(servers, paths)
 
 
-def test_restore_drill_on_a_reused_address_changes_nothing(world):
-    servers = dead, *live = world.ensemble("reconfigEnabled=false")
+def test_restore_drill_on_a_reused_address_changes_nothing(site):
+    servers = dead, *live = configure(site, reconfigEnabled="false")
     start(servers)
     paths = write(dead, "early")
     dead.kill()
     paths += write(live[0], "late")
 
-    drill, backup = ensemble_on_address_of(world, dead, "reconfigEnabled=false"), world.dir + "/backup.gz"
+    drill = configure(site, "stranger", hosts=[dead.host], reconfigEnabled="false")
+    backup = site.directory / "backup.gz"
+    for server in drill:
+        server.write_config()
     commands = [("save", backup, "--data-dir", dead.data_dir, "--data-log-dir", dead.log_dir)]
-    for command in commands + [("restore", backup, "--config", server.cfg) for server in drill]:
+    for command in commands + [("restore", backup, "--config", server.config) for server in drill]:
         status, output = quorate("snapshot", *command)
         assert status == 0, output
     start(drill[1:])
@@ -51,35 +65,37 @@ def test_restore_drill_on_a_reused_address_changes_nothing(world):
     assert_undisturbed(live, paths)
 
 
-def test_later_membership_does_not_spread_through_a_reused_address(world):
-    servers = dead, *live = world.ensemble()
+def test_later_membership_does_not_spread_through_a_reused_address(site):
+    servers = dead, *live = configure(site)
     start(servers)
     kill(servers)
     start(live)
-    absent = world.server(9).line("observer")
-    in_session("the reconfig succeeds", live[0], lambda client: client.reconfig(joining=absent) == 0)
+    absent = absent_observer(site)
+    in_session(live[0], lambda client: client.reconfig(joining=absent) == 0)
     paths = write(live[0], "first")
     kill(live)
 
-    second = ensemble_on_address_of(world, dead)
+    second = configure(site, "stranger", hosts=[dead.host])
     start(second)
     second_paths = write(second[0], "second")
     start(live)
     assert_undisturbed(second[1:], second_paths)
     assert_served(live, paths)
     assert not stored_paths(second, paths), "the second ensemble has data of the first"
-    assert not any("server.9" in server.http("/v1/member")[1] for server in second), "the membership has spread"
+    assert not any("server.9" in server.http("/v1/member")[1] for server in second), (
+        "the membership has spread"
+    )
 
 
-def test_disk_from_before_a_reset_does_not_outvote_a_quorum(world):
-    servers = old, second, third = world.ensemble()
+def test_disk_from_before_a_reset_does_not_outvote_a_quorum(site):
+    servers = old, second, third = configure(site)
     for _ in range(4):
         start(servers)
         write(old, "old", 1)
         kill(servers)
     save_disk(old)
     for server in servers:
-        server.replace_disk()
+        server.wipe()
     start(servers)
     paths = write(second, "new")
     converge(servers)
@@ -93,8 +109,8 @@ def test_disk_from_before_a_reset_does_not_outvote_a_quorum(world):
     until("the old disk stays out", lambda: "stays out" in old.readiness())
 
 
-def test_writes_that_a_rolled_back_disk_has_lost_are_set_aside(world):
-    servers = rolled_back, behind, witness = world.ensemble()
+def test_writes_that_a_rolled_back_disk_has_lost_are_set_aside(site):
+    servers = rolled_back, behind, witness = configure(site)
     start(servers)
     write(witness, "early")
     converge(servers)
@@ -109,19 +125,19 @@ def test_writes_that_a_rolled_back_disk_has_lost_are_set_aside(world):
     witness.start()
     serve(servers)
     assert stored_paths([witness], paths) == set(paths), "applied writes are in no file any more"
-    assert any(pathlib.Path(witness.log_dir).glob("version-2/replaced-*"))
-    assert "txns that this server has applied" in witness.logged()
+    assert any(witness.log_dir.glob("version-2/replaced-*"))
+    assert "txns that this server has applied" in witness.output()
 
 
-def test_copies_of_running_directories_name_recover(world):
-    servers = world.ensemble()
+def test_copies_of_running_directories_name_recover(site):
+    servers = configure(site)
     start(servers)
     paths = write(servers[0], "before")
     converge(servers)
 
     # The log is copied before the files that say how far it reaches.
     for server in servers:
-        shutil.copytree(server.log_dir, server.log_dir + ".copy")
+        shutil.copytree(server.log_dir, server.log_dir.with_suffix(".copy"))
     write(servers[0], "during")
     converge(servers)
     kill(servers)
@@ -129,6 +145,6 @@ def test_copies_of_running_directories_name_recover(world):
 
     spawn(servers)
     assert_waiting_for_recovery(servers, paths)
-    assert "copies of running servers' directories, run `quorate recover`" in servers[0].logged()
+    assert "copies of running servers' directories, run `quorate recover`" in servers[0].output()
     recover_ensemble(servers)
     assert_served(servers, paths)
