@@ -1,6 +1,6 @@
 //! `quorate console`, run as a program and called over HTTP as its page does.
 //!
-//! See also: the page itself in a browser (`tests/console`).
+//! See also: the page itself in a browser (`tests/system/console`).
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
