@@ -58,8 +58,10 @@ fn zoo_variables_set_the_same_keys() -> anyhow::Result<()> {
 fn java_properties_are_applied_or_refused() -> anyhow::Result<()> {
     // Neither Java nor ZooKeeper's start script reads these, so they had no effect in the old chart.
     let of_other_images = ["EXTRA_ARGS", "KAFKA_OPTS", "JAVA_OPTS"];
+    // Released charts ignore these. Reading them would refuse values that work, or loosen security in an upgrade.
+    let ignored = ["JDK_JAVA_OPTIONS", "_JAVA_OPTIONS"];
     for name in table("container/jvm_flags.rs", "VARIABLES")?.concat() {
-        if !of_other_images.contains(&&*name) {
+        if !of_other_images.contains(&&*name) && !ignored.contains(&&*name) {
             check_applied_or_refused(&name, "-Dzookeeper.snapCount=77", "snapCount=77")?;
         }
     }

@@ -43,7 +43,7 @@ ZOO_TICK_TIME: tickTime
 {{- range .Values.extraEnvVars -}}
 {{- $key := get $variables .name -}}
 {{- if hasPrefix "ZOO_CFG_" .name }}{{ $key = trimPrefix "ZOO_CFG_" .name | replace "_" "." }}{{ end -}}
-{{- $isFlags := has .name (list "JVMFLAGS" "SERVER_JVMFLAGS" "JAVA_TOOL_OPTIONS" "JDK_JAVA_OPTIONS" "_JAVA_OPTIONS") -}}
+{{- $isFlags := has .name (list "JVMFLAGS" "SERVER_JVMFLAGS" "JAVA_TOOL_OPTIONS") -}}
 {{- if eq .name "ZOO_CFG_EXTRA" -}}
 {{- $entries := .value | default "" | toString -}}
 {{- if or (hasKey . "valueFrom") (not (regexMatch "^(\\s*[^\\s=]+=\\S*)*\\s*$" $entries)) -}}
