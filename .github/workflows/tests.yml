@@ -1,6 +1,6 @@
 # Runs `tests/run` on Debian, in a privileged container: some tests mount file systems or make network namespaces.
 #
-# It omits `e2e`: the cluster of tests/kube needs the machine itself, with version 1 control groups.
+# It omits `e2e`: the cluster of tests/e2e/cluster needs the machine itself, with version 1 control groups.
 name: tests
 
 on:

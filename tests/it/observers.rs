@@ -3,7 +3,7 @@
 //! Invariants:
 //! * each member has its own address, since all use the same observer master port.
 //!
-//! See also: faults in the protocol (`zab`'s own tests), Apache members (`tests/conformance/observers`).
+//! See also: faults in the protocol (`zab`'s own tests), Apache members (`tests/system/apache`).
 
 use crate::testkit::client::{Client, query};
 use crate::testkit::files::{ClientAddress, EnsembleFiles, Peer};

@@ -3,7 +3,7 @@
 //! Invariants:
 //! * the membership of the followed ensemble stays as it is.
 //!
-//! See also: standbys of Apache ZooKeeper (`tests/conformance/following`), with faults (`tests/sim`).
+//! See also: standbys of Apache ZooKeeper (`tests/system/apache`), with faults (`tests/sim`).
 
 use std::process::Command;
 use std::sync::Barrier;

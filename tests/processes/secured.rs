@@ -5,7 +5,7 @@
 //! * every second, every member accepts a client with the newest certificate and refuses one with an expired
 //!   certificate.
 //!
-//! See also: unit tests of TLS handshakes (`security`), members of Apache ZooKeeper (`tests/conformance/mixed`).
+//! See also: unit tests of TLS handshakes (`security`), members of Apache ZooKeeper (`tests/system/apache`).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -23,6 +23,14 @@ def pytest_configure():
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
+def pytest_sessionfinish(session):
+    """Makes `tests/run` name a part as skipped, and not as passed, if a case lacked a program."""
+    reporter = session.config.pluginmanager.get_plugin("terminalreporter")
+    skipped = reporter.stats.get("skipped", []) if reporter else []
+    if not session.exitstatus and any("cannot install: " in str(case.longrepr) for case in skipped):
+        session.exitstatus = 77
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item):
     try:

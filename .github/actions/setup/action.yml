@@ -17,8 +17,8 @@ runs:
       shell: bash
     - uses: actions/setup-go@924ae3a1cded613372ab5595356fb5720e22ba16 # v6.5.0
       with:
-        go-version-file: tests/kube/controlplane/go.mod
-        cache-dependency-path: tests/kube/controlplane/go.sum
+        go-version-file: tests/e2e/cluster/controlplane/go.mod
+        cache-dependency-path: tests/e2e/cluster/controlplane/go.sum
     - uses: mamba-org/setup-micromamba@add3a49764cedee8ee24e82dfde87f5bc2914462 # v2.0.7
       with:
         micromamba-binary-path: /usr/local/bin/micromamba

@@ -3,7 +3,7 @@
 //! In: notifications as Apache ZooKeeper sends them: its own vote once, then replies to older rounds only. Out: the vote of
 //! a server whose disk is incomplete.
 //!
-//! See also: ensembles of Quorate servers alone (`incomplete`), real servers (`tests/conformance/mixed`).
+//! See also: ensembles of Quorate servers alone (`incomplete`), real servers (`tests/system/apache`).
 
 use super::solo::{Solo, zxid};
 use super::*;

@@ -46,6 +46,8 @@ def test_system(site, ensemble, name):
     directory = HOME / "run" / name
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir(parents=True)
+    # On a real disk, whose syncs take time.
+    site.directory = directory / "ensemble"
 
     # Apache ZooKeeper reads `jute.maxbuffer` only as a system property.
     settings = dict(line.split("=", 1) for line in manual.server_settings() if "=" in line)

@@ -73,7 +73,7 @@ def install(*command) -> str:
         [*prefix, *command], stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
     )
     if done.returncode == _SKIPPED and os.environ.get("CI") != "true":
-        pytest.skip(done.stderr.rpartition("skipped: ")[2].strip())
+        pytest.skip("cannot install: " + done.stderr.rpartition("skipped: ")[2].strip())
     assert done.returncode == 0, f"{command} exits with {done.returncode}:\n{done.stdout}{done.stderr}"
     return done.stdout.strip()
 
