@@ -76,12 +76,19 @@ def test_only_the_default_realm_is_removed(site, product, kdc, default_realm, us
     jaas = write(site, "server.jaas", JAAS.format("Server", site.directory / "server.keytab", SERVICE))
     settings, env = {"kerberos.removeRealmFromPrincipal": "true"}, kdc | {"KRB5_CONFIG": krb5}
     if product != Product.QUORATE:
+        settings["authProvider.1"] = "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"
         env["JAVA_TOOL_OPTIONS"] = f"-Djava.security.krb5.conf={krb5}"
     (server,) = start_on_loopback(site, product, settings, size=1, jaas=jaas, env=env)
 
     login = JAAS.format("Client", site.directory / "client.keytab", f"client@{REALM}")
     command = [*JAVA, f"-Djava.security.auth.login.config={write(site, 'client.jaas', login)}"]
     command += [f"-Djava.security.krb5.conf={kdc['KRB5_CONFIG']}", f"-Dzookeeper.server.principal={SERVICE}"]
-    command += ["org.apache.zookeeper.ZooKeeperMain", "-server", server.endpoint, "whoami"]
+    command += [
+        "-Dlog.level=WARN",
+        "org.apache.zookeeper.ZooKeeperMain",
+        "-server",
+        server.endpoint,
+        "whoami",
+    ]
     output = site.run(command, env=kdc)
     assert f"sasl: {user}" in output.splitlines(), output
