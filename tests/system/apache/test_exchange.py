@@ -1,161 +1,194 @@
-#!/usr/bin/env python3
-"""exchange [A B]: runs two products on each other's data directories, in turn.
+"""Each product continues with the data directories of the other."""
 
-By default A is Apache ZooKeeper and B is Quorate; `zookeeper-3.8` is another A.
-The chains A, B, A and B, A, B run with one member and with three. Each server
-starts with the data of the one before, which was killed the first time and
-stopped the second time, with snapshots in the middle of the history. Every
-node, ACL and stat must be kept, every zxid, and every session: one whose client
-reconnects, and one whose client was killed, which must expire. Snapshots are
-plain, gz or snappy in turn. At the end of a chain, the toolkits of both products
-are compared on all files of one member.
-"""
 import contextlib
-import subprocess
-import sys
+import struct
+import zlib
 
-import kit
+import pytest
+from kazoo.exceptions import NodeExistsError, NoNodeError
+from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl
 
-kit.in_venv()
+from system.apache import toolkits
+from system.apache.clients import Kazoo, repeating, results
+from system.apache.servers import LOCAL, Q, Z, releases, stop
+from system.kit.client import OK, Client
+from system.kit.clock import until
+from system.kit.ensemble import OPEN, Ensemble, kill
+from system.kit.jute import i64, ustr
 
-from kazoo.client import KazooState  # noqa: E402
-from kazoo.security import make_acl, make_digest_acl  # noqa: E402
-
-from lib import clients, toolkits  # noqa: E402
-from lib.trees import compare, dump  # noqa: E402
-
-PORT = kit.PORTS["exchange"]
-NO_SERVER = "127.0.0.1:%d" % (PORT + 9)
-# Low values, so that each chain has snapshots and later log files.
-SETTINGS = ("snapCount=150", "preAllocSize=512")
-# Session timeouts in seconds: of the client that reconnects, and of the one that is killed.
-STAYS, GONE = 40, 10
-
-
-@contextlib.contextmanager
-def holder(hosts):
-    """Runs a process with a session and an ephemeral node, and kills it at the end. Yields the path of the node."""
-    code = ("import sys; sys.path[:0] = %r\n"
-            "from kazoo.client import KazooClient\n"
-            "c = KazooClient(%r, timeout=%d); c.start(30)\n"
-            "print(c.create('/x/gone-', b'', ephemeral=True, sequence=True), flush=True); sys.stdin.read()\n"
-            % (sys.path[:2], hosts, GONE))
-    p = subprocess.Popen([sys.executable, "-c", code], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-    try:
-        yield p.stdout.readline().strip()
-    finally:
-        p.kill()
-        p.wait()
+# The session timeouts of the client that reconnects, and of the one that does not.
+KEPT_SECONDS, ABANDONED_SECONDS = 40, 10
+ACLS = [
+    OPEN_ACL_UNSAFE,
+    [make_digest_acl("bob", "secret", all=True)],
+    [make_acl("ip", "127.0.0.1", all=True), make_acl("world", "anyone", read=True)],
+    [make_acl("auth", "", all=True)],
+]
+INT_MAX = 2**31 - 1
 
 
-def fill(c, turn):
-    """Writes at least one txn of every type that kazoo can cause."""
-    top = "/x/turn-%d" % turn
-    c.ensure_path(top)
-    acls = [make_acl("world", "anyone", all=True)], [make_digest_acl("bob", "secret", all=True)], \
-        [make_acl("ip", "127.0.0.1", all=True), make_acl("world", "anyone", read=True)], \
-        [make_acl("auth", "", all=True)]
+@releases(ci=Z)
+@pytest.mark.parametrize(
+    ("size", "first", "compression"),
+    [(1, "apache", "gz"), (1, Q, "snappy"), (3, "apache", ""), (3, Q, "snappy")],
+)
+def test_nodes_zxids_and_sessions_are_kept(ensemble, apache, size, first, compression):
+    first, second = (Q, apache) if first is Q else (apache, Q)
+    # Low values, so that there are snapshots in the middle of the history.
+    settings = OPEN | {"snapCount": 150, "preAllocSize": 512, "snapshot.compression.method": compression}
+    servers = ensemble(first, highest_leads=True, size=size, settings=settings, **LOCAL)
+    with Kazoo(servers.connect_string, KEPT_SECONDS, auth_data=[("digest", "bob:secret")]) as client:
+        for end, product in (kill, second), (stop, first):
+            ephemeral = fill(client, f"/x/before-{product}")
+            exchange(servers, client, end, product)
+            client.check_session(ephemeral)
+    stop(servers)
+    toolkits.compare(servers[1])
+
+
+def fill(client: Kazoo, top: str) -> str:
+    """Writes a txn of every type that kazoo can cause. Returns the path of an ephemeral node."""
+    client.ensure_path(top)
     for i in range(200):
         data = [b"", b"v%d" % i, bytes(range(256)), b"y" * 5000][i % 4]
-        c.create("%s/n%d" % (top, i), data, acl=acls[i // 4 % 4])
+        client.create(f"{top}/n{i}", data, acl=ACLS[i // 4 % 4])
     for i in range(0, 200, 3):
-        c.set("%s/n%d" % (top, i), b"set %d" % i)
+        client.set(f"{top}/n{i}", b"set %d" % i)
     for i in range(0, 200, 7):
-        c.delete("%s/n%d" % (top, i))
+        client.delete(f"{top}/n{i}")
     for i in range(1, 200, 40):
-        if c.exists("%s/n%d" % (top, i)):
-            c.set_acls("%s/n%d" % (top, i), acls[(i + 1) % 4])
+        if client.exists(f"{top}/n{i}"):
+            client.set_acls(f"{top}/n{i}", ACLS[(i + 1) % 4])
     for i in range(40):
-        c.create(top + "/s-", b"%d" % i, sequence=True)
-    c.create(top + "/\u00fcn\u00efc\u00f6d\u00e9", "\u4e16\u754c".encode())
-    c.create(top + "/mine", b"", ephemeral=True)
-    t = c.transaction()
-    t.create(top + "/multi")
-    t.set_data(top + "/n1", b"by multi")
-    t.delete(top + "/n2")
-    t.check(top, -1)
-    assert not any(isinstance(x, Exception) for x in t.commit())
-    t = c.transaction()     # fails as a whole, which writes an error txn to the log
-    t.create(top + "/never")
-    t.check(top, 77)
-    t.commit()
+        client.create(f"{top}/s-", b"%d" % i, sequence=True)
+    client.create(f"{top}/ünïcödé", "世界".encode())
+    ephemeral = client.create(f"{top}/mine", ephemeral=True)
+
+    multi = client.transaction()
+    multi.create(f"{top}/multi")
+    multi.set_data(f"{top}/n1", b"by multi")
+    multi.delete(f"{top}/n2")
+    multi.check(top, -1)
+    assert not any(isinstance(result, Exception) for result in multi.commit())
+    # This one fails as a whole, which writes an error txn to the log.
+    with client.transaction() as multi:
+        multi.create(f"{top}/never")
+        multi.check(top, 77)
+    return ephemeral
 
 
-class Chain:
-    def __init__(self, order, n, compression):
-        self.order, self.n = order, n
-        self.name = "%s on %d, %s" % (", ".join(order), n, compression or "plain")
-        self.ensemble = kit.Ensemble(kit.workdir("exchange"), n, PORT, SETTINGS + ("snapshot.compression.method=" + compression,))
-        self.hosts = ",".join(self.ensemble.hosts)
+def exchange(servers: Ensemble, client: Kazoo, end, product) -> None:
+    """Ends the servers with `end`, and checks that `product` continues with their state."""
+    abandoned, owner = "/x/abandoned", Client(servers[1], ABANDONED_SECONDS * 1000, wait_seconds=30)
+    assert owner.create(abandoned, is_ephemeral=True) == OK
+    # On a busy machine, the dump takes longer than that session lasts.
+    with repeating(owner.ping, 1):
+        zxid, before = common_zxid(servers, client), dump(client)
+    owner.disconnect()
+    assert abandoned in before
 
-    def __str__(self):
-        return self.name
+    # A standalone ZooKeeper may neither reply on nor close a connection that it accepts while it starts.
+    client.set_hosts("127.0.0.1:9")
+    end(servers)
+    for server in servers:
+        server.product = product
+        server.config.unlink()
+    servers.start(highest_leads=True)
+    client.set_hosts(servers.connect_string)
+    until("the client is back", lambda: client.connected, KEPT_SECONDS)
 
-    def zxids(self):
-        return [kit.srvr(h)[1] for h in self.ensemble.hosts]
+    # On a slow machine the abandoned session may have expired already, which changes the parent too.
+    after = dump(client)
+    assert_same(before, after, ignored=() if abandoned in after else (abandoned, "/x"))
+    is_standalone = len(servers.members) == 1
+    if is_standalone:
+        assert common_zxid(servers, client) - zxid in (0, not client.exists(abandoned))
+    stat = client.exists(client.create("/x/after-", sequence=True))
+    assert is_standalone or stat.czxid >> 32 > zxid >> 32, "there is no new epoch"
+    until("the abandoned session expires", lambda: not client.exists(abandoned), 4 * ABANDONED_SECONDS)
 
-    def settle(self, c):
-        """Waits until every member has applied all txns. Returns their zxid."""
-        c.sync("/")
-        return kit.until("one zxid on all members", 30,
-                         lambda: len(set(self.zxids())) == 1 and self.zxids())[0]
 
-    def exchange(self, c, turn):
-        old, new = self.order[turn - 1:turn + 1]
-        what = "%s after %s on %d" % (new, old, self.n)
-        # On a busy machine, the dump takes longer than the session of a killed client lasts.
-        with holder(self.hosts) as gone:
-            zxid, before, session = self.settle(c), dump(c), c.client_id
-        mine = "/x/turn-%d/mine" % (turn - 1)
-        assert before[mine][2][7] == session[0], "%s is not the client's" % mine
-        lost = []
-        c.add_listener(lambda state: lost.append(state) if state == KazooState.LOST else None)
-        # A standalone ZooKeeper may neither answer nor close a connection that it accepts while it starts.
-        c.set_hosts(NO_SERVER)
-        self.ensemble.kill(old) if turn == 1 else self.ensemble.launch(old, "stop")
-        self.ensemble.launch(new, "start", fresh=False)
-        c.set_hosts(self.hosts)
-        kit.until("the client is back", STAYS, lambda: c.connected)
-        after = dump(c)
-        assert gone in before, "%s is missing" % gone
-        if gone not in after:   # on a slow machine, its session may have expired already, which changes its parent
-            before, after = ({p: x for p, x in tree.items() if p not in (gone, "/x")} for tree in (before, after))
-        compare(before, after, what)
-        assert c.client_id == session and not lost, "%s: the client has a new session" % what
-        if self.n == 1:
-            now = self.settle(c)
-            assert now - zxid in (0, not c.exists(gone)), "%s: zxid 0x%x was 0x%x" % (what, now, zxid)
-        path = c.create("/x/after-", b"", sequence=True)
-        now = c.exists(path).czxid
-        if self.n > 1:
-            # A slow machine may need several elections.
-            assert now >> 32 > zxid >> 32, "%s: zxid 0x%x after 0x%x has no new epoch" % (what, now, zxid)
-        kit.until("%s: the session of the killed client expires" % what, 4 * GONE, lambda: not c.exists(gone))
-        print("%s: %d nodes, zxid 0x%x, then 0x%x" % (what, len(before), zxid, now))
+def common_zxid(servers: Ensemble, client: Kazoo) -> int:
+    client.sync("/")
+    until("all members have one zxid", lambda: len({server.zxid() for server in servers}) == 1, 30)
+    return servers[1].zxid()
 
-    def run(self):
+
+def dump(client: Kazoo) -> dict[str, tuple]:
+    """Returns data, stat and ACL of each node except the membership."""
+    nodes, paths = {}, ["/"]
+    for path in paths:
+        with contextlib.suppress(NoNodeError):
+            nodes[path] = (*client.get(path), sorted(client.get_acls(path)[0]))
+            paths += [f"{path.rstrip('/')}/{name}" for name in client.get_children(path)]
+    del nodes["/zookeeper/config"]
+    return nodes
+
+
+def assert_same(before: dict, after: dict, ignored=()) -> None:
+    for path in sorted({*before, *after}.difference(ignored)):
+        assert after.get(path) == before.get(path), path
+
+
+@pytest.mark.ci
+def test_counters_overflow_alike(site):
+    assert run_beyond_overflow(site, Z, Q) == run_beyond_overflow(site, Q, Z)
+
+
+def run_beyond_overflow(site, first, second) -> list:
+    """Lets the counters of `first` overflow, and returns its replies. Then the products take turns."""
+    servers = Ensemble(site, first, name=first, size=1, settings=OPEN)
+    server, tree = servers[1], None
+    (server.data_dir / "version-2").mkdir()
+    (server.data_dir / f"version-2/snapshot.{2**32 - 20:x}").write_bytes(snapshot_before_overflow())
+
+    for product in first, second, first:
+        server.product = product
+        servers.start()
+        with Kazoo(server.endpoint, 30) as client:
+            if tree:
+                assert_same(tree, dump(client))
+            else:
+                replies = overflow(client)
+        with Kazoo(server.endpoint, 30) as client:
+            assert client.set("/highest", product.encode()).mzxid > 2**32, "the zxid has not left its epoch"
+            tree = dump(client)
+        server.kill()
+    return replies
+
+
+def snapshot_before_overflow() -> bytes:
+    """Returns a snapshot without sessions, in which every node is empty and open to all."""
+    # The version of the data and of the ACL, and the sequence counter of each node.
+    nodes = dict.fromkeys(["", "/zookeeper", "/zookeeper/quota", "/zookeeper/config"], (0, 0))
+    nodes |= {"/queue": (0, INT_MAX - 2), "/highest": (INT_MAX - 1, 0), "/negative": (-3, 0)}
+    body = b"ZKSN" + struct.pack(">iqii", 2, -1, 0, 0)
+    for path, (version, counter) in nodes.items():
+        body += ustr(path) + struct.pack(">iq4q3i2q", 0, -1, 0, 0, 0, 0, version, counter, version, 0, 0)
+    body += ustr("/")
+    return body + i64(zlib.adler32(body)) + ustr("/")
+
+
+def overflow(client: Kazoo) -> list:
+    """Takes every counter beyond its end. Returns the replies."""
+    replies = []
+    for turn in range(6):
         try:
-            self.ensemble.launch(self.order[0], "start")
-            c = clients.connect(self.hosts, STAYS, auth_data=[("digest", "bob:secret")])
-            try:
-                for turn in range(1, len(self.order)):
-                    fill(c, turn - 1)
-                    self.exchange(c, turn)
-            finally:
-                clients.close(c)
-        finally:
-            self.ensemble.launch(self.order[-1], "stop")
-        print("%s: the toolkits agree on %d files" % (self.name, toolkits.compare(self.ensemble.dir + "/m1/data")))
-        return []
+            replies.append(client.create(f"/queue/n{turn % 5}-", sequence=True, ephemeral=turn == 4))
+        except NodeExistsError:
+            replies.append("exists")
+        replies.append(client.set("/highest", b"x").version)
+        replies.append(client.set_acls("/highest", OPEN_ACL_UNSAFE).aversion)
 
+    # ZooKeeper 3.9 leaves this node with the version -1, which Quorate skips.
+    for _ in range(2):
+        client.set("/negative", b"x")
+        client.set_acls("/negative", OPEN_ACL_UNSAFE)
 
-def main():
-    a, b = kit.arguments(__doc__, ("zookeeper", "quorate"))
-    kit.prepare("quorate", "zookeeper", a, b)
-    orders = [(n, order) for n in (1, 3) for order in ((a, b, a), (b, a, b))]
-    chains = [Chain(order, n, c) for (n, order), c in zip(orders, ("gz", "snappy", "", "snappy"))]
-    return kit.run_each("exchange", chains, Chain.run, "each product continued with the other's data")
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    # ZooKeeper computes the digests of pipelined writes from pending changes, whose counter has wrapped.
+    pending = []
+    for number in range(50):
+        pending += [client.create_async(f"/queue/p{number}"), client.set_async("/queue", b"y")]
+        pending += [client.set_async("/highest", b"y"), client.delete_async(f"/queue/p{number}")]
+    results(pending)
+    return replies

@@ -1,163 +1,79 @@
-#!/usr/bin/env python3
-"""following APACHE...: tests a Quorate server that follows an ensemble of Apache ZooKeeper.
+"""A Quorate standby that follows three members of Apache ZooKeeper, which do not know it."""
 
-APACHE names launchers, such as `zookeeper` and `zookeeper-3.8`. The three members do not know the server, which serves writes
-all the time, also after their leader was killed. It never counts for them: without a second member nothing is written. At the
-end it is promoted, and continues with the data and the sessions. Members with TLS accept a standby unless its certificate is
-that of another host, and then its log says so.
-"""
-import pathlib
 import re
-import subprocess
-import sys
 
-import kit
+import pytest
+from kazoo.exceptions import SessionExpiredError
 
-kit.in_venv()
+from system.apache.clients import CONNECTION_ERRORS, Kazoo, retry
+from system.apache.servers import LOCAL, SHORT_TICKS, Z38, Q, following, on_one_host, promote, releases
+from system.kit.clock import until
+from system.kit.ensemble import Ensemble, Server, kill, serve, start
+from system.kit.security import quorum_tls, stores
 
-from kazoo.exceptions import ConnectionClosedError, ConnectionLoss, OperationTimeoutError, SessionExpiredError  # noqa: E402
+ERRORS = (*CONNECTION_ERRORS, SessionExpiredError)
 
-from lib import clients  # noqa: E402
-
-MEMBERS, STANDBY = (1, 2, 3), 100
-QUORUM_PORT, ELECTION_PORT, CLIENT_PORT, ADMIN_PORT = (kit.PORTS["following"] + i for i in range(4))
-# Seconds to wait for a write that must not succeed: longer than members take to notice that the others are gone.
-DEADLINE = 10
-LOST = (ConnectionLoss, ConnectionClosedError, OperationTimeoutError, SessionExpiredError)
+pytestmark = releases(ci=Z38)
 
 
-def host(i):
-    return "127.0.0.%d:%d" % (i, CLIENT_PORT)
+def test_standby_survives_a_leader_never_votes_and_is_promoted(site, apache):
+    source = on_one_host(site, apache, (1, 2, 3), {})
+    source.start()
+    standby = on_one_host(site, Q, [100], following(source) | {"clientPortAddress": "127.0.0.100"})
+    standby.start()
+    near, far = (site.enter_context(Kazoo(one.connect_string, 10)) for one in (standby, source))
+    near.create("/n", b"0")
+    near.create("/mine", ephemeral=True)
 
+    def write(*numbers):
+        for number in numbers:
+            retry(near.set, "/n", b"%d" % number, errors=ERRORS)
 
-def start(servers):
-    """Starts three members, and then a standby that they do not know."""
-    for i in MEMBERS:
-        servers.start(i, ["server.%d=127.0.0.%d:%d:%d;%s" % (j, j, QUORUM_PORT, ELECTION_PORT, host(j)) for j in MEMBERS])
-    servers.serve(MEMBERS)
-    address = "127.0.0.%d" % STANDBY
-    servers.start(STANDBY, ["clientPort=%d" % CLIENT_PORT, "clientPortAddress=" + address,
-                            "quorate.follow=" + ",".join("127.0.0.%d:%d" % (i, QUORUM_PORT) for i in MEMBERS),
-                            "quorate.follow.clients=" + ",".join(map(host, MEMBERS)),
-                            "admin.enableServer=true", "admin.serverPort=%d" % ADMIN_PORT, "admin.serverAddress=" + address])
-    servers.serve([STANDBY])
+    write(*range(1, 100))
+    leader = source.leader()
+    leader.kill()
+    write(*range(100, 200))
+    far.sync("/n")
+    assert far.get("/n")[0] == b"199"
+    assert far.exists("/mine"), "the session was lost with the leader"
+    assert far.get("/zookeeper/config")[0].count(b"server.") == 3
+    leader.start()
+    serve([leader])
 
+    # The leader and the standby are no quorum. The leader notices that before the timeout.
+    _, *followers = source.by_role()
+    kill(followers)
+    with pytest.raises((*ERRORS, near.handler.timeout_exception)):
+        near.set_async("/n", b"200").get(timeout=10)
+    start(followers)
+    serve([*source, *standby])
+    write(201)
 
-def write(client, n):
-    """Writes until it succeeds."""
-    def attempt():
-        try:
-            client.set("/n", b"%d" % n)
-            return True
-        except LOST:
-            return False
-    kit.until("a write through the standby", 60, attempt)
-
-
-def promote(near, far):
-    """Promotes the standby after the last client has left the members. Returns the failures."""
-    write(near, 201)
-    session = near.client_id[0]
+    # The promotion is refused until the sessions that clients lost with their servers have expired.
     far.stop()
-    command = [kit.binary(), "promote", "--admin", "127.0.0.%d:%d" % (STANDBY, ADMIN_PORT)]
-    # It is refused until the sessions that clients lost with their servers have expired.
-    kit.until("the standby is promoted", 60, lambda: subprocess.run(command, capture_output=True).returncode == 0)
-    write(near, 202)
-    failures = [] if near.client_id[0] == session and near.exists("/mine") else ["the session was lost with the promotion"]
+    until("the standby is promoted", lambda: promote(standby).returncode == 0, 60)
+    write(202)
+    near.check_session("/mine")
     far.start(60)
-    if far.get("/n")[0] != b"201":
-        failures.append("a write reached the members after the promotion")
-    return failures
+    assert far.get("/n")[0] == b"201", "a write reached the source after the promotion"
 
 
-def follow_and_promote(apache):
-    """Tests one release. Returns the failures."""
-    servers = kit.Servers("following/plain", {i: (apache, host(i)) for i in MEMBERS} | {STANDBY: ("quorate", host(STANDBY))})
-    connected, failures = [], []
-    try:
-        start(servers)
-        for hosts in host(STANDBY), ",".join(map(host, MEMBERS)):
-            connected.append(clients.connect(hosts, 10))
-        near, far = connected
-        near.create("/n", b"0")
-        near.create("/mine", b"", ephemeral=True)
-        for n in range(1, 200):
-            if n == 100:
-                killed = servers.leader()
-                servers.kill(killed)
-            write(near, n)
-        far.sync("/n")
-        if far.get("/n")[0] != b"199":
-            failures.append("the members have %r instead of the last write" % far.get("/n")[0])
-        if not far.exists("/mine"):
-            failures.append("the session was lost with the leader")
-        if far.get("/zookeeper/config")[0].count(b"server.") != len(MEMBERS):
-            failures.append("the membership has changed")
-        servers.start(killed)
-        servers.serve([killed])
-        # Now only the leader and the standby are left, which are no quorum.
-        leader = servers.leader()
-        for i in MEMBERS:
-            if i != leader:
-                servers.kill(i)
-        try:
-            near.set_async("/n", b"200").get(timeout=DEADLINE)
-            failures.append("a write succeeded without a quorum")
-        except (*LOST, near.handler.timeout_exception):
-            pass
-        for i in MEMBERS:
-            if i not in servers.running:
-                servers.start(i)
-        servers.serve([*MEMBERS, STANDBY])
-        return failures + promote(near, far)
-    finally:
-        clients.close(*connected)
-        servers.kill_all()
+def test_quorum_tls_admits_a_standby_unless_its_certificate_names_another_host(site, apache):
+    issue = "openssl req -x509 -subj /CN=client -key client.key -CA ca.pem -CAkey ca.key -days 2"
+    script = f"{issue} -addext basicConstraints=CA:FALSE | cat client.key - >foreign.pem"
+    site.run(["bash", "-o", "pipefail", "-c", script], cwd=site.certificates)
 
+    # Without `fips-mode`, ZooKeeper 3.9 compares the host names of its peers, as 3.8 does.
+    settings = SHORT_TICKS | quorum_tls(site.certificates) | {"fips-mode": "false"}
+    source = Ensemble(site, apache, settings=settings, **LOCAL)
+    foreign = Server(site, Q, "foreign", 104, first_port=24200)
+    accepted = Server(site, Q, "accepted", 105, first_port=24300)
+    for standby in foreign, accepted:
+        standby.settings |= SHORT_TICKS | following(source) | stores(site.certificates, "quorate.follow.ssl")
+        standby.settings |= {"quorate.follow.sslQuorum": "true", "quorate.follow.clients": None}
+    foreign.settings["quorate.follow.ssl.keyStore.location"] = site.certificates / "foreign.pem"
 
-def with_tls(apache):
-    """Follows members that use TLS among themselves, first with the certificate of another host. Returns the failures."""
-    certificates = kit.certificates(kit.workdir("following/certificates"))
-    sign = "openssl x509 -req -in client.csr -CA ca.pem -CAkey ca.key -days 2 | cat client.key - >foreign.pem"
-    subprocess.run(sign, shell=True, cwd=certificates, check=True, capture_output=True)
-
-    def tls(prefix, name):
-        return ["%s.keyStore.location=%s/%s.pem" % (prefix, certificates, name),
-                "%s.trustStore.location=%s/ca.pem" % (prefix, certificates)]
-
-    # The certificates name only 127.0.0.1, so each server has its own ports.
-    def own(i, port):
-        return port + 10 * (i % 10)
-
-    def address(i, port):
-        return "127.0.0.1:%d" % own(i, port)
-
-    foreign, accepted = 104, 105
-    kinds = dict.fromkeys(MEMBERS, apache) | dict.fromkeys((foreign, accepted), "quorate")
-    servers = kit.Servers("following/tls", {i: (kind, address(i, CLIENT_PORT)) for i, kind in kinds.items()})
-    members = ["server.%d=%s:%d;%s" % (i, address(i, QUORUM_PORT), own(i, ELECTION_PORT), address(i, CLIENT_PORT)) for i in MEMBERS]
-    follow = ["clientPortAddress=127.0.0.1", "quorate.follow.sslQuorum=true",
-              "quorate.follow=" + ",".join(address(i, QUORUM_PORT) for i in MEMBERS)]
-    try:
-        for i in MEMBERS:
-            # Without `fips-mode`, ZooKeeper 3.9 compares the host names of its peers, as 3.8 does.
-            servers.start(i, ["sslQuorum=true", "fips-mode=false", *tls("ssl.quorum", "server"), *members])
-        for i, name in (foreign, "foreign"), (accepted, "server"):
-            servers.start(i, [*follow, "clientPort=%d" % own(i, CLIENT_PORT), *tls("quorate.follow.ssl", name)])
-        servers.serve([*MEMBERS, accepted])
-        log = pathlib.Path(servers.path(foreign, "log"))
-        warning = kit.until("a warning", 60, lambda: re.search("cannot follow the source.*certificate.*", log.read_text()))[0]
-        return [] if "name or address" in warning else ["the warning does not help: " + warning]
-    finally:
-        servers.kill_all()
-
-
-def main():
-    releases = kit.arguments(__doc__)
-    kit.prepare("quorate", *releases)
-    return kit.run_each("following", releases, lambda apache: follow_and_promote(apache) + with_tls(apache),
-                        "a standby followed through a change of leader, never voted, and was promoted")
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    start([*source, foreign, accepted])
+    serve([*source, accepted])
+    warning = re.compile("cannot follow the source.*certificate.*")
+    assert "name or address" in until("a warning", lambda: warning.search(foreign.output()), 60)[0]

@@ -1,154 +1,73 @@
-#!/usr/bin/env python3
-"""observers KINDS...: tests observers that connect to followers, in ensembles of Apache ZooKeeper and Quorate.
+"""Observers that connect to followers of either product. A mix has three voters, and then two observers."""
 
-KINDS is the kinds of three voters and two observers, a letter each: `zqzqz` has Quorate as members 2 and 4. All members
-have the same observerMasterPort, so each member has its own address. First the follower of the first observer is killed
-and restarted, then the leader. Meanwhile each observer must show every write after a `sync`, never older data than
-before, and keep the session and the ephemeral node of its client.
-"""
+import contextlib
+import itertools
 import re
-import sys
-import threading
 
-import kit
+import pytest
 
-kit.in_venv()
-
-from kazoo.client import KazooState  # noqa: E402
-from kazoo.exceptions import ConnectionClosedError, ConnectionLoss, OperationTimeoutError  # noqa: E402
-
-from lib import clients  # noqa: E402
-
-LAUNCHERS = {"z": "zookeeper", "q": "quorate"}
-VOTERS, OBSERVERS = (1, 2, 3), (4, 5)
-QUORUM_PORT, ELECTION_PORT, MASTER_PORT, CLIENT_PORT = (kit.PORTS["observers"] + i for i in range(4))
-# Session timeout in seconds: the longest that the servers grant.
-TIMEOUT = 20
+from system.apache.clients import Kazoo, repeating, retry
+from system.apache.servers import Q, Z, mix, on_one_host
+from system.kit.clock import until
+from system.kit.ensemble import connect_string, serve
 
 
-def host(i):
-    return "127.0.0.%d:%d" % (i, CLIENT_PORT)
+class Observer:
+    """An observer with two clients: one has an ephemeral node, and the other one only reads."""
+
+    def __init__(self, site, server):
+        self.server, self.last = server, -1
+        self.client, self.reader = (site.enter_context(Kazoo(server.endpoint)) for _ in range(2))
+        self.ephemeral = self.client.create(f"/{server}", ephemeral=True)
+        self.client.sync_between_writes(self.ephemeral)
+
+    def check_monotonic_read(self) -> None:
+        previous, self.last = self.last, int(retry(self.reader.get, "/n")[0])
+        assert self.last >= previous, f"{self.server} shows older data than before"
+
+    def read_after_sync(self) -> bytes:
+        self.client.sync("/n")
+        return self.client.get("/n")[0]
+
+    def master_id(self) -> int:
+        def search():
+            with contextlib.suppress(OSError):
+                return re.search(r"zk_observer_master_id\s+(\d+)", self.server.word("mntr"))
+
+        return int(until(f"{self.server} observes", search, 60)[1])
 
 
-def configuration():
-    roles = dict.fromkeys(VOTERS, "participant") | dict.fromkeys(OBSERVERS, "observer")
-    members = ["server.%d=127.0.0.%d:%d:%d:%s;%s" % (i, i, QUORUM_PORT, ELECTION_PORT, role, host(i)) for i, role in roles.items()]
-    return ["syncLimit=10", "observerMasterPort=%d" % MASTER_PORT, *members]
+@pytest.mark.parametrize("members", [mix(Z, Q, Z, Q, Z, ci=True), mix(Q, Z, Q, Z, Q)])
+def test_no_stale_read_or_lost_session_when_master_and_leader_are_killed(site, members):
+    settings = {"syncLimit": 10, "observerMasterPort": 2191}
+    servers = on_one_host(site, members, range(1, 6), settings, observers=(4, 5))
+    servers.start()
+    writer = site.enter_context(Kazoo(connect_string(servers.members[:3])))
+    writer.create("/n", b"0")
+    observers, numbers = [Observer(site, server) for server in servers.members[3:]], itertools.count(1)
 
+    def write():
+        for _ in range(20):
+            data = b"%d" % next(numbers)
+            retry(writer.set, "/n", data)
+            for observer in observers:
+                assert retry(observer.read_after_sync) == data, observer.server
+                retry(observer.client.set, observer.ephemeral, data)
 
-def master(i):
-    """Returns the id of the follower that an observer is connected to."""
-    def search():
-        try:
-            return re.search(r"zk_observer_master_id\s+(\d+)", kit.word(host(i), "mntr"))
-        except OSError:
-            return None
-    return int(kit.until("member %d observes" % i, 60, search).group(1))
+    with repeating(observers[0].check_monotonic_read), repeating(observers[1].check_monotonic_read):
+        for role in "master", "leader":
+            write()
+            masters, leader = [observer.master_id() for observer in observers], servers.leader()
+            assert leader.id not in masters
+            victim = leader if role == "leader" else servers[masters[0]]
+            victim.kill()
+            write()
+            print(f"masters {masters}; without {victim}:", [observer.master_id() for observer in observers])
+            victim.start()
+            serve([victim])
+        write()
 
-
-def retry(request):
-    """Repeats a request after each connection error, and returns its result."""
-    def attempt():
-        try:
-            return [request()]
-        except (ConnectionLoss, ConnectionClosedError, OperationTimeoutError):
-            return None
-    return kit.until("a reply", 60, attempt)[0]
-
-
-class Observed:
-    """An observer with two clients: one has an ephemeral node, the other one reads all the time."""
-
-    def __init__(self, i):
-        self.id, self.failures, self.last, self.is_stopped = i, [], -1, False
-        self.client = clients.connect(host(i), TIMEOUT)
-        self.client.add_listener(self.on_state)
-        self.client.create("/e%d" % i, b"", ephemeral=True)
-        clients.sync_between_writes(self.client, "/e%d" % i)
-        self.reader = threading.Thread(target=self.read)
-        self.reader.start()
-
-    def on_state(self, state):
-        if state == KazooState.LOST and not self.is_stopped:
-            self.failures.append("observer %d: a session is lost" % self.id)
-
-    def read(self):
-        try:
-            c = clients.connect(host(self.id), TIMEOUT)
-            while not self.is_stopped:
-                now = int(retry(lambda: c.get("/n"))[0])
-                if now < self.last:
-                    self.failures.append("observer %d: %d is read after %d" % (self.id, now, self.last))
-                self.last = now
-            c.stop()
-        except Exception as error:
-            self.failures.append("observer %d: the reader failed: %r" % (self.id, error))
-
-    def check(self, n):
-        def read():
-            self.client.sync("/n")
-            return int(self.client.get("/n")[0])
-        found = retry(read)
-        if found != n:
-            self.failures.append("observer %d: %d is read after a sync, and %d was written" % (self.id, found, n))
-        retry(lambda: self.client.set("/e%d" % self.id, b"%d" % n))
-
-
-def test(kinds):
-    """Tests an ensemble. Returns the failures."""
-    ensemble = kit.Servers("observers", {i: (LAUNCHERS[kinds[i - 1]], host(i)) for i in VOTERS + OBSERVERS})
-    observed, writer, n = [], None, 0
-    try:
-        for i in VOTERS + OBSERVERS:
-            ensemble.start(i, configuration())
-        ensemble.serve(VOTERS + OBSERVERS)
-        writer = clients.connect(",".join(map(host, VOTERS)), TIMEOUT)
-        writer.create("/n", b"0")
-        observed = [Observed(i) for i in OBSERVERS]
-
-        def write(count):
-            nonlocal n
-            for _ in range(count):
-                n += 1
-                retry(lambda: writer.set("/n", b"%d" % n))
-                for o in observed:
-                    o.check(n)
-
-        failures = []
-        for who in "its master", "the leader":
-            write(20)
-            masters, leader = [master(i) for i in OBSERVERS], ensemble.leader()
-            if leader in masters:
-                failures.append("observers are connected to %r, and %d leads" % (masters, leader))
-            victim = masters[0] if who == "its master" else leader
-            ensemble.kill(victim)
-            write(20)
-            print("observers %s: connected to %r; %s (%d) is killed; connected to %r"
-                  % (kinds, masters, who, victim, [master(i) for i in OBSERVERS]))
-            ensemble.start(victim)
-            ensemble.serve([victim])
-        write(20)
-        writer.sync("/")
-        failures += ["the node of observer %d is gone" % i for i in OBSERVERS if not writer.exists("/e%d" % i)]
-        return failures + [x for o in observed for x in o.failures]
-    finally:
-        for o in observed:
-            o.is_stopped = True
-            o.reader.join()
-        # The next ensemble has the same addresses, and does not know their sessions.
-        for c in [writer] + [o.client for o in observed]:
-            if c:
-                c.stop()
-        ensemble.kill_all()
-
-
-def main():
-    cases = kit.arguments(__doc__)
-    if not all(re.fullmatch("[zq]{5}", kinds) for kinds in cases):
-        sys.exit(__doc__)
-    kit.prepare(*LAUNCHERS.values())
-    return kit.run_each("observers", cases, test, "no stale read and no lost session while masters and leaders were killed")
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    writer.sync("/")
+    for observer in observers:
+        assert writer.exists(observer.ephemeral)
+        observer.client.check_session(observer.ephemeral)

@@ -1,0 +1,1 @@
+"""Quorate together with Apache ZooKeeper: in one ensemble, on the same files, and during a migration."""
