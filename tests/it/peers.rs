@@ -3,7 +3,7 @@
 //! Invariants:
 //! * members that start together and keep running are never reported as unreachable.
 //!
-//! See also: when exactly a member counts as lost (`net::peer_monitor`), mixed ensembles (`tests/conformance`).
+//! See also: when exactly a member counts as lost (`net::peer_monitor`), mixed ensembles (`tests/system/apache`).
 
 use std::net::TcpListener;
 
