@@ -75,6 +75,7 @@ class Sessions:
         self.base = None
         self.last = 0
         self.sids = {}
+        self.first_timeouts = {}
         self.times = {}
         self.ensemble = len(servers) > 1
         self.restart = restart
@@ -205,6 +206,9 @@ class Sessions:
             s.c.disconnect()
         if fresh:
             s.sid, s.passwd = 0, b"\0" * 16
+        if self.ensemble and s.sid and self.servers[s.member % len(self.servers)].product != "quorate":
+            # Quorate must grant at most the session's first timeout. ZooKeeper has to be asked for that.
+            timeout = min(timeout, self.first_timeouts[s.sid])
 
         def attempt():
             try:
@@ -225,6 +229,7 @@ class Sessions:
         d, sid, pw = reply
         obs.append(d)
         if sid:
+            self.first_timeouts.setdefault(sid, d["timeout"])
             s.sid, s.passwd = sid, pw
             s.xid = 0
             if self.base is None:  # the first session's zxid is the origin
