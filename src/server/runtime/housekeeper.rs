@@ -119,8 +119,8 @@ impl Housekeeper {
         self.last_round.is_none_or(|(_, last)| last.snapshot_count != state.snapshot_count)
     }
 
-    /// Each sixteenth of the usable space that the log takes during a snapshot slows it sixteen times. Four such logs
-    /// and three snapshots must fit, however long a snapshot takes.
+    /// Each sixteenth of the usable space that the log takes during a snapshot slows it sixteen times, the first
+    /// one four times. Four such logs and three snapshots must fit, however long a snapshot takes.
     fn pace_log(&mut self, state: &LogState) {
         if state.is_snapshot_running && self.policy.interval.is_some() {
             self.paced_from = Some(self.paced_from.unwrap_or(u64::MAX).min(state.log_bytes));
@@ -128,7 +128,7 @@ impl Housekeeper {
         let sixteenths = self.paced_from.zip(self.outcome.volumes).map_or(0.0, |(from, [_, log])| {
             16.0 * state.log_bytes.saturating_sub(from) as f64 / log.usable_bytes().max(ROUND_BYTES) as f64
         });
-        self.snapshots.slow_log(16_f64.powf(sixteenths.min(3.0)) as u32);
+        self.snapshots.slow_log(16_f64.powf(sixteenths.min(3.0) - 0.5) as u32);
     }
 
     fn start_round_if_due(&mut self, now: Millis, state: LogState, space: DiskSpace) {

@@ -9,8 +9,8 @@ use std::time::Duration;
 use crate::free_space::FreeSpaceReport;
 use crate::snapshot::Snapshots;
 
-/// The time that a server needs to notice that a snapshot is due.
-const FILL_TIME_MIN: Duration = Duration::from_millis(250);
+/// Several times what a server on a busy machine needs to notice that a snapshot is due.
+const FILL_TIME_MIN: Duration = Duration::from_secs(1);
 /// Shorter pauses add up until they are worth a sleep.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// Far below `syncLimit`, after which a member counts as hung.
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn pause_grows_as_the_volume_fills() {
         let snapshots = Snapshots::new(Arc::new(SimDisk::new(1)), "/".into(), "/".into(), Compression::None);
-        snapshots.slow_log(64);
+        snapshots.slow_log(16);
         let pauses = [1 << 40, 128 << 20, 32 << 20, 0].map(|free_bytes| {
             let mut pace = LogPace::new(snapshots.clone());
             pace.on_free_space(FreeSpaceReport { room: DiskSpace::Enough, free_bytes, reserve_bytes: 0 });
