@@ -55,6 +55,14 @@ impl ConnectString {
     }
 }
 
+impl std::str::FromStr for ConnectString {
+    type Err = ConnectStringError;
+
+    fn from_str(text: &str) -> Result<ConnectString, ConnectStringError> {
+        ConnectString::parse(text)
+    }
+}
+
 impl fmt::Display for ConnectString {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.hosts().join(","), self.chroot)

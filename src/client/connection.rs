@@ -58,6 +58,11 @@ pub enum SocketBuffers {
 #[error("{0} refused the session")]
 pub struct SessionRefused(String);
 
+/// A server's refusal of the credentials of SASL.
+#[derive(Debug, thiserror::Error)]
+#[error("wrong user or password")]
+pub struct WrongPassword;
+
 /// A request without a reply so far.
 #[derive(Clone, Copy, Debug)]
 pub struct SentRequest<Tag> {
@@ -172,7 +177,9 @@ impl<Tag> TaggedConnection<Tag> {
         while let Some(own) = token {
             let answer = self.request(Op::Sasl, |body| body.buffer(Some(&own))).await?;
             let answer = answer.map_err(|error| match ErrorCode::from_wire(error) {
-                Some(ErrorCode::AuthFailed) => anyhow::anyhow!("wrong user or password"),
+                Some(ErrorCode::AuthFailed | ErrorCode::SessionClosedRequireSaslAuth) => {
+                    anyhow::Error::new(WrongPassword)
+                }
                 _ => anyhow::anyhow!("the server replied with {}", name_of(error)),
             })?;
             let answer = Reader::new(answer).buffer("token")?.context("the server does not support SASL")?;

@@ -7,6 +7,7 @@
 
 pub mod connect_string;
 pub mod connection;
+pub mod diagnosis;
 pub mod handshake;
 pub mod session_tunnel;
 pub mod transport;

@@ -19,6 +19,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use zookeeper_client::{Client as Session, Connector, Error, SaslOptions};
 
+use crate::connect_string::ConnectString;
 use crate::session_tunnel::SessionTunnel;
 use quorate_api::http::AnyStream;
 
@@ -32,14 +33,6 @@ pub struct Transport {
     tls: Option<Arc<TlsContext>>,
     /// User and password; `None` without SASL.
     user: Option<(String, Secret)>,
-}
-
-/// Servers, and the transport to them.
-#[derive(Clone, Debug)]
-pub struct Targets {
-    /// The servers as `host:port`; at least one.
-    pub hosts: Vec<String>,
-    pub transport: Transport,
 }
 
 impl std::fmt::Debug for Transport {
@@ -191,7 +184,7 @@ impl Transport {
         self.user.as_ref().map(|(user, password)| Client::new(SaslService::Clients, user, password.clone()))
     }
 
-    /// Opens a session of the client library. With TLS, the session lasts only as long as the returned tunnel.
+    /// Opens a session of the client library, through a tunnel. `servers` is `host:port,…[/chroot]`.
     pub async fn open(
         &self,
         mut connector: Connector,
@@ -201,14 +194,20 @@ impl Transport {
             connector =
                 connector.with_sasl(SaslOptions::digest_md5(user.clone(), password.reveal().to_owned()));
         }
-        if !self.has_tls() {
-            return Ok((connector.connect(servers).await?, None));
-        }
-        let tunnel = SessionTunnel::open(servers, self).await;
-        let tunnel = tunnel.map_err(|error| Error::UnexpectedError(format!("{error:#}")))?;
-        let connector = connector.with_tls(tunnel.options.clone());
-        let session = connector.secure_connect(&tunnel.servers).await?;
-        Ok((session, Some(tunnel)))
+        let servers =
+            ConnectString::parse(servers).map_err(|_| Error::BadArguments(&"invalid connect string"))?;
+
+        let (session, tunnel) = match SessionTunnel::open(servers.hosts(), self).await {
+            Ok(tunnel) => (tunnel.connect(connector).await?, Some(tunnel)),
+            // A sandbox may forbid listening. The library alone reconnects worse, but it works.
+            Err(_) if !self.has_tls() => (connector.connect(&servers.hosts().join(",")).await?, None),
+            Err(error) => return Err(Error::UnexpectedError(format!("cannot open a local port: {error:#}"))),
+        };
+        let session = match servers.chroot.as_str() {
+            "" => session,
+            chroot => session.chroot(chroot).map_err(|_| Error::BadArguments(&"invalid chroot"))?,
+        };
+        Ok((session, tunnel))
     }
 }
 
@@ -224,7 +223,11 @@ pub async fn close(session: Session) {
     let mut states = session.state_watcher();
     drop(session);
     // The client's task ends with its last request.
-    let closed = async { while !states.changed().await.is_terminated() {} };
+    let closed = async {
+        while !states.state().is_terminated() {
+            states.changed().await;
+        }
+    };
     let _ = timeout(CLOSE_WAIT, closed).await;
 }
 

@@ -9,7 +9,9 @@ use tokio::net::{TcpStream, ToSocketAddrs};
 /// The first byte of the reply of a TLS port to plain bytes, if it sends one.
 pub const TLS_ALERT: u8 = 0x15;
 /// Maximum size of a reply to [`ask`], far above that of `mntr`.
-const REPLY_BYTES_MAX: usize = 1 << 20;
+pub(crate) const REPLY_BYTES_MAX: usize = 1 << 20;
+/// The reply of a server without a leader.
+pub const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 
 /// Sends a request, and reads up to `bytes_max` bytes into `reply`, until the server closes the connection.
 ///

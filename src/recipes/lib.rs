@@ -1,6 +1,6 @@
 //! Locks, elections, barriers, queues, groups and configuration, for Quorate and for ZooKeeper 3.5 or later.
 //!
-//! Every recipe begins with a [`Session`], and needs a runtime of tokio with its timer.
+//! Every recipe begins with a [`Session`], and needs a runtime of tokio with its timer and I/O.
 //!
 //! * Requests are repeated after a lost connection. A write whose reply was lost takes effect once.
 //! * After its session has expired, a recipe returns [`Error::SessionExpired`]. Only [`Config::changes`] opens a new
@@ -13,6 +13,7 @@
 
 mod barrier;
 mod config;
+mod contender;
 mod double_barrier;
 mod election;
 mod error;
@@ -20,20 +21,24 @@ mod group;
 mod guard;
 mod lock;
 mod owned_node;
+mod parents;
 mod queue;
 mod session;
+mod session_builder;
 
 pub use barrier::Barrier;
 pub use config::{Config, Versioned};
+pub use contender::{Contender, ForeignLock, LockState, lock_states};
 pub use double_barrier::DoubleBarrier;
 pub use election::Election;
 pub use error::{Error, Result};
 pub use futures_util::StreamExt;
 pub use group::{Group, GroupChange};
 pub use guard::{Guard, Loss};
-pub use lock::{Contender, Lock};
+pub use lock::Lock;
 pub use queue::{Delivery, Queue};
 pub use session::Session;
+pub use session_builder::SessionBuilder;
 pub use zookeeper_client;
 
 /// A stream of changes, which only an error can end. [`StreamExt::next`] waits for an item.

@@ -10,9 +10,10 @@ use tokio::time::{sleep, timeout};
 use zookeeper_client::{self as zk, Acl, Acls, Client, CreateMode, CreateOptions, OneshotWatcher, Stat};
 
 use crate::error::{Error, Result, unless};
+use crate::session_builder::SessionBuilder;
 
-/// The session timeout that [`Session::connect`] asks for.
-const SESSION_TIMEOUT: Duration = Duration::from_secs(15);
+/// The longest wait for an unresponsive server. It suits the 40 s that servers grant at most by default.
+const CONNECTION_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 /// Delay before a request is repeated that was throttled or has failed on its connection.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// How long [`Session::close`] waits for the server.
@@ -41,22 +42,27 @@ impl std::fmt::Debug for Session {
 impl Session {
     /// Opens a session with a timeout of 15 s. `servers` is `host:port,…[/chroot]`.
     pub async fn connect(servers: &str) -> Result<Session> {
-        let servers: Arc<str> = servers.into();
-        Session::connect_with(move || {
-            let servers = Arc::clone(&servers);
-            async move { Session::connector(SESSION_TIMEOUT).connect(&servers).await }
-        })
-        .await
+        Session::builder(servers).connect().await
+    }
+
+    /// Like [`Session::connect`], with a choice of the timeout, TLS and credentials.
+    pub fn builder(servers: &str) -> SessionBuilder {
+        SessionBuilder::new(servers)
     }
 
     /// Returns a connector for [`Session::connect_with`]. It gives up on an unresponsive server early enough to try it
     /// a second time, and then another one, before [`Guard::lost`](crate::Guard::lost) resolves.
     pub fn connector(session_timeout: Duration) -> zk::Connector {
-        Client::connector().with_session_timeout(session_timeout).with_connection_timeout(session_timeout / 8)
+        Client::connector()
+            .with_session_timeout(session_timeout)
+            .with_connection_timeout(connection_timeout(session_timeout))
     }
 
     /// Opens a session with a function that chooses its timeout, TLS and credentials. [`Session::renew`] calls it
     /// again.
+    ///
+    /// Prefer [`Session::builder`]. A client that you connect yourself pauses ever longer during an outage, and where SASL
+    /// is required, it fails when it reconnects with a watch.
     pub async fn connect_with<F>(connect: impl Fn() -> F + Send + Sync + 'static) -> Result<Session>
     where
         F: Future<Output = Result<Client, zk::Error>> + Send + 'static,
@@ -227,6 +233,11 @@ impl Session {
     pub(crate) fn options(&self, mode: CreateMode) -> CreateOptions<'_> {
         mode.with_acls(self.acl.as_deref().map_or(Acls::anyone_all(), Acls::new))
     }
+}
+
+/// Returns the time after which a session with this timeout leaves an unresponsive server.
+pub(crate) fn connection_timeout(session_timeout: Duration) -> Duration {
+    (session_timeout / 8).min(CONNECTION_TIMEOUT_MAX)
 }
 
 pub(crate) fn child_of(parent: &str, name: &str) -> String {
