@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! * every call has a timeout, and a JSON response a size limit;
+//! * with TLS to the client ports, a credential is sent in plain text only if the address has `http://`;
 //! * a refusal is reported with the setting or the credential that would allow the command.
 
 use std::path::Path;
@@ -16,6 +17,7 @@ use quorate_base::{Address, Lineage};
 use serde_json::Value;
 use tokio::time::timeout;
 
+use crate::admin_address::{AdminAddress, Scheme};
 use crate::recovery::RunningMember;
 use crate::status::server_info::Role;
 use quorate_api::http::{self, Reply};
@@ -40,9 +42,9 @@ pub struct AdminPort {
     /// `host:port`.
     pub host: String,
     /// The path prefix of the commands, `admin.commandURL`.
-    url: String,
-    /// Whether it was written with `https://`.
-    is_https: bool,
+    pub(crate) url: String,
+    pub(crate) scheme: Scheme,
+    /// The transport to the client ports. The scheme decides whether its TLS applies here.
     pub transport: Transport,
     pub login: Login,
 }
@@ -62,24 +64,7 @@ impl FromStr for AdminPort {
 
     /// Parses `host:port[/commands]`, optionally with `http://` or `https://`.
     fn from_str(text: &str) -> Result<AdminPort, String> {
-        let is_https = text.trim().starts_with("https://");
-        let plain =
-            text.trim().trim_start_matches("https://").trim_start_matches("http://").trim_end_matches('/');
-        let (host, url) = plain.split_at(plain.find('/').unwrap_or(plain.len()));
-        let port = host.rsplit_once(':').filter(|(name, _)| !name.is_empty()).map(|(_, port)| port);
-        if port.and_then(|port| port.parse::<u16>().ok()).is_none_or(|port| port == 0) {
-            return Err(
-                "expected host:port, followed by admin.commandURL if that is not /commands".to_owned()
-            );
-        }
-        let url = if url.is_empty() { "/commands" } else { url };
-        Ok(AdminPort {
-            host: host.to_owned(),
-            url: url.to_owned(),
-            is_https,
-            transport: Transport::default(),
-            login: Login::ByAddress,
-        })
+        Ok(text.parse::<AdminAddress>()?.port(&Transport::default(), &Login::ByAddress))
     }
 }
 
@@ -98,7 +83,8 @@ impl Credential {
     pub fn in_file(path: &Path) -> anyhow::Result<Credential> {
         let text =
             std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
-        let parsed = Credential::parse(text.lines().next().unwrap_or_default());
+        let parsed =
+            Credential::parse(text.trim_start_matches('\u{feff}').lines().next().unwrap_or_default());
         parsed.with_context(|| format!("cannot use the first line of {}", path.display()))
     }
 
@@ -270,9 +256,11 @@ impl AdminPort {
                 let error =
                     json_of(reply).await.ok().and_then(|fields| Some(fields["error"].as_str()?.to_owned()));
                 ensure!(error.as_deref() != Some(OPEN_ROOT), OPEN_ROOT);
+                let sasl = self.transport.user().map(|_| "; a SASL user does not count on the admin port");
                 bail!(
                     "all permissions on / are required: use --auth-file with a file that contains digest USER:PASSWORD, or \
-                     Bearer TOKEN with the admin token"
+                     Bearer TOKEN with the admin token{}",
+                    sasl.unwrap_or_default()
                 );
             };
             credential = prompt(&self.host)?;
@@ -281,12 +269,24 @@ impl AdminPort {
 
     /// Sends one request. The head of the reply must arrive within `wait`.
     async fn send(&self, request: Request<Bytes>, wait: Duration) -> anyhow::Result<Reply> {
-        ensure!(!self.is_https || self.transport.has_tls(), "https needs --tls-ca");
-        let stream = timeout(CONNECT_WAIT, self.transport.connect(&self.host)).await;
-        let stream = stream.context("connection timed out")??;
+        let transport = self.scheme.transport(&self.transport);
+        ensure!(self.scheme != Scheme::Https || transport.has_tls(), "https needs --tls-ca");
+        let stream = timeout(CONNECT_WAIT, transport.connect(&self.host)).await;
+        let stream = match stream.context("connection timed out")? {
+            // A bad certificate is no reason to suggest plain text.
+            Err(error) if error.root_cause().to_string().contains("does not speak TLS") => bail!(
+                "{error:#}; to send the credential unencrypted, use --admin http://{}, or \
+                 --admin http:// for all members",
+                self.host
+            ),
+            stream => stream?,
+        };
 
         let reply = timeout(wait, http::send(stream, request)).await.context("response timed out")?;
-        reply.context("no response; is this the admin port, by default 8080, and not the client port?")
+        let tls = if transport.has_tls() { "" } else { " If it has TLS, use https:// and --tls-ca" };
+        reply.with_context(|| {
+            format!("no response; is this the admin port, by default 8080, and not the client port?{tls}")
+        })
     }
 }
 

@@ -12,10 +12,13 @@
 #![allow(async_fn_in_trait)]
 
 #[cfg(feature = "tools")]
+pub mod admin_address;
+#[cfg(feature = "tools")]
 pub mod admin_port;
 #[cfg(feature = "tools")]
 pub mod backup;
 pub mod date;
+pub mod duration;
 pub mod environment;
 #[cfg(feature = "files")]
 pub mod inspection;

@@ -156,8 +156,7 @@ pub fn recover(
     if mode == Mode::DryRun {
         return Ok(());
     }
-    console.print("To continue, type its id:")?;
-    confirm(id, console)?;
+    confirm("To continue, type its id:", id, mode, console)?;
 
     // The proposed membership may have been committed, so the servers that it adds stay members.
     let mut known = best.members.clone();
@@ -204,8 +203,7 @@ fn accept(
     if mode == Mode::DryRun {
         return Ok(());
     }
-    console.print(&format!("To continue, type {id}:"))?;
-    confirm(*id, console)?;
+    confirm(&format!("To continue, type {id}:"), *id, mode, console)?;
 
     kept.files.begin_epoch(epoch)?;
     kept.files.keep_membership()?;
@@ -223,7 +221,11 @@ fn accept(
     ))
 }
 
-fn confirm(id: ServerId, console: &dyn Console) -> anyhow::Result<()> {
+fn confirm(prompt: &str, id: ServerId, mode: Mode, console: &dyn Console) -> anyhow::Result<()> {
+    if mode == Mode::Confirmed {
+        return Ok(());
+    }
+    console.print(prompt)?;
     let confirmation = console.read_line().context("cannot read the confirmation")?;
     ensure!(confirmation.trim() == id.to_string(), "not recovered: expected you to type {id}");
     Ok(())

@@ -23,6 +23,8 @@ pub enum Mode {
     /// Show the disks and run every check, but change nothing.
     DryRun,
     Apply,
+    /// Like `Apply`, but the administrator has confirmed in advance.
+    Confirmed,
 }
 
 /// What one disk holds.

@@ -4,7 +4,8 @@
 //! In: a `zoo.cfg` or directories. Out: changed directories of a stopped server, an exit status.
 //!
 //! Invariants:
-//! * only a stopped server's directories are changed.
+//! * only a stopped server's directories are changed;
+//! * every tool opens them by [`DataDirArgs::open`], and none reads a tree without its log unnoticed.
 //!
 //! See also: logs (`log`), snapshots (`snapshot`), the work itself (`storage`), exit codes for errors (`output`).
 
@@ -15,15 +16,20 @@ use std::sync::Arc;
 use anyhow::{Context as _, bail, ensure};
 use serde_json::json;
 
+use super::confirm::ConfirmArgs;
 use super::output::{StdoutError, Terminal, report_failure, say};
 use super::stopped_server::{StoppedServer, is_same_dir};
 use quorate_admin::backup::stopped_server::{DataDirs, find, find_below};
 use quorate_admin::inspection::LocalHistory;
+use quorate_admin::snapshot::replay;
 use quorate_base::{ServerId, properties};
+use quorate_core::tree::Tree;
 use quorate_server::Failure;
+use quorate_server::check::check_writable;
 use quorate_server::config::{ConfigError, HostInputs, RawConfig, check};
+use quorate_storage::inspect::preview_recovery;
 use quorate_storage::offline::{ExistingData, initialize, purge};
-use quorate_storage::{Error, FileSystem, LOCK_FILE, Layout, Options};
+use quorate_storage::{Error, FileSystem, LOCK_FILE, Layout, Options, lock_dirs};
 
 /// Returns the given directory; by default the one with this name in the user's data directory, which is `quorate` in
 /// `$XDG_DATA_HOME`, else in `~/.local/share`.
@@ -47,8 +53,54 @@ pub struct DataDirArgs {
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// Transaction log directory (dataLogDir), if it is separate.
-    #[arg(long, value_name = "DIR", requires = "data_dir")]
+    #[arg(long, visible_alias = "log-dir", value_name = "DIR", requires = "data_dir")]
     data_log_dir: Option<PathBuf>,
+}
+
+/// Why a tool opens data directories. The more it destroys, the less is inferred.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// To read the tree or its history. The data may be below the named directory, and must have its log.
+    Read,
+    /// To check the files. A wrong directory shows in the result, so none is refused.
+    Check,
+    /// To set the data aside, in both directories of the server.
+    Replace,
+    /// To create or delete files, in exactly the named directories.
+    Change,
+}
+
+/// The opened directories of a server.
+pub struct DataDir {
+    pub(super) server: StoppedServer,
+    pub(super) options: Options,
+}
+
+impl DataDir {
+    /// Returns the files of the server, which may be running.
+    pub fn history(&self) -> LocalHistory {
+        let Layout { data_dir, log_dir, .. } = self.server.layout.clone();
+        LocalHistory { data_dir, log_dir }
+    }
+
+    /// Returns the newest tree of the server, which must be stopped.
+    pub fn tree(&self) -> anyhow::Result<Tree> {
+        Ok(replay(preview_recovery(&FileSystem, &self.server.layout, &self.options, &Tree::contents())?))
+    }
+}
+
+/// Opens a directory that an operand names, to read it.
+pub fn open(dir: &Path, log_dir: Option<&Path>) -> anyhow::Result<DataDir> {
+    DataDirArgs { config: None, data_dir: Some(dir.to_owned()), data_log_dir: log_dir.map(Path::to_owned) }
+        .open(Purpose::Read)
+}
+
+/// Returns the one or two directories of a server in words.
+pub(super) fn describe(Layout { data_dir, log_dir, .. }: &Layout) -> String {
+    match data_dir == log_dir {
+        true => data_dir.display().to_string(),
+        false => format!("{} and {}", data_dir.display(), log_dir.display()),
+    }
 }
 
 /// The output format.
@@ -74,9 +126,8 @@ pub struct PurgeArgs {
     /// Number of snapshots to keep, at least 3.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(3..))]
     keep: u32,
-    /// Only print the files that would be removed.
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
 }
 
 /// Arguments of `quorate init`.
@@ -97,6 +148,8 @@ pub struct InitArgs {
     /// Remove existing logs, snapshots, epochs and myid.
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
 }
 
 impl DataDirArgs {
@@ -105,24 +158,48 @@ impl DataDirArgs {
         self.config.is_some() || self.data_dir.is_some()
     }
 
-    /// Returns the files of the server, which may be running.
-    pub fn history(&self) -> anyhow::Result<LocalHistory> {
-        let Layout { data_dir, log_dir, .. } = self.with_config()?.layout()?;
-        Ok(LocalHistory { data_dir, log_dir })
+    /// Finds the directories of the server, and its configuration if they record it.
+    pub fn open(&self, purpose: Purpose) -> anyhow::Result<DataDir> {
+        let args = match purpose {
+            Purpose::Read => self.clone().search()?.with_config()?,
+            Purpose::Check => self.with_config().unwrap_or_else(|_| self.clone()),
+            Purpose::Replace => self.with_config()?,
+            Purpose::Change => self.clone(),
+        };
+        let (dirs, options) = args.read()?;
+
+        // A server has no log before its first write, but only its configuration or the user can tell that.
+        if purpose == Purpose::Read && args.config.is_none() {
+            dirs.require_log(
+                "name the dataLogDir with --data-log-dir, or this directory again if there is none",
+            )?;
+        }
+        if matches!(purpose, Purpose::Read | Purpose::Check) && dirs.lacks_log() {
+            let log_dir = dirs.log.as_ref().unwrap_or(&dirs.data).display();
+            eprintln!("quorate: {log_dir} has no log, so only snapshots are read");
+        }
+        Ok(DataDir {
+            server: StoppedServer::new(dirs.layout(&Terminal::Full), args.config.as_deref()),
+            options,
+        })
     }
 
     /// Replaces a `--data-dir` that has no `version-2` by the directories of the only server below it.
-    pub fn search(mut self) -> anyhow::Result<DataDirArgs> {
-        if let Some(data) = self.data_dir.as_ref().filter(|data| !data.join("version-2").is_dir()) {
-            let DataDirs { data, log } = find(data, &Terminal::Full)?;
-            (self.data_dir, self.data_log_dir) = (Some(data), self.data_log_dir.or(log));
+    fn search(mut self) -> anyhow::Result<DataDirArgs> {
+        let is_above = |data: &&PathBuf| !data.join("version-2").is_dir() && !data.ends_with("version-2");
+        if let Some(data) = self.data_dir.as_ref().filter(is_above) {
+            // Standard output may carry JSON or an export.
+            let found = find(data, &Terminal::WarningsOnly)?;
+            let found = DataDirs { log: self.data_log_dir.or(found.log), ..found };
+            eprintln!("quorate: {}", found.origin());
+            (self.data_dir, self.data_log_dir) = (Some(found.data), found.log);
         }
         Ok(self)
     }
 
     /// Replaces `--data-dir` by `--config`, if the directory records its server's configuration file. Refuses a
     /// directory that is only near a `dataDir`, such as its `version-2` or its parent.
-    pub fn with_config(&self) -> anyhow::Result<DataDirArgs> {
+    fn with_config(&self) -> anyhow::Result<DataDirArgs> {
         let Some(data) = &self.data_dir else { return Ok(self.clone()) };
         let named = data.display();
 
@@ -153,17 +230,8 @@ impl DataDirArgs {
         }
     }
 
-    pub fn layout(&self) -> Result<Layout, Failure> {
-        self.read().map(|(layout, _)| layout)
-    }
-
-    /// Returns the server with these directories, which are those of [`DataDirArgs::read`].
-    pub(super) fn server(&self, layout: Layout) -> StoppedServer {
-        StoppedServer::new(layout, self.config.as_deref())
-    }
-
     /// Returns the data directories, and the options for reading them, from the configuration or by default.
-    pub fn read(&self) -> Result<(Layout, Options), Failure> {
+    fn read(&self) -> Result<(DataDirs, Options), Failure> {
         let mut options = Options::default();
         let (data, log) = match (&self.config, &self.data_dir) {
             (Some(path), _) => {
@@ -189,7 +257,10 @@ impl DataDirArgs {
                 return Err(missing("command line", "--data-dir", "a directory, or --config with a zoo.cfg"));
             }
         };
-        Ok((DataDirs { data, log }.layout(&Terminal::Full), options))
+
+        // Storage compares paths, and would take two spellings for two directories.
+        let log = log.map(|log| if is_same_dir(&log, &data) { data.clone() } else { log });
+        Ok((DataDirs { data, log }, options))
     }
 }
 
@@ -222,21 +293,48 @@ pub fn check_files<T>(
 
 /// Runs `quorate purge`.
 pub fn run_purge(args: &PurgeArgs) -> anyhow::Result<ExitCode> {
-    let (old, word) = match args.dry_run {
-        true => (ExistingData::Keep, "would remove"),
-        false => (ExistingData::Remove, "removed"),
+    let (layout, confirm) = (args.directories.open(Purpose::Change)?.server.layout, args.confirm);
+    let run = |old, word: &str| -> anyhow::Result<usize> {
+        let files = purge(Arc::new(FileSystem), &layout, args.keep as usize, old)?;
+        files.iter().try_for_each(|path| say!("{word} {}", path.display()))?;
+        Ok(files.len())
     };
-    let gone = purge(Arc::new(FileSystem), &args.directories.layout()?, args.keep as usize, old)?;
-    for path in &gone {
-        say!("{word} {}", path.display())?;
+
+    if confirm.is_interactive() && run(ExistingData::Keep, "would remove")? > 0 {
+        confirm.confirm(&format!("Remove these files from {}?", describe(&layout)))?;
     }
-    say!("{} files", gone.len())?;
+    let count = match confirm.dry_run {
+        true => run(ExistingData::Keep, "would remove")?,
+        false => run(ExistingData::Remove, "removed")?,
+    };
+    say!("{count} files")?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Runs `quorate init`.
 pub fn run_init(args: &InitArgs) -> anyhow::Result<ExitCode> {
-    let layout = args.directories.layout()?;
+    let layout = args.directories.open(Purpose::Change)?.server.layout;
+    let dirs = [&layout.data_dir, &layout.log_dir].map(|dir| dir.join("version-2"));
+    let has_data = dirs.iter().any(|dir| dir.is_dir());
+
+    if args.confirm.dry_run {
+        dirs.iter().try_for_each(|dir| check_writable(dir))?;
+        if [&layout.data_dir, &layout.log_dir].iter().all(|dir| dir.join(LOCK_FILE).exists()) {
+            lock_dirs(&FileSystem, &layout)?;
+        }
+        ensure!(
+            args.force || !has_data,
+            "{} has the data of a server; use --force to remove it",
+            describe(&layout)
+        );
+        let removal = if has_data { "remove all data, and " } else { "" };
+        say!("would {removal}prepare {} for server {}", describe(&layout), args.myid)?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    if args.force && has_data {
+        args.confirm.confirm(&format!("Remove all logs and snapshots in {}?", describe(&layout)))?;
+    }
+
     let existing = if args.force { ExistingData::Remove } else { ExistingData::Keep };
     let initialized = initialize(&FileSystem, &layout, ServerId(args.myid), existing);
     if let Err(Error::Refused { .. }) = initialized {

@@ -6,9 +6,10 @@ use quorate_admin::date;
 use quorate_admin::inspection::{Change, HistoryQuery, Moment};
 use quorate_api::table;
 
-use crate::data_dirs::DataDirArgs;
-use crate::members::{MemberArgs, users_cell};
-use crate::output::{self, printable, printable_json, say, with_commas};
+use crate::connection::{ConnectionArgs, Endpoint};
+use crate::data_dirs::{DataDirArgs, Purpose};
+use crate::members::users_cell;
+use crate::output::{self, printable, printable_json, say, with_camel_case, with_commas};
 use crate::runtime::call;
 
 /// Arguments of `quorate history`.
@@ -41,21 +42,30 @@ pub struct HistoryArgs {
     #[command(flatten)]
     directories: DataDirArgs,
     #[command(flatten)]
-    members: MemberArgs,
+    connection: ConnectionArgs,
 }
 
 /// Runs `quorate history`.
 pub fn run(args: &HistoryArgs) -> anyhow::Result<ExitCode> {
-    let path = args.members.server_path(&args.path)?;
+    // For a directory only the chroot of the flag counts, and no variable or context.
+    let endpoint = match (args.directories.are_given(), &args.connection.flags.server) {
+        (true, Some(servers)) => Endpoint { servers: servers.clone(), ..Endpoint::default() },
+        (true, None) => Endpoint::default(),
+        (false, _) => args.connection.resolve_admin()?,
+    };
+    let path = endpoint.server_path(&args.path)?;
     let query =
         HistoryQuery { path, recursive: args.recursive, since: args.since, limit: args.limit as usize };
     let history = match args.directories.are_given() {
-        true => args.directories.history()?.history(&query)?,
-        false => call(args.members.read()?.history(&query))?,
+        true => args.directories.open(Purpose::Read)?.history().history(&query)?,
+        false => call(endpoint.members().history(&query))?,
     };
 
+    if let Some(since @ Moment::Time(_)) = args.since {
+        eprintln!("quorate: changes since {}", since.describe());
+    }
     if args.json {
-        say!("{}", printable_json(&serde_json::to_string(&history)?))?;
+        say!("{}", printable_json(&with_camel_case(serde_json::to_value(&history)?).to_string()))?;
         return Ok(ExitCode::SUCCESS);
     }
 

@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use super::data_dirs::{DataDirArgs, OutputFormat, check_files};
+use super::data_dirs::{DataDir, DataDirArgs, OutputFormat, Purpose, check_files};
 use super::log_repair::{CutArgs, FixArgs, cut, fix};
 use super::output::{StdoutError, report_failure, say};
 use super::stopped_server::StoppedServer;
@@ -110,10 +110,7 @@ pub fn run(args: &LogArgs) -> anyhow::Result<ExitCode> {
     match &args.command {
         LogCommand::Dump(args) => Ok(dump(args).map_err(StdoutError)?),
         LogCommand::Check(args) if args.files.is_empty() => {
-            // A wrong directory shows in the result, and a check harms none.
-            let directories = args.directories.with_config().unwrap_or_else(|_| args.directories.clone());
-            let (layout, mut options) = directories.read()?;
-            let server = directories.server(layout);
+            let DataDir { server, mut options } = args.directories.open(Purpose::Check)?;
 
             // As at a start, damage is fatal only for a server that cannot get its data from others.
             options.damage = server.repair_advice().map_or(OnDamage::Refuse, |_| OnDamage::Report);

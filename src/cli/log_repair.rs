@@ -12,6 +12,7 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use super::confirm::ConfirmArgs;
 use super::log::zxid;
 use super::output::say;
 use super::stopped_server::{ServerKind, StoppedServer};
@@ -42,9 +43,8 @@ pub struct CutArgs {
     /// Truncate the log itself.
     #[arg(long)]
     in_place: bool,
-    /// Run every check, but write nothing.
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
 }
 
 /// Arguments of `quorate log fix`.
@@ -56,9 +56,8 @@ pub struct FixArgs {
     /// File for the copy.
     #[arg(long, short, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Run every check, but write nothing.
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
 }
 
 /// Runs `quorate log cut`.
@@ -71,12 +70,13 @@ pub fn cut(args: &CutArgs) -> anyhow::Result<ExitCode> {
     let (server, suffix) =
         (StoppedServer::of_file(&path), format!(".chopped{:x}", cut.last.unwrap_or(Zxid::ZERO).0));
     let copy = (!args.in_place).then(|| args.output.clone().unwrap_or_else(|| with_suffix(&path, &suffix)));
+    let data_dir = server.has_config().then_some(&*server.layout.data_dir);
 
     // All checks precede the end of a dry run, so that it fails where the real run would.
     match &copy {
         Some(copy) => check_target(copy)?,
         None => {
-            check_truncation(&FileSystem, &cut, server.has_config().then_some(&*server.layout.data_dir))?;
+            check_truncation(&FileSystem, &cut, data_dir)?;
             check_writable(path.parent().unwrap_or(&path))?;
             let opened = std::fs::File::options().write(true).open(&path);
             opened.map_err(|error| anyhow::anyhow!("cannot write {}: {error}", path.display()))?;
@@ -90,9 +90,20 @@ pub fn cut(args: &CutArgs) -> anyhow::Result<ExitCode> {
         copy.as_ref().unwrap_or(&path).display(),
         cut.last.map_or("no txn".to_owned(), |zxid| zxid.to_string()),
     );
-    if args.dry_run {
+    if args.confirm.dry_run {
         say!("ready: {to} would end with {last} at offset {}, without {} txns", cut.end, cut.removed_txns)?;
         return Ok(ExitCode::SUCCESS);
+    }
+    if args.in_place && args.confirm.is_interactive() {
+        args.confirm.confirm(&format!("Cut {to} after {last}, and lose {} txns?", cut.removed_txns))?;
+
+        // A server may have run while the question was open.
+        let now = plan_truncation(&FileSystem, &path, at)?;
+        anyhow::ensure!(
+            (now.end, now.removed_txns) == (cut.end, cut.removed_txns),
+            "not cut: {to} has changed"
+        );
+        check_truncation(&FileSystem, &cut, data_dir)?;
     }
     match &copy {
         Some(copy) => copy_truncated(&FileSystem, &cut, copy)?,
@@ -120,13 +131,13 @@ pub fn fix(args: &FixArgs) -> anyhow::Result<ExitCode> {
     let server = StoppedServer::of_file(&args.file);
     advise(&server);
 
-    let fixed = match args.dry_run {
+    let fixed = match args.confirm.dry_run {
         true => repair(&FileSystem, &args.file, Txn::check).map(|(fixed, _)| fixed),
         false => copy_repaired(&FileSystem, &args.file, &to, Txn::check),
     };
     let fixed = fixed.map_err(|error| server.with_remedy(error))?;
 
-    let (fixes, has) = if args.dry_run { ("would fix", "would have") } else { ("fixed", "has") };
+    let (fixes, has) = if args.confirm.dry_run { ("would fix", "would have") } else { ("fixed", "has") };
     for txn in &fixed.txns {
         say!("{fixes} {} at offset {}: {}", txn.zxid, txn.offset, txn.flaw)?;
     }

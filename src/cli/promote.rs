@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use anyhow::ensure;
+use quorate_admin::admin_port::Credential;
 use quorate_admin::environment::Clock;
 use quorate_admin::promote::remote::{RemoteNetwork, RemoteStandby, with_other_standbys};
 use quorate_admin::promote::{Promotion, PromotionOptions};
@@ -14,17 +15,19 @@ use quorate_base::Millis;
 use quorate_client::transport::Transport;
 use quorate_server::random_id;
 
+use super::admin_target::{AdminTarget, NamedBy};
+use super::confirm::ConfirmArgs;
+use super::connection::{ConnectionArgs, ConnectionOptions};
 use super::output::Terminal;
+use super::password::first_line;
 use super::runtime::call;
-use super::transport::{
-    AdminPorts, TlsArgs, TransportArgs, admin_ports, first_line, parse_ports, read_credential,
-};
 
 const NOTES: &str = "\
 With --source-auth-file the members are exchanged, and clients that still use the followed ensemble go on. If that is not
 possible, nothing changes. Without it, the standbys leave that ensemble, unless it allows a reconfig to everybody. Then all
 clients must have moved to the standbys, where their connections stay open. The command lists the sessions that have not moved.
 
+--admin or a context names the standbys. The command looks for those that are not named.
 Below, `token` is a copy of the file in quorate.adminTokenFile.
 
 Examples:
@@ -37,19 +40,12 @@ Examples:
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = NOTES)]
 pub struct PromoteArgs {
-    /// Admin ports of the standbys. The command looks for those that are not named.
-    #[arg(long, value_name = "HOST:PORT,…", value_parser = parse_ports)]
-    admin: AdminPorts,
-    /// File with the line `digest USER:PASSWORD` of a user with all permissions on /, or `Bearer TOKEN` with the admin token.
-    #[arg(long, value_name = "FILE")]
-    auth_file: Option<PathBuf>,
     /// File with the line `digest USER:PASSWORD` of a user of the followed ensemble who may reconfigure it, such as `super`. With
     /// --no-reconfig, of one who may create nodes in /zookeeper.
     #[arg(long, value_name = "FILE", conflicts_with = "force")]
     source_auth_file: Option<PathBuf>,
-    /// Show the evidence and run every check, but promote nothing.
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
     /// Leave the followed ensemble without a reconfig, even if it allows one.
     #[arg(long, conflicts_with = "force")]
     no_reconfig: bool,
@@ -75,32 +71,39 @@ pub struct PromoteArgs {
     #[arg(long, hide = true)]
     stops_source: bool,
     #[command(flatten)]
-    transport: TransportArgs,
+    connection: ConnectionArgs,
 }
 
 /// Runs `quorate promote`.
 pub fn run(args: &PromoteArgs) -> anyhow::Result<ExitCode> {
-    let (credential, source_credential) =
-        (read_credential(&args.auth_file)?, read_credential(&args.source_auth_file)?);
+    let target = AdminTarget::resolve(&args.connection)?;
+    if target.named_by == NamedBy::Default {
+        eprintln!("quorate: name the standbys with --admin HOST:PORT or --context NAME");
+        return Ok(ExitCode::from(2));
+    }
+    let source_credential = args.source_auth_file.as_deref().map(Credential::in_file).transpose()?;
     ensure!(
         source_credential.as_ref().is_none_or(|credential| credential.of_client().is_some()),
         "--source-auth-file: expected digest USER:PASSWORD, since a reconfig needs a user"
     );
 
     // The source's client ports, the standbys' client ports and the admin ports may each need other TLS settings.
-    let transport = args.transport.read()?;
+    let (transport, credential) = (target.endpoint.transport.clone(), target.endpoint.credential.clone());
     let standby_transport = standby_transport(args, &transport)?;
     let of_admin = args.admin_tls_ca.as_ref().map(|trusted| Transport::of_pem(trusted, None)).transpose()?;
 
     // `--admin` need not name every standby: the others are found through those that it names.
-    let named = admin_ports(&args.admin, of_admin.as_ref().unwrap_or(&transport), credential.clone());
+    let mut named = call(target.ports())?;
+    named.iter_mut().for_each(|port| port.transport = of_admin.as_ref().unwrap_or(&transport).clone());
+    target.check_intended(&named, args.confirm)?;
     let ports = call(async { Ok(with_other_standbys(named, &standby_transport, &Terminal::Full).await) })?;
+    let question = format!("Promote the standbys at {}?", target.describe(&ports));
     let standby = |port| RemoteStandby { port, abandons_clients: args.abandon_clients };
 
-    let promotion = Promotion {
+    let mut promotion = Promotion {
         options: PromotionOptions {
             id: random_id(),
-            dry_run: args.dry_run,
+            dry_run: args.confirm.dry_run,
             no_reconfig: args.no_reconfig,
             abandon_clients: args.abandon_clients,
             force: args.force,
@@ -112,6 +115,14 @@ pub fn run(args: &PromoteArgs) -> anyhow::Result<ExitCode> {
         clock: &SystemClock(Instant::now()),
         console: &Terminal::Full,
     };
+
+    // The question follows a dry run. The real run repeats every check, since the evidence ages while the user reads it.
+    if args.confirm.is_interactive() {
+        promotion.options.dry_run = true;
+        call(promotion.run())?;
+        args.confirm.confirm(&question)?;
+        promotion.options.dry_run = false;
+    }
     call(promotion.run())?;
     Ok(ExitCode::SUCCESS)
 }
@@ -121,8 +132,13 @@ fn standby_transport(args: &PromoteArgs, source: &Transport) -> anyhow::Result<T
     let mut transport = source.clone();
     if let Some(dir) = &args.standby_tls_dir {
         let file = |name| Some(dir.join(name));
-        let tls = TlsArgs { tls_ca: file("ca.crt"), tls_cert: file("tls.crt"), tls_key: file("tls.key") };
-        transport = tls.read()?.with_user(source.user());
+        let tls = ConnectionOptions {
+            tls_ca: file("ca.crt"),
+            tls_cert: file("tls.crt"),
+            tls_key: file("tls.key"),
+            ..ConnectionOptions::default()
+        };
+        transport = tls.read_tls()?.with_user(source.user());
     }
     if let Some(file) = &args.standby_super_file {
         transport = transport.with_user(Some(("super".to_owned(), first_line(file)?)));

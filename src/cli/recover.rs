@@ -8,17 +8,20 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
+use quorate_admin::admin_address::Admin;
 use quorate_admin::admin_port::Login;
 use quorate_admin::peers::KnownPeers;
 use quorate_admin::recovery::recover;
-use quorate_api::recovery::Mode;
+use quorate_admin::status::query::AdminPortChoice;
 use quorate_server::recovery::read_member;
 
+use super::admin_target::peer_transport;
+use super::confirm::ConfirmArgs;
+use super::connection::ConnectionArgs;
 use super::output::Terminal;
 use super::runtime::block_on;
 use super::stopped_server::StoppedServer;
-use super::transport::{AdminPorts, TlsArgs, parse_ports};
 
 /// Arguments of `quorate recover`.
 #[derive(Debug, clap::Args)]
@@ -30,6 +33,9 @@ No file is deleted.
 If that disk is damaged or has a wrong tree, what is usable of it is accepted as a new history. This also works for a
 standalone server, and without reconfigEnabled=true: the membership then stays as it is.
 
+--admin names running members that the command does not find by itself. Variables and the current context are ignored;
+--context supplies only TLS.
+
 Examples:
   quorate recover /etc/zookeeper/zoo.cfg --dry-run
   quorate recover /etc/zookeeper/zoo.cfg")]
@@ -37,28 +43,35 @@ pub struct RecoverArgs {
     /// Configuration files of the stopped members whose disks are on this machine.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// Admin ports of running members that the command does not find by itself.
-    #[arg(long, value_name = "HOST:PORT,…", value_parser = parse_ports)]
-    admin: Option<AdminPorts>,
-    /// Show the disks and run every check, but change nothing.
-    #[arg(long)]
-    dry_run: bool,
     #[command(flatten)]
-    tls: TlsArgs,
+    confirm: ConfirmArgs,
+    #[command(flatten)]
+    connection: ConnectionArgs,
 }
 
 /// Runs `quorate recover`.
 pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
+    let flags = &args.connection.flags;
+    ensure!(
+        flags.server.is_none(),
+        "the files name the members, not --server; name further ones with --admin"
+    );
     let stopped = args.files.iter().map(|file| read_member(file)).collect::<Result<Vec<_>, _>>()?;
-    let transport = args.tls.read()?;
-    let mut running = Vec::new();
-    for port in args.admin.iter().flatten() {
-        running.push(block_on(port.with(&transport, &Login::ByAddress).running_member())??);
+    let transport = peer_transport(&args.connection)?;
+
+    let (mut running, mut known) = (Vec::new(), KnownPeers::default());
+    match flags.admin.clone().unwrap_or_default() {
+        Admin::At(addresses) => {
+            for address in addresses {
+                running.push(block_on(address.port(&transport, &Login::ByAddress).running_member())??);
+            }
+        }
+        Admin::OnHosts(AdminPortChoice::At(port), _) => known.admin_port = Some(port),
+        Admin::OnHosts(AdminPortChoice::Default | AdminPortChoice::Skip, _) => {}
     }
 
     // Collect the peers from the configurations and from the disks. A member that a reconfig has added may be named
     // only on a disk, and the others may have committed a membership that is only proposed there.
-    let mut known = KnownPeers::default();
     args.files
         .iter()
         .filter_map(|file| StoppedServer::of_config(file))
@@ -95,7 +108,6 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
         }
     }
 
-    let mode = if args.dry_run { Mode::DryRun } else { Mode::Apply };
-    recover(&stopped, &running, mode, &Terminal::Full)?;
+    recover(&stopped, &running, args.confirm.mode(), &Terminal::Full)?;
     Ok(ExitCode::SUCCESS)
 }

@@ -72,6 +72,10 @@ Examples:
 The file appears only once it is complete, durable and validated. If the server requires a password and --auth-file is not
 given, the command prompts for it.
 
+The backup comes from an admin port, if possible a follower's: by default localhost:8080, or else that of the server at
+localhost:2181. Only the flag --server, without --admin and --at, reads the tree from the client port of any server, such as
+ClickHouse Keeper or a hosted ZooKeeper. Stop the application first.
+
 Examples:
   quorate snapshot save tree.gz
   quorate snapshot save s3://backups/zookeeper --keep 7                or gs://…, az://…

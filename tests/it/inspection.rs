@@ -1,5 +1,6 @@
 //! Looking inside an ensemble and into its past: `top`, `sessions`, `history`, `snapshot save --at` and `--server`.
 
+mod guards;
 mod troubleshooting;
 
 use std::io::Write as _;
@@ -30,16 +31,19 @@ impl Fixture {
         Fixture { server, dir, port, admin }
     }
 
-    /// Runs the program. `{server}`, `{admin}` and `{data}` in its arguments stand for those of this server.
-    fn run(&self, arguments: &str) -> ProgramOutput {
+    /// Returns the program. `{server}`, `{admin}` and `{data}` in its arguments stand for those of this server.
+    fn command(&self, arguments: &str) -> Command {
         let arguments = arguments
             .replace("{server}", &format!("--server 127.0.0.1:{}", self.port))
             .replace("{admin}", &format!("--admin 127.0.0.1:{}", self.admin))
             .replace("{data}", &format!("--data-dir {}", self.dir.data()));
         let mut program = Command::new(PROGRAM);
-        ProgramOutput::new(
-            program.args(arguments.split(' ')).current_dir(self.dir.path("")).output().unwrap(),
-        )
+        program.args(arguments.split(' ')).current_dir(self.dir.path(""));
+        program
+    }
+
+    fn run(&self, arguments: &str) -> ProgramOutput {
+        ProgramOutput::new(self.command(arguments).output().unwrap())
     }
 
     fn json(&self, arguments: &str) -> Value {
@@ -76,6 +80,7 @@ fn history_has_each_change_with_its_client_from_a_server_and_from_its_files() {
         (&set["session"], &set["users"][0], &set["bytes"]),
         (&session.into(), &"digest:ann".into(), &2.into())
     );
+    assert!(set["timeMs"].is_i64() && set["timeMs"] == set["time_ms"], "{set}");
     assert!(set["address"].as_str().unwrap().starts_with("127.0.0.1:"), "{set}");
 
     let since = fixture.json(&format!(
@@ -153,7 +158,7 @@ fn member_without_leader_contact_rejects_history_queries() {
 }
 
 #[test]
-fn undo_refuses_the_past_of_another_server_and_warns_of_a_revived_counter() {
+fn undo_refuses_the_past_of_another_server_and_advances_a_revived_counter() {
     let (fixture, other) = (Fixture::start("", Server::spawn), Fixture::start("", Server::spawn));
     let shell = |command: &str| fixture.run(&format!("shell {{server}} {command}")).expect_success();
     shell("create /q");
@@ -165,7 +170,7 @@ fn undo_refuses_the_past_of_another_server_and_warns_of_a_revived_counter() {
     let undo = format!("undo /q --to {zxid} --yes {{server}}");
     let refused = fixture.run(&format!("{undo} --admin 127.0.0.1:{}", other.admin)).expect_failure(1);
     assert!(refused.contains("another ensemble"), "{refused}");
-    assert!(fixture.run(&undo).expect_failure(1).contains("/q: the sequence counter would start again at 1"));
+    assert!(fixture.run(&undo).expect_success().contains("/q: sequence counter 1 -> 2"));
 }
 
 #[test]

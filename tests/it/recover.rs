@@ -253,7 +253,7 @@ fn standalone_server_refuses_damage_until_recover_accepts_it() {
 
     let evidence = recover(&[&file, "--dry-run"], "").expect_success();
     assert!(evidence.contains("Writes after 0x2 may be missing. The disk had txns up to 0x4."), "{evidence}");
-    recover(&[&file], "1\n").expect_success();
+    recover(&[&file, "--yes"], "").expect_success();
     let _server = Server::start(&dir, &config, &["set aside"]);
     let mut client = Client::connect(port);
     assert!(client.data("/kept").is_ok() && client.data("/lost").is_err());

@@ -206,11 +206,11 @@ impl BackupFolder {
         }
     }
 
-    /// Deletes all but the newest backups in the line of the newest valid one.
-    pub async fn prune(&self, keep: u32, console: &dyn Console) -> anyhow::Result<()> {
+    /// Returns all but the newest backups in the line of the newest valid one.
+    pub async fn expired(&self, keep: u32, console: &dyn Console) -> anyhow::Result<Vec<BackupName>> {
         let backups = self.names().await?;
         if backups.len() <= keep as usize {
-            return Ok(());
+            return Ok(Vec::new());
         }
 
         // Retention starts from the newest backup that loads, so that damaged ones never displace the last valid one.
@@ -224,7 +224,7 @@ impl BackupFolder {
             };
             let line = Line::of(head, &backups);
             self.warn_of_foreign(&line, console);
-            return self.remove(&line.expired(keep, oldest.as_ref()), console).await;
+            return Ok(line.expired(keep, oldest.as_ref()).into_iter().cloned().collect());
         }
         bail!("no backup is valid: nothing was deleted")
     }
@@ -240,7 +240,7 @@ impl BackupFolder {
     }
 
     /// Deletes backups. One that the store keeps locked does not protect the others; the first such error is returned.
-    pub(super) async fn remove(&self, backups: &[&BackupName], console: &dyn Console) -> anyhow::Result<()> {
+    pub async fn remove(&self, backups: &[&BackupName], console: &dyn Console) -> anyhow::Result<()> {
         let mut result = Ok(());
         for backup in backups {
             let path = self.path_of(backup);

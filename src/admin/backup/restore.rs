@@ -143,12 +143,14 @@ impl Backup {
         Ok(self.origin.as_ref().map_or(String::new(), |origin| format!("{origin}; ")) + &holds)
     }
 
-    /// Restores a running standalone server. For members of an ensemble, prints the steps instead.
+    /// Restores a running standalone server. For members of an ensemble, prints the steps instead. `confirm` is the
+    /// last check, and gets the server and what the backup holds.
     pub async fn restore_running(
         &self,
         loaded: Loaded,
         ports: &[AdminPort],
         mode: Mode,
+        confirm: impl AsyncFnOnce(&AdminPort, &str) -> anyhow::Result<()>,
         console: &dyn Console,
     ) -> anyhow::Result<RestoreOutcome> {
         // Frees the tree, since the whole file may be read into memory below.
@@ -195,6 +197,7 @@ impl Backup {
             console.warn("Apache ZooKeeper cannot check the credential without a restore");
         }
 
+        confirm(port, &holds).await?;
         if mode == Mode::DryRun {
             console.print(&format!("ready: {} would hold {holds}", port.host))?;
             return Ok(RestoreOutcome::Restored);

@@ -15,9 +15,10 @@ use quorate_base::{Address, EnsembleConfig, Epoch, MemberRole, Zxid};
 use quorate_storage::restore::epoch_after;
 use serde_json::Value;
 
+use crate::admin_address::Admin;
 use crate::admin_port::AdminPort;
 use crate::environment::Console;
-use crate::status::members::{Admin, survey};
+use crate::status::members::survey;
 use crate::status::server_info::ServerReply;
 
 /// An ensemble, as reported by some of its members.
@@ -64,7 +65,7 @@ impl RestoreSteps {
 
         // The other members are asked, too: the new epoch must be above theirs, and the steps name their directories.
         let Some(named) = ports.first() else { return Ok(Some(ensemble)) };
-        let overview = survey(&clients, &Admin::At(admin), &named.transport).await;
+        let overview = survey(&clients, &Admin::at(admin, named.scheme), &named.transport).await;
         ensemble.add_observers(&overview.ensemble.unwrap_or_default());
         for (id, reply) in overview.rows.iter().filter_map(|row| Some((row.id?, &row.answer))) {
             if let Some(fault) = reply.fault.as_ref().filter(|_| !reply.has_replied()) {

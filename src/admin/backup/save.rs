@@ -25,6 +25,7 @@ use crate::date;
 use crate::environment::Console;
 use crate::snapshot::{load_checked, write_tree};
 use crate::status::server_info::Role;
+use quorate_api::recovery::Mode;
 use quorate_api::report::SaveReport;
 
 /// How far the time in a name may be ahead of the clock, so that it follows the other names.
@@ -69,16 +70,20 @@ pub struct NewBackup {
 
 impl NewBackup {
     /// Checks that a backup may be written to this file, directory or bucket. Creates a directory whose path ends in a slash.
-    pub fn begin(target: &Path, options: SaveOptions) -> anyhow::Result<NewBackup> {
+    pub fn begin(target: &Path, options: SaveOptions, mode: Mode) -> anyhow::Result<NewBackup> {
         let path = target.to_string_lossy();
-        if path.ends_with('/') && !is_url(target) {
+        let is_directory = path.ends_with('/') && !is_url(target);
+        if is_directory && mode != Mode::DryRun {
             fs::create_dir_all(target).with_context(|| format!("cannot create {path}"))?;
         }
 
-        let folder = BackupFolder::open(target)?;
+        let folder =
+            BackupFolder::open(target)?.or(is_directory.then(|| BackupFolder::Directory(target.to_owned())));
         let file = match &folder {
             Some(folder) => {
-                TempFile::remove_abandoned(&folder.workplace());
+                if mode != Mode::DryRun {
+                    TempFile::remove_abandoned(&folder.workplace());
+                }
                 folder.workplace().join("backup.gz")
             }
             None => {

@@ -38,18 +38,31 @@ impl DataDirs {
         layout
     }
 
-    /// Like [`save`], for directories that were found on a volume. The log must be there, too.
-    pub(super) fn save(&self, target: &Path, console: &dyn Console) -> anyhow::Result<()> {
+    /// Returns whether there are snapshots, but no log.
+    pub fn lacks_log(&self) -> bool {
+        has_file(&self.data, "snapshot.") && !has_file(self.log.as_ref().unwrap_or(&self.data), "log.")
+    }
+
+    /// Fails if the log may be in a directory that nobody has named. The snapshots alone lack the newest writes.
+    pub fn require_log(&self, remedy: &str) -> anyhow::Result<()> {
+        let is_log_dir_known = self.log.as_ref().is_some_and(|log| log.join("version-2").is_dir());
+        let place = self.log.as_ref().map(|log| format!(" in {}", log.display())).unwrap_or_default();
         ensure!(
-            self.log.is_some() || has_file(&self.data, "log."),
-            "{} has snapshots but no log, so the last writes may be on another volume; to do without them, name a snapshot",
+            is_log_dir_known || !self.lacks_log(),
+            "{} has snapshots but no log{place}, so the last writes may be on another volume; {remedy}",
             self.data.display()
         );
+        Ok(())
+    }
+
+    /// Like [`save`], for directories that were found on a volume. The log must be there, too.
+    pub(super) fn save(&self, target: &Path, console: &dyn Console) -> anyhow::Result<()> {
+        self.require_log("to do without them, name a snapshot")?;
         save(&self.layout(console), &Options::default(), target).map(drop)
     }
 
     /// Returns the line that says where the data was found.
-    pub(super) fn origin(&self) -> String {
+    pub fn origin(&self) -> String {
         let log = self.log.as_ref().map(|log| format!(", and its log in {}", log.display()));
         format!("found the data of a server in {}{}", self.data.display(), log.unwrap_or_default())
     }

@@ -23,8 +23,9 @@ use super::{
     History, HistoryQuery, LocalHistory, Moment, PastTree, Reach, Session, SessionRecord, Traffic,
     TreeRecipe, encode_parameter,
 };
+use crate::admin_address::{Admin, AdminAddress};
 use crate::admin_port::{AdminPort, Login};
-use crate::status::members::{Admin, survey};
+use crate::status::members::survey;
 use crate::status::overview::{EnsembleOverview, Row};
 use crate::status::query::{self, AdminPortChoice};
 use quorate_api::report::MemberDocument;
@@ -66,16 +67,14 @@ impl Members {
 
     /// Finds the admin port of each member. An error if there is none.
     pub async fn admin_ports(&self) -> anyhow::Result<Replies<AdminPort>> {
-        let found: Vec<Result<Address, String>> = match &self.admin {
+        let found: Vec<Result<AdminAddress, String>> = match &self.admin {
             Admin::At(addresses) => addresses.iter().cloned().map(Ok).collect(),
-            Admin::OnHosts(choice) => {
-                self.overview().await.rows.iter().map(|row| admin_address(row, *choice)).collect()
+            Admin::OnHosts(choice, scheme) => {
+                let address = |row: &Row| Ok(AdminAddress::new(admin_address(row, *choice)?, *scheme));
+                self.overview().await.rows.iter().map(address).collect()
             }
         };
-        let port = |address: Address| {
-            Ok(address.to_string().parse::<AdminPort>()?.with(&self.transport, &self.login))
-        };
-        Replies::of(found.into_iter().map(|address| address.and_then(port)), Vec::new())
+        Replies::of(found.into_iter().map(|at| Ok(at?.port(&self.transport, &self.login))), Vec::new())
     }
 
     /// Returns the open sessions, by id.
@@ -131,7 +130,7 @@ impl Members {
 
     /// Fails if the user has named admin ports that are not those of `servers`, whose nodes an undo would overwrite.
     async fn check_same_ensemble(&self, ports: &Replies<AdminPort>) -> anyhow::Result<()> {
-        if self.admin == Admin::OnHosts(AdminPortChoice::Default) {
+        if matches!(self.admin, Admin::OnHosts(AdminPortChoice::Default, _)) {
             return Ok(());
         }
 

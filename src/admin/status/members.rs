@@ -16,22 +16,17 @@ use tokio::time::Instant;
 use super::overview::{AddressSource, EnsembleOverview, Row};
 use super::query::{AdminPortChoice, ask, ask_admin, resolve};
 use super::server_info::{Role, ServerInfo, ServerReply, UnavailableReason, WAIT};
+use crate::admin_address::Admin;
 use quorate_client::transport::Transport;
-
-/// Where to find the admin ports.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Admin {
-    /// On the hosts of the servers.
-    OnHosts(AdminPortChoice),
-    /// At these addresses.
-    At(Vec<Address>),
-}
 
 /// Queries these servers, and every other member of their ensemble.
 pub async fn survey(named: &[Address], admin: &Admin, transport: &Transport) -> EnsembleOverview {
+    // These queries have no secrets, so they try TLS and then plain text, whatever the scheme.
     let (admin_port, admin_addresses) = match admin {
-        Admin::OnHosts(port) => (*port, Vec::new()),
-        Admin::At(addresses) => (AdminPortChoice::Skip, addresses.clone()),
+        Admin::OnHosts(port, _) => (*port, Vec::new()),
+        Admin::At(addresses) => {
+            (AdminPortChoice::Skip, addresses.iter().map(|at| at.address.clone()).collect())
+        }
     };
 
     let mut once: Vec<Address> = Vec::new();

@@ -133,7 +133,7 @@ fn state(survey: &EnsembleOverview, row: &Row) -> String {
 }
 
 /// Returns a line about the quorum; `None` for standalone servers.
-fn summary(survey: &EnsembleOverview) -> Option<String> {
+pub fn summary(survey: &EnsembleOverview) -> Option<String> {
     let Some(ensemble) = &survey.ensemble else {
         let is_alone = |row: &Row| row.is_standby() || row.answer.info.role == Some(Role::Standalone);
         return match (survey.rows.iter().any(is_alone), survey.has_quorum()) {
@@ -171,7 +171,7 @@ fn summary(survey: &EnsembleOverview) -> Option<String> {
 
 /// Returns the reasons of servers that accept no clients, and what else an administrator should know about them. Servers with the
 /// same remark share a line.
-fn remarks(survey: &EnsembleOverview) -> Vec<String> {
+pub fn remarks(survey: &EnsembleOverview) -> Vec<String> {
     let mut remarks: Vec<(String, Vec<String>)> = Vec::new();
     for row in &survey.rows {
         let info = &row.answer.info;
@@ -212,7 +212,7 @@ fn remarks(survey: &EnsembleOverview) -> Vec<String> {
 
 /// Returns a line for each set of disabled four-letter words, with the servers whose disk space is unknown because of
 /// them.
-fn notes(survey: &EnsembleOverview) -> Vec<String> {
+pub fn notes(survey: &EnsembleOverview) -> Vec<String> {
     let mut missing: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for row in &survey.rows {
         let info = &row.answer.info;

@@ -12,55 +12,39 @@ use quorate_admin::admin_port::AdminPort;
 use quorate_admin::backup::folder::BackupFolder;
 use quorate_admin::backup::name::EnsembleId;
 use quorate_admin::backup::restore::{Backup, RestoreOutcome, is_disk_full};
-use quorate_admin::backup::save::{NewBackup, SaveOptions};
+use quorate_admin::backup::save::{BackupSummary, NewBackup, SaveOptions};
 use quorate_admin::inspection::{Moment, PastTree, Replies};
 use quorate_admin::member_disk::RestoreOptions;
 use quorate_admin::peers::KnownPeers;
-use quorate_admin::snapshot::nodes;
-use quorate_admin::status::query::{AdminPortChoice, ask};
-use quorate_api::recovery::Mode;
+use quorate_admin::snapshot::{Loaded, nodes};
 use quorate_api::report::{EMPTY_FOLDER, RestoreReport, STANDBY_RESTORE};
-use quorate_base::{Address, Epoch};
-use quorate_client::transport::Transport;
+use quorate_base::Epoch;
 use quorate_server::check::check_writable;
 use serde_json::json;
 
 use super::protocol_copy;
-use crate::connect_string::ConnectString;
-use crate::data_dirs::DataDirArgs;
-use crate::members::AdminArgs;
+use crate::admin_target::{AdminTarget, NamedBy, peer_transport};
+use crate::confirm::ConfirmArgs;
+use crate::connection::{ConnectionArgs, Endpoint};
+use crate::data_dirs::{DataDir, DataDirArgs, Purpose, describe};
 use crate::output::{Terminal, say, to_failure};
 use crate::runtime::{block_on, call};
 use crate::stopped_server::ServerKind;
-use crate::subtree::Ensemble;
-use crate::transport::{AdminPorts, TlsArgs, TransportArgs, admin_ports, parse_ports, read_credential};
 
 /// Arguments of `quorate snapshot save`.
 #[derive(Debug, clap::Args)]
+#[command(group = stopped_server_group())]
 pub struct SaveArgs {
     /// Backup file to write, compressed if its name ends in .gz or .snappy. In a directory, `s3://BUCKET/PATH`,
     /// `gs://BUCKET/PATH` or `az://CONTAINER/PATH` the file is named after its time, last txn and history. A path that ends in a slash is created.
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Admin port of the server, followed by its admin.commandURL if that is not /commands. Of several servers, a follower is
-    /// preferred [default: localhost:8080, or else that of the server at localhost:2181].
-    #[arg(long, value_name = "HOST:PORT,…", value_parser = parse_ports, conflicts_with_all = ["config", "data_dir"])]
-    admin: Option<AdminPorts>,
-    /// File with the line `digest USER:PASSWORD` of a user with all permissions on /, or `Bearer TOKEN` with the admin
-    /// token.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["config", "data_dir"])]
-    auth_file: Option<PathBuf>,
     #[command(flatten)]
     directories: DataDirArgs,
     /// Save the tree as it was at a time (03:00 in UTC, 2026-11-22T03:00:00+01:00), an age (10m, 2h, 1d) or a zxid (0x1f).
     #[arg(long, value_name = "TIME|ZXID", conflicts_with = "keep")]
     at: Option<Moment>,
-    /// Read the tree from the client port of any server, such as ClickHouse Keeper or a hosted ZooKeeper. Stop the
-    /// application first.
-    #[arg(long, value_name = "HOST:PORT,…", value_parser = ConnectString::parse)]
-    #[arg(conflicts_with_all = ["admin", "at", "config", "data_dir"])]
-    server: Option<ConnectString>,
-    /// Replace the file if it exists.
+    /// Replace the file if it exists, without a question.
     #[arg(long)]
     force: bool,
     /// Then delete all but the newest N backups of this ensemble in the directory or bucket, as `quorate snapshot prune` does.
@@ -73,69 +57,134 @@ pub struct SaveArgs {
     #[arg(long, value_name = "FILE", env = "QUORATE_BACKUP_REPORT")]
     report: Option<PathBuf>,
     #[command(flatten)]
-    transport: TransportArgs,
+    confirm: ConfirmArgs,
+    #[command(flatten)]
+    connection: ConnectionArgs,
 }
 
 /// Arguments of `quorate snapshot restore`.
 #[derive(Debug, clap::Args)]
+#[command(group = stopped_server_group())]
 pub struct RestoreArgs {
     /// Backup file, or a snapshot of Quorate or Apache ZooKeeper. For a directory or a path in a bucket the newest backup
     /// there, unless it has those of several ensembles. A directory without backups is searched for the `version-2` of a stopped server.
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Admin port of a running server, or of members of an ensemble [default: as for `save`].
-    #[arg(long, value_name = "HOST:PORT,…", value_parser = parse_ports, conflicts_with_all = ["config", "data_dir"])]
-    admin: Option<AdminPorts>,
-    /// File with the line `digest USER:PASSWORD` of a user with all permissions on /, or `Bearer TOKEN` with the admin
-    /// token.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["config", "data_dir"])]
-    auth_file: Option<PathBuf>,
     #[command(flatten)]
     directories: DataDirArgs,
     /// First epoch after the restore, the same for every member [default: the next multiple of 1,000].
-    #[arg(long, value_name = "N", conflicts_with_all = ["admin", "auth_file"])]
+    #[arg(long, value_name = "N", conflicts_with_all = ["server", "admin", "auth_file"])]
     epoch: Option<u32>,
     /// First epoch after the restore, unless the backup or the server has reached it.
     #[arg(long, value_name = "N", default_value_t = 0, conflicts_with = "epoch", hide = true)]
     min_epoch: u32,
     /// End the sessions of the backup, and delete their ephemeral nodes. Only for a stopped server; the same for every member.
-    #[arg(long, conflicts_with_all = ["admin", "auth_file"])]
+    #[arg(long, conflicts_with_all = ["server", "admin", "auth_file"])]
     end_sessions: bool,
-    /// Run every check, but change nothing.
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
     /// For a starting server: print only the result, as JSON, also if the restore fails.
     #[arg(long, requires = "data_dir", conflicts_with = "dry_run", hide = true)]
     report: bool,
     #[command(flatten)]
-    tls: TlsArgs,
+    connection: ConnectionArgs,
+}
+
+/// Returns the flags for a stopped server, which exclude those for a running one.
+fn stopped_server_group() -> clap::ArgGroup {
+    clap::ArgGroup::new("stopped").args(["config", "data_dir"]).conflicts_with_all([
+        "server",
+        "admin",
+        "auth_file",
+    ])
+}
+
+/// Where a backup gets its tree.
+enum BackupSource {
+    Files(Box<DataDir>),
+    AdminPorts(AdminTarget, Vec<AdminPort>),
+    /// The client protocol, which does not show everything. So only a flag selects it.
+    ClientPort(Endpoint),
+}
+
+impl BackupSource {
+    fn find(args: &SaveArgs) -> anyhow::Result<BackupSource> {
+        if args.directories.are_given() {
+            return Ok(BackupSource::Files(Box::new(args.directories.open(Purpose::Read)?)));
+        }
+        let (target, flags) = (AdminTarget::resolve(&args.connection)?, &args.connection.flags);
+        if flags.server.is_some() && flags.admin.is_none() && args.at.is_none() {
+            return Ok(BackupSource::ClientPort(target.endpoint));
+        }
+
+        let ports = call(target.ports())?;
+        if target.named_by == NamedBy::Environment {
+            say!("the source is {}", target.describe(&ports))?;
+        }
+        Ok(BackupSource::AdminPorts(target, ports))
+    }
+
+    fn describe(&self) -> String {
+        match self {
+            BackupSource::Files(files) => describe(&files.server.layout),
+            BackupSource::AdminPorts(target, ports) => target.describe(ports),
+            BackupSource::ClientPort(endpoint) => endpoint.to_string(),
+        }
+    }
+
+    /// Fills the backup with the tree of a moment, by default the newest.
+    fn read(self, backup: &NewBackup, at: Option<Moment>) -> anyhow::Result<BackupSummary> {
+        let read_past = |PastTree { tree, zxid, reach }, moment: Moment| {
+            say!("as of zxid {zxid}, for {}; {reach}", moment.describe())?;
+            backup.read_tree(tree)
+        };
+        match (self, at) {
+            (BackupSource::Files(files), None) => backup.read_stopped(&files.server.layout, &files.options),
+            (BackupSource::Files(files), Some(moment)) => read_past(files.history().tree_at(moment)?, moment),
+            (BackupSource::AdminPorts(_, ports), None) => {
+                backup.read_downloaded(call(backup.download(ports, &Terminal::Full))?)
+            }
+            (BackupSource::AdminPorts(_, items), Some(moment)) => {
+                read_past(call(Replies { items, silent: Vec::new() }.tree_at(moment))?, moment)
+            }
+            (BackupSource::ClientPort(endpoint), _) => {
+                let tree = call(protocol_copy::read(&endpoint.ensemble()))?;
+                let largest = nodes(&tree).map(|node| node.data().map_or(0, <[u8]>::len)).max().unwrap_or(0);
+                say!("the largest node has {largest} bytes of data; jute.maxbuffer must be above that")?;
+                backup.read_tree(tree)
+            }
+        }
+    }
 }
 
 /// Runs `quorate snapshot save`.
 pub fn save(args: &SaveArgs) -> anyhow::Result<ExitCode> {
-    let options = SaveOptions { force: args.force, keep: args.keep, ensemble: args.ensemble.clone() };
-    let backup = NewBackup::begin(&args.file, options)?;
-    let summary = if let Some(moment) = args.at {
-        // In a folder of backups it would pass for the newest, which a restore takes.
-        ensure!(!backup.is_in_folder(), "--at needs the name of a file, not a directory or a bucket");
-        let past = past_tree(args, moment)?;
-        say!("{}", past.reach)?;
-        backup.read_tree(past.tree)?
-    } else if let Some(servers) = &args.server {
-        let admin = AdminArgs { admin: None, auth_file: args.auth_file.clone() };
-        let members = admin.members(&servers.addresses, &args.transport.read()?)?;
-        let tree = call(protocol_copy::read(&Ensemble::of(servers, &members)))?;
-        let largest = nodes(&tree).map(|node| node.data().map_or(0, <[u8]>::len)).max().unwrap_or(0);
-        say!("the largest node has {largest} bytes of data; jute.maxbuffer must be above that")?;
-        backup.read_tree(tree)?
-    } else if args.directories.are_given() {
-        let (layout, options) = args.directories.clone().search()?.read()?;
-        backup.read_stopped(&layout, &options)?
-    } else {
-        let ports = ports_or_default(&args.admin, &args.transport.tls, &args.auth_file)?;
-        backup.read_downloaded(call(backup.download(ports, &Terminal::Full))?)?
-    };
+    let (confirm, file) = (args.confirm, args.file.display());
+    let exists = args.file.is_file();
+    let force = args.force || exists && (confirm.yes || confirm.is_interactive());
+    let options = SaveOptions { force, keep: args.keep, ensemble: args.ensemble.clone() };
+    let backup = NewBackup::begin(&args.file, options, confirm.mode())?;
 
+    // In a folder of backups, a past tree would pass for the newest, which a restore takes.
+    ensure!(
+        args.at.is_none() || !backup.is_in_folder(),
+        "--at needs the name of a file, not a directory or a bucket"
+    );
+    let source = BackupSource::find(args)?;
+
+    let loss = args.keep.map(|keep| format!(", and delete all but its newest {keep} backups there"));
+    let loss = loss.or(exists.then(|| ", and replace that file".to_owned()));
+    let plan = format!("{} to {file}{}", source.describe(), loss.as_deref().unwrap_or_default());
+    if confirm.dry_run {
+        // A download would count against the server's rate limit, and so block the real run.
+        say!("would save {plan}; the source was not read")?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    if loss.is_some() && !args.force {
+        confirm.confirm(&format!("Save {plan}?"))?;
+    }
+
+    let summary = source.read(&backup, args.at)?;
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     let wall_ms = i64::try_from(now.as_millis()).unwrap_or(i64::MAX);
     let report = call(backup.publish(summary, wall_ms, &Terminal::Full))?;
@@ -146,19 +195,6 @@ pub fn save(args: &SaveArgs) -> anyhow::Result<ExitCode> {
             .with_context(|| format!("cannot write {}", file.display()))?;
     }
     Ok(ExitCode::SUCCESS)
-}
-
-fn past_tree(args: &SaveArgs, moment: Moment) -> anyhow::Result<PastTree> {
-    if args.directories.are_given() {
-        return args.directories.clone().search()?.history()?.tree_at(moment);
-    }
-    call(
-        Replies {
-            items: ports_or_default(&args.admin, &args.transport.tls, &args.auth_file)?,
-            silent: Vec::new(),
-        }
-        .tree_at(moment),
-    )
 }
 
 /// Runs `quorate snapshot restore`.
@@ -200,13 +236,13 @@ fn restore_new(args: &RestoreArgs) -> anyhow::Result<String> {
     ensure!(!is_empty, "no backup in {}: {EMPTY_FOLDER}", args.file.display());
 
     let backup = call(Backup::fetch(&args.file, terminal))?;
-    backup.restore_stopped(backup.load(terminal)?, &args.directories.layout()?, args.options(), terminal)
+    let layout = args.directories.open(Purpose::Change)?.server.layout;
+    backup.restore_stopped(backup.load(terminal)?, &layout, args.options(), terminal)
 }
 
 /// Restores the directories of a stopped server.
 fn restore_stopped(args: &RestoreArgs) -> anyhow::Result<()> {
-    let (terminal, directories) = (&Terminal::Full, args.directories.with_config()?);
-    let server = directories.server(directories.layout()?);
+    let (terminal, server) = (&Terminal::Full, args.directories.open(Purpose::Replace)?.server);
     ensure!(
         server.kind() != ServerKind::Standby,
         "not restored: {STANDBY_RESTORE}. If this server is no longer a standby, remove quorate.follow from its zoo.cfg"
@@ -223,25 +259,33 @@ fn restore_stopped(args: &RestoreArgs) -> anyhow::Result<()> {
             "no other server is checked: this directory lists no members. For a member of an ensemble, use --config"
         )?;
     }
-    let epoch = call(Backup::check_stopped(
-        &mut loaded,
-        layout,
-        args.options(),
-        (peers, &args.tls.read()?),
-        terminal,
-    ))?;
+    let transport = peer_transport(&args.connection)?;
+    let check = |loaded: &mut Loaded, terminal: &Terminal| {
+        call(Backup::check_stopped(loaded, layout, args.options(), (peers.clone(), &transport), terminal))
+    };
+    let epoch = check(&mut loaded, terminal)?;
 
     // Check this before the end of a dry run, so that it fails where the real run would.
     for dir in [&layout.data_dir, &layout.log_dir] {
         check_writable(&dir.join("version-2"))?;
     }
 
-    if args.dry_run {
+    if args.confirm.dry_run {
         return Ok(say!(
             "ready: {} would hold {}, in epoch {epoch}",
             layout.data_dir.display(),
             loaded.contents()
         )?);
+    }
+    if args.confirm.is_interactive() {
+        args.confirm.confirm(&format!(
+            "Replace all data in {} with {}?",
+            describe(layout),
+            loaded.contents()
+        ))?;
+
+        // A member may have started while the question was open.
+        check(&mut loaded, &Terminal::WarningsOnly)?;
     }
     backup.restore_stopped(loaded, layout, args.options(), terminal).map(drop)
 }
@@ -254,33 +298,21 @@ fn restore_running(args: &RestoreArgs) -> anyhow::Result<RestoreOutcome> {
         "--end-sessions needs the directories of a stopped server: --config or --data-dir"
     );
 
-    let ports = ports_or_default(&args.admin, &args.tls, &args.auth_file)?;
-    let mode = if args.dry_run { Mode::DryRun } else { Mode::Apply };
-    call(backup.restore_running(loaded, &ports, mode, &Terminal::Full))
-}
+    let target = AdminTarget::resolve(&args.connection)?;
+    let chroot = &target.endpoint.servers.chroot;
+    ensure!(
+        chroot.is_empty() || args.connection.flags.admin.is_some(),
+        "not restored: a restore replaces the whole tree, not only {chroot}; use `quorate import`, or name the server with \
+         --admin"
+    );
 
-/// Returns the named admin ports, or else the one on this machine.
-fn ports_or_default(
-    named: &Option<AdminPorts>,
-    tls: &TlsArgs,
-    auth_file: &Option<PathBuf>,
-) -> anyhow::Result<Vec<AdminPort>> {
-    let (transport, credential) = (tls.read()?, read_credential(auth_file)?);
-    let ports = match named {
-        Some(ports) => ports.clone(),
-        None => parse_ports(&format!("localhost:{}", block_on(local_admin_port())?))
-            .map_err(anyhow::Error::msg)?,
+    let ports = call(target.ports())?;
+    let confirm = async |port: &AdminPort, holds: &str| {
+        target.check_found(port).await?;
+        target.check_intended(&ports, args.confirm)?;
+        args.confirm
+            .confirm_async(&format!("Replace all data of {} with {holds}?", target.describe(&ports)))
+            .await
     };
-    Ok(admin_ports(&ports, &transport, credential))
-}
-
-/// Returns the usual admin port if it is open, and otherwise the one that the server at the usual client port reports.
-async fn local_admin_port() -> u16 {
-    const USUAL: u16 = 8080;
-    if tokio::net::TcpStream::connect(("localhost", USUAL)).await.is_ok() {
-        return USUAL;
-    }
-    let client = Address { host: "localhost".to_owned(), port: 2181 };
-    let reply = ask(client, AdminPortChoice::Skip, Transport::default()).await;
-    reply.info.report.and_then(|report| report.admin_port).unwrap_or(USUAL)
+    call(backup.restore_running(loaded, &ports, args.confirm.mode(), confirm, &Terminal::Full))
 }

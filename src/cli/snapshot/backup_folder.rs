@@ -9,6 +9,7 @@ use quorate_admin::backup::folder::BackupFolder;
 use quorate_api::table;
 use serde_json::json;
 
+use crate::confirm::ConfirmArgs;
 use crate::data_dirs::OutputFormat;
 use crate::output::{Terminal, say};
 use crate::runtime::call;
@@ -32,6 +33,8 @@ pub struct PruneArgs {
     /// Number of backups to keep.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: u32,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
 }
 
 /// Runs `quorate snapshot list`.
@@ -61,6 +64,13 @@ pub fn list(args: &ListArgs) -> anyhow::Result<ExitCode> {
 /// Runs `quorate snapshot prune`.
 pub fn prune(args: &PruneArgs) -> anyhow::Result<ExitCode> {
     let folder = BackupFolder::existing(&args.folder)?;
-    call(folder.prune(args.keep, &Terminal::Full))?;
+    let expired = call(folder.expired(args.keep, &Terminal::Full))?;
+    if args.confirm.dry_run || args.confirm.is_interactive() {
+        expired.iter().try_for_each(|name| say!("would delete {}", folder.path_of(name)))?;
+    }
+    if !args.confirm.dry_run && !expired.is_empty() {
+        args.confirm.confirm(&format!("Delete these backups in {}?", args.folder.display()))?;
+        call(folder.remove(&expired.iter().collect::<Vec<_>>(), &Terminal::Full))?;
+    }
     Ok(ExitCode::SUCCESS)
 }
