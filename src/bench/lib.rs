@@ -17,8 +17,10 @@ mod mix;
 mod nodes;
 mod request;
 pub mod storm;
+mod targets;
 mod worker;
 
 pub use load::{Load, LoadArgs};
 pub use measured::LoadResult;
 pub use memory::Memory;
+pub use targets::Targets;

@@ -22,19 +22,15 @@ use super::mix::{Mix, OPERATIONS};
 use super::nodes::Nodes;
 use super::request::{ParentPaths, Template};
 use super::worker::{self, ClientWorkload, HostProvider};
-use quorate_client::connect_string::ConnectString;
-use quorate_client::transport::{Targets, Transport};
+use crate::Targets;
 
 /// Default number of connections: a server accepts 60 from one address (`maxClientCnxns`), and other clients on this
 /// machine need some of them.
 const CONNECTIONS: u32 = 50;
 
-/// The servers, operations and size of a load.
+/// The operations and size of a load.
 #[derive(Clone, Debug, clap::Args)]
 pub struct LoadArgs {
-    /// Servers as `host:port,…[/chroot]`; connections are distributed over them.
-    #[arg(long, default_value = "localhost:2181", value_name = "HOSTS")]
-    pub server: String,
     /// Operations and their shares: read, set, create, delete, list, multi, watch.
     #[arg(long, default_value = "read", value_name = "OPERATION=SHARE,…")]
     pub mix: Mix,
@@ -56,13 +52,6 @@ pub struct LoadArgs {
 }
 
 impl LoadArgs {
-    /// Returns the servers, and the chroot.
-    fn servers(&self, transport: Transport) -> anyhow::Result<(Arc<Targets>, String)> {
-        let servers = ConnectString::parse(&self.server)?;
-        let targets = Targets { hosts: servers.hosts(), transport };
-        Ok((Arc::new(targets), servers.chroot))
-    }
-
     /// Adds the probable reason to the error of a refused connection: servers that accepted others have reached a
     /// limit.
     fn explain_refusal(&self, error: anyhow::Error, connected: u64) -> anyhow::Error {
@@ -153,15 +142,15 @@ pub struct Load {
 
 impl Load {
     /// Creates nodes, connects without TLS, and begins to send requests.
-    pub async fn start(args: &LoadArgs) -> anyhow::Result<Load> {
-        let nodes = Load::nodes(args, Transport::default()).await?;
+    pub async fn start(args: &LoadArgs, servers: &str) -> anyhow::Result<Load> {
+        let nodes = Load::nodes(args, Targets::plain(servers)?).await?;
         Load::begin(args, nodes).await
     }
 
     /// Creates the parent node of a load.
-    pub async fn nodes(args: &LoadArgs, transport: Transport) -> anyhow::Result<Nodes> {
-        let (servers, chroot) = args.servers(transport)?;
-        Nodes::new(&servers, &chroot, u64::from(args.keys), u64::from(args.connections)).await
+    pub async fn nodes(args: &LoadArgs, servers: Targets) -> anyhow::Result<Nodes> {
+        let servers = Arc::new(servers);
+        Nodes::new(&servers, &servers.chroot, u64::from(args.keys), u64::from(args.connections)).await
     }
 
     /// Creates the other nodes, connects, and begins to send requests.

@@ -15,9 +15,9 @@ use super::connection::{Connection, bulk};
 use super::mix::Operation;
 use super::request::{ParentPaths, Template, digits, write_create};
 use super::worker::HostProvider;
+use crate::Targets;
 use quorate_base::wire::Reader;
 use quorate_client::connection::name_of;
-use quorate_client::transport::Targets;
 use quorate_core::proto::Op;
 
 /// The create flag for sequential nodes.

@@ -18,9 +18,9 @@ use super::load::{LoadPhase, LoadState};
 use super::measured::Counts;
 use super::mix::{Mix, Operation};
 use super::request::Template;
+use crate::Targets;
 use quorate_base::rng::Rng;
-use quorate_client::connection::{SentRequest, ServerFrame};
-use quorate_client::transport::{Targets, Transport};
+use quorate_client::connection::{SESSION_TIMEOUT, SentRequest, ServerFrame, SessionState, SocketBuffers};
 
 /// Silence, with requests in flight, after which the client disconnects: a third of the session timeout.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -49,8 +49,17 @@ impl HostProvider {
         &self.servers.hosts[self.at]
     }
 
-    pub fn transport(&self) -> &Transport {
-        &self.servers.transport
+    /// Opens or resumes `session` on the current server.
+    pub async fn open_with(
+        &self,
+        session: SessionState,
+        buffers: SocketBuffers,
+    ) -> anyhow::Result<Connection> {
+        self.servers.open(self.server(), session, buffers).await
+    }
+
+    async fn open_current(&self) -> anyhow::Result<Connection> {
+        self.open_with(SessionState::new(SESSION_TIMEOUT), SocketBuffers::Default).await
     }
 
     /// Moves on to the next server.
@@ -63,7 +72,7 @@ impl HostProvider {
     pub async fn open(&mut self) -> anyhow::Result<(Connection, Option<anyhow::Error>)> {
         let mut first = None;
         for _ in 0..self.servers.hosts.len() {
-            match Connection::open(self.server(), &self.servers.transport).await {
+            match self.open_current().await {
                 Ok(connection) => return Ok((connection, first)),
                 Err(error) => drop(first.get_or_insert(error)),
             }
@@ -79,7 +88,7 @@ impl HostProvider {
             self.advance();
             tokio::select! {
                 () = state.stopped() => return None,
-                opened = Connection::open(self.server(), &self.servers.transport) => if let Ok(connection) = opened { return Some(connection) },
+                opened = self.open_current() => if let Ok(connection) = opened { return Some(connection) },
             }
             pause = (pause + NEXT_PAUSE).min(NEXT_PAUSE_MAX);
             tokio::select! {

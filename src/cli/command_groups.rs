@@ -2,10 +2,15 @@
 
 use clap::Command;
 
+use crate::shell::shortcuts;
+
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Run servers", &["server", "local", "sidecar", "operator"]),
     ("Coordinate scripts", &["lock", "elect", "barrier", "queue", "group", "config"]),
-    ("Inspect and manage", &["shell", "status", "top", "sessions", "history", "console", "bench", "kubectl"]),
+    (
+        "Inspect and manage",
+        &["context", "shell", "status", "top", "sessions", "history", "console", "bench", "kubectl"],
+    ),
     ("Keep and move data", &["snapshot", "undo", "log", "promote", "recover", "purge", "init"]),
     ("Install", &["crds", "completions", "man"]),
 ];
@@ -20,6 +25,12 @@ pub fn with_groups(program: Command) -> Command {
         }
         list.push('\n');
     }
+
+    list += "Read and change nodes, as in the shell:\n";
+    for names in shortcuts::listed().map(|form| form.name).collect::<Vec<_>>().chunks(12) {
+        list += &format!("  {}\n", names.join(", "));
+    }
+    list += "\nConnection options, such as --context and --server, and --json may stand before or after a command.\n\n";
     program.help_template(format!(
         "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{list}Options:\n{{options}}"
     ))
@@ -33,7 +44,7 @@ mod tests {
 
     #[test]
     fn help_lists_every_command_once() {
-        let program = crate::Arguments::command();
+        let program = crate::program::Arguments::command();
         let help = with_groups(program.clone()).render_help().to_string();
         for name in program.get_subcommands().map(Command::get_name) {
             assert_eq!(help.matches(&format!("\n  {name} ")).count(), 1, "{name}: {help}");

@@ -10,10 +10,14 @@
 // `println!` panics if it cannot write; `output` does not.
 #![deny(clippy::print_stdout)]
 
+mod admin_target;
 pub mod bench;
 mod command_groups;
 pub mod command_line;
+pub mod confirm;
+pub mod connection;
 mod console;
+mod context;
 pub mod data_dirs;
 mod history;
 #[cfg(feature = "operator")]
@@ -25,6 +29,7 @@ pub mod manual;
 pub mod members;
 pub mod output;
 pub mod password;
+mod program;
 pub mod promote;
 mod recipes;
 pub mod recover;
@@ -37,165 +42,13 @@ pub mod snapshot_diff;
 pub mod status;
 mod stop_signals;
 mod stopped_server;
+pub mod time;
 mod top;
-pub mod transport;
 mod undo;
 
-use std::process::ExitCode;
-
-use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-
+pub use program::{main, program};
 pub use quorate_admin::subtree;
 pub use quorate_client::connect_string;
-use quorate_server as server;
 
 /// The exit status after Ctrl-C.
 const INTERRUPTED: u8 = 130;
-
-/// A coordination service compatible with ZooKeeper's clients and servers.
-#[derive(Debug, Parser)]
-#[command(name = "quorate", version, disable_help_subcommand = true)]
-struct Arguments {
-    #[command(subcommand)]
-    command: Command,
-}
-
-#[derive(Debug, Subcommand)]
-enum Command {
-    /// Run one server in the foreground.
-    #[command(after_help = "\
-Examples:
-  quorate server                                     standalone on 127.0.0.1:2181
-  quorate server /etc/zookeeper/zoo.cfg
-  quorate server --check zoo.cfg                     validates the configuration and exits
-  quorate server clientPort=2182 dataDir=data")]
-    Server(server::ServerArgs),
-    /// Run an ensemble on this machine, one process per member.
-    #[command(after_help = local::EXAMPLES)]
-    Local(local::LocalArgs),
-    /// Run a server beside an application, which reads from it over loopback.
-    #[command(after_help = "\
-Examples:
-  quorate sidecar --ensemble zk1:2181,zk2:2181       then connect the application to 127.0.0.1:2181")]
-    Sidecar(sidecar::SidecarArgs),
-    /// Run a command while holding a lock.
-    Lock(recipes::lock::LockArgs),
-    /// Run a command on one of several candidates, or show which one leads.
-    Elect(recipes::lock::ElectArgs),
-    /// Wait for a signal to go on, or for the other members of a job.
-    Barrier(recipes::barrier::BarrierArgs),
-    /// Pass work to consumers, in order and without loss.
-    Queue(recipes::queue::QueueArgs),
-    /// Join, list and watch a group of live processes.
-    Group(recipes::group::GroupArgs),
-    /// Read, write and watch a value.
-    Config(recipes::config::ConfigArgs),
-    /// Run commands on any ZooKeeper ensemble, interactively or from a script.
-    Shell(shell::ShellArgs),
-    /// Show the members of an ensemble and whether it is healthy.
-    Status(status::StatusArgs),
-    /// Serve a page on this machine that shows an ensemble, its data and its past.
-    Console(console::ConsoleArgs),
-    /// Show which paths, clients and users cause the traffic.
-    Top(top::TopArgs),
-    /// List the sessions of all members.
-    Sessions(sessions::SessionsArgs),
-    /// Show who has changed a node, and when.
-    History(history::HistoryArgs),
-    /// Measure throughput and latency of an ensemble.
-    Bench(bench::BenchArgs),
-    /// Print, check, truncate and repair transaction logs.
-    #[command(after_help = "\
-Examples:
-  quorate log dump --json version-2/log.100000001
-  quorate log check --config /etc/zookeeper/zoo.cfg
-  quorate log cut --after 0x10000001f version-2/log.100000001")]
-    Log(log::LogArgs),
-    /// Back up and restore the data; print, check and compare snapshots.
-    #[command(after_help = "\
-Examples:
-  quorate snapshot save tree.gz --admin zk1:8080
-  quorate snapshot restore tree.gz --admin zk1:8080
-  quorate snapshot diff LEFT RIGHT")]
-    Snapshot(snapshot::SnapshotArgs),
-    /// Make a subtree as it was at a time in the past.
-    Undo(undo::UndoArgs),
-    /// Make standbys, which follow another ensemble, an ensemble of their own.
-    Promote(promote::PromoteArgs),
-    /// Continue with one disk after an ensemble has lost its quorum for good.
-    Recover(recover::RecoverArgs),
-    /// Remove old snapshots and logs.
-    Purge(data_dirs::PurgeArgs),
-    /// Create the data directories of a new server.
-    Init(data_dirs::InitArgs),
-    /// Run the Kubernetes operator.
-    #[cfg(feature = "operator")]
-    #[command(after_help = "\
-Examples:
-  quorate operator                                   inside a cluster, or with $KUBECONFIG
-  quorate operator --image registry.example/quorate:0.3.0 --log-level debug")]
-    Operator(quorate_operator::OperatorArgs),
-    /// Manage the ensembles of a Kubernetes cluster; also a kubectl plugin, if installed as kubectl-quorate.
-    #[cfg(feature = "operator")]
-    #[command(after_help = "\
-Examples:
-  quorate kubectl status main --watch                the same as `kubectl quorate status main --watch`
-  quorate kubectl rollout restart main")]
-    Kubectl(quorate_operator::plugin::PluginArgs),
-    /// Print the operator's CustomResourceDefinition.
-    #[cfg(feature = "operator")]
-    #[command(after_help = "\
-Examples:
-  quorate crds | kubectl apply -f -")]
-    Crds,
-    /// Print a completion script for a shell.
-    Completions(manual::CompletionsArgs),
-    /// Print a manual page, or install all of them.
-    Man(manual::ManArgs),
-}
-
-/// Runs the program with this process's arguments.
-pub fn main() -> ExitCode {
-    let words: Vec<_> = std::env::args_os().collect();
-    if let Some(status) = command_line::run_by_name(&words) {
-        return status;
-    }
-    let matches =
-        command_groups::with_groups(Arguments::command()).get_matches_from(command_line::own_form(words));
-
-    // The server and the recipes report their own errors, since they have their own exit statuses.
-    let done = match Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command {
-        Command::Server(args) => return server::run(&args),
-        Command::Lock(args) => return recipes::lock::run_lock(&args),
-        Command::Elect(args) => return recipes::lock::run_elect(&args),
-        Command::Barrier(args) => return recipes::barrier::run(&args),
-        Command::Queue(args) => return recipes::queue::run(&args),
-        Command::Group(args) => return recipes::group::run(&args),
-        Command::Config(args) => return recipes::config::run(&args),
-        Command::Local(args) => local::run(&args),
-        Command::Shell(args) => shell::run(&args),
-        Command::Sidecar(args) => sidecar::run(&args),
-        Command::Status(args) => status::run(&args),
-        Command::Console(args) => console::run(&args),
-        Command::Top(args) => top::run(&args),
-        Command::Sessions(args) => sessions::run(&args),
-        Command::History(args) => history::run(&args),
-        Command::Bench(args) => bench::run(&args),
-        Command::Log(args) => log::run(&args),
-        Command::Snapshot(args) => snapshot::run(&args),
-        Command::Undo(args) => undo::run(&args),
-        Command::Promote(args) => promote::run(&args),
-        Command::Recover(args) => recover::run(&args),
-        Command::Purge(args) => data_dirs::run_purge(&args),
-        Command::Init(args) => data_dirs::run_init(&args),
-        #[cfg(feature = "operator")]
-        Command::Operator(args) => quorate_operator::run(args).map(|()| ExitCode::SUCCESS),
-        #[cfg(feature = "operator")]
-        Command::Kubectl(args) => kubernetes::run(args),
-        #[cfg(feature = "operator")]
-        Command::Crds => kubernetes::print_definition(),
-        Command::Completions(args) => manual::completions(&args, Arguments::command()),
-        Command::Man(args) => manual::man(&args, Arguments::command()),
-    };
-    done.unwrap_or_else(output::report_error)
-}

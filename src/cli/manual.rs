@@ -6,7 +6,7 @@
 //! * both are generated from the argument definitions, and so are always complete;
 //! * neither has internal options.
 //!
-//! See also: the arguments (`lib.rs`).
+//! See also: the arguments (`program`).
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -139,8 +139,9 @@ mod tests {
     use clap::{CommandFactory as _, Parser as _, ValueEnum as _};
 
     use super::*;
+    use crate::command_line;
+    use crate::program::Arguments;
     use crate::shell::command::split;
-    use crate::{Arguments, shell};
 
     fn walk(command: &Command, visit: &mut impl FnMut(&Command)) {
         // What prints help needs no examples.
@@ -185,7 +186,7 @@ mod tests {
                 let line = line.collect::<Vec<_>>().join(" ");
                 let Some(at) = line.find("quorate ") else { continue };
                 let words = split(&line[at..]).into_iter().map(Into::into).collect();
-                let parsed = Arguments::try_parse_from(shell::translate_zkcli_options(words));
+                let parsed = Arguments::try_parse_from(command_line::own_form(words, &program));
                 assert!(parsed.is_ok(), "{line}: {}", parsed.expect_err("it is not ok"));
                 count += 1;
             }
@@ -195,7 +196,7 @@ mod tests {
 
     #[test]
     fn clap_definition_is_valid() {
-        Arguments::command().debug_assert();
+        crate::program().debug_assert();
     }
 
     #[test]
@@ -231,13 +232,19 @@ mod tests {
 
     #[test]
     fn options_stand_below_the_heading_that_they_belong_to() {
+        let shared = <crate::connection::ConnectionArgs as clap::Args>::augment_args(Command::new("shared"));
         let mut wrong = Vec::new();
-        walk(&Arguments::command(), &mut |command| {
+        let program = crate::program().mut_subcommands(|command| match command.get_name() {
+            // The plugin has the options of kubectl.
+            "kubectl" => Command::new("kubectl"),
+            _ => command,
+        });
+        walk(&program, &mut |command| {
             for arg in command.get_arguments() {
-                let id = arg.get_id().as_str();
-                let is_transport =
-                    ["tls_", "sasl_", "client_configuration"].iter().any(|part| id.starts_with(part));
-                if is_transport != (arg.get_help_heading() == Some("TLS and SASL")) {
+                let id = arg.get_id();
+                let is_shared =
+                    id == "client_configuration" || shared.get_arguments().any(|one| one.get_id() == id);
+                if is_shared != (arg.get_help_heading() == Some("Connection")) {
                     wrong.push(format!("{} {id}", command.get_name()));
                 }
             }

@@ -1,18 +1,45 @@
-//! A password prompt on the terminal.
-//!
-//! In: a prompt. Out: the line that was typed.
+//! Passwords from a file, or from a prompt on the terminal.
 //!
 //! Invariants:
 //! * the password is not shown, and the terminal's settings are restored, also after Ctrl-C.
-//!
-//! See also: passwords in files (`transport`).
 
-use std::io;
+use std::io::{self, IsTerminal as _};
+use std::path::Path;
 
+use anyhow::{Context as _, ensure};
 use nix::sys::termios::{LocalFlags, SetArg, SpecialCharacterIndices, tcgetattr, tcsetattr};
+use quorate_admin::admin_port::Credential;
+use quorate_security::Secret;
 
 /// The byte that a terminal sends for Ctrl-C.
 const INTERRUPT: u8 = 3;
+
+/// Returns the first line of a file with a password, without a byte order mark and blanks at its end. A password that does
+/// end in a blank is written in double quotes.
+pub fn first_line(file: &Path) -> anyhow::Result<Secret> {
+    let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let line = text.trim_start_matches('\u{feff}').lines().next().unwrap_or_default().trim_ascii_end();
+    let quoted = line.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    Ok(Secret::new(quoted.filter(|inner| inner.ends_with([' ', '\t'])).unwrap_or(line)))
+}
+
+pub fn prompt_sasl_password(user: &str) -> anyhow::Result<Secret> {
+    ensure!(
+        io::stdin().is_terminal(),
+        "no password for {user}, and no terminal to ask on; pass --sasl-password-file, or set QUORATE_SASL_PASSWORD_FILE"
+    );
+    let password = prompt_password(&format!("Password for {user}: ")).context("cannot read a password")?;
+    eprintln!();
+    Ok(Secret::new(password))
+}
+
+/// Asks for a credential for the admin port of `host`.
+pub fn prompt_credential(host: &str) -> anyhow::Result<Credential> {
+    let prompt = format!("USER:PASSWORD for {host}, of a user with all permissions on /: ");
+    let line = prompt_password(&prompt).context("cannot read a password")?;
+    eprintln!();
+    Credential::parse(&line)
+}
 
 /// Reads a line from the terminal without echo.
 pub fn prompt_password(prompt: &str) -> io::Result<String> {

@@ -6,8 +6,9 @@ use quorate_admin::date;
 use quorate_admin::inspection::Session;
 use quorate_api::table;
 
+use crate::connection::ConnectionArgs;
 use crate::data_dirs::OutputFormat;
-use crate::members::{MemberArgs, users_cell, warn_of_silent};
+use crate::members::{users_cell, warn_of_silent};
 use crate::output::{self, printable_json, say, with_commas};
 use crate::runtime::call;
 
@@ -28,15 +29,16 @@ pub struct SessionsArgs {
     #[command(flatten)]
     form: OutputFormat,
     #[command(flatten)]
-    members: MemberArgs,
+    connection: ConnectionArgs,
 }
 
 /// Runs `quorate sessions`.
 pub fn run(args: &SessionsArgs) -> anyhow::Result<ExitCode> {
-    let members = args.members.read()?;
+    let endpoint = args.connection.resolve_admin()?;
+    let members = endpoint.members();
     let mut sessions = call(members.sessions())?;
     if let Some(path) = &args.watching {
-        let watchers = call(members.watchers(&args.members.server_path(path)?))?;
+        let watchers = call(members.watchers(&endpoint.server_path(path)?))?;
         let ids: std::collections::HashSet<i64> = watchers.items.iter().map(|watcher| watcher.id).collect();
         sessions.items.retain(|session| ids.contains(&session.id));
     }
@@ -44,7 +46,7 @@ pub fn run(args: &SessionsArgs) -> anyhow::Result<ExitCode> {
 
     if args.form.json {
         for session in &sessions.items {
-            say!("{}", printable_json(&serde_json::to_string(session)?))?;
+            say!("{}", printable_json(&output::with_camel_case(serde_json::to_value(session)?).to_string()))?;
         }
     } else {
         let head = ["SESSION", "MEMBER", "ADDRESS", "USER", "TIMEOUT", "EPHEMERALS", "REQUESTS", "CONNECTED"];

@@ -9,6 +9,7 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::Context as _;
 
@@ -34,10 +35,10 @@ pub struct SidecarArgs {
     /// Port of the probes /startupz, /readyz and /livez; /startupz fails until the sidecar is in sync.
     #[arg(long, value_name = "PORT", default_value_t = 2180)]
     pub probe_port: u16,
-    /// Seconds after which /startupz succeeds even without that; the ensemble serves the application until the sidecar
+    /// Time after which /startupz succeeds even without that; the ensemble serves the application until the sidecar
     /// is in sync.
-    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
-    pub wait: u64,
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = crate::time::parse_duration)]
+    pub wait: Duration,
     /// Additional server settings, which override the options above.
     #[arg(value_name = "KEY=VALUE")]
     pub settings: Vec<String>,
@@ -57,7 +58,7 @@ pub fn run(args: &SidecarArgs) -> anyhow::Result<ExitCode> {
     let data = super::data_dirs::given_or_default(args.data.as_deref(), "sidecar")?;
     let own = [
         ("quorate.guestOf", args.ensemble.clone()),
-        ("quorate.guestWaitInMs", args.wait.saturating_mul(1000).to_string()),
+        ("quorate.guestWaitInMs", args.wait.as_millis().to_string()),
         ("clientPort", listen.port.to_string()),
         ("clientPortAddress", listen.host),
         ("dataDir", data.display().to_string()),

@@ -105,7 +105,6 @@ const EXCEPTIONS: &[(&str, &str, &str, &str)] = &[
     ("bool", "src/zab/", "revalidated takes", "it forwards jute's bool"),
     ("bool", "src/cli/shell/terminal.rs", "highlight_prompt takes", "the line editor's trait has it"),
     ("names", "src/cli/output.rs", "re-export", "`quorate::cli` has exported these paths"),
-    ("names", "src/cli/transport.rs", "re-export", "`quorate::cli` has exported these paths"),
     ("names", "src/client/connection.rs", "re-export", "`quorate::cli` has exported these paths"),
     ("words", "tests/it/tidy.rs", "", "contains the words that it searches for"),
     ("words", "tests/it/full_disk.rs", "#[ignore", "needs root, and has its own part of `tests/run`"),

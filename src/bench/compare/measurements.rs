@@ -76,7 +76,6 @@ pub async fn measure(
 /// Returns a load with 256 bytes of data per node.
 fn load(mix: &str, connections: u32, pipeline: u32) -> LoadArgs {
     LoadArgs {
-        server: String::new(),
         mix: mix.parse().expect("the built-in mixes are valid"),
         connections,
         pipeline,
@@ -145,7 +144,7 @@ async fn paced_cell(running: &Running, args: LoadArgs, pace: MeasureLimits) -> a
 }
 
 async fn once(running: &Running, args: LoadArgs, time: Duration) -> anyhow::Result<Cell> {
-    let mut load = Load::start(&LoadArgs { server: running.hosts(), ..args }).await?;
+    let mut load = Load::start(&args, &running.hosts()).await?;
     load.pass(WARM_UP).await?;
     let (cpu, before, begun) = (running.cpu()?, running.snapshots()?, cpu_time::CpuTime::now()?);
     load.measure();
@@ -161,8 +160,8 @@ async fn once(running: &Running, args: LoadArgs, time: Duration) -> anyhow::Resu
 async fn loads(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(Row, Value)>> {
     let running = Running::start(product, place).await?;
     // Warm up with all kinds of operations, so that a JVM has compiled its hot code.
-    let mixed = LoadArgs { server: running.hosts(), ..load("read=4,set=2,create=1,delete=1", 64, 16) };
-    let mut mixed = Load::start(&mixed).await?;
+    let mixed = load("read=4,set=2,create=1,delete=1", 64, 16);
+    let mut mixed = Load::start(&mixed, &running.hosts()).await?;
     mixed.pass(JVM_WARM_UP).await?;
     mixed.stop().await?;
 
@@ -348,7 +347,7 @@ async fn during_snapshot(running: &Running) -> anyhow::Result<(f64, u64)> {
     let before = names(&running.snapshots()?);
     let is_new = |files: &BTreeSet<(PathBuf, u64)>| names(files).iter().any(|path| !before.contains(path));
 
-    let mut load = Load::start(&LoadArgs { server: running.hosts(), ..load("set", 16, 4) }).await?;
+    let mut load = Load::start(&load("set", 16, 4), &running.hosts()).await?;
     let (begun, mut peak) = (Instant::now(), 0);
     let mut is_taken = false;
     let mut last = (running.snapshot_files()?, Instant::now());

@@ -38,7 +38,7 @@ pub async fn measure(
         if plan.storm == Storm::Restart {
             return restart(plan, product, &mut running).await;
         }
-        let run = StormRun::new(*plan, &running.hosts(), Transport::default(), running.pids()).await?;
+        let run = StormRun::new(*plan, crate::Targets::plain(&running.hosts())?, running.pids()).await?;
         if plan.storm == Storm::Failover {
             return failover(&run, async { running.member_in(&["leader"]).await?.kill().await }).await;
         }

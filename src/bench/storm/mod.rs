@@ -23,8 +23,7 @@ pub use watches::failover;
 
 use super::memory::{Memory, to_mib};
 use super::nodes::Nodes;
-use quorate_client::connect_string::ConnectString;
-use quorate_client::transport::{Targets, Transport};
+use crate::Targets;
 
 /// A storm, with its nodes and the processes of its servers.
 pub struct StormRun {
@@ -35,15 +34,9 @@ pub struct StormRun {
 }
 
 impl StormRun {
-    /// Creates the root node of a storm on the servers of a connect string.
-    pub async fn new(
-        plan: StormPlan,
-        servers: &str,
-        transport: Transport,
-        pids: Vec<u32>,
-    ) -> anyhow::Result<StormRun> {
-        let servers = ConnectString::parse(servers)?;
-        let targets = Arc::new(Targets { hosts: servers.hosts(), transport });
+    /// Creates the root node of a storm.
+    pub async fn new(plan: StormPlan, targets: Targets, pids: Vec<u32>) -> anyhow::Result<StormRun> {
+        let targets = Arc::new(targets);
 
         // Each session of ClickHouse's mix writes below a node of its own. The bystander needs one node.
         let (keys, clients) = match plan.storm {
@@ -51,7 +44,7 @@ impl StormRun {
             Storm::Expiry | Storm::Close | Storm::Restart => (0, 1),
             Storm::Watches | Storm::Failover | Storm::LargeNode | Storm::LargeList => (plan.nodes, 1),
         };
-        let nodes = Nodes::new(&targets, &servers.chroot, keys, clients).await?;
+        let nodes = Nodes::new(&targets, &targets.chroot, keys, clients).await?;
         Ok(StormRun { plan, nodes, pids })
     }
 

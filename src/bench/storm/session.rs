@@ -59,7 +59,7 @@ impl Session {
     pub async fn open(nodes: &Nodes, number: u64, options: SessionOptions) -> anyhow::Result<Session> {
         let (route, buffers) = (HostProvider::new(&nodes.servers, number), options.buffers);
         let state = SessionState::new(options.timeout);
-        let connection = Connection::open_with(route.server(), route.transport(), state, buffers).await?;
+        let connection = route.open_with(state, buffers).await?;
         let (nodes, rng) = (nodes.clone(), Rng::new(number));
         Ok(Session { connection, reconnections: 0, nodes, route, buffers, watched: 0..0, rng })
     }
@@ -142,7 +142,7 @@ impl Session {
             self.route.advance();
 
             let (route, state) = (&self.route, self.connection.session());
-            match Connection::open_with(route.server(), route.transport(), state, self.buffers).await {
+            match route.open_with(state, self.buffers).await {
                 Ok(connection) => self.connection = connection,
                 Err(error) if error.is::<SessionRefused>() => {
                     return Err(error)

@@ -35,6 +35,7 @@ Examples:
 /// Arguments of `quorate bench compare`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = format!("The table:\n{LEGEND}\n\n{EXAMPLES}"))]
+#[command(mut_args = super::accept_units)]
 pub struct CompareArgs {
     /// Directory with Apache ZooKeeper's jars; the published figures are for 3.9.5. Without it, --only and --storm
     /// measure Quorate alone.

@@ -8,19 +8,20 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::output::{say, with_commas};
-use crate::recipes::{ServerArgs, open_session};
+use crate::recipes::ServerArgs;
 
 /// Arguments of `quorate bench lock`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   quorate bench lock --waiters 500 --server zk1:2181")]
+#[command(mut_args = super::accept_units)]
 pub struct LockArgs {
     /// Number of clients that wait while one holds the lock. Each has a session of its own.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     waiters: u16,
-    /// Duration of the measurement, in seconds. A warm-up of the same length comes before it.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    /// Duration of the measurement, such as 30s or 2m. A warm-up of the same length comes before it.
+    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     duration: u64,
     #[command(flatten)]
     server: ServerArgs,
@@ -28,11 +29,11 @@ pub struct LockArgs {
 
 /// Runs `quorate bench lock`. Each client releases the lock as soon as it has it, and requests it again.
 pub async fn run(args: &LockArgs) -> anyhow::Result<ExitCode> {
-    let (transport, mut sessions) = (args.server.transport.read()?, Vec::new());
+    let (endpoint, mut sessions) = (args.server.connection.resolve()?, Vec::new());
 
     // One session more than `--waiters`, for the holder.
     for _ in 0..=args.waiters {
-        sessions.push(open_session(&args.server, transport.clone()).await?);
+        sessions.push(args.server.open_session(&endpoint).await?);
     }
 
     // The first `--duration` is the warm-up. Only the hand-overs in the second one count.

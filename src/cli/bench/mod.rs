@@ -12,11 +12,14 @@ mod lock;
 mod run;
 mod storm;
 
+use std::error::Error as _;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use quorate_bench::LoadArgs;
+use clap::{Arg, Command};
+use quorate_bench::{LoadArgs, Targets};
 pub use quorate_client::connection;
+use quorate_client::diagnosis::open_or_diagnose;
 use tokio::runtime::Builder;
 
 use compare::CompareArgs;
@@ -24,8 +27,9 @@ use run::{Run, measure};
 use storm::StormArgs;
 
 use super::INTERRUPTED;
+use super::connection::{ConnectionArgs, Endpoint};
 use super::output::say;
-use super::transport::TransportArgs;
+use super::time::parse_duration;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -38,23 +42,23 @@ Examples:
 
 /// Arguments of `quorate bench`.
 #[derive(Clone, Debug, clap::Args)]
-#[command(args_conflicts_with_subcommands = true, after_help = EXAMPLES)]
+#[command(args_conflicts_with_subcommands = true, after_help = EXAMPLES, mut_args = accept_units)]
 pub struct BenchArgs {
     #[command(subcommand)]
     command: Option<BenchCommand>,
     #[command(flatten)]
     load: LoadArgs,
-    /// Duration of the load before the measurement, in seconds.
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(0..=86_400))]
+    /// Duration of the load before the measurement, such as 30s or 2m.
+    #[arg(long, value_name = "SECONDS", default_value_t = 1, value_parser = clap::value_parser!(u64).range(0..=86_400))]
     warm_up: u64,
-    /// Duration of the measurement, in seconds.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    /// Duration of the measurement, such as 30s or 2m.
+    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     duration: u64,
     /// Print one JSON object.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    transport: TransportArgs,
+    connection: ConnectionArgs,
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -65,6 +69,35 @@ enum BenchCommand {
     Lock(Box<lock::LockArgs>),
     /// Put servers through a storm, such as thousands of sessions that expire at once.
     Storm(Box<StormArgs>),
+}
+
+/// Lets an option in `SECONDS` take any duration. Its own parser still checks the range.
+fn accept_units(option: Arg) -> Arg {
+    if option.get_value_names().is_none_or(|names| names != ["SECONDS"]) {
+        return option;
+    }
+    let number = Arg::new("seconds").value_parser(option.get_value_parser().clone());
+    option.value_name("DURATION").value_parser(move |text: &str| {
+        let duration = parse_duration(text)?;
+        if duration.subsec_nanos() != 0 {
+            return Err("expected whole seconds".to_owned());
+        }
+        let range = Command::new("range").no_binary_name(true).arg(&number);
+        match range.try_get_matches_from([duration.as_secs().to_string()]) {
+            Ok(_) => Ok(duration.as_secs()),
+            Err(error) => Err(format!("{} seconds", error.source().unwrap_or(&error))),
+        }
+    })
+}
+
+/// Runs the first requests of a load. If no server opens a session, the error says why.
+async fn prepare<T>(
+    endpoint: &Endpoint,
+    first: impl AsyncFnOnce(Targets) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let targets =
+        Targets::new(endpoint.servers.clone(), endpoint.transport.clone(), endpoint.ensemble().auths);
+    open_or_diagnose(&endpoint.transport, &endpoint.servers.hosts(), first(targets), |_| {}).await
 }
 
 /// Runs `quorate bench`.

@@ -50,8 +50,9 @@ impl Signals {
 
 /// Creates nodes, runs the load for its time, and removes the nodes.
 pub async fn measure(args: &BenchArgs) -> anyhow::Result<Run> {
+    let endpoint = args.connection.resolve()?;
     let mut signals = Signals::listen()?;
-    let nodes = Load::nodes(&args.load, args.transport.read()?).await?;
+    let nodes = super::prepare(&endpoint, async |targets| Load::nodes(&args.load, targets).await).await?;
 
     let begun = tokio::select! {
         begun = Load::begin(&args.load, nodes.clone()) => Some(begun),

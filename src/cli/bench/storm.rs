@@ -10,8 +10,8 @@ use quorate_bench::Memory;
 use quorate_bench::storm::{SizeArgs, Storm, StormRun};
 
 use super::run::Signals;
+use crate::connection::ConnectionArgs;
 use crate::output::{Interrupted, say};
-use crate::transport::TransportArgs;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -23,13 +23,11 @@ A storm can stall the servers: do not aim it at an ensemble in production.";
 /// Arguments of `quorate bench storm`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
+#[command(mut_args = super::accept_units)]
 pub struct StormArgs {
     /// The storm to run.
     #[arg(value_enum)]
     storm: Storm,
-    /// Servers as `host:port,…[/chroot]`; sessions are distributed over them.
-    #[arg(long, default_value = "localhost:2181", value_name = "HOSTS")]
-    server: String,
     /// Processes of all servers, if they run on this machine: their memory is reported, too.
     #[arg(long, value_delimiter = ',', value_name = "PID,…")]
     pids: Vec<u32>,
@@ -39,7 +37,7 @@ pub struct StormArgs {
     #[command(flatten)]
     sizes: SizeArgs,
     #[command(flatten)]
-    transport: TransportArgs,
+    connection: ConnectionArgs,
 }
 
 /// Runs `quorate bench storm`.
@@ -53,8 +51,11 @@ pub async fn run(args: &StormArgs) -> anyhow::Result<ExitCode> {
         Memory::of(*pid).with_context(|| format!("--pids: {pid} is not a process on this machine"))?;
     }
 
+    let endpoint = args.connection.resolve()?;
     let mut signals = Signals::listen()?;
-    let run = StormRun::new(plan, &args.server, args.transport.read()?, args.pids.clone()).await?;
+    let run =
+        super::prepare(&endpoint, async |targets| StormRun::new(plan, targets, args.pids.clone()).await)
+            .await?;
     let measured = tokio::select! {
         measured = plan.within_time_limit(run.measure()) => measured,
         () = signals.recv() => {

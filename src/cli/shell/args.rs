@@ -1,7 +1,7 @@
 //! The arguments of `quorate shell`.
 //!
 //! Invariants:
-//! * all arguments after the first word belong to the shell command.
+//! * all arguments after the first word belong to the shell command, except long options that only the shell has.
 //!
 //! See also: running the shell (`shell`).
 
@@ -15,21 +15,21 @@ use zookeeper_client::{Client, Connector};
 use super::command_table::{COMMANDS, CommandSpec};
 use super::connection::{Connection, StdinUse};
 use super::screen::{ColorWhen, Screen};
+use crate::command_line::option_length;
 use crate::connect_string::ConnectString;
-use crate::members::AdminArgs;
-use crate::transport::TransportArgs;
-use quorate_client::transport::Transport;
+use crate::connection::{ConnectionArgs, ConnectionOptions};
+use crate::time::{parse_duration, parse_duration_ms};
 
 /// Arguments of `quorate shell`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = EXAMPLES, after_long_help = long_help())]
 pub struct ShellArgs {
-    /// Servers as `host:port,…[/chroot]`.
-    #[arg(long, default_value = "localhost:2181")]
-    pub server: String,
-    /// Requested session timeout, in ms.
-    #[arg(long, default_value_t = 30_000)]
-    pub timeout: u64,
+    /// Requested session timeout, such as 10s or 1m.
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
+    pub session_timeout: Duration,
+    /// The same as in zkCli, where a bare number is milliseconds.
+    #[arg(long, value_name = "MS", value_parser = parse_duration_ms, conflicts_with = "session_timeout")]
+    pub timeout: Option<Duration>,
     /// Also accept a read-only server, which is one without a leader.
     #[arg(short = 'r', long)]
     pub read_only: bool,
@@ -48,14 +48,10 @@ pub struct ShellArgs {
     /// A single command to run, as an alternative to -e.
     #[arg(value_name = "WORDS", trailing_var_arg = true, conflicts_with = "commands")]
     pub words: Vec<String>,
-    /// The admin ports, for owners and the past. A user in `--auth-file` also authenticates the session.
     #[command(flatten)]
-    pub admin: AdminArgs,
-    /// TLS and SASL.
-    #[command(flatten)]
-    pub transport: TransportArgs,
+    pub connection: ConnectionArgs,
     /// Read the TLS and SASL settings from this client configuration of zkCli, instead of the flags above.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["tls_ca", "sasl_user"], help_heading = "TLS and SASL")]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["tls_ca", "tls_cert", "sasl_user"], help_heading = "Connection")]
     pub client_configuration: Option<PathBuf>,
 }
 
@@ -64,7 +60,7 @@ Examples:
   quorate shell                                      interactive, with history and Tab completion
   quorate shell --server zk1:2181,zk2:2181/app       several servers, and a chroot
   quorate shell -e 'create /app x' -e 'get -s /app'
-  quorate shell ls -R /app
+  quorate ls -R /app                                 a single command needs no `shell`
   quorate shell du /                                 the largest subtrees
   quorate shell ls -lo /locks/job                    holder and waiters of a lock, with their addresses
   quorate shell set /app --file app.json
@@ -85,7 +81,7 @@ impl ShellArgs {
     /// Returns the options of the shell's sessions.
     pub fn connector(&self) -> Connector {
         let connector = Client::connector()
-            .with_session_timeout(Duration::from_millis(self.timeout))
+            .with_session_timeout(self.timeout.unwrap_or(self.session_timeout))
             .with_readonly(self.read_only);
         // By default, the client library tries all servers until the session timeout.
         if self.wait { connector } else { connector.with_fail_eagerly() }
@@ -98,19 +94,63 @@ impl ShellArgs {
         screen: Screen,
         stdin_use: StdinUse,
     ) -> anyhow::Result<Connection> {
-        let transport = match &self.client_configuration {
-            Some(file) => Transport::in_file(file)?,
-            None => self.transport.read()?,
+        let args = ConnectionArgs {
+            flags: ConnectionOptions {
+                client_configuration: self.client_configuration.clone(),
+                ..self.connection.flags.clone()
+            },
+            ..self.connection.clone()
         };
-        Connection::new(
-            ConnectString::parse(&self.server)?,
-            transport,
-            self.admin.clone(),
-            connector,
-            screen,
-            stdin_use,
-        )
+        let endpoint = args.resolve()?;
+        if stdin_use != StdinUse::Data {
+            screen.greet(&format!("Connecting to {endpoint}"));
+        }
+        Ok(Connection::new(args, endpoint, connector, screen, stdin_use))
     }
+}
+
+fn definition() -> clap::Command {
+    ShellArgs::augment_args(clap::Command::new("shell"))
+}
+
+/// Returns whether the word at `at` of a command can be an option that the command lacks: it is neither one of its
+/// options, nor the value of one, nor data after `--`.
+fn is_foreign_option(words: &[OsString], at: usize) -> bool {
+    let Some(form) = COMMANDS.iter().find(|form| words[0] == form.name) else { return false };
+    let own = |word: &OsString| form.option(word.to_str()?.split('=').next()?.strip_prefix('-')?);
+    let is_value =
+        own(&words[at - 1]).is_some_and(|option| option.takes_value() && words[at - 1] == option.dashed);
+    own(&words[at]).is_none() && !is_value && !words[..at].iter().any(|word| word == "--")
+}
+
+/// Returns whether the words of a command have `--help` or `-h` as an option.
+pub fn asks_for_help(words: &[OsString]) -> bool {
+    (1..words.len()).any(|at| (words[at] == "--help" || words[at] == "-h") && is_foreign_option(words, at))
+}
+
+/// Moves the shell's long options from among the words of a command to before them. zkCli refuses them there, so no valid
+/// command changes its meaning.
+pub fn lift_options(mut args: Vec<OsString>) -> Vec<OsString> {
+    if args.get(1).is_none_or(|command| command != "shell") {
+        return args;
+    }
+    let (shell, mut first) = (definition(), 2);
+    while let Some(length) = args.get(first).and_then(|word| option_length(&shell, word)) {
+        first += length;
+    }
+
+    let (mut words, mut at) = (args.split_off(first.min(args.len())), 1);
+    while at < words.len() {
+        let is_movable = words[at].as_encoded_bytes().starts_with(b"--") && is_foreign_option(&words, at);
+        match option_length(&shell, &words[at]) {
+            Some(length) if is_movable && at + length <= words.len() => {
+                args.extend(words.drain(at..at + length))
+            }
+            Some(_) | None => at += 1,
+        }
+    }
+    args.extend(words);
+    args
 }
 
 /// Translates zkCli's options with one dash, such as `-server`, and adds `--server` before a server that precedes a
@@ -132,15 +172,7 @@ pub fn translate_zkcli_options(args: Vec<OsString>) -> Vec<OsString> {
         _ => return args,
     }
 
-    // The value of an option must not be taken for the first word of a command.
-    let shell = ShellArgs::augment_args(clap::Command::new("shell"));
-    let with_value = shell.get_opts().filter(|option| option.get_action().takes_values());
-    let with_value = with_value.flat_map(|option| {
-        let (long, short) = (option.get_long(), option.get_short());
-        long.map(|name| format!("--{name}")).into_iter().chain(short.map(|name| format!("-{name}")))
-    });
-    let with_value: Vec<String> = with_value.collect();
-
+    let shell = definition();
     let mut adopted = Vec::new();
     let mut args = args.into_iter().peekable();
     adopted.extend(args.by_ref().take(2));
@@ -157,7 +189,8 @@ pub fn translate_zkcli_options(args: Vec<OsString>) -> Vec<OsString> {
             break;
         }
         names_server |= arg.to_string_lossy().starts_with("--server");
-        let takes_value = with_value.iter().any(|option| arg == **option);
+        // The value of an option must not be taken for the first word of a command.
+        let takes_value = option_length(&shell, &arg) == Some(2);
         adopted.push(arg);
         adopted.extend(args.next_if(|_| takes_value));
     }

@@ -10,16 +10,16 @@ use std::time::Duration;
 use tokio::sync::watch;
 use zookeeper_client::{Client, Connector, SessionState};
 
-use super::output::CommandError;
 use super::screen::Screen;
 use super::watches::Watches;
-use super::zkcli_format::{Event, error_on};
+use super::zkcli_format::Event;
 use crate::connect_string::ConnectString;
-use crate::members::AdminArgs;
+use crate::connection::contexts::is_among;
+use crate::connection::{ConnectionArgs, Endpoint};
 use crate::subtree::Ensemble;
 use quorate_admin::inspection::Members;
 use quorate_client::session_tunnel::SessionTunnel;
-use quorate_client::transport::{Transport, close};
+use quorate_client::transport::close;
 
 /// How long an interactive command waits for the session to reconnect: longer than an election takes.
 const RECONNECT_WAIT: Duration = Duration::from_secs(5);
@@ -35,21 +35,19 @@ pub enum StdinUse {
 
 /// The shell's connection to an ensemble.
 pub struct Connection {
-    /// The servers, and the chroot.
-    pub servers: ConnectString,
-    pub transport: Transport,
-    admin: AdminArgs,
-    /// The user in `--auth-file`, as whom every session authenticates; empty without one.
-    login: Vec<(String, Vec<u8>)>,
+    /// The ensemble of the current session.
+    pub endpoint: Endpoint,
+    /// The ensemble with which the shell began, and the flags that led to it.
+    first: (Endpoint, ConnectionArgs),
     pub stdin_use: StdinUse,
     /// The options of new sessions.
     connector: Connector,
     pub screen: Screen,
     /// The client of the current session, which may have ended; `None` without one.
     pub current: watch::Sender<Option<Client>>,
-    /// The TLS tunnel of the current session; `None` without TLS.
+    /// The tunnel of the current session.
     tunnel: Option<SessionTunnel>,
-    /// Schemes and credentials of the session: the login, and those from `addauth`.
+    /// Schemes and credentials of the session: that of `--auth-file`, and those from `addauth`.
     pub auths: Vec<(String, Vec<u8>)>,
     /// The watches of the session; `None` without one.
     pub watches: Option<Watches>,
@@ -58,60 +56,44 @@ pub struct Connection {
 impl Connection {
     /// Creates a connection without a session.
     pub fn new(
-        servers: ConnectString,
-        transport: Transport,
-        admin: AdminArgs,
+        args: ConnectionArgs,
+        endpoint: Endpoint,
         connector: Connector,
         screen: Screen,
         stdin_use: StdinUse,
-    ) -> anyhow::Result<Connection> {
-        let login = Ensemble::of(&servers, &admin.members(&servers.addresses, &transport)?).auths;
-        let (auths, (current, tunnel, watches)) = (login.clone(), Default::default());
-        Ok(Connection {
-            servers,
-            transport,
-            admin,
-            login,
-            stdin_use,
-            connector,
-            screen,
-            current,
-            tunnel,
-            auths,
-            watches,
-        })
+    ) -> Connection {
+        let (auths, (current, tunnel, watches)) = (endpoint.ensemble().auths, Default::default());
+        let first = (endpoint.clone(), args);
+        Connection { endpoint, first, stdin_use, connector, screen, current, tunnel, auths, watches }
     }
 
     /// Returns the ensemble with the session's credentials, for commands that open sessions of their own.
     pub fn ensemble(&self) -> Ensemble {
-        Ensemble {
-            servers: self.servers.clone(),
-            transport: self.transport.clone(),
-            auths: self.auths.clone(),
-        }
+        Ensemble { auths: self.auths.clone(), ..self.endpoint.ensemble() }
     }
 
     /// Returns the admin ports of the ensemble.
     pub fn members(&self) -> anyhow::Result<Members> {
-        self.admin.members(&self.servers.addresses, &self.transport)
+        Ok(self.endpoint.members())
     }
 
-    /// Opens a session, after closing the current one.
-    pub async fn open(&mut self) -> Result<(), CommandError> {
-        self.close().await;
-        let opened = self.transport.open(self.connector.clone(), &self.servers.hosts().join(",")).await;
-        let (client, tunnel) = opened.map_err(error_on("/"))?;
-        self.tunnel = tunnel;
-        for (scheme, auth) in &self.login {
-            client.auth(scheme, auth).await.map_err(error_on("/"))?;
+    /// Returns the endpoint for servers that a command names. Those of another ensemble get nothing of a context.
+    pub fn endpoint_at(&self, servers: ConnectString) -> anyhow::Result<Endpoint> {
+        let (first, args) = &self.first;
+        if is_among(&servers, &first.servers) {
+            Ok(Endpoint { servers, ..first.clone() })
+        } else if first.context.is_some() {
+            args.resolve_other(servers)
+        } else {
+            Ok(Endpoint { servers, admin: args.flags.admin.clone(), forwarded: None, ..first.clone() })
         }
+    }
 
-        let client = match self.servers.chroot.as_str() {
-            "" => client,
-            chroot => {
-                client.chroot(chroot).map_err(|_| format!("the chroot {chroot} is not a valid path"))?
-            }
-        };
+    /// Opens a session, after closing the current one. The errors are those of `Endpoint::connect`.
+    pub async fn open(&mut self) -> anyhow::Result<()> {
+        self.close().await;
+        let (client, tunnel) = self.endpoint.connect(self.connector.clone()).await?;
+        self.tunnel = tunnel;
         self.watches = Some(Watches::new(&client, self.screen.clone()));
         self.current.send_replace(Some(client));
         Ok(())
@@ -119,7 +101,7 @@ impl Connection {
 
     /// Closes the session, and waits until the server has confirmed it. Returns whether there was one.
     pub async fn close(&mut self) -> bool {
-        self.auths.clone_from(&self.login);
+        self.auths = self.endpoint.ensemble().auths;
         self.watches = None;
         let Some(client) = self.current.send_replace(None) else { return false };
         let was_alive = !client.state().is_terminated();

@@ -18,6 +18,7 @@ pub mod edit;
 pub mod execute;
 pub mod help;
 pub mod hints;
+pub mod interrupt;
 pub mod listing;
 pub mod location;
 pub mod long_list;
@@ -29,6 +30,7 @@ pub mod quota;
 pub mod reconfig;
 pub mod screen;
 pub mod session;
+pub mod shortcuts;
 pub mod subtree;
 pub mod terminal;
 pub mod transfer;
@@ -40,10 +42,12 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 
-pub use args::{ShellArgs, translate_zkcli_options};
+pub use args::{ShellArgs, asks_for_help, lift_options, translate_zkcli_options};
 
+use crate::connection::Endpoint;
 use command::{Input, ParsedCommand, split};
-use connection::StdinUse;
+use command_table::Verb;
+use connection::{Connection, StdinUse};
 use screen::{Audience, Screen};
 use session::Shell;
 
@@ -64,7 +68,7 @@ fn one_shot(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
     commands.push(args.words.clone());
     commands.retain(|words| !words.is_empty());
 
-    let (mut connector, mut needs_session) = (args.connector(), false);
+    let (mut connector, mut needs_session, mut needs_ensemble) = (args.connector(), false, false);
     if let [words] = &commands[..]
         && words[0] == "help"
         && screen.reader() == Audience::Human
@@ -78,6 +82,7 @@ fn one_shot(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
         match ParsedCommand::parse(words, Input::Script) {
             Ok(command) => {
                 needs_session |= !command.is_local();
+                needs_ensemble |= uses_connection_options(&command);
                 if command.makes_ephemeral() {
                     // The session and its ephemeral nodes stay until the session times out.
                     connector = connector.with_detached();
@@ -87,7 +92,12 @@ fn one_shot(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
         }
     }
 
-    let mut shell = Shell::new(args.connection(connector, screen, StdinUse::Data)?, Input::Script)?;
+    let connection = if needs_ensemble {
+        args.connection(connector, screen, StdinUse::Data)?
+    } else {
+        Connection::new(args.connection.clone(), Endpoint::default(), connector, screen, StdinUse::Data)
+    };
+    let mut shell = Shell::new(connection, Input::Script)?;
     if needs_session && let Err(code) = shell.begin() {
         return Ok(code);
     }
@@ -100,8 +110,21 @@ fn one_shot(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
     Ok(shell.close())
 }
 
+/// Returns false for a command that needs no ensemble, or whose operands are all files or name their own context.
+fn uses_connection_options(command: &ParsedCommand) -> bool {
+    let uses = |at| {
+        command.word(at).is_empty() || ["/", "zk://"].iter().any(|start| command.word(at).starts_with(start))
+    };
+    match command.form.verb {
+        Verb::Digest => false,
+        Verb::Export => uses(0),
+        Verb::Import => uses(1),
+        Verb::Copy | Verb::Diff => uses(0) || uses(1),
+        _ => true,
+    }
+}
+
 fn pipe(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
-    screen.greet(&format!("Connecting to {}", args.server));
     let mut shell = Shell::new(args.connection(args.connector(), screen, StdinUse::Script)?, Input::Script)?;
     if let Err(code) = shell.begin() {
         return Ok(code);

@@ -38,7 +38,7 @@ impl Connection {
     /// Returns whether the data of a node is null, in the version written by the txn `mzxid`.
     pub async fn is_null(&self, path: &str, mzxid: i64) -> anyhow::Result<bool> {
         let mut session = self.open_short_session().await?;
-        let path = format!("{}{path}", self.servers.chroot);
+        let path = format!("{}{path}", self.endpoint.servers.chroot);
         // This session's server may be behind that of the shell's session.
         ask(&mut session, Op::Sync, |body| body.string(&path)).await?.map_err(refused)?;
         let answer = ask(&mut session, Op::GetData, |body| body.string(&path).bool(false)).await?;
@@ -57,7 +57,9 @@ impl Connection {
         node: &NullNode<'_>,
     ) -> anyhow::Result<Result<String, i32>> {
         let made = ask(&mut session, node.op, |body| {
-            body.string(&format!("{}{}", self.servers.chroot, node.path)).buffer(None).count(node.acl.len());
+            body.string(&format!("{}{}", self.endpoint.servers.chroot, node.path))
+                .buffer(None)
+                .count(node.acl.len());
             for entry in node.acl {
                 let bits = super::zkcli_format::bits(entry.permission());
                 body.i32(bits).string(entry.scheme()).string(entry.id());
@@ -78,13 +80,13 @@ impl Connection {
 
         // The result is known already. If closing fails, the session just expires.
         let _ = session.close().await;
-        Ok(made.map(|path| path[self.servers.chroot.len()..].to_owned()))
+        Ok(made.map(|path| path[self.endpoint.servers.chroot.len()..].to_owned()))
     }
 
     /// Opens a session on the first server that accepts one.
     pub async fn open_short_session(&self) -> anyhow::Result<ShortSession> {
         let mut last = anyhow!("no server given");
-        for server in self.servers.hosts() {
+        for server in self.endpoint.servers.hosts() {
             match tokio::time::timeout(WAIT, self.open_on(&server)).await {
                 Ok(Ok(session)) => return Ok(session),
                 Ok(Err(error)) => last = error,
@@ -95,7 +97,7 @@ impl Connection {
     }
 
     async fn open_on(&self, server: &str) -> anyhow::Result<ShortSession> {
-        let mut session = ShortSession::open(server, &self.transport).await?;
+        let mut session = ShortSession::open(server, &self.endpoint.transport).await?;
         for (scheme, auth) in &self.auths {
             let answer = ask(&mut session, Op::Auth, |body| body.i32(0).string(scheme).buffer(Some(auth)));
             answer.await?.map_err(refused)?;

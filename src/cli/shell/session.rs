@@ -24,7 +24,7 @@ use super::screen::Audience;
 use super::transfer::Transfer;
 use super::zkcli_format::{self, Event};
 use crate::connect_string::ConnectString;
-use crate::status::diagnose;
+use quorate_client::diagnosis::Diagnosis;
 use quorate_core::tree::acl::digest_id;
 
 /// Number of commands that `history` shows, as in zkCli.
@@ -51,41 +51,48 @@ impl Shell {
 
     /// Opens the first session. On failure, prints the reason and returns the exit code.
     pub fn begin(&mut self) -> Result<(), u8> {
-        self.connect().map_err(|failure| {
-            let Connection { servers, transport, screen, .. } = &self.connection;
-            let code = screen.print_error(&failure);
-            // Any other code is a server's own reply, such as that to a wrong password.
-            let is_unreachable = failure.code.as_deref().is_none_or(|code| code == "ConnectionLoss");
-            // Scripts get only zkCli's output, unless they use the TLS flags, which zkCli does not have.
-            if is_unreachable && (screen.reader() == Audience::Human || transport.has_tls()) {
-                screen.note(&diagnose::why_unreachable(servers, transport));
-            }
-            code
-        })
+        let Err(error) = self.runtime.block_on(self.connection.open()) else { return Ok(()) };
+        let Connection { endpoint, screen, .. } = &self.connection;
+        let failure = self.to_zkcli_error(&error);
+        let code = screen.print_error(&failure);
+
+        // If a server is merely down, scripts get only zkCli's output, unless they use options that zkCli lacks.
+        let is_wanted =
+            screen.reader() == Audience::Human || endpoint.transport.has_tls() || endpoint.context.is_some();
+        if let Some(diagnosis) = error.downcast_ref::<Diagnosis>()
+            && failure.code.as_deref() != Some("AuthFailed")
+            && (is_wanted || diagnosis.is_permanent())
+        {
+            screen.note(&diagnosis.to_string());
+        }
+        Err(code)
     }
 
-    fn connect(&mut self) -> Result<(), CommandError> {
-        let opened = self.runtime.block_on(self.connection.open());
-        opened.map_err(|failure| {
-            if failure.code.as_deref() != Some("AuthFailed") {
-                return failure;
-            }
-            let reason = match self.connection.transport.exchange() {
-                Some(_) => "wrong user or password",
-                None => "the server requires a user, see --sasl-user",
-            };
-            CommandError { message: format!("{}\n{reason}", failure.message), ..failure }
-        })
+    /// Converts the error of a session that could not be opened.
+    fn to_zkcli_error(&self, error: &anyhow::Error) -> CommandError {
+        let failure = zkcli_format::error(error.downcast_ref().unwrap_or(&Error::ConnectionLoss), "/");
+        if failure.code.as_deref() != Some("AuthFailed") {
+            return failure;
+        }
+        let reason = match self.connection.endpoint.transport.exchange() {
+            Some(_) => "wrong user or password",
+            None => "the server requires a user, see --sasl-user",
+        };
+        CommandError { message: format!("{}\n{reason}", failure.message), ..failure }
     }
 
     /// Returns zkCli's prompt.
     pub fn prompt(&self) -> String {
         let state = prompt_state(self.connection.client().as_ref());
-        format!("[zk: {}({state}) {}] ", self.connection.servers, self.lines.len())
+        let endpoint = &self.connection.endpoint;
+        let name = endpoint.context.clone().unwrap_or_else(|| endpoint.to_string());
+        format!("[zk: {name}({state}) {}] ", self.lines.len())
     }
 
     /// Executes a line of input. Breaks if the line leaves the shell.
     pub fn line(&mut self, line: &str) -> ControlFlow<()> {
+        // Editors on Windows begin a script with a byte order mark.
+        let line = line.trim_start_matches('\u{feff}');
         let words = split(line);
         if words.is_empty() {
             return ControlFlow::Continue(());
@@ -133,7 +140,7 @@ impl Shell {
         };
 
         // Events that arrived before the reply are shown before it, as the server sent them.
-        let Connection { servers, transport, screen, watches, .. } = &self.connection;
+        let Connection { endpoint, screen, watches, .. } = &self.connection;
         if let Some(watches) = watches {
             watches.flush();
         }
@@ -143,9 +150,14 @@ impl Shell {
 
         let code = screen.show(&outcome);
         if screen.reader() == Audience::Human
-            && let Some(hint) = hints::hint_for_error(&command, &outcome, (servers, transport))
+            && let Some(hint) =
+                hints::hint_for_error(&command, &outcome, (&endpoint.servers, &endpoint.transport))
         {
             screen.print_hint(&hint);
+        }
+        if self.input == Input::Script && outcome.as_ref().is_err_and(CommandError::is_interrupted) {
+            self.code = crate::INTERRUPTED;
+            return ControlFlow::Break(());
         }
         self.done(code)
     }
@@ -186,12 +198,10 @@ impl Shell {
 
     /// Executes the commands that do not use the session; `None` for the others.
     fn run_builtin(&mut self, command: &ParsedCommand) -> Option<Result<CommandOutput, CommandError>> {
-        let transfer = Transfer::new(command, &self.connection);
         match command.form.verb {
-            Verb::Copy => Some(self.runtime.block_on(transfer.copy()).map_err(Into::into)),
-            Verb::Diff => Some(self.runtime.block_on(transfer.diff()).map_err(Into::into)),
-            Verb::Export => Some(self.runtime.block_on(transfer.export()).map_err(Into::into)),
-            Verb::Import => Some(self.runtime.block_on(transfer.import()).map_err(Into::into)),
+            Verb::Copy | Verb::Diff | Verb::Export | Verb::Import => {
+                Some(Transfer::new(command, &self.connection).run(&self.runtime).map_err(Into::into))
+            }
             Verb::Close => Some(Ok(self.close_session())),
             Verb::Connect => Some(self.reconnect(command)),
             Verb::Digest => Some(Self::digest(command)),
@@ -212,12 +222,14 @@ impl Shell {
 
     fn reconnect(&mut self, command: &ParsedCommand) -> Result<CommandOutput, CommandError> {
         if !command.words.is_empty() {
-            self.connection.servers =
-                ConnectString::parse(command.word(0)).map_err(|error| error.to_string())?;
+            let servers = ConnectString::parse(command.word(0)).map_err(|error| error.to_string())?;
+            // If the rest fails, the next commands must not go to the previous ensemble.
+            self.runtime.block_on(self.connection.close());
+            self.connection.endpoint = self.connection.endpoint_at(servers)?;
         }
-        self.connect()?;
+        self.runtime.block_on(self.connection.open()).map_err(|error| self.to_zkcli_error(&error))?;
         self.connection.print_state();
-        Ok(CommandOutput::none().field("connected", self.connection.servers.to_string()))
+        Ok(CommandOutput::none().field("connected", self.connection.endpoint.servers.to_string()))
     }
 
     fn digest(command: &ParsedCommand) -> Result<CommandOutput, CommandError> {

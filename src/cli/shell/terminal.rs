@@ -35,8 +35,6 @@ const HISTORY_KEPT: usize = 1_000;
 
 /// Runs the shell until the end of input, and returns the exit code.
 pub fn run(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
-    screen.greet(&format!("Connecting to {}", args.server));
-
     let config = Config::builder()
         .max_history_size(HISTORY_KEPT)
         .context("cannot set the history size")?

@@ -14,9 +14,11 @@ use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use quorate_admin::inspection::{Grouping, SortKey, TrafficMeter, View};
 use serde_json::json;
 
-use crate::members::{MemberArgs, warn_of_silent};
-use crate::output::{printable_json, say};
+use crate::connection::ConnectionArgs;
+use crate::members::warn_of_silent;
+use crate::output::{printable_json, say, with_camel_case};
 use crate::runtime::call;
+use crate::time::parse_duration;
 use navigation::Page;
 
 /// Arguments of `quorate top`.
@@ -50,9 +52,9 @@ pub struct TopArgs {
     /// Only the clients of this user.
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// Seconds that each sample takes.
-    #[arg(long, value_name = "SECONDS", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=60))]
-    interval: u64,
+    /// Time that each sample takes, from 1s to 1m.
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = parse_interval)]
+    interval: Duration,
     /// Print one sample, and exit.
     #[arg(long)]
     once: bool,
@@ -60,14 +62,22 @@ pub struct TopArgs {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    members: MemberArgs,
+    connection: ConnectionArgs,
+}
+
+fn parse_interval(text: &str) -> Result<Duration, String> {
+    let allowed = Duration::from_secs(1)..=Duration::from_secs(60);
+    Some(parse_duration(text)?)
+        .filter(|interval| allowed.contains(interval))
+        .ok_or("expected 1s to 1m".to_owned())
 }
 
 /// Runs `quorate top`.
 pub fn run(args: &TopArgs) -> anyhow::Result<ExitCode> {
+    let endpoint = args.connection.resolve_admin()?;
     let view = View { by: args.by, sort: args.sort, client: args.client.clone(), user: args.user.clone() };
-    let page = Page { below: args.members.server_path(&args.path)?, view, selected: None };
-    let (mut meter, interval) = (TrafficMeter::new(args.members.read()?), Duration::from_secs(args.interval));
+    let page = Page { below: endpoint.server_path(&args.path)?, view, selected: None };
+    let (mut meter, interval) = (TrafficMeter::new(endpoint.members()), args.interval);
 
     // The live table needs a terminal for both its keys and its screen. Otherwise one table follows the other.
     if !args.once && !args.json && io::stdin().is_terminal() && io::stdout().is_terminal() {
@@ -81,7 +91,7 @@ pub fn run(args: &TopArgs) -> anyhow::Result<ExitCode> {
                 let (rows, slowest) = (traffic.rows(&page.view), traffic.slowest(&page.view));
                 let Page { below, view: View { by, .. }, .. } = &page;
                 let sample = json!({"below": below, "by": by, "rows": rows, "slowest": slowest, "silent": traffic.silent});
-                say!("{}", printable_json(&sample.to_string()))?;
+                say!("{}", printable_json(&with_camel_case(sample).to_string()))?;
             } else {
                 warn_of_silent(&traffic.silent);
                 say!("{}", frame::report(&traffic, &page))?;

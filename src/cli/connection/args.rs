@@ -1,0 +1,156 @@
+//! The connection flags of a command, and their precedence over variables and contexts.
+
+use anyhow::ensure;
+use clap::builder::NonEmptyStringValueParser;
+use clap::error::ErrorKind;
+use quorate_admin::admin_address::Admin;
+
+use super::contexts::{Context, ContextFile, NO_CONTEXT, is_among};
+use super::options::{HEADING, parse_variable};
+use super::{ConnectionOptions, Endpoint};
+use crate::connect_string::ConnectString;
+
+/// The ports that a command uses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PortUse {
+    Sessions,
+    AdminOnly,
+}
+
+/// The connection flags. Variables are not read by clap, so they neither conflict with flags nor disturb offline
+/// commands.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct ConnectionArgs {
+    /// Take the options below from this context, or from `none` [env: QUORATE_CONTEXT] [default: that of `quorate
+    /// context use`].
+    #[arg(long, value_name = "NAME", help_heading = HEADING, overrides_with = "context")]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub context: Option<String>,
+    /// For the kubectl plugin: the name of the ensemble behind --server. Variables and contexts do not apply.
+    #[arg(long, value_name = "NAME", help_heading = HEADING, hide = true)]
+    pub forwarded: Option<String>,
+    #[command(flatten)]
+    pub flags: ConnectionOptions,
+}
+
+impl ConnectionArgs {
+    /// Combines flags, variables and the context, and reads the files that they name. It may prompt for a password, and
+    /// exits after a usage error.
+    pub fn resolve(&self) -> anyhow::Result<Endpoint> {
+        self.resolve_for(PortUse::Sessions)
+    }
+
+    /// The same for a command without a session, for which a list of admin ports is enough to name another ensemble.
+    pub fn resolve_admin(&self) -> anyhow::Result<Endpoint> {
+        self.resolve_for(PortUse::AdminOnly)
+    }
+
+    fn resolve_for(&self, ports: PortUse) -> anyhow::Result<Endpoint> {
+        if self.forwarded.is_some() {
+            return Ok(Endpoint { forwarded: self.forwarded.clone(), ..open_without_context(&self.flags)? });
+        }
+        match self.context.as_deref() {
+            Some(NO_CONTEXT) => open_without_context(&self.with_variables()?),
+            Some(name) => self.open_named(name),
+            None => open_current(self.with_variables()?, ports),
+        }
+    }
+
+    /// Returns another ensemble than that of the flags, with the credentials of flags and variables only.
+    pub fn resolve_other(&self, servers: ConnectString) -> anyhow::Result<Endpoint> {
+        let options = ConnectionOptions { server: Some(servers), admin: None, ..self.flags.clone() };
+        let options = options.or(ConnectionOptions::credentials_in_environment());
+        options.check(None)?;
+        options.apply(Endpoint::default())
+    }
+
+    fn with_variables(&self) -> anyhow::Result<ConnectionOptions> {
+        let mut options = self.flags.clone().or(ConnectionOptions::credentials_in_environment());
+        match (&options.server, parse_variable("QUORATE_SERVER")) {
+            (None, servers) => options.server = servers?,
+            (Some(_), Ok(None)) => {}
+            (Some(flag), Ok(Some(servers))) if is_among(flag, &servers) => {}
+            // `QUORATE_ADMIN` is of another ensemble, whose past `undo` must not write into this one.
+            (Some(_), _) => return Ok(options),
+        }
+        if options.admin.is_none() {
+            options.admin = parse_variable("QUORATE_ADMIN")?;
+        }
+        Ok(options)
+    }
+
+    /// Opens the context of `--context`. That is a flag, so no variable redirects it.
+    fn open_named(&self, name: &str) -> anyhow::Result<Endpoint> {
+        let context = ContextFile::read()?.find(name)?;
+        if let Some(servers) = &self.flags.server {
+            ensure!(
+                context.has_servers(servers),
+                "--server {servers} is not of context {name}; omit one of them"
+            );
+        }
+        if let Some(admin) = &self.flags.admin {
+            ensure!(
+                context.may_have_admin(admin),
+                "--admin {admin} is not of context {name}; omit one of them"
+            );
+        }
+
+        // Beside a `QUORATE_SERVER` of another ensemble, the other variables are for that one, too.
+        let exported = parse_variable::<ConnectString>("QUORATE_SERVER");
+        let mut options = self.flags.clone();
+        if exported.is_ok_and(|servers| servers.is_none_or(|servers| context.has_servers(&servers))) {
+            options = options.or(ConnectionOptions::credentials_in_environment());
+        }
+        context.open(name, options)
+    }
+}
+
+/// Opens the current context, unless the options name another ensemble.
+fn open_current(options: ConnectionOptions, ports: PortUse) -> anyhow::Result<Endpoint> {
+    let names_ensemble = options.server.is_some()
+        || ports == PortUse::AdminOnly && matches!(options.admin, Some(Admin::At(_)));
+    let (name, context) = match current_context() {
+        Ok(Some(current)) => current,
+        Ok(None) => return open_without_context(&options),
+        // A damaged file must not stop a command that names its ensemble.
+        Err(error) if names_ensemble => {
+            eprintln!("quorate: continuing without a context: {error:#}");
+            return open_without_context(&options);
+        }
+        Err(error) => return Err(error),
+    };
+
+    let is_own = match &options.server {
+        Some(servers) => {
+            context.has_servers(servers) && options.admin.iter().all(|admin| context.may_have_admin(admin))
+        }
+        None => options.admin.iter().all(|admin| context.has_admin(admin)),
+    };
+    if is_own {
+        return context.open(&name, options);
+    }
+
+    // The context's servers would mix two ensembles in one command, and localhost may be a third.
+    ensure!(
+        names_ensemble,
+        "the admin address is not that of the current context, {name}; add --server or --context"
+    );
+    open_without_context(&options)
+}
+
+fn current_context() -> anyhow::Result<Option<(String, Context)>> {
+    let exported = parse_variable::<String>("QUORATE_CONTEXT")?;
+    if exported.as_deref() == Some(NO_CONTEXT) {
+        return Ok(None);
+    }
+    let file = ContextFile::read()?;
+    let Some(name) = file.selected() else { return Ok(None) };
+    file.find(&name).map(|context| Some((name, context)))
+}
+
+fn open_without_context(options: &ConnectionOptions) -> anyhow::Result<Endpoint> {
+    if let Err(error) = options.check(None) {
+        clap::Error::raw(ErrorKind::MissingRequiredArgument, format!("{error}\n")).exit();
+    }
+    options.apply(Endpoint::default())
+}

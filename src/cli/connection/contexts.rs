@@ -1,0 +1,170 @@
+//! Named sets of connection options, and their file.
+//!
+//! Invariants:
+//! * the file has paths of secrets, never secrets;
+//! * a reader sees the old file or the new one, and concurrent changes are all kept.
+//!
+//! See also: `quorate context` (`context`).
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail, ensure};
+use quorate_admin::admin_address::Admin;
+use serde::{Deserialize, Serialize};
+
+use super::kubernetes::{self, KubernetesTarget};
+use super::options::variable;
+use super::{ConnectionOptions, Endpoint};
+use crate::connect_string::ConnectString;
+
+/// The name that selects no context.
+pub const NO_CONTEXT: &str = "none";
+
+/// An ensemble, and the options for it.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct Context {
+    /// An ensemble on Kubernetes, in place of the option `server`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kubernetes: Option<KubernetesTarget>,
+    #[serde(flatten)]
+    pub options: ConnectionOptions,
+}
+
+/// Returns whether `all` has each address of `some`, whatever their chroots.
+pub fn is_among(some: &ConnectString, all: &ConnectString) -> bool {
+    some.addresses.iter().all(|address| all.addresses.contains(address))
+}
+
+impl Context {
+    pub(super) fn has_servers(&self, servers: &ConnectString) -> bool {
+        self.options.server.as_ref().is_some_and(|own| is_among(servers, own))
+    }
+
+    /// Returns whether these admin ports are certainly the context's: in its list, or found through its servers.
+    pub(super) fn has_admin(&self, admin: &Admin) -> bool {
+        match (admin, &self.options.admin) {
+            (Admin::OnHosts(..), _) => self.options.server.is_some() || *admin == Admin::NONE,
+            (Admin::At(ports), Some(Admin::At(own))) => {
+                ports.iter().all(|port| own.iter().any(|own| own.address == port.address))
+            }
+            (Admin::At(_), Some(Admin::OnHosts(..)) | None) => false,
+        }
+    }
+
+    /// Like `has_admin`, but accepts any port on the hosts of the servers, although other ensembles may run there.
+    pub(super) fn may_have_admin(&self, admin: &Admin) -> bool {
+        let is_own = |host: &str| {
+            self.options.server.iter().flat_map(|own| &own.addresses).any(|own| own.host == host)
+        };
+        self.has_admin(admin)
+            || matches!(admin, Admin::At(ports) if ports.iter().all(|port| is_own(&port.address.host)))
+    }
+
+    /// Returns the ensemble, with `overrides` in place of the context's own options.
+    pub(super) fn open(self, name: &str, overrides: ConnectionOptions) -> anyhow::Result<Endpoint> {
+        let open = || {
+            ensure!(
+                self.kubernetes.is_some() != self.options.server.is_some(),
+                "it needs either `server` or `kubernetes`"
+            );
+            let options = overrides.or(self.options);
+            options.check(self.kubernetes.as_ref())?;
+            match &self.kubernetes {
+                Some(target) => kubernetes::open(target, &options),
+                None => options.apply(Endpoint::default()),
+            }
+        };
+        let endpoint = open().with_context(|| format!("cannot use context {name}"))?;
+        let forwarded = self.kubernetes.as_ref().map(ToString::to_string);
+        Ok(Endpoint { context: Some(name.to_owned()), forwarded, ..endpoint })
+    }
+}
+
+/// All contexts of a user.
+#[derive(Debug, Default, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ContextFile {
+    /// The choice of `quorate context use`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub current: Option<String>,
+    pub contexts: BTreeMap<String, Context>,
+}
+
+impl ContextFile {
+    /// Returns the absolute path of the file; `None` without a home directory.
+    fn path() -> Option<PathBuf> {
+        let directory = |name| variable(name).map(PathBuf::from).filter(|path| path.is_absolute());
+        let path = variable("QUORATE_CONTEXTS_FILE").map(PathBuf::from).or_else(|| {
+            let settings =
+                directory("XDG_CONFIG_HOME").or_else(|| Some(directory("HOME")?.join(".config")))?;
+            Some(settings.join("quorate/contexts.json"))
+        })?;
+        // A change replaces the target of a link, not the link.
+        fs::canonicalize(&path).or_else(|_| std::path::absolute(&path)).ok()
+    }
+
+    /// Reads the file. There are no contexts if it is missing, or in the closed home of another user, as after `su`.
+    pub fn read() -> anyhow::Result<ContextFile> {
+        let Some(path) = Self::path().filter(|path| path.exists()) else { return Ok(ContextFile::default()) };
+        let read = || match fs::read_to_string(&path)?.trim_start_matches('\u{feff}').trim_end() {
+            "" => anyhow::Ok(ContextFile::default()),
+            text => Ok(serde_json::from_str(text)?),
+        };
+        let mut file = read().with_context(|| format!("cannot read {}", path.display()))?;
+
+        // A relative path, written by hand, must not depend on where a command runs.
+        for secret in file.contexts.values_mut().flat_map(|context| context.options.files_mut()) {
+            *secret = path.with_file_name(&*secret);
+        }
+        Ok(file)
+    }
+
+    /// Changes the file, unless `change` fails.
+    pub fn update(change: impl FnOnce(&mut ContextFile) -> anyhow::Result<()>) -> anyhow::Result<()> {
+        let path = Self::path().context("no place for contexts; set HOME or QUORATE_CONTEXTS_FILE")?;
+        let failure = || format!("cannot write {}", path.display());
+        ensure!(path.is_file() || !path.exists(), "{}: not a regular file", failure());
+
+        // The lock has a file of its own, since the other one is replaced.
+        let directory = path.parent().with_context(failure)?;
+        fs::create_dir_all(directory).with_context(failure)?;
+        let mut lock = path.clone().into_os_string();
+        lock.push(".lock");
+        let lock = File::options().create(true).append(true).open(lock).with_context(failure)?;
+        lock.lock().with_context(failure)?;
+
+        let mut file = Self::read()?;
+        change(&mut file)?;
+        file.write(directory, &path).with_context(failure)
+    }
+
+    fn write(&self, directory: &Path, path: &Path) -> anyhow::Result<()> {
+        let mut new = tempfile::NamedTempFile::new_in(directory)?;
+        writeln!(new, "{}", serde_json::to_string_pretty(self)?)?;
+        if let Ok(old) = fs::metadata(path) {
+            new.as_file().set_permissions(old.permissions())?;
+        }
+        new.as_file().sync_all()?;
+        new.persist(path)?;
+        Ok(File::open(directory)?.sync_all()?)
+    }
+
+    /// Returns the name of the context for commands without `--context`.
+    pub fn selected(&self) -> Option<String> {
+        let exported = variable("QUORATE_CONTEXT").map(|name| name.to_string_lossy().into_owned());
+        exported.or_else(|| self.current.clone()).filter(|name| name != NO_CONTEXT)
+    }
+
+    pub fn find(&self, name: &str) -> anyhow::Result<Context> {
+        let names: Vec<&str> = self.contexts.keys().map(String::as_str).collect();
+        match self.contexts.get(name) {
+            Some(context) => Ok(context.clone()),
+            None if names.is_empty() => bail!("no context named {name:?}; see `quorate context add --help`"),
+            None => bail!("no context named {name:?}; there are: {}", names.join(", ")),
+        }
+    }
+}
