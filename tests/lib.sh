@@ -3,6 +3,10 @@
 # call from two processes.
 tools_home=${XDG_CACHE_HOME:-$HOME/.cache}/quorate-tools
 
+# A developer's contexts and variables must not lead a test to a real ensemble.
+unset QUORATE_{CONTEXT,SERVER,ADMIN,AUTH_FILE,TLS_CA,TLS_CERT,TLS_KEY,SASL_USER,SASL_PASSWORD_FILE}
+export QUORATE_CONTEXTS_FILE=/dev/null
+
 # skip REASON: ends a script that cannot run on this machine. `tests/run` counts the status 77 as skipped.
 skip() { echo "skipped: $*" >&2; exit 77; }
 

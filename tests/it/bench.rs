@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 
 use crate::testkit::client::{Client, query};
 use crate::testkit::ensemble::{Member, spawn_members};
-use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, signal};
+use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, isolated, signal};
 
 #[test]
 fn single_writer_benchmark_runs_without_zookeeper() {
@@ -34,7 +34,7 @@ fn single_writer_benchmark_runs_without_zookeeper() {
 }
 
 fn compare_writer(dir: &Dir, more: &str) -> Command {
-    let mut command = Command::new(PROGRAM);
+    let mut command = isolated(PROGRAM);
     command.args("bench compare --only writer --rounds 1 --json".split(' ')).args(more.split(' '));
     command.arg("--data").arg(dir.path("bench"));
     command
@@ -65,20 +65,20 @@ fn comparison_refuses_conditions_that_it_cannot_create() {
     refuses(compare_writer(&dir, "--sync-ms 2").env("PATH", dir.path("none")), "need a C compiler");
 
     // The loader splits the path at the space, so the server runs without the library, as a static one does.
-    let mut command = Command::new(PROGRAM);
+    let mut command = isolated(PROGRAM);
     command.args("bench compare --only writer --sync-ms 2 --data".split(' ')).arg(dir.path("a b"));
     refuses(&mut command, "has not loaded the library");
 }
 
 /// Returns the nodes below the root, as the shell lists them.
 fn nodes(server: &str) -> String {
-    let mut command = Command::new(PROGRAM);
+    let mut command = isolated(PROGRAM);
     let output = command.args(["shell", "--server", server, "ls", "/"]).output().unwrap();
     String::from_utf8(output.stdout).unwrap()
 }
 
 fn bench(server: &str, more: &str) -> Command {
-    let mut command = Command::new(PROGRAM);
+    let mut command = isolated(PROGRAM);
     command.args([
         "bench",
         "--server",
@@ -141,7 +141,7 @@ fn default_load_fits_default_limits_and_larger_load_names_the_limit() {
     let mut server = Server::start(&dir, &config, &["maxClientCnxns=60 reached"]);
     let host = format!("127.0.0.1:{port}");
     let run = |more: &[&str]| {
-        let mut command = Command::new(PROGRAM);
+        let mut command = isolated(PROGRAM);
         command.args(["bench", "--server", &host, "--warm-up", "0", "--duration", "1"]).args(more);
         ProgramOutput::new(command.output().unwrap())
     };

@@ -4,11 +4,11 @@ use std::process::{Command, Stdio};
 
 use crate::testkit::client::Client;
 use crate::testkit::files::Peer;
-use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, command, free_port};
+use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, command, free_port, isolated};
 
 /// Returns a command of the program with only these variables, and with directories and ports for a test.
 fn container(dir: &Dir, variables: &[(&str, String)], arguments: &str) -> Command {
-    let mut command = Command::new(PROGRAM);
+    let mut command = isolated(PROGRAM);
     command.args(arguments.split(' ')).env_clear().envs(variables.iter().cloned());
     command.envs([("ZOO_DATA_DIR", dir.path("data")), ("ZOO_DATA_LOG_DIR", dir.path("data"))]);
     command

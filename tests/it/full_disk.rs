@@ -8,7 +8,7 @@ use std::process::Command;
 
 use crate::shell::terminal::Terminal;
 use crate::testkit::client::{Client, query};
-use crate::testkit::process::{Dir, PROGRAM, Server, free_port};
+use crate::testkit::process::{Dir, PROGRAM, Server, free_port, isolated};
 
 /// Bytes of one node: about twenty fill a MiB.
 const NODE_BYTES: usize = 50_000;
@@ -126,7 +126,7 @@ fn backup_is_taken_from_a_full_disk() {
     let (nodes, _) = fill(&mut Client::connect(ports[0]), 0);
 
     // The command loads the backup, and checks its digest.
-    let mut save = Command::new(PROGRAM);
+    let mut save = isolated(PROGRAM);
     save.args(["snapshot", "save", "--admin", &format!("127.0.0.1:{}", ports[1])]).arg(dir.path("backup"));
     let output = save.output().unwrap();
     assert!(output.status.success(), "{output:?}");

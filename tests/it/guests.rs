@@ -6,13 +6,13 @@
 //! See also: guests in Kubernetes (`e2e`).
 
 use std::net::{TcpListener, TcpStream};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use crate::server::http;
 use crate::testkit::client::{Client, query, try_query};
 use crate::testkit::ensemble::{Member, spawn_members};
-use crate::testkit::process::{Dir, PROGRAM, Server, free_port};
+use crate::testkit::process::{Dir, PROGRAM, Server, free_port, isolated};
 
 /// Starts three members, and waits until they serve.
 fn ensemble() -> Vec<Member> {
@@ -238,7 +238,7 @@ fn printed_patch_starts_a_sidecar() {
     let members = ensemble();
     let (dir, port, probes) = (Dir::new(), free_port(), free_port());
     let (near, far) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", members[0].port));
-    let program = || Command::new(PROGRAM);
+    let program = || isolated(PROGRAM);
     let options = ["sidecar", "--ensemble", &far, "--listen", &near, "--print-pod-patch"];
     let printed = program().args(options).output().expect("the program runs");
 

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use nix::sys::signal::Signal;
 
 use crate::testkit::client::Client;
-use crate::testkit::process::{Dir, PROGRAM, signal};
+use crate::testkit::process::{Dir, PROGRAM, isolated, signal};
 
 /// Returns a first port whose followers no other test uses: they are above those of `free_port`, and below the system's range
 /// for outgoing connections.
@@ -89,7 +89,7 @@ impl Drop for Local {
 }
 
 fn command(dir: &Dir, members: u16, base_port: u16) -> Command {
-    let mut command = Command::new(PROGRAM);
+    let mut command = isolated(PROGRAM);
     command.args([
         "local",
         "--members",
@@ -147,7 +147,7 @@ fn printed_command_restarts_an_exited_member() {
     let output = local.wait_for("restart it with: ");
     assert!(output[0].starts_with("member 2 exited (signal: 9 (SIGKILL)); its log is "), "{output:?}");
     let (_, command) = output.last().unwrap().split_once("with: ").unwrap();
-    assert!(Command::new("sh").args(["-c", command]).status().unwrap().success());
+    assert!(isolated("sh").args(["-c", command]).status().unwrap().success());
     assert_eq!(local.wait_for("restarted").last().unwrap(), "member 2 restarted");
 
     // Waits for the log instead of the port: a connection to a port on which nobody listens yet may occupy that port.

@@ -2,8 +2,10 @@
 #![allow(clippy::unwrap_used)] // the location of a panic shows what went wrong
 
 mod bench;
+mod command_list;
 mod console;
 mod containers;
+mod contexts;
 mod copies;
 mod data_dirs;
 mod decoders;
@@ -12,6 +14,8 @@ mod docs;
 mod full_disk;
 mod guests;
 mod inspection;
+#[cfg(feature = "operator")]
+mod kubernetes_contexts;
 mod local;
 #[cfg(feature = "operator")]
 mod manifests;
@@ -22,6 +26,7 @@ mod operations;
 mod peers;
 mod recipes;
 mod recover;
+mod secured_commands;
 mod server;
 mod settings;
 mod shell;

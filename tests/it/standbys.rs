@@ -5,7 +5,6 @@
 //!
 //! See also: standbys of Apache ZooKeeper (`tests/system/apache`), with faults (`tests/sim`).
 
-use std::process::Command;
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -14,7 +13,7 @@ use crate::testkit::client::{Client, query};
 use crate::testkit::ensemble::{Member, spawn_members};
 use crate::testkit::files::{EnsembleFiles, Peer};
 use crate::testkit::keys::TestCertificates;
-use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, run_until_exit};
+use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, isolated, run_until_exit};
 
 /// The settings of every standby.
 const SETTINGS: &str =
@@ -84,7 +83,7 @@ impl Standbys {
     /// Runs `quorate promote`.
     fn promote(&self, flags: &[&str]) -> ProgramOutput {
         let ports = self.0.admin_ports.iter().map(|admin| format!("127.0.0.1:{admin}")).collect::<Vec<_>>();
-        let mut command = Command::new(PROGRAM);
+        let mut command = isolated(PROGRAM);
         ProgramOutput::new(
             command.args(["promote", "--admin", &ports.join(",")]).args(flags).output().unwrap(),
         )
@@ -184,7 +183,7 @@ fn detached_standbys_form_an_ensemble_with_epochs_beyond_the_source() {
 
     // The standbys log this change of the source's membership, which must not become theirs.
     let source = members[1].port;
-    let mut shell = Command::new(PROGRAM);
+    let mut shell = isolated(PROGRAM);
     shell.args(["shell", "--server", &format!("127.0.0.1:{source}"), "-e", "reconfig -remove 1"]);
     assert!(shell.output().unwrap().status.success());
     (0..3).for_each(|index| Client::connect(ensemble.client_port(index)).sync("/"));
@@ -342,7 +341,7 @@ fn replaced_member_cannot_rejoin_after_a_restart() {
     let promoted = ensemble.promote(&[]).expect_success();
     assert!(promoted.contains("one reconfig has exchanged the members"), "{promoted}");
     members[0].restart("reconfigEnabled=true\nskipACL=yes\n");
-    let mut shell = Command::new(PROGRAM);
+    let mut shell = isolated(PROGRAM);
     let add = format!("reconfig -add {}", old.lines().next().unwrap());
     shell.args(["shell", "--server", &format!("127.0.0.1:{}", members[0].port), "-e", &add]);
     let stderr = ProgramOutput::new(shell.output().unwrap()).expect_failure(1);
@@ -360,7 +359,7 @@ fn settings_that_differ_from_the_source_are_reported() {
     let mut client = Client::connect(members[0].port);
     assert_eq!(client.create("/large", &vec![0; 3_000_000]), 0);
     assert_eq!(client.create_for("/digest", "digest", &format!("user:{}=", "a".repeat(43))), 0);
-    let mut shell = Command::new(PROGRAM);
+    let mut shell = isolated(PROGRAM);
     shell.args(["shell", "--server", &format!("127.0.0.1:{}", members[0].port)]);
     assert!(
         shell
@@ -404,7 +403,7 @@ fn standby_without_members_becomes_a_standalone_server_in_a_later_epoch() {
     );
     let mut standby = Server::start(&dir, &config, &["the old ensemble is"]);
     let mut client = Client::connect(port);
-    let mut command = Command::new(PROGRAM);
+    let mut command = isolated(PROGRAM);
     ProgramOutput::new(command.args(["promote", "--admin", &format!("127.0.0.1:{admin}")]).output().unwrap())
         .expect_success();
     assert_eq!(client.create("/after", b""), 0);

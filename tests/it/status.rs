@@ -6,16 +6,15 @@
 //! See also: answers of Apache's servers (`admin::status::server_info`).
 
 use std::net::TcpListener;
-use std::process::Command;
 
 use crate::testkit::client::{Client, query};
 use crate::testkit::ensemble::{spawn_member_without_quorum, spawn_members};
 use crate::testkit::files::{ClientAddress, EnsembleFiles, Peer};
-use crate::testkit::process::{Dir, PROGRAM, Server, free_port};
+use crate::testkit::process::{Dir, PROGRAM, Server, free_port, isolated};
 
 /// Runs `quorate status`. Returns its output and exit status.
 fn status(arguments: &[&str]) -> (String, i32) {
-    let mut command = Command::new(PROGRAM);
+    let mut command = isolated(PROGRAM);
     let output = command.arg("status").args(arguments).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stderr), "");
     (String::from_utf8(output.stdout).unwrap(), output.status.code().unwrap())

@@ -13,10 +13,10 @@ use serde_json::Value;
 
 use crate::testkit::client::Client;
 use crate::testkit::ensemble::spawn_members;
-use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, signal};
+use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, isolated, signal};
 
 fn quorate(arguments: &str) -> Command {
-    let mut command = Command::new(PROGRAM);
+    let mut command = isolated(PROGRAM);
     command.args(arguments.split(' '));
     command
 }
@@ -240,7 +240,7 @@ fn bad_arguments_are_refused_before_any_connection() {
         (compare, "--only writer --sessions 5", "--sessions applies only to the storms"),
     ] {
         let script = format!("ulimit -n 256 && exec \"$0\" bench {command} {arguments}");
-        let mut shell = Command::new("sh");
+        let mut shell = isolated("sh");
         shell.args(["-c", &script, PROGRAM]).current_dir(dir.path(""));
         let stderr = ProgramOutput::new(shell.output().unwrap()).expect_failure(1);
         assert!(stderr.contains(message), "{arguments}: {stderr}");

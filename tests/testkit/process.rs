@@ -286,7 +286,7 @@ pub fn run_until_exit(dir: &Dir, config: &str) -> (Option<i32>, String) {
 
 /// Returns the exit status and the output of `server` with these arguments and this home directory.
 pub fn run_with(dir: &Dir, arguments: &[&str]) -> (Option<i32>, String) {
-    let mut command = Command::new(PROGRAM);
+    let mut command = program();
     command.arg("server").args(arguments).current_dir(dir.path("")).env_remove("XDG_DATA_HOME");
     let output = command.env("HOME", dir.path("home")).output().unwrap();
     let text = [output.stdout, output.stderr].concat();
@@ -295,7 +295,7 @@ pub fn run_with(dir: &Dir, arguments: &[&str]) -> (Option<i32>, String) {
 
 /// Returns the command that runs a server with the `zoo.cfg` in `dir`.
 pub fn server_command(dir: &Dir) -> Command {
-    let mut command = Command::new(PROGRAM);
+    let mut command = program();
     command.args(["server", "--config"]).arg(dir.path("zoo.cfg"));
     command
 }
@@ -313,4 +313,20 @@ pub fn command(dir: &Dir, config: &str) -> Command {
 
 pub fn signal(process: u32, signal: Signal) {
     kill(Pid::from_raw(process.try_into().unwrap()), signal).unwrap();
+}
+
+/// Returns a command for the program, without the developer's contexts and variables.
+pub fn program() -> Command {
+    isolated(PROGRAM)
+}
+
+/// The same for another executable, such as a shell that starts the program.
+pub fn isolated(executable: impl AsRef<std::ffi::OsStr>) -> Command {
+    let mut command = Command::new(executable);
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"QUORATE_"))
+    {
+        command.env_remove(name);
+    }
+    command.env("QUORATE_CONTEXTS_FILE", "/dev/null");
+    command
 }
