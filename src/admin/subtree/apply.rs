@@ -6,13 +6,16 @@
 //! * an ACL that may lock this session out is set after the changes below its node. Until then the node has the same
 //!   ACL with one more entry, for this session's identity, so that an interrupted command can be repeated.
 
-use anyhow::{Context as _, anyhow, bail};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use anyhow::{Context as _, anyhow, bail, ensure};
 use quorate_base::wire::{Reader, Writer};
 use quorate_core::proto::{Acl, CreateMode, ErrorCode, Id, Op, Stat, perms};
 use quorate_core::tree::NodeKind;
 
 use super::OnProgress;
 use super::change::{Action, Change};
+use super::counters::{multi_error, push_steps};
 use super::node::is_within;
 use super::plan::Plan;
 use super::session::{Batch, Ensemble, NodeError, Session};
@@ -21,6 +24,8 @@ use quorate_base::text::printable;
 /// Limits of the requests that are sent before their replies are checked.
 const BATCH_REQUESTS: usize = 2_000;
 const BATCH_BYTES: usize = 4 << 20;
+/// The limit while counters advance: their bytes cost a server much more than those of data.
+const STEP_BATCH_BYTES: usize = 256 << 10;
 
 /// What to do with a plan that has [risks](super::PlanSummary::risks).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +37,16 @@ pub enum Risks {
 impl Plan {
     /// Writes the changes. They are not one transaction: after an error some of them may be applied.
     pub async fn apply(&mut self, risks: Risks, progress: OnProgress<'_>) -> anyhow::Result<()> {
+        self.apply_until(&AtomicBool::new(false), risks, progress).await
+    }
+
+    /// Like [`Plan::apply`], but fails before the next batch once `is_interrupted` is set.
+    pub async fn apply_until(
+        &mut self,
+        is_interrupted: &AtomicBool,
+        risks: Risks,
+        progress: OnProgress<'_>,
+    ) -> anyhow::Result<()> {
         let lines = self.summary.risks();
         if risks == Risks::Refuse && !lines.is_empty() {
             bail!("{}\nnothing was changed; --force accepts this", lines.join("\n"));
@@ -41,29 +56,18 @@ impl Plan {
         }
 
         let ensemble = self.ensemble.clone();
-        let mut applier = Applier::new(ensemble.open().await?, ensemble);
+        let mut applier = Applier::new(ensemble.open().await?, ensemble, risks, is_interrupted);
 
         // All nodes are verified before the first write, so that a conflict found then changes nothing.
         let outcome = async {
             applier.verify(self.changes.read()?).await?;
             let written = applier.write(self.changes.read()?, progress).await;
-            written.with_context(|| {
-                let mut text =
-                    "stopped with the changes applied in part; correct the cause, and repeat the command"
-                        .to_owned();
-
-                // These nodes may still have their temporary ACL, which the user must know about.
-                for FinalAcl { path, .. } in applier.ancestors.iter().chain(&applier.due) {
-                    text += &format!(
-                        "\nuntil then the ACL of {} may allow this user or address everything",
-                        printable(path)
-                    );
-                }
-                text
-            })
+            written.with_context(|| applier.describe_stop())
         };
         let outcome = outcome.await;
         applier.session.close().await;
+        self.summary.advances -= applier.refused_counters.len();
+        self.summary.refused_counters = applier.refused_counters;
         outcome
     }
 }
@@ -75,7 +79,9 @@ struct FinalAcl {
     aversion: i32,
 }
 
-struct Applier {
+struct Applier<'a> {
+    risks: Risks,
+    is_interrupted: &'a AtomicBool,
     session: Session,
     ensemble: Ensemble,
     batch: Batch,
@@ -87,28 +93,64 @@ struct Applier {
     due: Vec<FinalAcl>,
     /// This session's identity, once it was needed.
     identity: Option<Id>,
+    refused_counters: Vec<String>,
 }
 
-impl Applier {
-    fn new(session: Session, ensemble: Ensemble) -> Applier {
-        let (batch, requests, ancestors, due, identity) = Default::default();
-        Applier { session, ensemble, batch, requests, ancestors, due, identity }
+impl<'a> Applier<'a> {
+    fn new(
+        session: Session,
+        ensemble: Ensemble,
+        risks: Risks,
+        is_interrupted: &'a AtomicBool,
+    ) -> Applier<'a> {
+        let (batch, requests, ancestors, due, identity, refused_counters) = Default::default();
+        Applier {
+            risks,
+            is_interrupted,
+            session,
+            ensemble,
+            batch,
+            requests,
+            ancestors,
+            due,
+            identity,
+            refused_counters,
+        }
+    }
+
+    fn is_interrupted(&self) -> bool {
+        self.is_interrupted.load(Ordering::Relaxed)
+    }
+
+    /// Describes the state after writes have stopped halfway.
+    fn describe_stop(&self) -> String {
+        let first = if self.is_interrupted() { "to complete them," } else { "correct the cause, and" };
+        let mut text = format!("stopped with the changes applied in part; {first} repeat the command");
+
+        // These nodes keep their temporary ACL. With the final one, this user could neither complete nor delete them.
+        for FinalAcl { path, .. } in self.ancestors.iter().chain(&self.due) {
+            text += &format!(
+                "\nuntil then the ACL of {} may allow this user or address everything",
+                printable(path)
+            );
+        }
+        text
     }
 
     /// Fails if a node has changed since it was compared. Versions alone would miss a node that was recreated.
-    async fn verify(
-        &mut self,
-        mut changes: impl Iterator<Item = anyhow::Result<Change>>,
-    ) -> anyhow::Result<()> {
-        loop {
+    async fn verify(&mut self, changes: impl Iterator<Item = anyhow::Result<Change>>) -> anyhow::Result<()> {
+        let mut changes = changes.peekable();
+        while changes.peek().is_some() {
+            ensure!(!self.is_interrupted(), "nothing was written");
             let (mut batch, mut expected) = (Batch::default(), Vec::new());
             for change in changes.by_ref().take(BATCH_REQUESTS) {
-                let Change { path, action, stat, .. } = change?;
+                let Change { path, action, stat, steps, .. } = change?;
+                // A counter that has risen meanwhile only ends higher.
+                if steps > 0 {
+                    continue;
+                }
                 batch.push(Op::Exists, |body| body.string(&self.ensemble.server_path(&path)).bool(false));
                 expected.push((path, action, stat));
-            }
-            if expected.is_empty() {
-                return Ok(());
             }
 
             for ((path, action, old), reply) in expected.into_iter().zip(self.session.read(&batch).await?) {
@@ -132,6 +174,7 @@ impl Applier {
                 }
             }
         }
+        Ok(())
     }
 
     async fn write(
@@ -157,10 +200,12 @@ impl Applier {
                 acl => acl.clone(),
             };
             self.enqueue(&change, acl.as_deref());
+            self.advance(&change.path, change.steps).await?;
 
             count += 1;
             if self.requests.len() >= BATCH_REQUESTS || self.batch.bytes() >= BATCH_BYTES {
                 self.flush().await?;
+                ensure!(!self.is_interrupted(), "interrupted");
                 progress(count);
             }
         }
@@ -169,36 +214,55 @@ impl Applier {
         self.flush().await
     }
 
+    /// Advances the sequence counter of `path`.
+    async fn advance(&mut self, path: &str, mut steps: u32) -> anyhow::Result<()> {
+        while steps > 0 && self.refused_counters.last().is_none_or(|refused| refused != path) {
+            steps -= push_steps(&mut self.batch, &self.ensemble.server_path(path), steps);
+            self.requests.push((Op::Multi, path.to_owned()));
+            if self.batch.bytes() >= STEP_BATCH_BYTES {
+                self.flush().await?;
+                ensure!(!self.is_interrupted(), "interrupted");
+            }
+        }
+        Ok(())
+    }
+
     /// Notes the final ACL of a node, and returns its temporary one.
     async fn defer_acl(&mut self, change: &Change, acl: &[Acl]) -> anyhow::Result<Vec<Acl>> {
-        // An update sets the temporary ACL first, which raises the version. A new node begins at 0.
-        let aversion = if change.action == Action::Update { change.stat.aversion.wrapping_add(1) } else { 0 };
-        self.ancestors.push(FinalAcl { path: change.path.clone(), acl: acl.to_vec(), aversion });
-
         let id = match self.identity.clone() {
             Some(id) => id,
             None => self.read_identity().await?,
         };
         self.identity = Some(id.clone());
+
+        // No ACL locks the super user out.
+        if id.scheme == "super" {
+            return Ok(acl.to_vec());
+        }
+
+        // An update sets the temporary ACL first, which raises the version. A new node begins at 0.
+        let aversion = if change.action == Action::Update { change.stat.aversion.wrapping_add(1) } else { 0 };
+        self.ancestors.push(FinalAcl { path: change.path.clone(), acl: acl.to_vec(), aversion });
         Ok([acl, &[Acl { perms: perms::ALL, id }]].concat())
     }
 
-    /// Returns an id for an ACL that matches this session: its users, or else its address.
+    /// Returns an id for an ACL that matches this session: `super`, its users, or else its address.
     async fn read_identity(&mut self) -> anyhow::Result<Id> {
         let mut batch = Batch::default();
         batch.push(Op::WhoAmI, |body| body);
         let reply = self.session.send(&batch).await?.pop().and_then(Result::ok);
         let mut body = Reader::new(reply.context("restrictive ACLs need a server that supports `whoami`")?);
 
-        let mut address = None;
+        let (mut users, mut address) = (None, None);
         for _ in 0..body.count("identities", 8)?.unwrap_or(0) {
             match (body.string("scheme")?.as_deref(), body.string("user")?) {
-                (Some("ip"), user) => address = user,
+                (Some("ip"), user) => address = user.map(|address| Id::new("ip", address)),
+                (Some("super"), _) => return Ok(Id::new("super", "")),
                 // The server replaces `auth` by the authenticated identities of the session that sets the ACL.
-                _ => return Ok(Id::new("auth", "")),
+                _ => users = Some(Id::new("auth", "")),
             }
         }
-        Ok(Id::new("ip", address.context("the session has no identity")?))
+        users.or(address).context("the session has no identity")
     }
 
     fn enqueue(&mut self, change: &Change, acl: Option<&[Acl]>) {
@@ -259,11 +323,31 @@ impl Applier {
     async fn send(&mut self) -> anyhow::Result<()> {
         let replies = self.session.send(&std::mem::take(&mut self.batch)).await?;
         for ((op, path), reply) in self.requests.drain(..).zip(replies) {
-            let Err(code) = reply else { continue };
-            let error = anyhow!(NodeError { path, code });
+            let code = match reply {
+                Err(code) => code,
+                Ok(body)
+                    if op == Op::Multi
+                        && let Some(code) = multi_error(body.clone())? =>
+                {
+                    code
+                }
+                Ok(_) => continue,
+            };
+            let error = anyhow!(NodeError { path: path.clone(), code });
             return Err(match (op, ErrorCode::from_wire(code)) {
                 // A container disappears by itself after its last child.
-                (Op::Delete, Some(ErrorCode::NoNode)) => continue,
+                (Op::Delete | Op::Multi, Some(ErrorCode::NoNode)) => continue,
+                (Op::Multi, Some(ErrorCode::NoAuth | ErrorCode::QuotaExceeded)) => match self.risks {
+                    Risks::Refuse => {
+                        error.context("cannot advance a sequence counter; --force leaves it behind")
+                    }
+                    Risks::Accept => {
+                        if self.refused_counters.last() != Some(&path) {
+                            self.refused_counters.push(path);
+                        }
+                        continue;
+                    }
+                },
                 (Op::CreateTtl, Some(ErrorCode::Unimplemented)) => {
                     error.context("TTL nodes need extendedTypesEnabled=true")
                 }

@@ -36,6 +36,8 @@ pub struct Change {
     pub(super) acl: Option<Vec<Acl>>,
     /// The stat of the node when it was compared; all zero if it is created.
     pub(super) stat: Stat,
+    /// The steps by which the sequence counter advances. An update with steps changes nothing else, and has no stat.
+    pub(super) steps: u32,
 }
 
 impl fmt::Display for Change {
@@ -51,6 +53,11 @@ impl fmt::Display for Change {
 }
 
 impl Change {
+    /// Returns whether the change overwrites or deletes something.
+    pub fn is_destructive(&self) -> bool {
+        !matches!(self.action, Action::Create(_)) && self.steps == 0
+    }
+
     fn encode(&self) -> Bytes {
         let mut record = Writer::new();
         match self.action {
@@ -65,6 +72,7 @@ impl Change {
             None => _ = record.i32(-1),
         }
         self.stat.encode(&mut record);
+        record.i32(self.steps.cast_signed());
         record.finish()
     }
 
@@ -81,6 +89,7 @@ impl Change {
             data: record.bool("has data")?.then_some(record.buffer("data")?),
             acl: Acl::decode_list(record)?,
             stat: Stat::decode(record)?,
+            steps: record.i32("steps")?.cast_unsigned(),
         })
     }
 }

@@ -7,48 +7,48 @@
 //! {"end":2}
 //! ```
 //!
-//! Invariants:
-//! * a reader fails unless the nodes are in order, each has its parent, and the last line has their number.
+//! See also: reading it (`export_reader`).
 
 use std::borrow::Cow;
-use std::io::{BufRead, Write};
+use std::io::Write;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use quorate_base::path::{parent_of, validate};
+use quorate_base::path::validate;
 use quorate_core::proto::Acl;
 use quorate_core::tree::NodeKind;
 use serde::{Deserialize, Serialize};
 
 use super::OnProgress;
-use super::node::{Node, acl_text, below, is_within, join, order, parse_acl};
+use super::node::{Node, acl_text, join, parse_acl};
 use super::source::{Omissions, Source};
 use quorate_base::text::{printable, printable_json};
 
-const FORMAT_VERSION: u32 = 1;
+pub(super) const FORMAT_VERSION: u32 = 1;
 
 #[derive(Serialize, Deserialize)]
-struct Header {
+pub(super) struct Header {
     #[serde(rename = "quorateExport")]
-    version: u32,
-    path: String,
+    pub version: u32,
+    pub path: String,
     /// The chroot to which all paths are relative.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    chroot: String,
+    pub chroot: String,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Trailer {
+#[serde(deny_unknown_fields)]
+pub(super) struct Trailer {
     /// The number of nodes.
-    end: usize,
+    pub end: usize,
 }
 
 /// The line of a node. Unknown fields are refused, so that a typing error in `data` does not store null.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Record<'a> {
+pub(super) struct Record<'a> {
     path: String,
     /// Text, or null. Binary data is in `base64` instead.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -88,11 +88,6 @@ pub struct ExportSummary {
 #[derive(Debug, thiserror::Error)]
 #[error("cannot write the export")]
 pub struct ExportWriteError(#[source] pub std::io::Error);
-
-/// Returns whether a file that begins with these bytes is an export, and not a snapshot.
-pub fn is_export(start: &[u8]) -> bool {
-    start.starts_with(b"{")
-}
 
 /// Writes the nodes of a source.
 pub async fn export(
@@ -170,7 +165,10 @@ impl<'a> Record<'a> {
         };
     }
 
-    fn into_node(self, path: String) -> anyhow::Result<Node> {
+    pub fn into_node(self) -> anyhow::Result<Node> {
+        let path = self.path;
+        ensure!(validate(&path).is_ok(), "invalid path {}", printable(&path));
+
         let data = match (self.data.flatten(), self.base64) {
             (Some(_), Some(_)) => bail!("a node has either `data` or `base64`"),
             (Some(text), None) => Some(text.into_owned().into()),
@@ -190,111 +188,5 @@ impl<'a> Record<'a> {
         });
         let counter = self.counter.unwrap_or(0);
         Ok(Node { path, data, acl, kind, counter, is_unreadable: self.unreadable, ..Node::default() })
-    }
-}
-
-/// An export that is being read.
-pub struct ExportReader {
-    input: Box<dyn BufRead + Send>,
-    /// The name of the file, for errors.
-    name: String,
-    /// The top of the file, and of the subtree in it that is yielded.
-    file_top: String,
-    top: String,
-    pub(super) chroot: String,
-    /// The path of the previous node; `None` before the first one.
-    previous: Option<String>,
-    nodes: usize,
-    has_ended: bool,
-}
-
-impl ExportReader {
-    /// Reads the first line. `top` selects a subtree of the export.
-    pub fn open(
-        mut input: Box<dyn BufRead + Send>,
-        name: &str,
-        top: Option<&str>,
-    ) -> anyhow::Result<ExportReader> {
-        let mut line = Vec::new();
-        input.read_until(b'\n', &mut line).with_context(|| format!("cannot read {name}"))?;
-        let header =
-            serde_json::from_slice::<Header>(&line).ok().filter(|header| validate(&header.path).is_ok());
-        let Header { version, path: file_top, chroot } =
-            header.with_context(|| format!("{name} is not an export"))?;
-        ensure!(
-            version == FORMAT_VERSION,
-            "{name} has format {version}, which needs a newer version of this program"
-        );
-
-        let top = top.unwrap_or(&file_top).to_owned();
-        ensure!(
-            is_within(&top, &file_top),
-            "{name} is an export of {}, without {}",
-            printable(&file_top),
-            printable(&top)
-        );
-
-        Ok(ExportReader {
-            input,
-            name: name.to_owned(),
-            file_top,
-            top,
-            chroot,
-            previous: None,
-            nodes: 0,
-            has_ended: false,
-        })
-    }
-
-    pub(super) fn top(&self) -> &str {
-        &self.top
-    }
-
-    /// Returns the next node of the subtree; `None` only after the whole file is validated.
-    pub(super) fn next_node(&mut self) -> anyhow::Result<Option<Node>> {
-        while !self.has_ended {
-            // Lines count from 1, and the first one is the header.
-            let number = self.nodes + 2;
-            if let Some(node) = self.read_line().with_context(|| format!("{}, line {number}", self.name))? {
-                return Ok(Some(node));
-            }
-        }
-        Ok(None)
-    }
-
-    fn read_line(&mut self) -> anyhow::Result<Option<Node>> {
-        let mut line = Vec::new();
-        self.input.read_until(b'\n', &mut line)?;
-        let record: Record<'_> = match serde_json::from_slice(&line) {
-            Ok(record) => record,
-            Err(_) if let Ok(Trailer { end }) = serde_json::from_slice(&line) => {
-                ensure!(end == self.nodes, "the export should have {end} nodes, but has {}", self.nodes);
-                ensure!(
-                    self.input.fill_buf()?.trim_ascii().is_empty(),
-                    "the file continues after the end of the export"
-                );
-                self.has_ended = true;
-                return Ok(None);
-            }
-            Err(_) if !line.ends_with(b"\n") => bail!("the export is truncated"),
-            Err(error) => bail!("{}", printable(&error.to_string())),
-        };
-
-        // In the order of a walk, the parent of a node is the previous node or one of its ancestors.
-        let path = record.path.as_str();
-        ensure!(validate(path).is_ok(), "invalid path {}", printable(path));
-        let is_in_order = match &self.previous {
-            None => path == self.file_top,
-            Some(previous) => {
-                is_within(path, &self.file_top)
-                    && order(previous, path).is_lt()
-                    && is_within(previous, parent_of(path))
-            }
-        };
-        ensure!(is_in_order, "{} is out of order, or its parent is missing", printable(path));
-        self.previous = Some(path.to_owned());
-        self.nodes += 1;
-
-        below(path, &self.top).map(str::to_owned).map(|path| record.into_node(path)).transpose()
     }
 }

@@ -8,7 +8,7 @@
 //! sizes(&Ensemble, path, SizeQuery, OnProgress)           -> Sizes { total, largest, omitted, unreadable }
 //! find(&Ensemble, path, &Filter, visit, OnProgress)       -> unreadable paths; visit(path, &Stat) may break
 //! Plan::delete(&Ensemble, path, OnProgress)               -> Plan
-//! Plan::undo(&Ensemble, path, Tree, Omissions, OnProgress) -> Plan
+//! Plan::undo(&Ensemble, &Members, path, PastTree, Omissions, OnProgress) -> Plan
 //! Plan::copy(Source, &Ensemble, path, Surplus, Omissions, OnProgress) -> Plan
 //! plan.summary                                            counts, and the lists that need attention
 //! plan.changes()                                          -> iterator of Change { path, action, detail, .. }
@@ -26,7 +26,10 @@
 mod apply;
 mod change;
 mod compare;
+mod counters;
+mod encoding;
 mod export_file;
+mod export_reader;
 mod node;
 mod plan;
 mod search;
@@ -38,8 +41,10 @@ mod walk;
 pub use apply::Risks;
 pub use change::{Action, Change};
 pub use compare::{Comparison, Difference};
-pub use export_file::{ExportReader, ExportSummary, ExportWriteError, export, is_export};
-pub use node::{Node, is_masked, is_within, join, sequence_number};
+pub use encoding::{InputFile, Unpacked, unpack_gzip};
+pub use export_file::{ExportSummary, ExportWriteError, export};
+pub use export_reader::ExportReader;
+pub use node::{Node, has_plain_password, is_masked, is_within, join, sequence_number};
 pub use plan::{CounterRestart, Plan, PlanSummary, Surplus};
 pub use search::{Filter, Owners, find};
 pub use session::{Ensemble, NodeError};

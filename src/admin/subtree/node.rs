@@ -3,6 +3,8 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use quorate_core::proto::{Acl, Id, Stat, perms};
 use quorate_core::tree::NodeKind;
@@ -17,6 +19,9 @@ const PERMISSIONS: [(char, i32); 5] = [
 ];
 /// Number of digits that a server appends to the name of a sequential node.
 const SEQUENCE_DIGITS: usize = 10;
+/// Hash lengths, in bytes, of the algorithms allowed for `DigestAuthenticationProvider.digestAlg`: SHA-1, SHA-2 and
+/// SHA-3.
+const HASH_BYTES: [usize; 5] = [20, 28, 32, 48, 64];
 
 /// A node, with the parts that its source has read.
 #[derive(Clone, Debug, Default)]
@@ -96,6 +101,12 @@ pub fn sequence_number(name: &str) -> Option<u64> {
 /// permission.
 pub fn is_masked(entry: &Acl) -> bool {
     entry.id.scheme == "digest" && entry.id.id.ends_with(":x")
+}
+
+/// Returns whether the id of a digest entry has a password in place of its hash, so that it matches no client.
+pub fn has_plain_password(id: &str) -> bool {
+    let is_hash = |secret| BASE64.decode(secret).is_ok_and(|hash| HASH_BYTES.contains(&hash.len()));
+    id.split_once(':').is_some_and(|(_, secret)| !is_hash(secret))
 }
 
 /// Formats an entry as `scheme:id:permissions`.

@@ -5,19 +5,23 @@
 //! * a node that stays, such as an ephemeral or unreadable one, keeps its ancestors;
 //! * a plan has only what still differs, so an interrupted command can be repeated.
 
+use std::collections::HashMap;
+
 use anyhow::{Context as _, bail, ensure};
 use quorate_base::path::parent_of;
 use quorate_core::proto::frame::FRAME_BYTES_MAX;
-use quorate_core::proto::{Acl, ErrorCode, Op};
-use quorate_core::tree::{NodeKind, Tree};
+use quorate_core::proto::{Acl, ErrorCode, Op, Stat};
+use quorate_core::tree::NodeKind;
 
 use super::OnProgress;
 use super::change::{Action, Change, ChangeList};
 use super::compare::{Comparison, NodePair, describe, has_other_acl, kind_name};
-use super::node::{Node, is_system, is_within, join, sequence_number};
+use super::counters::{StepBudget, later_counters};
+use super::node::{Node, has_plain_password, is_system, is_within, join, sequence_number};
 use super::session::{Batch, Ensemble, NodeError};
 use super::source::{Omissions, Source};
 use super::walk::Detail;
+use crate::inspection::{Members, PastTree};
 use quorate_base::text::printable;
 
 /// Bytes of a request to set data besides path and data; those that a create has in addition; those of an ACL entry
@@ -25,6 +29,9 @@ use quorate_base::text::printable;
 const SET_BYTES: usize = 20;
 const CREATE_BYTES: usize = 4;
 const ACL_ENTRY_BYTES: usize = 12;
+/// How far the number of a new child may be ahead of its parent's counter, as in an edited export. A higher one is
+/// taken for something else, such as a time.
+const NUMBER_LEAD_MAX: u32 = 100_000;
 
 /// What happens to the nodes that only the target has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +42,7 @@ pub enum Surplus {
     DeleteWithEphemerals,
 }
 
-/// A parent that would give out sequence numbers a second time. No request can set its counter.
+/// A parent that would give out sequence numbers a second time, since its counter cannot be advanced far enough.
 #[derive(Clone, Debug)]
 pub struct CounterRestart {
     pub path: String,
@@ -52,6 +59,8 @@ pub struct PlanSummary {
     pub creates: usize,
     pub updates: usize,
     pub deletes: usize,
+    /// Number of sequence counters that are advanced.
+    pub advances: usize,
     /// Bytes of data in the nodes that are deleted.
     pub deleted_bytes: u64,
     /// Number of ephemeral nodes among those that are deleted.
@@ -65,6 +74,10 @@ pub struct PlanSummary {
     pub restarts: Vec<CounterRestart>,
     /// Nodes whose request is larger than the default of `jute.maxbuffer`.
     pub oversized: Vec<String>,
+    /// Nodes of an export whose digest ACL has a password in place of its hash.
+    pub plain_passwords: Vec<String>,
+    /// Parents whose counter the server has refused to advance, while the plan was applied with its risks.
+    pub refused_counters: Vec<String>,
 }
 
 /// Changes for a subtree on a server, which are not applied yet.
@@ -92,17 +105,20 @@ impl Plan {
     /// Plans to make the subtree at `path` as it is in a tree of the past, in which it may not exist.
     pub async fn undo(
         ensemble: &Ensemble,
+        members: &Members,
         path: &str,
-        past: Tree,
+        past: PastTree,
         omissions: Omissions,
         progress: OnProgress<'_>,
     ) -> anyhow::Result<Plan> {
-        let mut source = Source::tree(past, &ensemble.servers.chroot, path)?;
+        // A log that is damaged after that time must not prevent the undo. The unknown counters become risks.
+        let later_counters = later_counters(members, ensemble.server_path(path), &past).await.ok();
+        let mut source = Source::tree(past.tree, &ensemble.servers.chroot, path)?;
         let mut target = Source::server(ensemble, path, Detail::All).await?;
         let exists = source.peek().await?.is_some() || target.peek().await?.is_some();
         ensure!(exists, "{} exists neither now nor at that time", printable(path));
 
-        let planner = Planner { is_undo: true, ..Planner::new(ensemble, path, Surplus::Delete, omissions) };
+        let planner = Planner { later_counters, ..Planner::new(ensemble, path, Surplus::Delete, omissions) };
         planner.run(source, target, progress).await
     }
 
@@ -124,7 +140,7 @@ impl Plan {
 impl PlanSummary {
     /// Returns the number of changes.
     pub fn total(&self) -> usize {
-        self.creates + self.updates + self.deletes
+        self.creates + self.updates + self.deletes + self.advances
     }
 
     /// Returns a printable line for each reason to apply the plan only if the user insists.
@@ -133,12 +149,12 @@ impl PlanSummary {
             self.restarts.iter().map(|CounterRestart { path, source, target, has_sequential_children }| {
                 let note = if *has_sequential_children { ", and it has sequential children" } else { "" };
                 let next = if target < source {
-                    source.to_string()
+                    format!("{source}{note}; advancing the counters would take more than a minute")
                 } else {
-                    "a number that is not known".to_owned()
+                    format!("a number that is not known{note}")
                 };
                 format!(
-                    "{}: the sequence counter would start again at {target} instead of {next}{note}",
+                    "{}: the sequence counter would start again at {target} instead of {next}",
                     printable(path)
                 )
             });
@@ -148,7 +164,16 @@ impl PlanSummary {
                 printable(path)
             )
         });
-        restarts.chain(oversized).collect()
+        let passwords = self.plain_passwords.iter().map(|path| {
+            format!(
+                "{}: a plain password in a digest ACL matches nobody; `digest USER:PASSWORD` prints the id",
+                printable(path)
+            )
+        });
+        let refused = self.refused_counters.iter().map(|path| {
+            format!("{}: its ACL or quota does not let the sequence counter advance", printable(path))
+        });
+        restarts.chain(oversized).chain(passwords).chain(refused).collect()
     }
 }
 
@@ -157,8 +182,8 @@ struct Ancestor {
     counters: CounterRestart,
     /// Its deletion, which follows those of its descendants unless one of them stays.
     delete: Option<Change>,
-    /// Whether an undo recreates it. Its counter may have risen between that time and its deletion.
-    is_revived: bool,
+    /// Its kind, if the plan creates it.
+    created: Option<NodeKind>,
 }
 
 struct Planner {
@@ -167,14 +192,27 @@ struct Planner {
     surplus: Surplus,
     omissions: Omissions,
     ancestors: Vec<Ancestor>,
-    is_undo: bool,
+    budget: StepBudget,
+    /// The counters that have risen since the time of an undo; `None` if they are unknown.
+    later_counters: Option<HashMap<String, u32>>,
+    /// Whether the source is a file that users edit.
+    is_editable: bool,
 }
 
 impl Planner {
     fn new(ensemble: &Ensemble, top: &str, surplus: Surplus, omissions: Omissions) -> Planner {
         let plan =
             Plan { summary: PlanSummary::default(), ensemble: ensemble.clone(), changes: ChangeList::new() };
-        Planner { plan, top: top.to_owned(), surplus, omissions, ancestors: Vec::new(), is_undo: false }
+        Planner {
+            plan,
+            top: top.to_owned(),
+            surplus,
+            omissions,
+            ancestors: Vec::new(),
+            budget: StepBudget::default(),
+            later_counters: Some(HashMap::new()),
+            is_editable: false,
+        }
     }
 
     async fn run(
@@ -189,6 +227,7 @@ impl Planner {
             require_parent(&self.plan.ensemble, &self.top).await?;
         }
 
+        self.is_editable = source.is_export();
         let source_top = source.top.clone();
         let mut comparison = Comparison::new(target, source, self.omissions);
         while let Some(pair) = comparison.next_pair().await? {
@@ -225,13 +264,17 @@ impl Planner {
         if new.take_if(|node| node.is_ephemeral()).is_some() {
             self.plan.summary.omitted_ephemerals += 1;
         }
-        let [target, source] = [&old, &new].map(|node| node.as_ref().map_or(0, |node| node.counter));
+        let [target, mut source] = [&old, &new].map(|node| node.as_ref().map_or(0, |node| node.counter));
+        if let Some(later) = self.later_counters.as_ref().filter(|later| !later.is_empty()) {
+            source = source.max(later.get(&self.plan.ensemble.server_path(&path)).copied().unwrap_or(0));
+        }
 
-        let (mut delete, is_revived) = (None, self.is_undo && old.is_none());
+        let (mut delete, mut created) = (None, None);
         match (old, new) {
             (None, None) => {}
             (None, Some(new)) => {
                 self.omissions.check_acl(&new, source_top)?;
+                created = Some(new.kind.unwrap_or(NodeKind::Persistent));
                 self.create(&path, new)?;
             }
             (Some(old), Some(_)) if old.is_ephemeral() => {
@@ -248,7 +291,7 @@ impl Planner {
 
         // A delete is deferred until the descendants are done: they must go first, and one that stays cancels it.
         let counters = CounterRestart { path, source, target, has_sequential_children: false };
-        self.ancestors.push(Ancestor { counters, delete, is_revived });
+        self.ancestors.push(Ancestor { counters, delete, created });
         Ok(())
     }
 
@@ -257,8 +300,11 @@ impl Planner {
         ensure!(is_free, "cannot copy a node to {}, which belongs to the servers", printable(path));
 
         // Every create advances the parent's counter, even one that is not sequential.
-        if let Some(parent) = self.ancestors.last_mut() {
-            parent.counters.target = parent.counters.target.saturating_add(1);
+        if let Some(Ancestor { counters, .. }) = self.ancestors.last_mut() {
+            counters.target = counters.target.saturating_add(1);
+            let next = sequence_number(path).and_then(|number| u32::try_from(number + 1).ok());
+            let next = next.filter(|next| next.saturating_sub(counters.source) <= NUMBER_LEAD_MAX);
+            counters.source = counters.source.max(next.unwrap_or(0));
         }
 
         let kind = new.kind.unwrap_or(NodeKind::Persistent);
@@ -272,6 +318,7 @@ impl Planner {
             data,
             acl,
             stat: new.stat,
+            steps: 0,
         })
     }
 
@@ -288,6 +335,7 @@ impl Planner {
             data,
             acl,
             stat: old.stat,
+            steps: 0,
         })
     }
 
@@ -311,6 +359,7 @@ impl Planner {
             data: None,
             acl: None,
             stat: old.stat,
+            steps: 0,
         })
     }
 
@@ -321,20 +370,57 @@ impl Planner {
 
     /// Completes the innermost ancestor, after its last descendant.
     fn finish_ancestor(&mut self) -> anyhow::Result<()> {
-        let Some(Ancestor { counters, delete, is_revived }) = self.ancestors.pop() else { return Ok(()) };
-        let summary = &mut self.plan.summary;
-        if counters.target < counters.source || is_revived && counters.has_sequential_children {
-            summary.restarts.push(counters);
-        }
+        let Some(Ancestor { counters, delete, created }) = self.ancestors.pop() else { return Ok(()) };
+        let Some(change) = delete else { return self.advance(counters, created) };
 
-        let Some(change) = delete else { return Ok(()) };
+        let summary = &mut self.plan.summary;
         summary.deletes += 1;
         summary.deleted_bytes += u64::from(change.stat.data_length.unsigned_abs());
         summary.deleted_ephemerals += usize::from(change.stat.ephemeral_owner != 0);
         self.push(&change)
     }
 
+    /// Plans to close the gap that the creates of its children leave in the counter of a parent.
+    fn advance(&mut self, counters: CounterRestart, created: Option<NodeKind>) -> anyhow::Result<()> {
+        let CounterRestart { source, target, has_sequential_children, .. } = counters;
+        if self.later_counters.is_none() && created.is_some() && has_sequential_children {
+            let next = source.max(target);
+            self.plan.summary.restarts.push(CounterRestart {
+                source: next,
+                target: next,
+                ..counters.clone()
+            });
+        }
+
+        // The server would delete an empty container as soon as it has had a child, and the counter with it.
+        let steps = source.saturating_sub(target);
+        if steps == 0 || created == Some(NodeKind::Container) && target == 0 {
+            return Ok(());
+        }
+        if !self.budget.reserve(steps) {
+            self.plan.summary.restarts.push(counters);
+            return Ok(());
+        }
+
+        self.plan.summary.advances += 1;
+        let (path, detail) = (counters.path, format!("sequence counter {target} -> {source}"));
+        self.push(&Change {
+            path,
+            action: Action::Update,
+            detail,
+            data: None,
+            acl: None,
+            stat: Stat::default(),
+            steps,
+        })
+    }
+
     fn push(&mut self, change: &Change) -> anyhow::Result<()> {
+        let is_plain = |entry: &Acl| entry.id.scheme == "digest" && has_plain_password(&entry.id.id);
+        if self.is_editable && change.acl.iter().flatten().any(is_plain) {
+            self.plan.summary.plain_passwords.push(change.path.clone());
+        }
+
         // A server closes the connection after a request that is too large, without a reply that would name the node.
         let mut bytes = SET_BYTES + self.plan.ensemble.servers.chroot.len() + change.path.len();
         bytes += change.data.iter().flatten().map(|data| data.len()).sum::<usize>();

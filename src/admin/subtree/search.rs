@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use quorate_core::proto::Stat;
 
 use super::OnProgress;
+use super::encoding::unpack_gzip;
 use super::node::{Node, join};
 use super::session::Ensemble;
 use super::walk::{Detail, Walk};
@@ -15,7 +16,7 @@ use super::walk::{Detail, Walk};
 pub struct Filter {
     /// A pattern for the whole name, in which `*` is any text and `?` any character.
     pub name: Option<String>,
-    /// Bytes that the data contains.
+    /// Bytes that the data contains, as it is or after unpacking gzip.
     pub data: Option<Vec<u8>>,
     /// Limits of the time of the last change of the data, in ms since 1970.
     pub modified_before: Option<i64>,
@@ -77,8 +78,13 @@ impl Filter {
             && self.smaller.is_none_or(|limit| bytes < limit)
             && self.owners.as_ref().is_none_or(is_owner)
             && self.name.as_ref().is_none_or(|pattern| matches_pattern(pattern, name))
-            && self.data.as_ref().is_none_or(|part| memchr::memmem::find(data, part).is_some())
+            && self.data.as_ref().is_none_or(|part| contains(data, part))
     }
+}
+
+fn contains(data: &[u8], part: &[u8]) -> bool {
+    let has_part = |data: &[u8]| memchr::memmem::find(data, part).is_some();
+    has_part(data) || unpack_gzip(data).is_some_and(|unpacked| has_part(&unpacked.data))
 }
 
 fn matches_pattern(pattern: &str, name: &str) -> bool {

@@ -24,6 +24,7 @@ use super::node::join;
 use quorate_base::text::printable;
 use quorate_client::connect_string::ConnectString;
 use quorate_client::connection::{Connection, name_of};
+use quorate_client::diagnosis::open_or_diagnose;
 
 /// Requests in one write. Two of these are in flight, which is below the 1,000 requests of all clients after which
 /// ZooKeeper's servers stop reading (`globalOutstandingLimit`).
@@ -116,8 +117,14 @@ impl Ensemble {
         join(&self.servers.chroot, path)
     }
 
-    /// Opens a session on the first server that accepts one.
+    /// Opens a session on the first server that accepts one. The error has a reason for each server.
     pub(super) async fn open(&self) -> anyhow::Result<Session> {
+        let opened =
+            open_or_diagnose(&self.transport, &self.servers.hosts(), self.open_on_any(), |_| {}).await;
+        opened.with_context(|| format!("cannot open a session with {}", self.servers))
+    }
+
+    async fn open_on_any(&self) -> anyhow::Result<Session> {
         let mut last = anyhow!("no server given");
         for server in self.servers.hosts() {
             match timeout(REPLY_WAIT, self.open_on(&server)).await {
@@ -175,7 +182,7 @@ impl Session {
         while outcome.is_err() && Instant::now() < deadline {
             sleep(RECONNECT_PAUSE).await;
             let ensemble = self.ensemble.clone();
-            if let Ok(session) = ensemble.open().await {
+            if let Ok(session) = ensemble.open_on_any().await {
                 *self = session;
                 outcome = self.send(batch).await;
             }

@@ -14,6 +14,8 @@ pub struct Size {
     pub nodes: u64,
     /// Bytes of data, without names.
     pub bytes: u64,
+    /// Whether the node or a descendant is unreadable, so that the numbers are too low.
+    pub is_incomplete: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +54,7 @@ pub async fn sizes(
 ) -> anyhow::Result<Sizes> {
     let mut walk = Walk::open(ensemble, path, Detail::Stat).await?;
     let bytes = walk.top().await?.stat.data_length.unsigned_abs().into();
-    let total = Size { path: path.to_owned(), nodes: 1, bytes };
+    let total = Size { path: path.to_owned(), nodes: 1, bytes, is_incomplete: false };
     let mut sizes = Sizes { total, largest: Vec::new(), omitted: 0, unreadable: Vec::new() };
 
     // The parts that contain the current node, one for each level.
@@ -61,10 +63,11 @@ pub async fn sizes(
         let depth = node.depth();
         if depth <= query.depth {
             sizes.largest.extend(parts.drain(depth - 1..));
-            parts.push(Size { path: join(path, &node.path), nodes: 0, bytes: 0 });
+            parts.push(Size { path: join(path, &node.path), nodes: 0, bytes: 0, is_incomplete: false });
         }
         for size in parts.iter_mut().chain([&mut sizes.total]) {
             size.nodes += 1;
+            size.is_incomplete |= node.is_unreadable;
             size.bytes += u64::from(node.stat.data_length.unsigned_abs());
         }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_core::proto::ErrorCode;
 use quorate_core::tree::Tree;
 
-use super::export_file::ExportReader;
+use super::export_reader::ExportReader;
 use super::node::{Node, is_masked, is_system, is_within, join};
 use super::session::{Ensemble, NodeError};
 use super::walk::{Detail, Walk};
@@ -75,8 +75,12 @@ impl Source {
     }
 
     pub fn export(reader: ExportReader) -> Source {
-        let (top, chroot) = (reader.top().to_owned(), reader.chroot.clone());
+        let (top, chroot) = (reader.top().to_owned(), reader.chroot().to_owned());
         Source { reader: SourceReader::Export(Box::new(reader)), top, chroot, system: None, peeked: None }
+    }
+
+    pub(super) fn is_export(&self) -> bool {
+        matches!(self.reader, SourceReader::Export(_))
     }
 
     /// Fails unless the top exists and can be copied.

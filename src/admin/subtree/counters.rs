@@ -1,0 +1,99 @@
+//! Sequence counters. No request sets one, but each create of a child advances it, also if the same multi deletes the
+//! child again.
+//!
+//! Invariants:
+//! * the temporary child never outlives its txn, so an interruption leaves nothing behind.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use quorate_base::path::parent_of;
+use quorate_base::wire::Reader;
+use quorate_core::proto::{Acl, CreateMode, Op};
+
+use super::node::{join, sequence_number};
+use super::session::Batch;
+use crate::inspection::{HistoryQuery, Members, Moment, PastTree};
+
+/// Steps of one plan that take about a minute.
+const PLAN_STEPS_MAX: u32 = 1_000_000;
+/// A gap that is closed even beyond that limit, since it costs only one small request.
+const SMALL_GAP: u32 = 100;
+/// Size of one multi: far below `jute.maxbuffer`, and short enough not to delay other clients.
+const MULTI_BYTES: usize = 32 << 10;
+/// Bytes of a create and a delete in a multi, besides their paths.
+const STEP_BYTES: usize = 65;
+const TEMPORARY_CHILD: &str = "/quorate-advances-counter";
+
+/// The steps that a plan has so far.
+#[derive(Default)]
+pub(super) struct StepBudget(u32);
+
+impl StepBudget {
+    /// Reserves the steps for a gap, and returns whether they fit.
+    pub fn reserve(&mut self, gap: u32) -> bool {
+        let total = self.0.saturating_add(gap);
+        if total <= PLAN_STEPS_MAX {
+            self.0 = total;
+        }
+        total <= PLAN_STEPS_MAX || gap <= SMALL_GAP
+    }
+}
+
+/// Appends a multi that advances the counter of `parent` by at most `gap`. Returns by how much.
+pub(super) fn push_steps(batch: &mut Batch, parent: &str, gap: u32) -> u32 {
+    let (child, acl) = (join(parent, TEMPORARY_CHILD), Acl::open());
+    let steps = u32::try_from(MULTI_BYTES / (STEP_BYTES + 2 * child.len())).unwrap_or(gap).clamp(1, gap);
+
+    // Each operation has a header: type, done, error. One more header ends the list.
+    batch.push(Op::Multi, |body| {
+        for _ in 0..steps {
+            body.i32(Op::Create.as_wire()).bool(false).i32(-1);
+            Acl::encode_list(&acl, body.string(&child).buffer(Some(&[])));
+            body.i32(CreateMode::Persistent.as_wire());
+            body.i32(Op::Delete.as_wire()).bool(false).i32(-1).string(&child).i32(-1);
+        }
+        body.i32(-1).bool(true).i32(-1)
+    });
+    steps
+}
+
+/// Returns the error code in the reply to a multi; `None` if it has succeeded.
+pub(super) fn multi_error(reply: Bytes) -> anyhow::Result<Option<i32>> {
+    // A failed multi has only results of type -1, with the code 0 for those before the cause.
+    let mut body = Reader::new(reply);
+    while let (-1, false, _) = (body.i32("type")?, body.bool("done")?, body.i32("err")?) {
+        match body.i32("err")? {
+            0 => {}
+            code => return Ok(Some(code)),
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the counters that parents below `top` have reached after `past`, by their paths without a chroot. A deleted
+/// parent must not give out these numbers again once it is recreated.
+pub(super) async fn later_counters(
+    members: &Members,
+    top: String,
+    past: &PastTree,
+) -> anyhow::Result<HashMap<String, u32>> {
+    let since = Some(Moment::Zxid(past.zxid));
+    let query = HistoryQuery { path: top, recursive: true, since, limit: HistoryQuery::LIMIT_MAX };
+    let history = members.history(&query).await?;
+    let changes = history.omitted + history.changes.len() as u64;
+
+    let mut counters = HashMap::new();
+    for change in &history.changes {
+        let Some(number) = sequence_number(&change.path) else { continue };
+        let parent = parent_of(&change.path);
+        let Some(node) = past.tree.node(parent) else { continue };
+
+        // A number that the counter cannot have reached is something else, such as a time.
+        if number < u64::from(node.stat_persisted().cversion.cast_unsigned()) + changes {
+            let counter = counters.entry(parent.to_owned()).or_insert(0);
+            *counter = u32::try_from(number + 1).unwrap_or(u32::MAX).max(*counter);
+        }
+    }
+    Ok(counters)
+}
